@@ -2,8 +2,9 @@
 
 use crate::{
     commands::{
-        self, apply, change, cluster, config, console, context, create, delete, doctor, edit, events, export, history,
-        list, login, logs, net, node, panel, power, show, ssh, template, token, undelete, vnc, wait,
+        self, apply, change, cluster, config, console, context, create, delete, doctor, edit, events, exec, export,
+        file, history, list, login, logs, net, node, panel, power, shell, show, ssh, template, token, undelete, vnc,
+        wait,
     },
     complete,
     options::Global,
@@ -59,18 +60,23 @@ pub(crate) enum Command {
     Export(export::Args),
     /// Start VMs
     #[command(before_help = "Examples:
-  waifuctl start web-1")]
+  waifuctl start web-1
+  waifuctl start -l app=shop")]
     Start(power::Args),
     /// Stop VMs; disks and addresses are kept
     #[command(before_help = "Examples:
   waifuctl stop web-1 web-2
+  waifuctl stop 'web-*'
   waifuctl stop win-1 --grace 10m
   waifuctl stop web-1 --force")]
     Stop(power::OffArgs),
     /// Reboot VMs and apply pending changes
-    #[command(before_help = "Examples:
+    #[command(
+        alias = "restart",
+        before_help = "Examples:
   waifuctl reboot web-1
-  waifuctl reboot web-1 --force")]
+  waifuctl reboot web-1 --force"
+    )]
     Reboot(power::OffArgs),
     /// Pause VMs; their memory is kept
     #[command(before_help = "Examples:
@@ -88,7 +94,8 @@ pub(crate) enum Command {
     Label(change::LabelArgs),
     /// Protect VMs from being deleted or recreated
     #[command(before_help = "Examples:
-  waifuctl protect db-1")]
+  waifuctl protect db-1
+  waifuctl protect -l env=prod")]
     Protect(change::ProtectArgs),
     /// Remove the protection of VMs
     #[command(before_help = "Examples:
@@ -106,6 +113,13 @@ pub(crate) enum Command {
     Reinit(change::ReinitArgs),
     /// Log in to a VM with SSH, or run a command in it
     Ssh(ssh::Args),
+    /// Get into a VM: with SSH, or over its serial console if SSH does not work
+    Shell(shell::Args),
+    /// Run a command in a VM through its guest agent, even without a network
+    Exec(exec::Args),
+    /// Copy files to and from a VM through its guest agent
+    #[command(subcommand)]
+    File(file::Command),
     /// Open a VM's serial console
     Console(console::Args),
     /// Open a VM's screen in a VNC viewer, for example for an installer
@@ -224,6 +238,7 @@ mod tests {
             "net peer add laptop --output-file wg.conf --qr",
             "net peer add router --key BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc= --no-qr",
             "net peer list",
+            "net peer config laptop --update waifu.conf",
             "net peer delete laptop phone",
             "delete web-1 web-2 -y --no-wait",
             "apply -f web.yaml -f - --dry-run",
@@ -233,7 +248,22 @@ mod tests {
             "export -l app=shop --toml",
             "export --all -o yaml",
             "export node/n1",
+            "export template/debian-12",
             "start web-1",
+            "stop web-* db-1 -l app=shop -l env=prod --if-exists",
+            "pause -l app=shop",
+            "restart web-1",
+            "rm -f web-1",
+            "delete -l app=shop --yes --if-exists",
+            "resize web-1 -d +5G -m +1G",
+            "disk grow web-1 data +5G",
+            "create -t tiny -n web-1 --if-not-exists --no-ssh-key",
+            "template delete tiny --if-exists",
+            "context use --local",
+            "config set ssh-keys id.pub",
+            "label web-1 web-2 db-* a=b c-",
+            "label -l app=shop a=b",
+            "protect web-* -l app=shop",
             "stop web-1 -q",
             "stop web-1 web-2 --force",
             "reboot web-1 --grace 5m",
@@ -272,6 +302,7 @@ mod tests {
             "cluster token revoke 0000000000000001",
             "token create --role viewer --for laptop --valid 7d",
             "token create --role operator --scope team=web --scope env=prod",
+            "token create --role operator --scope team=web --bridge br-lan --max-vms 20 --max-cpus 8 --max-memory 32G --max-disk 500G",
             "token list",
             "token revoke 0000000000000001",
             "events --follow --since 1h --kind crashed,failed --about vm/web-1 --by people",
@@ -279,6 +310,11 @@ mod tests {
             "history web-1",
             "audit --since 1d --by uid:1000@n1 --to vm",
             "doctor --node n1 verdict=wrong",
+            "shell web-1 -l root",
+            "exec web-1 -- sh -c uptime -p",
+            "exec web-1 -n --timeout 10s -- true",
+            "file push a.txt web-1:/srv/ --mode 640",
+            "file pull web-1:/etc/motd -",
             "ssh web-1 -l root -J admin@n1 -p 2222 --option ForwardAgent=yes -- uptime -p",
             "wait web-1 --for cloud-init -l root",
             "login https://n1,https://n2 --name home --fingerprint AB:CD",
@@ -321,6 +357,13 @@ mod tests {
             "template add tiny --url https://x/y.qcow2",
             "template add tiny --url https://x/y --file z --sha256 0",
             "delete",
+            "stop",
+            "stop Web-*",
+            "context use",
+            "context use home --local",
+            "token create --role viewer --valid 30",
+            "token create --role operator --max-cpus 8",
+            "cluster token create --valid 30",
             "wait web-1",
             "wait web-1 --for ever",
             "token create",
@@ -335,7 +378,7 @@ mod tests {
             "resize web-1",
             "set web-1",
             "stop web-1 --force --grace 1m",
-            "label web-1 nothing",
+            "label",
             "disk add web-1 data",
             "cluster cloud-init edit vendor-data --user-data a",
             "net peer add",
@@ -345,6 +388,11 @@ mod tests {
             "ls -o xml",
             "ls --context a -H unix:/x",
             "history vm/",
+            "shell web-1 -- uptime",
+            "exec web-1",
+            "exec web-1 uptime",
+            "file push a.txt b.txt",
+            "file pull web-1 -",
             "ssh web-1 -l -oProxyCommand=x",
             "ssh web-1 --direct -J n1",
             "context use ../x",

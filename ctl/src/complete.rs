@@ -140,13 +140,15 @@ pub(crate) fn subjects() -> ArgValueCompleter {
     })
 }
 
-/// `vm/NAME`, `node/NAME`, and the names of VMs alone.
+/// `vm/NAME`, `node/NAME`, `template/NAME`, and the names of VMs alone.
 pub(crate) fn exportable() -> ArgValueCompleter {
     names(async |client| {
         let all = Filter::default();
-        let (vms, nodes) = tokio::try_join!(client.vms(&all), client.nodes())?;
+        let (vms, nodes, templates) = tokio::try_join!(client.vms(&all), client.nodes(), client.templates())?;
         let vms = vms.value.into_iter().flat_map(|vm| [vm.name.to_string(), format!("vm/{}", vm.name)]);
-        Ok(vms.chain(nodes.value.into_iter().map(|node| format!("node/{}", node.name))).collect())
+        let nodes = nodes.value.into_iter().map(|node| format!("node/{}", node.name));
+        let templates = templates.value.into_iter().map(|template| format!("template/{}", template.name));
+        Ok(vms.chain(nodes).chain(templates).collect())
     })
 }
 

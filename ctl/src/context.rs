@@ -1,6 +1,7 @@
 //! What every command needs: the API client, progress, settings, timeouts, and how `output` writes results.
 
 use crate::{
+    ca_file,
     endpoint::{Environment, Target},
     exit::Failure,
     options::Global,
@@ -13,7 +14,7 @@ use crate::{
 use std::{
     collections::BTreeSet,
     ops::Deref,
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, Once, PoisonError},
     time::Duration,
 };
 use waifud_api::{
@@ -29,6 +30,8 @@ pub(crate) struct Context {
     pub(crate) target: Target,
     /// Warnings that were already printed, so that polling does not repeat them.
     warned: Mutex<BTreeSet<String>>,
+    /// Done when the context's CA file was compared with the CAs of the cluster.
+    cas_compared: Once,
     ui: Ui,
 }
 
@@ -123,16 +126,30 @@ impl Context {
         let ui = Ui::new(global, terminal)?;
         let environment = Environment::read();
         let target = Target::of(global, &environment, &ui.settings)?;
-        Ok(Self { client: target.client(global, &environment)?, target, warned: Mutex::default(), ui })
+        let client = target.client(global, &environment)?;
+        Ok(Self { client, target, warned: Mutex::default(), cas_compared: Once::new(), ui })
     }
 
     /// Returns the value of an answer. Prints the server's warnings, and a note if the answer may be out of date.
     pub(crate) fn value<T>(&self, answer: Answer<T>) -> T {
+        self.follow_cas();
         self.show_warnings(&answer.freshness);
         if let Some(note) = self.staleness(&answer.freshness) {
             self.hint(&note);
         }
         answer.value
+    }
+
+    /// Stores the CAs that the node has announced, in case the cluster replaces its CA for HTTPS.
+    fn follow_cas(&self) {
+        let (Some(cas), Some(file)) = (self.client.announced_cas(), self.target.kept_ca_file(&self.settings)) else {
+            return;
+        };
+        self.cas_compared.call_once(|| match ca_file::update(file, cas) {
+            Ok(true) => self.hint("the cluster replaces its CA for HTTPS; this context trusts the announced CAs now"),
+            Ok(false) => {}
+            Err(error) => self.hint(&format!("warning: the cluster's new CA for HTTPS could not be saved: {error}")),
+        });
     }
 
     /// Prints the server's warnings, each only once.

@@ -3,8 +3,9 @@
 use crate::{
     cli::{Cli, Command},
     commands::{
-        apply, change, cluster, config, console, context, create, delete, doctor, edit, events, export, history, list,
-        local, login, logs, net, node, panel, power, show, ssh, template, token, undelete, vnc, wait,
+        apply, change, cluster, config, console, context, create, delete, doctor, edit, events, exec, export, file,
+        history, list, local, login, logs, net, node, panel, power, shell, show, ssh, template, token, undelete, vnc,
+        wait,
     },
     context::{Context, Ui},
     exit::Failure,
@@ -44,6 +45,9 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Apply(args) => apply::run(&context()?, &args).await,
         Command::Export(args) => export::run(&context()?, &args).await,
         Command::Ssh(args) => ssh::run(&context()?, &args).await,
+        Command::Shell(args) => shell::run(&context()?, &args).await,
+        Command::Exec(args) => exec::run(&context()?, args, cli.global.timeout).await,
+        Command::File(command) => file::run(&context()?, command).await,
         Command::Console(args) => console::run(&context()?, args).await,
         Command::Vnc(args) => vnc::run(&context()?, args).await,
         Command::Logs(args) => logs::run(&context()?, args).await,

@@ -13,7 +13,11 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_api::{client::ClientError, problem::Problem, user_data::UserDataIn};
-use waifud_model::cloud_init::{Datasource, Imds};
+use waifud_common::text::{decode, unix_lines};
+use waifud_model::cloud_init::{
+    Datasource, Imds,
+    ssh_keys::{SshKeyError, has_private_key, is_public_key, read as public_keys},
+};
 
 /// The name of stdin in messages.
 const STDIN: &str = "stdin";
@@ -135,7 +139,22 @@ fn document(path: &Path) -> Result<UserDataIn, Failure> {
     } else {
         read(path)?
     };
-    UserDataIn::new(bytes).map_err(|e| Failure::Usage(format!("{}: {e}", shown(path))))
+    user_data(bytes).map_err(|why| Failure::Usage(format!("{}: {why}", shown(path))))
+}
+
+/// Takes user-data or a network-config from the user. A private key may be given by mistake, and must not be sent.
+pub(crate) fn user_data(bytes: Vec<u8>) -> Result<UserDataIn, String> {
+    if decode(&bytes).is_ok_and(|text| is_private_key(&text)) {
+        return Err("this is a private key, so it was not sent".to_owned());
+    }
+    UserDataIn::new(bytes).map_err(|error| error.to_string())
+}
+
+/// Whether the text is a private key, and not a document with keys for the guest: those are indented in YAML, and may
+/// stand anywhere in scripts, JSON and MIME messages.
+fn is_private_key(text: &str) -> bool {
+    let is_free = text.trim_start().starts_with(['#', '<', '{']) || text.to_ascii_lowercase().contains("mime-version:");
+    !is_free && text.lines().any(|line| !line.starts_with([' ', '\t']) && has_private_key(line))
 }
 
 /// Returns none for an empty document.
@@ -143,20 +162,37 @@ pub(crate) fn filled(document: UserDataIn) -> Option<UserDataIn> {
     (!document.0.as_bytes().is_empty()).then_some(document)
 }
 
-/// Reads OpenSSH public keys from files.
+/// Reads SSH public keys from files.
 pub(crate) fn ssh_keys(paths: &[PathBuf]) -> Result<Vec<String>, Failure> {
     let mut keys = Vec::new();
     for path in paths {
         let text = read_text(path)?;
-        // Never send a private key to the cluster, even if the user gives one by mistake.
-        if text.contains("PRIVATE KEY") {
-            let shown = path.display();
-            return Err(Failure::Usage(format!("{shown} is a private key; the public one is probably {shown}.pub")));
-        }
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-        keys.extend(lines.map(str::to_owned));
+        let text = unix_lines(&text);
+        keys.extend(public_keys(&text).map_err(|error| refused(path, &text, error))?);
     }
     Ok(keys)
+}
+
+/// Why a file has no usable SSH keys, and how to get some.
+fn refused(path: &Path, text: &str, error: SshKeyError) -> Failure {
+    let shown = path.display();
+    let puttygen = "PuTTYgen's field \"Public key for pasting into OpenSSH authorized_keys file\"";
+    Failure::Usage(match error {
+        SshKeyError::Private if text.contains("PuTTY-User-Key-File") => {
+            format!("{shown} is a private key; save the public one from {puttygen}")
+        }
+        SshKeyError::Private if text.lines().any(is_public_key) => {
+            format!("{shown} contains a private key; give a file with only public keys")
+        }
+        SshKeyError::Private => format!("{shown} is a private key; the public one is probably {shown}.pub"),
+        SshKeyError::Empty => format!("{shown}: {error}"),
+        SshKeyError::NotAKey(_) | SshKeyError::Incomplete(_) => {
+            // The formats of RFC 8017 and RFC 5280 need an option.
+            let options = [("BEGIN RSA PUBLIC KEY", "-m PEM "), ("BEGIN PUBLIC KEY", "-m PKCS8 ")];
+            let format = options.into_iter().find(|(mark, _)| text.contains(mark)).map_or("", |(_, option)| option);
+            format!("{shown}: {error}; convert it with ssh-keygen -i {format}-f FILE, or copy it from {puttygen}")
+        }
+    })
 }
 
 #[cfg(test)]
@@ -165,13 +201,57 @@ mod tests {
     use clap::ValueEnum as _;
     use waifud_api::problem::ProblemCode;
 
+    const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIObQF0q3CvKNguaAdeDzcJvwHosivEDPnI2txZSL0nsn me@laptop";
+
+    fn keys_in(content: impl AsRef<[u8]>) -> Result<Vec<String>, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), content).unwrap();
+        let shown = file.path().display().to_string();
+        ssh_keys(&[file.path().to_owned()]).map_err(|failure| failure.to_string().replace(&shown, "FILE"))
+    }
+
+    #[test]
+    fn ssh_keys_are_read_as_editors_save_them() {
+        let utf16: Vec<u8> = [0xff, 0xfe].into_iter().chain(KEY.encode_utf16().flat_map(u16::to_le_bytes)).collect();
+        for content in [format!("\u{feff}{KEY}\r\n").into_bytes(), utf16, format!("# mine\r\r{KEY}\r").into_bytes()] {
+            assert_eq!(keys_in(content), Ok(vec![KEY.to_owned()]));
+        }
+    }
+
     #[test]
     fn private_keys_are_never_sent() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), "-----BEGIN OPENSSH PRIVATE KEY-----\n").unwrap();
-        assert!(ssh_keys(&[file.path().to_owned()]).is_err());
-        std::fs::write(file.path(), "# mine\nssh-ed25519 AAAA me\n\nssh-rsa BBBB you\n").unwrap();
-        assert_eq!(ssh_keys(&[file.path().to_owned()]).unwrap(), ["ssh-ed25519 AAAA me", "ssh-rsa BBBB you"]);
+        for (content, wanted) in [
+            (
+                "-----BEGIN OPENSSH PRIVATE KEY-----\n".to_owned(),
+                "is a private key; the public one is probably FILE.pub",
+            ),
+            (format!("{KEY}\n-----BEGIN PRIVATE KEY-----\n"), "contains a private key; give a file with only"),
+            ("PuTTY-User-Key-File-3: ssh-ed25519\n".to_owned(), "is a private key; save the public one from PuTTYgen"),
+        ] {
+            let error = keys_in(&content).unwrap_err();
+            assert!(error.starts_with(&format!("FILE {wanted}")), "{error}");
+            assert!(user_data(content.into_bytes()).is_err(), "it may be given as user-data by mistake");
+        }
+        for document in [
+            "#cloud-config\nssh_keys:\n  rsa_private: |\n    -----BEGIN RSA PRIVATE KEY-----\n",
+            "#!/bin/sh\ncat > key <<E\n-----BEGIN RSA PRIVATE KEY-----\nE\n",
+            "machine:\n  key: |\n    -----BEGIN RSA PRIVATE KEY-----\n",
+        ] {
+            assert!(user_data(document.into()).is_ok(), "{document}");
+        }
+    }
+
+    #[test]
+    fn other_key_formats_name_the_conversion() {
+        for (content, line, command) in [
+            ("ssh-rsa AAAAB3NzaC1y\nc2EAAAADAQAB\n", "line 1: this key is not complete", "ssh-keygen -i -f FILE"),
+            ("\n1024 35 1234 me\n", "line 2 is no public key", "ssh-keygen -i -f FILE"),
+            ("-----BEGIN PUBLIC KEY-----\nMIIB\n", "line 1 is no public key", "ssh-keygen -i -m PKCS8 -f FILE"),
+        ] {
+            let error = keys_in(content).unwrap_err();
+            assert!(error.starts_with(&format!("FILE: {line}")) && error.contains(command), "{error}");
+        }
+        assert_eq!(keys_in("\n"), Err("FILE: it contains no SSH key".to_owned()));
     }
 
     #[test]

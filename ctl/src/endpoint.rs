@@ -5,13 +5,14 @@
 use crate::{
     exit::Failure,
     options::{Consistency, Global},
-    settings::{ContextName, SavedContext, Settings},
+    settings::{ContextName, SavedContext, Settings, config_dir},
 };
 use std::{
     env,
     path::{Path, PathBuf},
 };
 use waifud_api::client::{Client, Config, Endpoint};
+use waifud_common::text::decode;
 
 /// The endpoints, and the credentials for them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +88,14 @@ impl Target {
         }
     }
 
+    /// The context's CA file, if it is used and `login` wrote it.
+    pub(crate) fn kept_ca_file(&self, settings: &Settings) -> Option<&Path> {
+        let file = self.ca_file.as_deref()?;
+        let place = settings.contexts.get(self.context.as_ref()?)?;
+        let is_kept = place.ca_file.as_deref() == Some(file) && file.parent() == config_dir().as_deref();
+        is_kept.then_some(file)
+    }
+
     /// The client's configuration. Reads the files.
     pub(crate) fn config(&self, global: &Global, environment: &Environment) -> Result<Config, Failure> {
         let mut config = Config::new(self.endpoints.clone());
@@ -98,7 +107,7 @@ impl Target {
             (Some(file), Some(_)) if named => Some(read_text(file)?.trim().to_owned()),
             (_, token) => token.clone(),
         };
-        config.ca_pem = self.ca_file.as_deref().map(read).transpose()?;
+        config.ca_pem = self.ca_file.as_deref().map(read_pem).transpose()?;
         Ok(config)
     }
 
@@ -113,9 +122,18 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(|source| Failure::File { path: path.display().to_string(), source })
 }
 
-/// Reads a text file of the user.
+/// Reads a text file of the user, in the encodings in which editors save it.
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
-    std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.display().to_string(), source })
+    let bytes = read(path)?;
+    let text = decode(&bytes).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
+    Ok(text.into_owned())
+}
+
+/// Reads a file with PEM certificates. The text around the certificates may be in any encoding.
+pub(crate) fn read_pem(path: &Path) -> Result<Vec<u8>, Failure> {
+    let bytes = read(path)?;
+    let text = decode(&bytes).ok().map(|text| text.into_owned().into_bytes());
+    Ok(text.unwrap_or(bytes))
 }
 
 #[cfg(test)]
@@ -137,6 +155,22 @@ mod tests {
         .unwrap();
         let Only { global } = Only::try_parse_from(line.split(' ')).unwrap();
         Target::of(&global, environment, &settings).unwrap()
+    }
+
+    #[test]
+    fn text_files_of_windows_are_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let utf16: Vec<u8> = "\u{feff}token\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [b"\xef\xbb\xbftoken\r\n".to_vec(), utf16] {
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(read_text(file.path()).unwrap(), "token\r\n");
+            assert_eq!(read_pem(file.path()).unwrap(), b"token\r\n");
+        }
+        std::fs::write(file.path(), b"a\nK\xe4se").unwrap();
+        assert!(
+            read_text(file.path()).unwrap_err().to_string().ends_with("line 2 is not UTF-8: save the file as UTF-8")
+        );
+        assert_eq!(read_pem(file.path()).unwrap(), b"a\nK\xe4se");
     }
 
     fn shown(target: &Target) -> String {

@@ -9,6 +9,7 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use std::fmt::Write as _;
+use waifud_common::nearest::nearest;
 
 /// The groups of the main help. A test checks that every command is in exactly one.
 const GROUPS: [(&str, &[&str]); 7] = [
@@ -20,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         ],
     ),
     ("Change a VM", &["edit", "resize", "set", "label", "rename", "protect", "unprotect", "disk", "cd"]),
-    ("Access a VM", &["ssh", "console", "vnc", "logs"]),
+    ("Access a VM", &["ssh", "shell", "exec", "file", "console", "vnc", "logs"]),
     ("Configuration as files", &["apply", "export"]),
     ("Cluster", &["template", "node", "net", "cluster", "token", "panel"]),
     ("Events and diagnosis", &["events", "history", "audit", "doctor"]),
@@ -77,6 +78,31 @@ const ELSEWHERE: [(&str, &str); 5] = [
     ("--user-data", "edit"),
 ];
 
+/// Words that other programs use for our commands. Similar spellings would lead elsewhere.
+const OTHER_WORDS: [(&str, &str); 12] = [
+    ("remove", "delete"),
+    ("destroy", "delete"),
+    ("shutdown", "stop"),
+    ("poweroff", "stop"),
+    ("suspend", "pause"),
+    ("unpause", "resume"),
+    ("info", "show"),
+    ("describe", "show"),
+    ("status", "cluster status"),
+    ("ps", "list"),
+    ("run", "create"),
+    ("images", "template list"),
+];
+
+/// What to use instead of an unknown command; none if clap's suggestion of a similar one is useful.
+fn other_command(unknown: &str, tree: &Command) -> Option<String> {
+    if let Some((_, command)) = OTHER_WORDS.iter().find(|(word, _)| *word == unknown) {
+        return Some(format!("use 'waifuctl {command}'"));
+    }
+    let known = tree.get_subcommands().flat_map(Command::get_name_and_visible_aliases);
+    nearest(unknown, known).is_none().then(|| "'waifuctl help' lists the commands".to_owned())
+}
+
 /// The command that changes the setting of this option; none if several have it, such as `--dry-run`.
 fn changes(tree: &Command, option: &str) -> Option<&'static str> {
     if let Some((_, command)) = ELSEWHERE.into_iter().find(|(known, _)| *known == option) {
@@ -99,12 +125,16 @@ pub(crate) fn advise(error: &mut clap::Error, words: &[String], tree: &Command) 
 }
 
 fn tip(error: &clap::Error, words: &[String], tree: &Command) -> Option<String> {
-    let path = path(words, tree);
-    let path: Vec<_> = path.iter().map(String::as_str).collect();
     let wrong = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
     };
+    let first = words.iter().find(|word| !word.starts_with('-')).map(String::as_str);
+    if error.kind() == ErrorKind::InvalidSubcommand && wrong(ContextKind::InvalidSubcommand) == first {
+        return first.and_then(|unknown| other_command(unknown, tree));
+    }
+    let path = path(words, tree);
+    let path: Vec<_> = path.iter().map(String::as_str).collect();
     match (error.kind(), path.as_slice()) {
         (ErrorKind::MissingRequiredArgument, ["create"]) => {
             Some("'waifuctl template list' lists the templates; choose one with --template".to_owned())
@@ -189,6 +219,10 @@ mod tests {
         for (option, command) in ELSEWHERE {
             assert!(root.find_subcommand(command).is_some(), "{option} {command}");
         }
+        for (word, command) in OTHER_WORDS {
+            let found = command.split(' ').try_fold(&root, |tree, name| tree.find_subcommand(name));
+            assert!(found.is_some() && root.find_subcommand(word).is_none(), "{word} {command}");
+        }
     }
 
     fn message_for(line: &str) -> String {
@@ -209,6 +243,8 @@ mod tests {
             ("waifuctl events web-1", "tip: 'waifuctl history web-1' shows the events of one VM"),
             ("waifuctl context show", "tip: 'waifuctl context list'"),
             ("waifuctl cluster show", "tip: 'waifuctl cluster status'"),
+            ("waifuctl shutdown web-1", "tip: use 'waifuctl stop'"),
+            ("waifuctl frobnicate create", "tip: 'waifuctl help' lists the commands"),
         ] {
             let message = message_for(line);
             assert!(message.contains(wanted) && !message.contains("similar"), "{line}: {message}");

@@ -10,7 +10,7 @@
 //!   options ◄── context ◄── output ◄── views ◄── wait ◄── commands ◄── cli
 //!
 //!   options   exit, guest, options, panel, peer, route, saved_context, settings, terminal, time, typed
-//!   context   confirm, context, documents, edit, endpoint, progress, secret, shell
+//!   context   ca_file, checksum, confirm, context, documents, edit, endpoint, progress, secret, shell
 //!   output    console, output
 //!   views     complete, views, watch
 //!   wait      apply, wait
@@ -19,6 +19,8 @@
 //! ```
 
 mod apply;
+mod ca_file;
+mod checksum;
 mod cli;
 mod commands;
 mod complete;

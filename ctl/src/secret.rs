@@ -3,14 +3,18 @@
 
 use crate::{confirm, context::Ui, exit::Failure, terminal::Echo};
 use std::io::{self, Read as _};
+use waifud_common::text::decode;
 
 /// The maximum length of a secret.
 const MAX: u64 = 64 << 10;
 
 /// Reads all of stdin and trims it.
 pub(crate) fn from_stdin() -> Result<String, Failure> {
-    let mut text = String::new();
-    io::stdin().lock().take(MAX).read_to_string(&mut text).map_err(|source| Failure::Io { what: "stdin", source })?;
+    let fault = |source| Failure::Io { what: "stdin", source };
+    let mut bytes = Vec::new();
+    io::stdin().lock().take(MAX).read_to_end(&mut bytes).map_err(fault)?;
+    // PowerShell puts a byte order mark in front of what it pipes.
+    let text = decode(&bytes).map_err(|error| fault(io::Error::new(io::ErrorKind::InvalidData, error)))?;
     Ok(text.trim().to_owned())
 }
 

@@ -6,9 +6,15 @@
 use crate::{exit::Failure, time::parse_span, typed::Format};
 use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, env, fmt, io, path::PathBuf, str::FromStr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    env, fmt, io,
+    path::{Path, PathBuf},
+    str::FromStr,
+    time::Duration,
+};
 use waifud_api::client::Endpoint;
-use waifud_common::files;
+use waifud_common::{files, text::decode};
 
 /// The directory and the name of the configuration file.
 const DIR: &str = "waifu";
@@ -56,6 +62,8 @@ pub(crate) struct Defaults {
     timeout: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<String>,
+    #[serde(default, rename = "ssh-keys", skip_serializing_if = "Option::is_none")]
+    ssh_keys: Option<String>,
 }
 
 /// A key of `config set`.
@@ -67,11 +75,13 @@ pub(crate) enum Key {
     Timeout,
     /// User for ssh, if neither the VM nor its template determines one
     User,
+    /// File with the OpenSSH public keys for new VMs
+    SshKeys,
 }
 
 impl Key {
     /// All keys, in order.
-    pub(crate) const ALL: [Self; 3] = [Self::Output, Self::Timeout, Self::User];
+    pub(crate) const ALL: [Self; 4] = [Self::Output, Self::Timeout, Self::User, Self::SshKeys];
 
     /// The key as the user types it.
     pub(crate) const fn word(self) -> &'static str {
@@ -79,6 +89,7 @@ impl Key {
             Self::Output => "output",
             Self::Timeout => "timeout",
             Self::User => "user",
+            Self::SshKeys => "ssh-keys",
         }
     }
 
@@ -92,6 +103,9 @@ impl Key {
             Self::Timeout => parse_span(value).map(drop),
             Self::User if crate::guest::is_user(value) => Ok(()),
             Self::User => Err(format!("{value:?} is not a user name")),
+            // It is read from any directory.
+            Self::SshKeys if Path::new(value).is_absolute() => Ok(()),
+            Self::SshKeys => Err(format!("{value:?} is not an absolute path")),
         }
     }
 }
@@ -107,6 +121,7 @@ impl Defaults {
             Key::Output => self.output.as_deref(),
             Key::Timeout => self.timeout.as_deref(),
             Key::User => self.user.as_deref(),
+            Key::SshKeys => self.ssh_keys.as_deref(),
         }
     }
 
@@ -119,6 +134,7 @@ impl Defaults {
             Key::Output => self.output = value,
             Key::Timeout => self.timeout = value,
             Key::User => self.user = value,
+            Key::SshKeys => self.ssh_keys = value,
         }
         Ok(())
     }
@@ -193,8 +209,11 @@ impl Settings {
     /// Reads the file. If there is none, nothing is set.
     pub(crate) fn load() -> Result<Self, Failure> {
         let Some(path) = config_dir().map(|dir| dir.join(FILE)) else { return Ok(Self::default()) };
-        match std::fs::read_to_string(&path) {
-            Ok(text) => Self::read(&text).map_err(|why| Failure::Usage(format!("{}: {why}", path.display()))),
+        match std::fs::read(&path) {
+            Ok(bytes) => {
+                let read = decode(&bytes).map_err(|error| error.to_string()).and_then(|text| Self::read(&text));
+                read.map_err(|why| Failure::Usage(format!("{}: {why}", path.display())))
+            }
             Err(source) if source.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(source) => Err(Failure::File { path: path.display().to_string(), source }),
         }
@@ -281,11 +300,12 @@ mod tests {
               |
             2 | outptu = "wide"
               | ^^^^^^
-            unknown field `outptu`, expected one of `output`, `timeout`, `user`"#]]
+            unknown field `outptu`, expected one of `output`, `timeout`, `user`, `ssh-keys`"#]]
         .assert_eq(&Settings::read("[defaults]\noutptu = \"wide\"\n").unwrap_err());
         for bad in [
             "[defaults]\noutput = \"xml\"",
             "[defaults]\ntimeout = \"soon\"",
+            "[defaults]\nssh-keys = \"id_ed25519.pub\"",
             "[contexts.a]\nhosts = [\"n1\"]",
             "[contexts.\"../a\"]\nhosts = []",
             "current = \"\"",

@@ -1,7 +1,7 @@
 //! Formats and parses times and time spans.
 
 use crate::exit::Failure;
-use jiff::SignedDuration;
+use jiff::{SignedDuration, civil, tz::TimeZone};
 use std::time::Duration;
 use waifud_api::{event::Since, time::Time};
 use waifud_model::time::Timestamp;
@@ -40,13 +40,54 @@ pub(crate) fn parse_span(text: &str) -> Result<Duration, String> {
     Duration::try_from(span).map_err(|_| refuse())
 }
 
+/// A number up to the days of a year is probably meant in days, or in minutes.
+const DAYS: u64 = 366;
+
+/// Parses how long a token is valid. Refuses a small number without a unit, which would mean seconds.
+pub(crate) fn parse_validity(text: &str) -> Result<Duration, String> {
+    match text.parse() {
+        Ok(number @ 1..=DAYS) => Err(format!("{number} without a unit means seconds; write {number}d, or {number}s")),
+        _ => parse_span(text),
+    }
+}
+
+/// The time as clocks here show it: `2026-03-01 12:30:00`. [`moment`] parses it.
+pub(crate) fn clock(at: Time) -> String {
+    clock_in(at, &TimeZone::system())
+}
+
+fn clock_in(Time(Timestamp(at)): Time, zone: &TimeZone) -> String {
+    let at = i64::try_from(at).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    zone.to_datetime(at.unwrap_or(jiff::Timestamp::MAX)).strftime("%Y-%m-%d %H:%M:%S").to_string()
+}
+
+/// Parses a time as clocks here show it, with or without the date: `2026-03-01 12:30`, `12:30`. Without the date, it is
+/// the last time before `now` when they showed it.
+fn parse_clock(text: &str, now: Time, zone: &TimeZone) -> Option<Time> {
+    let at = |local: civil::DateTime| {
+        let at = local.to_zoned(zone.clone()).ok()?.timestamp().as_millisecond();
+        u64::try_from(at).ok().map(|ms| Time(Timestamp(ms)))
+    };
+    if let Ok(local) = text.parse() {
+        return at(local);
+    }
+    let time: civil::Time = text.parse().ok().filter(|_| text.contains(':'))?;
+    let now_here = zone.to_datetime(jiff::Timestamp::from_millisecond(i64::try_from(now.0.0).ok()?).ok()?);
+    let today = now_here.date();
+    at(if time <= now_here.time() { today.to_datetime(time) } else { today.yesterday().ok()?.to_datetime(time) })
+}
+
 /// Parses a time, an event, or a time span before `now`. A number without a unit is an event.
 pub(crate) fn moment(text: &str, now: Time) -> Result<Since, Failure> {
     if let Ok(since) = text.parse() {
         return Ok(since);
     }
+    if let Some(at) = parse_clock(text.trim(), now, &TimeZone::system()) {
+        return Ok(Since::Time(at));
+    }
     let span = parse_span(text).map_err(|_| {
-        Failure::Usage(format!("{text:?} is not a time, time span or event; write 2026-03-01T12:00:00Z, 1h, or 812.0"))
+        let forms = "\"2026-03-01 12:00\", 12:00, 2026-03-01T12:00:00Z, 1h, or 812.0";
+        Failure::Usage(format!("{text:?} is not a time, time span or event; write {forms}"))
     })?;
     let before = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     Ok(Since::Time(Time(Timestamp(now.0.0.saturating_sub(before)))))
@@ -83,5 +124,36 @@ mod tests {
         assert_eq!(moment("812.0", now).unwrap().to_string(), "812.0");
         assert_eq!(moment("2026-03-01T12:00:00Z", now).unwrap().to_string(), "2026-03-01T12:00:00.000Z");
         assert!(moment("yesterday", now).is_err());
+    }
+
+    #[test]
+    fn clock_times_are_local() {
+        let zone = TimeZone::fixed(jiff::tz::offset(2));
+        // 08:53:20 in UTC.
+        let now = Time(Timestamp(1_760_000_000_000));
+        assert_eq!(clock_in(now, &zone), "2025-10-09 10:53:20");
+        for (text, at) in [
+            ("2025-10-09 10:53:20", "2025-10-09T08:53:20.000Z"),
+            ("2026-12-18 15:00", "2026-12-18T13:00:00.000Z"),
+            ("2026-12-18T15:00:00", "2026-12-18T13:00:00.000Z"),
+            ("2026-12-18", "2026-12-17T22:00:00.000Z"),
+            ("10:00", "2025-10-09T08:00:00.000Z"),
+            ("11:00", "2025-10-08T09:00:00.000Z"),
+        ] {
+            assert_eq!(parse_clock(text, now, &zone).map(|at| at.to_string()).as_deref(), Some(at), "{text}");
+        }
+        for other in ["", "1h", "7d", "25:00", "yesterday", "2026-13-01"] {
+            assert_eq!(parse_clock(other, now, &zone), None, "{other}");
+        }
+        let shown = clock(now);
+        assert_eq!(moment(&shown, now).unwrap().to_string(), "2025-10-09T08:53:20.000Z", "{shown}");
+    }
+
+    #[test]
+    fn small_number_is_no_validity() {
+        assert_eq!(parse_validity("30").unwrap_err(), "30 without a unit means seconds; write 30d, or 30s");
+        assert_eq!(parse_validity("3600"), Ok(Duration::from_secs(3600)));
+        assert_eq!(parse_validity("30s"), Ok(Duration::from_secs(30)));
+        assert!(parse_validity("soon").is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Types and parsers for the values of options. The parsers also reject values that are valid but probably a mistake.
 
-use waifud_model::size::{ByteSize, SizeError};
+use waifud_model::size::{ByteSize, TypedSize};
 
 /// The values of `--output`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -19,9 +19,6 @@ pub(crate) enum Format {
     Name,
 }
 
-/// A smaller number without a unit is probably a mistake: the unit is missing.
-const BYTES: ByteSize = ByteSize::mib(1);
-
 /// A positive number.
 pub(crate) fn one_or_more(text: &str) -> Result<u32, String> {
     text.parse().ok().filter(|count| *count > 0).ok_or_else(|| "write a whole number, 1 or more".to_owned())
@@ -29,11 +26,32 @@ pub(crate) fn one_or_more(text: &str) -> Result<u32, String> {
 
 /// The size of memory or of a disk.
 pub(crate) fn size(text: &str) -> Result<ByteSize, String> {
-    let size: ByteSize = text.parse().map_err(|e: SizeError| e.to_string())?;
-    if size > ByteSize::ZERO && size < BYTES && text.bytes().all(|c| c.is_ascii_digit()) {
-        return Err(format!("{text} without a unit means bytes; write {text}G, or {text}M"));
+    text.parse::<TypedSize>().map(|typed| typed.0).map_err(|error| error.to_string())
+}
+
+/// A new size: `20G`; or how much larger than now: `+5G`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SizeChange {
+    To(ByteSize),
+    By(ByteSize),
+}
+
+impl SizeChange {
+    /// The new size of what has the size `now`.
+    pub(crate) fn applied(self, now: ByteSize) -> ByteSize {
+        match self {
+            Self::To(size) => size,
+            Self::By(more) => now + more,
+        }
     }
-    Ok(size)
+}
+
+/// The new size of existing memory or of a disk.
+pub(crate) fn size_change(text: &str) -> Result<SizeChange, String> {
+    match text.strip_prefix('+') {
+        Some(more) => size(more).map(SizeChange::By),
+        None => size(text).map(SizeChange::To),
+    }
 }
 
 #[cfg(test)]
@@ -41,16 +59,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn probable_mistakes_are_rejected() {
+    fn count_is_at_least_one() {
         assert_eq!(one_or_more("4"), Ok(4));
         for none in ["0", "-1", "x", ""] {
             assert!(one_or_more(none).is_err(), "{none:?}");
         }
-        assert_eq!(size("4").unwrap_err(), "4 without a unit means bytes; write 4G, or 4M");
-        assert!(size("4x").unwrap_err().contains("512M"));
-        // Lists in a pipe print bytes, so these are accepted. The cluster checks the minimum size.
-        for (text, bytes) in [("268435456", 256 << 20), ("4K", 4 << 10), ("0", 0), ("1.5G", 3 << 29)] {
-            assert_eq!(size(text).unwrap().as_bytes(), bytes, "{text}");
-        }
+    }
+
+    #[test]
+    fn sizes_can_grow_by_an_amount() {
+        let grown = |text: &str| size_change(text).map(|change| change.applied(ByteSize::gib(10)));
+        assert_eq!(grown("+5G"), Ok(ByteSize::gib(15)));
+        assert_eq!(grown("20G"), Ok(ByteSize::gib(20)));
+        assert!(grown("+5").is_err() && grown("-5G").is_err() && grown("++5G").is_err());
     }
 }

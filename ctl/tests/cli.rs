@@ -386,13 +386,15 @@ async fn template_is_uploaded_from_a_file() {
         assert_eq!((line, body), ("POST /api/v1/templates/tiny/versions", &b"image"[..]));
         ok(json!({
             "template": "tiny", "version": "9".repeat(64), "sha256": "1".repeat(64), "size": 5, "virtual_size": 512,
-            "format": "raw", "url": null, "nodes": ["n1"], "vms": 0, "added_at": "2026-03-01T12:00:00Z"
+            "format": "raw", "url": null, "nodes": ["n1"], "vms": 0, "added_at": "2026-03-01T12:00:00Z",
+            "warnings": ["only n1 has the image so far: no other node is alive"]
         }))
     });
     let path = file.path().to_str().unwrap();
     let ended = fake.run(&["template", "add", "tiny", "--file", path, "-o", "name"]).await;
     assert_eq!((ended.code, ended.out), (0, format!("tiny@{}\n", "9".repeat(64))), "{}", ended.err);
     assert!(ended.err.starts_with("template tiny: version 999999999999, 5 B"), "{}", ended.err);
+    assert!(ended.err.contains("warning: only n1 has the image so far"), "{}", ended.err);
     let absent = fake.run(&["template", "add", "tiny", "--file", "/nonexistent/image"]).await;
     assert_eq!(absent.code, 2, "{}", absent.err);
 }

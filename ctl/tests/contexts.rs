@@ -26,6 +26,15 @@ async fn at_home(home: &Path, args: &[&str]) -> Ended {
     ended(command).await
 }
 
+/// The status of a cluster with so many VMs.
+fn status(vms: u32) -> Reply {
+    ok(json!({
+        "id": "01010101-0101-4101-8101-010101010101", "cidr": "10.77.0.0/16", "answered_by": "n1", "quorum": true,
+        "leader": "n1", "term": 3, "vms": vms, "members": [], "feature_level": 1,
+        "state": { "index": 812, "digest": "9".repeat(64) }, "advice": []
+    }))
+}
+
 /// A node that only answers requests with the token.
 fn node(head: &Parts, _: &[u8]) -> Reply {
     let token = head.headers.get("authorization").map(|value| value.to_str().unwrap().to_owned());
@@ -33,11 +42,7 @@ fn node(head: &Parts, _: &[u8]) -> Reply {
         return problem(&Problem::new(ProblemCode::Unauthenticated, "a token is needed"));
     }
     match head.uri.path() {
-        "/api/v1/cluster" => ok(json!({
-            "id": "01010101-0101-4101-8101-010101010101", "cidr": "10.77.0.0/16", "answered_by": "n1", "quorum": true,
-            "leader": "n1", "term": 3, "vms": 0, "members": [], "feature_level": 1,
-            "state": { "index": 812, "digest": "9".repeat(64) }, "advice": []
-        })),
+        "/api/v1/cluster" => status(0),
         _ => ok(json!([vm("web-1", "running")])),
     }
 }
@@ -78,6 +83,20 @@ async fn login_saves_ca_and_token_as_default_context() {
     assert_eq!(gone.code, 0, "{}", gone.err);
     assert!(!config.join("home.token").exists() && !config.join("home.ca.pem").exists());
     assert!(Path::new(&token).exists(), "the user's own file is kept");
+}
+
+#[tokio::test]
+async fn list_says_what_the_scope_of_the_token_hides() {
+    // The status counts the VMs of the whole cluster.
+    let cluster =
+        https::serve(|head, _| if head.uri.path() == "/api/v1/vms" { ok(json!([])) } else { status(6) }).await;
+    let home = tempfile::tempdir().unwrap();
+    let token = token_file(&home);
+    let line = ["login", &cluster.url, "--name", "home", "--token-file", &token, "--fingerprint", &cluster.fingerprint];
+    assert_eq!(at_home(home.path(), &line).await.code, 0);
+    let list = at_home(home.path(), &["ls"]).await;
+    assert_eq!((list.code, list.out.as_str()), (0, ""));
+    assert_eq!(list.err, "6 VMs not shown: outside the scope of this token\n");
 }
 
 #[tokio::test]

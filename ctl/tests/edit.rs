@@ -95,6 +95,15 @@ async fn edited_text_is_saved() {
 }
 
 #[tokio::test]
+async fn stopped_vm_is_to_be_started() {
+    let (dirs, store) = (Dirs::new(), store());
+    store.kept().is_off = true;
+    let ended = dirs.edit(&store, &["--keep"], &["sed -i s/vim/nano/ \"$1\""], "").await;
+    assert_eq!(ended.code, 0, "{}", ended.out);
+    assert!(ended.out.contains("at the next boot:  waifuctl start web-1\n"), "{}", ended.out);
+}
+
+#[tokio::test]
 async fn unchanged_text_is_not_a_failure() {
     let (dirs, store) = (Dirs::new(), store());
     let ended = dirs.edit(&store, &["--rerun"], &["true"], "").await;

@@ -250,7 +250,7 @@ async fn object_names_are_completed() {
     let (output, _) = completed(&mut asking(&["create", "-t", "tiny", ""])).await;
     assert!(output.contains("--memory"), "nothing else can follow: {output}");
     let (output, _) = completed(&mut asking(&["help", "ex"])).await;
-    assert_eq!(output, "export\nexit-codes");
+    assert_eq!(output, "export\nexec\nexit-codes");
 }
 
 #[tokio::test]
@@ -333,6 +333,9 @@ async fn ssh_gets_user_route_and_host_key() {
     .assert_eq(&off.err);
 }
 
+/// A public key.
+const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIObQF0q3CvKNguaAdeDzcJvwHosivEDPnI2txZSL0nsn me@laptop";
+
 #[tokio::test]
 async fn create_checks_cloud_init_through_a_jump_host() {
     let home = tempfile::tempdir().unwrap();
@@ -361,7 +364,7 @@ async fn create_checks_cloud_init_through_a_jump_host() {
     let script = "#!/bin/sh\necho \"$*\" >> $HOME/calls\n\
                   case \"$*\" in *' -W '*) echo SSH-2.0-fake;; *) status=$(cat $HOME/status);; esac\n\
                   [ \"$status\" != 255 ] || : > $HOME/reported\nexit $status\n";
-    for (name, text) in [("ssh", script), ("me", "private"), ("me.pub", "ssh-ed25519 AAAA me\n"), ("token", "t\n")] {
+    for (name, text) in [("ssh", script), ("me", "private"), ("me.pub", KEY), ("token", "t\n")] {
         std::fs::write(at(name), text).unwrap();
     }
     std::fs::set_permissions(at("ssh"), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();

@@ -75,9 +75,9 @@ async fn private_key_stays_in_the_configuration() {
         PrivateKey = KEY
         Address = 10.77.255.1/32
         MTU = 1420
-        # The nodes resolve NAME.waifu.internal and forward other queries. For this line wg-quick needs
-        # resolvconf; without it, remove the line and use addresses.
-        DNS = 10.77.1.1, waifu.internal
+        # Resolves names of VMs (NAME.waifu.internal) where systemd-resolved runs.
+        # Remove this line for apps on phones and macOS, which refuse it.
+        PostUp = resolvectl domain %i '~waifu.internal' && resolvectl dns %i 10.77.1.1 || true
 
         # n1
         [Peer]
@@ -122,7 +122,7 @@ fn wg_quick_takes(config: &str) {
     let stripped = Command::new("wg-quick").arg("strip").arg(&path).output().unwrap();
     assert!(stripped.status.success(), "{}", String::from_utf8_lossy(&stripped.stderr));
     let stripped = String::from_utf8(stripped.stdout).unwrap();
-    assert!(stripped.contains("AllowedIPs = 10.77.1.0/24") && !stripped.contains("DNS"), "{stripped}");
+    assert!(stripped.contains("AllowedIPs = 10.77.1.0/24") && !stripped.contains("PostUp"), "{stripped}");
 }
 
 #[tokio::test]
@@ -172,6 +172,33 @@ async fn peer_add_prints_qr_code_or_json() {
     let json: Value = serde_json::from_str(&json).unwrap();
     assert_eq!(json["ip"], "10.77.255.1");
     assert!(json["config"].as_str().unwrap().contains("PrivateKey = "));
+}
+
+#[tokio::test]
+async fn peer_configuration_is_updated_in_place() {
+    let private = "AMO7blwQCGpGcNVkoPZeTwc/tavhTzen7uJoZmtaAns=";
+    let public = "Q90puoT1A0zu1Zt3uZtfJMomvil8sHOAxxGau3pgkW8=";
+    let fake = Fake::serve(move |line, _| match line {
+        "GET /api/v1/net" => ok(net()),
+        _ => ok(json!([peer(&json!("laptop"), &json!(public)), peer(&json!("phone"), &json!(KEY))])),
+    });
+    let new = fake.run(&["net", "peer", "config", "laptop"]).await;
+    assert!(new.out.starts_with("[Interface]\n# Put your private key here:\n"), "{} {}", new.out, new.err);
+
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("waifu.conf");
+    let earlier = format!(
+        "\u{feff}[Interface]\r\nPrivateKey = {private}\r\nDNS = 10.77.9.1\r\n\r\n[Peer]\r\nPublicKey = old\r\n"
+    );
+    fs::write(&path, &earlier).unwrap();
+    let update = async |name| fake.run(&["net", "peer", "config", name, "--update", path.to_str().unwrap()]).await;
+    assert_eq!((update("phone").await.code, fs::read_to_string(&path).unwrap()), (1, earlier), "another peer's key");
+    let updated = update("laptop").await;
+    assert_eq!((updated.code, updated.out.as_str()), (0, ""), "{}", updated.err);
+    let config = fs::read_to_string(&path).unwrap();
+    let (_, nodes) = new.out.split_once("MTU = 1420\n").unwrap();
+    assert_eq!(config, format!("[Interface]\nPrivateKey = {private}\n{nodes}"));
+    assert_eq!(fake.run(&["net", "peer", "config", "nobody"]).await.code, 3);
 }
 
 #[tokio::test]

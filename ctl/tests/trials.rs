@@ -70,7 +70,7 @@ async fn template_in_use_lists_its_vms() {
         "DELETE /api/v1/templates/tiny?dry_run=true" => {
             problem(&Problem::new(ProblemCode::InUse, "template tiny is in use by 2 VMs"))
         }
-        "GET /api/v1/vms?filter=template%3Dtiny" => ok(json!([vm("web-1", "running"), vm("web-2", "stopped")])),
+        "GET /api/v1/vms" => ok(json!([vm("web-1", "running"), vm("web-2", "stopped")])),
         _ => refuse(ProblemCode::NoSuchEndpoint),
     });
     let whole = fake.run(&["template", "delete", "tiny", "--dry-run", "--columns", "vms"]).await;
@@ -84,6 +84,30 @@ async fn template_in_use_lists_its_vms() {
     assert_eq!((one.code, one.out.as_str(), one.err.as_str()), (0, "0\n", "would delete version tiny@888888\n"));
     let earnest = fake.run(&["template", "delete", "tiny"]).await;
     assert_eq!((earnest.code, earnest.err), (7, whole.err), "it is refused before the prompt");
+}
+
+#[tokio::test]
+async fn template_in_a_cd_drive_is_to_be_ejected() {
+    let fake = Fake::serve(|line, _| match line {
+        "DELETE /api/v1/templates/iso?dry_run=true" => problem(
+            &Problem::new(ProblemCode::InUse, "template iso is in use by 1 VM")
+                .with_remedy("delete them first: waifuctl list template=iso"),
+        ),
+        "GET /api/v1/vms" => {
+            let mut drive = vm("web-1", "running");
+            drive["cd"] = json!({ "name": "iso", "version": "8".repeat(64) });
+            ok(json!([drive, vm("web-2", "stopped")]))
+        }
+        _ => refuse(ProblemCode::NoSuchEndpoint),
+    });
+    let refused = fake.run(&["template", "delete", "iso"]).await;
+    assert_eq!(refused.code, 7);
+    expect![[r#"
+        iso is in the CD drive of web-1
+        error: template iso is in use by 1 VM [in_use]
+        try: waifuctl cd eject web-1
+    "#]]
+    .assert_eq(&refused.err);
 }
 
 #[tokio::test]

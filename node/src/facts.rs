@@ -3,6 +3,8 @@
 //! In: `/proc`, the data directory's file system, the limits in the configuration. Out: a [`Capacity`] for the replicated state, and the
 //! [`Accel`] for guests' domains. `decide` and the parsers of `/proc` are pure; only [`detect`] examines the machine.
 
+mod platform;
+
 use crate::{
     config::{self, Config, NodeConfig},
     hypervisor::Accel,
@@ -14,7 +16,7 @@ use std::{
 };
 use waifud_model::{
     name::BridgeName,
-    node::{Arch, Capacity},
+    node::{Arch, Capacity, Platform},
     size::ByteSize,
 };
 
@@ -33,6 +35,8 @@ pub struct Facts {
     pub capacity: Capacity,
     /// How guests run.
     pub accel: Accel,
+    /// What guests can be given; none on Arm, where guests always get the host's CPU and QEMU's newest machine type.
+    pub platform: Option<Platform>,
 }
 
 /// Why this machine cannot be a node.
@@ -118,10 +122,16 @@ fn detect_machine(config: &NodeConfig) -> Result<Facts, FactsError> {
     let threads =
         std::thread::available_parallelism().map_err(|source| FactsError::Read { path: cpuinfo.to_owned(), source })?;
     let device = || fs::File::options().read(true).write(true).open("/dev/kvm").is_ok();
-    let kvm = can_kvm(arch, &read(cpuinfo)?, device);
+    let cpus = read(cpuinfo)?;
+    let kvm = can_kvm(arch, &cpus, device);
     let disk = disk_size(config)?;
     let threads = u32::try_from(threads.get()).unwrap_or(u32::MAX);
-    decide(config, arch, threads, memory, disk, kvm)
+    let facts = decide(config, arch, threads, memory, disk, kvm)?;
+    let platform = (arch == Arch::X86_64).then(|| Platform {
+        cpu_model: (facts.accel == Accel::Kvm).then(|| platform::cpu_model(&cpus)),
+        machine: platform::newest_machine(),
+    });
+    Ok(Facts { platform, ..facts })
 }
 
 fn read(path: &Path) -> Result<String, FactsError> {
@@ -177,7 +187,7 @@ fn decide(
         kvm: accel == Accel::Kvm,
         bridges: Vec::new(),
     };
-    Ok(Facts { capacity, accel })
+    Ok(Facts { capacity, accel, platform: None })
 }
 
 #[cfg(test)]

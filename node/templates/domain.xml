@@ -48,6 +48,9 @@
   {%- if let Some(model) = cpu_model %}
   <cpu mode="custom" match="exact">
     <model fallback="forbid">{{ model }}</model>
+    {%- for feature in cpu_features %}
+    <feature policy="{{ feature.policy }}" name="{{ feature.name }}"/>
+    {%- endfor %}
   </cpu>
   {%- else if let Some(mode) = cpu_mode %}
   <cpu mode="{{ mode }}"/>

@@ -351,6 +351,7 @@ fn iso(name: &str) -> Vec<u8> {
         node: "n1".parse().unwrap(),
         template: "tiny".parse().unwrap(),
         created_at: Timestamp(0),
+        labels: waifud_model::labels::Labels::default(),
     }))
 }
 

@@ -1,17 +1,51 @@
 #!/usr/bin/env bash
-# contract.sh: checks waifud's assumptions about libvirt against a real libvirtd with QEMU, on a host of the lab.
+# contract.sh: checks what waifud and other programs assume about each other.
 #
-# It runs the ignored tests of waifud-node, which stop libvirtd and define domains that would disturb other tests. The test
-# programs are built on this machine and run on the lab's host, one test at a time.
+# The tools of others must understand waifud's OpenAPI document and its alert rules. And waifud's assumptions about libvirt are
+# checked against a real libvirtd with QEMU, on a host of the lab: these are ignored tests of waifud-node, which stop libvirtd
+# and define domains that would disturb other tests. The test programs are built on this machine and run on the lab's host, one
+# test at a time.
 set -euo pipefail
+
+# The validator for OpenAPI documents, and the generator for clients in Python.
+validator=0.9.0
+generator=0.29.1
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 cd "$here/../.."
+tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/tools
 
 lab=contract
 as_root=
 [ "$EUID" = 0 ] || as_root="sudo --preserve-env env PATH=$PATH"
 hosts() { $as_root "$here/hosts.sh" "$1" --name "$lab" "${@:2}"; }
+
+# Validates the OpenAPI document, generates a client from it, and uses the client.
+openapi() {
+	local dir=$tools/openapi-$validator-$generator
+	if [ ! -x "$dir/bin/openapi-python-client" ]; then
+		# A virtual environment cannot be moved, so an incomplete one is deleted and created again in place.
+		rm -rf "$dir"
+		python3 -m venv "$dir"
+		"$dir/bin/pip" install --quiet --disable-pip-version-check "openapi-spec-validator==$validator" \
+			"openapi-python-client==$generator" || { rm -rf "$dir" && exit 1; }
+	fi
+	# test.sh may have set a runner with another PATH, for tests that need root.
+	env -u CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER PATH="$dir/bin:$PATH" \
+		cargo test --workspace --locked --test api generated_client_works -- --ignored
+}
+
+# Checks the alert rules with promtool. Debian's package also has a server that would start, so only promtool is unpacked.
+alerts() {
+	if ! command -v promtool > /dev/null && [ ! -x "$tools/usr/bin/promtool" ]; then
+		mkdir -p "$tools"
+		(cd "$tools" && apt-get -qq download prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb |
+			tar --extract ./usr/bin/promtool && rm prometheus_*.deb) ||
+			{ echo "contract: promtool cannot be installed, so the alert rules are not checked" >&2 && return 0; }
+	fi
+	(cd node/package/monitoring && PATH=$PATH:$tools/usr/bin &&
+		promtool check rules alerts.yml && promtool test rules alerts.test.yml)
+}
 
 # Runs ignored tests on the host. It builds the whole workspace, because cargo would recompile it with other features for
 # one crate.
@@ -19,6 +53,9 @@ held() {
 	CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="$as_root $here/hosts.sh exec --name $lab n1" \
 		cargo test --workspace --locked "$@" -- --ignored --test-threads=1
 }
+
+openapi
+alerts
 
 trap 'hosts down' EXIT
 hosts up 1

@@ -20,7 +20,7 @@ panel=(nodejs npm)
 test=(chromium mmdebstrap e2fsprogs ovmf python3-venv redis-server shellcheck wireguard-go wireguard-tools openssh-client openssl ldnsutils tmux zstd)
 # For testing the Debian packages in containers. From the same suite as `virtual`, because a newer libvirt also installs its
 # suite's version of systemd.
-containers=(systemd-container)
+containers=(systemd-container gpg gpg-agent)
 # The programs that waifud is compared with.
 bench=(etcd-server iperf3 nginx-light redis-server wireguard-go wireguard-tools)
 # Downloaded when the guest image is built, so apt must have a source for it.

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# package-test.sh [--arch amd64|arm64] [DEBS]: installs the Debian packages on a clean Debian 12 and tests them. Root. DEBS is a
-# directory with the two packages; the default is packages of the programs that the tests run.
+# package-test.sh [--arch amd64|arm64] [DEBS]: installs the Debian packages on a clean Debian 12 from a repository as
+# package-repository.sh makes it, and tests them. Root. DEBS is a directory with the two packages; the default is packages of the
+# programs that the tests run.
 #
 # mmdebstrap creates the Debian in a directory, and systemd-nspawn starts it as a container with its own systemd, so that
 # units, libvirt and the host's shutdown are real. Its only network is the loopback interface. The tests that run inside are in
@@ -27,8 +28,8 @@ own=$(dpkg --print-architecture)
 arch=$own
 [ "${1:-}" != --arch ] || { arch=${2:-} && shift 2; }
 [ "$arch" = "$own" ] || [ "$arch" = arm64 ] || die "--arch arm64, or none for this machine's own"
-tools=(mmdebstrap systemd-nspawn)
-[ "$arch" = "$own" ] || tools=(mmdebstrap qemu-aarch64-static qemu-system-aarch64 mke2fs debugfs cpio)
+tools=(mmdebstrap systemd-nspawn gpg)
+[ "$arch" = "$own" ] || tools=(mmdebstrap gpg qemu-aarch64-static qemu-system-aarch64 mke2fs debugfs cpio)
 for tool in "${tools[@]}"; do
 	command -v "$tool" > /dev/null ||
 		die "$tool is missing; run tests/lab/install.sh --for test$([ "$arch" = "$own" ] || echo ", and apt-get install qemu-user-static qemu-system-arm")"
@@ -52,7 +53,9 @@ if [ -n "${1:-}" ]; then
 else
 	"$here/package.sh" --dev --arch "$arch" "$work/debs" > /dev/null
 fi
-debs=("$work"/debs/*.deb)
+# The machine has the repository in /srv/waifud.
+"$here/package-repository.sh" --key "$work/key" --url file:/srv/waifud "$work/waifud" "$work"/debs/*.deb > "$work/log" 2>&1 ||
+	{ cat "$work/log" >&2 && die "the repository could not be created"; }
 
 unregister() { echo -1 > $handlers/qemu-aarch64; }
 # Registers QEMU for the other architecture's programs until this script ends, unless it is registered already.
@@ -77,15 +80,19 @@ else
 fi
 
 # The machine id is created here, because systemd would otherwise treat the boot as the first one and enable all units. This
-# machine's apt installs our packages, because an emulated apt takes minutes.
+# machine's apt installs our packages, because an emulated apt takes minutes. It finds the repository at another path than the
+# machine does, and may have to be root to reach that path.
 apt-config dump | grep -E '^Acquire::(https?|Retries|AllowInsecure)' > "$work/apt.conf" || true
 "$here/debian-sources.sh" > "$work/sources.list"
 mmdebstrap --quiet --variant=apt --skip=check/empty "${made[@]}" --include="$(IFS=, && echo "${base[*]}")" \
 	--aptopt="$work/apt.conf" --aptopt='APT::Install-Recommends "false"' --dpkgopt=force-unsafe-io \
-	--customize-hook="copy-in ${debs[*]} /root" \
+	--customize-hook="copy-in $work/waifud /srv" \
+	--customize-hook='sed "s,file:,&$1," "$1/srv/waifud/waifud.sources" > "$1/etc/apt/sources.list.d/waifud.sources"' \
 	--customize-hook='chroot "$1" systemd-machine-id-setup' \
 	--customize-hook='printf "#!/bin/sh\nexit 101\n" > "$1/usr/sbin/policy-rc.d" && chmod 755 "$1/usr/sbin/policy-rc.d"' \
-	--customize-hook='APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install --yes -oDPkg::Chroot-Directory="$1" "$1"/root/*.deb > "$1/root/installed" 2>&1' \
+	--customize-hook='APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get update -oAPT::Sandbox::User=root -oDir::Etc::SourceList="$1/etc/apt/sources.list.d/waifud.sources" -oDir::Etc::SourceParts=/dev/null -oAPT::Get::List-Cleanup=false' \
+	--customize-hook='APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install --yes -oAPT::Sandbox::User=root -oDPkg::Chroot-Directory="$1" waifud waifuctl > "$1/root/installed" 2>&1' \
+	--customize-hook='cp "$1/srv/waifud/waifud.sources" "$1/etc/apt/sources.list.d/"' \
 	--customize-hook='rm "$1/usr/sbin/policy-rc.d"' \
 	"$release" "$machine" "$work/sources.list" > "$work/log" 2>&1 ||
 	{ tail -n 40 "$work/log" "$machine/root/installed" >&2 && die "the packages cannot be installed"; }

@@ -1,11 +1,14 @@
 #!/usr/bin/env bash
-# package.sh [--dev|--check] [--arch amd64|arm64] [OUT]: builds the Debian packages waifud and waifuctl and a static waifuctl
-# into OUT (default target/package). Prints the paths of the results.
+# package.sh [--dev|--check] [--arch amd64|arm64] [--repository DIR [--key FILE] [--url URL]] [OUT]: builds the Debian packages
+# waifud and waifuctl and a static waifuctl into OUT (default target/package). Prints the paths of the results.
 #
 #   --dev    packages the unoptimised programs that the tests run, to test the packages themselves; for another architecture,
 #            builds them first
 #   --check  only checks that the programs compile
 #   --arch   builds for another architecture with Debian's cross compiler and libraries
+#   --repository
+#            also adds the packages to a signed apt repository in DIR, which any web server can serve. --url is its address
+#            there, --key the file with the key that signs it; package-repository.sh describes both
 #
 # Build releases on the oldest supported Debian, because the programs need at least the C library that they were built with.
 set -euo pipefail
@@ -18,16 +21,19 @@ declare -A triple=([amd64]=x86_64-unknown-linux-gnu [arm64]=aarch64-unknown-linu
 
 die() { echo "package: $*" >&2 && exit 1; }
 
-dev='' check='' arch=$(dpkg --print-architecture) own=$(dpkg --print-architecture)
+dev='' check='' repository='' signing=() debs=() arch=$(dpkg --print-architecture) own=$(dpkg --print-architecture)
 while [[ ${1:-} == --* ]]; do
 	case "$1" in
 	--dev) dev=dev && shift ;;
 	--check) check=1 && shift ;;
 	--arch) arch=${2:-} && shift 2 ;;
+	--repository) repository=${2:?} && shift 2 ;;
+	--key | --url) signing+=("$1" "${2:?}") && shift 2 ;;
 	*) sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
 	esac
 done
 [ -n "${triple[$arch]:-}" ] || die "--arch amd64 or arm64"
+[ -n "$repository" ] || [ ${#signing[@]} = 0 ] || die "--key and --url belong to --repository DIR"
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
 out=$(realpath -m "${1:-$target/package}")
 stage=$target/package-stage/$arch
@@ -120,6 +126,7 @@ deb() { # DIRECTORY
 	[ "$arch" = amd64 ] || options+=(--variant "$arch")
 	made=$(cd "$root/$1" && CARGO_TARGET_DIR=$stage "$cargo_deb" deb "${options[@]}")
 	[ "$arch" = amd64 ] || holds "$laid/$(dpkg-deb --field "$made" Package)" "$(dpkg-deb --field "$made" Depends)"
+	debs+=("$made")
 	echo "$made"
 }
 
@@ -165,3 +172,4 @@ lay_out
 deb node
 deb ctl
 [ -n "$dev" ] || static
+[ -z "$repository" ] || "$here/package-repository.sh" "${signing[@]}" "$repository" "${debs[@]}"

@@ -2,7 +2,7 @@
 # test.sh [ARGS]: installs the tests' dependencies, builds, and runs all tests. ARGS are passed to cargo test.
 #
 # Tests with real daemons create hosts from namespaces, which needs root. For other users, cargo runs without sudo and only
-# the test programs run with it. contract.sh runs last, unless ARGS select tests.
+# the test programs run with it. contract.sh runs at the same time, unless ARGS select tests.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -18,6 +18,18 @@ fi
 # More threads than CPUs, because most tests wait for guests and hosts.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
 status=0
+contract=
+if [ $# = 0 ]; then
+	# contract.sh mostly waits for guests, so it runs beside the other tests. Its output follows theirs.
+	cargo test --workspace --locked --no-run --quiet
+	output=$(mktemp)
+	tests/lab/contract.sh > "$output" 2>&1 &
+	contract=$!
+fi
 cargo test --workspace --locked --no-fail-fast "$@" || status=$?
-[ $# != 0 ] || tests/lab/contract.sh || status=$?
+if [ -n "$contract" ]; then
+	wait "$contract" || status=$?
+	cat "$output"
+	rm "$output"
+fi
 exit "$status"

@@ -5,10 +5,13 @@
 
 use crate::{
     caller::Caller,
-    console::Consoles,
+    console::{Consoles, GuestAgents},
     digest::DigestCache,
     metrics::Metrics,
-    ports::{Clock, Disks, Doctor, ForwardError, Forwarder, Images, JoinTokens, Observed, Observer, Random, Tasks},
+    ports::{
+        CaGenerator, Clock, Disks, Doctor, ForwardError, Forwarder, Images, JoinTokens, Observed, Observer, Random,
+        Tasks,
+    },
     rates::Rates,
     request_id,
 };
@@ -41,10 +44,14 @@ pub struct App {
     pub tasks: Arc<dyn Tasks>,
     /// The consoles of this node's guests.
     pub consoles: Arc<dyn Consoles>,
+    /// The agents in this node's guests.
+    pub agents: Arc<dyn GuestAgents>,
     /// This node's self-check.
     pub doctor: Arc<dyn Doctor>,
     /// The encoder of join tokens.
     pub join_tokens: Arc<dyn JoinTokens>,
+    /// The generator of new CAs.
+    pub ca_generator: Arc<dyn CaGenerator>,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
     /// The source of randomness.

@@ -2,7 +2,8 @@
 //!
 //! Other nodes are asked through the [`Forwarder`](crate::ports::Forwarder) and have one second to answer. Each sample
 //! gets the label `node`, metric families are merged as OpenMetrics requires, and `waifud_up` says which members
-//! answered. A node that is silent or has another version does not affect the metrics of the others.
+//! answered. What describes the whole cluster is reported once. A node that is silent or has another version does not
+//! affect the metrics of the others.
 
 use crate::{app::App, caller::Caller, ports::ForwardError};
 use axum::body::{Body, to_bytes};
@@ -27,6 +28,10 @@ const LABEL: &str = "node";
 
 /// The new name of a sample's own label `node`. Prometheus uses the same name.
 const THEIR_LABEL: &str = "exported_node";
+
+/// How the names of families begin that describe the whole cluster. Every node reports the same, so they are taken
+/// only from the node that answers: sums would otherwise be multiples of the truth.
+const CLUSTER: &str = "waifud_cluster_";
 
 /// Why a node's metrics are missing.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +70,7 @@ pub(crate) async fn gather(app: &App, caller: &Caller, members: &[(NodeId, NodeN
     let mut texts: Vec<(&NodeName, Option<String>)> = vec![(&app.name, Some(own))];
     texts.extend(others);
     texts.sort_by_key(|(name, _)| *name);
-    merge(&texts)
+    merge(&texts, &app.name)
 }
 
 async fn ask(app: &App, caller: &Caller, node: NodeId) -> Result<String, GatherError> {
@@ -86,9 +91,9 @@ struct Family {
     samples: String,
 }
 
-/// Merges the texts of all nodes. A node without a text is reported as down.
-fn merge(texts: &[(&NodeName, Option<String>)]) -> String {
-    let mut out = "# HELP waifud_up 1 if the node told its numbers in time.\n# TYPE waifud_up gauge\n".to_owned();
+/// Merges the texts of all nodes, of which `own` is this one. A node without a text is reported as down.
+fn merge(texts: &[(&NodeName, Option<String>)], own: &NodeName) -> String {
+    let mut out = "# HELP waifud_up 1 if the node sent its metrics in time.\n# TYPE waifud_up gauge\n".to_owned();
     for (node, text) in texts {
         // Writing to a string does not fail.
         let _ = writeln!(out, "waifud_up{{{LABEL}=\"{node}\"}} {}", u8::from(text.is_some()));
@@ -102,7 +107,11 @@ fn merge(texts: &[(&NodeName, Option<String>)]) -> String {
         let mut current = None;
         for line in text.lines().take_while(|line| *line != EOF) {
             if let Some(about) = line.strip_prefix("# ") {
+                current = None;
                 let Some(name) = about.split(' ').nth(1) else { continue };
+                if *node != own && name.starts_with(CLUSTER) {
+                    continue;
+                }
                 let place = *places.entry(name).or_insert(families.len());
                 if place == families.len() {
                     families.push(Family::default());
@@ -187,11 +196,14 @@ mod tests {
     #[test]
     fn families_are_merged() {
         let (one, two, three) = ("n1".parse().unwrap(), "n2".parse().unwrap(), "n3".parse().unwrap());
+        let about_all = "# HELP waifud_cluster_vms V.\n# TYPE waifud_cluster_vms gauge\nwaifud_cluster_vms 9\n";
         let first = "# HELP a A.\n# TYPE a counter\na_total 1\n# HELP b B.\n# TYPE b gauge\nb 2\n# EOF\n";
         let second = "# HELP c C.\n# TYPE c gauge\nc 3\n# HELP a Other.\n# TYPE a counter\na_total 4\n# EOF\n";
-        let result = merge(&[(&one, Some(first.to_owned())), (&two, Some(second.to_owned())), (&three, None)]);
+        let texts = [first, second].map(|text| Some(format!("{about_all}{text}")));
+        let [first, second] = texts;
+        let result = merge(&[(&one, first), (&two, second), (&three, None)], &two);
         expect_test::expect![[r#"
-            # HELP waifud_up 1 if the node told its numbers in time.
+            # HELP waifud_up 1 if the node sent its metrics in time.
             # TYPE waifud_up gauge
             waifud_up{node="n1"} 1
             waifud_up{node="n2"} 1
@@ -203,6 +215,9 @@ mod tests {
             # HELP b B.
             # TYPE b gauge
             b{node="n1"} 2
+            # HELP waifud_cluster_vms V.
+            # TYPE waifud_cluster_vms gauge
+            waifud_cluster_vms{node="n2"} 9
             # HELP c C.
             # TYPE c gauge
             c{node="n2"} 3

@@ -2,59 +2,120 @@
 //! again.
 //!
 //! ```text
-//!   one VM, cloud-init          "3"        its generation; compared by the state machine
-//!   one node, template, peer    "r5f…"     the digest of its desired state; compared before the command is proposed
-//!   everything else             W/"5f…"    the digest of the answer; only for `If-None-Match`
+//!   one VM                      "3-5f…"      its generation, and the digest of the answer
+//!   one node, template, peer    "r5f…-81…"   the digest of its desired state, and that of the answer
+//!   cloud-init, and changes     "3", "r5f…"  only the first part
+//!   everything else             W/"5f…"      the digest of the answer
 //! ```
 //!
-//! Observations never change the `ETag` of a single object. So a 304 means that its desired state is unchanged, and
-//! says nothing about its observed state. Caches must not store such answers, because they would revalidate them by
-//! the `ETag` alone.
+//! `If-None-Match` compares the whole tag, so a client that polls an object also sees its observed state change.
+//! `If-Match` compares only the first part. Otherwise every observation between reading and writing would refuse a
+//! change.
 
-use crate::problem::Failure;
+use crate::{app::App, problem::Failure};
 use axum::{
     body::{Body, to_bytes},
-    extract::{FromRequestParts, Request},
+    extract::{FromRequestParts, Path as AxumPath, Request},
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header, request::Parts};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
 use serde::Serialize;
 use std::{fmt, time::Duration};
 use waifud_consensus::Handle;
-use waifud_model::{digest::Blake3, ids::Generation};
+use waifud_model::{digest::Blake3, ids::Generation, name::VmName};
 
 /// How long a change waits until the replica has applied all acknowledged writes.
 const CATCH_UP: Duration = Duration::from_secs(1);
+
+/// The tags of a header. `None` if the header is absent or `*`.
+///
+/// `W/` is ignored, also in `If-Match`, for which RFC 9110 demands a strong comparison. That is for changes of bytes,
+/// and here the state of an object is compared. A proxy that compresses answers makes their tags weak, and clients
+/// behind it must still be able to make conditional changes.
+fn tags(headers: &HeaderMap, name: HeaderName) -> Result<Option<Vec<String>>, Malformed> {
+    let lines = headers.get_all(name).into_iter().map(|line| line.to_str().map_err(|_| Malformed));
+    let lines = lines.collect::<Result<Vec<_>, _>>()?;
+    match lines.join(",").trim() {
+        "*" => Ok(None),
+        _ if lines.is_empty() => Ok(None),
+        list => parse(list).map(Some).ok_or(Malformed),
+    }
+}
+
+/// The header is no list of entity tags.
+#[derive(Debug)]
+struct Malformed;
+
+/// The texts in a list of entity tags (RFC 9110, 5.6.1 and 8.8.3).
+fn parse(list: &str) -> Option<Vec<String>> {
+    let mut tags = Vec::new();
+    let mut rest = list.trim_start_matches([',', ' ', '\t']);
+    while !rest.is_empty() {
+        let quoted = rest.strip_prefix("W/").unwrap_or(rest).strip_prefix('"')?;
+        let (tag, after) = quoted.split_once('"')?;
+        tags.push(tag.to_owned());
+        let after = after.trim_start();
+        if !after.is_empty() && !after.starts_with(',') {
+            return None;
+        }
+        rest = after.trim_start_matches([',', ' ', '\t']);
+    }
+    Some(tags).filter(|tags| !tags.is_empty())
+}
+
+fn if_match(headers: &HeaderMap) -> Result<Option<Vec<String>>, Failure> {
+    tags(headers, header::IF_MATCH).map_err(|Malformed| Failure::Header {
+        name: "If-Match",
+        why: "it must be ETags as answers contain them, with their quotes, or *".to_owned(),
+    })
+}
+
+/// The part of a tag that represents the desired state.
+fn desired(tag: &str) -> &str {
+    tag.split_once('-').map_or(tag, |(desired, _)| desired)
+}
 
 /// The generation in `If-Match`. `None` if the header is absent or `*`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IfMatch(pub(crate) Option<Generation>);
 
-impl<S: Sync> FromRequestParts<S> for IfMatch {
+impl IfMatch {
+    /// Stands for tags that are of no generation. No object ever reaches it.
+    pub(crate) const FOREIGN: Generation = Generation(u64::MAX);
+}
+
+impl FromRequestParts<App> for IfMatch {
     type Rejection = Failure;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        parse(parts.headers.get(header::IF_MATCH)).map(Self)
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Failure> {
+        let Some(tags) = if_match(&parts.headers)? else { return Ok(Self(None)) };
+        let mut generations: Vec<_> = tags.iter().filter_map(|tag| desired(tag).parse().ok()).map(Generation).collect();
+        generations.sort_unstable();
+        if generations.len() > 1
+            && let Some(now) = current(parts, app).await?
+            && generations.contains(&now)
+        {
+            return Ok(Self(Some(now)));
+        }
+        Ok(Self(Some(generations.pop().unwrap_or(Self::FOREIGN))))
     }
 }
 
-fn parse(value: Option<&HeaderValue>) -> Result<Option<Generation>, Failure> {
-    let Some(value) = value else { return Ok(None) };
-    let refuse = || Failure::Header {
-        name: "If-Match",
-        why: "it must be one ETag as the GET gave it, for example \"3\", or *".to_owned(),
-    };
-    let Some(digits) = one(value).ok_or_else(refuse)? else { return Ok(None) };
-    digits.parse().map(|n| Some(Generation(n))).map_err(|_| refuse())
-}
-
-/// The text of a single strong tag. The inner `None` stands for `*`.
-fn one(value: &HeaderValue) -> Option<Option<&str>> {
-    match value.to_str().ok()?.trim() {
-        "*" => Some(None),
-        text => text.strip_prefix('"')?.strip_suffix('"').filter(|tag| !tag.contains('"')).map(Some),
+/// The generation of the request's VM, or else of the cluster's cloud-init defaults. The state machine compares only
+/// one generation, so this chooses among several.
+async fn current(parts: &mut Parts, app: &App) -> Result<Option<Generation>, Failure> {
+    // Without a quorum, a VM's power can still be changed.
+    if let Err(error) = app.consensus.linearize(CATCH_UP).await {
+        tracing::debug!(%error, "a generation is chosen by what this node knows");
     }
+    let name = AxumPath::<String>::from_request_parts(parts, app).await;
+    let vm = name.ok().and_then(|AxumPath(name)| VmName::new(name).ok());
+    let read = app.consensus.read(move |view| match &vm {
+        Some(name) => Ok(view.vm_by_name(name)?.map(|vm| vm.generation)),
+        None => Ok(Some(view.cloud_defaults()?.generation)),
+    });
+    Ok(read.await?)
 }
 
 /// A short digest of the desired state of an object that has no generation.
@@ -80,20 +141,16 @@ fn short(bytes: &[u8]) -> String {
     Blake3::of(bytes).to_string().chars().take(16).collect()
 }
 
-/// The revision in `If-Match`, for objects without generations. `None` if the header is absent or `*`.
+/// The revisions in `If-Match`, for objects without generations. `None` if the header is absent or `*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct IfRevision(Option<Revision>);
+pub(crate) struct IfRevision(Option<Vec<Revision>>);
 
 impl<S: Sync> FromRequestParts<S> for IfRevision {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        let Some(value) = parts.headers.get(header::IF_MATCH) else { return Ok(Self(None)) };
-        let refuse = || Failure::Header {
-            name: "If-Match",
-            why: "it must be one ETag as the GET gave it, with its quotes, or *".to_owned(),
-        };
-        one(value).map(|tag| Self(tag.map(|tag| Revision(tag.to_owned())))).ok_or_else(refuse)
+        let tags = if_match(&parts.headers)?;
+        Ok(Self(tags.map(|tags| tags.iter().map(|tag| Revision(desired(tag).to_owned())).collect())))
     }
 }
 
@@ -109,15 +166,16 @@ impl IfRevision {
     /// Refuses the request if the object has changed since the client read it.
     pub(crate) fn check(&self, now: &Revision) -> Result<(), Failure> {
         match &self.0 {
-            Some(seen) if seen != now => {
-                Err(Failure::Changed { seen: seen.0.chars().take(80).collect(), now: now.clone() })
+            Some(seen) if !seen.contains(now) => {
+                let seen: Vec<&str> = seen.iter().map(|revision| revision.0.as_str()).collect();
+                Err(Failure::Changed { seen: seen.join(", ").chars().take(80).collect(), now: now.clone() })
             }
             _ => Ok(()),
         }
     }
 }
 
-/// Adds the `ETag` of a generation or a revision to an answer.
+/// Adds the `ETag` of a generation or a revision to an answer that shows no observations, or to that of a change.
 pub(crate) fn tag(headers: &mut HeaderMap, of: impl fmt::Display) {
     put(headers, format!("\"{of}\""));
 }
@@ -125,6 +183,15 @@ pub(crate) fn tag(headers: &mut HeaderMap, of: impl fmt::Display) {
 /// Adds the `ETag` of a whole answer. For callers that compute the tag once for many answers.
 pub(crate) fn tag_whole(headers: &mut HeaderMap, of: &Whole) {
     put(headers, of.0.clone());
+}
+
+/// The generation or revision of the object in an answer. [`layer`] completes it to an `ETag`.
+#[derive(Debug, Clone)]
+struct Shown(String);
+
+/// Makes [`layer`] add an `ETag` that covers the object's desired state and everything else in the answer.
+pub(crate) fn tag_shown(extensions: &mut Extensions, of: impl fmt::Display) {
+    extensions.insert(Shown(of.to_string()));
 }
 
 /// The digest of an answer.
@@ -143,32 +210,31 @@ fn put(headers: &mut HeaderMap, tag: String) {
     }
 }
 
-/// The layer around JSON routes. It adds an `ETag` to every answer to a GET, and answers 304 if the client already has
-/// it.
+/// The layer around JSON routes. It adds an `ETag` to every answer to a read, and answers 304 if the client already
+/// has it.
 pub(crate) async fn layer(request: Request, next: Next) -> Response {
-    let known = request.headers().get(header::IF_NONE_MATCH).cloned();
-    let get = request.method() == Method::GET;
+    let known = known(request.headers());
+    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
     let response = next.run(request).await;
     let json = |kind: &HeaderValue| kind.to_str().is_ok_and(|kind| kind.ends_with("json"));
-    if !get || response.status() != StatusCode::OK || !response.headers().get(header::CONTENT_TYPE).is_some_and(json) {
+    if !reads || response.status() != StatusCode::OK || !response.headers().get(header::CONTENT_TYPE).is_some_and(json)
+    {
         return response;
     }
     let (mut parts, mut body) = response.into_parts();
-    let kept = match parts.headers.get(header::ETAG) {
-        Some(tag) if !is_weak(tag) => "no-store",
-        Some(_) => "private, no-cache",
-        None => {
-            // These answers are already in memory, so they need no size limit.
-            let Ok(bytes) = to_bytes(body, usize::MAX).await else {
-                return Failure::Internal("an answer is incomplete").into_response();
-            };
-            tag_whole(&mut parts.headers, &Whole::of(&bytes));
-            body = Body::from(bytes);
-            "private, no-cache"
+    if !parts.headers.contains_key(header::ETAG) {
+        // These answers are already in memory, so they need no size limit.
+        let Ok(bytes) = to_bytes(body, usize::MAX).await else {
+            return Failure::Internal("an answer is incomplete").into_response();
+        };
+        match parts.extensions.remove::<Shown>() {
+            Some(Shown(desired)) => put(&mut parts.headers, format!("\"{desired}-{}\"", short(&bytes))),
+            None => tag_whole(&mut parts.headers, &Whole::of(&bytes)),
         }
-    };
-    parts.headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static(kept));
-    if known.zip(parts.headers.get(header::ETAG)).is_some_and(|(known, tag)| has(&known, tag)) {
+        body = Body::from(bytes);
+    }
+    parts.headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("private, no-cache"));
+    if parts.headers.get(header::ETAG).is_some_and(|tag| known.covers(tag)) {
         parts.status = StatusCode::NOT_MODIFIED;
         parts.headers.remove(header::CONTENT_TYPE);
         parts.headers.remove(header::CONTENT_LENGTH);
@@ -177,36 +243,67 @@ pub(crate) async fn layer(request: Request, next: Next) -> Response {
     Response::from_parts(parts, body)
 }
 
-fn is_weak(tag: &HeaderValue) -> bool {
-    tag.as_bytes().starts_with(b"W/")
+/// The answers that a client already has, from `If-None-Match`.
+#[derive(Debug, PartialEq)]
+enum Known {
+    Any,
+    Listed(Vec<String>),
 }
 
-/// True if `If-None-Match` contains the tag. This header uses weak comparison (RFC 9110, 13.1.2).
-fn has(known: &HeaderValue, tag: &HeaderValue) -> bool {
-    let strong = |tag: &str| tag.trim().trim_start_matches("W/").to_owned();
-    let (Ok(known), Ok(tag)) = (known.to_str(), tag.to_str()) else { return false };
-    known.split(',').any(|one| one.trim() == "*" || strong(one) == strong(tag))
+fn known(headers: &HeaderMap) -> Known {
+    match tags(headers, header::IF_NONE_MATCH) {
+        Ok(None) if headers.contains_key(header::IF_NONE_MATCH) => Known::Any,
+        Ok(tags) => Known::Listed(tags.unwrap_or_default()),
+        // The client gets the whole answer, as without the header.
+        Err(Malformed) => Known::Listed(Vec::new()),
+    }
+}
+
+impl Known {
+    /// True if the client has the answer with this tag. Weak and strong tags are equal here (RFC 9110, 13.1.2).
+    fn covers(&self, tag: &HeaderValue) -> bool {
+        let tag = tag.to_str().ok().and_then(parse);
+        match self {
+            Self::Any => true,
+            Self::Listed(known) => tag.is_some_and(|tag| tag.iter().any(|tag| known.contains(tag))),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn headers(name: HeaderName, text: &'static str) -> HeaderMap {
+        HeaderMap::from_iter([(name, HeaderValue::from_static(text))])
+    }
+
     #[test]
-    fn etag_conditions_are_parsed() {
-        let read = |text: &'static str| parse(Some(&HeaderValue::from_static(text)));
-        assert_eq!(read("\"3\"").unwrap(), Some(Generation(3)));
-        assert_eq!(read("*").unwrap(), None);
-        assert_eq!(parse(None).unwrap(), None);
-        for bad in ["3", "W/\"3\"", "\"3\", \"4\"", "\"x\"", ""] {
-            assert!(read(bad).is_err(), "{bad}");
+    fn lists_and_weak_tags_are_parsed() {
+        for (text, tags) in
+            [(r#""3""#, vec!["3"]), (r#"W/"3-5f""#, vec!["3-5f"]), (r#""a,b" , W/"c",,"" "#, vec!["a,b", "c", ""])]
+        {
+            assert_eq!(if_match(&headers(header::IF_MATCH, text)).unwrap().unwrap(), tags, "{text}");
         }
-        let known = |text: &'static str, tag| has(&HeaderValue::from_static(text), &HeaderValue::from_static(tag));
+        for all in [headers(header::IF_MATCH, " * "), HeaderMap::new()] {
+            assert_eq!(if_match(&all).unwrap(), None);
+        }
+        for bad in ["3", "\"3", "w/\"3\"", "\"3\" \"4\"", "\"3\", *", "", ","] {
+            assert!(if_match(&headers(header::IF_MATCH, bad)).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn if_none_match_compares_weakly() {
+        let covers = |known: &'static str, tag| {
+            super::known(&headers(header::IF_NONE_MATCH, known)).covers(&HeaderValue::from_static(tag))
+        };
         for (text, tag) in [("\"3\"", "\"3\""), ("\"1\", W/\"3\"", "\"3\""), ("\"a\"", "W/\"a\""), ("*", "\"3\"")] {
-            assert!(known(text, tag), "{text} {tag}");
+            assert!(covers(text, tag), "{text} {tag}");
         }
-        for (text, tag) in [("\"3\"", "\"33\""), ("3", "\"3\""), ("", "\"3\"")] {
-            assert!(!known(text, tag), "{text} {tag}");
+        for (text, tag) in [("\"3\"", "\"33\""), ("3", "\"3\""), ("", "\"3\""), ("\"3\"", "\"3-5f\"")] {
+            assert!(!covers(text, tag), "{text} {tag}");
         }
+        assert_eq!(super::known(&HeaderMap::new()), Known::Listed(Vec::new()));
     }
 }

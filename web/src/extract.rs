@@ -1,11 +1,11 @@
 //! Variants of axum's `Path` and `Query` whose errors become problems like all others.
 
-use crate::problem::Failure;
+use crate::{field_errors::plain, problem::Failure};
 use axum::extract::{FromRequestParts, Path as AxumPath, Query as AxumQuery};
-use http::{Uri, request::Parts};
+use http::{Uri, request::Parts, uri::InvalidUri};
 use serde::de::DeserializeOwned;
 use std::{fmt::Display, str::FromStr};
-use waifud_api::select::ObjectName;
+use waifud_api::{problem::FieldError, select::ObjectName};
 use waifud_model::{
     event::SubjectKindError,
     name::{NameError, NodeName},
@@ -67,15 +67,37 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        let own = parts.uri.query().unwrap_or_default().split('&').filter(|pair| !is_common(pair));
-        let own = format!("/?{}", own.collect::<Vec<_>>().join("&"));
-        let uri: Uri = own.parse().map_err(|error: http::uri::InvalidUri| Failure::Query(error.to_string()))?;
-        let read = AxumQuery::try_from_uri(&uri);
-        read.map(|AxumQuery(value)| Self(value)).map_err(|error| {
-            let text = error.body_text();
-            Failure::Query(text.trim_start_matches("Failed to deserialize query string: ").to_owned())
-        })
+        let query = parts.uri.query().unwrap_or_default();
+        let mut pairs: Vec<&str> = query.split('&').filter(|pair| !is_common(pair)).collect();
+        let mut errors = Vec::new();
+        // Serde stops at the first wrong parameter. The others are found without it.
+        loop {
+            match read(&pairs) {
+                Ok(value) if errors.is_empty() => return Ok(Self(value)),
+                Ok(_) => return Err(Failure::Parameters(errors)),
+                Err(why) => {
+                    let count = pairs.len();
+                    let Some((name, why)) = why.split_once(": ") else { return Err(Failure::Query(why)) };
+                    pairs.retain(|pair| pair.split('=').next() != Some(name));
+                    errors.push(FieldError { field: name.to_owned(), message: plain(why) });
+                    // A required parameter is missing, or the name was encoded.
+                    if pairs.len() == count {
+                        return Err(Failure::Parameters(errors));
+                    }
+                }
+            }
+        }
     }
+}
+
+/// Parses the pairs of a query. The error is a text that begins with the parameter's name, if it is known.
+fn read<T: DeserializeOwned>(pairs: &[&str]) -> Result<T, String> {
+    let uri: Uri = format!("/?{}", pairs.join("&")).parse().map_err(|error: InvalidUri| error.to_string())?;
+    let read = AxumQuery::try_from_uri(&uri);
+    read.map(|AxumQuery(value)| value).map_err(|error| {
+        let text = error.body_text();
+        text.trim_start_matches("Failed to deserialize query string: ").to_owned()
+    })
 }
 
 /// True for parameters that [`freshness`](crate::freshness) reads on every route.

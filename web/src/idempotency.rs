@@ -6,6 +6,7 @@
 
 use crate::{
     app::App,
+    merge_patch::{self, MergePatch},
     ports::{Random, draw},
     problem::Failure,
 };
@@ -16,10 +17,13 @@ use axum::{
 use http::{HeaderMap, Method, Uri, header, request::Parts};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
+use utoipa::PartialSchema;
 use waifud_model::{
     command::{Origin, RequestKey},
     digest::Blake3,
 };
+
+pub(crate) use crate::field_errors::parse;
 
 /// The header's name.
 const HEADER: &str = "idempotency-key";
@@ -51,27 +55,62 @@ pub(crate) struct KeyedJson<T> {
     pub(crate) body: T,
 }
 
-impl<T: DeserializeOwned> FromRequest<App> for KeyedJson<T> {
+impl<T: DeserializeOwned + PartialSchema> FromRequest<App> for KeyedJson<T> {
     type Rejection = Failure;
 
     async fn from_request(request: Request, app: &App) -> Result<Self, Failure> {
-        let (parts, body) = request.into_parts();
-        if !is_json(&parts.headers) {
-            return Err(Failure::MediaType { wanted: "application/json" });
-        }
-        let read = Bytes::from_request(Request::from_parts(parts.clone(), body), app);
-        let bytes = tokio::time::timeout(BODY_WITHIN, read).await.map_err(|_| Failure::TooSlow(BODY_WITHIN))?;
-        let bytes = bytes.map_err(unread)?;
-        let key = seal(app.random.as_ref(), &parts.method, &parts.uri, &parts.headers, &bytes)?;
+        let (key, bytes, _) = keyed(request, app).await?;
         Ok(Self { key, body: parse(&bytes)? })
     }
 }
 
+/// A request with changes of an object, and its key. The changes are a JSON merge patch if the media type says so.
+#[derive(Debug)]
+pub(crate) struct KeyedPatch<T> {
+    /// The key that makes the request safe to repeat.
+    pub(crate) key: RequestKey,
+    /// The parsed changes.
+    pub(crate) body: T,
+    /// True if the patch removes all labels. The caller knows which ones there are.
+    pub(crate) removes_labels: bool,
+}
+
+impl<T: MergePatch> FromRequest<App> for KeyedPatch<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, app: &App) -> Result<Self, Failure> {
+        let (key, bytes, media_type) = keyed(request, app).await?;
+        if media_type != merge_patch::MEDIA_TYPE {
+            return Ok(Self { key, body: parse(&bytes)?, removes_labels: false });
+        }
+        let (body, removes_labels) = merge_patch::parse(&bytes)?;
+        Ok(Self { key, body, removes_labels })
+    }
+}
+
+/// Reads a JSON body without parsing it. Returns the request's key, the body, and its media type.
+async fn keyed(request: Request, app: &App) -> Result<(RequestKey, Bytes, String), Failure> {
+    let (parts, body) = request.into_parts();
+    if !is_json(&parts.headers) {
+        return Err(Failure::MediaType { wanted: "application/json" });
+    }
+    let read = Bytes::from_request(Request::from_parts(parts.clone(), body), app);
+    let bytes = tokio::time::timeout(BODY_WITHIN, read).await.map_err(|_| Failure::TooSlow(BODY_WITHIN))?;
+    let bytes = bytes.map_err(unread)?;
+    let key = seal(app.random.as_ref(), &parts.method, &parts.uri, &parts.headers, &bytes)?;
+    Ok((key, bytes, media_type(&parts.headers)))
+}
+
+/// The media type of the body in lower case, without parameters. Empty if there is none.
+fn media_type(headers: &HeaderMap) -> String {
+    let text = headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or_default();
+    text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+}
+
 /// True for `application/json` and its `+json` relatives.
 pub(crate) fn is_json(headers: &HeaderMap) -> bool {
-    let text = headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok()).unwrap_or_default();
-    let essence = text.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    essence == "application/json" || (essence.starts_with("application/") && essence.ends_with("+json"))
+    let media_type = media_type(headers);
+    media_type == "application/json" || (media_type.starts_with("application/") && media_type.ends_with("+json"))
 }
 
 fn unread(rejection: BytesRejection) -> Failure {
@@ -79,50 +118,6 @@ fn unread(rejection: BytesRejection) -> Failure {
         Failure::TooLarge { limit: crate::BODY_LIMIT }
     } else {
         Failure::BrokenOff
-    }
-}
-
-/// Parses JSON. An error names the field.
-pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
-    // Serde also accepts a list for a struct, field after field, so `[]` would give all defaults.
-    if bytes.trim_ascii_start().starts_with(b"[") {
-        return Err(Failure::Body {
-            field: None,
-            syntax: false,
-            why: "it is a list, but an object is expected".to_owned(),
-        });
-    }
-    let mut reader = serde_json::Deserializer::from_slice(bytes);
-    let value = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
-        let (path, error) = (error.path().to_string(), error.into_inner());
-        let text = error.to_string();
-        if !error.is_data() {
-            return Failure::Body { field: None, syntax: true, why: text };
-        }
-        // The field is named, so line and column are removed.
-        let why = text.rsplit_once(" at line ").map_or(text.as_str(), |(why, _)| why);
-        let field = field(&path, why);
-        let why = if field.is_some() { why.to_owned() } else { without_text(why) };
-        Failure::Body { field, syntax: false, why }
-    })?;
-    reader.end().map_err(|error| Failure::Body { field: None, syntax: true, why: error.to_string() })?;
-    Ok(value)
-}
-
-/// Removes the text from serde's error about a body that is a single string: it may be a document with secrets.
-fn without_text(why: &str) -> String {
-    let bare = why.strip_prefix("invalid type: string ").and_then(|rest| rest.rsplit_once(", expected "));
-    bare.map_or_else(|| why.to_owned(), |(_, expected)| format!("invalid type: string, expected {expected}"))
-}
-
-/// The full path of the field. Serde names a missing field only in its message.
-fn field(path: &str, why: &str) -> Option<String> {
-    let parent = Some(path).filter(|path| *path != ".");
-    let missing = why.strip_prefix("missing field `").and_then(|rest| rest.split_once('`')).map(|(name, _)| name);
-    match (parent, missing) {
-        (Some(parent), Some(missing)) => Some(format!("{parent}.{missing}")),
-        (None, Some(missing)) => Some(missing.to_owned()),
-        (parent, None) => parent.map(str::to_owned),
     }
 }
 
@@ -174,7 +169,6 @@ fn hex(bytes: &[u8; 16]) -> String {
 mod tests {
     use super::*;
     use http::HeaderValue;
-    use serde::Deserialize;
 
     #[derive(Debug)]
     struct Fixed;
@@ -203,36 +197,5 @@ mod tests {
         let fresh = key(None, "/vms", b"{}").unwrap();
         assert_eq!((fresh.key.as_str(), fresh.origin), ("07070707070707070707070707070707", Origin::Internal));
         assert!(key(Some(""), "/vms", b"").is_err());
-    }
-
-    #[test]
-    fn body_errors_name_the_field() {
-        #[derive(Debug, Deserialize)]
-        struct Inner {
-            #[allow(dead_code, reason = "only its reading is tested")]
-            memory: u64,
-        }
-        #[derive(Debug, Deserialize)]
-        struct Outer {
-            #[allow(dead_code, reason = "only its reading is tested")]
-            spec: Inner,
-        }
-        let failure = parse::<Outer>(br#"{"spec":{"memory":"x"}}"#).unwrap_err();
-        assert!(
-            matches!(&failure, Failure::Body { field: Some(field), syntax: false, .. } if field == "spec.memory"),
-            "{failure:?}"
-        );
-        assert_eq!(field("spec", "missing field `memory`"), Some("spec.memory".to_owned()));
-        assert_eq!(field(".", "invalid type: map, expected a string"), None);
-        let bare = parse::<Outer>(br#""password: hunter2""#).unwrap_err();
-        assert!(
-            matches!(&bare, Failure::Body { field: None, why, .. } if why == "invalid type: string, expected struct Outer"),
-            "{bare:?}"
-        );
-        for list in [&b"[]"[..], br#" [{"memory":1}]"#] {
-            assert!(matches!(parse::<Outer>(list).unwrap_err(), Failure::Body { syntax: false, .. }));
-        }
-        assert!(matches!(parse::<Outer>(b"{").unwrap_err(), Failure::Body { syntax: true, .. }));
-        assert!(matches!(parse::<u64>(b"1 2").unwrap_err(), Failure::Body { syntax: true, .. }));
     }
 }

@@ -55,7 +55,7 @@ pub(crate) async fn observed(State(app): State<App>, mut request: Request, next:
     .instrument(span)
     .await;
     let (status, took) = (response.status(), began.elapsed());
-    unread_body.drain().await;
+    unread_body.drain();
     tracing::debug!(%id, %method, path = uri.path(), route, status = status.as_u16(), ?took, "answered");
     app.metrics.count(&method, &route, status, took);
     named(response, &id)

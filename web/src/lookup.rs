@@ -7,6 +7,15 @@ use waifud_consensus::state::{ReadError, View};
 /// How long a lookup may wait before it reports that an object does not exist.
 const CATCH_UP: Duration = Duration::from_millis(500);
 
+/// Reads the local replica once it has applied every acknowledged change.
+pub(crate) async fn look_up_newest<T: Send + 'static>(
+    app: &App,
+    read: impl FnOnce(&View<'_>) -> Result<T, ReadError> + Send + 'static,
+) -> Result<T, Failure> {
+    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    Ok(app.consensus.read(read).await?)
+}
+
 /// Reads the local replica. If the object is missing, waits for the replica to catch up and reads again. Without a
 /// leader the first result counts.
 pub(crate) async fn look_up<T, E>(

@@ -3,6 +3,7 @@
 //! Only requests are counted as they happen, because they cannot be counted later. All other values are read when a
 //! scrape asks for them.
 
+use crate::ports::HostReadings;
 use http::{Method, StatusCode};
 use prometheus_client::{
     encoding::{
@@ -18,9 +19,6 @@ use prometheus_client::{
     registry::Registry,
 };
 use std::{collections::BTreeMap, fmt, time::Duration};
-
-/// The content type that `render` writes.
-pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Upper bounds in seconds: a read of the local replica, a write on a good disk, one on a slow disk, the deadline.
 const BUCKETS: [f64; 10] = [0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0];
@@ -43,6 +41,21 @@ struct Asked {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct InState {
     state: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfVm {
+    vm: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OnDisk {
+    directory: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfCertificate {
+    certificate: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -96,6 +109,14 @@ pub(crate) struct Gauges {
     pub(crate) vms: BTreeMap<String, i64>,
     /// The number of nodes that are alive or silent, as seen from this one.
     pub(crate) nodes: BTreeMap<&'static str, i64>,
+    /// The number of voters that are alive or silent, as seen from this one.
+    pub(crate) voters: BTreeMap<&'static str, i64>,
+    /// The number of VMs of this node by observed state.
+    pub(crate) own_vms: BTreeMap<String, i64>,
+    /// The names of this node's VMs that should run and do not.
+    pub(crate) down: Vec<String>,
+    /// Readings of this node's host.
+    pub(crate) host: HostReadings,
     /// The last applied index.
     pub(crate) applied: u64,
     /// The last index in the local log.
@@ -112,6 +133,35 @@ pub(crate) struct Gauges {
     pub(crate) quorum: bool,
 }
 
+fn by_state(counts: &BTreeMap<impl AsRef<str>, i64>) -> Family<InState, Gauge> {
+    let family = Family::<InState, Gauge>::default();
+    for (state, count) in counts {
+        family.get_or_create(&InState { state: state.as_ref().to_owned() }).set(*count);
+    }
+    family
+}
+
+fn register_host(now: &mut Registry, host: &HostReadings) {
+    let free = Family::<OnDisk, Gauge>::default();
+    let size = Family::<OnDisk, Gauge>::default();
+    for disk in &host.disks {
+        let on_disk = OnDisk { directory: disk.directory.clone() };
+        free.get_or_create(&on_disk).set(gauge_value(disk.free.as_bytes()));
+        size.get_or_create(&on_disk).set(gauge_value(disk.size.as_bytes()));
+    }
+    now.register("disk_free_bytes", "Free space on each file system that waifud uses", free);
+    now.register("disk_size_bytes", "Size of each file system that waifud uses", size);
+    let expiry = Family::<OfCertificate, Gauge>::default();
+    for (certificate, at) in &host.certificates {
+        expiry.get_or_create(&OfCertificate { certificate: (*certificate).to_owned() }).set(gauge_value(at.0 / 1000));
+    }
+    now.register("certificate_expiry_timestamp_seconds", "When a certificate of this node expires", expiry);
+}
+
+fn gauge_value(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}
+
 /// Renders everything in the text format.
 pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::Error> {
     let mut now = Registry::with_prefix("waifud");
@@ -119,17 +169,16 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     build.get_or_create(&Build { version: gauges.version.clone(), node: gauges.node.clone() }).set(1);
     now.register("build_info", "The build that answers", build);
 
-    let vms = Family::<InState, Gauge>::default();
-    for (state, count) in &gauges.vms {
-        vms.get_or_create(&InState { state: state.clone() }).set(*count);
+    now.register("cluster_vms", "VMs of the whole cluster by observed state", by_state(&gauges.vms));
+    now.register("cluster_nodes", "Nodes as this one hears them", by_state(&gauges.nodes));
+    now.register("cluster_voters", "Voters as this node hears them", by_state(&gauges.voters));
+    now.register("vms", "VMs of this node by observed state", by_state(&gauges.own_vms));
+    let down = Family::<OfVm, Gauge>::default();
+    for vm in &gauges.down {
+        down.get_or_create(&OfVm { vm: vm.clone() }).set(1);
     }
-    now.register("cluster_vms", "VMs of the whole cluster by observed state", vms);
-
-    let nodes = Family::<InState, Gauge>::default();
-    for (state, count) in &gauges.nodes {
-        nodes.get_or_create(&InState { state: (*state).to_owned() }).set(*count);
-    }
-    now.register("cluster_nodes", "Nodes as this one hears them", nodes);
+    now.register("vm_down", "1 for each VM of this node that should run and does not", down);
+    register_host(&mut now, &gauges.host);
 
     let plain = [
         ("raft_applied_index", "The last log index this node has applied", gauges.applied),
@@ -140,7 +189,7 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     ];
     for (name, help, value) in plain {
         let gauge = Gauge::<i64>::default();
-        gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+        gauge.set(gauge_value(value));
         now.register(name, help, gauge);
     }
 

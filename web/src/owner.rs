@@ -23,6 +23,10 @@ pub(crate) const HOPS: &str = "waifu-hops";
 /// How long to wait for the owner. It must not noticeably delay a person who looks at ten VMs.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How long the owner waits for a guest's agent. This is less than [`TIMEOUT`], so that the owner's answer still
+/// arrives.
+const AGENT_WITHIN: Duration = Duration::from_millis(300);
+
 /// The largest answer accepted. One VM in JSON needs much less, even with many labels and keys.
 const ANSWER_MAX: usize = 1 << 20;
 
@@ -67,6 +71,10 @@ pub(crate) async fn complete(app: &App, caller: &Caller, headers: &HeaderMap, vm
         if shown.status.state == VmState::Fetching {
             shown.status.fetching = app.images.fetching(vm.spec.image.version);
         }
+        if shown.status.state == VmState::Running {
+            let agent = tokio::time::timeout(AGENT_WITHIN, app.agents.info(vm.id)).await;
+            shown.status.agent = agent.ok().flatten();
+        }
         return;
     }
     if headers.contains_key(HOPS) || !worth_asking(shown) {
@@ -86,11 +94,13 @@ pub(crate) async fn complete(app: &App, caller: &Caller, headers: &HeaderMap, vm
     }
 }
 
-/// A silent owner cannot be asked. If a VM is in its desired state, there are no further details.
+/// A silent owner cannot be asked. If a VM is in its desired state and does not run, there are no further details. For
+/// a running VM, only the owner knows the guest's agent.
 fn worth_asking(shown: &wire::Vm) -> bool {
     let status = &shown.status;
     let settled = status.state == VmState::of(shown.desired);
-    status.silent.is_none() && (status.pending || !settled || !status.waits.is_empty())
+    status.silent.is_none()
+        && (status.pending || !settled || status.state == VmState::Running || !status.waits.is_empty())
 }
 
 /// Why there is no usable answer from the owner.

@@ -4,7 +4,10 @@
 //! local reconciler ([`Tasks`]), the encoder of join tokens ([`JoinTokens`]), the wall clock and the source of
 //! randomness. No trait here may refer to QUIC, gossip or libvirt, so that tests can use small fakes.
 
-use crate::caller::Caller;
+pub use crate::ca_generator::{CaGenerator, GenerateCaError};
+pub use crate::host_readings::{DiskSpace, HostReadings};
+pub use crate::image_copies::ImageCopies;
+use crate::{caller::Caller, public_url::public_url};
 use async_trait::async_trait;
 use axum::body::Body;
 use bytes::Bytes;
@@ -199,6 +202,11 @@ pub trait Images: Send + Sync + fmt::Debug {
         false
     }
 
+    /// Waits until a second node has the image of `version`, which was just added here. Ends early if that is impossible.
+    async fn wait_for_copy(&self, _version: &TemplateVersion) -> ImageCopies {
+        ImageCopies::default()
+    }
+
     /// Copies `version` from other nodes to this one in the background, and returns the progress.
     async fn copy_here(&self, _version: &TemplateVersion) -> Copying {
         Copying::Failed("this node stores no images".to_owned())
@@ -271,7 +279,7 @@ impl fmt::Debug for ImageSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Upload(_) => f.write_str("Upload"),
-            Self::Url(url) => f.debug_tuple("Url").field(url).finish(),
+            Self::Url(url) => f.debug_tuple("Url").field(&public_url(url)).finish(),
         }
     }
 }
@@ -379,6 +387,11 @@ pub enum PowerError {
 /// The node's self-check, which finds problems that only the node itself can see.
 #[async_trait]
 pub trait Doctor: Send + Sync + fmt::Debug {
+    /// What monitoring systems watch on this host. Must not wait for other programs.
+    fn readings(&self) -> HostReadings {
+        HostReadings::default()
+    }
+
     /// Runs all checks and returns the findings in a fixed order, including checks that passed. Takes at most two
     /// seconds, even if something hangs.
     async fn examine(&self) -> Vec<Finding>;

@@ -2,29 +2,35 @@
 //!
 //! Events from the log have an id and are never missed. The stream reads them from the replica after a cursor, so a
 //! slow reader only delays itself, and `Last-Event-ID` resumes the stream on any node. Observations have no id, and
-//! those between two reads are merged into one.
+//! those between two reads are merged into one. Heartbeats show that the connection works.
 //!
 //! ```text
 //!   ┌─> log events after the cursor? ── yes ─> send, move the cursor ─┐
 //!   │        │ no                                                     │
 //!   │   new observations? ── yes ─> send the differences ──────────────┤
 //!   │        │ no                                                     │
-//!   └── wait for either <─────────────────────────────────────────────┘
+//!   └── wait for either, and send a heartbeat every 10 s <────────────┘
 //! ```
 
 use crate::{
     app::App,
     ports::{Clock, Observed},
-    view::{self, EventNames},
+    view::{self, DocumentAccess, EventNames},
 };
 use axum::response::sse::Event as Frame;
 use futures::{Stream, stream};
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::Arc,
+    time::Duration,
 };
-use tokio::sync::watch;
-use waifud_api::event::{EventId, Forgotten, Observed as Seen, STREAM_EVENT, STREAM_FORGOTTEN, STREAM_OBSERVED};
+use tokio::{
+    sync::watch,
+    time::{Instant, Interval, MissedTickBehavior, interval_at},
+};
+use waifud_api::event::{
+    EventId, Forgotten, Heartbeat, Observed as Seen, STREAM_EVENT, STREAM_FORGOTTEN, STREAM_HEARTBEAT, STREAM_OBSERVED,
+};
 use waifud_consensus::{
     Applied, Handle,
     state::{self, EventQuery, View},
@@ -39,6 +45,12 @@ use waifud_model::{
 
 /// The number of events read at once: at most a few hundred kilobytes.
 const BATCH: u32 = 256;
+
+/// The comment in an idle stream.
+pub(crate) const KEEP_ALIVE_TEXT: &str = "keep-alive";
+
+/// How often a heartbeat is sent.
+const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// If the observations of more VMs than this have changed, the reader is asked to read the whole list again.
 const SEEN_MAX: usize = 200;
@@ -58,6 +70,7 @@ pub(crate) enum Begin {
 pub(crate) fn feed(
     app: &App,
     reader: Actor,
+    access: DocumentAccess,
     begin: Begin,
     filter: EventQuery,
 ) -> impl Stream<Item = Result<Frame, FeedError>> + use<> {
@@ -67,8 +80,11 @@ pub(crate) fn feed(
         Begin::Resume(position) => (position, VecDeque::new()),
         Begin::At(position) => (position, VecDeque::from([Frame::default().id(EventId::from(position).to_string())])),
     };
+    let mut heartbeats = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
+    heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let feed = Feed {
         reader,
+        access,
         clock: app.clock.clone(),
         consensus: app.consensus.clone(),
         applied: app.consensus.applied(),
@@ -77,6 +93,7 @@ pub(crate) fn feed(
         filter: EventQuery { newest: false, limit: BATCH, ..filter },
         cursor,
         begun: false,
+        heartbeats,
         ready,
     };
     stream::try_unfold(feed, Feed::next)
@@ -95,6 +112,7 @@ pub(crate) enum FeedError {
 
 struct Feed {
     reader: Actor,
+    access: DocumentAccess,
     clock: Arc<dyn Clock>,
     consensus: Handle,
     applied: watch::Receiver<Applied>,
@@ -107,6 +125,7 @@ struct Feed {
     cursor: EventPosition,
     /// True once it was checked whether the requested events are still kept.
     begun: bool,
+    heartbeats: Interval,
     ready: VecDeque<Frame>,
 }
 
@@ -131,6 +150,14 @@ impl Feed {
             let changed = tokio::select! {
                 changed = self.applied.changed() => changed,
                 changed = self.observed.changed() => changed,
+                _ = self.heartbeats.tick() => {
+                    let heartbeat = Heartbeat { at: self.clock.now().into() };
+                    // Heartbeats come before the comment that the stream has always sent while it is idle, so they
+                    // contain it.
+                    let frame = Frame::default().comment(KEEP_ALIVE_TEXT).event(STREAM_HEARTBEAT);
+                    self.ready.push_back(frame.json_data(heartbeat)?);
+                    Ok(())
+                }
             };
             // The node is shutting down.
             if changed.is_err() {
@@ -159,7 +186,7 @@ impl Feed {
         let whole = events.len() < BATCH as usize;
         for event in events {
             self.cursor = event.position();
-            let event = view::event(event, &names);
+            let event = view::event(event, &names, self.access);
             self.ready.push_back(Frame::default().id(event.id.to_string()).event(STREAM_EVENT).json_data(event)?);
         }
         // The cursor skips events that were filtered out, so that neither this stream nor a resumed one reads them

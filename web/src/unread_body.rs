@@ -1,8 +1,9 @@
-//! Reads the rest of a request's body after the answer is ready.
+//! Reads the rest of a request's body while the client already gets its answer.
 //!
-//! If a request is refused early (no token, a bad header), its body is still unread. HTTP/1 can then only close the
-//! connection, and a client that is still sending sees a broken connection instead of the answer. So a limited part of
-//! the body is read and discarded, for a limited time. Bodies must not be touched here while a handler reads them.
+//! If a request is refused early (no token, a body that is too large), its body is still unread. The server could only
+//! close the connection or reset the HTTP/2 stream, and a client that is still sending would see that instead of the
+//! answer: curl reports a framing error, and many libraries a broken pipe. So the answer is sent at once, and the rest
+//! of the body is read and discarded. Bodies must not be touched here while a handler reads them.
 
 use axum::{
     body::{Body, BodyDataStream, HttpBody as _},
@@ -15,11 +16,12 @@ use std::{
     time::Duration,
 };
 
-/// How many bytes are read: the limit for bodies that are not images.
-const BYTES: usize = crate::BODY_LIMIT_BYTES;
+/// How many bytes are read. Programs that send their whole request before they read the answer get it up to this size.
+/// Reading costs no memory, and the client could send as much in new requests.
+const BYTES: usize = 64 << 20;
 
-/// How long to read. An active client sends the rest within this time.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to read. 20 MiB need as long at 10 Mbit/s.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The rest of a body.
 #[derive(Debug)]
@@ -41,24 +43,23 @@ impl UnreadBody {
         (Self(Some(shared)), Request::from_parts(parts, Body::from_stream(body)))
     }
 
-    /// Reads the rest of the body, within the limits. Call this when the answer is ready.
-    pub(crate) async fn drain(self) {
-        let Some(body) = self.0 else { return };
-        let mut left = BYTES;
-        let drained = async {
-            while let Some(Ok(chunk)) = std::future::poll_fn(|context| {
-                body.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(context)
-            })
+    /// Reads the rest of the body in the background, within the limits. Call this when the answer is ready.
+    pub(crate) fn drain(self) {
+        if let Some(body) = self.0 {
+            tokio::spawn(tokio::time::timeout(TIMEOUT, discard(body)));
+        }
+    }
+}
+
+async fn discard(body: Arc<Mutex<BodyDataStream>>) {
+    let mut left = BYTES;
+    while let Some(Ok(chunk)) =
+        std::future::poll_fn(|context| body.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(context))
             .await
-            {
-                left = left.saturating_sub(chunk.len());
-                if left == 0 {
-                    break;
-                }
-            }
-        };
-        if tokio::time::timeout(TIMEOUT, drained).await.is_err() {
-            tracing::debug!("a client was too slow to send the rest of a refused request");
+    {
+        left = left.saturating_sub(chunk.len());
+        if left == 0 {
+            return;
         }
     }
 }
@@ -69,24 +70,26 @@ mod tests {
     use bytes::Bytes;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    /// A body of `count` chunks, and how many of them were read.
+    /// A body of `count` chunks of a mebibyte, and how many of them were read.
     fn body(count: usize) -> (Request, Arc<AtomicUsize>) {
         let read = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&read);
         let chunks = (0..count).map(move |_| {
             counter.fetch_add(1, Ordering::Relaxed);
-            Ok::<_, std::convert::Infallible>(Bytes::from_static(&[0; 64 << 10]))
+            Ok::<_, std::convert::Infallible>(Bytes::from(vec![0; 1 << 20]))
         });
         (Request::new(Body::from_stream(stream::iter(chunks))), read)
     }
 
     #[tokio::test]
-    async fn only_small_unread_bodies_are_drained() {
-        for (count, expected) in [(0, 0), (3, 3), (100, 16)] {
+    async fn unread_body_is_discarded_up_to_a_limit() {
+        for (count, expected) in [(0, 0), (3, 3), (100, 64)] {
             let (request, read) = body(count);
             let (unread_body, request) = UnreadBody::of(request);
             drop(request);
-            unread_body.drain().await;
+            if let Some(body) = unread_body.0 {
+                discard(body).await;
+            }
             assert_eq!(read.load(Ordering::Relaxed), expected, "of {count}");
         }
     }
@@ -95,7 +98,7 @@ mod tests {
     async fn handler_reads_the_whole_body() {
         let (unread_body, request) = UnreadBody::of(body(3).0);
         let bytes = axum::body::to_bytes(request.into_body(), usize::MAX).await.unwrap();
-        assert_eq!(bytes.len(), 3 * (64 << 10));
-        unread_body.drain().await;
+        assert_eq!(bytes.len(), 3 << 20);
+        unread_body.drain();
     }
 }

@@ -7,3 +7,4 @@ pub mod clock;
 pub mod files;
 pub mod nearest;
 pub mod rate;
+pub mod text;

@@ -133,6 +133,15 @@ impl VmChange {
         Ok(spec)
     }
 
+    /// Removes the maximum memory of a VM that gets more memory than that, unless the change sets another maximum. Most
+    /// maximums were chosen by the cluster, so they must not stand in the way of people who never set one.
+    pub fn outgrow_memory_max(&mut self, spec: &VmSpec) {
+        let outgrows = self.memory.zip(spec.hardware.memory_max).is_some_and(|(memory, most)| memory > most);
+        if outgrows && self.memory_max == Patch::Keep {
+            self.memory_max = Patch::Clear;
+        }
+    }
+
     /// The feature level that the change needs because of the settings that it contains.
     #[must_use]
     pub fn level(&self) -> u32 {
@@ -186,6 +195,9 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
         && (most < spec.memory || !most.as_bytes().is_multiple_of(ByteSize::mib(1).as_bytes()))
     {
         return bad("memory_max", format!("{most} given; at least the memory, {}, in whole MiB", spec.memory));
+    }
+    if hardware.cpu_model.is_unspecified() {
+        return bad("cpu_model", "a model is needed");
     }
     if spec.description.len() > DESCRIPTION_MAX || spec.description.chars().any(|c| c.is_control() && c != '\n') {
         return bad("description", format!("at most {DESCRIPTION_MAX} bytes, without control characters"));
@@ -259,5 +271,20 @@ mod tests {
         assert!(matches!(small, Err(Reject::BadSpec { field, .. }) if field == "disk"));
         let less = change(VmChange { memory_max: Patch::Set(ByteSize::mib(64)), ..VmChange::default() });
         assert!(matches!(less, Err(Reject::BadSpec { field, .. }) if field == "memory_max"));
+    }
+
+    #[test]
+    fn vm_can_outgrow_its_maximum_memory() {
+        let mut vm = samples::vm();
+        vm.spec.hardware.memory_max = Some(ByteSize::gib(1));
+        let more = |gib| VmChange { memory: Some(ByteSize::gib(gib)), ..VmChange::default() };
+        assert!(more(2).applied(&vm).is_err());
+        let outgrown = |mut change: VmChange| {
+            change.outgrow_memory_max(&vm.spec);
+            change.memory_max
+        };
+        assert_eq!([outgrown(more(1)), outgrown(more(2))], [Patch::Keep, Patch::Clear]);
+        let explicit = VmChange { memory_max: Patch::Set(ByteSize::gib(4)), ..more(2) };
+        assert_eq!(outgrown(explicit), Patch::Set(ByteSize::gib(4)));
     }
 }

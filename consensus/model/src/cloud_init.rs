@@ -1,6 +1,8 @@
 //! The cloud-init data that users give for a VM, and how it is served to the guest. Documents are size-limited bytes
 //! here; another crate renders them.
 
+pub mod ssh_keys;
+
 use crate::{
     digest::Blake3,
     ids::{Generation, VmId},
@@ -11,7 +13,7 @@ use std::{fmt, str::FromStr};
 /// The cloud-init data of one VM.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CloudInit {
-    /// cloud-init user-data, byte for byte as the user gave it.
+    /// cloud-init user-data, byte for byte as the guest gets it.
     pub user_data: Option<UserData>,
     /// cloud-init network-config, byte for byte; none means that the guest uses DHCP.
     pub network_config: Option<UserData>,

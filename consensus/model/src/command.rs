@@ -5,6 +5,7 @@ mod create;
 pub use create::{CreateVm, PreservedState};
 
 use crate::{
+    ca::CertificateAuthority,
     change::VmChange,
     cloud_init::{CloudDefaults, CloudInit, UserData},
     digest::{Blake3, Fingerprint},
@@ -13,7 +14,7 @@ use crate::{
     labels::LabelPatch,
     mesh::{MeshEnd, MeshKey, NetPeer},
     name::{NodeName, PeerName, TemplateName, VmName},
-    node::{Capacity, Node},
+    node::{Capacity, Node, Platform},
     template::TemplateVersion,
     time::Timestamp,
     token::{ApiToken, JoinToken},
@@ -136,6 +137,9 @@ pub enum Command {
         advertise: SocketAddr,
         /// The capacity that it now offers.
         capacity: Capacity,
+        /// What its guests can be given; none leaves it as it is. Since feature level 2.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        platform: Option<Platform>,
     },
     /// Records a node's renewed key; the old one is refused from then on.
     RotateNodeKey {
@@ -288,6 +292,13 @@ pub enum Command {
         /// Its file.
         disk: String,
     },
+    /// Adds the CA that will replace the one for HTTPS. Since feature level 2.
+    AddHttpsCa(CertificateAuthority),
+    /// Replaces the CA for HTTPS with the added one. Since feature level 2.
+    RetireHttpsCa,
+    /// Replaces the CA that signs the nodes' certificates for each other. Join tokens name the old one, so this revokes
+    /// them. Since feature level 2.
+    ReplaceNodeCa(CertificateAuthority),
 }
 
 /// The first command of every cluster.
@@ -295,7 +306,7 @@ pub enum Command {
 pub struct InitCluster {
     /// The cluster's identity.
     pub cluster: ClusterId,
-    /// The CA's certificate, DER.
+    /// The certificate of the nodes' CA, DER.
     #[serde(with = "crate::bytes")]
     pub ca_cert: Vec<u8>,
     /// The CA's private key, PKCS #8 DER: replicated, so that any node can let others join.

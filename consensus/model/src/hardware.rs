@@ -1,5 +1,11 @@
-//! A VM's hardware apart from CPUs, memory and root disk: firmware, CPU model, data disks, a CD drive, network cards
-//! on bridges of the host.
+//! A VM's hardware apart from CPUs, memory and root disk: firmware, CPU model, machine type, data disks, a CD drive,
+//! network cards on bridges of the host.
+
+mod cpu;
+mod machine;
+
+pub use cpu::{Baseline, CpuModel, CpuModelError};
+pub use machine::{MachineType, MachineTypeError, Q35};
 
 use crate::{
     ids::Generation,
@@ -7,8 +13,8 @@ use crate::{
     size::ByteSize,
     vm::{ImageRef, Mac},
 };
-use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
-use std::{fmt, net::Ipv4Addr, str::FromStr};
+use serde::{Deserialize, Serialize};
+use std::{fmt, net::Ipv4Addr};
 
 /// Most data disks of one VM: as many as there are names from `vdb` to `vdq`.
 pub const DISKS_MAX: usize = 16;
@@ -104,59 +110,6 @@ impl fmt::Display for Firmware {
     }
 }
 
-/// The CPU model that a guest sees, by libvirt's name. `host` is the closest named model to the host's own CPU, so
-/// that the guest can still migrate. `Skylake-Server` and the like are the same on every host that supports them.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[serde(transparent)]
-pub struct CpuModel(String);
-
-/// The host's own CPU.
-const HOST: &str = "host";
-
-/// The text is not the name of a CPU model.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a CPU model: {HOST}, or a name of virsh cpu-models (letters, digits, '.', '_', '-'; at most 63)")]
-pub struct CpuModelError(String);
-
-impl CpuModel {
-    /// The model's name; none for the host's own.
-    #[must_use]
-    pub fn named(&self) -> Option<&str> {
-        Some(self.0.as_str()).filter(|name| *name != HOST)
-    }
-}
-
-impl Default for CpuModel {
-    fn default() -> Self {
-        Self(HOST.to_owned())
-    }
-}
-
-impl FromStr for CpuModel {
-    type Err = CpuModelError;
-
-    fn from_str(text: &str) -> Result<Self, CpuModelError> {
-        let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-        if (1..=63).contains(&text.len()) && text.chars().all(allowed) {
-            Ok(Self(text.to_owned()))
-        } else {
-            Err(CpuModelError(text.chars().take(80).collect()))
-        }
-    }
-}
-
-impl fmt::Display for CpuModel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for CpuModel {
-    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-        String::deserialize(d)?.parse().map_err(D::Error::custom)
-    }
-}
-
 /// The MAC of a VM's network card on the host bridge with that number, counted from zero. Like [`Mac::of`] it is
 /// derived from the VM's address, so it is unique in the cluster. The first octet differs for each card and stays
 /// locally administered.
@@ -206,12 +159,5 @@ mod tests {
         let later = DataDisk { born: Generation(7), ..first };
         let packed = rmp_serde::to_vec_named(&later).unwrap();
         assert_eq!(rmp_serde::from_slice::<DataDisk>(&packed).unwrap(), later);
-    }
-
-    #[test]
-    fn cpu_models_are_names() {
-        assert_eq!("host".parse::<CpuModel>().unwrap().named(), None);
-        assert_eq!("Skylake-Server".parse::<CpuModel>().unwrap().named(), Some("Skylake-Server"));
-        assert!("a b".parse::<CpuModel>().is_err() && "".parse::<CpuModel>().is_err());
     }
 }

@@ -4,7 +4,7 @@
 use crate::{
     change,
     ids::{NodeId, VmId},
-    network,
+    level, network,
     placement::Reserved,
     state::ClusterState,
     template::ImageFormat,
@@ -153,6 +153,8 @@ pub fn overbooked(state: &ClusterState) -> Vec<Violation> {
         let sum = promised.entry(vm.node).or_default();
         *sum = sum.and(vm.spec.cpus, vm.spec.memory_promised(), vm.spec.disk_promised());
     }
+    // Since feature level 2, a stopped VM can always be started, even if no CPUs are unallocated.
+    let limits_cpus = state.cluster.as_ref().is_none_or(|cluster| cluster.feature_level < level::SECOND);
     let mut found = Vec::new();
     for (&node, sum) in &promised {
         let Some(capacity) = state.nodes.get(&node).map(|n| &n.capacity) else { continue };
@@ -161,7 +163,8 @@ pub fn overbooked(state: &ClusterState) -> Vec<Violation> {
             ("memory", sum.memory.as_bytes(), capacity.memory.as_bytes()),
             ("disk", sum.disk.as_bytes(), capacity.disk.as_bytes()),
         ];
-        let over = amounts.into_iter().filter(|(_, promised, has)| promised > has);
+        let limited = |resource: &str| limits_cpus || resource != "CPUs";
+        let over = amounts.into_iter().filter(|(resource, promised, has)| promised > has && limited(resource));
         found.extend(over.map(|(resource, promised, has)| Violation::Overbooked { node, resource, promised, has }));
     }
     found

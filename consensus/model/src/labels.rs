@@ -63,6 +63,13 @@ impl Labels {
         self.0.is_empty()
     }
 
+    /// True when `wanted` is here with the same value. A list such as `env=prod,team=web` needs all of its labels.
+    #[must_use]
+    pub fn has(&self, wanted: &Label) -> bool {
+        let is_here = |label: &Label| self.get(&label.key) == Some(label.value.as_str());
+        is_here(wanted) || wanted.split().iter().all(is_here)
+    }
+
     /// True when every label of `wanted` is here with the same value.
     #[must_use]
     pub fn contains_all(&self, wanted: &Self) -> bool {
@@ -125,6 +132,26 @@ pub struct Label {
     pub value: String,
 }
 
+impl Label {
+    /// The labels of a list such as `env=prod,team=web`. A comma belongs to the value unless another `key=` follows,
+    /// because values may contain commas.
+    #[must_use]
+    pub fn split(&self) -> Vec<Self> {
+        let mut parts = self.value.split(',');
+        let first = parts.next().unwrap_or_default().to_owned();
+        let mut labels = vec![Self { key: self.key.clone(), value: first }];
+        for part in parts {
+            if let Ok(next) = part.trim().parse() {
+                labels.push(next);
+            } else if let Some(last) = labels.last_mut() {
+                last.value.push(',');
+                last.value.push_str(part);
+            }
+        }
+        labels
+    }
+}
+
 impl FromStr for Label {
     type Err = LabelError;
 
@@ -153,6 +180,20 @@ mod tests {
         }
         assert!(serde_json::from_str::<Labels>(r#"{"a b":"c"}"#).is_err());
         assert!(serde_json::from_str::<Labels>(r#"{"a":"c"}"#).is_ok());
+    }
+
+    #[test]
+    fn list_of_labels_selects_like_single_ones() {
+        let labels: Labels = serde_json::from_str(r#"{"env":"prod","team":"a,b","note":"x,y=z"}"#).unwrap();
+        for yes in ["env=prod", "env=prod,team=a,b", "team=a,b, env=prod", "note=x,y=z"] {
+            assert!(labels.has(&yes.parse().unwrap()), "{yes}");
+        }
+        for no in ["env=test", "env=prod,team=a", "env=prod,zone=1", "env=prod,"] {
+            assert!(!labels.has(&no.parse().unwrap()), "{no}");
+        }
+        let parts: Vec<_> =
+            "env=prod,team=a,b".parse::<Label>().unwrap().split().iter().map(Label::to_string).collect();
+        assert_eq!(parts, ["env=prod", "team=a,b"]);
     }
 
     #[test]

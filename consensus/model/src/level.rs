@@ -4,7 +4,7 @@
 //! enter the log before the cluster's feature level shows that all nodes support it. Levels are raised by a command,
 //! one at a time, and never lowered.
 
-use crate::{command::Command, settings};
+use crate::{command::Command, settings, vm::Console};
 
 /// What the first release supports.
 pub const FIRST: u32 = 1;
@@ -22,9 +22,15 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {
-            Self::SetPower { asked: Some(_), .. } | Self::DeleteVm { now: true, .. } | Self::DeleteDisk { .. } => {
-                SECOND
-            }
+            Self::SetPower { asked: Some(_), .. }
+            | Self::DeleteVm { now: true, .. }
+            | Self::DeleteDisk { .. }
+            | Self::AddHttpsCa(_)
+            | Self::RetireHttpsCa
+            | Self::ReplaceNodeCa(_)
+            | Self::UpdateNode { platform: Some(_), .. } => SECOND,
+            Self::OpenConsole { console: Console::Command | Console::FileRead | Console::FileWrite, .. } => SECOND,
+            Self::CreateApiToken(token) if token.limits.is_some() => SECOND,
             Self::CreateVm(create) if create.past.is_some() => SECOND,
             Self::CreateVm(create) => settings::level_of(&create.spec),
             Self::ChangeVm { change, .. } => change.level(),

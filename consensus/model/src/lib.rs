@@ -9,6 +9,7 @@
 //!                                  │
 //!                                  ├──> settings    every setting of a VM, once
 //!                                  ├──> change      a VM's specification after a change
+//!                                  ├──> limits      what the holder of a token may use
 //!                                  ├──> placement   the node for a new VM, and why not the others
 //!                                  ├──> network     subnets, addresses, MACs
 //!                                  └──> invariant   the rules that every state must obey
@@ -19,6 +20,7 @@
 extern crate self as waifud_model;
 
 mod bytes;
+pub mod ca;
 pub mod change;
 pub mod cloud_init;
 pub mod command;
@@ -29,6 +31,7 @@ pub mod ids;
 pub mod invariant;
 pub mod labels;
 pub mod level;
+pub mod limits;
 pub mod mesh;
 pub mod name;
 pub mod network;

@@ -2,6 +2,7 @@
 
 use crate::{
     digest::Fingerprint,
+    hardware::{CpuModel, MachineType},
     ids::NodeId,
     labels::Labels,
     mesh::MeshEnd,
@@ -36,6 +37,30 @@ pub struct Node {
     pub mesh: Option<MeshEnd>,
     /// When it joined, in log time.
     pub joined_at: Timestamp,
+    /// What its guests can be given; none until the node has reported it. Since feature level 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub platform: Option<Platform>,
+}
+
+/// The CPU model and machine type that a node can give to guests. VMs get what all nodes have, so that they can move.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Platform {
+    /// The highest baseline that its CPU has, with its mitigations, or `host` if it has none. None if guests are
+    /// emulated, because that does not depend on the CPU.
+    pub cpu_model: Option<CpuModel>,
+    /// The newest machine type.
+    pub machine: MachineType,
+}
+
+impl Platform {
+    /// What all nodes have in common that have reported it.
+    #[must_use]
+    pub fn common(nodes: &[Node]) -> Self {
+        let reported = || nodes.iter().filter_map(|node| node.platform.as_ref());
+        let mut cpus = reported().filter_map(|platform| platform.cpu_model.as_ref());
+        let cpu_model = cpus.next().and_then(|first| cpus.try_fold(first.clone(), |common, cpu| common.common(cpu)));
+        Self { cpu_model, machine: MachineType(reported().filter_map(|platform| platform.machine.0).min()) }
+    }
 }
 
 /// A node's capacity, which placement uses.

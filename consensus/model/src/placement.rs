@@ -5,9 +5,15 @@
 //! CPUs left after placement, template already present, few VMs of the same group). The order of the candidates does
 //! not affect the decision. The decision is a proposal: apply checks the capacity again when it commits.
 
+mod headroom;
+
+pub use headroom::default_memory_max;
+
 use crate::{
+    hardware::{Baseline, CpuModel},
     ids::NodeId,
     labels::Labels,
+    level,
     name::{BridgeName, NodeName},
     node::{Arch, Capacity},
     reject::Resource,
@@ -26,6 +32,9 @@ const MEMORY_WEIGHT: i64 = 2;
 /// One VM of the same group outweighs all other scores together, so that groups spread while they can.
 const GROUP_MEMBER: i64 = 10_000;
 
+/// The memory that QEMU itself needs for a VM, in addition to the guest's memory: 50 to 100 MiB.
+pub const QEMU_MEMORY: ByteSize = ByteSize::mib(80);
+
 /// The VM to place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
@@ -37,6 +46,8 @@ pub struct Request {
     pub disk: ByteSize,
     /// The image's instruction set, if it is known.
     pub arch: Option<Arch>,
+    /// The least CPU that the VM needs, if that is known.
+    pub cpu: Option<Baseline>,
     /// Use only this node.
     pub pin: Option<NodeName>,
     /// The node must have all of these.
@@ -82,6 +93,16 @@ impl Reserved {
             vms: self.vms.saturating_add(1),
         }
     }
+
+    /// The same as counted at a feature level: since the second one, with the memory that QEMU itself needs.
+    #[must_use]
+    pub fn counted_at(self, feature_level: u32) -> Self {
+        if feature_level < level::SECOND {
+            return self;
+        }
+        let qemu = ByteSize::bytes(QEMU_MEMORY.as_bytes().saturating_mul(self.vms.into()));
+        Self { memory: self.memory + qemu, ..self }
+    }
 }
 
 /// What is known of a node.
@@ -97,7 +118,9 @@ pub struct Candidate {
     pub cordoned: bool,
     /// Its total capacity.
     pub capacity: Capacity,
-    /// How much of that is allocated.
+    /// The highest model that its CPU can provide, if that is known and matters for its guests.
+    pub cpu_model: Option<CpuModel>,
+    /// How much of its capacity is allocated.
     pub reserved: Reserved,
     /// Its labels.
     pub labels: Labels,
@@ -155,6 +178,11 @@ pub enum NodeRejection {
         /// What the image is for.
         wanted: Arch,
     },
+    /// Its CPU lacks features that the VM needs.
+    Cpu {
+        /// The model that has them.
+        wanted: CpuModel,
+    },
     /// It lacks a required label.
     Label {
         /// The label's key.
@@ -200,10 +228,11 @@ impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (free, wanted) = (self.free, self.wanted);
         match self.resource {
-            Resource::Cpus => write!(f, "has {free} CPUs left to promise, {wanted} are wanted"),
+            Resource::Cpus => write!(f, "has {free} CPUs unallocated, {wanted} are needed"),
             Resource::Memory | Resource::Disk => {
                 let (free, wanted) = (ByteSize::bytes(free), ByteSize::bytes(wanted));
-                write!(f, "has {free} of {} left to promise, {wanted} are wanted", self.resource)
+                let resource = self.resource;
+                write!(f, "has {free} of {resource} unallocated (stopped VMs keep theirs), {wanted} are needed")
             }
         }
     }
@@ -216,6 +245,7 @@ impl fmt::Display for NodeRejection {
             Self::Dead => f.write_str("is not reachable"),
             Self::Cordoned => f.write_str("is cordoned"),
             Self::Arch { has, wanted } => write!(f, "is {has}, the image is for {wanted}"),
+            Self::Cpu { wanted } => write!(f, "has a CPU without all features of {wanted}, which the VM needs"),
             Self::Label { key, value } => write!(f, "has no label {key}={value}"),
             Self::Bridge { wanted, has } if has.is_empty() => write!(f, "lets VMs on no bridge, so not on {wanted}"),
             Self::Bridge { wanted, has } => {
@@ -304,6 +334,11 @@ fn obstacle(request: &Request, candidate: &Candidate) -> Option<NodeRejection> {
     let capacity = &candidate.capacity;
     if let Some(wanted) = request.arch.filter(|wanted| *wanted != capacity.arch) {
         return Some(NodeRejection::Arch { has: capacity.arch, wanted });
+    }
+    if let Some(wanted) = request.cpu
+        && candidate.cpu_model.as_ref().is_some_and(|cpu| cpu.baseline() < Some(wanted))
+    {
+        return Some(NodeRejection::Cpu { wanted: CpuModel::of(wanted, |_| false) });
     }
     if let Some((key, value)) =
         request.node_labels.iter().find(|(key, value)| candidate.labels.get(key) != Some(*value))

@@ -5,6 +5,7 @@ use crate::{
     digest::Blake3,
     ids::{Generation, NodeId, TokenId, VmId},
     labels::LabelError,
+    limits::Excess,
     name::{BridgeName, NodeName, PeerName, TemplateName, VmName},
     scope::Scope,
     size::ByteSize,
@@ -38,6 +39,22 @@ pub enum Reject {
     OutsideScope {
         /// The token's scope.
         scope: Scope,
+    },
+    /// The actor's token does not allow this bridge.
+    #[error("the token allows no new network card on bridge {bridge}")]
+    BridgeNotAllowed {
+        /// The requested bridge.
+        bridge: BridgeName,
+        /// The bridges that the token allows.
+        allowed: Vec<BridgeName>,
+    },
+    /// The VMs in the scope of the actor's token would exceed its quota.
+    #[error("the quota for VMs with {scope} is {excess}")]
+    OverQuota {
+        /// The token's scope.
+        scope: Scope,
+        /// The limit, and by how much it would be exceeded.
+        excess: Excess,
     },
     /// A node acted for an object that is not its own.
     #[error("node {0} may speak for itself and its own VMs only")]

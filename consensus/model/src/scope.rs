@@ -92,7 +92,10 @@ impl Command {
             | Self::AddTemplateVersion(_)
             | Self::DeleteTemplate { .. }
             | Self::ReportVmEvents(_)
-            | Self::RaiseFeatureLevel(_) => Target::Other,
+            | Self::RaiseFeatureLevel(_)
+            | Self::AddHttpsCa(_)
+            | Self::RetireHttpsCa
+            | Self::ReplaceNodeCa(_) => Target::Other,
         }
     }
 }

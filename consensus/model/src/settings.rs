@@ -74,12 +74,20 @@ macro_rules! vm_settings {
                     takes: NextStart, missing: "waifud_model::settings::default::firmware",
                     omitted: "waifud_model::settings::never",
                 }
-                /// The CPU model that the guest sees: `host` (the default), or a model that libvirt knows (`virsh
-                /// cpu-models`).
+                /// The CPU model that the guest sees: `host`, a model that libvirt knows (`virsh cpu-models`), or a
+                /// baseline such as `x86-64-v3`. By default, a new VM gets the highest baseline that all nodes have.
                 cpu_model {
                     type: $crate::hardware::CpuModel, json: String, default: $crate::hardware::CpuModel::default(),
-                    takes: NextStart, missing: "waifud_model::settings::default::cpu_model",
-                    omitted: "waifud_model::settings::never",
+                    takes: NextStart, missing: "waifud_model::hardware::CpuModel::unspecified",
+                    omitted: "waifud_model::hardware::CpuModel::is_unspecified",
+                }
+                /// The machine type that the guest keeps, such as `pc-q35-7.2`, or `newest` for that of its node at
+                /// each start. By default, a new VM gets the newest one that all nodes have.
+                machine {
+                    type: $crate::hardware::MachineType, json: String,
+                    default: $crate::hardware::MachineType::default(), takes: NextStart,
+                    missing: "waifud_model::settings::default::machine",
+                    omitted: "waifud_model::hardware::MachineType::is_newest", since: $crate::level::SECOND,
                 }
             }
         }

@@ -1,9 +1,12 @@
 //! Amounts of memory and disk, in bytes.
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{self, Unexpected, Visitor},
+};
 use std::{fmt, ops::Add, ops::Sub, str::FromStr};
 
-/// A number of bytes. Users write it with binary suffixes: `512M`, `10G`, `1.5GiB`, `1048576`.
+/// A number of bytes. Users write it with binary suffixes: `512M`, `10G`, `4Gi`, `1.5GiB`, `1048576`.
 ///
 /// In JSON it is the plain number of bytes, so that every client can compute with it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -13,6 +16,33 @@ pub struct ByteSize(u64);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a size; write a number with K, M, G or T, for example 512M or 10G")]
 pub struct SizeError(String);
+
+/// A size as people type it. A small number without a unit is refused: it would mean bytes, so the unit is probably
+/// missing. Programs write plain numbers of bytes, so [`ByteSize`] itself accepts them all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TypedSize(pub ByteSize);
+
+/// The text is not a size that a person can have meant.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TypedSizeError {
+    /// It is not a size.
+    #[error(transparent)]
+    Invalid(#[from] SizeError),
+    /// The unit is missing.
+    #[error("{number} without a unit means bytes; write {remedy}")]
+    NoUnit {
+        /// What was typed.
+        number: String,
+        /// The same number with each likely unit.
+        remedy: String,
+    },
+}
+
+/// A smaller number without a unit is probably a mistake.
+const BYTES: ByteSize = ByteSize::mib(1);
+
+/// From this number on, a size without a unit can only have been meant in megabytes.
+const MEGABYTES: u64 = 1024;
 
 const UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
@@ -127,10 +157,10 @@ impl FromStr for ByteSize {
         let (number, suffix) = trimmed.split_at(split);
         let multiplier = match suffix.trim_start().to_ascii_lowercase().as_str() {
             "" | "b" => 1,
-            "k" | "kib" | "kb" => 1u64 << 10,
-            "m" | "mib" | "mb" => 1 << 20,
-            "g" | "gib" | "gb" => 1 << 30,
-            "t" | "tib" | "tb" => 1 << 40,
+            "k" | "ki" | "kib" | "kb" => 1u64 << 10,
+            "m" | "mi" | "mib" | "mb" => 1 << 20,
+            "g" | "gi" | "gib" | "gb" => 1 << 30,
+            "t" | "ti" | "tib" | "tb" => 1 << 40,
             _ => return Err(refuse()),
         };
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -148,6 +178,19 @@ impl FromStr for ByteSize {
     }
 }
 
+impl FromStr for TypedSize {
+    type Err = TypedSizeError;
+
+    fn from_str(text: &str) -> Result<Self, TypedSizeError> {
+        let size: ByteSize = text.parse()?;
+        if size > ByteSize::ZERO && size < BYTES && text.bytes().all(|c| c.is_ascii_digit()) {
+            let remedy = if size.as_bytes() < MEGABYTES { format!("{text}G, or {text}M") } else { format!("{text}M") };
+            return Err(TypedSizeError::NoUnit { number: text.to_owned(), remedy });
+        }
+        Ok(Self(size))
+    }
+}
+
 impl Serialize for ByteSize {
     fn serialize<S: Serializer>(&self, s: S) -> Result<S::Ok, S::Error> {
         s.serialize_u64(self.0)
@@ -160,16 +203,34 @@ impl<'de> Deserialize<'de> for ByteSize {
         if !d.is_human_readable() {
             return u64::deserialize(d).map(Self);
         }
-        #[derive(Deserialize)]
-        #[serde(untagged)]
-        enum Either {
-            Number(u64),
-            Text(String),
-        }
-        match Either::deserialize(d)? {
-            Either::Number(n) => Ok(Self(n)),
-            Either::Text(t) => t.parse().map_err(D::Error::custom),
-        }
+        d.deserialize_any(SizeVisitor)
+    }
+}
+
+/// Reads both forms. An untagged enum would do the same, but its errors do not name the cause.
+struct SizeVisitor;
+
+impl Visitor<'_> for SizeVisitor {
+    type Value = ByteSize;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a size such as 512M or 10G")
+    }
+
+    fn visit_u64<E: de::Error>(self, bytes: u64) -> Result<ByteSize, E> {
+        Ok(ByteSize(bytes))
+    }
+
+    fn visit_i64<E: de::Error>(self, bytes: i64) -> Result<ByteSize, E> {
+        u64::try_from(bytes).map(ByteSize).map_err(|_| E::invalid_value(Unexpected::Signed(bytes), &self))
+    }
+
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<ByteSize, E> {
+        Err(E::custom(format_args!("{number} has no unit; write {number}G or {number}M")))
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<ByteSize, E> {
+        text.parse().map_err(E::custom)
     }
 }
 
@@ -183,6 +244,8 @@ mod tests {
             ("512M", 512 << 20, "512 MiB"),
             ("1.5G", 3 << 29, "1.5 GiB"),
             ("10 GiB", 10 << 30, "10 GiB"),
+            ("512Mi", 512 << 20, "512 MiB"),
+            ("4Gi", 4 << 30, "4 GiB"),
             ("1023", 1023, "1023 B"),
             ("0", 0, "0 B"),
         ];
@@ -196,9 +259,30 @@ mod tests {
     }
 
     #[test]
+    fn typed_size_needs_a_unit() {
+        let typed = |text: &str| text.parse::<TypedSize>().map(|typed| typed.0.as_bytes());
+        assert_eq!(typed("4").unwrap_err().to_string(), "4 without a unit means bytes; write 4G, or 4M");
+        assert_eq!(typed("4096").unwrap_err().to_string(), "4096 without a unit means bytes; write 4096M");
+        assert!(typed("4x").unwrap_err().to_string().contains("512M"));
+        // Lists in a pipe print bytes, so these are accepted. The cluster checks the minimum size.
+        for (text, bytes) in [("268435456", 256 << 20), ("4K", 4 << 10), ("0", 0), ("1.5G", 3 << 29)] {
+            assert_eq!(typed(text), Ok(bytes), "{text}");
+        }
+    }
+
+    #[test]
     fn json_size_is_number_or_text() {
         assert_eq!(serde_json::from_str::<ByteSize>("1048576").unwrap(), ByteSize::mib(1));
         assert_eq!(serde_json::from_str::<ByteSize>("\"1M\"").unwrap(), ByteSize::mib(1));
         assert_eq!(serde_json::to_string(&ByteSize::mib(1)).unwrap(), "1048576");
+        for (json, why) in [
+            ("1.5", "1.5 has no unit; write 1.5G or 1.5M"),
+            ("\"lots\"", "\"lots\" is not a size"),
+            ("-1", "expected a size such as 512M"),
+            ("true", "expected a size such as 512M"),
+        ] {
+            let error = serde_json::from_str::<ByteSize>(json).unwrap_err().to_string();
+            assert!(error.contains(why), "{json}: {error}");
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The whole replicated state as one plain value, for checking invariants and for reading everything at once.
 
 use crate::{
+    ca::CertificateAuthority,
     cloud_init::CloudDefaults,
     digest::Blake3,
     ids::{ClusterId, NodeId, TokenId, VmId},
@@ -21,6 +22,8 @@ use std::{collections::BTreeMap, fmt};
 pub struct ClusterState {
     /// The cluster's properties; none before it is initialised.
     pub cluster: Option<ClusterInfo>,
+    /// The CAs for HTTPS: the one in use, then the one that will replace it, if there is one.
+    pub https_cas: Vec<CertificateAuthority>,
     /// All members.
     pub nodes: BTreeMap<NodeId, Node>,
     /// All VMs, including those being deleted.
@@ -44,7 +47,7 @@ pub struct ClusterState {
 pub struct ClusterInfo {
     /// Its identity.
     pub id: ClusterId,
-    /// The CA's certificate, DER.
+    /// The certificate of the nodes' CA, DER.
     #[serde(with = "crate::bytes")]
     pub ca_cert: Vec<u8>,
     /// The CA's private key, PKCS #8 DER.

@@ -1,6 +1,6 @@
 //! Tokens for joining the cluster and for using its API. Only derived keys and hashes are stored, never a secret.
 
-use crate::{digest::Blake3, ids::TokenId, scope::Scope, time::Timestamp};
+use crate::{digest::Blake3, ids::TokenId, limits::TokenLimits, scope::Scope, time::Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -50,6 +50,10 @@ pub struct ApiToken {
     /// The VMs that it is limited to. An admin token always includes all VMs.
     #[serde(default, skip_serializing_if = "Scope::is_whole")]
     pub scope: Scope,
+    /// What its holder may use. Since feature level 2, every token with a scope has limits. Tokens from before have
+    /// none: they allow every bridge that nodes offer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<TokenLimits>,
 }
 
 /// An actor's role. Ordered: each role includes the previous ones.

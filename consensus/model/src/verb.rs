@@ -38,6 +38,9 @@ impl Command {
             Self::DeleteTemplate { .. } => "delete_template",
             Self::ReportVmEvents(_) => "report_vm_events",
             Self::RaiseFeatureLevel(_) => "raise_feature_level",
+            Self::AddHttpsCa(_) => "add_https_ca",
+            Self::RetireHttpsCa => "retire_https_ca",
+            Self::ReplaceNodeCa(_) => "replace_node_ca",
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::{
     hardware::Hardware,
     ids::{Generation, NodeId, VmId},
     labels::Labels,
+    level,
     name::{TemplateName, VmName},
     size::ByteSize,
     time::Timestamp,
@@ -60,6 +61,25 @@ impl Vm {
     pub fn instance_id(&self) -> String {
         cloud_init::instance_id(self.id, self.instance)
     }
+
+    /// What it takes of its node's capacity.
+    #[must_use]
+    pub fn allocation(&self) -> Allocation {
+        // From feature level 2 on, every record has the time of the last power command.
+        let level = if self.power_at.is_some() { level::SECOND } else { level::FIRST };
+        self.spec.allocation(self.desired, level)
+    }
+}
+
+/// What a VM takes of its node's capacity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Allocation {
+    /// Virtual CPUs.
+    pub cpus: u32,
+    /// Memory, without what QEMU itself needs.
+    pub memory: ByteSize,
+    /// Disk space.
+    pub disk: ByteSize,
 }
 
 crate::vm_struct! {
@@ -100,6 +120,19 @@ impl VmSpec {
                 labels: Labels::default(),
                 hardware: Hardware::default(),
             } default general
+        }
+    }
+
+    /// What a VM with this specification takes of its node's capacity, as counted at a feature level. A stopped VM
+    /// keeps its memory and disks, so that it can start again. Its CPUs count only at the first level: if too many CPUs
+    /// are busy, guests are only slower.
+    #[must_use]
+    pub fn allocation(&self, desired: Desired, feature_level: u32) -> Allocation {
+        let takes_cpus = desired != Desired::Stopped || feature_level < level::SECOND;
+        Allocation {
+            cpus: if takes_cpus { self.cpus } else { 0 },
+            memory: self.memory_promised(),
+            disk: self.disk_promised(),
         }
     }
 
@@ -148,6 +181,12 @@ pub enum Console {
     SerialReadOnly,
     /// The screen, with keyboard and mouse.
     Screen,
+    /// A command that the guest's agent runs. Since feature level 2, as those below.
+    Command,
+    /// A file that the guest's agent reads.
+    FileRead,
+    /// A file that the guest's agent writes.
+    FileWrite,
 }
 
 impl fmt::Display for Console {
@@ -156,6 +195,9 @@ impl fmt::Display for Console {
             Self::Serial => "serial",
             Self::SerialReadOnly => "serial (read only)",
             Self::Screen => "screen",
+            Self::Command => "command",
+            Self::FileRead => "file (read)",
+            Self::FileWrite => "file (written)",
         })
     }
 }
@@ -283,5 +325,17 @@ mod tests {
         assert_eq!(mac.to_string().parse(), Ok(mac));
         assert!("52:54:0a:4d:02".parse::<Mac>().is_err());
         assert!("52:54:0a:4d:02:0e:00".parse::<Mac>().is_err());
+    }
+
+    #[test]
+    fn stopped_vm_takes_no_cpus_since_the_second_level() {
+        let mut vm = samples::vm();
+        vm.desired = Desired::Stopped;
+        assert_eq!(vm.allocation().cpus, 1);
+        vm.power_at = Some(Timestamp(1));
+        let Allocation { cpus, memory, disk } = vm.allocation();
+        assert_eq!((cpus, memory, disk), (0, ByteSize::mib(512), ByteSize::gib(10)));
+        vm.desired = Desired::Paused;
+        assert_eq!(vm.allocation().cpus, 1);
     }
 }

@@ -71,6 +71,15 @@ enum AttemptResult {
 }
 
 impl Handle {
+    /// Whether the cluster accepts commands of this feature level.
+    ///
+    /// # Errors
+    /// [`ProposeError::TooEarly`] if some nodes do not support them.
+    pub fn check_level(&self, needs: u32) -> Result<(), ProposeError> {
+        let has = self.applied().borrow().level;
+        if needs > has.max(level::FIRST) { Err(ProposeError::TooEarly { needs, has }) } else { Ok(()) }
+    }
+
     /// Proposes a command to the cluster. Works on every node.
     ///
     /// Returns when the local replica has applied the command, so that a reader on this node sees the result. Without
@@ -82,10 +91,7 @@ impl Handle {
     /// case.
     pub async fn propose(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
         self.inner.requests.proposals.fetch_add(1, Ordering::Relaxed);
-        let (needs, has) = (proposal.command.level(), self.applied().borrow().level);
-        if needs > has.max(level::FIRST) {
-            return Err(ProposeError::TooEarly { needs, has });
-        }
+        self.check_level(proposal.command.level())?;
         let timing = self.inner.config.timing;
         let end = Instant::now() + timing.commit_within.max(timing.answer_within);
         // The deadline for finding a leader. Time in which a leader works on the proposal does not count.

@@ -71,9 +71,7 @@ impl ApplyCache {
 impl Cached {
     fn read(view: View<'_>) -> Result<Self, ReadError> {
         Ok(Self {
-            level: view
-                .one("SELECT feature_level FROM cluster", [], |row| Cells::of("cluster", row).plain())?
-                .unwrap_or(0),
+            level: view.level()?,
             log_time: view.one("SELECT log_time FROM clock", [], |row| Cells::of("clock", row).time())?,
             requests: requests::StoredRange::read(view)?,
             events: events::StoredRange::read(view)?,

@@ -1,8 +1,8 @@
 //! The state digest: equal logs give equal digests, regardless of the layout of the database files.
 
-use super::read::ReadError;
+use super::{read::ReadError, view::View};
 use rusqlite::{Connection, types::ValueRef};
-use waifud_model::digest::Blake3;
+use waifud_model::{digest::Blake3, level};
 
 /// A replicated table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,28 +11,32 @@ pub struct Table {
     pub name: &'static str,
     /// The columns of its key, as written in `ORDER BY`.
     pub key: &'static str,
+    /// The feature level that creates it.
+    pub since: u32,
 }
 
 /// All replicated tables, referenced ones first. `raft` is not one of them, because it belongs to this node only.
-pub const TABLES: [Table; 11] = [
-    Table { name: "clock", key: "one" },
-    Table { name: "cluster", key: "one" },
-    Table { name: "nodes", key: "id" },
-    Table { name: "net_peers", key: "name" },
-    Table { name: "cloud_defaults", key: "one" },
-    Table { name: "template_versions", key: "template, version" },
-    Table { name: "vms", key: "id" },
-    Table { name: "join_tokens", key: "id" },
-    Table { name: "api_tokens", key: "id" },
-    Table { name: "events", key: "place" },
-    Table { name: "requests", key: "origin, number" },
+pub const TABLES: [Table; 12] = [
+    Table { name: "clock", key: "one", since: level::FIRST },
+    Table { name: "cluster", key: "one", since: level::FIRST },
+    Table { name: "nodes", key: "id", since: level::FIRST },
+    Table { name: "net_peers", key: "name", since: level::FIRST },
+    Table { name: "cloud_defaults", key: "one", since: level::FIRST },
+    Table { name: "template_versions", key: "template, version", since: level::FIRST },
+    Table { name: "vms", key: "id", since: level::FIRST },
+    Table { name: "join_tokens", key: "id", since: level::FIRST },
+    Table { name: "api_tokens", key: "id", since: level::FIRST },
+    Table { name: "events", key: "place", since: level::FIRST },
+    Table { name: "requests", key: "origin, number", since: level::FIRST },
+    Table { name: "https_cas", key: "number", since: level::SECOND },
 ];
 
 /// BLAKE3 over all rows in key order. Everything of variable length is preceded by its length, so that different
 /// states always give different input.
 pub(super) fn digest(db: &Connection) -> Result<Blake3, ReadError> {
     let mut hasher = blake3::Hasher::new_derive_key("waifud 2025 state digest 1");
-    for table in TABLES {
+    let level = View::new(db).level()?.max(level::FIRST);
+    for table in TABLES.into_iter().filter(|table| table.since <= level) {
         let mut statement = db.prepare_cached(&format!("SELECT * FROM {} ORDER BY {}", table.name, table.key))?;
         bytes(&mut hasher, table.name.as_bytes());
         let columns = statement.column_count();

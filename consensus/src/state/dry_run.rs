@@ -4,18 +4,19 @@
 use super::{
     differences::diff,
     read::ReadError,
-    rules::{self, RuleError},
+    rules::{self, RuleError, vms::Edit},
     view::View,
 };
 use waifud_model::{
     change::VmChange,
-    command::CreateVm,
+    command::{Actor, CreateVm, SetCloudInit},
     digest::Blake3,
     event::Change,
-    ids::NodeId,
+    ids::{Generation, NodeId, VmId},
     name::TemplateName,
     reject::Reject,
-    vm::{Vm, VmSpec},
+    token::ApiToken,
+    vm::{ImageRef, Vm, VmSpec},
 };
 
 impl View<'_> {
@@ -27,16 +28,75 @@ impl View<'_> {
         answer(rules::vms::may_create(*self, create).map(drop))
     }
 
-    /// The specification that a VM would have after a change, and the list of changes; or why the change is refused.
+    /// Whether the limits of the caller's token would allow the VM `id` to change from `before` to `after`. A new VM
+    /// has no `before`.
     ///
     /// # Errors
     /// If the state cannot be read.
-    pub fn try_change(&self, vm: &Vm, change: &VmChange) -> Result<Result<(VmSpec, Vec<Change>), Reject>, ReadError> {
-        let spec = rules::vms::changed_spec(*self, vm, change);
-        answer(spec.map(|spec| {
-            let changes = diff(&vm.spec, &spec).into_inner();
-            (spec, changes)
+    pub fn try_limits(
+        &self,
+        caller: &Actor,
+        id: VmId,
+        before: Option<&VmSpec>,
+        after: &VmSpec,
+    ) -> Result<Result<(), Reject>, ReadError> {
+        let Actor::Token(token) = caller else { return Ok(Ok(())) };
+        let Some(ApiToken { scope, limits: Some(limits), .. }) = self.api_token(*token)? else { return Ok(Ok(())) };
+        answer(rules::limits::allow(*self, (&scope, &limits), id, before, after))
+    }
+
+    /// A VM as it would be after a change, still at its old generation, and the list of changes; or why the change is
+    /// refused.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn try_change(
+        &self,
+        id: VmId,
+        change: &VmChange,
+        expect: Option<Generation>,
+    ) -> Result<Result<(Vm, Vec<Change>), Reject>, ReadError> {
+        answer(rules::vms::may_change(*self, id, change, expect).map(|Edit { before, after }| {
+            let changes = diff(&before.spec, &after.spec).into_inner();
+            (after, changes)
         }))
+    }
+
+    /// Whether the power state of a VM could be changed now, as far as that does not depend on its present one.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn try_power(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::vms::find_changeable(*self, id, expect).map(drop))
+    }
+
+    /// Whether the cloud-init data of a VM could be replaced now.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn try_set_cloud_init(&self, set: &SetCloudInit) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::cloud_init::may_set(*self, set).map(drop))
+    }
+
+    /// Whether a VM could be recreated from this image now.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn try_recreate(
+        &self,
+        id: VmId,
+        image: &ImageRef,
+        expect: Option<Generation>,
+    ) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::vms::may_recreate(*self, id, image, expect).map(drop))
+    }
+
+    /// Whether a VM could be deleted now.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn try_delete(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::vms::may_delete(*self, id, expect).map(drop))
     }
 
     /// The VMs that would be removed with a node, or why the node cannot be removed.

@@ -6,7 +6,7 @@ use super::{
     events::{self, EventQuery, SubjectKey},
     read::ReadError,
     requests,
-    rows::{Cells, cloud_defaults, cluster, net_peer, node, template, token, vm},
+    rows::{Cells, cloud_defaults, cluster, https_ca, net_peer, node, template, token, vm},
 };
 use ipnet::Ipv4Net;
 use rusqlite::{Connection, Params, Row, params};
@@ -15,11 +15,13 @@ use std::{
     net::Ipv4Addr,
 };
 use waifud_model::{
+    ca::CertificateAuthority,
     cloud_init::CloudDefaults,
     command::{Actor, Reply, RequestKey},
     digest::Blake3,
     event::{Event, EventPosition, SubjectKind},
     ids::{Generation, NodeId, TokenId, VmId},
+    level,
     mesh::NetPeer,
     name::{DiskName, NodeName, PeerName, TemplateName, VmName},
     node::Node,
@@ -51,6 +53,24 @@ impl<'a> View<'a> {
     /// The cluster's properties; none before it is initialised.
     pub fn cluster(&self) -> Result<Option<ClusterInfo>, ReadError> {
         self.one(&format!("SELECT {} FROM cluster", cluster::COLUMNS), [], cluster::read)
+    }
+
+    /// The CAs for HTTPS: the one in use, then the one that will replace it, if there is one. Empty before the cluster
+    /// is initialised.
+    pub fn https_cas(&self) -> Result<Vec<CertificateAuthority>, ReadError> {
+        if self.level()? >= level::SECOND {
+            let sql = format!("SELECT {} FROM https_cas ORDER BY number", https_ca::COLUMNS);
+            return self.many(&sql, [], https_ca::read);
+        }
+        let of_nodes = self.cluster()?.map(|info| CertificateAuthority { certificate: info.ca_cert, key: info.ca_key });
+        Ok(of_nodes.into_iter().collect())
+    }
+
+    /// The cluster's feature level; zero before it is initialised.
+    pub(super) fn level(&self) -> Result<u32, ReadError> {
+        let level =
+            self.one("SELECT feature_level FROM cluster", [], |row| Cells::of("cluster", row).plain::<u32>())?;
+        Ok(level.unwrap_or(0))
     }
 
     /// The time of the last accepted command; zero before the first.
@@ -274,13 +294,16 @@ impl<'a> View<'a> {
     /// The resources that are allocated to a node's VMs. VMs being deleted count until they are gone.
     pub fn reserved(&self, id: NodeId) -> Result<Reserved, ReadError> {
         let sql = format!("SELECT {} FROM nodes WHERE id = ?1", node::RESERVED_COLUMNS);
-        Ok(self.one(&sql, [node::key(id)], node::read_reserved)?.map(|(_, reserved)| reserved).unwrap_or_default())
+        let reserved = self.one(&sql, [node::key(id)], node::read_reserved)?.map(|(_, reserved)| reserved);
+        Ok(reserved.unwrap_or_default().counted_at(self.level()?))
     }
 
     /// The resources that are allocated to each node's VMs.
     pub fn reserved_by_node(&self) -> Result<BTreeMap<NodeId, Reserved>, ReadError> {
         let sql = format!("SELECT {} FROM nodes ORDER BY id", node::RESERVED_COLUMNS);
-        Ok(self.many(&sql, [], node::read_reserved)?.into_iter().collect())
+        let level = self.level()?;
+        let reserved = self.many(&sql, [], node::read_reserved)?.into_iter();
+        Ok(reserved.map(|(node, reserved)| (node, reserved.counted_at(level))).collect())
     }
 
     /// The result of an earlier request with the same key, if it is still stored: its reply, or an error if the key
@@ -293,6 +316,7 @@ impl<'a> View<'a> {
     pub fn whole(&self) -> Result<ClusterState, ReadError> {
         Ok(ClusterState {
             cluster: self.cluster()?,
+            https_cas: self.https_cas()?,
             nodes: self.nodes()?.into_iter().map(|node| (node.id, node)).collect(),
             vms: self.vms()?.into_iter().map(|vm| (vm.id, vm)).collect(),
             templates: self.templates()?.into_iter().map(|t| ((t.template.clone(), t.version), t)).collect(),

@@ -96,6 +96,7 @@ pub(crate) fn write_sized(n: u64, size: usize) -> Proposal {
         expires_at: None,
         created_at: Timestamp(0),
         scope: Scope::default(),
+        limits: None,
     };
     proposal(&format!("write-{n}"), Command::CreateApiToken(Box::new(token)))
 }

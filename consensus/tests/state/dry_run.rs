@@ -4,7 +4,9 @@ use crate::fixture::*;
 use waifud_consensus::state::EventQuery;
 use waifud_model::{
     change::VmChange,
-    command::{Command, CreateVm, Reply},
+    cloud_init::CloudInit,
+    command::{Command, CreateVm, Reply, SetCloudInit},
+    ids::Generation,
     name::BridgeName,
     reject::Reject,
     size::ByteSize,
@@ -74,13 +76,12 @@ fn dry_run_of_a_change_matches_the_command() {
     ];
     let mut accepted = 0;
     for change in changes {
-        let before = bench.view().vm(vm_id(1)).unwrap().unwrap();
-        let dry = bench.view().try_change(&before, &change).unwrap();
-        let command = Command::ChangeVm { vm: before.id, change: Box::new(change), expect: None };
+        let dry = bench.view().try_change(vm_id(1), &change, None).unwrap();
+        let command = Command::ChangeVm { vm: vm_id(1), change: Box::new(change), expect: None };
         let applied = bench.by(local(), command).map(|accepted| accepted.reply);
         match (dry, applied) {
-            (Ok((spec, fields)), Ok(Reply::Vm(after))) => {
-                assert_eq!(after.spec, spec);
+            (Ok((vm, fields)), Ok(Reply::Vm(after))) => {
+                assert_eq!(after.spec, vm.spec);
                 assert_eq!(bench.view().events(&EventQuery::last(1)).unwrap()[0].changes, fields);
                 accepted += 1;
             }
@@ -88,6 +89,49 @@ fn dry_run_of_a_change_matches_the_command() {
         }
     }
     assert_eq!(accepted, 1);
+}
+
+/// Gives a VM's commands to dry runs first, and returns the names of the rejects.
+fn refusals(bench: &mut Bench, expect: Option<Generation>) -> Vec<String> {
+    let vm = vm_id(1);
+    let image = spec().image;
+    let change = VmChange { cpus: Some(5), ..VmChange::default() };
+    let set = SetCloudInit { vm, cloud_init: CloudInit::default(), rerun: false, expect };
+    let view = bench.view();
+    let dry = [
+        view.try_change(vm, &change, expect).unwrap().map(drop),
+        view.try_set_cloud_init(&set).unwrap(),
+        view.try_recreate(vm, &image, expect).unwrap(),
+        view.try_delete(vm, expect).unwrap(),
+    ];
+    let commands = [
+        Command::ChangeVm { vm, change: Box::new(change), expect },
+        Command::SetCloudInit(Box::new(set)),
+        Command::ReinitVm { vm, image, expect },
+        Command::DeleteVm { vm, expect, now: false },
+    ];
+    let mut names = Vec::new();
+    for (dry, command) in dry.into_iter().zip(commands) {
+        assert_eq!(dry, bench.by(local(), command.clone()).map(drop), "{command:?}");
+        names.push(dry.map_or_else(|reject| reason(&reject), |()| "accepted".to_owned()));
+    }
+    names
+}
+
+#[test]
+fn dry_run_makes_the_checks_of_the_command_in_its_order() {
+    let mut bench = Bench::cluster(1);
+    bench.done(create(1, 0));
+    let protect = VmChange { protected: Some(true), ..VmChange::default() };
+    bench.done(Command::ChangeVm { vm: vm_id(1), change: Box::new(protect), expect: None });
+    let stale = Some(Generation::FIRST);
+    assert_eq!(refusals(&mut bench, stale), ["Stale", "Stale", "Stale", "Stale"]);
+    assert_eq!(refusals(&mut bench, None), ["cpus", "accepted", "Protected", "Protected"]);
+    let release = VmChange { protected: Some(false), ..VmChange::default() };
+    bench.done(Command::ChangeVm { vm: vm_id(1), change: Box::new(release), expect: None });
+    bench.done(Command::DeleteVm { vm: vm_id(1), expect: None, now: false });
+    assert_eq!(refusals(&mut bench, stale), ["VmDeleting", "VmDeleting", "VmDeleting", "Stale"]);
+    assert_eq!(refusals(&mut bench, None), ["VmDeleting", "VmDeleting", "VmDeleting", "accepted"]);
 }
 
 #[test]

@@ -105,6 +105,7 @@ pub(crate) fn api_token(n: u8, role: Role) -> ApiToken {
         expires_at: None,
         created_at: Timestamp(0),
         scope: Scope::default(),
+        limits: None,
     }
 }
 
@@ -181,6 +182,7 @@ pub(crate) fn vm_change() -> VmChange {
         restart: Some(RestartPolicy::Never),
         firmware: Some(Firmware::Uefi),
         cpu_model: "Skylake-Server".parse().ok(),
+        machine: None,
         disks: [(DiskName::new("data").unwrap(), Some(ByteSize::gib(1)))].into(),
         cd: Patch::Clear,
         bridges: Some(Vec::new()),

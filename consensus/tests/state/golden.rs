@@ -6,14 +6,18 @@
 use crate::fixture::*;
 use expect_test::{expect, expect_file};
 use waifud_model::{
+    ca::CertificateAuthority,
     cloud_init::{CloudInit, Datasource, Imds},
     command::{Actor, Command, Envelope, Origin, SetCloudDefaults, SetCloudInit},
     digest::Fingerprint,
     event::EventKind,
     ids::Generation,
+    limits::{Quota, TokenLimits},
     mesh::MeshKey,
+    name::BridgeName,
+    size::ByteSize,
     time::Timestamp,
-    token::Role,
+    token::{ApiToken, Role},
     vm::{Console, Desired},
 };
 
@@ -50,11 +54,14 @@ fn name(command: &Command) -> &'static str {
         Command::ReportVmEvents(_) => "ReportVmEvents",
         Command::RaiseFeatureLevel(_) => "RaiseFeatureLevel",
         Command::DeleteDisk { .. } => "DeleteDisk",
+        Command::AddHttpsCa(_) => "AddHttpsCa",
+        Command::RetireHttpsCa => "RetireHttpsCa",
+        Command::ReplaceNodeCa(_) => "ReplaceNodeCa",
     }
 }
 
 /// One command of each variant, in the order of their definition, and a second form of one. Together they are a valid
-/// log, except for the feature level.
+/// log, except for the feature level and the new CAs.
 fn one_of_each() -> Vec<(Actor, Command)> {
     let (node, vm) = (node_id(0), vm_id(0));
     let own = Actor::Node(node);
@@ -68,7 +75,12 @@ fn one_of_each() -> Vec<(Actor, Command)> {
         (own.clone(), add_node(1, 1)),
         (
             own.clone(),
-            Command::UpdateNode { node, advertise: "[2001:db8::1]:7777".parse().unwrap(), capacity: capacity() },
+            Command::UpdateNode {
+                node,
+                advertise: "[2001:db8::1]:7777".parse().unwrap(),
+                capacity: capacity(),
+                platform: None,
+            },
         ),
         (own.clone(), Command::RotateNodeKey { node, fingerprint: Fingerprint([200; 32]) }),
         (own.clone(), Command::SetMeshEnd { node, end: mesh_end(1) }),
@@ -111,7 +123,15 @@ fn one_of_each() -> Vec<(Actor, Command)> {
         (local(), create(1, 0)),
         (local(), Command::OpenConsole { vm: vm_id(1), console: Console::SerialReadOnly }),
         (local(), Command::DeleteDisk { node, disk: "a.qcow2".to_owned() }),
+        // Refused at the first feature level, whose tables cannot store them.
+        (local(), Command::AddHttpsCa(ca(1))),
+        (local(), Command::RetireHttpsCa),
+        (local(), Command::ReplaceNodeCa(ca(2))),
     ]
+}
+
+fn ca(n: u8) -> CertificateAuthority {
+    CertificateAuthority { certificate: vec![n], key: vec![n, n] }
 }
 
 fn set_cloud_init() -> SetCloudInit {
@@ -149,7 +169,7 @@ fn envelopes() -> Vec<Envelope> {
 fn log_entries_keep_their_bytes() {
     let envelopes = envelopes();
     let names: std::collections::BTreeSet<&str> = envelopes.iter().map(|e| name(&e.command)).collect();
-    assert_eq!(names.len(), 30, "a variant is missing: {names:?}");
+    assert_eq!(names.len(), 33, "a variant is missing: {names:?}");
     let mut lines = String::new();
     for envelope in &envelopes {
         let bytes = rmp_serde::to_vec_named(envelope).unwrap();
@@ -159,12 +179,24 @@ fn log_entries_keep_their_bytes() {
     expect_file!["golden/envelopes.txt"].assert_eq(&lines);
 }
 
+/// The form that tokens with a scope have since feature level 2.
+#[test]
+fn token_with_limits_keeps_its_bytes() {
+    let quota = Quota { vms: Some(20), cpus: Some(8), memory: Some(ByteSize::gib(32)), disk: Some(ByteSize::gib(500)) };
+    let limits = Some(TokenLimits { bridges: [BridgeName::new("lan").unwrap()].into(), quota });
+    let token = ApiToken { scope: scope(), limits, ..api_token(3, Role::Operator) };
+    let bytes = rmp_serde::to_vec_named(&token).unwrap();
+    assert_eq!(rmp_serde::from_slice::<ApiToken>(&bytes).unwrap(), token);
+    expect!["88a2696404ab6465736372697074696f6ea7746f6b656e2033a468617368c4200303030303030303030303030303030303030303030303030303030303030303a4726f6c65a86f70657261746f72aa657870697265735f6174c0aa637265617465645f617400a573636f706581a3656e76a470726f64a66c696d69747382a76272696467657391a36c616ea571756f746184a3766d7314a46370757308a66d656d6f7279cf0000000800000000a46469736bcf0000007d00000000"]
+        .assert_eq(&hex(&bytes));
+}
+
 /// Detects anything that changes the rows: the encoding, the order or a rule.
 #[test]
 fn states_keep_their_digest() {
     let mut bench = Bench::empty();
     let outcomes: Vec<bool> = envelopes().iter().map(|envelope| bench.apply(envelope).unwrap().is_ok()).collect();
-    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 1, "{outcomes:?}");
+    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 4, "{outcomes:?}");
     expect!["ada5aa5d1f8bd4316f68499481e85da2bbd4b864bba61d1f052caaec6026d5ea"]
         .assert_eq(&bench.view().digest().unwrap().to_string());
 }

@@ -4,11 +4,13 @@
 #![expect(clippy::unwrap_used, reason = "in a test, a panic is the report")]
 
 mod apply_cache;
+mod capacity;
 mod cost;
 mod dry_run;
 mod fixture;
 mod golden;
 mod history;
+mod limits;
 mod property;
 mod reference;
 mod rules;

@@ -20,8 +20,9 @@ use waifud_model::{
     invariant::{self, Violation},
     name::DiskName,
     reject::Reject,
+    size::ByteSize,
     state::ClusterState,
-    vm::Phase,
+    vm::{Desired, Phase},
 };
 
 type Outcome = Result<Accepted, Reject>;
@@ -54,7 +55,12 @@ fn compare(log: &[Envelope]) -> Result<(Vec<Outcome>, Blake3), TestCaseError> {
         prop_assert_eq!(invariant::check(&whole), []);
         given_up(bench.view(), &whole, &mut disks)?;
         let overbooked = invariant::overbooked(&whole);
-        let blameless = |v: &Violation| matches!(v, Violation::Overbooked { node, .. } if model.shrunk.contains(node));
+        // Stopped VMs can always be started, so that too many CPUs may be allocated once their CPUs do not count.
+        let blameless = |v: &Violation| match v {
+            Violation::Overbooked { resource: "CPUs", .. } if model.is_second_level() => true,
+            Violation::Overbooked { node, .. } => model.shrunk.contains(node),
+            _ => false,
+        };
         prop_assert!(overbooked.iter().all(blameless), "{:?}", overbooked);
         outcomes.push(outcome);
     }
@@ -106,8 +112,10 @@ fn agree(view: View<'_>, model: &Reference) -> TestCaseResult {
         prop_assert!(on.windows(2).all(|pair| pair[0].name < pair[1].name));
         let reserved = view.reserved(node.id).unwrap();
         prop_assert_eq!(reserved.vms as usize, on.len());
-        prop_assert_eq!(reserved.cpus, on.iter().map(|vm| u64::from(vm.spec.cpus)).sum::<u64>());
-        prop_assert_eq!(reserved.memory, on.iter().map(|vm| vm.spec.memory_promised()).sum());
+        let counted = on.iter().filter(|vm| !model.is_second_level() || vm.desired != Desired::Stopped);
+        prop_assert_eq!(reserved.cpus, counted.map(|vm| u64::from(vm.spec.cpus)).sum::<u64>());
+        let qemu = ByteSize::mib(if model.is_second_level() { 80 * on.len() as u64 } else { 0 });
+        prop_assert_eq!(reserved.memory, on.iter().map(|vm| vm.spec.memory_promised()).sum::<ByteSize>() + qemu);
         prop_assert_eq!(reserved.disk, on.iter().map(|vm| vm.spec.disk_promised()).sum());
         prop_assert_eq!(view.reserved_by_node().unwrap().get(&node.id).copied(), Some(reserved));
     }
@@ -197,6 +205,7 @@ fn random_logs_trigger_every_reject() {
         "NotAllowed",
         "VmsOnly",
         "OutsideScope",
+        "OverQuota",
         "NotYours",
         "NodesOnly",
         "KeyReused",

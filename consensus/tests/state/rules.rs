@@ -364,6 +364,7 @@ fn digest_covers_every_table() {
         vendor_data: None,
         expect: None,
     })));
+    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(2)).unwrap();
     let digest = || View::new(&bench.db).digest().unwrap();
     let before = digest();
     for table in waifud_consensus::state::TABLES {

@@ -4,6 +4,7 @@
 use crate::fixture::*;
 use proptest::{collection::vec, option, prelude::*, sample::select};
 use waifud_model::{
+    ca::CertificateAuthority,
     change::VmChange,
     cloud_init::{CloudInit, Datasource, Imds},
     command::{
@@ -14,9 +15,10 @@ use waifud_model::{
     event::EventKind,
     ids::Generation,
     labels::{LabelPatch, Labels},
+    limits::{Quota, TokenLimits},
     mesh::MeshKey,
     name::{DiskName, NodeName},
-    node::Capacity,
+    node::{Capacity, Platform},
     scope::Target,
     size::ByteSize,
     template::{ImageFormat, TemplateVersion},
@@ -25,7 +27,7 @@ use waifud_model::{
     vm::{Console, Desired, ImageRef, RestartPolicy, VmSpec},
 };
 
-/// The token that is limited to some VMs.
+/// The token that is limited to some VMs, and to fewer CPUs than its commands ask for.
 const SCOPED: u8 = 15;
 
 /// The actor of a command, usually one with the needed permissions.
@@ -238,8 +240,13 @@ fn commands() -> impl Strategy<Value = Command> {
         3 => templates,
         2 => (0..2_u8, option::of(0..3_u8)).prop_map(|(t, v)| Command::DeleteTemplate { template: template(t), version: v.map(version) }),
         4 => adds,
-        2 => (node(), 0..5_u8, capacities()).prop_map(|(node, n, capacity)| {
-            Command::UpdateNode { node, advertise: ([192, 0, 2, n], 7777).into(), capacity }
+        2 => (node(), 0..5_u8, capacities(), any::<bool>()).prop_map(|(node, n, capacity, reports)| {
+            Command::UpdateNode {
+                node,
+                advertise: ([192, 0, 2, n], 7777).into(),
+                capacity,
+                platform: reports.then(Platform::default),
+            }
         }),
         1 => (node(), 0..6_u8).prop_map(|(node, n)| Command::RotateNodeKey { node, fingerprint: Fingerprint([n; 32]) }),
         2 => (node(), any::<bool>()).prop_map(|(node, cordoned)| Command::SetCordon { node, cordoned }),
@@ -254,6 +261,13 @@ fn commands() -> impl Strategy<Value = Command> {
         }),
         1 => token().prop_map(Command::RevokeApiToken),
         1 => select(vec![0_u32, 1, 2, u32::MAX]).prop_map(Command::RaiseFeatureLevel),
+        2 => vec(any::<u8>(), 0..2).prop_map(|certificate| {
+            Command::AddHttpsCa(CertificateAuthority { certificate, key: vec![1] })
+        }),
+        2 => Just(Command::RetireHttpsCa),
+        1 => vec(any::<u8>(), 0..2).prop_map(|certificate| {
+            Command::ReplaceNodeCa(CertificateAuthority { certificate, key: vec![2] })
+        }),
         1 => Just(init()),
     ]
 }
@@ -268,11 +282,15 @@ enum Beginning {
 }
 
 fn beginning(beginning: Beginning) -> Vec<Command> {
+    let quota = Quota { cpus: Some(12), ..Quota::default() };
+    let limits = Some(TokenLimits { quota, ..TokenLimits::default() });
+    let scoped = ApiToken { scope: scope(), limits, ..api_token(SCOPED, Role::Operator) };
+    let scoped = Command::CreateApiToken(Box::new(scoped));
     let small = |n| {
         let spec = VmSpec { cpus: 1, memory: ByteSize::mib(64), disk: ByteSize::gib(2), ..spec() };
         Command::CreateVm(Box::new(CreateVm { spec, ..vm(n, 1) }))
     };
-    let founding = |nodes| founding(nodes).into_iter().chain([scoped_token(SCOPED, Role::Operator)]);
+    let founding = |nodes| founding(nodes).into_iter().chain([scoped.clone()]);
     match beginning {
         Beginning::Nothing => Vec::new(),
         Beginning::Cluster(nodes) => founding(nodes).chain((0..3).map(|n| create(n, 0))).collect(),

@@ -209,7 +209,12 @@ impl Finder {
         ] {
             let Some(wanted) = wanted else { continue };
             let wanted = wanted.as_ref().map(|data| UserDataInfo::from(&data.0));
-            if wanted != *have {
+            let is_same = match (&wanted, have) {
+                // A viewer gets no digest to compare with.
+                (Some(wanted), Some(have)) if have.keyed => wanted.size == have.size,
+                _ => wanted == *have,
+            };
+            if !is_same {
                 self.field(field, have.as_ref().map(info), wanted.as_ref().map(info));
             }
         }
@@ -278,7 +283,10 @@ fn listed<T: Display>(list: &[T]) -> Option<String> {
 
 /// Describes user-data or network-config without revealing its content.
 pub(crate) fn info(info: &UserDataInfo) -> String {
-    format!("{} bytes, BLAKE3 {}", info.size, info.digest.short())
+    match info {
+        UserDataInfo { size, keyed: true, .. } => format!("{size} bytes"),
+        UserDataInfo { size, digest, .. } => format!("{size} bytes, BLAKE3 {}", digest.short()),
+    }
 }
 
 /// The new cloud-init data: fields from the document, and the current values for the fields that it leaves out.

@@ -153,6 +153,9 @@ async fn add(context: &Context, wanted: WantedTemplate, image: Image) -> Result<
         &format!("template {}", version.template),
         &format!("version {}, {}", version.version.short(), version.size),
     );
+    for warning in &version.warnings {
+        context.hint(&format!("warning: {warning}"));
+    }
     Ok(())
 }
 

@@ -46,6 +46,10 @@ pub(crate) fn vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template])
     document.cd = hardware.cd.as_ref().map(|cd| Some(selector(cd, templates)));
     document.bridges = other(hardware.bridges.clone(), &Vec::new());
     vm_setting_names! { (export_plain) { document, hardware } hardware }
+    // A new VM without a model gets the one that all nodes of its cluster have.
+    document.cpu_model = Some(hardware.cpu_model.clone()).filter(|model| !model.is_unspecified());
+    // Another cluster may have an older QEMU.
+    document.machine = None;
     document.labels = other(vm.labels.clone(), &Default::default());
     vm_setting_names! { (export_plain) { document, vm } general }
     document.ssh_keys = other(vm.ssh_keys.clone(), &Vec::new());

@@ -9,13 +9,13 @@ use super::{
     read::{Image, Wanted, WantedNode, WantedTemplate, WantedVm},
 };
 use crate::{
+    checksum,
     context::Context,
     exit::{Failure, cause, field_errors},
     wait,
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use sha2::{Digest as _, Sha256 as Hasher};
-use std::{collections::BTreeSet, io::Read as _, path::Path};
+use std::collections::BTreeSet;
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
     cloud_init::{CloudInit, CloudInitQuery},
@@ -28,7 +28,6 @@ use waifud_api::{
     vm_change::VmUpdate,
 };
 use waifud_model::{
-    digest::Sha256,
     labels::Label,
     name::{TemplateName, VmName},
     vm::Phase,
@@ -36,9 +35,6 @@ use waifud_model::{
 
 /// The number of parallel requests: enough to plan a hundred VMs quickly without loading the nodes.
 const AT_ONCE: usize = 8;
-
-/// How much of an image to read at a time.
-const CHUNK: usize = 1 << 20;
 
 /// Makes the plan. VMs that have all labels in `prune` but are not in `wanted` are deleted; if `prune` is empty, none are.
 pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -> Result<Plan, Failure> {
@@ -76,7 +72,7 @@ fn version(context: &Context, wanted: WantedTemplate, have: &[Template]) -> Resu
     let image = match wanted.image.clone() {
         Image::File { path, sha256: None } => {
             let _phase = context.progress.phase(&format!("reading {}", path.display()));
-            let sha256 = Some(digest(&path)?);
+            let sha256 = Some(checksum::of_file(&path)?);
             Image::File { path, sha256 }
         }
         image => image,
@@ -95,18 +91,6 @@ fn version(context: &Context, wanted: WantedTemplate, have: &[Template]) -> Resu
     };
     let action = if place.is_some() { Action::Unchanged } else { Action::AddVersion { wanted, image } };
     Ok(Step { object, action, notes })
-}
-
-fn digest(path: &Path) -> Result<Sha256, Failure> {
-    let fault = |source| Failure::File { path: path.display().to_string(), source };
-    let mut file = std::fs::File::open(path).map_err(fault)?;
-    let (mut hasher, mut chunk) = (Hasher::new(), vec![0; CHUNK]);
-    loop {
-        match file.read(&mut chunk).map_err(fault)? {
-            0 => return Ok(Sha256(hasher.finalize().into())),
-            read => hasher.update(chunk.get(..read).unwrap_or_default()),
-        }
-    }
 }
 
 /// The step for a node. A document can only change the labels of a node, not create one.

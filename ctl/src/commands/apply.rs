@@ -11,6 +11,9 @@ use std::path::PathBuf;
 use waifud_api::exit::Exit;
 use waifud_model::labels::Label;
 
+/// More skipped files than this are only counted.
+const LISTED: usize = 10;
+
 /// See the module.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -65,6 +68,18 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         }
         Failure::Reported(Exit::Usage)
     })?;
+    if !wanted.skipped.is_empty() {
+        let names: Vec<_> = wanted.skipped.iter().take(LISTED).map(|path| path.display().to_string()).collect();
+        let more = wanted.skipped.len().saturating_sub(LISTED);
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        context
+            .hint(&format!("skipped, because only .yaml, .yml and .toml files are read: {}{more}", names.join(", ")));
+    }
+    if let Some(path) = wanted.skipped.iter().find(|path| args.prune && read::looks_like_document(path)) {
+        let message = format!("{} was skipped, but it seems to describe objects", path.display());
+        let hint = "name the file with another -f, or move it away: --prune deletes VMs that are in no file";
+        return Err(Failure::ended(Exit::Usage, message, hint));
+    }
     let prune = if args.prune { args.label.as_slice() } else { &[] };
     let plan = survey::survey(context, wanted, prune).await?;
     let refused = plan.steps.iter().map(|step| match step.action {

@@ -7,27 +7,64 @@ pub(crate) use super::change_args::{
     CdCommand, DiskCommand, LabelArgs, ProtectArgs, ReinitArgs, RenameArgs, ResizeArgs, SetArgs,
 };
 
-use super::{change_args::OrNone, host_disks, shared_args::patch};
+use super::{
+    change_args::OrNone,
+    host_disks,
+    selection::Selection,
+    shared_args::{LabelChange, patch},
+};
 use crate::{
     confirm,
     context::Context,
     exit::{self, Failure},
+    typed::SizeChange,
     views::change,
     wait::{self, Goal},
 };
 use std::collections::BTreeMap;
-use waifud_api::{client::IdempotencyKey, exit::Exit, vm_change::VmUpdate};
-use waifud_model::{name::VmName, size::ByteSize};
+use waifud_api::{client::IdempotencyKey, exit::Exit, vm::Vm, vm_change::VmUpdate};
+use waifud_model::{ids::Generation, name::VmName, size::ByteSize};
+
+/// A change of one VM.
+#[derive(Debug)]
+struct Change {
+    update: VmUpdate,
+    /// The generation for which the change was computed; none if it is right for every generation.
+    expect: Option<Generation>,
+    dry_run: bool,
+}
+
+impl From<VmUpdate> for Change {
+    fn from(update: VmUpdate) -> Self {
+        Self { update, expect: None, dry_run: false }
+    }
+}
+
+/// The expected generation for a new size. If it was computed from the present size, another change must not come in
+/// between.
+fn expected(size: SizeChange, vm: &Vm) -> Option<Generation> {
+    matches!(size, SizeChange::By(_)).then_some(vm.generation)
+}
 
 pub(crate) async fn resize(context: &Context, args: ResizeArgs) -> Result<(), Failure> {
+    let relative = [args.memory, args.disk].into_iter().flatten().find(|size| matches!(size, SizeChange::By(_)));
+    // Absolute sizes do not need the present ones.
+    let mut expect = None;
+    let mut now = (ByteSize::ZERO, ByteSize::ZERO);
+    if let Some(size) = relative {
+        let vm = context.value(context.client.vm(&args.name).await?);
+        expect = expected(size, &vm);
+        now = (vm.memory, vm.disk);
+    }
     let update = VmUpdate {
         cpus: args.cpus,
-        memory: args.memory,
+        memory: args.memory.map(|size| size.applied(now.0)),
         memory_max: args.memory_max.map(|OrNone(most)| most),
-        disk: args.disk,
+        disk: args.disk.map(|size| size.applied(now.1)),
         ..VmUpdate::default()
     };
-    make(context, &args.name, &update, "resizing", ("is resized", ""), args.dry_run).await
+    let change = Change { update, expect, dry_run: args.dry_run };
+    make(context, &args.name, &change, "resizing", ("is resized", "")).await
 }
 
 pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
@@ -40,27 +77,47 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         bridges: (args.no_bridge || !args.bridge.is_empty()).then_some(args.bridge),
         ..VmUpdate::default()
     };
-    make(context, &args.name, &update, "changing", ("is changed", ""), args.dry_run).await
+    let change = Change { update, expect: None, dry_run: args.dry_run };
+    make(context, &args.name, &change, "changing", ("is changed", "")).await
 }
 
 pub(crate) async fn label(context: &Context, args: LabelArgs) -> Result<(), Failure> {
-    let update = VmUpdate { labels: patch(&args.labels), ..VmUpdate::default() };
-    let words: Vec<_> = args.labels.iter().map(ToString::to_string).collect();
-    make(context, &args.name, &update, "labelling", ("is labelled", &words.join(" ")), false).await
+    let (selection, labels) = args.split();
+    if labels.is_empty() {
+        return Err(Failure::Usage("say what to change: KEY=VALUE sets a label, KEY- removes it".to_owned()));
+    }
+    if selection.is_empty() {
+        return Err(Failure::Usage("name a VM, or select VMs with -l KEY=VALUE".to_owned()));
+    }
+    for warning in labels.iter().filter_map(LabelChange::warning) {
+        context.hint(&warning);
+    }
+    let update = VmUpdate { labels: patch(&labels), ..VmUpdate::default() };
+    let words: Vec<_> = labels.iter().map(ToString::to_string).collect();
+    each(context, &selection, &update, ("is labelled", &words.join(" "))).await
 }
 
 pub(crate) async fn protect(context: &Context, args: &ProtectArgs, protected: bool) -> Result<(), Failure> {
     let update = VmUpdate { protected: Some(protected), ..VmUpdate::default() };
-    let mut ends = Vec::new();
-    for name in &args.names {
-        match wait::accepted(context.client.update_vm(name, &update, None, &IdempotencyKey::random())).await {
+    let words = if protected { "is protected" } else { "is no longer protected" };
+    each(context, &args.selection, &update, (words, "")).await
+}
+
+/// Makes a change that does not affect the guests, and therefore takes effect immediately, to each VM.
+async fn each(context: &Context, selection: &Selection, update: &VmUpdate, done: (&str, &str)) -> Result<(), Failure> {
+    let selected = selection.find(context).await?;
+    selected.announce(context);
+    let is_single = selected.is_single();
+    let mut ends = selected.ends;
+    for name in &selected.names {
+        match wait::accepted(context.client.update_vm(name, update, None, &IdempotencyKey::random())).await {
             Ok(answer) => {
                 let vm = context.value(answer);
-                let words = if protected { "is protected" } else { "is no longer protected" };
-                context.progress.done(&format!("{} {words}", vm.name), "");
+                context.progress.done(&format!("{} {}", vm.name, done.0), done.1);
                 ends.push(Exit::Done);
             }
-            Err(failure) if args.names.len() == 1 => return Err(failure),
+            Err(failure) if selection.allows(context, name, &failure) => ends.push(Exit::Done),
+            Err(failure) if is_single => return Err(failure),
             Err(failure) => ends.push(exit::report(&failure, context.terminal)),
         }
     }
@@ -68,7 +125,9 @@ pub(crate) async fn protect(context: &Context, args: &ProtectArgs, protected: bo
 }
 
 pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), Failure> {
-    let (name, disk, size, done, dry_run) = match command {
+    let mut expect = None;
+    let mut dry = false;
+    let (name, disk, size, done) = match command {
         DiskCommand::List { unclaimed, select } => return host_disks::list(context, unclaimed, &select).await,
         DiskCommand::Attach { name, disk, file } => return host_disks::attach(context, name, disk, &file).await,
         DiskCommand::Delete { files } => return host_disks::delete(context, &files).await,
@@ -79,31 +138,38 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
                 return Err(Failure::ended(Exit::Conflict, format!("{name} already has a disk {disk}"), hint));
             }
             let done = (format!("has the disk {disk}"), format!("in the guest: /dev/disk/by-id/virtio-{disk}"));
-            (name, disk, Some(size), done, false)
+            (name, disk, Some(size), done)
         }
         DiskCommand::Grow { name, disk, size } => {
             let there = context.value(context.client.vm(&name).await?);
-            if !there.hardware.disks.contains_key(&disk) {
-                let hint = match disk.as_str() {
-                    "root" => format!("waifuctl resize {name} --disk {}, which is the root disk", word(size)),
-                    _ => format!("waifuctl disk add {name} {disk} {}", word(size)),
+            let Some(now) = there.hardware.disks.get(&disk) else {
+                let hint = match (disk.as_str(), size) {
+                    ("root", SizeChange::To(size)) => format!("waifuctl resize {name} --disk {}", word(size)),
+                    ("root", SizeChange::By(more)) => format!("waifuctl resize {name} --disk +{}", word(more)),
+                    (_, SizeChange::To(size) | SizeChange::By(size)) => {
+                        format!("waifuctl disk add {name} {disk} {}", word(size))
+                    }
                 };
                 return Err(Failure::ended(Exit::NotFound, format!("{name} has no disk {disk}"), hint));
-            }
-            let done = (format!("has a larger disk {disk}"), size.to_string());
-            (name, disk, Some(size), done, false)
+            };
+            let size_then = size.applied(*now);
+            expect = expected(size, &there);
+            let done = (format!("has a larger disk {disk}"), size_then.to_string());
+            (name, disk, Some(size_then), done)
         }
         DiskCommand::Remove { name, disk, dry_run } => {
+            dry = dry_run;
             let done = (format!("no longer has a disk {disk}"), String::new());
-            (name, disk, None, done, dry_run)
+            (name, disk, None, done)
         }
     };
-    if size.is_none() && !dry_run {
+    if size.is_none() && !dry {
         confirm::agree(context, &format!("Remove disk {disk} of {name} and all data on it? This cannot be undone."))
             .await?;
     }
     let update = VmUpdate { disks: BTreeMap::from([(disk, size)]), ..VmUpdate::default() };
-    make(context, &name, &update, "changing the disks of", (&done.0, &done.1), dry_run).await
+    let change = Change { update, expect, dry_run: dry };
+    make(context, &name, &change, "changing the disks of", (&done.0, &done.1)).await
 }
 
 /// A size without the space, so that it can be used in a command.
@@ -121,19 +187,19 @@ pub(crate) async fn cd(context: &Context, command: CdCommand) -> Result<(), Fail
         None => ("has an empty drive", String::new()),
     };
     let update = VmUpdate { cd: Some(cd), ..VmUpdate::default() };
-    make(context, &name, &update, "changing the CD of", (done.0, &done.1), false).await
+    make(context, &name, &update.into(), "changing the CD of", (done.0, &done.1)).await
 }
 
 /// Applies the change, or previews it. `done` is the end of the sentence that reports success, and a detail.
 async fn make(
     context: &Context,
     name: &VmName,
-    update: &VmUpdate,
+    change: &Change,
     doing: &str,
     done: (&str, &str),
-    dry_run: bool,
 ) -> Result<(), Failure> {
-    if dry_run {
+    let Change { update, expect, dry_run } = change;
+    if *dry_run {
         let preview = context.value(context.client.preview_update(name, update).await?);
         if preview.changes.is_empty() {
             context.hint(&format!("{name} already has these settings; nothing would change"));
@@ -141,8 +207,8 @@ async fn make(
         return context.out.list(&change::lines(&preview.changes));
     }
     let key = IdempotencyKey::random();
-    let change = context.client.update_vm(name, update, None, &key);
-    let vm = context.value(wait::accepted(change).await?);
+    let changed = context.client.update_vm(name, update, *expect, &key);
+    let vm = context.value(wait::accepted(changed).await?);
     if !context.wait {
         context.hint(&format!("waifuctl show {name}"));
         return Ok(());

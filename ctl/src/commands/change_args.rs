@@ -1,14 +1,18 @@
 //! The arguments of the commands that change a VM.
 
-use super::shared_args::{FirmwareArg, LabelChange, Restart};
+use super::{
+    selection::{Selection, VmWord},
+    shared_args::{FirmwareArg, LabelChange, Restart},
+};
 use crate::{
     complete,
     output::Select,
-    typed::{one_or_more, size},
+    typed::{SizeChange, one_or_more, size, size_change},
 };
 use waifud_api::template::TemplateSelector;
 use waifud_model::{
     hardware::CpuModel,
+    labels::Label,
     name::{BridgeName, DiskName, VmName},
     size::ByteSize,
 };
@@ -18,24 +22,25 @@ use waifud_model::{
 #[command(before_help = "Examples:
   waifuctl resize web-1 -m 8G -c 4
   waifuctl resize web-1 -d 40G
+  waifuctl resize web-1 -d +5G
   waifuctl resize web-1 -m 8G --dry-run")]
 #[command(group(clap::ArgGroup::new("what").required(true).multiple(true)))]
 pub(crate) struct ResizeArgs {
     /// The VM
     #[arg(add = complete::vms())]
     pub(super) name: VmName,
-    /// Memory: 512M, 4G
-    #[arg(short, long, value_name = "SIZE", group = "what", value_parser = size)]
-    pub(super) memory: Option<ByteSize>,
+    /// Memory: 512M, 4G, or how much more: +1G
+    #[arg(short, long, value_name = "SIZE", group = "what", value_parser = size_change)]
+    pub(super) memory: Option<SizeChange>,
     /// Maximum memory that can be added while it runs; "none" for the amount it boots with
     #[arg(long, value_name = "SIZE", group = "what", value_parser = or_none::<ByteSize>)]
     pub(super) memory_max: Option<OrNone<ByteSize>>,
     /// Virtual CPUs
     #[arg(short, long, value_name = "COUNT", group = "what", value_parser = one_or_more)]
     pub(super) cpus: Option<u32>,
-    /// Size of the root disk; disks cannot shrink
-    #[arg(short, long, value_name = "SIZE", group = "what", value_parser = size)]
-    pub(super) disk: Option<ByteSize>,
+    /// Size of the root disk, or how much more: +5G; disks cannot shrink
+    #[arg(short, long, value_name = "SIZE", group = "what", value_parser = size_change)]
+    pub(super) disk: Option<SizeChange>,
     /// Only show what would change
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -81,24 +86,64 @@ pub(crate) struct SetArgs {
 
 /// The arguments of `label`.
 #[derive(Debug, clap::Args)]
-#[command(before_help = "Examples:
+#[command(
+    override_usage = "waifuctl label [OPTIONS] <NAME>... <KEY=VALUE|KEY->...",
+    before_help = "Examples:
   waifuctl label web-1 env=prod tier=web
-  waifuctl label web-1 tier-")]
+  waifuctl label web-1 tier-
+  waifuctl label 'web-*' tier=web
+  waifuctl label -l app=shop env=prod"
+)]
 pub(crate) struct LabelArgs {
-    /// The VM
-    #[arg(add = complete::vms())]
-    pub(super) name: VmName,
-    /// KEY=VALUE sets a label, KEY- removes it
-    #[arg(required = true, value_name = "KEY=VALUE|KEY-")]
-    pub(super) labels: Vec<LabelChange>,
+    /// VMs ('web-*' for several), and changes: KEY=VALUE sets a label, KEY- removes it
+    #[arg(required = true, value_name = "NAME|KEY=VALUE|KEY-", add = complete::vms())]
+    words: Vec<LabelWord>,
+    /// Only VMs with this label; without a name, all of them. If given several times, a VM must have all of them
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    label: Vec<Label>,
+    /// Succeed if there is no such VM
+    #[arg(long)]
+    if_exists: bool,
+}
+
+/// One argument of `label`. A VM's name has no `=` and does not end with `-`.
+#[derive(Debug, Clone)]
+enum LabelWord {
+    Vm(VmWord),
+    Change(LabelChange),
+}
+
+impl std::str::FromStr for LabelWord {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.contains('=') || text.ends_with('-') {
+            text.parse().map(Self::Change)
+        } else {
+            text.parse().map(Self::Vm)
+        }
+    }
+}
+
+impl LabelArgs {
+    /// The VMs, and the changes. Either may be empty.
+    pub(super) fn split(self) -> (Selection, Vec<LabelChange>) {
+        let (mut names, mut changes) = (Vec::new(), Vec::new());
+        for word in self.words {
+            match word {
+                LabelWord::Vm(name) => names.push(name),
+                LabelWord::Change(change) => changes.push(change),
+            }
+        }
+        (Selection::new(names, self.label, self.if_exists), changes)
+    }
 }
 
 /// The arguments of `protect` and `unprotect`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ProtectArgs {
-    /// The VMs
-    #[arg(required = true, add = complete::vms())]
-    pub(super) names: Vec<VmName>,
+    #[command(flatten)]
+    pub(super) selection: Selection,
 }
 
 /// `disk`.
@@ -119,16 +164,17 @@ pub(crate) enum DiskCommand {
     },
     /// Enlarge a disk
     #[command(before_help = "Examples:
-  waifuctl disk grow db-1 data 200G")]
+  waifuctl disk grow db-1 data 200G
+  waifuctl disk grow db-1 data +50G")]
     Grow {
         /// The VM
         #[arg(add = complete::vms())]
         name: VmName,
         /// The disk
         disk: DiskName,
-        /// New size
-        #[arg(value_parser = size)]
-        size: ByteSize,
+        /// New size, or how much more: +50G
+        #[arg(value_parser = size_change)]
+        size: SizeChange,
     },
     /// Remove a disk and all data on it
     #[command(

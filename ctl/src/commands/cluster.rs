@@ -1,12 +1,13 @@
 //! `cluster`: status, upgrade and join tokens. `cluster cloud-init` is in `cloud_init.rs`, `cluster backup` in
-//! `cluster_backup.rs`.
+//! `cluster_backup.rs`, `cluster ca` in `cluster_ca.rs`.
 
-use super::{attention, cloud_init, cluster_backup, revoke::would_revoke};
+use super::{attention, cloud_init, cluster_backup, cluster_ca, revoke::would_revoke};
 use crate::{
     complete, confirm,
     context::Context,
     exit::Failure,
-    output::{Select, parse_span},
+    output::Select,
+    time::parse_validity,
     typed::one_or_more,
     views::cluster::{MemberRow, status},
     wait,
@@ -44,6 +45,9 @@ pub(crate) enum Command {
   waifuctl cluster backup /mnt/nas/cluster.age --password-file ~/.waifu-backup
   age --decrypt cluster.age > state.db        # opens it without waifud")]
     Backup(cluster_backup::Args),
+    /// Replace the cluster's certificate authorities (CAs)
+    #[command(subcommand)]
+    Ca(cluster_ca::Command),
     /// Manage join tokens, which let machines join the cluster
     #[command(subcommand)]
     Token(Token),
@@ -61,7 +65,7 @@ pub(crate) enum Token {
   waifuctl cluster token create --uses 5 --valid 1d")]
     Create {
         /// How long the token is valid
-        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_span)]
+        #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_validity)]
         valid: Duration,
         /// How many machines may join with it
         #[arg(long, value_name = "COUNT", default_value_t = JoinTokenCreate::default_uses(), value_parser = one_or_more)]
@@ -98,6 +102,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             context.out.page(&found, &members, |style| status(&found, &problems, style))
         }
         Command::Upgrade { dry_run } => upgrade(context, dry_run).await,
+        Command::Ca(command) => cluster_ca::run(context, command).await,
         Command::Backup(args) => cluster_backup::run(context, args).await,
         Command::CloudInit(command) => cloud_init::run(context, command).await,
         Command::Token(Token::Create { valid, uses }) => {
@@ -155,6 +160,6 @@ mod tests {
 
     #[test]
     fn default_validity_matches_the_api() {
-        assert_eq!(parse_span("1h").unwrap().as_secs(), JoinTokenCreate::default_seconds());
+        assert_eq!(parse_validity("1h").unwrap().as_secs(), JoinTokenCreate::default_seconds());
     }
 }

@@ -2,11 +2,13 @@
 
 use crate::{
     context::Ui,
+    documents::ssh_keys,
     exit::Failure,
     output::{self, Cell, Column, Row, Style},
     settings::Key,
 };
 use serde::Serialize;
+use std::path::PathBuf;
 use waifud_api::exit::Exit;
 
 /// See the module.
@@ -24,7 +26,8 @@ pub(crate) enum Command {
     #[command(before_help = "Examples:
   waifuctl config set output wide
   waifuctl config set timeout 10m
-  waifuctl config set user debian")]
+  waifuctl config set user debian
+  waifuctl config set ssh-keys ~/.ssh/id_ed25519.pub")]
     Set {
         /// Option
         #[arg(value_enum)]
@@ -66,6 +69,14 @@ impl Row for Setting<'_> {
     }
 }
 
+/// The absolute path of a file, after checking that it has public keys.
+fn key_file(file: &str) -> Result<String, Failure> {
+    let path = PathBuf::from(file);
+    ssh_keys(std::slice::from_ref(&path))?;
+    let whole = std::path::absolute(&path).map_err(|source| Failure::File { path: file.to_owned(), source })?;
+    Ok(whole.display().to_string())
+}
+
 pub(crate) fn run(ui: &Ui, command: Command) -> Result<(), Failure> {
     let mut settings = ui.settings.clone();
     match command {
@@ -78,6 +89,7 @@ pub(crate) fn run(ui: &Ui, command: Command) -> Result<(), Failure> {
             }
         },
         Command::Set { key, value } => {
+            let value = if key == Key::SshKeys { key_file(&value)? } else { value };
             settings.defaults.set(key, Some(value))?;
             settings.save()
         }

@@ -5,7 +5,7 @@ use crate::{
     endpoint,
     exit::Failure,
     output::{Cell, Column, Row, Style},
-    saved_context::{in_use, put},
+    saved_context::{has_local_node, how_to_use, in_use, put},
     settings::{ContextName, Host, SavedContext, Settings},
 };
 use serde::Serialize;
@@ -20,13 +20,17 @@ pub(crate) enum Command {
   waifuctl context add home --at https://n1:7443,https://n2:7443 --token-file t --ca-file ca.pem
   waifuctl context add here --at unix:/run/waifud/api.sock")]
     Add(Add),
-    /// Make a context the default
+    /// Make a context the default, or the local socket of the node on this machine
     #[command(before_help = "Examples:
-  waifuctl context use home")]
+  waifuctl context use home
+  waifuctl context use --local")]
     Use {
         /// Context
-        #[arg(add = crate::complete::contexts())]
-        name: ContextName,
+        #[arg(required_unless_present = "local", add = crate::complete::contexts())]
+        name: Option<ContextName>,
+        /// Use the local socket instead of a context
+        #[arg(long, conflicts_with = "name")]
+        local: bool,
     },
     /// List the contexts
     #[command(visible_alias = "ls")]
@@ -104,12 +108,18 @@ pub(crate) fn run(ui: &Ui, command: Command, files: Files) -> Result<(), Failure
         Command::Add(add) => {
             let hosts = Endpoint::parse_list(&add.at).map_err(|e| Failure::Usage(e.to_string()))?;
             let place = SavedContext { jump: add.jump, ..files.place(hosts)? };
-            put(&mut settings, &add.name, place)?;
+            put(&mut settings, &add.name, place, has_local_node())?;
             ui.progress.done(&format!("context {} is added", add.name), &in_use(&settings));
+            if let Some(how) = how_to_use(&settings, &add.name) {
+                ui.hint(&how);
+            }
         }
-        Command::Use { name } => {
-            settings.place(&name)?;
-            settings.current = Some(name);
+        Command::Use { name, local } => {
+            let name = name.filter(|_| !local);
+            if let Some(name) = &name {
+                settings.place(name)?;
+            }
+            settings.current = name;
             settings.save()?;
             ui.progress.done(&in_use(&settings), "");
         }

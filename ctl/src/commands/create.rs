@@ -2,6 +2,7 @@
 
 pub(crate) use super::create_args::Args;
 
+use super::shared_args::list_warning;
 use crate::{
     context::Context,
     documents::Sources,
@@ -19,9 +20,10 @@ use std::{
 use waifud_api::{
     client::IdempotencyKey,
     exit::Exit,
+    problem::ProblemCode,
     vm::{Fetching, Vm, VmCreate},
 };
-use waifud_model::observed::VmState;
+use waifud_model::{name::VmName, observed::VmState, vm};
 
 /// How long to wait for a guest to become reachable without `--timeout`: a stock image on emulated CPUs takes a minute or two.
 const GUEST: Duration = Duration::from_secs(180);
@@ -29,23 +31,31 @@ const GUEST: Duration = Duration::from_secs(180);
 /// How long to measure before estimating the rest: the first blocks come from memory, or wait for a connection.
 const STEADY: Duration = Duration::from_secs(1);
 
-pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
+pub(crate) async fn run(context: &Context, mut args: Args) -> Result<(), Failure> {
     // Fails before anything is created if the result could not be printed.
     context.out.check::<Vm>()?;
-    let dry_run = args.dry_run;
-    let until = args.wait;
+    let (dry_run, until, if_not_exists) = (args.dry_run, args.wait, args.if_not_exists);
+    let default_keys = args.use_default_keys(&context.settings.defaults)?;
+    for warning in args.label.iter().filter_map(|label| list_warning(label, "--label ")) {
+        context.hint(&warning);
+    }
     let options = SshOptions::with_key(args.ssh_key.first().map(PathBuf::as_path));
     if until.is_some() && !context.wait {
         return Err(Failure::Usage("--wait and --no-wait cannot be used together".to_owned()));
     }
     let (requests, sources) = args.requests()?;
+    if let (Some(file), Some(request)) = (default_keys, requests.first()) {
+        let keys: Vec<_> = request.ssh_keys.iter().map(|key| short_key(key)).collect();
+        context.hint(&format!("SSH keys from {}: {}", file.display(), keys.join(", ")));
+    }
     if dry_run {
         return dry(context, &requests, &sources).await;
     }
     let (mut made, mut ends) = (Vec::new(), Vec::new());
-    for (number, request) in requests.iter().enumerate() {
+    for request in &requests {
         // All VMs have the same documents, so warnings about them are printed once.
-        match make(context, request, (number == 0).then_some(&sources), requests.len() > 1).await {
+        let sources_once = made.is_empty().then_some(&sources);
+        match make_unless_there(context, request, sources_once, requests.len() > 1, if_not_exists).await {
             Ok(vm) => made.push(vm),
             Err(failure) => {
                 ends.push(exit::report(&sources.name_files(failure), context.terminal));
@@ -55,8 +65,10 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
         }
     }
     let mut vms = Vec::new();
-    for vm in made {
-        match ready(context, vm.clone(), until, &options).await {
+    for (vm, is_new) in made {
+        let end =
+            if is_new || until.is_some() { ready(context, vm.clone(), until, &options).await } else { Ok(vm.clone()) };
+        match end {
             Ok(vm) => {
                 ends.push(Exit::Done);
                 vms.push(vm);
@@ -69,6 +81,53 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     }
     show(context, &context.out, &vms)?;
     wait::ended(&ends)
+}
+
+/// Creates a VM, and returns it with true. With `if_not_exists`, a VM that already has the name is returned with false.
+async fn make_unless_there(
+    context: &Context,
+    request: &VmCreate,
+    sources: Option<&Sources>,
+    several: bool,
+    if_not_exists: bool,
+) -> Result<(Vm, bool), Failure> {
+    let name = request.name.as_ref().filter(|_| if_not_exists);
+    if let Some(vm) = existing(context, name).await? {
+        return Ok((vm, false));
+    }
+    match make(context, request, sources, several).await {
+        Ok(vm) => Ok((vm, true)),
+        // Someone else may have created it since.
+        Err(failure) if failure.problem().is_some_and(|problem| problem.code == ProblemCode::NameTaken) => {
+            existing(context, name).await?.map(|vm| (vm, false)).ok_or(failure)
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+/// The VM with this name, if there is one and a name is given.
+async fn existing(context: &Context, name: Option<&VmName>) -> Result<Option<Vm>, Failure> {
+    let Some(name) = name else { return Ok(None) };
+    match context.client.vm(name).await {
+        // A VM that is being deleted is not what the user wants to have.
+        Ok(answer) if answer.value.phase != vm::Phase::Live => Ok(None),
+        Ok(answer) => {
+            let vm = context.value(answer);
+            context.hint(&format!("there is a VM {name} on {} already; it is not changed", vm.node));
+            Ok(Some(vm))
+        }
+        Err(error) if wait::is_missing(&error) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The type and the comment of a public key; without a comment, the end of the key.
+fn short_key(key: &str) -> String {
+    match key.split_whitespace().collect::<Vec<_>>().as_slice() {
+        [kind, data] => format!("{kind} …{}", data.get(data.len().saturating_sub(8)..).unwrap_or(data)),
+        [kind, _, comment @ ..] => format!("{kind} {}", comment.join(" ")),
+        _ => key.to_owned(),
+    }
 }
 
 async fn dry(context: &Context, requests: &[VmCreate], sources: &Sources) -> Result<(), Failure> {
@@ -291,6 +350,13 @@ mod tests {
         assert_eq!(after(11, 10), "10 MiB of 200 MiB (5%)", "the download restarted");
         assert_eq!(after(12, 10), "10 MiB of 200 MiB (5%)", "no progress");
         assert_eq!(after(13, 200), "200 MiB of 200 MiB (100%), 0s left");
+    }
+
+    #[test]
+    fn keys_are_named_by_their_comment() {
+        assert_eq!(short_key("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 me@laptop"), "ssh-ed25519 me@laptop");
+        assert_eq!(short_key("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5"), "ssh-ed25519 …ZDI1NTE5");
+        assert_eq!(short_key("odd"), "odd");
     }
 
     #[test]

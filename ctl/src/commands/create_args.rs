@@ -5,16 +5,17 @@ use crate::{
     complete,
     documents::{DatasourceArg, ImdsArg, Sources, ssh_keys},
     exit::Failure,
+    settings::{Defaults, Key},
     typed::{one_or_more, size},
     wait::Goal,
 };
 use std::{collections::BTreeMap, path::PathBuf};
-use waifud_api::{template::TemplateSelector, vm::VmCreate};
+use waifud_api::{exit::Exit, template::TemplateSelector, vm::VmCreate};
 use waifud_model::{
     hardware::CpuModel,
     labels::{Label, Labels},
     name::{BridgeName, DiskName, NameError, NodeName, VmName},
-    size::{ByteSize, SizeError},
+    size::ByteSize,
 };
 
 /// The values of `--wait`.
@@ -22,7 +23,7 @@ const STATES: [(Goal, &str); 4] = [
     (Goal::Running, "The VM runs"),
     (Goal::Reachable, "Its guest is reachable at its address"),
     (Goal::Ssh, "Its SSH server answers"),
-    (Goal::CloudInit, "Its cloud-init has finished: reported by the guest, or checked over SSH"),
+    (Goal::CloudInit, "Its cloud-init has finished: reported by the guest or by its guest agent"),
 ];
 
 /// See the module.
@@ -68,9 +69,12 @@ pub(crate) struct Args {
     /// File with OpenSSH public keys for the default user; may be given several times
     #[arg(long, value_name = "FILE")]
     pub(super) ssh_key: Vec<PathBuf>,
+    /// Do not use the default keys, which waifuctl config set ssh-keys FILE sets
+    #[arg(long, conflicts_with = "ssh_key")]
+    no_ssh_key: bool,
     /// Label for the VM; may be given several times
     #[arg(long, value_name = "KEY=VALUE")]
-    label: Vec<Label>,
+    pub(super) label: Vec<Label>,
     /// What to do when the VM stops by itself
     #[arg(long, value_enum, default_value_t)]
     restart: Restart,
@@ -86,10 +90,10 @@ pub(crate) struct Args {
     /// Firmware type
     #[arg(long, value_enum, default_value_t)]
     firmware: FirmwareArg,
-    /// CPU model: host, or one listed by virsh cpu-models [default: host]
+    /// CPU model: host, x86-64-v3, or one listed by virsh cpu-models [default: what all nodes have]
     #[arg(long, value_name = "MODEL")]
     cpu_model: Option<CpuModel>,
-    /// Maximum memory that can be added while it runs [default: the amount it boots with]
+    /// Maximum to which its memory can grow while it runs [default: up to twice its memory]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory_max: Option<ByteSize>,
     /// Additional empty disk; may be given several times
@@ -110,6 +114,9 @@ pub(crate) struct Args {
     /// Number of VMs to create, named NAME-1, NAME-2 and so on
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     count: u32,
+    /// Succeed if there is a VM with this name already; it is not changed
+    #[arg(long, requires = "name")]
+    pub(super) if_not_exists: bool,
     /// Only show where the VM would be placed, and why
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -123,13 +130,28 @@ impl std::str::FromStr for NewDisk {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (name, size) = text.split_once('=').ok_or("write DISK=SIZE, for example data=20G")?;
+        let (name, capacity) = text.split_once('=').ok_or("write DISK=SIZE, for example data=20G")?;
         let name = name.parse().map_err(|e: NameError| e.to_string())?;
-        Ok(Self(name, size.parse().map_err(|e: SizeError| e.to_string())?))
+        Ok(Self(name, size(capacity)?))
     }
 }
 
 impl Args {
+    /// Uses the default SSH keys, unless the command line has others or refuses them. Returns their file.
+    pub(super) fn use_default_keys(&mut self, defaults: &Defaults) -> Result<Option<PathBuf>, Failure> {
+        let Some(file) = defaults.get(Key::SshKeys).map(PathBuf::from) else { return Ok(None) };
+        if self.no_ssh_key || !self.ssh_key.is_empty() {
+            return Ok(None);
+        }
+        if !file.exists() {
+            let message = format!("the file with your default SSH keys does not exist: {}", file.display());
+            let hint = "waifuctl config set ssh-keys FILE, or waifuctl config unset ssh-keys";
+            return Err(Failure::ended(Exit::Usage, message, hint));
+        }
+        self.ssh_key.push(file.clone());
+        Ok(Some(file))
+    }
+
     /// Reads all files and returns the requests, and which document came from which file.
     pub(super) fn requests(self) -> Result<(Vec<VmCreate>, Sources), Failure> {
         let labels: BTreeMap<_, _> = self.label.into_iter().map(|label| (label.key, label.value)).collect();
@@ -154,7 +176,7 @@ impl Args {
             protected: self.protect,
             autostart: !self.no_autostart,
             firmware: self.firmware.into(),
-            cpu_model: self.cpu_model.unwrap_or_default(),
+            cpu_model: self.cpu_model.unwrap_or_else(CpuModel::unspecified),
             memory_max: self.memory_max,
             disks,
             cd: self.cd,
@@ -182,7 +204,6 @@ mod tests {
     use super::*;
     use clap::Parser;
     use expect_test::expect;
-    use waifud_api::exit::Exit;
 
     #[derive(Parser)]
     struct Only {
@@ -219,7 +240,6 @@ mod tests {
                 },
                 "restart": "never",
                 "firmware": "bios",
-                "cpu_model": "host",
                 "start": false
               }
             ]"#]]
@@ -239,16 +259,39 @@ mod tests {
     }
 
     #[test]
+    fn default_keys_are_used_unless_the_command_line_decides() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "ssh-ed25519 AAAA me\n").unwrap();
+        let mut defaults = Defaults::default();
+        defaults.set(Key::SshKeys, Some(file.path().display().to_string())).unwrap();
+        let used = |line: &str, defaults: &Defaults| {
+            let mut args = Only::try_parse_from(line.split(' ')).unwrap().args;
+            args.use_default_keys(defaults).map(|file| (file, args.ssh_key))
+        };
+        let path = file.path().to_owned();
+        assert_eq!(used("create -t a", &defaults).unwrap(), (Some(path.clone()), vec![path]));
+        assert_eq!(used("create -t a --no-ssh-key", &defaults).unwrap(), (None, Vec::new()));
+        assert_eq!(used("create -t a --ssh-key k", &defaults).unwrap(), (None, vec!["k".into()]));
+        assert_eq!(used("create -t a", &Defaults::default()).unwrap(), (None, Vec::new()));
+        drop(file);
+        assert_eq!(used("create -t a", &defaults).unwrap_err().exit(), Exit::Usage);
+        assert!(used("create -t a --no-ssh-key", &defaults).is_ok(), "a missing file does not matter then");
+    }
+
+    #[test]
     fn invalid_arguments_are_usage_errors() {
         for bad in [
             "create",
             "create -t a -n ../x",
             "create -t a -c 0",
             "create -t a -m lots",
+            "create -t a --add-disk data=20",
             "create -t a --label x",
             "create -t a -u /nonexistent",
             "create -t a --network-config /nonexistent",
             "create -t a --datasource azure",
+            "create -t a --if-not-exists",
+            "create -t a --ssh-key k --no-ssh-key",
         ] {
             assert_eq!(requests(bad).unwrap_err().exit(), Exit::Usage, "{bad}");
         }

@@ -1,25 +1,32 @@
 //! `delete`: deletes VMs and their disks.
 
+use super::selection::Selection;
 use crate::{
-    complete, confirm,
+    confirm,
     context::Context,
     exit::{self, Failure},
     wait::{self, Goal},
 };
 use waifud_api::{exit::Exit, vm::Vm};
-use waifud_model::name::VmName;
+
+/// More VMs than this are listed one a line.
+const IN_LINE: usize = 4;
 
 /// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl delete web-1
   waifuctl delete --yes web-1 web-2
+  waifuctl delete 'test-*' -l app=shop
+  waifuctl delete --yes --if-exists web-1
   waifuctl delete --dry-run web-1
   waifuctl delete --now web-1")]
 pub(crate) struct Args {
-    /// VMs
-    #[arg(required = true, add = complete::vms())]
-    names: Vec<VmName>,
+    #[command(flatten)]
+    selection: Selection,
+    /// Do not ask; the same as --yes
+    #[arg(short, long)]
+    force: bool,
     /// Only show what would be deleted, and what would be refused and why
     #[arg(long)]
     dry_run: bool,
@@ -29,23 +36,25 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
-    let mut ends = Vec::new();
+    let selected = args.selection.find(context).await?;
+    let mut ends = selected.ends;
     // Reports unknown names and protected VMs before asking for confirmation or deleting anything.
     let mut vms = Vec::new();
-    for name in &args.names {
+    for name in &selected.names {
         let found = match context.client.vm(name).await {
             Ok(answer) if answer.value.protected && !args.dry_run => context.client.preview_delete(name).await,
             found => found,
         };
-        match found {
+        match found.map_err(Failure::from) {
             Ok(answer) => vms.push(context.value(answer)),
-            Err(error) => ends.push(exit::report(&error.into(), context.terminal)),
+            Err(failure) if args.selection.allows(context, name, &failure) => ends.push(Exit::Done),
+            Err(failure) => ends.push(exit::report(&failure, context.terminal)),
         }
     }
     if args.dry_run {
         return dry(context, vms, ends).await;
     }
-    if !vms.is_empty() {
+    if !vms.is_empty() && !args.force {
         confirm::agree(context, &question(&vms, args.now)).await?;
     }
     // Sends all requests before waiting for the first, so that the VMs are deleted at the same time.
@@ -58,6 +67,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         };
         match answer {
             Ok(answer) => asked.push(context.value(answer)),
+            Err(failure) if args.selection.allows(context, &vm.name, &failure) => ends.push(Exit::Done),
             Err(failure) => ends.push(exit::report(&failure, context.terminal)),
         }
     }
@@ -105,6 +115,9 @@ fn question(vms: &[Vm], now: bool) -> String {
     let named: Vec<_> = vms.iter().map(named).collect();
     let disks = if vms.len() == 1 { "its disk" } else { "their disks" };
     let undone = if now { "This cannot be undone." } else { "waifuctl undelete can bring them back for a while." };
+    if vms.len() > IN_LINE {
+        return format!("{}\nDelete these {} VMs with {disks}? {undone}", named.join("\n"), vms.len());
+    }
     format!("Delete {} with {disks}? {undone}", named.join(", "))
 }
 

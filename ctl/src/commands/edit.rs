@@ -15,7 +15,7 @@ use waifud_api::{
     problem::ProblemCode,
     user_data::UserDataIn,
 };
-use waifud_model::{ids::Generation, name::VmName};
+use waifud_model::{ids::Generation, name::VmName, vm::Desired};
 
 /// See the module.
 #[derive(Debug, clap::Args)]
@@ -236,7 +236,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         return Ok(());
     };
     sources.warn(&context.progress, &saved.warnings);
-    report(context, &target, &saved);
+    report(context, &target, &saved).await;
     if context.out.has_format() { context.out.whole(&saved, |_| String::new()) } else { Ok(()) }
 }
 
@@ -249,7 +249,7 @@ fn piped(target: &VmUserData, args: &Args, changes: &Changes, failure: Failure) 
 }
 
 /// Reports what was done, and when it takes effect.
-fn report(context: &Context, target: &VmUserData, saved: &CloudInitSaved) {
+async fn report(context: &Context, target: &VmUserData, saved: &CloudInitSaved) {
     let name = &target.name;
     if target.dry_run {
         context.progress.done(&format!("the cloud-config of {name} is valid"), "nothing was changed");
@@ -262,7 +262,9 @@ fn report(context: &Context, target: &VmUserData, saved: &CloudInitSaved) {
     } else {
         "what cloud-init reads on every boot takes effect at the next boot".to_owned()
     };
-    context.hint(&format!("{what}:  waifuctl reboot {name}"));
+    // Without an answer, the VM probably runs.
+    let is_off = context.client.vm(name).await.is_ok_and(|answer| answer.value.desired == Desired::Stopped);
+    context.hint(&format!("{what}:  waifuctl {} {name}", if is_off { "start" } else { "reboot" }));
     context.hint(&format!("to start from a new root disk, losing all data on it:  waifuctl reinit {name}"));
 }
 

@@ -21,6 +21,7 @@ const BEFORE: u32 = 10;
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl events --since 1h
+  waifuctl events --since '2026-03-01 12:00'
   waifuctl events --follow -o json
   waifuctl events --kind crashed,failed --since 1d
   waifuctl events --about vm/web-1 --by people")]
@@ -28,7 +29,7 @@ pub(crate) struct Args {
     /// Keep running and print new events
     #[arg(short, long)]
     follow: bool,
-    /// Start at a time (2026-03-01T12:00:00Z), a time span before now (1h), or an event (812.0)
+    /// Start at a time ("2026-03-01 12:00", 12:00), a time span before now (1h), or an event (812.0)
     #[arg(long, value_name = "WHEN")]
     since: Option<String>,
     /// Maximum number of events [default: 100; all with --since]

@@ -5,13 +5,14 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::str::FromStr;
 use waifud_api::{
     document::Document,
+    exit::Exit,
     filter::{Filter, Term},
     node::Node,
     vm::Vm,
 };
 use waifud_model::{
     labels::Label,
-    name::{NameError, NodeName, VmName},
+    name::{NameError, NodeName, TemplateName, VmName},
     vm::Phase,
 };
 
@@ -25,11 +26,11 @@ const AT_ONCE: usize = 8;
   waifuctl export -l app=shop > shop.yaml
   waifuctl export --all --with-user-data > cluster.yaml
   waifuctl export --all --toml
-  waifuctl export node/n1")]
+  waifuctl export node/n1 template/debian-12")]
 #[command(group = clap::ArgGroup::new("which").required(true).args(["names", "label", "all"]).multiple(false))]
 pub(crate) struct Args {
-    /// VMs and nodes to export
-    #[arg(value_name = "vm/NAME|node/NAME", add = complete::exportable())]
+    /// VMs, nodes and templates to export
+    #[arg(value_name = "vm/NAME|node/NAME|template/NAME", add = complete::exportable())]
     names: Vec<Named>,
     /// All VMs with this label; if given several times, a VM must have all of them
     #[arg(short, long, value_name = "KEY=VALUE")]
@@ -45,20 +46,23 @@ pub(crate) struct Args {
     toml: bool,
 }
 
-/// `vm/web-1`, or the name alone; `node/n1`.
+/// `vm/web-1`, or the name alone; `node/n1`; `template/debian-12`.
 #[derive(Debug, Clone)]
 enum Named {
     Vm(VmName),
     Node(NodeName),
+    Template(TemplateName),
 }
 
 impl FromStr for Named {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        match text.strip_prefix("node/") {
-            Some(name) => NodeName::new(name).map(Self::Node),
-            None => VmName::new(text.strip_prefix("vm/").unwrap_or(text)).map(Self::Vm),
+        match text.split_once('/') {
+            Some(("node", name)) => NodeName::new(name).map(Self::Node),
+            Some(("template", name)) => TemplateName::new(name).map(Self::Template),
+            Some(("vm", name)) => VmName::new(name).map(Self::Vm),
+            _ => VmName::new(text).map(Self::Vm),
         }
     }
 }
@@ -76,6 +80,16 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
                     template.name
                 )),
             }
+        }
+    }
+    for name in &args.names {
+        if let Named::Template(name) = name {
+            // Fails if there is no such template.
+            let template = context.value(context.client.template(name).await?);
+            documents.push(Document::Template(export::template(&template).ok_or_else(|| {
+                let message = format!("template {name} was uploaded from a file, so there is no URL to export");
+                Failure::ended(Exit::Failed, message, format!("waifuctl template show {name}"))
+            })?));
         }
     }
     documents.extend(nodes(context, args).await?.iter().map(|node| Document::Node(export::node(node))));

@@ -23,7 +23,7 @@ pub(crate) struct Args {
     /// Name of a VM, or node/NAME, template/NAME, token/ID, peer/NAME, vm/NAME, cluster
     #[arg(value_name = "NAME|KIND/NAME", add = complete::subjects(), value_parser = object)]
     object: ObjectName,
-    /// Only events before a time, a time span before now (1h), or an event (812.0)
+    /// Only events before a time ("2026-03-01 12:00", 12:00), a time span before now (1h), or an event (812.0)
     #[arg(long, value_name = "WHEN")]
     before: Option<String>,
     /// Maximum number of events; the newest are shown [default: 100]
@@ -41,7 +41,7 @@ pub(crate) struct Args {
     after_help = "Lists what people changed through any node, and which consoles and screens they opened."
 )]
 pub(crate) struct AuditArgs {
-    /// Start at a time, a time span before now (1h), or an event (812.0)
+    /// Start at a time ("2026-03-01 12:00", 12:00), a time span before now (1h), or an event (812.0)
     #[arg(long, value_name = "WHEN")]
     since: Option<String>,
     /// Only entries before this time or event

@@ -8,6 +8,7 @@ use crate::{
     watch::{self, Snapshot},
 };
 use waifud_api::{
+    client::Endpoint,
     filter::{Filter, Term},
     vm::Vm,
 };
@@ -18,6 +19,7 @@ use waifud_model::{labels::Label, name::NodeName, observed::VmState};
 #[command(before_help = "Examples:
   waifuctl list
   waifuctl list --node n1 --status running
+  waifuctl list 'web-*'
   waifuctl list -l env=prod web -o json
   waifuctl list --watch
   waifuctl list --columns name,ip,labels")]
@@ -73,20 +75,46 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         // Fails if there is no such node.
         context.client.node(node).await?;
     }
+    // On a terminal, a list without a filter looks complete. An empty one needs an explanation everywhere.
+    let hidden = if vms.is_empty() || (filter.is_empty() && context.terminal.out) {
+        hidden(context, &filter, vms.len()).await
+    } else {
+        0
+    };
     if vms.is_empty() && context.terminal.out {
-        context.hint(if filter.is_empty() {
-            "There are no VMs yet. To create one: waifuctl create -t TEMPLATE"
-        } else {
-            "No VMs match"
-        });
+        match (filter.is_empty(), hidden) {
+            (true, 0) => context.hint("There are no VMs yet. To create one: waifuctl create -t TEMPLATE"),
+            (true, _) => {}
+            (false, _) => context.hint("No VMs match"),
+        }
     }
     context.out.list(&vms)?;
+    if hidden > 0 {
+        let others = if hidden == 1 { "1 VM".to_owned() } else { format!("{hidden} VMs") };
+        context.hint(&format!("{others} not shown: outside the scope of this token"));
+    }
     if context.terminal.out {
         for line in attention::lines(context, &vms).await {
             context.hint(&line);
         }
     }
     Ok(())
+}
+
+/// How many VMs the scope of the token hides. `shown` is the length of the list for `filter`.
+async fn hidden(context: &Context, filter: &Filter, shown: usize) -> usize {
+    // There are no tokens on a local socket.
+    if matches!(context.client.endpoint(), Endpoint::Unix(_)) {
+        return 0;
+    }
+    let visible = if filter.is_empty() {
+        Some(shown)
+    } else {
+        context.client.vms(&Filter::default()).await.ok().map(|answer| answer.value.len())
+    };
+    // The status counts all VMs, for every token. Without an answer, nothing is known to be hidden.
+    let all = context.client.cluster().await.ok().map(|answer| answer.value.vms as usize);
+    all.zip(visible).map_or(0, |(all, visible)| all.saturating_sub(visible))
 }
 
 #[cfg(test)]

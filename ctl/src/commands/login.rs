@@ -9,15 +9,14 @@
 //! The token is never sent before the server's certificate has been verified.
 
 use crate::{
-    confirm,
+    ca_file, confirm,
     context::Ui,
-    endpoint::{read, read_text},
+    endpoint::{read_pem, read_text},
     exit::Failure,
-    saved_context::{in_use, put},
+    saved_context::{has_local_node, how_to_use, in_use, put},
     secret,
-    settings::{self, ContextName, Host, SavedContext},
+    settings::{self, ContextName, Host, SavedContext, Settings},
 };
-use base64::{Engine as _, prelude::BASE64_STANDARD};
 use sha2::{Digest as _, Sha256};
 use std::path::PathBuf;
 use waifud_api::{
@@ -71,7 +70,7 @@ pub(crate) async fn run(
         return Err(Failure::Usage(format!("login is only needed for https endpoints, not for {one}")));
     }
     let ca = match &ca_file {
-        Some(file) => Some(read(file)?),
+        Some(file) => Some(read_pem(file)?),
         None => confirm_ca(ui, &endpoints, args.fingerprint.as_deref()).await?,
     };
     let token = token(ui, token_file).await?;
@@ -96,10 +95,22 @@ pub(crate) async fn run(
         ca_file: ca.map(|pem| settings::keep(&format!("{name}.ca.pem"), &pem)).transpose()?,
         jump: args.jump,
     };
-    settings.current = Some(name.clone());
-    put(&mut settings, &name, place)?;
+    let has_local_node = has_local_node();
+    if becomes_default(&settings, has_local_node) {
+        settings.current = Some(name.clone());
+    }
+    put(&mut settings, &name, place, has_local_node)?;
     ui.progress.done(&format!("logged in to {name}"), &in_use(&settings));
+    if let Some(how) = how_to_use(&settings, &name) {
+        ui.hint(&how);
+    }
     Ok(())
+}
+
+/// A new login replaces the default context, but not the local socket of a node on this machine: with the token,
+/// commands there could suddenly do and see less.
+const fn becomes_default(settings: &Settings, has_local_node: bool) -> bool {
+    settings.current.is_some() || !has_local_node
 }
 
 /// The confirmed CA to pin; none if the system already trusts the endpoint's certificate.
@@ -132,7 +143,7 @@ async fn confirm_ca(ui: &Ui, endpoints: &[Endpoint], wanted: Option<&str>) -> Re
                 confirm::agree(ui, "Does `waifuctl cluster status` on a node show the same fingerprint?").await?;
             }
         }
-        return Ok(Some(pem(ca)));
+        return Ok(Some(ca_file::pem(ca).into_bytes()));
     }
     Err(ClientError::Unreachable(refusals).into())
 }
@@ -178,19 +189,6 @@ fn hex(text: &str) -> String {
     digits.chars().filter(char::is_ascii_hexdigit).map(|c| c.to_ascii_lowercase()).collect()
 }
 
-fn pem(certificate: &[u8]) -> Vec<u8> {
-    let text = BASE64_STANDARD.encode(certificate);
-    let mut pem = "-----BEGIN CERTIFICATE-----\n".to_owned();
-    for (n, c) in text.chars().enumerate() {
-        // RFC 7468: 64 characters a line.
-        if n > 0 && n % 64 == 0 {
-            pem.push('\n');
-        }
-        pem.push(c);
-    }
-    (pem + "\n-----END CERTIFICATE-----\n").into_bytes()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -201,6 +199,16 @@ mod tests {
         assert!(shown.starts_with("BA:78:16:BF"), "{shown}");
         assert_eq!(hex(&format!("sha256 Fingerprint={shown}")), hex(&shown));
         assert_eq!(hex(&shown), "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
+    }
+
+    #[test]
+    fn login_keeps_the_local_socket_as_default() {
+        let home = Settings { current: Some("home".parse().unwrap()), ..Settings::default() };
+        assert!(!becomes_default(&Settings::default(), true));
+        assert!(becomes_default(&Settings::default(), false) && becomes_default(&home, true));
+        let name = "home".parse().unwrap();
+        assert_eq!(how_to_use(&home, &name), None);
+        assert!(how_to_use(&Settings::default(), &name).unwrap().ends_with("waifuctl context use home"));
     }
 
     #[test]

@@ -6,13 +6,13 @@ use crate::{
     context::Context,
     exit::{self, Failure},
     output::{self, Select},
-    peer::{PrivateKey, WgQuick, code, without_comments},
+    peer::{PrivateKey, WgQuick, code, for_app},
     views::net::{routes, summary},
     wait,
 };
 use serde::Serialize;
 use std::{
-    fs::OpenOptions,
+    fs::{self, OpenOptions},
     io::{self, Write as _},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
@@ -22,6 +22,7 @@ use waifud_api::{
     exit::Exit,
     net::{Net, NetPeer, NetPeerCreate},
 };
+use waifud_common::{files, text};
 use waifud_model::{mesh::MeshKey, name::PeerName};
 
 /// See the module.
@@ -53,6 +54,11 @@ pub(crate) enum Peer {
   waifuctl net peer add phone --qr > /dev/null
   waifuctl net peer add router --key \"$(ssh router wg pubkey < wg.key)\"")]
     Add(Add),
+    /// Print a peer's configuration with the present nodes, or update the file that it uses
+    #[command(before_help = "Examples:
+  waifuctl net peer config laptop --update waifu.conf
+  waifuctl net peer config router")]
+    Config(PeerConfig),
     /// List the peers
     #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
@@ -93,9 +99,21 @@ pub(crate) struct Add {
     no_qr: bool,
 }
 
-/// The new peer and its configuration, for structured output.
+/// The arguments of `net peer config`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct PeerConfig {
+    /// Peer
+    #[arg(add = complete::peers())]
+    name: PeerName,
+    /// Earlier configuration to update; its private key and other settings stay [default: print a new one, which has no
+    /// private key]
+    #[arg(long, value_name = "FILE")]
+    update: Option<PathBuf>,
+}
+
+/// A peer and its configuration, for structured output.
 #[derive(Debug, Serialize)]
-struct Added<'a> {
+struct Configured<'a> {
     #[serde(flatten)]
     peer: &'a NetPeer,
     config: &'a str,
@@ -105,6 +123,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     match command {
         Command::List { routes } => list(context, routes).await,
         Command::Peer(Peer::Add(args)) => add(context, args).await,
+        Command::Peer(Peer::Config(args)) => config(context, args).await,
         Command::Peer(Peer::List(select)) => {
             let peers = context.value(context.client.net_peers().await?);
             if peers.is_empty() && context.terminal.out {
@@ -165,7 +184,7 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
             let fault = |source| Failure::File { path: path.display().to_string(), source };
             file.write_all(config.as_bytes()).and_then(|()| file.sync_all()).map_err(fault)
         }
-        _ => context.out.whole(&Added { peer: &peer, config: &config }, |_| config.clone()),
+        _ => context.out.whole(&Configured { peer: &peer, config: &config }, |_| config.clone()),
     };
     if let Err(failure) = written {
         let hint = format!("waifuctl net peer delete {}, then add it again: its configuration is lost", peer.name);
@@ -179,12 +198,41 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
     context.progress.done(&format!("{} is added", peer.name), &format!("{}{place}", peer.ip));
     let shown = args.qr || (context.terminal.err && !context.quiet && !args.no_qr && private.is_some());
     if shown {
-        match code(&without_comments(&config), context.terminal.colour_err) {
+        match code(&for_app(&config), context.terminal.colour_err) {
             Some(code) => output::stderr(&code),
             None => context.hint("the configuration is too long for a QR code; use the file"),
         }
     }
     Ok(())
+}
+
+async fn config(context: &Context, args: PeerConfig) -> Result<(), Failure> {
+    let peers = context.value(context.client.net_peers().await?);
+    let peer = peers.iter().find(|peer| peer.name == args.name).ok_or_else(|| unknown(&args.name))?;
+    let net = context.value(context.client.net().await?);
+    warn(context, &net)?;
+    let new = WgQuick { private: None, ip: peer.ip, net: &net };
+    let Some(path) = args.update else {
+        let config = new.text();
+        return context.out.whole(&Configured { peer, config: &config }, |_| config.clone());
+    };
+    let failed = |source| Failure::File { path: path.display().to_string(), source };
+    let earlier = fs::read(&path).map_err(failed)?;
+    let earlier = text::decode(&earlier).map_err(|error| failed(io::Error::new(io::ErrorKind::InvalidData, error)))?;
+    let earlier = text::unix_lines(&earlier);
+    // Another peer's file, or one without a key, would no longer work afterwards.
+    if PrivateKey::in_config(&earlier).is_none_or(|key| key.public() != peer.key) {
+        let message = format!("{} does not contain the private key of {}", path.display(), peer.name);
+        return Err(Failure::ended(Exit::Failed, message, format!("waifuctl net peer config {}", peer.name)));
+    }
+    files::replace(&path, new.update(&earlier).as_bytes()).map_err(failed)?;
+    context.progress.done(&format!("{} is updated", path.display()), "");
+    context.hint("to use it, restart its interface: wg-quick down FILE; wg-quick up FILE");
+    Ok(())
+}
+
+fn unknown(name: &PeerName) -> Failure {
+    Failure::ended(Exit::NotFound, format!("there is no peer {name}"), "waifuctl net peer list")
 }
 
 /// Warns about nodes that cannot be reached through WireGuard; fails if that is all of them.
@@ -213,9 +261,7 @@ async fn delete(context: &Context, names: &[PeerName], dry_run: bool) -> Result<
         context.hint("would delete these peers");
         context.out.list(&peers)?;
         return match missing {
-            Some(name) => {
-                Err(Failure::ended(Exit::NotFound, format!("there is no peer {name}"), "waifuctl net peer list"))
-            }
+            Some(name) => Err(unknown(name)),
             None => Ok(()),
         };
     }

@@ -97,7 +97,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
     match command {
         Command::List { select, label } => {
             let mut nodes = context.value(context.client.nodes().await?);
-            nodes.retain(|node| label.iter().all(|label| node.labels.get(&label.key) == Some(&*label.value)));
+            nodes.retain(|node| label.iter().all(|label| node.labels.has(label)));
             context.out.list(&select.keep(nodes)?)
         }
         Command::Show { name } => {
@@ -117,6 +117,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 }
 
 async fn label(context: &Context, name: &NodeName, labels: &[LabelChange]) -> Result<(), Failure> {
+    for warning in labels.iter().filter_map(LabelChange::warning) {
+        context.hint(&warning);
+    }
     let update = NodeUpdate { labels: patch(labels) };
     let node: Node = context.value(wait::accepted(context.client.update_node(name, &update)).await?);
     let labels: Vec<_> = node.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();

@@ -1,7 +1,8 @@
 //! `start`, `stop`, `reboot`, `pause` and `resume`, each for one or more VMs.
 
+use super::selection::{Selection, listed};
 use crate::{
-    complete,
+    confirm,
     context::Context,
     exit::{self, Failure},
     output::parse_span,
@@ -18,17 +19,15 @@ use waifud_model::{name::VmName, observed::VmState};
 /// The arguments of `start`, `pause` and `resume`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// VMs
-    #[arg(required = true, add = complete::vms())]
-    names: Vec<VmName>,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 /// The arguments of `stop` and `reboot`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct OffArgs {
-    /// VMs
-    #[arg(required = true, add = complete::vms())]
-    names: Vec<VmName>,
+    #[command(flatten)]
+    selection: Selection,
     /// Power off immediately; data that the guest has not written to disk is lost
     #[arg(short, long, conflicts_with = "grace")]
     force: bool,
@@ -64,6 +63,11 @@ impl Verb {
     /// Whether the guest is asked to shut down by itself.
     const fn asks_guest(self) -> bool {
         !matches!(self, Self::Stop(Some(0)) | Self::Reboot(Some(0)) | Self::Start | Self::Pause | Self::Resume)
+    }
+
+    /// Whether guests lose data that they have not written to disk.
+    const fn loses_data(self) -> bool {
+        matches!(self, Self::Stop(Some(0)) | Self::Reboot(Some(0)))
     }
 
     const fn command(self) -> &'static str {
@@ -102,40 +106,50 @@ impl Verb {
 }
 
 pub(crate) async fn start(context: &Context, args: &Args) -> Result<(), Failure> {
-    each(context, &args.names, Verb::Start).await
+    each(context, &args.selection, Verb::Start).await
 }
 
 pub(crate) async fn stop(context: &Context, args: &OffArgs) -> Result<(), Failure> {
-    each(context, &args.names, Verb::Stop(args.grace())).await
+    each(context, &args.selection, Verb::Stop(args.grace())).await
 }
 
 pub(crate) async fn reboot(context: &Context, args: &OffArgs) -> Result<(), Failure> {
-    each(context, &args.names, Verb::Reboot(args.grace())).await
+    each(context, &args.selection, Verb::Reboot(args.grace())).await
 }
 
 pub(crate) async fn pause(context: &Context, args: &Args) -> Result<(), Failure> {
-    each(context, &args.names, Verb::Pause).await
+    each(context, &args.selection, Verb::Pause).await
 }
 
 pub(crate) async fn resume(context: &Context, args: &Args) -> Result<(), Failure> {
-    each(context, &args.names, Verb::Resume).await
+    each(context, &args.selection, Verb::Resume).await
 }
 
 /// Sends all requests before waiting for the first, so that the VMs stop or start at the same time.
-async fn each(context: &Context, names: &[VmName], verb: Verb) -> Result<(), Failure> {
-    let mut ends = Vec::new();
+async fn each(context: &Context, selection: &Selection, verb: Verb) -> Result<(), Failure> {
+    let selected = selection.find(context).await?;
+    let is_single = selected.is_single();
+    if verb.loses_data() && selected.by_query && !selected.names.is_empty() {
+        let vms = listed(&selected.names);
+        confirm::agree(context, &format!("Power off {vms}? Data that a guest has not written to disk is lost."))
+            .await?;
+    } else {
+        selected.announce(context);
+    }
+    let (names, mut ends) = (selected.names, selected.ends);
     let mut asked = Vec::new();
-    for name in names {
+    for name in &names {
         match wait::accepted(verb.ask(context, name)).await {
             Ok(answer) => asked.push(context.value(answer)),
-            Err(failure) if names.len() == 1 => return Err(failure),
+            Err(failure) if selection.allows(context, name, &failure) => ends.push(Exit::Done),
+            Err(failure) if is_single => return Err(failure),
             Err(failure) => ends.push(exit::report(&failure, context.terminal)),
         }
     }
     for vm in asked {
         ends.push(match settle(context, vm, verb).await {
             Ok(()) => Exit::Done,
-            Err(failure) if names.len() == 1 => return Err(failure),
+            Err(failure) if is_single => return Err(failure),
             Err(failure) => exit::report(&failure, context.terminal),
         });
     }

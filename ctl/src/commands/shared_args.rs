@@ -72,6 +72,25 @@ impl std::fmt::Display for LabelChange {
     }
 }
 
+/// A warning about a label's value that contains another label, as in `env=prod,team=web`. `option` stands before each
+/// label on the command line.
+pub(crate) fn list_warning(label: &Label, option: &str) -> Option<String> {
+    let labels: Vec<_> = label.split().iter().map(|label| format!("{option}{label}")).collect();
+    (labels.len() > 1).then(|| {
+        let (key, value) = (&label.key, &label.value);
+        format!("warning: {key} is set to {value:?}; to set several labels, write {}", labels.join(" "))
+    })
+}
+
+impl LabelChange {
+    /// See [`list_warning`].
+    pub(crate) fn warning(&self) -> Option<String> {
+        let Self(key, value) = self;
+        let label = Label { key: key.clone(), value: value.clone()? };
+        list_warning(&label, "")
+    }
+}
+
 /// Combines several arguments of `label` into one change.
 pub(crate) fn patch(words: &[LabelChange]) -> LabelPatch {
     LabelPatch(words.iter().map(|LabelChange(key, value)| (key.clone(), value.clone())).collect())
@@ -87,5 +106,13 @@ mod tests {
         let patch = serde_json::to_string(&patch(&words)).unwrap();
         assert_eq!(patch, r#"{"a":"b-","env":"prod","tier":null}"#);
         assert!("nothing".parse::<LabelChange>().is_err());
+    }
+
+    #[test]
+    fn value_with_another_label_causes_a_warning() {
+        let warning = |text: &str| text.parse::<LabelChange>().unwrap().warning();
+        let wanted = "warning: env is set to \"prod,team=web\"; to set several labels, write env=prod team=web";
+        assert_eq!(warning("env=prod,team=web").as_deref(), Some(wanted));
+        assert_eq!((warning("team=a,b"), warning("env-")), (None, None));
     }
 }

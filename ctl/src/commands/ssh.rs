@@ -7,13 +7,7 @@ use crate::{
     output,
     shell::{self, SshOptions},
 };
-use std::{
-    ffi::OsString,
-    os::unix::{ffi::OsStringExt as _, process::CommandExt as _},
-    process::Command,
-};
-use waifud_api::exit::Exit;
-use waifud_model::{name::VmName, observed::VmState};
+use waifud_model::name::VmName;
 
 /// See the module.
 #[derive(Debug, clap::Args)]
@@ -39,11 +33,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     let vm = context.value(context.client.vm(&args.name).await?);
-    let state = vm.status.state;
-    if vm.status.silent.is_none() && matches!(state, VmState::Stopped | VmState::Failed | VmState::Crashed) {
-        let message = format!("{} is not running: it is {state}", vm.name);
-        return Err(Failure::ended(Exit::Failed, message, format!("waifuctl start {}", vm.name)));
-    }
+    shell::must_run(&vm)?;
     let target = shell::find(context, &vm, &args.options).await?;
     let line = target.line(&[], &args.command);
     if args.print {
@@ -53,14 +43,11 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     if shell::refuses(&target).await {
         // ssh reports the error itself; this adds what the cause may be.
         context.hint(&format!(
-            "{0} has no SSH server yet, or none at all; try waifuctl wait {0} --for ssh, or waifuctl console {0}",
+            "{0} has no SSH server yet, or none at all; try waifuctl wait {0} --for ssh, or waifuctl shell {0}",
             vm.name
         ));
     }
-    let words = line.into_iter().skip(1).map(|word| OsString::from_vec(word.into_bytes()));
-    // Replaces this process, so that ssh handles signals and the terminal and sets the exit status.
-    let source = Command::new("ssh").args(words).exec();
-    Err(Failure::Io { what: "ssh", source })
+    Err(shell::become_ssh(line))
 }
 
 /// Quotes a word for a shell.

@@ -1,7 +1,7 @@
 //! `template`: manages the images that VMs are created from.
 
 use crate::{
-    complete, confirm,
+    checksum, complete, confirm,
     context::Context,
     exit::Failure,
     output::Select,
@@ -10,8 +10,12 @@ use crate::{
 };
 use std::path::PathBuf;
 use waifud_api::{
-    filter::{Filter, Term},
+    client::ClientError,
+    exit::Exit,
+    filter::Filter,
+    problem::{Problem, ProblemCode},
     template::{Template, TemplateAdd, TemplateSelector, TemplateVersion},
+    vm::TemplateRef,
 };
 use waifud_model::{
     digest::{Blake3, Sha256},
@@ -44,11 +48,15 @@ pub(crate) enum Command {
     #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
   waifuctl template delete debian-12@9f3c21
-  waifuctl template delete debian-12 --dry-run")]
+  waifuctl template delete debian-12 --dry-run
+  waifuctl template delete --yes --if-exists debian-12")]
     Delete {
         /// Template, or one of its versions
         #[arg(value_name = "NAME[@VERSION]", add = complete::templates())]
         template: TemplateSelector,
+        /// Succeed if there is no such template or version
+        #[arg(long)]
+        if_exists: bool,
         /// Only show what would be deleted, or which VMs prevent it
         #[arg(long)]
         dry_run: bool,
@@ -69,9 +77,12 @@ pub(crate) struct Add {
     /// URL of an image, qcow2 or raw; a node downloads it
     #[arg(long, requires = "sha256")]
     url: Option<String>,
-    /// SHA-256 checksum of the image; required with --url
-    #[arg(long, value_name = "HEX")]
+    /// SHA-256 checksum of the image, or its line of SHA256SUMS; required with --url
+    #[arg(long, value_name = "HEX", value_parser = checksum::sha256)]
     sha256: Option<Sha256>,
+    /// Succeed if the template has this version already
+    #[arg(long)]
+    if_not_exists: bool,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
@@ -83,7 +94,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             context.out.list(&rows)
         }
         Command::Add(add) => add_version(context, add).await,
-        Command::Delete { template, dry_run } => delete(context, &template, dry_run).await,
+        Command::Delete { template, if_exists, dry_run } => match delete(context, &template, dry_run).await {
+            Err(failure) if if_exists && failure.exit() == Exit::NotFound => {
+                context.hint(&format!("there is no template {template}"));
+                Ok(())
+            }
+            end => end,
+        },
     }
 }
 
@@ -95,7 +112,30 @@ async fn list(context: &Context, select: &Select) -> Result<(), Failure> {
     context.out.list(&select.keep(templates)?)
 }
 
+/// The version with these bytes, if the template has it already.
+async fn existing(context: &Context, add: &Add) -> Result<Option<TemplateVersion>, Failure> {
+    let sha256 = match (add.sha256, &add.file) {
+        (Some(sha256), _) => sha256,
+        (None, Some(file)) => {
+            let _phase = context.progress.phase(&format!("reading {}", file.display()));
+            checksum::of_file(file)?
+        }
+        (None, None) => return Ok(None),
+    };
+    match context.client.template(&add.name).await {
+        Ok(answer) => Ok(context.value(answer).versions.into_iter().find(|version| version.sha256 == sha256)),
+        Err(error) if wait::is_missing(&error) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
 async fn add_version(context: &Context, add: Add) -> Result<(), Failure> {
+    if add.if_not_exists
+        && let Some(version) = existing(context, &add).await?
+    {
+        context.hint(&format!("template {} has this version already: {}", add.name, version.version.short()));
+        return show(context, version);
+    }
     let (answer, phase) = match (add.file, add.url, add.sha256) {
         (Some(file), _, sha256) => {
             let phase = context.progress.transfer(&format!("sending {}", file.display()));
@@ -114,6 +154,14 @@ async fn add_version(context: &Context, add: Add) -> Result<(), Failure> {
         &format!("template {}", version.template),
         &format!("version {}, {}", version.version.short(), version.size),
     );
+    for warning in &version.warnings {
+        context.hint(&format!("warning: {warning}"));
+    }
+    show(context, version)
+}
+
+/// Prints a version for programs; for people, the progress has already shown it.
+fn show(context: &Context, version: TemplateVersion) -> Result<(), Failure> {
     if context.out.is_for_programs() {
         let row = VersionRow(version);
         return context.out.one(&row, |style| details(&row.0, style));
@@ -134,9 +182,12 @@ async fn delete(context: &Context, template: &TemplateSelector, dry_run: bool) -
         let rows: Vec<_> = found.versions.into_iter().filter(meant).map(VersionRow).collect();
         context.out.list(&rows)?;
     }
-    if let Some(error) = refused {
-        list_vms_using(context, template).await?;
-        return Err(error.into());
+    match refused {
+        Some(ClientError::Problem(problem)) if problem.code == ProblemCode::InUse => {
+            return Err(in_use(context, template, problem).await);
+        }
+        Some(error) => return Err(error.into()),
+        None => {}
     }
     if dry_run {
         context.hint(&format!("would delete {what}"));
@@ -153,14 +204,21 @@ fn selects(template: &TemplateSelector, version: Blake3) -> bool {
     template.version.as_ref().is_none_or(|prefix| prefix.matches(version))
 }
 
-/// Lists the VMs that use a template and therefore prevent its deletion.
-async fn list_vms_using(context: &Context, template: &TemplateSelector) -> Result<(), Failure> {
-    let filter = Filter::default().and(Term::Template(template.name.clone()));
-    let mut vms = context.value(context.client.vms(&filter).await?);
-    vms.retain(|vm| selects(template, vm.template.version));
-    let names: Vec<_> = vms.iter().map(|vm| vm.name.to_string()).collect();
-    if !names.is_empty() {
-        context.hint(&format!("{template} is used by {}", names.join(", ")));
+/// Lists the VMs that use a template and therefore prevent its deletion, and returns the error. A template in a CD
+/// drive can be ejected, so its VM need not be deleted.
+async fn in_use(context: &Context, template: &TemplateSelector, mut problem: Box<Problem>) -> Failure {
+    let is_this = |used: &TemplateRef| used.name == template.name && selects(template, used.version);
+    // The error is useful without the list too.
+    let vms = context.client.vms(&Filter::default()).await.map(|answer| answer.value).unwrap_or_default();
+    let made: Vec<_> = vms.iter().filter(|vm| is_this(&vm.template)).map(|vm| vm.name.as_str()).collect();
+    let drives: Vec<_> =
+        vms.iter().filter(|vm| vm.hardware.cd.as_ref().is_some_and(is_this)).map(|vm| vm.name.as_str()).collect();
+    if !made.is_empty() {
+        context.hint(&format!("{template} is used by {}", made.join(", ")));
     }
-    Ok(())
+    if let Some(first) = drives.first() {
+        context.hint(&format!("{template} is in the CD drive of {}", drives.join(", ")));
+        problem.remedy = Some(format!("waifuctl cd eject {first}"));
+    }
+    ClientError::Problem(problem).into()
 }

@@ -1,18 +1,14 @@
 //! `token`: manages API tokens.
 
 use super::revoke::would_revoke;
-use crate::{
-    complete,
-    context::Context,
-    exit::Failure,
-    output::{Select, parse_span},
-    wait,
-};
+use crate::{complete, context::Context, exit::Failure, output::Select, time::parse_validity, typed::size, wait};
 use std::{collections::BTreeMap, time::Duration};
 use waifud_api::token::ApiTokenCreate;
 use waifud_model::{
     ids::TokenId,
     labels::{Label, Labels},
+    name::BridgeName,
+    size::ByteSize,
     token::Role,
 };
 
@@ -23,7 +19,8 @@ pub(crate) enum Command {
     #[command(before_help = "Examples:
   waifuctl token create --role operator --for laptop > ~/.waifu-token
   WAIFU_TOKEN_FILE=~/.waifu-token waifuctl -H https://n1:7443 ls
-  waifuctl token create --role operator --scope team=web --for web-team")]
+  waifuctl token create --role operator --scope team=web --for web-team
+  waifuctl token create --role operator --scope team=web --max-cpus 8 --max-memory 32G --bridge br-lan")]
     Create {
         /// What the token allows
         #[arg(long, value_enum)]
@@ -32,12 +29,14 @@ pub(crate) enum Command {
         #[arg(long = "for", value_name = "TEXT", default_value = "", hide_default_value = true)]
         description: String,
         /// How long the token is valid [default: until it is revoked]
-        #[arg(long, alias = "expires", value_name = "TIME", value_parser = parse_span)]
+        #[arg(long, alias = "expires", value_name = "TIME", value_parser = parse_validity)]
         valid: Option<Duration>,
         /// Limit the token to VMs with this label; if given several times, a VM must have all of them. New VMs must be created
         /// with the same `--label` [default: all VMs]
         #[arg(long, value_name = "KEY=VALUE")]
         scope: Vec<Label>,
+        #[command(flatten)]
+        limits: Limits,
     },
     /// List the tokens
     #[command(visible_alias = "ls")]
@@ -60,6 +59,26 @@ pub(crate) enum Command {
     },
 }
 
+/// What the holder of a token with a scope may use.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Limits {
+    /// Bridge to which the token can connect VMs; may be given several times [default: none]
+    #[arg(long, value_name = "BRIDGE", requires = "scope")]
+    bridge: Vec<BridgeName>,
+    /// Maximum number of VMs in the scope, whoever created them [default: no limit]
+    #[arg(long, value_name = "NUMBER", requires = "scope")]
+    max_vms: Option<u64>,
+    /// Maximum number of CPUs that all VMs in the scope have together
+    #[arg(long, value_name = "NUMBER", requires = "scope")]
+    max_cpus: Option<u64>,
+    /// Maximum memory that all VMs in the scope have together: 32G
+    #[arg(long, value_name = "SIZE", value_parser = size, requires = "scope")]
+    max_memory: Option<ByteSize>,
+    /// Maximum disk space that all VMs in the scope have together: 500G
+    #[arg(long, value_name = "SIZE", value_parser = size, requires = "scope")]
+    max_disk: Option<ByteSize>,
+}
+
 /// The values of `--role`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum RoleArg {
@@ -73,14 +92,26 @@ pub(crate) enum RoleArg {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
-        Command::Create { role, description, valid, scope } => {
+        Command::Create { role, description, valid, scope, limits } => {
             let role = match role {
                 RoleArg::Viewer => Role::Viewer,
                 RoleArg::Operator => Role::Operator,
                 RoleArg::Admin => Role::Admin,
             };
             let valid_seconds = valid.map(|valid| valid.as_secs());
-            let request = ApiTokenCreate { role, description, valid_seconds, scope: labels(scope)? };
+            let Limits { bridge: bridges, max_vms, max_cpus, max_memory, max_disk } = limits;
+            let scope = labels(scope)?;
+            let request = ApiTokenCreate {
+                role,
+                description,
+                valid_seconds,
+                scope,
+                bridges,
+                max_vms,
+                max_cpus,
+                max_memory,
+                max_disk,
+            };
             let made = context.value(wait::accepted(context.client.create_api_token(&request)).await?);
             context.out.word(&made, &made.token)?;
             if context.terminal.out && !context.out.has_format() {
@@ -107,7 +138,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
 /// Builds a token's scope. Refuses two values for one key: no VM has both, and choosing one would guess at permissions.
 fn labels(scope: Vec<Label>) -> Result<Option<Labels>, Failure> {
     let mut labels = BTreeMap::new();
-    for Label { key, value } in scope {
+    for Label { key, value } in scope.into_iter().flat_map(|label| label.split()) {
         if let Some(other) = labels.insert(key.clone(), value.clone()).filter(|other| *other != value) {
             let why = format!("--scope: {key} is given twice, as {other} and as {value}; no VM can have both");
             return Err(Failure::Usage(why));
@@ -127,6 +158,7 @@ mod tests {
         assert_eq!(scope(&[]).unwrap(), None);
         let both = scope(&["team=web", "env=prod", "team=web"]).unwrap().unwrap();
         assert_eq!(both.iter().collect::<Vec<_>>(), [("env", "prod"), ("team", "web")]);
+        assert_eq!(scope(&["team=web,env=prod"]).unwrap().unwrap(), both);
         let refused = scope(&["team=web", "team=db"]).unwrap_err().to_string();
         assert!(refused.contains("team is given twice, as web and as db"), "{refused}");
     }

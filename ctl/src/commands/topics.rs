@@ -32,7 +32,8 @@ pub(super) fn exit_codes() -> String {
     let lines: String = Exit::ALL.iter().map(|exit| format!("  {}  {}\n", exit.code(), exit.meaning())).collect();
     format!(
         "Exit codes of waifuctl:\n\n{lines}\nResults are printed on stdout, everything else on stderr.\n\
-         waifuctl ssh returns the exit code of ssh; waifuctl doctor returns 1 if it finds a problem.\n"
+         waifuctl exec returns the exit code of the command, and waifuctl ssh that of ssh; waifuctl doctor returns 1\n\
+         if it finds a problem.\n"
     )
 }
 
@@ -81,7 +82,8 @@ A context describes how to reach a cluster: the addresses of its nodes, the CA t
   waifuctl context use work
   waifuctl --context home ls
 
-On a node, root and the group waifud need no context: by default waifuctl uses the local socket.
+On a node, root and the group waifud need no context: by default waifuctl uses the local socket. There, login and
+context add do not change the default; waifuctl context use NAME does, and waifuctl context use --local goes back.
 Create the token on a node:          waifuctl token create --role operator --for laptop
   limited to VMs with a label:       waifuctl token create --role operator --scope team=web
 Compare the fingerprint on a node:   waifuctl cluster status
@@ -114,9 +116,9 @@ waifuctl says so and keeps waiting until the timeout: the node completes the ope
   waifuctl wait NAME --for gone         the VM is deleted
 
 A guest reports to its node when cloud-init has finished, if it was configured to (waifuctl help cloud-init). waifuctl
-also asks the guest over SSH, and uses whichever answers first. The report only says that cloud-init has finished, not
-that everything succeeded. With an SSH option (-i, -l, …), waifuctl wait asks over SSH only, where cloud-init also
-reports what failed.
+also asks cloud-init in the guest, through the guest agent or else over SSH, and uses whichever answers first. The
+report only says that cloud-init has finished, not that everything succeeded; cloud-init itself also says whether it
+failed. With an SSH option (-i, -l, …), waifuctl wait asks over SSH only.
 ";
 
 const SSH: &str = "\
@@ -133,6 +135,9 @@ waifuctl ssh NAME [-- COMMAND] runs ssh with what the cluster knows about the VM
 
   waifuctl ssh web-1 --print     only prints the command
   waifuctl ssh web-1 -- uptime   returns the exit code of the command
+
+waifuctl shell NAME does the same, but opens the serial console if SSH does not work. waifuctl exec and waifuctl file
+need neither a network nor a user in the guest, only its guest agent.
 ";
 
 const ENVIRONMENT: &str = "\
@@ -160,7 +165,8 @@ How to configure guests with cloud-init:
                   cloud-init, at most 64 KiB, passed on unchanged. Invalid YAML is rejected with its line number; keys
                   that cloud-init does not know cause a warning.
   network-config  --network-config FILE; without it the guest uses DHCP.
-  SSH keys        --ssh-key FILE; for the default user of the image.
+  SSH keys        --ssh-key FILE; for the default user of the image. For all your new VMs:
+                  waifuctl config set ssh-keys ~/.ssh/id_ed25519.pub
   datasource      --datasource no_cloud|ec2|open_stack: the cloud that the VM's firmware reports, and therefore the
                   metadata that a stock image asks for. Every guest can read all documents at http://169.254.169.254.
   imds            --imds v2: require a session token for the EC2 metadata.
@@ -171,7 +177,8 @@ them.
 If the cluster has no vendor-data of its own, guests get vendor-data that makes them report to their node when
 cloud-init has finished (phone_home, to 169.254.169.254); waifuctl show then displays it. This does not work with ec2,
 --imds v2 or a network-config, or if the user-data has its own phone_home, which takes precedence: then only the guest
-knows.
+knows. The vendor-data also installs the guest agent on Debian and Ubuntu. To decline that, add to the user-data:
+vendor_data: {prefix: 'true'}
 
 cloud-init runs most steps only once for each instance-id. When you edit a VM's documents, choose what should happen:
 
@@ -191,15 +198,27 @@ Filters select what is listed. If there are several terms, all must match:
                      crashed, failed, deleting, unknown (its node is silent)
   template=debian-12 created from this template
   label.env=prod     with this label
+  label.env=prod,team=web   with both labels; a comma is part of a value unless another label follows it
   web                with a name that contains this text
+  'web-*'            with a name that matches; * stands for any characters, and quotes keep it from the shell
 
 Put values with spaces in double quotes: label.team=\"two words\".
 
   waifuctl list node=n1 status=running label.env=prod
   waifuctl list -N n1 --status running -l env=prod     the same with options
 
+start, stop, reboot, pause, resume, delete, protect, unprotect and label act on all VMs that match a pattern or a label:
+
+  waifuctl stop 'web-*'
+  waifuctl delete -l app=shop --dry-run
+  waifuctl label 'web-*' -l env=test tier=web
+
+They name the selected VMs, ask once before data is lost, and report a result for each. In scripts, --if-exists makes a
+missing VM no failure; create and template add have --if-not-exists.
+
 Other lists can be filtered by their columns, with full values, and by label.KEY if their objects have labels:
 
   waifuctl node list role=voter status=alive -l zone=a
+  waifuctl template list 'debian-*'
   waifuctl token list role=admin
 ";

@@ -14,7 +14,7 @@ use waifud_model::name::VmName;
 const STATES: [(Goal, &str); 8] = [
     (Goal::Reachable, "The VM runs and its guest is reachable; prints its address"),
     (Goal::Ssh, "The VM runs and its SSH server answers; prints its address"),
-    (Goal::CloudInit, "The VM runs and cloud-init has finished: reported by the guest, or checked over SSH"),
+    (Goal::CloudInit, "The VM runs and cloud-init has finished: reported by the guest or by its guest agent"),
     (Goal::Running, "The VM runs"),
     (Goal::Stopped, "The VM is stopped"),
     (Goal::Paused, "The VM is paused"),

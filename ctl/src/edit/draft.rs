@@ -9,6 +9,7 @@ use std::{
     path::Path,
 };
 use tempfile::NamedTempFile;
+use waifud_common::text::decode;
 
 /// A text that is being edited.
 #[derive(Debug)]
@@ -44,9 +45,9 @@ impl Draft {
     pub(super) fn text(&self) -> Result<String, Failure> {
         // Reads by path, because many editors replace the file.
         let bytes = fs::read(self.path()).map_err(|source| self.fault(source))?;
-        let text =
-            String::from_utf8(bytes).map_err(|bad| self.fault(io::Error::new(io::ErrorKind::InvalidData, bad)))?;
-        Ok(if self.noted { notes::without(&text).to_owned() } else { text })
+        // Some editors save UTF-16, or UTF-8 with a byte order mark.
+        let text = decode(&bytes).map_err(|bad| self.fault(io::Error::new(io::ErrorKind::InvalidData, bad)))?;
+        Ok(if self.noted { notes::without(&text).to_owned() } else { text.into_owned() })
     }
 
     /// Replaces the text, with notes above it if there are any.
@@ -106,6 +107,17 @@ mod tests {
         assert_eq!((kept.clone(), again), (path.clone(), format!("edit {}", path.display())));
         assert_eq!(fs::read_to_string(&kept).unwrap(), "a: 2\n", "without our notes");
         fs::remove_file(kept).unwrap();
+    }
+
+    #[test]
+    fn text_is_read_in_the_editor_s_encoding() {
+        let mut draft = Draft::new("web-1", "a: 1\n", "a: 1\n").unwrap();
+        draft.put(&["line 1: it is odd".to_owned()], "a: Käse\n").unwrap();
+        let text = fs::read_to_string(draft.path()).unwrap();
+        fs::write(draft.path(), format!("\u{feff}{text}")).unwrap();
+        assert_eq!(draft.text().unwrap(), "a: Käse\n", "without our notes");
+        fs::write(draft.path(), b"a: K\xe4se\n").unwrap();
+        assert!(draft.text().unwrap_err().to_string().ends_with("line 1 is not UTF-8: save the file as UTF-8"));
     }
 
     #[test]

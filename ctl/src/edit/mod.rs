@@ -17,7 +17,7 @@ mod merge;
 mod notes;
 mod program;
 
-use crate::{confirm, context::Context, exit::Failure};
+use crate::{confirm, context::Context, documents::user_data, exit::Failure};
 use draft::Draft;
 use program::Editor;
 use std::{future::Future, path::Path};
@@ -263,7 +263,7 @@ fn document(text: &str) -> Result<Option<UserDataIn>, String> {
     if text.trim().is_empty() {
         return Ok(None);
     }
-    UserDataIn::new(text.as_bytes().to_vec()).map(Some).map_err(|e| e.to_string())
+    user_data(text.as_bytes().to_vec()).map(Some)
 }
 
 /// Whether the server refused with this code.

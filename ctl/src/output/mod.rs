@@ -163,6 +163,11 @@ pub(crate) fn stdout(text: &str) -> Result<(), Failure> {
     bytes(text.as_bytes())
 }
 
+/// Writes bytes to stderr, unchanged. Errors are ignored, because they cannot be reported.
+pub(crate) fn error_bytes(data: &[u8]) {
+    let _ = io::stderr().lock().write_all(data);
+}
+
 /// Writes bytes to stdout.
 pub(crate) fn bytes(data: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();

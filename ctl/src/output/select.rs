@@ -1,10 +1,12 @@
 //! Filters the rows of lists, in the same language as the VM filters, with columns as keys.
 //!
-//! `role=leader label.zone=a n1`: all terms must match; a word without `=` matches part of the name. VMs are filtered by the server,
-//! which also knows fields that are not columns. Other lists are short and filtered here.
+//! `role=leader label.zone=a n1`: all terms must match; a word without `=` matches part of the name, or with `*` the
+//! whole name. VMs are filtered by the server, which also knows fields that are not columns. Other lists are short and
+//! filtered here.
 
 use super::{Row, Style, table};
 use crate::exit::Failure;
+use waifud_api::filter::names;
 
 /// The filter arguments of a list.
 #[derive(Debug, Default, clap::Args)]
@@ -20,7 +22,7 @@ enum Term {
     Is(usize, String),
     /// A `key=value` in the column of labels.
     Label(usize, String),
-    /// Part of the name.
+    /// Part of the name, or a pattern for it.
     Name(String),
 }
 
@@ -59,7 +61,7 @@ fn matches<R: Row>(row: &R, terms: &[Term], style: &Style) -> bool {
     };
     terms.iter().all(|term| match term {
         Term::Is(n, value) | Term::Label(n, value) => among(*n, value),
-        Term::Name(part) => row.name().to_lowercase().contains(part),
+        Term::Name(part) => names(part, &row.name().to_lowercase()),
     })
 }
 
@@ -100,6 +102,8 @@ mod tests {
             (&["label.zone=a"], "n1"),
             (&["label.zone=a", "status=cordoned"], ""),
             (&["N2"], "n2"),
+            (&["*2"], "n2"),
+            (&["2*"], ""),
         ] {
             assert_eq!(kept(words).unwrap(), names, "{words:?}");
         }

@@ -20,6 +20,16 @@ impl PrivateKey {
         Ok(Self::of(bytes))
     }
 
+    /// The private key in a configuration file; none if there is no valid one.
+    pub(crate) fn in_config(text: &str) -> Option<Self> {
+        let value = text.lines().find_map(|line| {
+            let (name, value) = line.split_once('=')?;
+            name.trim().eq_ignore_ascii_case("PrivateKey").then_some(value)
+        })?;
+        let value = value.split('#').next()?.trim();
+        Some(Self::of(STANDARD.decode(value).ok()?.try_into().ok()?))
+    }
+
     fn of(mut bytes: [u8; 32]) -> Self {
         // RFC 7748, section 5. Every use of the key does this anyway; doing it here gives the same text as `wg genkey`.
         bytes[0] &= 0b1111_1000;
@@ -56,6 +66,18 @@ mod tests {
         let key = PrivateKey::of(STANDARD.decode(private).unwrap().try_into().unwrap());
         assert_eq!((key.secret().as_str(), key.public().to_string().as_str()), (private, public));
         assert!(!format!("{key:?}").contains(&key.secret()));
+    }
+
+    #[test]
+    fn private_key_is_found_in_a_configuration() {
+        let key = PrivateKey::random().unwrap();
+        for line in [format!("PrivateKey = {}", key.secret()), format!(" privatekey={} # mine", key.secret())] {
+            let found = PrivateKey::in_config(&format!("[Interface]\nMTU = 1420\n{line}\n[Peer]\n")).unwrap();
+            assert_eq!(found.public(), key.public());
+        }
+        for none in ["", "# PrivateKey = ...", "PrivateKey = ...", "PrivateKey = AMO7blwQ"] {
+            assert!(PrivateKey::in_config(none).is_none(), "{none}");
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ mod wg_quick;
 
 pub(crate) use keys::PrivateKey;
 pub(crate) use qr::code;
-pub(crate) use wg_quick::{WgQuick, without_comments};
+pub(crate) use wg_quick::{WgQuick, for_app};
 
 #[cfg(test)]
 pub(crate) use wg_quick::tests;

@@ -8,7 +8,7 @@ use waifud_api::net::{Net, NodeNet};
 const MTU: u32 = 1420;
 /// NAT routers forget a connection after 30 s or more without traffic; wg(8) recommends 25.
 const KEEPALIVE_SECONDS: u32 = 25;
-/// resolv.conf(5) allows three name servers, and silently ignores more.
+/// A resolver asks one name server after the other, so more than three only delay the answer when no node is reachable.
 const NAME_SERVERS: usize = 3;
 
 /// The data for the file.
@@ -26,25 +26,41 @@ impl WgQuick<'_> {
         self.net.nodes.iter().filter_map(|node| node.mesh.map(|end| (node, end)))
     }
 
-    /// The content of the file.
+    /// The content of a new file.
     pub(crate) fn text(&self) -> String {
-        let domain = &self.net.domain;
         let mut text = String::from("[Interface]\n");
         let _ = match self.private {
             Some(private) => writeln!(text, "PrivateKey = {}", private.secret()),
             None => writeln!(text, "# Put your private key here:\n# PrivateKey = ..."),
         };
         let _ = writeln!(text, "Address = {}/32\nMTU = {MTU}", self.ip);
+        text + &self.names() + &self.peers()
+    }
+
+    /// The content of an earlier file with the present nodes. The user's own settings stay.
+    pub(crate) fn update(&self, earlier: &str) -> String {
+        interface(earlier) + &self.names() + &self.peers()
+    }
+
+    /// Sends queries for names of VMs to the nodes. With `DNS =` all queries would go there, also while no node is
+    /// reachable: wg-quick calls `resolvconf -x`, which makes these servers the only ones.
+    fn names(&self) -> String {
+        let domain = &self.net.domain;
         let servers: Vec<_> = self.ends().take(NAME_SERVERS).map(|(node, _)| node.gateway.to_string()).collect();
-        if !servers.is_empty() {
-            let _ = writeln!(
-                text,
-                "# The nodes resolve NAME.{domain} and forward other queries. For this line wg-quick needs\n\
-                 # resolvconf; without it, remove the line and use addresses.\n\
-                 DNS = {}, {domain}",
-                servers.join(", ")
-            );
+        if servers.is_empty() {
+            return String::new();
         }
+        let servers = servers.join(" ");
+        // If the command fails, wg-quick must not remove the interface.
+        format!(
+            "# Resolves names of VMs (NAME.{domain}) where systemd-resolved runs.\n\
+             # Remove this line for apps on phones and macOS, which refuse it.\n\
+             PostUp = resolvectl domain %i '~{domain}' && resolvectl dns %i {servers} || true\n"
+        )
+    }
+
+    fn peers(&self) -> String {
+        let mut text = String::new();
         for (node, end) in self.ends() {
             let _ = write!(
                 text,
@@ -56,9 +72,38 @@ impl WgQuick<'_> {
     }
 }
 
-/// The file without comments and spaces, so that its QR code has fewer and larger modules.
-pub(crate) fn without_comments(text: &str) -> String {
-    let lines = text.lines().filter(|line| !line.starts_with('#') && !line.is_empty());
+/// The section `[Interface]` of an earlier file, without the lines about name servers and their comments.
+fn interface(earlier: &str) -> String {
+    let mut lines = Vec::new();
+    for line in earlier.lines().take_while(|line| !line.trim().eq_ignore_ascii_case("[Peer]")) {
+        if is_about_names(line) {
+            remove_last_comment(&mut lines);
+        } else {
+            lines.push(line);
+        }
+    }
+    // The comment before the first peer is that peer's name.
+    remove_last_comment(&mut lines);
+    format!("{}\n", lines.join("\n").trim_end())
+}
+
+fn remove_last_comment(lines: &mut Vec<&str>) {
+    while lines.last().is_some_and(|line| line.starts_with('#')) {
+        lines.pop();
+    }
+}
+
+fn is_about_names(line: &str) -> bool {
+    let (name, value) = line.split_once('=').unwrap_or_default();
+    let name = name.trim();
+    // Earlier releases wrote a line with `DNS`.
+    name.eq_ignore_ascii_case("DNS") || (name.eq_ignore_ascii_case("PostUp") && value.contains("resolvectl"))
+}
+
+/// The file for an app that reads a QR code: without comments and spaces, so that the code has fewer and larger
+/// modules, and without the command, which apps refuse.
+pub(crate) fn for_app(text: &str) -> String {
+    let lines = text.lines().filter(|line| !line.starts_with('#') && !line.starts_with("PostUp") && !line.is_empty());
     lines.map(|line| line.replace(" = ", "=").replace(", ", ",") + "\n").collect()
 }
 
@@ -93,9 +138,9 @@ pub(crate) mod tests {
             # PrivateKey = ...
             Address = 10.77.255.1/32
             MTU = 1420
-            # The nodes resolve NAME.waifu.internal and forward other queries. For this line wg-quick needs
-            # resolvconf; without it, remove the line and use addresses.
-            DNS = 10.77.1.1, 10.77.2.1, waifu.internal
+            # Resolves names of VMs (NAME.waifu.internal) where systemd-resolved runs.
+            # Remove this line for apps on phones and macOS, which refuse it.
+            PostUp = resolvectl domain %i '~waifu.internal' && resolvectl dns %i 10.77.1.1 10.77.2.1 || true
 
             # n1
             [Peer]
@@ -115,12 +160,27 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn updated_configuration_keeps_the_users_settings() {
+        let net = net();
+        let new = WgQuick { private: None, ip: Ipv4Addr::new(10, 77, 255, 1), net: &net };
+        let earlier = "[Interface]\nPrivateKey = x\nAddress = 10.77.255.1/32\nMTU = 1380\n\
+                       # The nodes resolve NAME.waifu.internal.\nDNS = 10.77.1.1, waifu.internal\n\
+                       # Mine.\nTable = off\n\n# n1\n[Peer]\nPublicKey = old\n";
+        let updated = new.update(earlier);
+        let own = "[Interface]\nPrivateKey = x\nAddress = 10.77.255.1/32\nMTU = 1380\n# Mine.\nTable = off\n";
+        let text = new.text();
+        let (_, rest) = text.split_once("MTU = 1420\n").unwrap();
+        assert_eq!(updated, format!("{own}{rest}"));
+        assert_eq!(new.update(&updated), updated);
+    }
+
+    #[test]
     fn configuration_contains_the_key_and_qr_code_no_comments() {
         let key = PrivateKey::random().unwrap();
         let text = WgQuick { private: Some(&key), ip: Ipv4Addr::new(10, 77, 255, 1), net: &net() }.text();
         assert!(text.contains(&format!("\nPrivateKey = {}\n", key.secret())));
-        let short = without_comments(&text);
+        let short = for_app(&text);
         assert!(short.starts_with(&format!("[Interface]\nPrivateKey={}\nAddress=10.77.255.1/32\n", key.secret())));
-        assert!(!short.contains('#') && short.len() < text.len());
+        assert!(!short.contains('#') && !short.contains("PostUp") && short.len() < text.len());
     }
 }

@@ -1,15 +1,28 @@
 //! Builds the `ssh` command line for a guest: user, route and host key.
 //!
-//! The SSH protocol itself is left to the installed `ssh`. Host keys are stored for each instance of a VM, not for its address.
-//! Addresses are reused, so a new VM with an old address must not cause a warning. A different key from the same instance must.
+//! The SSH protocol itself is left to the installed `ssh`. Host keys are stored for each instance of a VM, not for its
+//! address. Addresses are reused, so a new VM with an old address must not cause a warning. A different key from the
+//! same instance must.
 
 mod ssh_target;
 
 pub(crate) use ssh_target::{SshTarget, answers, refuses};
 
 use crate::{context::Context, exit::Failure, guest, route, settings, settings::Key};
-use std::path::Path;
-use waifud_api::{client::Endpoint, vm::Vm};
+use std::{
+    ffi::OsString,
+    os::unix::{ffi::OsStringExt as _, process::CommandExt as _},
+    path::Path,
+    process::Command,
+};
+use waifud_api::{
+    client::Endpoint,
+    event::{Event, Subject},
+    exit::Exit,
+    history::HistoryQuery,
+    vm::Vm,
+};
+use waifud_model::{cloud_init::instance_id, event::EventKind, ids::VmId, observed::VmState};
 
 /// Where SSH servers listen (RFC 4253, section 4.1).
 const SSH_PORT: u16 = 22;
@@ -68,6 +81,23 @@ fn option(text: &str) -> Result<String, String> {
     if plain { Ok(text.to_owned()) } else { Err("write it as in ssh_config: ForwardAgent=yes".to_owned()) }
 }
 
+/// Fails if the VM is certainly not running, with a hint how to start it.
+pub(crate) fn must_run(vm: &Vm) -> Result<(), Failure> {
+    let state = vm.status.state;
+    if vm.status.silent.is_none() && matches!(state, VmState::Stopped | VmState::Failed | VmState::Crashed) {
+        let message = format!("{} is not running: it is {state}", vm.name);
+        return Err(Failure::ended(Exit::Failed, message, format!("waifuctl start {}", vm.name)));
+    }
+    Ok(())
+}
+
+/// Replaces this process by `ssh`, so that ssh handles signals and the terminal and sets the exit status. Returns only
+/// if that fails. `line` is from [`SshTarget::line`].
+pub(crate) fn become_ssh(line: Vec<String>) -> Failure {
+    let words = line.into_iter().skip(1).map(|word| OsString::from_vec(word.into_bytes()));
+    Failure::Io { what: "ssh", source: Command::new("ssh").args(words).exec() }
+}
+
 /// Decides how to connect to a VM. Prints a hint if it needs a jump host that the user did not choose.
 pub(crate) async fn find(context: &Context, vm: &Vm, options: &SshOptions) -> Result<SshTarget, Failure> {
     let endpoint = context.client.endpoint();
@@ -94,7 +124,7 @@ pub(crate) async fn find(context: &Context, vm: &Vm, options: &SshOptions) -> Re
         through,
         identity: options.identity.clone(),
         options: options.option.clone(),
-        host_key_alias: host_key_alias(vm),
+        host_key_alias: host_key_alias(vm.id, &running_instance(context, vm).await),
         known_hosts,
     })
 }
@@ -115,11 +145,38 @@ async fn login(context: &Context, vm: &Vm, options: &SshOptions) -> Option<Strin
 }
 
 /// The name under which the host key is stored. A guest with a new instance-id creates new keys.
-fn host_key_alias(vm: &Vm) -> String {
-    if vm.instance_id.is_empty() { format!("waifu-{}", vm.id) } else { format!("waifu-{}-{}", vm.id, vm.instance_id) }
+fn host_key_alias(vm: VmId, instance: &str) -> String {
+    if instance.is_empty() { format!("waifu-{vm}") } else { format!("waifu-{vm}-{instance}") }
 }
 
-/// The known_hosts file; creates its directory. If the user has no home directory, returns none, and ssh uses its own file.
+/// The instance-id that the guest has. The VM's record may already have the one for its next start.
+async fn running_instance(context: &Context, vm: &Vm) -> String {
+    let newest = || vm.instance_id.clone();
+    // Once the guest has reported for the newest instance, it cannot have an earlier one.
+    if vm.instance_id.is_empty() || vm.status.cloud_init_done {
+        return newest();
+    }
+    let Ok(object) = format!("vm/{}", vm.name).parse() else { return newest() };
+    // Without its history, the newest is the best guess.
+    let Ok(answer) = context.client.history(&object, HistoryQuery::default()).await else { return newest() };
+    // An earlier VM may have had the same name.
+    let this = |subject: &Subject| matches!(subject, Subject::Vm { id, .. } if *id == vm.id);
+    let objects = answer.value.objects.into_iter().filter(|object| this(&object.subject));
+    let events = objects.flat_map(|object| object.events);
+    instance_at_start(vm.id, &events.collect::<Vec<_>>()).unwrap_or_else(newest)
+}
+
+/// The instance-id at the guest's last start, if it has changed since. `events` are those of the VM, oldest first.
+fn instance_at_start(vm: VmId, events: &[Event]) -> Option<String> {
+    let since_start = events.iter().rev().take_while(|event| event.kind != EventKind::Started);
+    let changes = since_start.flat_map(|event| &event.changes).filter(|change| change.field == "instance");
+    // The last one here is the first one after the start.
+    let before = changes.filter_map(|change| change.old.as_ref()?.parse().ok()).last()?;
+    Some(instance_id(vm, before))
+}
+
+/// The known_hosts file; creates its directory. If the user has no home directory, returns none, and ssh uses its own
+/// file.
 fn known_hosts() -> std::io::Result<Option<String>> {
     let Some(dir) = settings::state_dir() else { return Ok(None) };
     std::fs::create_dir_all(&dir)?;
@@ -156,11 +213,32 @@ mod tests {
 
     #[test]
     fn each_instance_has_its_own_host_key() {
-        let first = host_key_alias(&vm());
-        let mut again = vm();
-        again.instance_id = "i-2".to_owned();
-        assert_ne!(first, host_key_alias(&again));
-        assert_eq!(first, host_key_alias(&vm()));
+        let vm = vm();
+        assert_ne!(host_key_alias(vm.id, &vm.instance_id), host_key_alias(vm.id, "i-2"));
+        assert_eq!(host_key_alias(vm.id, ""), format!("waifu-{}", vm.id));
         assert_eq!(shown(Path::new("/a b/%h")), "\"/a b/%%h\"");
+    }
+
+    #[test]
+    fn new_instance_begins_at_the_next_start() {
+        let vm = vm().id;
+        let event = |kind: &str, changes: &[(&str, Option<&str>, &str)]| -> Event {
+            let changes: Vec<_> = changes
+                .iter()
+                .map(|(field, old, new)| serde_json::json!({ "field": field, "old": old, "new": new }))
+                .collect();
+            serde_json::from_value(serde_json::json!({
+                "id": "7.0", "at": "2026-03-01T12:00:00Z", "actor": { "kind": "node", "node": "n1" },
+                "subject": { "kind": "vm", "id": vm, "name": "web-1" }, "kind": kind, "changes": changes
+            }))
+            .unwrap()
+        };
+        let mut events = vec![event("created", &[("instance", None, "1")]), event("started", &[])];
+        assert_eq!(instance_at_start(vm, &events), None);
+        events.push(event("changed", &[("user_data", Some("x"), "y"), ("instance", Some("1"), "2")]));
+        events.push(event("changed", &[("instance", Some("2"), "3")]));
+        assert_eq!(instance_at_start(vm, &events), Some(instance_id(vm, 1)), "the guest has not seen the others");
+        events.push(event("started", &[]));
+        assert_eq!(instance_at_start(vm, &events), None);
     }
 }

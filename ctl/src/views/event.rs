@@ -1,6 +1,9 @@
 //! Events as table rows.
 
-use crate::output::{Cell, Column, Row, Style, Tone};
+use crate::{
+    output::{Cell, Column, Row, Style, Tone},
+    time::clock,
+};
 use waifud_api::{
     event::{Change, Event},
     time::Time,
@@ -18,13 +21,13 @@ impl Row for Event {
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
-        let changes: Vec<_> = self.changes.iter().map(change).collect();
+        let changes: Vec<_> = self.changes.iter().map(|one| change(one, style)).collect();
         vec![
-            style.since(Some(self.at)).into(),
+            when(self.at, style).into(),
             kind(self.kind),
             self.subject.to_string().into(),
             self.actor.to_string().into(),
-            if changes.is_empty() { "-".into() } else { changes.join(" ").into() },
+            if changes.is_empty() { without_changes(self, style).into() } else { changes.join(" ").into() },
             self.id.to_string().into(),
         ]
     }
@@ -33,6 +36,23 @@ impl Row for Event {
         self.id.to_string()
     }
 }
+
+/// People compare the times of events with other clocks and logs, so they get the time, not the age.
+pub(super) fn when(at: Time, style: &Style) -> String {
+    if style.human { clock(at) } else { at.to_string() }
+}
+
+/// A repeated command causes an event, too.
+fn without_changes(event: &Event, style: &Style) -> String {
+    match (event.kind, event.command.as_str()) {
+        (EventKind::Changed, "") if style.human => NO_CHANGE.to_owned(),
+        (EventKind::Changed, command) if style.human => format!("{NO_CHANGE} ({command})"),
+        _ => "-".to_owned(),
+    }
+}
+
+/// The text for a command that set what was set already.
+pub(super) const NO_CHANGE: &str = "no setting changed";
 
 pub(super) const fn word(kind: EventKind) -> (&'static str, Tone) {
     match kind {
@@ -54,20 +74,38 @@ fn kind(kind: EventKind) -> Cell {
 }
 
 /// `desired=running→stopped`, `cpus=2`, `label.env=prod→`.
-pub(super) fn change(change: &Change) -> String {
-    let shown = |value: &Option<String>| value.as_deref().map(|value| moment(&change.field, value)).unwrap_or_default();
+pub(super) fn change(change: &Change, style: &Style) -> String {
+    let shown = |value: &Option<String>| {
+        let value = value.as_deref().map(|value| moment(&change.field, value, style)).unwrap_or_default();
+        if style.human { with_short_digests(&value) } else { value }
+    };
     match &change.old {
         None => format!("{}={}", change.field, shown(&change.new)),
         old => format!("{}={}→{}", change.field, shown(old), shown(&change.new)),
     }
 }
 
-/// Converts recorded times, which are in milliseconds, to RFC 3339.
-fn moment(field: &str, value: &str) -> String {
+/// Converts recorded times, which are in milliseconds.
+fn moment(field: &str, value: &str, style: &Style) -> String {
     match value.parse() {
-        Ok(at) if field.ends_with("_at") => Time(Timestamp(at)).to_string(),
+        Ok(at) if field.ends_with("_at") => when(Time(Timestamp(at)), style),
         _ => value.to_owned(),
     }
+}
+
+/// The digits of a whole digest, and those that lists show for people.
+const DIGEST: usize = 64;
+const SHORT: usize = 12;
+
+/// Shortens all digests in a text, as in `image=debian-12@9f3c…`.
+fn with_short_digests(text: &str) -> String {
+    let is_digest = |word: &str| word.len() == DIGEST && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let words = text.split_inclusive(|c: char| !c.is_ascii_alphanumeric()).flat_map(|word| {
+        let end = word.trim_end_matches(|c: char| !c.is_ascii_alphanumeric()).len();
+        let (word, mark) = word.split_at(end);
+        [if is_digest(word) { &word[..SHORT] } else { word }, mark]
+    });
+    words.collect()
 }
 
 #[cfg(test)]
@@ -82,7 +120,8 @@ mod tests {
     #[test]
     fn recorded_times_are_readable() {
         let shown = |field: &str, old: Option<&str>, new: Option<&str>| {
-            change(&Change { field: field.to_owned(), old: old.map(str::to_owned), new: new.map(str::to_owned) })
+            let changed = Change { field: field.to_owned(), old: old.map(str::to_owned), new: new.map(str::to_owned) };
+            change(&changed, &style(false))
         };
         assert_eq!(shown("expires_at", None, Some("1760000000000")), "expires_at=2025-10-09T08:53:20.000Z");
         assert_eq!(shown("cpus", Some("1"), Some("1760000000000")), "cpus=1→1760000000000");
@@ -101,15 +140,29 @@ mod tests {
         )
         .unwrap();
         let out = |format, human| Out::of(format, style(human), Terminal { out: human, ..Terminal::default() });
-        let events = [event];
+        let mut again = event.clone();
+        again.changes.clear();
+        again.command = "set_power".to_owned();
+        let mut recreated = event.clone();
+        let image = |digit: &str| Some(format!("tiny@{}", digit.repeat(64)));
+        recreated.changes = vec![Change { field: "image".to_owned(), old: image("a"), new: image("b") }];
+        // The clock depends on the time zone of this machine.
+        let here = clock(event.at);
+        let events = [event, again, recreated];
+        let shown = out(Some(Format::Wide), true).list_text(&events).unwrap();
         expect![[r#"
-            WHEN   WHAT     TO        BY           CHANGES                         EVENT
-            30min  changed  vm/web-1  uid 0 on n1  desired=running→stopped note=x  812.1
+            WHEN                 WHAT     TO        BY           CHANGES                                    EVENT
+            2026-03-01 12:30:00  changed  vm/web-1  uid 0 on n1  desired=running→stopped note=x             812.1
+            2026-03-01 12:30:00  changed  vm/web-1  uid 0 on n1  no setting changed (set_power)             812.1
+            2026-03-01 12:30:00  changed  vm/web-1  uid 0 on n1  image=tiny@aaaaaaaaaaaa→tiny@bbbbbbbbbbbb  812.1
         "#]]
-        .assert_eq(&out(Some(Format::Wide), true).list_text(&events).unwrap());
+        .assert_eq(&shown.replace(&here, "2026-03-01 12:30:00"));
         expect![[r#"
             2026-03-01T12:30:00.000Z|changed|vm/web-1|uid 0 on n1|desired=running→stopped note=x
+            2026-03-01T12:30:00.000Z|changed|vm/web-1|uid 0 on n1|-
         "#]]
-        .assert_eq(&out(None, false).list_text(&events).unwrap().replace('\t', "|"));
+        .assert_eq(&out(None, false).list_text(&events[..2]).unwrap().replace('\t', "|"));
+        let whole = out(None, false).list_text(&events[2..]).unwrap();
+        assert!(whole.contains(&"b".repeat(64)), "programs get whole digests: {whole}");
     }
 }

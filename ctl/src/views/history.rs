@@ -1,8 +1,12 @@
 //! Objects and audit entries, for `history` and `audit`.
 
-use super::event::{change, word};
-use crate::output::{Cell, Column, Row, Style};
-use waifud_api::history::{AuditEntry, ObjectHistory};
+use super::event::{NO_CHANGE, change, when, word};
+use crate::{
+    output::{Cell, Column, Row, Style},
+    time::clock,
+};
+use waifud_api::history::{AuditEntry, Effect, ObjectHistory};
+use waifud_model::event::EventKind;
 
 impl Row for AuditEntry {
     const COLUMNS: &'static [Column] = &[
@@ -17,16 +21,9 @@ impl Row for AuditEntry {
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
-        let effects: Vec<_> = self
-            .effects
-            .iter()
-            .map(|effect| {
-                let changes: Vec<_> = effect.changes.iter().map(change).collect();
-                [vec![word(effect.kind).0.to_owned()], changes].concat().join(" ")
-            })
-            .collect();
+        let effects: Vec<_> = self.effects.iter().map(|one| effect(one, style)).collect();
         vec![
-            style.since(Some(self.at)).into(),
+            when(self.at, style).into(),
             self.actor.to_string().into(),
             self.role.to_string().into(),
             self.command.as_str().into(),
@@ -42,11 +39,20 @@ impl Row for AuditEntry {
     }
 }
 
+/// `changed desired=running→stopped`.
+fn effect(effect: &Effect, style: &Style) -> String {
+    if effect.changes.is_empty() && effect.kind == EventKind::Changed && style.human {
+        return NO_CHANGE.to_owned();
+    }
+    let changes: Vec<_> = effect.changes.iter().map(|one| change(one, style)).collect();
+    [vec![word(effect.kind).0.to_owned()], changes].concat().join(" ")
+}
+
 /// The time in which an object existed.
 pub(crate) fn lifetime(object: &ObjectHistory) -> String {
-    let from = object.created_at.map_or_else(|| "an unknown time".to_owned(), |at| at.to_string());
+    let from = object.created_at.map_or_else(|| "an unknown time".to_owned(), clock);
     match object.deleted_at {
-        Some(to) => format!("{}: from {from} to {to}", object.subject),
+        Some(to) => format!("{}: from {from} to {}", object.subject, clock(to)),
         None => format!("{}: from {from} on", object.subject),
     }
 }
@@ -74,10 +80,15 @@ mod tests {
         )
         .unwrap();
         let out = |human| Out::of(Some(Format::Table), style(human), Terminal::default());
+        let mut again = entry.clone();
+        again.effects[0].changes.clear();
+        // The clock depends on the time zone of this machine.
+        let here = clock(entry.at);
         expect![[r#"
-            WHEN   BY              ROLE   COMMAND    TO        EFFECTS
-            30min  uid 1000 on n1  admin  set_power  vm/web-1  changed desired=running→stopped
+            WHEN                 BY              ROLE   COMMAND    TO        EFFECTS
+            2026-03-01 12:30:00  uid 1000 on n1  admin  set_power  vm/web-1  changed desired=running→stopped
+            2026-03-01 12:30:00  uid 1000 on n1  admin  set_power  vm/web-1  no setting changed
         "#]]
-        .assert_eq(&out(true).list_text(&[entry]).unwrap());
+        .assert_eq(&out(true).list_text(&[entry, again]).unwrap().replace(&here, "2026-03-01 12:30:00"));
     }
 }

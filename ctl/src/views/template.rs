@@ -15,9 +15,10 @@ impl Row for Template {
         Column::number("VMS"),
         Column::text("NODES"),
         Column::text("ADDED"),
+        Column::wide("FORMAT"),
     ];
 
-    /// Version, sizes and age are those of the newest version, which the name alone refers to.
+    /// Version, sizes, age and format are those of the newest version, which the name alone refers to.
     fn cells(&self, style: &Style) -> Vec<Cell> {
         let newest = self.versions.first();
         let of = |show: &dyn Fn(&TemplateVersion) -> String| newest.map_or_else(|| "-".to_owned(), show);
@@ -30,6 +31,7 @@ impl Row for Template {
             self.versions.iter().map(|version| version.vms).sum::<u32>().to_string().into(),
             of(&|version| style.words(&version.nodes)).into(),
             of(&|version| style.since(Some(version.added_at))).into(),
+            of(&|version| format(version).to_owned()).into(),
         ]
     }
 
@@ -130,6 +132,8 @@ mod tests {
             tiny  9f3c21ab01cd         2  12 MiB  64 MiB    4  n1,n3  1h
         "#]]
         .assert_eq(&out(None).list_text(&templates).unwrap());
+        let wide = out(Some(Format::Wide)).list_text(&templates).unwrap();
+        assert!(wide.ends_with("  qcow2\n"), "the remedy for a CD that is no ISO names this column: {wide}");
         expect![[r#"
             VERSION         SIZE    DISK  FORMAT  VMS  NODES  ADDED  SOURCE  SHA256
             9f3c21ab01cd  12 MiB  64 MiB  qcow2     2  n1,n3  1h     upload  00000000000000000000000000000000000000000000000000000000000000ff

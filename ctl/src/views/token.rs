@@ -46,6 +46,8 @@ impl Row for ApiToken {
         Column::text("FOR"),
         Column::text("EXPIRES"),
         Column::text("CREATED"),
+        Column::wide("BRIDGES"),
+        Column::wide("LIMITS"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -56,12 +58,25 @@ impl Row for ApiToken {
             if self.description.is_empty() { "-".into() } else { self.description.as_str().into() },
             end(self.expires_at, style),
             style.since(Some(self.created_at)).into(),
+            self.bridges.as_ref().map_or_else(|| "all".to_owned(), |bridges| style.words(bridges)).into(),
+            style.words(limits(self, style)).into(),
         ]
     }
 
     fn name(&self) -> String {
         self.id.to_string()
     }
+}
+
+/// What all VMs in the token's scope may have together, such as `cpus=8`.
+fn limits(token: &ApiToken, style: &Style) -> impl Iterator<Item = String> {
+    let limits = [
+        ("vms", token.max_vms.map(|most| most.to_string())),
+        ("cpus", token.max_cpus.map(|most| most.to_string())),
+        ("memory", token.max_memory.map(|most| style.size(most))),
+        ("disk", token.max_disk.map(|most| style.size(most))),
+    ];
+    limits.into_iter().filter_map(|(name, most)| Some(format!("{name}={}", most?)))
 }
 
 /// A new token, with its secret, which is shown only once.
@@ -100,6 +115,23 @@ impl Row for JoinTokenCreated {
 mod tests {
     use super::*;
     use crate::views::vm::tests::style;
+
+    #[test]
+    fn token_row_shows_bridges_and_limits() {
+        let last = |more: serde_json::Value| {
+            let mut token = serde_json::json!({
+                "id": "0000000000000001", "description": "", "role": "operator", "expires_at": null,
+                "created_at": "2026-03-01T12:00:00Z"
+            });
+            token.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+            let cells = serde_json::from_value::<ApiToken>(token).unwrap().cells(&style(true));
+            cells[6..].iter().map(|cell| cell.text.clone()).collect::<Vec<_>>()
+        };
+        assert_eq!(last(serde_json::json!({})), ["all", "-"]);
+        assert_eq!(last(serde_json::json!({ "bridges": [], "max_vms": 20 })), ["-", "vms=20"]);
+        let limited = serde_json::json!({ "bridges": ["dmz", "lan"], "max_cpus": 8, "max_memory": 32_u64 << 30 });
+        assert_eq!(last(limited), ["dmz,lan", "cpus=8,memory=32 GiB"]);
+    }
 
     #[test]
     fn expiry_for_people_and_programs() {

@@ -1,5 +1,5 @@
-//! Waits until a VM reaches a state. Checks the VM after every event about it, and also polls in case the event stream is
-//! unavailable.
+//! Waits until a VM reaches a state. Checks the VM after every event about it, and also polls in case the event stream
+//! is unavailable.
 //!
 //! ```text
 //!   event about the VM ──┐
@@ -7,10 +7,12 @@
 //! ```
 //!
 //! `over_ssh.rs` then waits for what the cluster cannot see: the guest's SSH server and the end of its cloud-init.
+//! `cloud_init.rs` asks the guest's agent for the latter.
 //!
-//! The cluster completes an accepted operation even if the wait ends. Every message about a wait that ended early must say so,
-//! and show how to follow the operation.
+//! The cluster completes an accepted operation even if the wait ends. Every message about a wait that ended early must
+//! say so, and show how to follow the operation.
 
+mod cloud_init;
 mod exit_codes;
 mod goal;
 mod over_ssh;
@@ -42,8 +44,8 @@ use waifud_model::{observed::VmState, vm::Phase};
 
 /// The default for `--timeout`: long enough to copy a template over a slow network.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a VM may fail before the wait is given up. Nodes retry by themselves, and the first attempts often fail because
-/// another node is still starting.
+/// How long a VM may fail before the wait is given up. Nodes retry by themselves, and the first attempts often fail
+/// because another node is still starting.
 const FAILING: Duration = Duration::from_secs(15);
 /// The first poll interval; doubled each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -69,7 +71,8 @@ pub(crate) async fn accepted<T>(
     }
 }
 
-/// Waits until `vm` reaches `goal`, and returns its state then (for [`Goal::Gone`], its last state). Calls `seen` at every check.
+/// Waits until `vm` reaches `goal`, and returns its state then (for [`Goal::Gone`], its last state). Calls `seen` at
+/// every check.
 pub(crate) async fn until(context: &Context, vm: Vm, goal: Goal, seen: impl FnMut(&Vm)) -> Result<Vm, Failure> {
     until_within(context, vm, goal, timeout(context), seen).await
 }
@@ -167,7 +170,8 @@ async fn watch(
             }
             Verdict::Silent if goal == Goal::Gone && vm.phase == Phase::Deleting => {
                 let message = format!(
-                    "{} is marked for deletion; {} is silent and will delete it when it is back, or when the node is removed",
+                    "{} is marked for deletion; {} is silent and will delete it when it is back, or when the node is \
+                     removed",
                     vm.name, vm.node
                 );
                 return Err(Failure::ended(Exit::TimedOut, message, goal.follow(&vm.name)));
@@ -227,7 +231,8 @@ fn heard(was_silent: bool, vm: &Vm, now: Time) -> Option<String> {
     }
 }
 
-/// Returns after an event about the VM or its node. A broken stream reconnects by itself; after a refused one, this never returns.
+/// Returns after an event about the VM or its node. A broken stream reconnects by itself; after a refused one, this
+/// never returns.
 async fn next_event<S>(events: &mut S, vm: &Vm)
 where
     S: Stream<Item = Result<StreamItem, ClientError>> + Unpin,

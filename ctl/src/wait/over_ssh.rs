@@ -1,6 +1,6 @@
 //! Waits for what only the guest knows: whether its SSH server answers, and whether cloud-init has finished.
 
-use super::{Goal, interrupt, timeout, until_within};
+use super::{Goal, cloud_init, interrupt, timeout, until_within};
 use crate::{
     context::Context,
     exit::{Failure, without_number},
@@ -15,10 +15,6 @@ use waifud_model::cloud_init::{Datasource, Imds};
 
 /// The pause between two connection attempts to the guest's SSH server.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The exit code of ssh when the connection or login fails (ssh(1)).
-const SSH_FAILED: i32 = 255;
-/// The exit code of `cloud-init status` for success with warnings, since cloud-init 23.4 (its documentation of exit codes).
-const RECOVERABLE: i32 = 2;
 
 /// Why a check inside the guest failed.
 enum CheckError {
@@ -64,8 +60,10 @@ impl TimeLimit {
     }
 }
 
-/// Waits until cloud-init has finished, as reported by the guest to its node or as checked over SSH, whichever comes first. Not
-/// every guest reports, and SSH may not be available. If SSH fails but the guest may still report, the wait continues.
+/// Waits until cloud-init has finished: as reported by the guest to its node, or as checked through the guest's agent,
+/// whichever comes first. Not every guest reports, and not every guest has an agent. Without an agent, checks over SSH
+/// as well, which can fail because the user or the key is not known here. If the guest may still report, the wait
+/// continues.
 pub(crate) async fn cloud_init_done(
     context: &Context,
     phase: &Phase,
@@ -76,12 +74,19 @@ pub(crate) async fn cloud_init_done(
     let left = limit.end().saturating_duration_since(Instant::now());
     let mut reported = pin!(until_within(context, vm.clone(), Goal::CloudInit, left, |_| ()));
     let checked = async {
+        phase.doing(&format!("waiting for {}: its cloud-init", vm.name));
+        if let Some(result) = cloud_init::finished(context, vm).await {
+            return result.map_err(CheckError::Ended);
+        }
         let target = shell::find(context, vm, options).await.map_err(CheckError::Ended)?;
         ask(context, phase, vm, &target, Goal::CloudInit, limit).await
     };
     let checked = tokio::select! {
         biased;
-        reported = &mut reported => return reported.map(drop),
+        reported = &mut reported => {
+            reported?;
+            return cloud_init::succeeded(context, vm).await;
+        }
         checked = checked => checked,
     };
     match checked {
@@ -94,7 +99,8 @@ pub(crate) async fn cloud_init_done(
     }
 }
 
-/// Whether the guest may have been configured to report. The cluster's own vendor-data can also prevent it, but is not known here.
+/// Whether the guest may have been configured to report. The cluster's own vendor-data can also prevent it, but is not
+/// known here.
 const fn may_report(vm: &Vm) -> bool {
     !matches!(vm.datasource, Datasource::Ec2) && matches!(vm.imds, Imds::Any) && vm.network_config.is_none()
 }
@@ -141,7 +147,7 @@ async fn ask(
     }
     if goal == Goal::CloudInit {
         phase.doing(&format!("waiting for {}: its cloud-init", vm.name));
-        let asked = cloud_init(context, vm, target);
+        let asked = cloud_init_over_ssh(context, vm, target);
         tokio::time::timeout_at(limit.end(), asked)
             .await
             .unwrap_or_else(|_| Err(CheckError::Ended(limit.over(goal, vm, "cloud-init is still running"))))?;
@@ -150,28 +156,20 @@ async fn ask(
 }
 
 /// Runs `cloud-init status --wait` in the guest, which returns when cloud-init has finished.
-async fn cloud_init(context: &Context, vm: &Vm, target: &SshTarget) -> Result<(), CheckError> {
-    let words = ["cloud-init", "status", "--wait"].map(str::to_owned);
-    let line = target.line(&["BatchMode=yes", "LogLevel=ERROR"], &words);
+async fn cloud_init_over_ssh(context: &Context, vm: &Vm, target: &SshTarget) -> Result<(), CheckError> {
+    let line = target.line(&["BatchMode=yes", "LogLevel=ERROR"], &cloud_init::COMMAND.map(str::to_owned));
     let mut command = Command::new("ssh");
-    command.args(&line[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    command.args(&line[1..]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let ended = command.output().await.map_err(|source| CheckError::NoLogin(Failure::Io { what: "ssh", source }))?;
-    let output = String::from_utf8_lossy(&ended.stderr).trim().to_owned();
-    match ended.status.code() {
-        Some(0) => Ok(()),
-        Some(RECOVERABLE) => {
-            context.hint(&format!("warning: cloud-init of {} has finished with warnings", vm.name));
-            Ok(())
-        }
-        Some(SSH_FAILED) | None => {
-            let message = format!("could not check cloud-init of {} over SSH: {output}", vm.name);
-            let hint = format!("waifuctl ssh {}", vm.name);
-            Err(CheckError::NoLogin(Failure::ended(Exit::Failed, message, hint)))
-        }
-        Some(_) => {
-            let message = format!("cloud-init of {} failed: {output}", vm.name);
-            let hint = format!("waifuctl ssh {} -- cloud-init status --long", vm.name);
-            Err(CheckError::Ended(Failure::ended(Exit::Failed, message, hint)))
-        }
+    if let Some(result) = ended.status.code().and_then(|code| cloud_init::result(context, vm, code)) {
+        return result.map_err(CheckError::Ended);
     }
+    // The login failed, or something else than cloud-init answered. Cloud images tell root to log in as another user.
+    let said = if ended.stderr.is_empty() { ended.stdout } else { ended.stderr };
+    let message = format!(
+        "could not check cloud-init of {} over SSH: {}",
+        vm.name,
+        String::from_utf8_lossy(&said).trim().lines().next().unwrap_or_default()
+    );
+    Err(CheckError::NoLogin(Failure::ended(Exit::Failed, message, format!("waifuctl shell {}", vm.name))))
 }

@@ -1,6 +1,6 @@
 //! A fake server that stores cloud-init documents with a generation, and refuses stale or invalid writes.
 
-use super::{Fake, Reply, ok, problem, refuse};
+use super::{Fake, Reply, ok, problem, refuse, vm};
 use http::{Method, request::Parts};
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,6 +17,8 @@ pub(crate) struct Kept {
     pub(crate) meanwhile: Option<Value>,
     /// The error for every write.
     pub(crate) refusing: Option<ProblemCode>,
+    /// Whether the VM is off.
+    pub(crate) is_off: bool,
 }
 
 /// A shared handle to the state.
@@ -40,8 +42,11 @@ impl Store {
     pub(crate) fn serve(&self) -> Fake {
         let store = self.clone();
         Fake::serve_whole(move |head, body| {
-            assert!(head.uri.path().ends_with("/cloud-init"), "{}", head.uri);
             let mut kept = store.kept();
+            if head.uri.path() == "/api/v1/vms/web-1" {
+                return ok(vm("web-1", if kept.is_off { "stopped" } else { "running" }));
+            }
+            assert!(head.uri.path().ends_with("/cloud-init"), "{}", head.uri);
             if head.method == Method::PUT { kept.put(head, body) } else { tagged(kept.generation, &kept.documents) }
         })
     }

@@ -110,12 +110,13 @@ impl Identity {
         Self::new(key, &certificate, ca.certificate())
     }
 
-    /// Issues a new certificate for the same node and key. Other nodes need not be informed.
+    /// Issues a new certificate for the same node and key. Other nodes need not be informed. The CA may be a new one of
+    /// the same cluster.
     ///
     /// # Errors
     /// If the CA's key cannot sign, or the CA belongs to another cluster.
     pub fn renew(&self, ca: &Ca, now: SystemTime) -> Result<Self, IdentityError> {
-        if ca.certificate() != self.ca_certificate() {
+        if ca.cluster() != self.subject().cluster {
             return Err(IdentityError::OtherCa);
         }
         Self::issue(ca, self.node(), self.key.clone(), now)

@@ -64,7 +64,10 @@ fn renewal_after_two_thirds_keeps_the_key() {
     let renewed = first.renew(&ca, later).unwrap();
     assert_eq!((renewed.fingerprint(), renewed.node()), (first.fingerprint(), first.node()));
     assert!(!renewed.needs_renewal(later));
-    assert!(matches!(first.renew(&self::ca(), later), Err(IdentityError::OtherCa)));
+    let new = self::ca();
+    assert_eq!(first.renew(&new, later).unwrap().ca_certificate(), new.certificate());
+    let other = Ca::generate(ClusterId::from_random([8; 16])).unwrap();
+    assert!(matches!(first.renew(&other, later), Err(IdentityError::OtherCa)));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Decides whether a peer may connect. Pure: it uses the certificate that TLS has verified and the peer table.
 //!
-//! TLS has already checked the certificate chain and, for outgoing connections, the DNS name. That proves only that a
-//! holder of the CA's key issued the certificate, and all current and former members have that key. So the peer's own
-//! key is compared here.
+//! TLS has already checked that the cluster's CA or a member's key stands behind the certificate. The former proves only
+//! that a holder of the CA's key issued it, and all current and former members have that key. So the peer's own key is
+//! compared here.
 
 use crate::{
     identity::{Certificate, RunId, Subject},

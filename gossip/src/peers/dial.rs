@@ -147,7 +147,7 @@ pub(super) async fn greet(inner: &Arc<Inner>, to: NodeId, peer: &Peer) -> Result
     let unreachable = |why: String| PeerError::Unreachable { node: to, name: peer.name.clone(), addr: peer.addr, why };
     let impostor = |why: String| PeerError::Impostor { node: to, name: peer.name.clone(), addr: peer.addr, why };
     let identity = inner.identity.borrow().clone();
-    let config = tls::client_config(&identity).map_err(|e| unreachable(e.to_string()))?;
+    let config = tls::client_config(&identity, &inner.members).map_err(|e| unreachable(e.to_string()))?;
     let connecting =
         inner.endpoint.connect_with(config, peer.addr, &to.dns_name()).map_err(|e| unreachable(e.to_string()))?;
     let connection = connecting.await.map_err(|e| match &e {

@@ -22,6 +22,7 @@ mod error;
 mod failures;
 mod introduced;
 mod link;
+mod members;
 mod probe;
 mod protocol;
 mod runs;
@@ -47,6 +48,7 @@ use crate::{
 };
 use bytes::Bytes;
 use link::Links;
+use members::Members;
 use protocol::CloseCode;
 use std::{
     collections::BTreeMap,
@@ -58,10 +60,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::{
-    sync::{mpsc, watch},
-    time::Instant,
-};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use waifud_model::{digest::Fingerprint, ids::NodeId};
 
@@ -82,11 +81,10 @@ struct Inner {
     endpoint: quinn::Endpoint,
     socket: Arc<link::announce::Socket>,
     identity: watch::Receiver<Arc<Identity>>,
-    table: PeerTableWatch,
+    members: Arc<Members>,
     links: Links,
     errors: failures::Errors,
     refused: unknown_nodes::Refused,
-    introduced: introduced::Introduced,
     runs: runs::DaemonRuns,
     duplicate: watch::Sender<Option<SocketAddr>>,
     /// How far the state that the table comes from has applied the log.
@@ -116,16 +114,16 @@ impl Peers {
         table: PeerTableWatch,
     ) -> Result<Self, BindError> {
         let current = identity.borrow().clone();
-        let (endpoint, socket) = tls::endpoint(listen, &current)?;
+        let members = Arc::new(Members::new(table));
+        let (endpoint, socket) = tls::endpoint(listen, &current, &members)?;
         let inner = Arc::new(Inner {
             endpoint,
             socket,
             identity,
-            table,
+            members,
             links: Links::default(),
             errors: failures::Errors::default(),
             refused: unknown_nodes::Refused::default(),
-            introduced: introduced::Introduced::default(),
             runs: runs::DaemonRuns::default(),
             duplicate: watch::channel(None).0,
             applied: AtomicU64::default(),
@@ -204,7 +202,7 @@ impl Peers {
     /// The current table.
     #[must_use]
     pub fn table(&self) -> PeerTableWatch {
-        self.inner.table.clone()
+        self.inner.members.replicated()
     }
 
     /// The last connection error of each member that is not connected.
@@ -222,7 +220,7 @@ impl Peers {
     /// Temporarily admits those of `members` that are not in the table yet. They must have been reported by a member.
     /// Must be called within a runtime.
     pub fn introduce(&self, members: PeerTable) {
-        self.inner.introduced.set(members, Instant::now());
+        self.inner.members.introduce(members);
         self.inner.refused.forget_members(&self.inner.table());
         let inner = self.inner.clone();
         tokio::spawn(async move {
@@ -303,8 +301,7 @@ impl Inner {
 
     /// The table with the introduced members.
     fn table(&self) -> Arc<PeerTable> {
-        let table = self.table.borrow().clone();
-        self.introduced.complete(table, Instant::now())
+        self.members.table()
     }
 
     /// How far the state that the table comes from has applied the log.
@@ -358,7 +355,7 @@ impl Inner {
 
 /// Closes the connections of nodes that leave the table.
 async fn follow_table(inner: Arc<Inner>) {
-    let mut table = inner.table.clone();
+    let mut table = inner.members.replicated();
     let mut before = inner.table();
     loop {
         tokio::select! {
@@ -382,7 +379,7 @@ async fn follow_identity(inner: Arc<Inner>) {
             changed = identity.changed() => if changed.is_err() { return },
         }
         let current = identity.borrow_and_update().clone();
-        match tls::server_config(&current) {
+        match tls::server_config(&current, &inner.members) {
             Ok(config) => inner.endpoint.set_server_config(Some(config)),
             Err(error) => tracing::error!(?error, "the new identity cannot be used; the old one stays in use"),
         }

@@ -1,13 +1,14 @@
 //! TLS 1.3 with rustls and ring, and the QUIC endpoint that uses it.
 //!
 //! One server configuration is used for both ALPN names. It requests a client certificate and, if there is one,
-//! verifies it against the CA. Whether a certificate is required, and of which node, is decided in
+//! verifies it as described in [`members`](super::members). Whether a certificate is required, and of which node, is decided in
 //! [`admission`](super::admission) once the ALPN name is known. Sessions are never resumed: every connection must
 //! prove its key again, so that removing a node or rotating its key takes effect.
 
 use super::{
     error::BindError,
     link::{announce, connect_to::AnyNode},
+    members::{ClientVerifier, Members, ServerVerifier},
     protocol::{JOIN_ALPN, MEMBER_ALPN},
     transport,
 };
@@ -55,15 +56,22 @@ fn roots(identity: &Identity) -> Result<Arc<RootCertStore>, rustls::Error> {
     Ok(Arc::new(roots))
 }
 
+fn server_verifier(identity: &Identity, members: &Arc<Members>) -> Result<ServerVerifier, rustls::Error> {
+    let ca = WebPkiServerVerifier::builder_with_provider(roots(identity)?, provider())
+        .build()
+        .map_err(|e| rustls::Error::General(e.to_string()))?;
+    Ok(ServerVerifier { ca, members: members.clone() })
+}
+
 /// The configuration for incoming connections.
-pub(super) fn server_config(identity: &Identity) -> Result<quinn::ServerConfig, BindError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots(identity)?, provider())
+pub(super) fn server_config(identity: &Identity, members: &Arc<Members>) -> Result<quinn::ServerConfig, BindError> {
+    let ca = WebPkiClientVerifier::builder_with_provider(roots(identity)?, provider())
         .allow_unauthenticated()
         .build()
         .map_err(|e| rustls::Error::General(e.to_string()))?;
     let mut tls = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(Arc::new(ClientVerifier { ca, members: members.clone() }))
         .with_single_cert(identity.chain(), identity.key().secret_der())?;
     tls.alpn_protocols = vec![MEMBER_ALPN.to_vec(), JOIN_ALPN.to_vec()];
     tls.session_storage = Arc::new(NoServerSessionStorage {});
@@ -80,23 +88,24 @@ pub(super) fn server_config(identity: &Identity) -> Result<quinn::ServerConfig, 
 
 /// The configuration for connecting to a known member. The server's certificate chain and DNS name are verified here,
 /// its key in [`admission`](super::admission).
-pub(super) fn client_config(identity: &Identity) -> Result<quinn::ClientConfig, BindError> {
+pub(super) fn client_config(identity: &Identity, members: &Arc<Members>) -> Result<quinn::ClientConfig, BindError> {
     let tls = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
-        .with_root_certificates(roots(identity)?)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(server_verifier(identity, members)?))
         .with_client_auth_cert(identity.chain(), identity.key().secret_der())?;
     for_members(tls)
 }
 
 /// The configuration for connecting to an unknown member. The server's certificate chain is verified here.
-pub(super) fn client_config_for_any_node(identity: &Identity) -> Result<quinn::ClientConfig, BindError> {
-    let verifier = WebPkiServerVerifier::builder_with_provider(roots(identity)?, provider())
-        .build()
-        .map_err(|e| rustls::Error::General(e.to_string()))?;
+pub(super) fn client_config_for_any_node(
+    identity: &Identity,
+    members: &Arc<Members>,
+) -> Result<quinn::ClientConfig, BindError> {
     let tls = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyNode(verifier)))
+        .with_custom_certificate_verifier(Arc::new(AnyNode(server_verifier(identity, members)?)))
         .with_client_auth_cert(identity.chain(), identity.key().secret_der())?;
     for_members(tls)
 }
@@ -116,6 +125,7 @@ fn for_members(mut tls: rustls::ClientConfig) -> Result<quinn::ClientConfig, Bin
 pub(super) fn endpoint(
     listen: SocketAddr,
     identity: &Identity,
+    members: &Arc<Members>,
 ) -> Result<(quinn::Endpoint, Arc<announce::Socket>), BindError> {
     let secret = identity.key().secret_der();
     let reset_key = blake3::derive_key("waifud 2026 QUIC stateless reset v1", secret.secret_der());
@@ -123,7 +133,7 @@ pub(super) fn endpoint(
     config.cid_generator(|| Box::new(RandomIds(SystemRandom::new())));
     let explain = |source| BindError::Socket { addr: listen, source };
     let socket = Arc::new(bind(listen).and_then(announce::listen).map_err(explain)?);
-    let (server, runtime) = (Some(server_config(identity)?), Arc::new(quinn::TokioRuntime));
+    let (server, runtime) = (Some(server_config(identity, members)?), Arc::new(quinn::TokioRuntime));
     let endpoint = quinn::Endpoint::new_with_abstract_socket(config, server, socket.clone(), runtime);
     Ok((endpoint.map_err(explain)?, socket))
 }

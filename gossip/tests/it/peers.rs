@@ -17,7 +17,7 @@ use tokio::{
 };
 use waifud_gossip::{
     Peer,
-    identity::{Identity, NodeKey},
+    identity::{Ca, Identity, NodeKey},
     peers::{DIAL_TIMEOUT, PeerError, PeerStream, Protocol, RequestSender, Service},
 };
 use waifud_model::ids::NodeId;
@@ -160,6 +160,20 @@ fn certificate_renewal_keeps_connections() {
     });
     assert_eq!(three.echo(id(2)), echo_of(id(3)), "new connections see the new certificate");
     assert_eq!(two.echo(id(3)), echo_of(id(2)));
+}
+
+#[test]
+fn members_accept_each_other_whichever_ca_signed_them() {
+    let cluster = Cluster::new();
+    let (one, three) = (cluster.member(1), cluster.member(3));
+    let (other, key) = (Ca::generate(cluster.ca.cluster()).unwrap(), NodeKey::generate().unwrap());
+    let identity = Identity::issue(&other, id(2), key.clone(), SystemTime::now()).unwrap();
+    let two = Node::bind_as(identity, key, any_port(), cluster.table.subscribe());
+    assert!(matches!(two.echo(id(1)), Err(PeerError::Impostor { .. } | PeerError::Refused { .. })));
+    cluster.admit(&two);
+    assert_eq!(two.echo(id(3)), echo_of(id(2)));
+    eventually("the other direction", || one.echo(id(2)) == echo_of(id(1)));
+    drop(three);
 }
 
 #[test]

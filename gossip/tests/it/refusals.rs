@@ -1,6 +1,7 @@
 //! Tests that clients which are not members are refused with a reason.
 
 use crate::cluster::{Cluster, DEADLINE, Node, any_port, echo_of, id};
+use bytes::Bytes;
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls::{
     DigitallySignedStruct, SignatureScheme,
@@ -105,23 +106,22 @@ fn join_is_refused_without_join_service() {
 }
 
 /// Connects to member 1 of `cluster` as node 2 of `other`, with all data about member 1.
-fn intruder(cluster: &Cluster, other: &Cluster, listed: bool) -> PeerError {
+fn intruder(cluster: &Cluster, other: &Cluster, listed: bool) -> Result<Bytes, PeerError> {
     let one = cluster.member(1);
     let intruder = Node::bind(other, id(2), NodeKey::generate().unwrap(), any_port());
     other.admit(&one);
     if listed {
         cluster.admit(&intruder);
     }
-    intruder.echo(id(1)).unwrap_err()
+    intruder.echo(id(1))
 }
 
 #[test]
-fn node_of_another_ca_cannot_connect() {
-    // The same cluster id and even the same table; only the CA differs.
+fn node_of_another_ca_connects_only_with_a_listed_key() {
+    // Like a member that was off while the cluster replaced its CA.
     let (cluster, other) = (Cluster::new(), Cluster::new());
-    let error = intruder(&cluster, &other, true);
-    // The intruder's own verification of the server fails first.
-    assert!(matches!(error, PeerError::Impostor { .. }), "{error}");
+    intruder(&cluster, &other, true).unwrap();
+    intruder(&cluster, &other, false).unwrap_err();
 }
 
 #[test]

@@ -4,6 +4,8 @@
 //! query; empty segments are ignored, so `//user-data` is `/user-data`. Nothing is decoded: paths must be spelled as
 //! cloud-init spells them. A lookup never creates anything.
 
+mod vendor_data;
+
 use crate::{Instance, InstanceId, ec2, merge, nocloud, openstack};
 use serde::Serialize;
 use serde_json::ser::{Formatter, PrettyFormatter, Serializer};
@@ -78,15 +80,16 @@ impl Documents {
     pub fn render(instance: &Instance) -> Self {
         let user_data = merge::user_data(instance.defaults.user_data.as_ref(), instance.cloud_init.user_data.as_ref());
         let user_data = user_data.as_deref();
+        let vendor_data = vendor_data::render(instance);
         Self {
             vm: instance.id,
             instance_id: instance.instance_id(),
             instance: instance.instance,
             openstack_uuid: instance.openstack_uuid(),
             imds: instance.cloud_init.imds,
-            nocloud: nocloud::render(instance, user_data),
+            nocloud: nocloud::render(instance, user_data, &vendor_data),
             ec2: ec2::render(instance, user_data),
-            openstack: openstack::render(instance, user_data),
+            openstack: openstack::render(instance, user_data, &vendor_data),
         }
     }
 
@@ -129,8 +132,8 @@ impl Documents {
         self.nocloud.get(&segments(path).join("/"))
     }
 
-    /// EC2's documents: `/` and everything under `/latest` and the dated versions. A folder is found with and without
-    /// a trailing slash, a leaf only without.
+    /// EC2's documents: `/` and everything under `/latest` and the dated versions, with and without a trailing slash:
+    /// clients request leaves with one too (`user-data/`, `placement/availability-zone/`), and EC2 answers them.
     #[must_use]
     pub fn ec2(&self, path: &str) -> Option<&Document> {
         let mut segments = segments(path);
@@ -141,9 +144,8 @@ impl Documents {
             }
             *version = ec2::LATEST;
         }
-        let folder = segments.join("/") + "/";
-        let leaf = || folder.strip_suffix('/').filter(|_| !path.ends_with('/'));
-        self.ec2.get(folder.as_str()).or_else(|| self.ec2.get(leaf()?))
+        let leaf = segments.join("/");
+        self.ec2.get(&format!("{leaf}/")).or_else(|| self.ec2.get(&leaf))
     }
 
     /// OpenStack's documents: `/openstack`, its versions, and the files of each.

@@ -6,10 +6,14 @@
 //! the system UUID and serial begin with `ec2`, it first requests a token and reads the instance-id from
 //! `dynamic/instance-identity/document`. It uses the first version of its own list that the server has: 2021-03-23.
 //!
-//! Features of EC2 that we do not have are absent: `iam`, signatures of the identity document, `tags`, public
-//! addresses.
+//! Other clients: botocore 1.45 reads the zone and derives the region from it (`InstanceMetadataRegionFetcher`). The
+//! Python package ec2-metadata 3.0 fails without `services/domain`, `services/partition`, `tags/instance/` and
+//! `security-group-ids`. The program `ec2-metadata` of amazon-ec2-utils reads the same documents.
+//!
+//! Features of EC2 that we do not have are absent: `iam`, signatures of the identity document, public addresses.
 
-use crate::{Document, Instance, documents::Paths};
+use crate::{Document, Instance, documents::Paths, instance::DOMAIN};
+use ipnet::Ipv4Net;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use waifud_model::{ids::VmId, node::Arch, time::Timestamp};
@@ -24,6 +28,12 @@ pub(crate) const VERSIONS: [&str; 8] =
 
 /// The cluster is the only region; its nodes are the availability zones.
 const REGION: &str = "waifu";
+
+/// The partition of EC2's public regions. Servers that imitate Amazon's (MinIO, Ceph) use it in their resource names.
+const PARTITION: &str = "aws";
+
+/// The folder of the VM's labels.
+const TAGS: &str = "latest/meta-data/tags/instance/";
 
 /// EC2's account numbers have twelve digits. We have no accounts.
 const ACCOUNT: &str = "000000000000";
@@ -53,14 +63,16 @@ struct Identity<'a> {
 /// Renders all documents. The paths of folders end in a slash; those of leaves do not.
 pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>) -> Paths {
     let id = instance.instance_id();
-    let (image, kind) = (format!("ami-{}", instance.template), instance_type(instance));
+    let image = format!("ami-{}", instance.template);
+    let kind = instance_type(instance);
+    let zone = zone(instance.subnet);
     let identity = Identity {
         account_id: ACCOUNT,
         architecture: match instance.arch {
             Arch::X86_64 => "x86_64",
             Arch::Aarch64 => "arm64",
         },
-        availability_zone: instance.node.as_str(),
+        availability_zone: &zone,
         image_id: &image,
         instance_id: id.as_str(),
         instance_type: &kind,
@@ -87,16 +99,24 @@ pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>) -> Paths {
     meta("local-hostname", &instance.fqdn());
     meta("local-ipv4", &instance.ip.to_string());
     meta("mac", &instance.mac.to_string());
-    meta("placement/availability-zone", instance.node.as_str());
+    meta("placement/availability-zone", &zone);
+    meta("placement/host-id", instance.node.as_str());
     meta("placement/region", REGION);
     meta("profile", "default-hvm");
     meta("reservation-id", &reservation(instance.id));
     meta("security-groups", SECURITY_GROUP);
+    // Not Amazon's domain: clients build the names of Amazon's servers from it.
+    meta("services/domain", DOMAIN);
+    meta("services/partition", PARTITION);
     for (name, value) in card(instance) {
         meta(&format!("network/interfaces/macs/{}/{name}", instance.mac), &value);
     }
     for (n, key) in instance.cloud_init.ssh_keys.iter().enumerate() {
         meta(&format!("public-keys/{n}/openssh-key"), key);
+    }
+    // A lookup ignores empty segments, so it could not find keys that have them.
+    for (key, value) in instance.labels.iter().filter(|(key, _)| key.split('/').all(|segment| !segment.is_empty())) {
+        leaves.insert(format!("{TAGS}{key}"), Document::text(value));
     }
     leaves.insert(format!("{LATEST}/dynamic/instance-identity/document"), Document::json(&identity));
     if let Some(user_data) = user_data {
@@ -111,6 +131,16 @@ pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>) -> Paths {
     }
     tree.append(&mut leaves);
     tree
+}
+
+/// The availability zone. As in EC2, it is the region and one letter: clients such as botocore remove the last
+/// character to get the region. The letter stands for the node. It follows from the number of the node's subnet, so the
+/// first 26 nodes have different zones.
+fn zone(subnet: Ipv4Net) -> String {
+    let host_bits = 32 - u32::from(subnet.prefix_len());
+    let number = u32::from(subnet.network()).checked_shr(host_bits).unwrap_or_default() & 0xff;
+    let letter = ('a'..='z').cycle().nth(number as usize).unwrap_or('a');
+    format!("{REGION}{letter}")
 }
 
 /// The name of the nth SSH key. Names must differ: cloud-init stores keys by name, and keeps only the last of each
@@ -133,6 +163,7 @@ fn card(instance: &Instance) -> Vec<(&'static str, String)> {
         ("local-ipv4s", instance.ip.to_string()),
         ("mac", instance.mac.to_string()),
         ("owner-id", ACCOUNT.to_owned()),
+        ("security-group-ids", format!("sg-{:017x}", 1)),
         ("security-groups", SECURITY_GROUP.to_owned()),
         ("subnet-id", format!("subnet-{subnet:017x}")),
         ("subnet-ipv4-cidr-block", instance.subnet.trunc().to_string()),
@@ -154,12 +185,18 @@ fn reservation(vm: VmId) -> String {
 /// The listing of every folder: its sorted entries, folders with a slash, without a newline after the last.
 fn listings(leaves: &Paths) -> Paths {
     let mut folders = BTreeMap::<String, BTreeSet<String>>::new();
-    for path in leaves.keys() {
+    // A VM without labels has an empty folder of tags, because clients fail without the folder.
+    for path in leaves.keys().map(String::as_str).chain([TAGS]) {
         let mut start = 0;
         while let Some(slash) = path.get(start..).and_then(|rest| rest.find('/')) {
             let (folder, rest) = path.split_at(start + slash + 1);
-            let entry = rest.split_inclusive('/').next().unwrap_or_default();
-            folders.entry(folder.to_owned()).or_default().insert(entry.to_owned());
+            let entries = folders.entry(folder.to_owned()).or_default();
+            if folder == TAGS {
+                // The key of a label may contain slashes, and is one entry nevertheless.
+                entries.extend((!rest.is_empty()).then(|| rest.to_owned()));
+                break;
+            }
+            entries.extend(rest.split_inclusive('/').next().map(str::to_owned));
             start += slash + 1;
         }
     }

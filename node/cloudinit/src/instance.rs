@@ -10,6 +10,7 @@ use std::{fmt, net::Ipv4Addr};
 use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit},
     ids::VmId,
+    labels::Labels,
     name::{NodeName, TemplateName, VmName},
     node::Arch,
     size::ByteSize,
@@ -51,12 +52,15 @@ pub struct Instance {
     pub cloud_init: CloudInit,
     /// The cluster's defaults for all guests; see [`crate::merge`].
     pub defaults: CloudDefaults,
-    /// The node that it runs on; guests see it as the availability zone.
+    /// The node that it runs on. Guests see it as the availability zone; EC2's documents have a letter for it.
     pub node: NodeName,
     /// The template that it was created from.
     pub template: TemplateName,
     /// The time of its creation.
     pub created_at: Timestamp,
+    /// The labels, which are EC2's tags. An instance in the cache has none if an earlier version wrote it.
+    #[serde(default)]
+    pub labels: Labels,
 }
 
 /// The instance-id. When it changes, cloud-init runs again.

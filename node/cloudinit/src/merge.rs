@@ -9,8 +9,7 @@
 //! Therefore no `Merge-Type` header is set: it would be combined with that setting and not replaced by it. If both
 //! are scripts, both run, the default first.
 //!
-//! Vendor-data is not merged here. cloud-init handles it separately, and user-data takes precedence over it. Its
-//! source is described in [`crate::phone_home`].
+//! Vendor-data is not merged here. cloud-init handles it separately, and user-data takes precedence over it.
 
 use crate::user_data::Kind;
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};

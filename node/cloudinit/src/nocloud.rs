@@ -6,7 +6,7 @@
 //! `user-data`, and retries ten times, a second apart, if `vendor-data` (and since 24.3 `network-config`) is not
 //! found.
 
-use crate::{Document, Instance, documents::Paths, phone_home};
+use crate::{Document, Instance, documents::Paths};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -21,7 +21,7 @@ struct MetaData<'a> {
 }
 
 /// Always renders all four, with the same names as on a disk.
-pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>) -> Paths {
+pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>, vendor_data: &[u8]) -> Paths {
     let meta_data = Document::json(&MetaData {
         instance_id: instance.instance_id().as_str(),
         local_hostname: &instance.fqdn(),
@@ -32,7 +32,7 @@ pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>) -> Paths {
     Paths::from([
         ("meta-data".to_owned(), meta_data),
         ("user-data".to_owned(), raw(user_data)),
-        ("vendor-data".to_owned(), raw(phone_home::vendor_data(instance).as_deref())),
+        ("vendor-data".to_owned(), Document::raw(vendor_data)),
         ("network-config".to_owned(), raw(instance.cloud_init.network_config.as_ref().map(|d| d.as_bytes()))),
     ])
 }

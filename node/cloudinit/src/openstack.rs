@@ -6,7 +6,7 @@
 //! ignores other files that are missing. There is no `random_seed`, because rendering must not use randomness, and no
 //! `password`, because guests would have to write it.
 
-use crate::{Document, Instance, documents::Paths, ec2::key_name, merge, phone_home};
+use crate::{Document, Instance, documents::Paths, ec2::key_name, merge};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::net::Ipv4Addr;
 
@@ -48,8 +48,8 @@ struct MetaData<'a> {
 /// `cloudinit/sources/__init__.py`, `convert_vendordata`).
 #[derive(Serialize)]
 struct VendorData {
-    #[serde(rename = "cloud-init", skip_serializing_if = "Option::is_none")]
-    cloud_init: Option<String>,
+    #[serde(rename = "cloud-init")]
+    cloud_init: String,
 }
 
 #[derive(Serialize)]
@@ -105,8 +105,8 @@ impl Serialize for Keys<'_> {
 }
 
 /// Renders the files under `openstack/latest`, and the two listings.
-pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>) -> Paths {
-    let vendor_data = VendorData { cloud_init: phone_home::vendor_data(instance).as_deref().map(merge::as_text) };
+pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>, vendor_data: &[u8]) -> Paths {
+    let vendor_data = VendorData { cloud_init: merge::as_text(vendor_data) };
     let mut files = vec![
         ("meta_data.json", Document::json(&meta_data(instance))),
         ("network_data.json", Document::json(&network_data(instance))),

@@ -31,6 +31,7 @@ use waifud_metadata::{
 use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit, UserData},
     ids::VmId,
+    labels::Labels,
     name::{NodeName, TemplateName, VmName},
     node::Arch,
     size::ByteSize,
@@ -76,6 +77,7 @@ fn documents() -> Documents {
         node: NodeName::new("n1").unwrap(),
         template: TemplateName::new("debian-12").unwrap(),
         created_at: Timestamp(0),
+        labels: Labels::default(),
     })
 }
 

@@ -3,6 +3,7 @@
 
 use super::Config;
 use std::{path::PathBuf, str::FromStr, time::Duration};
+use waifud_model::size::{ByteSize, TypedSize};
 
 /// One setting.
 #[derive(Debug)]
@@ -82,6 +83,10 @@ fn duration(values: &[String]) -> Result<Duration, String> {
     }
 }
 
+fn size(values: &[String]) -> Result<ByteSize, String> {
+    one::<TypedSize>(values, "a size").map(|typed| typed.0)
+}
+
 /// Linux stores interface names in 16 bytes, including the final zero.
 fn bridge(values: &[String]) -> Result<String, String> {
     let name: String = one(values, "an interface name")?;
@@ -137,13 +142,13 @@ pub const KEYS: &[Key] = &[
         set: |c, v| one(v, "a number of CPUs").map(|x| c.node.cpus = Some(x)) },
     Key { section: "node", name: "memory", form: "SIZE", list: false,
         help: "maximum memory to allocate to VMs (default: all but 1 GiB)",
-        set: |c, v| one(v, "a size").map(|x| c.node.memory = Some(x)) },
+        set: |c, v| size(v).map(|x| c.node.memory = Some(x)) },
     Key { section: "node", name: "disk", form: "SIZE", list: false,
         help: "maximum disk space to allocate to VMs (default: the file system of data_dir without disk_reserve)",
-        set: |c, v| one(v, "a size").map(|x| c.node.disk = Some(x)) },
+        set: |c, v| size(v).map(|x| c.node.disk = Some(x)) },
     Key { section: "node", name: "disk_reserve", form: "SIZE", list: false,
         help: "what images and VMs leave of the disk to the node itself (default: a twentieth, 512 MiB at most)",
-        set: |c, v| one(v, "a size").map(|x| c.node.disk_reserve = Some(x)) },
+        set: |c, v| size(v).map(|x| c.node.disk_reserve = Some(x)) },
     Key { section: "node", name: "keep_deleted", form: "TIME", list: false,
         help: "how long the disks of a deleted VM are kept, so that it can be undone (default 1d)",
         set: |c, v| duration(v).map(|x| c.node.keep_deleted = x) },
@@ -174,12 +179,18 @@ pub const KEYS: &[Key] = &[
     Key { section: "network", name: "bridges", form: "NAME,…", list: true,
         help: "bridges of this host that VMs may be given a network card on, beside the cluster's network (default: none)",
         set: |c, v| many(v, "the name of a bridge").map(|x| c.network.bridges = x) },
+    Key { section: "network", name: "guest_routers", form: "true|false", list: false,
+        help: "let VMs on those bridges answer DHCP and send router advertisements (default false)",
+        set: |c, v| one(v, "true or false").map(|x| c.network.guest_routers = x) },
     Key { section: "network", name: "mtu", form: "BYTES", list: false,
         help: "largest packet of guests (default 1420: what fits through WireGuard)",
         set: |c, v| mtu(v).map(|x| c.network.mtu = x) },
     Key { section: "network", name: "no_masquerade", form: "CIDR,…", list: true,
         help: "networks that guests reach with their own address",
         set: |c, v| many(v, "a network, for example 192.168.0.0/16").map(|x| c.network.no_masquerade = x) },
+    Key { section: "network", name: "closed", form: "CIDR,…", list: true,
+        help: "networks that guests must not reach, beside the nodes themselves (default: none)",
+        set: |c, v| many(v, "a network, for example 10.0.0.0/8").map(|x| c.network.closed = x) },
     Key { section: "network", name: "dns", form: "ADDR,…", list: true,
         help: "who resolves names outside of the cluster for guests (default: whoever does for this host)",
         set: |c, v| many(v, "an IPv4 address").map(|x| c.network.dns = x) },
@@ -209,10 +220,10 @@ pub const KEYS: &[Key] = &[
         set: |c, v| duration(v).map(|x| c.hypervisor.shutdown_grace = x) },
     Key { section: "images", name: "max_size", form: "SIZE", list: false,
         help: "no image may have more bytes than this (default 64G)",
-        set: |c, v| one(v, "a size").map(|x| c.images.max_size = x) },
+        set: |c, v| size(v).map(|x| c.images.max_size = x) },
     Key { section: "images", name: "max_virtual_size", form: "SIZE", list: false,
         help: "no image may unfold to a larger disk than this (default 2T)",
-        set: |c, v| one(v, "a size").map(|x| c.images.max_virtual_size = x) },
+        set: |c, v| size(v).map(|x| c.images.max_virtual_size = x) },
     Key { section: "images", name: "allow_private_urls", form: "true|false", list: false,
         help: "allow downloads from private, link-local and loopback addresses (default false)",
         set: |c, v| one(v, "true or false").map(|x| c.images.allow_private_urls = x) },

@@ -8,6 +8,7 @@ use std::{
     fmt, io,
     path::{Path, PathBuf},
 };
+use waifud_common::text;
 
 /// The default configuration file. It need not exist.
 pub const DEFAULT_FILE: &str = "/etc/waifud/waifud.toml";
@@ -48,10 +49,12 @@ impl fmt::Display for Lines<'_> {
 /// If the file cannot be read, or any of the settings are wrong. Then all errors are listed.
 pub fn load(file: Option<&Path>, variables: Vec<Given>, flags: Vec<Given>) -> Result<Config, LoadError> {
     let path = file.unwrap_or(Path::new(DEFAULT_FILE));
-    let text = match std::fs::read_to_string(path) {
-        Ok(text) => text,
-        Err(error) if file.is_none() && error.kind() == io::ErrorKind::NotFound => String::new(),
-        Err(source) => return Err(LoadError::File { path: path.to_owned(), source }),
+    let failed = |source| LoadError::File { path: path.to_owned(), source };
+    let bytes = match std::fs::read(path) {
+        Ok(bytes) => bytes,
+        Err(error) if file.is_none() && error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(source) => return Err(failed(source)),
     };
-    parse(path, &text, variables, flags).map_err(LoadError::Wrong)
+    let text = text::decode(&bytes).map_err(|error| failed(io::Error::new(io::ErrorKind::InvalidData, error)))?;
+    parse(path, &text::unix_lines(&text), variables, flags).map_err(LoadError::Wrong)
 }

@@ -137,10 +137,14 @@ pub struct NetworkConfig {
     pub bridge: String,
     /// Bridges of this host to which VMs may have network cards.
     pub bridges: Vec<BridgeName>,
+    /// Whether VMs may answer DHCP and send router advertisements on those bridges.
+    pub guest_routers: bool,
     /// Largest packet of guests, in bytes. It must fit through the mesh between nodes.
     pub mtu: u16,
     /// Networks that guests reach with their own address, because the machines there have a route back.
     pub no_masquerade: Vec<Ipv4Net>,
+    /// Networks that guests must not reach.
+    pub closed: Vec<Ipv4Net>,
     /// Name servers for names outside of the cluster. Default: those of the host.
     pub dns: Vec<Ipv4Addr>,
     /// Where this node serves the names of VMs to the guests' name server.
@@ -157,9 +161,11 @@ impl Default for NetworkConfig {
             cidr: Ipv4Net::new_assert(Ipv4Addr::new(10, 77, 0, 0), 16),
             bridge: "waifubr0".to_owned(),
             bridges: Vec::new(),
+            guest_routers: false,
             // 1500 minus WireGuard's overhead of 80 bytes over IPv6.
             mtu: 1420,
             no_masquerade: Vec::new(),
+            closed: Vec::new(),
             dns: Vec::new(),
             names_listen: crate::names::DEFAULT_LISTEN,
             mesh_port: 7444,

@@ -151,6 +151,35 @@ fn example_file_matches_the_default_configuration() {
 }
 
 #[test]
+fn size_without_unit_is_refused() {
+    check(
+        "[node]\nmemory = 16\ndisk = \"200\"\ndisk_reserve = 2048\n[images]\nmax_size = 68719476736\n",
+        &[],
+        &[],
+        &expect![[r#"
+            waifud.toml:2: [node] memory: 16 without a unit means bytes; write 16G, or 16M
+            waifud.toml:3: [node] disk: 200 without a unit means bytes; write 200G, or 200M
+            waifud.toml:4: [node] disk_reserve: 2048 without a unit means bytes; write 2048M
+        "#]],
+    );
+}
+
+#[test]
+fn file_is_read_in_the_encodings_of_editors() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "[node]\r\nname = \"n1\"\r\n";
+    let utf16: Vec<u8> = [0xff, 0xfe].into_iter().chain(text.encode_utf16().flat_map(u16::to_le_bytes)).collect();
+    for bytes in [[b"\xef\xbb\xbf", text.as_bytes()].concat(), utf16] {
+        std::fs::write(file.path(), bytes).unwrap();
+        let config = load(Some(file.path()), Vec::new(), Vec::new()).unwrap();
+        assert_eq!(config.node.name.unwrap().as_str(), "n1");
+    }
+    std::fs::write(file.path(), b"[node]\nname = \"K\xe4se\"\n").unwrap();
+    let error = load(Some(file.path()), Vec::new(), Vec::new()).unwrap_err();
+    assert!(waifud_common::causes::chain(&error).ends_with("line 2 is not UTF-8: save the file as UTF-8"));
+}
+
+#[test]
 fn flag_names_are_unique() {
     let mut flags: Vec<_> = KEYS.iter().map(Key::flag).collect();
     flags.sort();

@@ -3,10 +3,13 @@
 //! The file is read on demand. No notification mechanism works on all file systems, so a followed file is polled as
 //! long as there is a reader.
 
-use super::logs::{self, Part, SerialLogs};
+use super::{
+    log_files::{LogFiles, Part},
+    logs::SerialLogs,
+};
 use bytes::Bytes;
 use futures::stream;
-use std::{fs::File, io, os::unix::fs::MetadataExt as _, time::Duration};
+use std::{io, time::Duration};
 use waifud_api::console::LogsQuery;
 use waifud_model::ids::VmId;
 use waifud_web::console::Log;
@@ -19,33 +22,33 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// # Errors
 /// If the log cannot be read.
 pub(super) async fn log(logs: SerialLogs, vm: VmId, asked: LogsQuery) -> io::Result<Log> {
-    let (file, part) = blocking({
+    let (log, part) = blocking({
         let logs = logs.clone();
         move || begin(&logs, vm, asked)
     })
     .await?;
-    let reading = LogReader { logs, vm, file, at: part.begin, end: (!asked.follow).then_some(part.end) };
+    let reading = LogReader { logs, vm, log, at: part.begin, end: (!asked.follow).then_some(part.end) };
     let bytes = stream::try_unfold(reading, LogReader::next);
     Ok(Log { offset: part.begin, bytes: Box::pin(bytes) })
 }
 
-fn begin(logs: &SerialLogs, vm: VmId, asked: LogsQuery) -> io::Result<(Option<File>, Part)> {
-    let Some(file) = logs.open(vm)? else { return Ok((None, Part { begin: 0, end: 0 })) };
-    let mut part = logs.boot_range(vm, &file, asked.previous)?;
+fn begin(logs: &SerialLogs, vm: VmId, asked: LogsQuery) -> io::Result<(Option<LogFiles>, Part)> {
+    let Some(log) = logs.open(vm)? else { return Ok((None, Part { begin: 0, end: 0 })) };
+    let mut part = logs.boot_range(vm, &log, asked.previous)?;
     if let Some(from) = asked.from {
-        // An offset behind the end belongs to an earlier file, so everything in this one is new.
-        part.begin = if from <= part.end { from.max(logs::first_kept(&file)?) } else { part.begin };
+        // An offset behind the end is from a time when the log had more files. The newest file was begun since.
+        part.begin = if from <= part.end { from.max(log.first_kept()?) } else { part.begin.max(log.newest_file()) };
     } else if let Some(lines) = asked.tail {
-        part.begin = logs::tail(&file, part, lines)?;
+        part.begin = log.tail(part, lines)?;
     }
-    Ok((Some(file), part))
+    Ok((Some(log), part))
 }
 
 struct LogReader {
     logs: SerialLogs,
     vm: VmId,
-    /// None until the file exists.
-    file: Option<File>,
+    /// None until it exists.
+    log: Option<LogFiles>,
     at: u64,
     /// None: no end, keep following.
     end: Option<u64>,
@@ -77,28 +80,24 @@ impl LogReader {
 
     fn try_read(&mut self) -> io::Result<ReadOutcome> {
         let follows = self.end.is_none();
-        let Some(file) = &mut self.file else {
-            self.file = self.logs.open(self.vm)?;
+        let Some(log) = &mut self.log else {
+            self.log = self.logs.open(self.vm)?;
             return Ok(if follows { ReadOutcome::NotYet } else { ReadOutcome::End });
         };
         // If the reader is slower than the guest, the space at its offset may have been freed.
-        self.at = logs::next_kept(file, self.at)?;
-        let bytes = logs::read(file, self.at, self.end.unwrap_or(u64::MAX))?;
+        self.at = log.next_kept(self.at)?;
+        let bytes = log.read(self.at, self.end.unwrap_or(u64::MAX))?;
         if !bytes.is_empty() {
             self.at += bytes.len() as u64;
             return Ok(ReadOutcome::Bytes(bytes));
         }
-        if !follows {
+        // Without an update there is nothing more, or the VM was deleted.
+        if !follows || !log.update(&self.logs.path(self.vm), self.at)? {
             return Ok(ReadOutcome::End);
         }
-        let this = file.metadata()?;
-        match self.logs.open(self.vm)? {
-            // The VM was deleted.
-            None => return Ok(ReadOutcome::End),
-            // The file was replaced or truncated.
-            Some(new) if new.metadata()?.ino() != this.ino() => (self.file, self.at) = (Some(new), 0),
-            Some(_) if this.len() < self.at => self.at = 0,
-            Some(_) => {}
+        if log.end()? < self.at {
+            // The file was truncated.
+            self.at = log.newest_file();
         }
         Ok(ReadOutcome::NotYet)
     }

@@ -1,25 +1,26 @@
-//! The output that guests have written to their serial ports. libvirt writes it to one file for each VM; this module
-//! reads, limits and removes these files.
+//! The output that guests have written to their serial ports. libvirt writes it to files; this module finds the boots in
+//! them, limits their size and removes them.
 //!
 //! ```text
 //!   <vm>.log      written by QEMU or virtlogd, always at its end          0 ……hole…… │ kept ……………… │ end
-//!   <vm>.starts   offsets at which the guest's boots began, the newest last         ▲ given back from the front
+//!   <vm>.log.0    older output, if virtlogd writes the log                           ▲ given back from the front
+//!   <vm>.starts   the places in these files at which the guest's boots began, the newest last
 //! ```
 //!
-//! The file's size is limited by returning the blocks at its front to the file system (`fallocate(2)`, punch hole):
+//! The log's size is limited by returning the blocks at its front to the file system (`fallocate(2)`, punch hole):
 //! nothing is copied, output that is written meanwhile is not lost, and offsets stay valid. virtlogd has its own
-//! limit (2 MiB and three old files, by its configuration), but it is not always used: QEMU may write the file
-//! itself. Old files that virtlogd has rotated are left alone here, except when the VM's log is removed.
+//! limit (2 MiB and three older files, by its configuration), but it is not always used: QEMU may write the file
+//! itself. The older files are only read here, and removed with the VM's log.
 
+use super::log_files::{LogFiles, Part, Place};
 use nix::{
     errno::Errno,
     fcntl::{FallocateFlags, fallocate},
-    unistd::{Whence, lseek64},
 };
 use std::{
     fs::{self, File},
-    io::{self, Read as _, Seek as _, SeekFrom, Write as _},
-    os::unix::fs::{FileExt as _, MetadataExt as _},
+    io::{self, Write as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 use waifud_common::files;
@@ -33,20 +34,11 @@ const KEPT: u64 = 2 << 20;
 const BLOCK: u64 = 64 << 10;
 /// How many boots are remembered: the current one, the previous one, and some more for people who read the file.
 const BOOTS: usize = 8;
-/// How much is read at once.
-const CHUNK: usize = 64 << 10;
 
 /// The logs of a node's guests.
 #[derive(Debug, Clone)]
 pub struct SerialLogs {
     dir: PathBuf,
-}
-
-/// A part of a log: the offset of its first byte, and the offset after its last.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Part {
-    pub(super) begin: u64,
-    pub(super) end: u64,
 }
 
 impl SerialLogs {
@@ -71,25 +63,26 @@ impl SerialLogs {
     /// # Errors
     /// If it could not be recorded.
     pub fn begin(&self, vm: VmId) -> io::Result<()> {
-        let Some(log) = files::if_exists(fs::metadata(self.path(vm)))? else {
-            // This will be the guest's first log; any recorded offsets belong to another file.
+        let Some(log) = self.open(vm)? else {
+            // This will be the guest's first log; any recorded places belong to another one.
             return files::remove(&self.starts(vm)).map(drop);
         };
-        let now = log.len();
-        let mut boots = self.boots(vm);
-        // If the log is shorter than a recorded offset, it is another file.
+        let now = log.end()?;
+        let mut boots = self.boots(vm, &log);
+        // A boot without output is replaced by this one.
         boots.retain(|begin| *begin < now);
         boots.push(now);
         let kept = boots.len().saturating_sub(BOOTS);
-        let text: String = boots[kept..].iter().map(|begin| format!("{begin}\n")).collect();
+        let text: String = boots[kept..].iter().map(|begin| format!("{}\n", log.place(*begin))).collect();
         let new = self.dir.join(format!("{vm}.starts.new"));
         File::create(&new)?.write_all(text.as_bytes())?;
         fs::rename(new, self.starts(vm))
     }
 
-    fn boots(&self, vm: VmId) -> Vec<u64> {
+    /// The offsets at which the boots began whose first output still exists.
+    fn boots(&self, vm: VmId, log: &LogFiles) -> Vec<u64> {
         let text = fs::read_to_string(self.starts(vm)).unwrap_or_default();
-        text.lines().filter_map(|line| line.parse().ok()).collect()
+        text.lines().filter_map(|line| log.offset(Place::parse(line)?)).collect()
     }
 
     /// Removes the guest's log and all files that belong to it.
@@ -108,22 +101,19 @@ impl SerialLogs {
     }
 
     /// Opens the log, if the guest has one.
-    pub(super) fn open(&self, vm: VmId) -> io::Result<Option<File>> {
-        files::if_exists(File::open(self.path(vm)))
+    pub(super) fn open(&self, vm: VmId) -> io::Result<Option<LogFiles>> {
+        LogFiles::open(&self.path(vm))
     }
 
     /// The part of the log that was written during the current boot of the guest, or the previous one.
-    pub(super) fn boot_range(&self, vm: VmId, log: &File, previous: bool) -> io::Result<Part> {
-        let (end, first) = (log.metadata()?.len(), first_kept(log)?);
-        let boots: Vec<u64> = self.boots(vm).into_iter().filter(|begin| *begin <= end).collect();
-        let this = boots.last().copied();
-        let part = if previous {
-            let before = boots.len().checked_sub(2).map_or(0, |n| boots[n]);
-            let end = this.unwrap_or(0);
-            Part { begin: if before < end { before } else { 0 }, end }
-        } else {
-            Part { begin: this.unwrap_or(0), end }
-        };
+    pub(super) fn boot_range(&self, vm: VmId, log: &LogFiles, previous: bool) -> io::Result<Part> {
+        let (end, first) = (log.end()?, log.first_kept()?);
+        let mut boots = self.boots(vm, log);
+        // If the log is shorter than a recorded offset, it was truncated.
+        boots.retain(|begin| *begin <= end);
+        let this = boots.pop().unwrap_or(0);
+        let part =
+            if previous { Part { begin: boots.pop().unwrap_or(0), end: this } } else { Part { begin: this, end } };
         Ok(Part { begin: part.begin.max(first).min(part.end), end: part.end })
     }
 
@@ -169,71 +159,10 @@ fn trim(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The offset of the first line that is kept completely. The data after the freed space usually begins in the middle
-/// of a line.
-pub(super) fn first_kept(log: &File) -> io::Result<u64> {
-    let data = match lseek64(log, 0, Whence::SeekData) {
-        Ok(data) => u64::try_from(data).unwrap_or(0),
-        // The file is empty, or is one hole.
-        Err(Errno::ENXIO) => return Ok(log.metadata()?.len()),
-        Err(error) => return Err(error.into()),
-    };
-    if data == 0 {
-        return Ok(0);
-    }
-    let mut chunk = vec![0; CHUNK];
-    let count = log.read_at(&mut chunk, data)?;
-    let line = chunk[..count].iter().position(|byte| *byte == b'\n');
-    Ok(data + line.map_or(0, |at| at as u64 + 1))
-}
-
-/// The offset at which the last `lines` lines of a part begin.
-pub(super) fn tail(log: &File, part: Part, lines: u32) -> io::Result<u64> {
-    let mut chunk = vec![0; CHUNK];
-    // The newline that ends the last line does not begin another one.
-    let (mut left, mut at, mut last) = (u64::from(lines), part.end, true);
-    if lines == 0 {
-        return Ok(part.end);
-    }
-    while at > part.begin {
-        let from = at.saturating_sub(CHUNK as u64).max(part.begin);
-        let chunk = &mut chunk[..usize::try_from(at - from).unwrap_or(CHUNK)];
-        log.read_exact_at(chunk, from)?;
-        for (n, byte) in chunk.iter().enumerate().rev() {
-            if *byte == b'\n' && !std::mem::take(&mut last) {
-                left -= 1;
-                if left == 0 {
-                    return Ok(from + n as u64 + 1);
-                }
-            }
-            last = false;
-        }
-        at = from;
-    }
-    Ok(part.begin)
-}
-
-/// The first offset at or after `from` that was not freed.
-pub(super) fn next_kept(log: &File, from: u64) -> io::Result<u64> {
-    match lseek64(log, i64::try_from(from).unwrap_or(i64::MAX), Whence::SeekData) {
-        Ok(data) => Ok(u64::try_from(data).unwrap_or(from)),
-        // `from` is at or behind the end.
-        Err(Errno::ENXIO) => Ok(from),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Reads from an offset, at most [`CHUNK`] bytes and not past `end`.
-pub(super) fn read(log: &mut File, from: u64, end: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    log.seek(SeekFrom::Start(from))?;
-    log.take(end.saturating_sub(from).min(CHUNK as u64)).read_to_end(&mut bytes)?;
-    Ok(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::console::log_files::CHUNK;
     use std::fs::OpenOptions;
 
     const VM: [u8; 16] = [7; 16];
@@ -260,22 +189,28 @@ mod tests {
         }
 
         fn output(&self, previous: bool) -> String {
-            let mut log = self.logs.open(self.vm).unwrap().unwrap();
+            let log = self.logs.open(self.vm).unwrap().unwrap();
             let part = self.logs.boot_range(self.vm, &log, previous).unwrap();
-            let mut text = Vec::new();
-            while part.begin + (text.len() as u64) < part.end {
-                text.extend(read(&mut log, part.begin + text.len() as u64, part.end).unwrap());
+            String::from_utf8(log.read_part(part).unwrap()).unwrap()
+        }
+
+        /// Begins a new file, like virtlogd, which keeps three older ones.
+        fn rotate(&self) {
+            let name = |number: u32| self.logs.path(self.vm).with_extension(format!("log.{number}"));
+            for number in [1, 0] {
+                if name(number).exists() {
+                    fs::rename(name(number), name(number + 1)).unwrap();
+                }
             }
-            String::from_utf8(text).unwrap()
+            fs::rename(self.logs.path(self.vm), name(0)).unwrap();
+            self.writer();
         }
 
         fn tail(&self, lines: u32) -> String {
             let log = self.logs.open(self.vm).unwrap().unwrap();
             let part = self.logs.boot_range(self.vm, &log, false).unwrap();
-            let begin = tail(&log, part, lines).unwrap();
-            let mut text = vec![0; usize::try_from(part.end - begin).unwrap()];
-            log.read_exact_at(&mut text, begin).unwrap();
-            String::from_utf8(text).unwrap()
+            let begin = log.tail(part, lines).unwrap();
+            String::from_utf8(log.read_part(Part { begin, end: part.end }).unwrap()).unwrap()
         }
     }
 
@@ -296,7 +231,7 @@ mod tests {
             guest.write("again\n");
             guest.logs.begin(guest.vm).unwrap();
         }
-        assert_eq!(guest.logs.boots(guest.vm).len(), BOOTS);
+        assert_eq!(fs::read_to_string(guest.logs.starts(guest.vm)).unwrap().lines().count(), BOOTS);
         assert_eq!(guest.output(true), "again\n");
     }
 
@@ -311,13 +246,57 @@ mod tests {
     }
 
     #[test]
-    fn rotated_log_is_read_from_its_beginning() {
+    fn boots_are_separated_across_rotated_files() {
         let guest = Guest::new();
-        guest.write("a long boot\n");
+        guest.write("boot 1\n");
         guest.logs.begin(guest.vm).unwrap();
-        fs::rename(guest.logs.path(guest.vm), guest.logs.path(guest.vm).with_extension("log.0")).unwrap();
-        guest.write("new\n");
-        assert_eq!(guest.output(false), "new\n");
+        guest.write("boot 2\n");
+        guest.rotate();
+        assert_eq!((guest.output(false).as_str(), guest.output(true).as_str()), ("boot 2\n", "boot 1\n"));
+        // The new file grows past the offset at which the boot began in the old one.
+        guest.write("more of boot 2\n");
+        assert_eq!(guest.output(false), "boot 2\nmore of boot 2\n");
+        assert_eq!((guest.output(true).as_str(), guest.tail(2).as_str()), ("boot 1\n", "boot 2\nmore of boot 2\n"));
+        guest.logs.begin(guest.vm).unwrap();
+        guest.rotate();
+        guest.write("boot 3\n");
+        assert_eq!(
+            (guest.output(false).as_str(), guest.output(true).as_str()),
+            ("boot 3\n", "boot 2\nmore of boot 2\n")
+        );
+    }
+
+    #[test]
+    fn boots_in_deleted_files_are_forgotten() {
+        let guest = Guest::new();
+        guest.write("the end of boot 2\n");
+        // An inode and a time that no file has.
+        fs::write(guest.logs.starts(guest.vm), "4 1 1\n").unwrap();
+        assert_eq!((guest.output(false).as_str(), guest.output(true).as_str()), ("the end of boot 2\n", ""));
+    }
+
+    #[test]
+    fn open_log_continues_in_the_next_file() {
+        let guest = Guest::new();
+        let path = guest.logs.path(guest.vm);
+        guest.write("one\n");
+        let mut log = guest.logs.open(guest.vm).unwrap().unwrap();
+        guest.write("two\n");
+        guest.rotate();
+        guest.write("three\n");
+        assert!(log.update(&path, 4).unwrap());
+        let all = Part { begin: 0, end: log.end().unwrap() };
+        assert_eq!(log.read_part(all).unwrap(), b"one\ntwo\nthree\n");
+        guest.logs.remove(guest.vm).unwrap();
+        assert!(!log.update(&path, all.end).unwrap(), "the log was deleted");
+    }
+
+    #[test]
+    fn offsets_of_the_first_release_are_read() {
+        let guest = Guest::new();
+        guest.write("boot 1\nboot 2\n");
+        fs::write(guest.logs.starts(guest.vm), "0\n7\n").unwrap();
+        assert_eq!((guest.output(false).as_str(), guest.output(true).as_str()), ("boot 2\n", "boot 1\n"));
     }
 
     #[test]

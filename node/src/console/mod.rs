@@ -9,7 +9,7 @@
 //!   web ──► Consoles ──┬── hub.rs, one a VM that somebody looks at ──► Hypervisor::console: a pseudo terminal
 //!                      │     opening.rs  viewer.rs  screen.rs
 //!                      ├── Hypervisor::screen: a connection for each viewer
-//!                      └── logs.rs  follow.rs: files that libvirt writes; bounded, read and removed here
+//!                      └── logs.rs  log_files.rs  follow.rs: files that libvirt writes; bounded, read and removed here
 //! ```
 //!
 //! The serial port is read from the pseudo terminal that QEMU created, not through libvirt's console stream. libvirt
@@ -19,6 +19,7 @@
 
 mod follow;
 mod hub;
+mod log_files;
 mod logs;
 mod opening;
 mod panic;

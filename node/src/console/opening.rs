@@ -3,7 +3,7 @@
 //! That is everything since the port was last read, or enough to fill a screen. QEMU writes output to the log first
 //! and to the port second, so the end of the log right after opening is where the port's output begins.
 
-use super::logs::{self, SerialLogs};
+use super::{log_files::Part, logs::SerialLogs};
 use crate::hypervisor::{Hypervisor, HypervisorError, Line};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -40,21 +40,13 @@ pub(super) async fn open(hypervisor: Arc<dyn Hypervisor>, logs: SerialLogs, vm: 
 }
 
 fn catch_up(logs: &SerialLogs, vm: VmId, seen: Option<u64>) -> io::Result<(Bytes, u64)> {
-    let Some(mut log) = logs.open(vm)? else { return Ok((Bytes::new(), 0)) };
+    let Some(log) = logs.open(vm)? else { return Ok((Bytes::new(), 0)) };
     let boot = logs.boot_range(vm, &log, false)?;
-    // An offset behind the end belongs to an earlier file.
+    // An offset behind the end is from a time when the log had more files.
     let from = seen.filter(|seen| *seen <= boot.end).unwrap_or(boot.begin).max(boot.begin);
     let cut = boot.end.saturating_sub(from) > MOST;
-    let mut at = if cut { boot.end - MOST } else { from };
-    let mut bytes = Vec::new();
-    while at < boot.end {
-        let more = logs::read(&mut log, at, boot.end)?;
-        if more.is_empty() {
-            break;
-        }
-        at += more.len() as u64;
-        bytes.extend(more);
-    }
+    let begin = if cut { boot.end - MOST } else { from };
+    let bytes = log.read_part(Part { begin, end: boot.end })?;
     // Shortened output begins with a whole line, so that it rarely begins inside an escape sequence.
     let line = if cut { bytes.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1) } else { 0 };
     Ok((Bytes::from(bytes).slice(line..), boot.end))

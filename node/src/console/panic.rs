@@ -1,6 +1,6 @@
 //! Finds kernel panics of Linux guests in their serial logs.
 
-use super::logs::{SerialLogs, read};
+use super::{log_files::Part, logs::SerialLogs};
 use std::{collections::BTreeMap, io};
 use waifud_model::ids::VmId;
 
@@ -33,9 +33,9 @@ impl SerialLogs {
 
     /// The length of the log, and the last bytes that were written since the guest's start.
     fn last(&self, vm: VmId, bytes: u64) -> io::Result<(u64, String)> {
-        let Some(mut log) = self.open(vm)? else { return Ok((0, String::new())) };
+        let Some(log) = self.open(vm)? else { return Ok((0, String::new())) };
         let boot = self.boot_range(vm, &log, false)?;
-        let text = read(&mut log, boot.end.saturating_sub(bytes).max(boot.begin), boot.end)?;
+        let text = log.read_part(Part { begin: boot.end.saturating_sub(bytes).max(boot.begin), end: boot.end })?;
         Ok((boot.end, String::from_utf8_lossy(&text).into_owned()))
     }
 }

@@ -1,5 +1,6 @@
 //! Writes the metadata of this node's guests to the shared cache: each VM when it is created or edited, all VMs after a start, and all of
-//! them again before they expire. Only writes, and nothing waits for it.
+//! them again before they expire, or when the cluster replaces the CA whose key authenticates the entries. Only writes, and nothing waits
+//! for it.
 
 use super::instance;
 use crate::config::CacheConfig;
@@ -77,6 +78,7 @@ pub(super) async fn fill(
     let mut written: BTreeMap<VmId, Written> = BTreeMap::new();
     // Entries are rewritten twice in their lifetime, so that a lost one is soon replaced.
     let mut renew_at = Instant::now() + expire / 2;
+    let mut secret = Vec::new();
     loop {
         applied.borrow_and_update();
         if Instant::now() >= renew_at {
@@ -84,8 +86,14 @@ pub(super) async fn fill(
             renew_at = Instant::now() + expire / 2;
         }
         let known = written.clone();
-        match consensus.read(move |view| changes(view, me, mtu, &known)).await {
-            Ok(changes) => write(&cache, changes, &mut written),
+        match consensus.read(move |view| Ok((view.cluster()?, changes(view, me, mtu, &known)?))).await {
+            Ok((Some(cluster), _)) if cluster.ca_key != secret => {
+                cache.use_secret(&cluster.ca_key);
+                secret = cluster.ca_key;
+                written.clear();
+                continue;
+            }
+            Ok((_, changes)) => write(&cache, changes, &mut written),
             Err(error) => tracing::warn!(%error, "could not read the VMs to be cached"),
         }
         let changed = async {

@@ -1,9 +1,10 @@
-//! The TLS certificate for HTTPS: the operator's own, or one signed by the cluster's CA. The latter is created at each start, and again
-//! when it gets old or the node's address changes.
+//! The TLS certificate for HTTPS: the operator's own, or one signed by the cluster's CA for HTTPS. The latter is created at each start, and
+//! again when it gets old, or when the CA or the node's address changes.
 //!
-//! In: the configuration, and the CA from the replicated state. Out: a [`TlsAcceptor`]. Clients that know the CA (`waifuctl login` pins it)
+//! In: the configuration, and the CAs from the replicated state. Out: a [`TlsAcceptor`]. Clients that know the CA (`waifuctl login` pins it)
 //! can verify every node. Browsers show a warning once, unless the operator configures a certificate.
 
+use super::https_ca::HttpsCas;
 use crate::config::Config;
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use rustls::{
@@ -23,7 +24,7 @@ use std::{
 };
 use tokio_rustls::TlsAcceptor;
 use waifud_gossip::PeerTableWatch;
-use waifud_model::{node::Node, state::ClusterInfo};
+use waifud_model::{ca::CertificateAuthority, node::Node};
 
 /// The age at which a certificate is replaced; it is valid for three times as long.
 const RENEW_AFTER: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -47,6 +48,9 @@ pub enum HttpsError {
     /// The CA cannot sign.
     #[error("the cluster's CA cannot sign a certificate for HTTPS")]
     Sign(#[from] rcgen::Error),
+    /// The state contains no CA.
+    #[error("the cluster has no CA for HTTPS")]
+    NoCa,
 }
 
 /// The TLS acceptor for `node`, whose current address is in `table`.
@@ -55,7 +59,7 @@ pub enum HttpsError {
 /// If the configured files cannot be used, or the CA cannot sign.
 pub(super) fn acceptor(
     config: &Config,
-    cluster: &ClusterInfo,
+    cas: HttpsCas,
     node: &Node,
     table: PeerTableWatch,
 ) -> Result<TlsAcceptor, HttpsError> {
@@ -65,7 +69,7 @@ pub(super) fn acceptor(
         .with_no_client_auth();
     let mut server = match (&config.api.tls_cert, &config.api.tls_key) {
         (Some(cert), Some(key)) => builder.with_single_cert(read_chain(cert)?, read_key(key)?)?,
-        _ => builder.with_cert_resolver(Arc::new(Signed::new(provider, cluster.clone(), node.clone(), table)?)),
+        _ => builder.with_cert_resolver(Arc::new(Signed::new(provider, cas, node.clone(), table)?)),
     };
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(server)))
@@ -88,13 +92,15 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, HttpsError> {
 struct Current {
     since: Instant,
     address: IpAddr,
+    /// The certificate of the CA that signed it.
+    ca: Vec<u8>,
     key: Arc<CertifiedKey>,
 }
 
-/// Certificates signed by the cluster's CA, replaced before they expire.
+/// Certificates signed by the cluster's CA for HTTPS, replaced before they expire.
 struct Signed {
     provider: Arc<CryptoProvider>,
-    cluster: ClusterInfo,
+    cas: HttpsCas,
     node: Node,
     table: PeerTableWatch,
     current: Mutex<Current>,
@@ -109,14 +115,13 @@ impl fmt::Debug for Signed {
 impl Signed {
     fn new(
         provider: Arc<CryptoProvider>,
-        cluster: ClusterInfo,
+        cas: HttpsCas,
         node: Node,
         table: PeerTableWatch,
     ) -> Result<Self, HttpsError> {
-        let address = node.advertise.ip();
-        let key = sign(&provider, &cluster, &node, address)?;
-        let current = Mutex::new(Current { since: Instant::now(), address, key });
-        Ok(Self { provider, cluster, node, table, current })
+        let ca = cas.borrow().first().cloned().ok_or(HttpsError::NoCa)?;
+        let current = Mutex::new(sign(&provider, ca, &node, node.advertise.ip())?);
+        Ok(Self { provider, cas, node, table, current })
     }
 }
 
@@ -124,9 +129,11 @@ impl ResolvesServerCert for Signed {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let address = self.table.borrow().get(&self.node.id).map_or(current.address, |this| this.addr.ip());
-        if current.since.elapsed() > RENEW_AFTER || address != current.address {
-            match sign(&self.provider, &self.cluster, &self.node, address) {
-                Ok(key) => *current = Current { since: Instant::now(), address, key },
+        let is_due = current.since.elapsed() > RENEW_AFTER || address != current.address;
+        let ca = self.cas.borrow().first().filter(|ca| is_due || ca.certificate != current.ca).cloned();
+        if let Some(ca) = ca {
+            match sign(&self.provider, ca, &self.node, address) {
+                Ok(new) => *current = new,
                 Err(error) => tracing::error!(%error, "could not renew the certificate for HTTPS"),
             }
         }
@@ -136,12 +143,12 @@ impl ResolvesServerCert for Signed {
 
 fn sign(
     provider: &CryptoProvider,
-    cluster: &ClusterInfo,
+    ca: CertificateAuthority,
     node: &Node,
     address: IpAddr,
-) -> Result<Arc<CertifiedKey>, HttpsError> {
-    let ca = CertificateDer::from(cluster.ca_cert.clone());
-    let issuer = Issuer::from_ca_cert_der(&ca, KeyPair::try_from(cluster.ca_key.as_slice())?)?;
+) -> Result<Current, HttpsError> {
+    let root = CertificateDer::from(ca.certificate.clone());
+    let issuer = Issuer::from_ca_cert_der(&root, KeyPair::try_from(ca.key.as_slice())?)?;
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new(vec![node.name.to_string(), "localhost".to_owned(), node.id.dns_name()])?;
     params.distinguished_name = DistinguishedName::new();
@@ -155,6 +162,7 @@ fn sign(
     params.not_after = now + time::Duration::try_from(RENEW_AFTER * 3).unwrap_or(time::Duration::DAY);
     let certificate = params.signed_by(&key, &issuer)?;
     let private = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let chain = vec![certificate.der().clone(), ca];
-    Ok(Arc::new(CertifiedKey::from_der(chain, private, provider)?))
+    let chain = vec![certificate.der().clone(), root];
+    let key = Arc::new(CertifiedKey::from_der(chain, private, provider)?);
+    Ok(Current { since: Instant::now(), address, ca: ca.certificate, key })
 }

@@ -6,9 +6,11 @@
 mod base_images;
 mod findings;
 mod garbage;
+mod second_copies;
 
 pub(super) use base_images::BaseImageMonitor;
 pub(super) use garbage::Collector;
+pub(super) use second_copies::ImageCopier;
 
 use super::random;
 use async_trait::async_trait;
@@ -20,6 +22,7 @@ use std::{
 use tokio::sync::watch;
 use waifud_api::vm::Fetching;
 use waifud_common::causes::chain;
+use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_gossip::peers::{PeerStream, Peers, Protocol, Service};
 use waifud_model::{
@@ -29,7 +32,7 @@ use waifud_model::{
     size::ByteSize,
     template::TemplateVersion,
 };
-use waifud_web::ports::{Copying, ImageSource, Images, ImportError, Imported};
+use waifud_web::ports::{Copying, ImageCopies, ImageSource, Images, ImportError, Imported};
 
 use crate::{
     faults::lock,
@@ -97,15 +100,16 @@ impl Service for ImageBlocks {
 pub(super) struct WebImages {
     store: Arc<Store>,
     gossip: Gossip,
+    consensus: Handle,
     /// Requested copies that are not done: None while running, or else the error that ended them.
     copies: Arc<Mutex<BTreeMap<Blake3, Option<String>>>>,
 }
 
 impl WebImages {
-    /// Uses this store and gossip.
+    /// Uses this store, gossip and replica.
     #[must_use]
-    pub(super) fn new(store: Arc<Store>, gossip: Gossip) -> Self {
-        Self { store, gossip, copies: Arc::default() }
+    pub(super) fn new(store: Arc<Store>, gossip: Gossip, consensus: Handle) -> Self {
+        Self { store, gossip, consensus, copies: Arc::default() }
     }
 }
 
@@ -130,6 +134,10 @@ impl Images for WebImages {
 
     async fn recorded(&self, version: Blake3) -> bool {
         self.store.recorded(version).await
+    }
+
+    async fn wait_for_copy(&self, wanted: &TemplateVersion) -> ImageCopies {
+        second_copies::wait_for_copy(&self.gossip, &self.consensus, wanted).await
     }
 
     async fn copy_here(&self, wanted: &TemplateVersion) -> Copying {

@@ -1,4 +1,5 @@
-//! The metadata that a guest may learn about itself. This is the only place that builds an [`Instance`] from records of the replica.
+//! The metadata that a guest may learn about itself. This is the only place that builds an [`Instance`] from records of
+//! the replica.
 
 use std::net::Ipv4Addr;
 use waifud_cloudinit::Instance;
@@ -35,5 +36,6 @@ pub(super) fn made(vm: &Vm, owner: &Node, defaults: CloudDefaults, mtu: u16) -> 
         node: owner.name.clone(),
         template: vm.spec.image.template.clone(),
         created_at: vm.created_at,
+        labels: vm.spec.labels.clone(),
     }
 }

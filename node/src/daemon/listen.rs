@@ -4,6 +4,9 @@
 //! that [`Caller`]. Over HTTPS, the router's bearer layer identifies the client. A caller header from outside is removed, because only
 //! streams from other nodes may carry it (see [`super::peer_http`]).
 
+mod admission;
+
+use admission::{Admission, Limits};
 use axum::{Router, body::Body};
 use hyper::{Request, body::Incoming};
 use hyper_util::{
@@ -46,6 +49,9 @@ const HEADERS: Duration = Duration::from_secs(30);
 const PING: Duration = Duration::from_secs(20);
 /// Maximum number of connections that wait to be accepted. The standard library requests a tenth of it.
 const BACKLOG: u32 = 1024;
+/// Maximum number of HTTPS connections, and of those from one address. A client needs one for each event stream and
+/// console. A proxy in front of a node has one address for all its clients.
+const CONNECTIONS: Limits = Limits { all: 2048, address: 256 };
 /// Delay after a failed `accept` (for example without free file descriptors), so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 /// At shutdown, open requests may take this long to finish.
@@ -161,6 +167,7 @@ fn group_id(name: &str) -> Result<Gid, ListenError> {
 #[derive(Debug)]
 pub(super) struct Https {
     listener: TcpListener,
+    limits: Limits,
 }
 
 impl Https {
@@ -170,11 +177,15 @@ impl Https {
     /// If it cannot be opened.
     pub(super) async fn bind(addr: SocketAddr) -> Result<Self, ListenError> {
         let listener = listen(addr).await.map_err(|source| ListenError::Tcp { addr, source })?;
-        Ok(Self { listener })
+        Ok(Self { listener, limits: CONNECTIONS })
     }
 
     /// Serves `router`, which authenticates clients itself, until `stop`. Then gives open requests a moment to finish.
+    ///
+    /// Connections over the limits are closed at once, before they cost a TLS handshake. So strangers can use up neither
+    /// the daemon's memory nor its file descriptors, which the local socket needs too.
     pub(super) async fn serve(self, tls: TlsAcceptor, router: Router, stop: CancellationToken) {
+        let admission = Admission::new(self.limits);
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
@@ -184,8 +195,10 @@ impl Https {
             while connections.try_join_next().is_some() {}
             match accepted {
                 Ok((stream, from)) => {
+                    let Some(place) = admission.admit(from.ip()) else { continue };
                     let (tls, router, stop) = (tls.clone(), router.clone(), stop.clone());
                     connections.spawn(async move {
+                        let _place = place;
                         // A failed or slow handshake only affects that client, so it is not logged.
                         if let Ok(Ok(stream)) = timeout(TLS_HANDSHAKE, tls.accept(stream)).await {
                             serve_connection(stream, None, Some(from.ip().to_canonical()), router, stop).await;

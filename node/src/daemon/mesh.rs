@@ -31,8 +31,9 @@ use waifud_model::{
 /// Minimum time between two reads of the replica. A new node's guests are reachable within this time, and a busy cluster causes few
 /// reads.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often to check that no rule or route was removed.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How often to check that no rule or route was removed. systemd-networkd removes those of others when it restarts, and
+/// without them guests have no metadata.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before failed routes are retried. It is short because the bridge is created at the same time as the mesh.
 const ROUTE_AGAIN: Duration = Duration::from_secs(1);
 /// Delay before the interface is started again after a failure.

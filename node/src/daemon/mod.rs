@@ -12,6 +12,7 @@
 //! ```
 
 mod advertised;
+mod agent_ports;
 mod ballast;
 mod cache;
 mod clock;
@@ -24,6 +25,7 @@ mod history;
 mod host_disks;
 mod host_registration;
 mod https;
+mod https_ca;
 mod image_ports;
 mod init;
 mod instance;

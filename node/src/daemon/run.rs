@@ -6,6 +6,7 @@ pub use error::RunError;
 
 use super::{
     advertised::Configured,
+    agent_ports::NodeAgents,
     ballast::Ballast,
     clock,
     console_ports::GuestConsoles,
@@ -14,6 +15,7 @@ use super::{
     guest_services, history,
     host_disks::NodeDisks,
     https,
+    https_ca::{self, NewCas},
     image_ports::{GossipImagePeers, ImageBlocks, WebImages},
     join_handler::{JoinTokenEncoder, ReplicaJoinHandler},
     layout::Layout,
@@ -192,10 +194,10 @@ impl LocalNode {
             store_settings(config, layout),
             Arc::new(GossipImagePeers::new(self.peers.clone(), gossip.clone())),
         )?);
-        let (tasks, consoles) = (ReconcileTasks::default(), GuestConsoles::default());
+        let (tasks, consoles, agents) = (ReconcileTasks::default(), GuestConsoles::default(), NodeAgents::default());
         let (liveness, identity) = (self.liveness.subscribe(), self.identity.subscribe());
         let doctor = Arc::new(NodeDoctor::new(self.me, config, &facts, consensus.clone(), liveness, identity));
-        let app = self.app(config, &store, &tasks, &consoles, doctor.clone(), stop);
+        let app = self.app(config, &store, &tasks, (&consoles, &agents), doctor.clone(), stop);
         let (level, until) = (waifud_web::keep_feature_level(app.clone()), stop.clone());
         tracker.spawn(async move { until.run_until_cancelled(level).await });
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
@@ -219,9 +221,11 @@ impl LocalNode {
         let record = Node { advertise: configured.address().await.unwrap_or(record.advertise), ..record };
         // Bind only now: clients could connect to a bound port, and would then wait for a service that is not ready.
         let door = Https::bind(config.api.listen).await?;
-        let tls = https::acceptor(config, &cluster, &record, self.table.subscribe())?;
+        let cas = https_ca::follow(consensus, tracker, stop).await?;
+        let tls = https::acceptor(config, cas.clone(), &record, self.table.subscribe())?;
         let public =
             waifud_web::router(app.clone()).layer(Extension(finder)).layer(from_fn_with_state(app, bearer::identify));
+        let public = https_ca::announce(public, config, cas);
         let confirmed = membership::confirmed_by_peers(known.clone(), self.peers.clone(), stop.clone());
         let open = stop.child_token();
         tracker.spawn(door.serve(tls, public, open.clone()));
@@ -246,6 +250,7 @@ impl LocalNode {
         tracker.spawn(self.disks(config).keep(stop.clone()));
         tasks.attach(workload.reconciler(), workload.overrides());
         let logs = SerialLogs::new(layout.serial());
+        agents.attach(workload.hypervisor());
         consoles.attach(Consoles::start(self.name.clone(), workload.hypervisor(), logs, stop.clone()));
         let dependencies = guest_services::Dependencies {
             config,
@@ -281,7 +286,7 @@ impl LocalNode {
         config: &Config,
         store: &Arc<Store>,
         tasks: &ReconcileTasks,
-        consoles: &GuestConsoles,
+        (consoles, agents): (&GuestConsoles, &NodeAgents),
         doctor: Arc<NodeDoctor>,
         stop: &CancellationToken,
     ) -> App {
@@ -292,12 +297,14 @@ impl LocalNode {
             consensus: self.consensus.clone(),
             observer: Arc::new(GossipObserver::start(&self.gossip, stop.clone())),
             forwarder: Arc::new(PeerForwarder::new(self.peers.clone())),
-            images: Arc::new(WebImages::new(store.clone(), self.gossip.clone())),
+            images: Arc::new(WebImages::new(store.clone(), self.gossip.clone(), self.consensus.clone())),
             disks: Arc::new(self.disks(config)),
             tasks: Arc::new(tasks.clone()),
             consoles: Arc::new(consoles.clone()),
+            agents: Arc::new(agents.clone()),
             doctor,
             join_tokens: Arc::new(JoinTokenEncoder),
+            ca_generator: Arc::new(NewCas),
             clock: Arc::new(SystemClock),
             random: Arc::new(SystemRandom),
             metrics: Arc::new(Metrics::default()),

@@ -112,8 +112,13 @@ async fn stop_all(hypervisor: &dyn Hypervisor, grace: Duration) -> Result<Stoppe
         if asked_at.is_none_or(|at| at.elapsed() >= ASK_AGAIN) {
             asked_at = Some(Instant::now());
             for &vm in &running {
-                // If a request fails, the guest is switched off later; the others are still asked.
-                if let Err(error) = hypervisor.shutdown(vm).await {
+                // A paused guest cannot be asked. If a request fails, the guest is switched off later; the others are
+                // still asked.
+                let asked = async {
+                    hypervisor.resume(vm).await?;
+                    hypervisor.shutdown(vm).await
+                };
+                if let Err(error) = asked.await {
                     tracing::warn!(%vm, error = &error as &dyn std::error::Error, "could not ask a guest to shut down");
                 }
             }
@@ -145,7 +150,7 @@ fn active(domains: &[Domain]) -> Vec<VmId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hypervisor::{DomainState, fake::FakeHypervisor};
+    use crate::hypervisor::{DomainState, PauseReason, fake::FakeHypervisor};
 
     const GRACE: Duration = Duration::from_secs(60);
 
@@ -170,6 +175,13 @@ mod tests {
         assert!(hypervisor.active().is_empty());
         assert_eq!(hypervisor.state(vm(9)), Some(DomainState::Running));
         assert!(begun.elapsed() < Duration::from_secs(5), "no longer than one guest takes: {:?}", begun.elapsed());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn paused_guest_can_shut_down() {
+        let hypervisor = host(&[1]);
+        hypervisor.pause(vm(1), PauseReason::Asked);
+        assert_eq!(stop_all(&hypervisor, GRACE).await.unwrap().shut_down, BTreeSet::from([vm(1)]));
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! Keeps this node's own record up to date, and renews its certificate in time.
+//! Keeps this node's own record up to date, and renews its certificate in time or when the cluster replaces its CA.
 //!
 //! In: this machine's capacity, the address where other nodes reach it, and its replicated record. Out: an
 //! [`UpdateNode`](Command::UpdateNode) where they differ, and a new certificate for the same key, so other nodes need no notice.
@@ -28,7 +28,7 @@ use waifud_gossip::{
     identity::{Ca, CertificateError, DirError, Identity, IdentityDir, IdentityError},
     membership::Gossip,
 };
-use waifud_model::{command::Command, ids::NodeId, node::Node, reject::Reject};
+use waifud_model::{command::Command, ids::NodeId, level, node::Node, reject::Reject};
 
 /// Delay after a failed attempt.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -45,6 +45,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const REASON_MAX: usize = 200;
 /// How often to check the certificate. If a clock was ahead and is corrected, peers refuse this node until it has a new certificate.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum time between two checks of the cluster's CA: there may be thousands of commits, but it changes rarely.
+const CA_PACE: Duration = Duration::from_secs(1);
 
 /// Keeps the capacity and address of `me` in the replicated record: the capacity in `facts`, and the address where other nodes reach
 /// this one. A configured `advertise` takes precedence over what they observe. Ends with `stop`.
@@ -69,8 +71,12 @@ pub(super) async fn keep_record(
                 None => follow(known.advertise, address_status, nearby::own_address),
             };
             let advertise = if is_parked { parked(wanted) } else { wanted };
-            let differs = known.capacity != facts.capacity || known.advertise != advertise;
-            differs.then(|| Command::UpdateNode { node: me, advertise, capacity: facts.capacity.clone() })
+            // Before that level, not all nodes would store it.
+            let platform = facts.platform.clone().filter(|_| consensus.applied().borrow().level >= level::SECOND);
+            let differs = known.capacity != facts.capacity
+                || known.advertise != advertise
+                || (platform.is_some() && known.platform != platform);
+            differs.then(|| Command::UpdateNode { node: me, advertise, capacity: facts.capacity.clone(), platform })
         };
         let pause = match stop.run_until_cancelled(complete_record(me, &consensus, "facts", lacks)).await {
             None => return,
@@ -171,31 +177,39 @@ pub(super) async fn publish_progress(consensus: Handle, gossip: Gossip, stop: Ca
     }
 }
 
-/// Renews the certificate at two thirds of its life. Ends with `stop`.
+/// Renews the certificate at two thirds of its life, and when the cluster has a new CA. Ends with `stop`.
 pub(super) async fn renew_certificate(
     consensus: Handle,
     dir: IdentityDir,
     identity: watch::Sender<Arc<Identity>>,
     stop: CancellationToken,
 ) {
+    let mut applied = consensus.applied();
     loop {
+        applied.mark_unchanged();
         let current = identity.borrow().clone();
-        let now = SystemTime::now();
-        if current.needs_renewal(now) {
-            match renew(&consensus, &dir, &current, now).await {
-                Ok(Some(fresh)) => {
-                    tracing::info!("this node's certificate was renewed");
-                    identity.send_replace(Arc::new(fresh));
-                }
-                Ok(None) => {}
-                Err(error) => tracing::error!(
-                    error = &error as &dyn std::error::Error,
-                    expires = timestamp(current.expires_at()).0,
-                    "could not renew this node's certificate"
-                ),
+        let renewed = renew(&consensus, &dir, &current, SystemTime::now()).await;
+        let failed = renewed.is_err();
+        match renewed {
+            Ok(Some(fresh)) => {
+                tracing::info!("this node's certificate was renewed");
+                identity.send_replace(Arc::new(fresh));
             }
+            Ok(None) => {}
+            Err(error) => tracing::error!(
+                error = &error as &dyn std::error::Error,
+                expires = timestamp(current.expires_at()).0,
+                "could not renew this node's certificate"
+            ),
         }
-        if stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_none() {
+        let next = async {
+            tokio::time::sleep(CA_PACE).await;
+            tokio::select! {
+                Ok(()) = applied.changed(), if !failed => {}
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            }
+        };
+        if stop.run_until_cancelled(next).await.is_none() {
             return;
         }
     }
@@ -214,7 +228,7 @@ enum RenewError {
     Keep(#[from] DirError),
 }
 
-/// Returns None while the replica contains no cluster.
+/// Returns None if the certificate stays, or while the replica contains no cluster.
 async fn renew(
     consensus: &Handle,
     dir: &IdentityDir,
@@ -222,6 +236,9 @@ async fn renew(
     now: SystemTime,
 ) -> Result<Option<Identity>, RenewError> {
     let Some(cluster) = consensus.read(|view| view.cluster()).await? else { return Ok(None) };
+    if cluster.ca_cert == current.ca_certificate() && !current.needs_renewal(now) {
+        return Ok(None);
+    }
     let ca = Ca::from_der(&cluster.ca_cert, &cluster.ca_key)?;
     let fresh = current.renew(&ca, now)?;
     dir.save(&fresh)?;

@@ -3,11 +3,13 @@
 //! In: the node's record and facts. Out: a running [`Reconciler`]. If libvirtd is not available yet, this waits for it, and the VMs'
 //! status shows that.
 
+mod disk_cache;
 mod network_probe;
+mod node_addresses;
 
 use super::{
     doctor::Probe,
-    image_ports::{AnnouncedStore, BaseImageMonitor, Collector},
+    image_ports::{AnnouncedStore, BaseImageMonitor, Collector, ImageCopier},
     layout::Layout,
     override_replay::OverrideReplay,
     overrides::{Overrides, OverridesError},
@@ -19,24 +21,17 @@ use crate::{
     config::Config,
     facts::Facts,
     hypervisor::{
-        DiskCache, Hypervisor, HypervisorError,
+        Hypervisor, HypervisorError,
         libvirt::{Libvirt, LibvirtConfig},
     },
     images::{ImageError, Store},
-    net::{LibvirtNetwork, NetworkLayout},
+    net::{Access, LibvirtNetwork, NetworkLayout},
     reconcile::{DomainDefaults, Reconciler, Services, Settings},
     volumes::{DirVolumes, VolumeError},
 };
+use disk_cache::cache_for;
 use network_probe::NetworkProbe;
-use nix::fcntl::OFlag;
-use std::{
-    fs::OpenOptions,
-    io,
-    os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use waifud_common::clock::SystemClock;
@@ -78,9 +73,11 @@ pub(super) struct Workload {
     hypervisor: Arc<Libvirt>,
     reconciler: Arc<Reconciler>,
     network: JoinHandle<()>,
+    node_addresses: JoinHandle<()>,
     network_probe: Arc<NetworkProbe>,
     base_images: Arc<BaseImageMonitor>,
     base_images_task: JoinHandle<()>,
+    image_copier: JoinHandle<()>,
     garbage: JoinHandle<()>,
     override_replay: JoinHandle<()>,
     meter: JoinHandle<()>,
@@ -112,7 +109,10 @@ impl Workload {
             uri: config.hypervisor.uri.clone(),
             ..LibvirtConfig::system(cluster.id)
         })?);
-        let network = Arc::new(LibvirtNetwork::new(&config.hypervisor.uri, network_layout(config, cluster, record)));
+        let (nodes, node_addresses) =
+            node_addresses::follow(consensus.clone(), gossip.peers().observed_addresses()).await;
+        let network = LibvirtNetwork::new(&config.hypervisor.uri, network_layout(config, cluster, record));
+        let network = Arc::new(network.with_access(access(config), nodes));
         let network_probe = Arc::new(NetworkProbe(network.clone()));
         let network_task = keep_network(network.clone(), hypervisor.clone());
         let domain_defaults = DomainDefaults {
@@ -144,6 +144,8 @@ impl Workload {
             consensus.clone(),
             layout.volumes(),
         ));
+        let image_copier =
+            ImageCopier { me: record.id, store: store.clone(), gossip: gossip.clone(), consensus: consensus.clone() };
         let garbage = Collector {
             store,
             gossip: gossip.clone(),
@@ -159,9 +161,11 @@ impl Workload {
             hypervisor,
             reconciler,
             network: tokio::spawn(network_task),
+            node_addresses,
             network_probe,
             base_images_task: tokio::spawn(Arc::clone(&base_images).run(stop.clone())),
             base_images,
+            image_copier: tokio::spawn(image_copier.run(stop.clone())),
             garbage: tokio::spawn(garbage.run(stop.clone())),
             override_replay: tokio::spawn(replay.run(stop.clone())),
             meter: tokio::spawn(meter),
@@ -202,7 +206,9 @@ impl Workload {
     /// Stops all tasks; guests keep running.
     pub(super) async fn stop(self) {
         self.network.abort();
+        self.node_addresses.abort();
         self.base_images_task.abort();
+        self.image_copier.abort();
         self.garbage.abort();
         self.override_replay.abort();
         self.meter.abort();
@@ -219,6 +225,16 @@ fn network_layout(config: &Config, cluster: &ClusterInfo, record: &Node) -> Netw
         no_masquerade: config.network.no_masquerade.clone(),
         dns: config.network.dns.clone(),
         names: config.network.names_listen,
+    }
+}
+
+fn access(config: &Config) -> Access {
+    let network = &config.network;
+    Access {
+        closed: network.closed.clone(),
+        tailscale: network.tailscale,
+        bridges: network.bridges.clone(),
+        guest_routers: network.guest_routers,
     }
 }
 
@@ -245,19 +261,4 @@ async fn keep_network(network: Arc<LibvirtNetwork>, hypervisor: Arc<Libvirt>) {
             return;
         }
     }
-}
-
-/// Uses `O_DIRECT` if the file system supports it, so that guests' disks do not fill the host's page cache.
-fn cache_for(dir: &Path) -> DiskCache {
-    let probe = dir.join(".direct");
-    let direct = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .custom_flags(OFlag::O_DIRECT.bits())
-        .open(&probe)
-        .is_ok();
-    // If the probe file cannot be removed, it is empty and the next start reuses it.
-    let _ = std::fs::remove_file(probe);
-    if direct { DiskCache::None } else { DiskCache::Writeback }
 }

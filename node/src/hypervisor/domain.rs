@@ -7,7 +7,7 @@ use super::{
 };
 use std::{net::Ipv4Addr, path::PathBuf};
 use waifud_model::{
-    hardware::{CpuModel, Firmware},
+    hardware::{CpuModel, Firmware, Q35},
     ids::{Generation, VmId},
     name::{BridgeName, DiskName, VmName},
     node::Arch,
@@ -172,8 +172,10 @@ pub enum Accel {
 /// The machine type (chipset) that a guest sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Machine {
-    /// PCI Express, x86.
+    /// PCI Express, x86, as the node's QEMU defines it.
     Q35,
+    /// The same in the version of an older QEMU, so that the guest can move to nodes with that one.
+    Q35Version(Q35),
     /// The older PCI chipset, for images whose kernel does not boot on q35.
     Pc,
     /// QEMU's generic Arm machine.

@@ -5,18 +5,20 @@
 //! The fake outlives the node that uses it, as guests outlive waifud: a simulation restarts a node by dropping
 //! everything except its fakes.
 
+mod agent;
 mod guest;
 mod lines;
 mod outside;
 
 use super::{
-    Adjustment, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, Health, Hypervisor,
+    Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, Health, Hypervisor,
     HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
 };
 use crate::{
     faults::{Faults, lock},
     volumes::fake::FakeVolumes,
 };
+use agent::Agents;
 use async_trait::async_trait;
 use guest::Guest;
 use lines::Lines;
@@ -45,7 +47,7 @@ pub enum HypervisorOp {
     List,
     /// [`Hypervisor::find`].
     Find,
-    /// [`Hypervisor::agent_addresses`].
+    /// [`Hypervisor::agent_addresses`] and [`Hypervisor::ask_agent`].
     Agent,
     /// [`Hypervisor::usage`].
     Usage,
@@ -86,6 +88,7 @@ struct World {
     down: bool,
     pretending: BTreeSet<HypervisorOp>,
     lines: Lines,
+    agents: Agents,
 }
 
 /// Guests in memory.
@@ -110,6 +113,7 @@ impl Default for FakeHypervisor {
             down: false,
             pretending: BTreeSet::new(),
             lines: Lines::default(),
+            agents: Agents::default(),
         };
         Self {
             world: Arc::new(Mutex::new(world)),
@@ -239,8 +243,13 @@ impl Hypervisor for FakeHypervisor {
 
     async fn agent_addresses(&self, vm: VmId) -> Result<Vec<Ipv4Addr>, HypervisorError> {
         self.meet(HypervisorOp::Agent, "ask the agent of", Some(vm)).await?;
-        // The fake's guests have no agent.
+        // The fake's agents know no addresses.
         Ok(Vec::new())
+    }
+
+    async fn ask_agent(&self, vm: VmId, request: String) -> Result<String, AgentError> {
+        self.meet(HypervisorOp::Agent, "ask the agent of", Some(vm)).await?;
+        self.answer_agent(vm, &request)
     }
 
     async fn usage(&self) -> Result<Vec<Usage>, HypervisorError> {
@@ -363,6 +372,11 @@ impl Hypervisor for FakeHypervisor {
             return Ok(());
         }
         let accepted = self.with(vm, |guest| {
+            // libvirt refuses this too.
+            if matches!(guest.state, DomainState::Paused(_)) {
+                let source = Cause::new("domain is not running");
+                return Err(HypervisorError::Refused { what: "shut down", vm, source });
+            }
             Ok((guest.state == DomainState::Running && !guest.ignores_shutdown).then_some(guest.start_count))
         })?;
         if let Some(start_count) = accepted {

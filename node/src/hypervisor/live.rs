@@ -4,7 +4,7 @@
 use super::domain::{Card, Cpus, ExtraDisk, Memory, Smbios};
 use std::path::PathBuf;
 use waifud_model::{
-    hardware::{CpuModel, Firmware},
+    hardware::{CpuModel, Firmware, MachineType},
     size::ByteSize,
     vm::Mac,
 };
@@ -53,6 +53,8 @@ pub struct Live {
     pub firmware: Firmware,
     /// The CPU model that the guest sees.
     pub cpu_model: CpuModel,
+    /// The machine type that it was started with.
+    pub machine: MachineType,
     /// The SMBIOS data that its firmware reports.
     pub smbios: Smbios,
     /// Whether the guest has a seed disk for cloud-init.

@@ -11,6 +11,7 @@
 //!      └────── DomainEvent, Health ─────────────┘
 //! ```
 
+pub mod agent;
 mod domain;
 mod error;
 pub mod fake;
@@ -22,6 +23,7 @@ mod oom;
 mod pty;
 mod xml;
 
+pub use agent::AgentError;
 pub use domain::{
     Accel, Card, Cpus, Disk, DiskCache, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, Drive,
     ExtraDisk, Health, Machine, Memory, Nic, OffReason, PauseReason, Smbios, Usage,
@@ -77,6 +79,14 @@ pub trait Hypervisor: Send + Sync + Debug {
     /// # Errors
     /// If the hypervisor does not respond.
     async fn agent_addresses(&self, vm: VmId) -> Result<Vec<Ipv4Addr>, HypervisorError>;
+
+    /// Sends one request to the guest's agent, and returns its answer, both as JSON. Use [`agent::Agent`] instead.
+    ///
+    /// # Errors
+    /// See [`AgentError`].
+    async fn ask_agent(&self, _vm: VmId, _request: String) -> Result<String, AgentError> {
+        Err(AgentError::Absent)
+    }
 
     /// Creates the domain, or updates its definition to `spec`. A running guest keeps its current hardware; the new
     /// definition applies at its next start.

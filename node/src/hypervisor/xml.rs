@@ -14,7 +14,7 @@ use askama::Template;
 use devices::{CardXml, CdXml, DiskXml, SCSI, drive, path, render};
 use std::path::Path;
 use waifud_model::{
-    hardware::Firmware,
+    hardware::{CpuModel, Firmware},
     ids::{ClusterId, VmId},
     node::Arch,
 };
@@ -64,7 +64,9 @@ struct DomainXml<'a> {
     cpu_mode: Option<&'static str>,
     /// A named CPU model, used instead of `cpu_mode`.
     cpu_model: Option<&'a str>,
-    machine: &'static str,
+    /// The features that distinguish the guest's CPU from that model.
+    cpu_features: Vec<CpuFeature>,
+    machine: String,
     x86: bool,
     uefi: bool,
     /// The number of PCI Express ports.
@@ -78,6 +80,25 @@ struct DomainXml<'a> {
     seed_target: &'static str,
     seed: Option<&'a str>,
     serial_log: &'a str,
+}
+
+/// A feature that a guest's CPU has or lacks, unlike its model.
+struct CpuFeature {
+    policy: &'static str,
+    name: &'static str,
+}
+
+/// libvirt's name for a CPU model, and the features to add. libvirt knows no baselines, so they are made from a model
+/// that every x86-64 CPU has.
+fn cpu(model: &CpuModel) -> (Option<&str>, Vec<CpuFeature>) {
+    let Some(baseline) = model.baseline() else { return (model.named(), Vec::new()) };
+    let all = |policy| move |name| CpuFeature { policy, name };
+    // libvirt's model has AMD's virtualisation, which Intel's CPUs lack.
+    let mut features = vec![CpuFeature { policy: "disable", name: "svm" }];
+    features.extend(baseline.features().map(all("require")));
+    // A node that lacks a mitigation can still start the guest.
+    features.extend(model.mitigations().map(all("optional")));
+    (Some("qemu64"), features)
 }
 
 /// Renders the XML of a domain. `before` is the domain's current mark: its record of the last start is kept in the
@@ -117,6 +138,7 @@ pub fn domain_xml(
         cloud_init_done: before.and_then(|mark| mark.cloud_init_done),
         ip: spec.nic.ip,
     };
+    let (cpu_model, cpu_features) = if kind == DomainType::Test { (None, Vec::new()) } else { cpu(&spec.cpu_model) };
     let template = DomainXml {
         spec,
         mark: mark.to_xml(),
@@ -126,11 +148,14 @@ pub fn domain_xml(
             DomainType::Qemu => Some("maximum"),
             DomainType::Test => None,
         },
-        cpu_model: spec.cpu_model.named().filter(|_| kind != DomainType::Test),
+        cpu_model,
+        cpu_features,
         machine: match spec.machine {
-            Machine::Q35 => "q35",
-            Machine::Pc => "pc",
-            Machine::Virt => "virt",
+            // The mock driver knows no versions.
+            Machine::Q35Version(version) if kind != DomainType::Test => version.to_string(),
+            Machine::Q35 | Machine::Q35Version(_) => "q35".to_owned(),
+            Machine::Pc => "pc".to_owned(),
+            Machine::Virt => "virt".to_owned(),
         },
         x86: spec.arch == Arch::X86_64,
         uefi: spec.firmware == Firmware::Uefi || spec.arch == Arch::Aarch64,
@@ -154,7 +179,7 @@ fn ports(spec: &DomainSpec) -> usize {
         // Plain PCI has slots and needs no ports.
         Machine::Pc => return 0,
         // The USB controller, the balloon and the random number generator.
-        Machine::Q35 => 3,
+        Machine::Q35 | Machine::Q35Version(_) => 3,
         // The same, and the screen.
         Machine::Virt => 4,
     };

@@ -1,11 +1,11 @@
 //! Looks at the bytes of an image before it gets a name. In: a file; out: what it is, or the reason why it is refused. Two
-//! looks: ours at the header and the tables, then `qemu-img`'s own in its cage. Changes nothing.
+//! looks: ours at the header and the tables, then that of `qemu-img`. Changes nothing.
 
 use super::{
     ImageError,
     detect::detect,
     qcow2::Header,
-    qemu_img::{Output, QemuImg},
+    qemu_img::{Files, Output, QemuImg},
     refusal::{LookError, Refusal},
 };
 use serde::Deserialize;
@@ -116,7 +116,8 @@ async fn second_look(tool: &QemuImg, path: &str, seen: Inspected) -> Result<(), 
 }
 
 async fn run(tool: &QemuImg, command: &str, path: &str) -> Result<Output, ImageError> {
-    let output = tool.run(command, &["-f", "qcow2", "--output=json", path]).await?;
+    let files = Files { read: Some(Path::new(path)), write: None };
+    let output = tool.run(command, &["-f", "qcow2", "--output=json", path], files).await?;
     match output.status.signal() {
         // Out of memory or of CPU time, or crashed on what it read.
         Some(_) => Err(Refusal::Bomb("QEMU's own tools die of them").into()),

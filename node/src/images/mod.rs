@@ -12,6 +12,7 @@
 //! ```
 
 mod address;
+mod confine;
 mod dependents;
 mod detect;
 mod download;
@@ -28,6 +29,7 @@ pub(crate) mod qcow2;
 pub mod qemu_img;
 mod refusal;
 mod rescue;
+pub(crate) mod second_copy;
 mod serve;
 mod store;
 mod tree;
@@ -44,6 +46,7 @@ pub use progress::Progress;
 pub use refusal::Refusal;
 pub use store::{Store, StoreSettings};
 
+pub(crate) use confine::check_confinement;
 pub(crate) use refusal::LookError;
 
 use async_trait::async_trait;

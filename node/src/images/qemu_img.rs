@@ -1,7 +1,10 @@
-//! Calls of `qemu-img`, in a cage: limited memory, CPU time and wall time, no inherited environment, bounded output. The
-//! images it is shown come from strangers. In: a sub-command with its arguments; out: its standard output, or an error that
-//! carries what it said. Knows nothing of images' meaning.
+//! Calls `qemu-img` with limited memory, CPU time and wall time, bounded output, and access only to the files that the
+//! call needs, because strangers may have made the images. Returns its standard output, or an error with its messages.
+//! This module does not interpret images.
 
+pub use super::confine::Files;
+
+use super::confine::confined;
 use std::{
     io,
     path::PathBuf,
@@ -100,15 +103,15 @@ impl QemuImg {
         Self { program: program.into(), patience }
     }
 
-    /// Runs a sub-command and gives its output, however it ended.
+    /// Runs a sub-command, which can open only `files`, and gives its output, however it ended.
     ///
     /// # Errors
     /// If it could not be started, or did not end in time; then it is killed.
-    pub async fn run(&self, command: &str, arguments: &[&str]) -> Result<Output, ToolError> {
+    pub async fn run(&self, command: &str, arguments: &[&str], files: Files<'_>) -> Result<Output, ToolError> {
         let start = |source| ToolError::Start { program: NAME, source };
         // prlimit sets the limits between fork and exec for us; the alternative is unsafe code of our own.
-        let mut child = Command::new("prlimit")
-            .args([format!("--as={MEMORY}"), format!("--cpu={CPU_SECONDS}"), "--core=0".to_owned()])
+        let mut call = Command::new("prlimit");
+        call.args([format!("--as={MEMORY}"), format!("--cpu={CPU_SECONDS}"), "--core=0".to_owned()])
             .arg(&self.program)
             .arg(command)
             .args(arguments)
@@ -118,9 +121,13 @@ impl QemuImg {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(start)?;
+            .kill_on_drop(true);
+        let (child, restricted) = confined(&self.program, files, move || call.spawn()).await.map_err(start)?;
+        if let Err(error) = restricted {
+            // The doctor reports this with its consequences.
+            tracing::debug!(error = &error as &dyn std::error::Error, "{NAME} is not confined");
+        }
+        let mut child = child.map_err(start)?;
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let whole = async { tokio::join!(child.wait(), drain(stdout), drain(stderr)) };
         let (status, stdout, stderr) = tokio::time::timeout(self.patience, whole)
@@ -139,8 +146,8 @@ impl QemuImg {
     ///
     /// # Errors
     /// If it did not.
-    pub async fn succeed(&self, command: &str, arguments: &[&str]) -> Result<Vec<u8>, ToolError> {
-        let output = self.run(command, arguments).await?;
+    pub async fn succeed(&self, command: &str, arguments: &[&str], files: Files<'_>) -> Result<Vec<u8>, ToolError> {
+        let output = self.run(command, arguments, files).await?;
         if output.status.success() { Ok(output.stdout) } else { Err(output.failed(command)) }
     }
 }
@@ -178,35 +185,77 @@ async fn drain(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::{fs, path::Path};
 
     #[tokio::test]
     async fn a_failure_carries_what_was_said() {
-        let error = QemuImg::default().succeed("info", &["/nonexistent/x"]).await.unwrap_err();
+        let error = QemuImg::default().succeed("info", &["/nonexistent/x"], Files::default()).await.unwrap_err();
         assert!(error.to_string().contains("No such file or directory"), "{error}");
     }
 
     #[tokio::test]
     async fn a_missing_program_is_named() {
-        let error = QemuImg::replaced("/nonexistent/qemu-img", PATIENCE).run("info", &[]).await.unwrap_err();
+        let missing = QemuImg::replaced("/nonexistent/qemu-img", PATIENCE);
+        let error = missing.run("info", &[], Files::default()).await.unwrap_err();
         assert!(matches!(error, ToolError::Start { .. }), "{error}");
     }
 
     #[tokio::test]
     async fn what_hangs_is_killed() {
-        let error = QemuImg::replaced("sleep", Duration::from_millis(50)).run("1000", &[]).await.unwrap_err();
+        let hanging = QemuImg::replaced("sleep", Duration::from_millis(50));
+        let error = hanging.run("1000", &[], Files::default()).await.unwrap_err();
         assert!(matches!(error, ToolError::Timeout { .. }), "{error}");
     }
 
     #[tokio::test]
     async fn the_limits_are_in_force() {
         let script = "ulimit -v; ulimit -t; ulimit -c";
-        let output = QemuImg::replaced("sh", PATIENCE).run("-c", &[script]).await.unwrap();
+        let output = QemuImg::replaced("sh", PATIENCE).run("-c", &[script], Files::default()).await.unwrap();
         assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{}\n{CPU_SECONDS}\n0\n", MEMORY >> 10));
     }
 
     #[tokio::test]
     async fn endless_output_is_cut() {
-        let output = QemuImg::replaced("head", PATIENCE).run("-c", &["3000000", "/dev/zero"]).await.unwrap();
+        let zeros = Files { read: Some(Path::new("/dev/zero")), write: None };
+        let output = QemuImg::replaced("head", PATIENCE).run("-c", &["3000000", "/dev/zero"], zeros).await.unwrap();
         assert_eq!(output.stdout.len() as u64, OUTPUT_MAX);
+    }
+
+    #[tokio::test]
+    async fn images_cannot_make_qemu_img_read_other_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let (secret, image) = (dir.path().join("secret"), dir.path().join("image"));
+        fs::write(&secret, [7; 4096]).unwrap();
+        let (secret_name, name) = (secret.to_str().unwrap(), image.to_str().unwrap());
+        let create = ["create", "-q", "-f", "qcow2", "-F", "raw", "-b", secret_name, name];
+        assert!(std::process::Command::new("qemu-img").args(create).status().unwrap().success());
+
+        let (tool, chain) = (QemuImg::default(), ["-f", "qcow2", "--backing-chain", name]);
+        let both = Files { read: Some(&secret), write: Some(&image) };
+        tool.succeed("info", &chain, both).await.unwrap();
+        let error = tool.succeed("info", &chain, Files { read: Some(&image), write: None }).await.unwrap_err();
+        assert!(error.to_string().contains("Permission denied"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn only_the_named_file_can_be_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        fs::write(&path, "old").unwrap();
+        let shell = QemuImg::replaced("sh", PATIENCE);
+        let write = ["printf new > \"$0\"", path.to_str().unwrap()];
+        shell.succeed("-c", &write, Files { read: Some(&path), write: None }).await.unwrap_err();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "old");
+        shell.succeed("-c", &write, Files { read: None, write: Some(&path) }).await.unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "new");
+    }
+
+    #[tokio::test]
+    async fn sockets_and_changed_permissions_are_refused() {
+        let perl = QemuImg::replaced("perl", PATIENCE);
+        for call in ["socket(my $s, AF_UNIX, SOCK_STREAM, 0) or die $!", "chmod(0600, '/nonexistent') or die $!"] {
+            let error = perl.succeed("-MSocket", &["-e", call], Files::default()).await.unwrap_err();
+            assert!(error.to_string().contains("Operation not permitted"), "{call}: {error}");
+        }
     }
 }

@@ -242,6 +242,21 @@ async fn vm_may_be_named_node() {
 }
 
 #[tokio::test]
+async fn names_of_automatic_lookups_never_resolve() {
+    let book = book();
+    for name in ["wpad", "isatap"] {
+        book.set(name, "10.77.3.7");
+        for spelling in [name.to_owned(), name.to_uppercase()] {
+            let request = question(&format!("{spelling}.waifu.internal"), RecordType::A);
+            assert_eq!(answer(&request, &book).await.metadata.response_code, ResponseCode::NXDomain, "{spelling}");
+        }
+    }
+    book.set("wpad-2", "10.77.3.8");
+    let found = answer(&question("wpad-2.waifu.internal", RecordType::A), &book).await;
+    assert_eq!(found.metadata.response_code, ResponseCode::NoError);
+}
+
+#[tokio::test]
 async fn zones_have_soa_and_ns_records() {
     check(
         "waifu.internal",

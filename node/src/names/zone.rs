@@ -38,6 +38,11 @@ const EXPIRE: i32 = 604_800;
 /// The label under which nodes are. VM names contain no dots, so no VM can collide with a node.
 const NODES: &str = "node";
 
+/// Names that never stand for a VM, because programs look them up on their own: Windows and browsers take a proxy
+/// configuration from `wpad`, and Windows an IPv6 tunnel from `isatap`. Whoever creates a VM could otherwise read the
+/// traffic of other guests. Microsoft's DNS server refuses the same two (its "global query block list").
+const BLOCKED: [&str; 2] = ["wpad", "isatap"];
+
 /// The zones that this node is authoritative for.
 #[derive(Debug, Clone)]
 pub struct Zone {
@@ -118,6 +123,7 @@ impl Zone {
         let Some(labels) = labels_of(name, labels) else { return Place::Nowhere };
         match labels.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
             [] => Place::Branch,
+            [vm] if BLOCKED.contains(vm) => Place::Nowhere,
             [vm] => match VmName::new(*vm) {
                 Ok(name) if *vm == NODES => Place::VmOrBranch(name),
                 Ok(name) => Place::Vm(name),

@@ -7,12 +7,16 @@ use virt::{connect::Connect, error::ErrorNumber};
 
 /// libvirt's `clean-traffic` lets a guest send only from its own MAC and IP address, and only IPv4 and ARP. But it
 /// also lets a guest answer as a DHCP server, and other guests would take their routes from it. So this filter drops
-/// such packets first, with a priority before all rules of `clean-traffic`, which accept. The UUID is fixed, because
-/// libvirt accepts no second filter of the same name.
+/// such packets first, with a priority before all rules of `clean-traffic`, which accept. Clients accept answers from
+/// any port, so packets to the clients' port are dropped too. The UUID is fixed, because libvirt accepts no second
+/// filter of the same name.
 const XML: &str = r#"<filter name="waifud-guest" chain="root">
   <uuid>0f1d2b6e-6f0c-4c57-9d35-7a1f0c6b9e42</uuid>
   <rule action="drop" direction="out" priority="-900">
     <ip protocol="udp" srcportstart="67"/>
+  </rule>
+  <rule action="drop" direction="out" priority="-900">
+    <ip protocol="udp" dstportstart="68"/>
   </rule>
   <filterref filter="clean-traffic"/>
 </filter>
@@ -62,7 +66,7 @@ mod tests {
     #[test]
     fn filter_name_matches_the_layout() {
         assert!(XML.contains(&format!("<filter name=\"{FILTER}\"")));
-        assert!(XML.contains(PRIORITY), "rebuilding changes it");
+        assert_eq!(XML.matches(PRIORITY).count(), 2, "rebuilding changes it");
     }
 
     #[test]

@@ -1,31 +1,39 @@
-//! The firewall around the guests' network: one nftables table, which is always replaced as a whole in one
-//! transaction. Other tables are never read or written; they may still drop a packet that this one accepts.
+//! The firewall around the guests' network: two nftables tables, one for packets that are routed and one for packets
+//! that pass a bridge of the host. Both are always replaced as a whole in one transaction. Other tables are never
+//! written here; they may still drop a packet that these accept.
 //!
 //! ```text
 //!   guest ──> the host            DHCP, DNS on the gateway, ICMP; else refused
 //!   guest ──> 169.254.0.0/16      metadata, through the mesh's interface; else refused
+//!   guest ──> other nodes         ICMP; else refused: guests arrive there under the address of their own node
+//!   guest ──> closed networks     answers; else refused
 //!   guest ──> anywhere else       yes; under the host's address if the destination has no route back
-//!   anywhere ──> guest            answers; guests of other nodes and laptops, through the mesh; networks in no_masquerade
+//!   anywhere ──> guest            answers; guests of other nodes and laptops, through the mesh; networks in
+//!                                 no_masquerade; the tailnet
 //!   mesh ──> the host             DNS on the gateway, ICMP; else refused
 //!   mesh ──> anywhere else        the mesh; else refused: joining it gives no way into a node's own networks
+//!   guest ──> bridge of the host  anything but answers of a DHCP server and router advertisements
 //! ```
 //!
 //! Services that others offer in 169.254.0.0/16 (the metadata service of the cloud that this host runs in, with its
 //! credentials) are reachable only from the host.
 //!
 //! The filter chains run slightly before those of other tables (`filter - 5`), so that a packet rejected here gets a
-//! reply.
+//! reply. What a guest sends to the host itself is also checked before other programs can redirect it (`dstnat - 5`):
+//! otherwise, guests would reach every port that Docker publishes.
 
 use super::{
     NetworkError,
-    layout::{MESH, METADATA, NetworkLayout},
+    layout::{Access, MESH, METADATA, NetworkLayout},
+    routes::TAILSCALE,
 };
 use askama::Template;
 use ipnet::Ipv4Net;
-use std::{net::Ipv4Addr, process::Stdio, time::Duration};
-use tokio::{io::AsyncWriteExt, process::Command};
+use std::{collections::BTreeSet, future, net::Ipv4Addr, process::Stdio, time::Duration};
+use tokio::{io::AsyncWriteExt, process::Command, sync::watch};
+use waifud_model::hardware::{BRIDGES_MAX, bridge_mac};
 
-/// The name of the table.
+/// The name of both tables.
 pub(super) const TABLE: &str = "waifud";
 
 /// The deadline for nft. It takes milliseconds, or seconds if another program holds its lock.
@@ -34,13 +42,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Link-local addresses, which no router forwards (RFC 3927, 2.7). Clouds use them for more than metadata.
 const LINK_LOCAL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16);
 
-/// The first line creates the table if necessary, so that the second can delete it; the kernel applies everything at
-/// once.
+/// The first lines create each table if necessary, so that it can be deleted; the kernel applies everything at once.
 #[derive(Debug, Template)]
 #[template(
     ext = "txt",
     source = r#"table inet waifud
 delete table inet waifud
+table bridge waifud
+delete table bridge waifud
 table inet waifud {
 	set direct {
 		type ipv4_addr
@@ -56,6 +65,24 @@ table inet waifud {
 		elements = { {% for net in friends %}{% if !loop.first %}, {% endif %}{{ net }}{% endfor %} }
 	}
 {%- endif %}
+	set nodes {
+		type ipv4_addr
+{%- if !nodes.is_empty() %}
+		elements = { {% for node in nodes %}{% if !loop.first %}, {% endif %}{{ node }}{% endfor %} }
+{%- endif %}
+	}
+{%- if !closed.is_empty() %}
+	set closed {
+		type ipv4_addr
+		flags interval
+		auto-merge
+		elements = { {% for net in closed %}{% if !loop.first %}, {% endif %}{{ net }}{% endfor %} }
+	}
+{%- endif %}
+	chain prerouting {
+		type filter hook prerouting priority dstnat - 5; policy accept;
+		iifname "{{ bridge }}" fib daddr type local jump guest_to_host
+	}
 	chain input {
 		type filter hook input priority filter - 5; policy accept;
 		iifname "{{ bridge }}" jump guest_to_host
@@ -96,6 +123,12 @@ table inet waifud {
 		meta nfproto != ipv4 drop
 		ip saddr != {{ subnet }} drop
 		ip daddr {{ link_local }} goto guest_to_metadata
+		ct direction reply accept
+		oifname { "{{ bridge }}", "{{ mesh }}" } accept
+		ip daddr @nodes ip protocol != icmp reject with icmpx admin-prohibited
+{%- if !closed.is_empty() %}
+		ip daddr @closed reject with icmpx admin-prohibited
+{%- endif %}
 		accept
 	}
 	chain guest_to_metadata {
@@ -107,6 +140,9 @@ table inet waifud {
 		iifname "{{ mesh }}" ip saddr {{ cluster }} accept
 {%- if !friends.is_empty() %}
 		ip saddr @friends accept
+{%- endif %}
+{%- if let Some(tailscale) = tailscale %}
+		iifname "{{ tailscale }}" accept
 {%- endif %}
 		reject with icmpx admin-prohibited
 	}
@@ -124,6 +160,23 @@ table inet waifud {
 		ip saddr {{ subnet }} ip daddr != @direct oifname != { "{{ bridge }}", "{{ mesh }}" } masquerade
 	}
 }
+{%- if !cards.is_empty() %}
+table bridge waifud {
+	set cards {
+		type ether_addr
+		flags interval
+		elements = { {% for card in cards %}{% if !loop.first %}, {% endif %}{{ card }}{% endfor %} }
+	}
+	chain prerouting {
+		type filter hook prerouting priority filter; policy accept;
+		iifname "vnet*" ether saddr @cards goto guest_to_lan
+	}
+	chain guest_to_lan {
+		udp dport { 68, 546 } drop
+		icmpv6 type nd-router-advert drop
+	}
+}
+{%- endif %}
 "#
 )]
 struct Ruleset<'a> {
@@ -138,10 +191,44 @@ struct Ruleset<'a> {
     direct: Vec<Ipv4Net>,
     /// Networks that may open connections to guests.
     friends: &'a [Ipv4Net],
+    /// The addresses of the nodes.
+    nodes: Vec<Ipv4Addr>,
+    /// Networks that guests must not reach.
+    closed: Vec<Ipv4Net>,
+    /// tailscaled's interface, if machines behind it may open connections to guests.
+    tailscale: Option<&'static str>,
+    /// The MAC addresses of guests' cards on bridges of the host, as ranges. libvirt's filter makes sure that a guest
+    /// uses no other.
+    cards: Vec<String>,
+}
+
+/// The firewall of one node.
+#[derive(Debug, Clone)]
+pub(super) struct Firewall {
+    pub(super) layout: NetworkLayout,
+    pub(super) access: Access,
+    /// The addresses of all nodes, which change while the node runs.
+    pub(super) nodes: watch::Receiver<BTreeSet<Ipv4Addr>>,
+}
+
+impl Firewall {
+    /// Applies the ruleset; it replaces the previous one.
+    pub(super) async fn apply(&mut self) -> Result<(), NetworkError> {
+        let nodes = self.nodes.borrow_and_update().clone();
+        nft(&["-f", "-"], &ruleset(&self.layout, &self.access, &nodes)).await.map(drop)
+    }
+
+    /// Waits until the nodes have other addresses than those last applied.
+    pub(super) async fn outdated(&mut self) {
+        if self.nodes.changed().await.is_err() {
+            // Nobody follows the addresses any more.
+            future::pending().await
+        }
+    }
 }
 
 /// The ruleset as one transaction for `nft -f`.
-pub(super) fn ruleset(layout: &NetworkLayout) -> String {
+fn ruleset(layout: &NetworkLayout, access: &Access, nodes: &BTreeSet<Ipv4Addr>) -> String {
     // Masquerading does not help for multicast and broadcast.
     let groups = [Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4), Ipv4Net::from(Ipv4Addr::BROADCAST)];
     let direct = [layout.cluster].into_iter().chain(layout.no_masquerade.iter().copied()).chain(groups);
@@ -155,27 +242,34 @@ pub(super) fn ruleset(layout: &NetworkLayout) -> String {
         link_local: LINK_LOCAL,
         direct: direct.map(|net| net.trunc()).collect(),
         friends: &layout.no_masquerade,
+        nodes: nodes.iter().copied().collect(),
+        closed: access.closed.iter().map(Ipv4Net::trunc).collect(),
+        tailscale: access.tailscale.then_some(TAILSCALE),
+        cards: if access.guest_routers { Vec::new() } else { card_ranges() },
     };
     // Rendering into memory cannot fail.
     ruleset.render().unwrap_or_default()
 }
 
-/// Applies the ruleset; it replaces the previous one.
-pub(super) async fn apply(layout: &NetworkLayout) -> Result<(), NetworkError> {
-    nft(&["-f", "-"], &ruleset(layout)).await
+/// The MAC addresses that [`bridge_mac`] can return, as one range for each card of a VM.
+fn card_ranges() -> Vec<String> {
+    let cards = (0_u8..).take(BRIDGES_MAX);
+    cards.map(|n| format!("{}-{}", bridge_mac(Ipv4Addr::UNSPECIFIED, n), bridge_mac(Ipv4Addr::BROADCAST, n))).collect()
 }
 
-/// Removes the table. After that, only the host's other rules limit the guests.
+/// Removes both tables. After that, only the host's other rules limit the guests.
 pub(super) async fn remove() -> Result<(), NetworkError> {
-    nft(&["-f", "-"], "table inet waifud\ndelete table inet waifud\n").await
+    let tables = "table inet waifud\ndelete table inet waifud\ntable bridge waifud\ndelete table bridge waifud\n";
+    nft(&["-f", "-"], tables).await.map(drop)
 }
 
-async fn nft(arguments: &[&str], input: &str) -> Result<(), NetworkError> {
+/// Runs nft and returns its output.
+pub(super) async fn nft(arguments: &[&str], input: &str) -> Result<String, NetworkError> {
     let failed = |source| NetworkError::Firewall { source };
     let mut child = Command::new("nft")
         .args(arguments)
         .stdin(Stdio::piped())
-        .stdout(Stdio::null())
+        .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
@@ -193,7 +287,7 @@ async fn nft(arguments: &[&str], input: &str) -> Result<(), NetworkError> {
         .map_err(|_| NetworkError::FirewallHung { after: TIMEOUT })?
         .map_err(failed)?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let said = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
     Err(NetworkError::Ruleset { said })

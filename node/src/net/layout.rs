@@ -5,6 +5,7 @@ use ipnet::Ipv4Net;
 use std::net::{Ipv4Addr, SocketAddr};
 pub use waifud_cloudinit::instance::DOMAIN;
 pub use waifud_mesh::METADATA_ADDRESS as METADATA;
+use waifud_model::name::BridgeName;
 
 /// The name of the libvirt network.
 pub const NETWORK: &str = "waifud";
@@ -32,6 +33,20 @@ pub struct NetworkLayout {
     pub dns: Vec<Ipv4Addr>,
     /// The address of this node's name server for VM names; see [`names`](crate::names).
     pub names: SocketAddr,
+}
+
+/// What an administrator allows and forbids, beyond the rules that every cluster has.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Access {
+    /// Networks that guests must not reach.
+    pub closed: Vec<Ipv4Net>,
+    /// True if machines that come through this host's tailscaled may open connections to guests. tailscaled has already
+    /// applied the tailnet's own rules to them.
+    pub tailscale: bool,
+    /// The bridges of this host on which VMs may have network cards.
+    pub bridges: Vec<BridgeName>,
+    /// True if guests may answer DHCP and send router advertisements on those bridges.
+    pub guest_routers: bool,
 }
 
 impl NetworkLayout {

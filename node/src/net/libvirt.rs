@@ -5,11 +5,13 @@
 use super::{
     Attachment, GuestNetwork, NetworkError, Reservation, SeenGuest,
     calls::{CallError, Calls},
-    filter, firewall,
-    layout::{FILTER, MESH, NETWORK, NetworkLayout},
+    filter,
+    firewall::{self, Firewall},
+    layout::{Access, FILTER, MESH, NETWORK, NetworkLayout},
     leases,
     missing::{IP_FORWARD, dnsmasq_runs},
     neighbours,
+    other_firewalls::{self, OtherFirewall},
     routes::refuse_overlap,
     upkeep::{NetworkProblems, Upkeep},
     xml::{self, Seen},
@@ -22,6 +24,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
 };
+use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use virt::{
     connect::Connect,
@@ -45,7 +48,7 @@ const ANY_PARENT: i32 = -1;
 #[derive(Debug)]
 pub struct LibvirtNetwork {
     calls: Calls,
-    layout: NetworkLayout,
+    firewall: Firewall,
     /// The task that restores parts of the network that other programs remove.
     upkeep: Mutex<Option<AbortOnDropHandle<()>>>,
     problems: NetworkProblems,
@@ -68,13 +71,23 @@ impl LibvirtNetwork {
     /// Creates the value; nothing is set up before [`Self::ensure`].
     #[must_use]
     pub fn new(uri: &str, layout: NetworkLayout) -> Self {
+        let (_, nodes) = watch::channel(BTreeSet::new());
         Self {
             calls: Calls::new(uri),
-            layout,
+            firewall: Firewall { layout, access: Access::default(), nodes },
             upkeep: Mutex::default(),
             problems: NetworkProblems::default(),
             unconfirmed: Mutex::default(),
         }
+    }
+
+    /// Sets what an administrator allows and forbids, and the addresses of all `nodes`, whose services are closed to
+    /// guests. When the addresses change, the packet filter follows.
+    #[must_use]
+    pub fn with_access(mut self, access: Access, nodes: watch::Receiver<BTreeSet<Ipv4Addr>>) -> Self {
+        self.firewall.access = access;
+        self.firewall.nodes = nodes;
+        self
     }
 
     /// Sets up everything that is missing or different: routing, the libvirt network, the packet filters. May be
@@ -91,16 +104,17 @@ impl LibvirtNetwork {
     }
 
     async fn set_up(&self) -> Result<Setup, NetworkError> {
-        refuse_overlap(self.layout.cluster, &[&self.layout.bridge, MESH]).await?;
+        let mut firewall = self.firewall.clone();
+        let layout = firewall.layout.clone();
+        refuse_overlap(layout.cluster, &[&layout.bridge, MESH]).await?;
         route()?;
         // Before the bridge exists, so that no guest is ever connected without the firewall.
-        firewall::apply(&self.layout).await?;
-        let layout = self.layout.clone();
+        firewall.apply().await?;
         let setup = self.calls.call("set up the guests' network", move |libvirt| set_up(libvirt, &layout)).await?;
         if let Setup::Deferred(what) = &setup {
             tracing::warn!(?what, "the guests' network cannot be changed while guests use it");
         }
-        let upkeep = Upkeep::start(self.calls.clone(), self.layout.clone(), &setup, self.problems.clone()).await?;
+        let upkeep = Upkeep::start(self.calls.clone(), firewall, &setup, self.problems.clone()).await?;
         *self.upkeep() = upkeep;
         Ok(setup)
     }
@@ -110,6 +124,14 @@ impl LibvirtNetwork {
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
         self.problems.list()
+    }
+
+    /// The packet filters of other programs that drop packets by default and have no rule for guests.
+    ///
+    /// # Errors
+    /// If the packet filters could not be read.
+    pub async fn other_firewalls(&self) -> Result<Vec<OtherFirewall>, NetworkError> {
+        other_firewalls::without_rules_for_guests(&self.firewall).await
     }
 
     fn upkeep(&self) -> MutexGuard<'_, Option<AbortOnDropHandle<()>>> {
@@ -283,16 +305,16 @@ impl GuestNetwork for LibvirtNetwork {
             Some(SeenGuest { ip: lease.ip?, by: Sighting::Lease, at: Timestamp(taken) })
         });
         let mut seen_guests: Vec<SeenGuest> = leased.collect();
-        seen_guests.extend(neighbours::seen_guests(&self.layout.bridge, SystemClock.now()).await?);
+        seen_guests.extend(neighbours::seen_guests(&self.firewall.layout.bridge, SystemClock.now()).await?);
         Ok(seen_guests)
     }
 
     async fn ask(&self, addresses: &[Ipv4Addr]) -> Result<(), NetworkError> {
-        neighbours::ask(&self.layout.bridge, addresses).await
+        neighbours::ask(&self.firewall.layout.bridge, addresses).await
     }
 
     fn attachment(&self) -> Attachment {
-        Attachment { network: NETWORK.to_owned(), filter: FILTER.to_owned(), mtu: self.layout.mtu }
+        Attachment { network: NETWORK.to_owned(), filter: FILTER.to_owned(), mtu: self.firewall.layout.mtu }
     }
 }
 

@@ -140,6 +140,7 @@ mod tests {
             subnet: format!("10.77.{n}.0/24").parse().unwrap(),
             mesh: key.map(|key| MeshEnd { key: MeshKey([key; 32]), port: 7444 }),
             joined_at: Timestamp(0),
+            platform: None,
         }
     }
 

@@ -2,6 +2,7 @@
 //! starts no programs, so it can run every few seconds.
 
 use super::{
+    docker,
     layout::{NETWORK, NetworkLayout},
     nftables::{self, Family, Rule},
     ports::Port,
@@ -20,8 +21,10 @@ const INTERFACES: &str = "/sys/class/net";
 pub(super) enum Missing {
     /// IP forwarding is off.
     Forwarding,
-    /// Rules of our table `inet waifud` are missing.
+    /// Rules of our tables are missing.
     Rules,
+    /// Docker's packet filter drops the guests' packets.
+    Docker,
     /// libvirt's packet filters for these guest interfaces are missing.
     GuestRules(Vec<String>),
     /// The bridge does not exist.
@@ -38,7 +41,8 @@ impl fmt::Display for Missing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Forwarding => write!(f, "routing between interfaces (sysctl net.ipv4.ip_forward)"),
-            Self::Rules => write!(f, "the packet filter (nft table inet waifud)"),
+            Self::Rules => write!(f, "the packet filter (nft tables inet waifud and bridge waifud)"),
+            Self::Docker => write!(f, "the rules for VMs in Docker's packet filter (iptables chain {})", docker::CHAIN),
             Self::GuestRules(ports) => write!(f, "libvirt's packet filters of {}", ports.join(", ")),
             Self::Bridge => write!(f, "the guests' bridge"),
             Self::Address => write!(f, "the bridge's address, or its link is down"),

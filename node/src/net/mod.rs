@@ -6,6 +6,7 @@
 mod addresses;
 mod calls;
 mod dnsmasq;
+mod docker;
 pub mod fake;
 mod filter;
 mod firewall;
@@ -17,6 +18,7 @@ mod missing;
 mod neighbours;
 mod netlink;
 mod nftables;
+mod other_firewalls;
 mod ports;
 mod resolved;
 mod routes;
@@ -25,9 +27,10 @@ mod upkeep;
 mod xml;
 
 pub use addresses::reach_by;
-pub use layout::{DOMAIN, FILTER, MESH, METADATA, NETWORK, NetworkLayout};
+pub use layout::{Access, DOMAIN, FILTER, MESH, METADATA, NETWORK, NetworkLayout};
 pub use libvirt::{LibvirtNetwork, Setup};
 pub use mesh::{Members, OwnNetwork};
+pub use other_firewalls::OtherFirewall;
 pub use resolved::{Registered, Registration, Resolved, ResolvedError};
 pub use routes::{UsedNetwork, conflicting, conflicts, refuse_overlap};
 pub use tailscale::{Advertised, SOCKET as TAILSCALE_SOCKET, Tailscale, TailscaleError};
@@ -200,6 +203,12 @@ pub enum NetworkError {
         path: PathBuf,
         /// The cause.
         source: io::Error,
+    },
+    /// iptables could not read or change the rules for guests in Docker's packet filter.
+    #[error("iptables failed: {said}")]
+    Docker {
+        /// The error message.
+        said: String,
     },
     /// nft could not be run.
     #[error("could not run nft; is nftables installed?")]

@@ -27,6 +27,8 @@ const PART: usize = 64 * 1024;
 pub(super) enum Family {
     /// IPv4 and IPv6.
     Inet = 1,
+    /// IPv4 only, as the tables of iptables.
+    Ipv4 = 2,
     /// Packets that pass a bridge.
     Bridge = 7,
 }

@@ -39,7 +39,7 @@ impl fmt::Display for UsedNetwork {
 }
 
 /// tailscaled's default interface name.
-const TAILSCALE: &str = "tailscale0";
+pub(super) const TAILSCALE: &str = "tailscale0";
 
 /// True if `used` overlaps `cidr` and is not behind one of our `own` interfaces. Default routes are ignored,
 /// including the pair of half-size routes that some VPNs use instead.

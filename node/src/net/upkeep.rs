@@ -10,7 +10,8 @@
 use super::{
     NetworkError, Reservation, addresses,
     calls::{CallError, Calls},
-    firewall,
+    docker,
+    firewall::{self, Firewall},
     layout::{NETWORK, NetworkLayout},
     libvirt::{Setup, find, reserved, route, set_up, update_in},
     missing::{Missing, dnsmasq_runs, exists, on_host, unfiltered},
@@ -81,11 +82,11 @@ impl NetworkProblems {
 #[derive(Debug)]
 pub(super) struct Upkeep {
     calls: Calls,
-    layout: NetworkLayout,
+    firewall: Firewall,
     /// Guests still use a bridge or addresses from an earlier configuration, so the configured ones are not expected
     /// to exist.
     is_elsewhere: bool,
-    /// The rules of our own table, as they were when it was last written.
+    /// The rules of our own tables, as they were when last written.
     rules: Vec<Rule>,
     /// The guests' interfaces, and when each was first seen.
     ports: BTreeMap<Port, Instant>,
@@ -103,17 +104,17 @@ impl Upkeep {
     /// If libvirt or the kernel does not respond.
     pub(super) async fn start(
         calls: Calls,
-        layout: NetworkLayout,
+        firewall: Firewall,
         setup: &Setup,
         problems: NetworkProblems,
     ) -> Result<Option<AbortOnDropHandle<()>>, NetworkError> {
         let Some(ports) = list(&calls).await? else { return Ok(None) };
-        let rules = nftables::rules(Family::Inet, firewall::TABLE).map_err(unreadable)?;
+        let rules = own_rules()?;
         let is_elsewhere =
             matches!(setup, Setup::Deferred(what) if what.iter().any(|what| ["bridge", "addresses"].contains(what)));
         let mut upkeep = Self {
             calls,
-            layout,
+            firewall,
             is_elsewhere,
             rules,
             ports: BTreeMap::new(),
@@ -128,7 +129,10 @@ impl Upkeep {
     async fn run(mut self) {
         let mut logged = None;
         loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            tokio::select! {
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                () = self.firewall.outdated() => self.follow_nodes().await,
+            }
             let failed = match self.repair().await {
                 Ok(repaired) => {
                     if !repaired.restored.is_empty() {
@@ -158,6 +162,21 @@ impl Upkeep {
         }
     }
 
+    /// Closes the present addresses of the nodes to guests. If that fails, the check that follows tries again.
+    async fn follow_nodes(&mut self) {
+        if let Err(error) = self.write_rules().await {
+            tracing::warn!(error = &error as &dyn Error, "could not close new addresses of nodes to guests");
+            self.rules.clear();
+            self.complete = None;
+        }
+    }
+
+    async fn write_rules(&mut self) -> Result<(), NetworkError> {
+        self.firewall.apply().await?;
+        self.rules = own_rules()?;
+        Ok(())
+    }
+
     /// Performs one check, and restores missing parts, first those that do not need libvirt.
     async fn repair(&mut self) -> Result<RepairResult, NetworkError> {
         let mut repaired = RepairResult::default();
@@ -165,12 +184,17 @@ impl Upkeep {
         let is_changed = self.complete != Some(generation);
         let mut missing = Vec::new();
         if is_changed {
-            let rules = nftables::rules(Family::Inet, firewall::TABLE).map_err(unreadable)?;
+            let rules = own_rules()?;
             if rules.is_empty() || rules != self.rules {
                 missing.push(Missing::Rules);
             }
+            match docker::missing(&self.firewall).await {
+                Ok(rules) if rules.is_empty() => {}
+                Ok(_) => missing.push(Missing::Docker),
+                Err(error) => repaired.broken.push((Missing::Docker, error)),
+            }
         }
-        missing.extend(on_host(&self.layout, &self.settled()).map_err(unreadable)?);
+        missing.extend(on_host(&self.firewall.layout, &self.settled()).map_err(unreadable)?);
         missing.retain(|part| !self.is_elsewhere || matches!(part, Missing::Rules | Missing::Forwarding));
         for part in missing {
             self.restore(part, &mut repaired).await;
@@ -184,7 +208,7 @@ impl Upkeep {
             let open = if is_hidden { Vec::new() } else { unfiltered(&settled).map_err(unreadable)? };
             if !open.is_empty() {
                 self.restore(Missing::GuestRules(names(&open)), &mut repaired).await;
-            } else if !is_hidden && settled.len() == self.ports.len() {
+            } else if !is_hidden && settled.len() == self.ports.len() && repaired.broken.is_empty() {
                 self.complete = Some(generation);
             }
         }
@@ -218,14 +242,12 @@ impl Upkeep {
     }
 
     async fn try_restore(&mut self, part: &Missing) -> Result<Found, NetworkError> {
-        let layout = self.layout.clone();
+        let layout = self.firewall.layout.clone();
         let calls = &self.calls;
         match part {
             Missing::Forwarding => route()?,
-            Missing::Rules => {
-                firewall::apply(&layout).await?;
-                self.rules = nftables::rules(Family::Inet, firewall::TABLE).map_err(unreadable)?;
-            }
+            Missing::Rules => self.write_rules().await?,
+            Missing::Docker => docker::allow(&self.firewall).await?,
             Missing::GuestRules(_) => self.filter_guests().await?,
             Missing::Bridge => {
                 calls.call("restart the guests' network", move |libvirt| restart(libvirt, &layout)).await?;
@@ -254,6 +276,13 @@ impl Upkeep {
 
 fn names(ports: &[Port]) -> Vec<String> {
     ports.iter().map(|port| port.interface.clone()).collect()
+}
+
+/// The rules of both our tables.
+fn own_rules() -> Result<Vec<Rule>, NetworkError> {
+    let tables = [Family::Inet, Family::Bridge].map(|family| nftables::rules(family, firewall::TABLE));
+    let tables: io::Result<Vec<_>> = tables.into_iter().collect();
+    Ok(tables.map_err(unreadable)?.concat())
 }
 
 fn unreadable(source: io::Error) -> NetworkError {

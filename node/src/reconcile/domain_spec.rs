@@ -41,8 +41,12 @@ pub struct Files {
     pub seed: Option<PathBuf>,
 }
 
-/// The serial number that selects NoCloud. cloud-init 22.4 and newer versions accept this spelling.
-const NO_CLOUD: &str = "ds=nocloud-net;s=http://169.254.169.254/";
+/// The serial number that selects NoCloud with a seed on the network. Without `dsmode`, cloud-init before 23.2 would
+/// expect a local seed (`load_cmdline_data` in `DataSourceNoCloud.py`).
+const NO_CLOUD: &str = "ds=nocloud;s=http://169.254.169.254/;dsmode=net";
+/// The serial number that the first release wrote. Since version 24.1, cloud-init accepts it, but reports the guest as
+/// degraded.
+const NO_CLOUD_BEFORE: &str = "ds=nocloud-net;s=http://169.254.169.254/";
 
 /// The SMBIOS values from which cloud-init in a stock image detects its data source (`tools/ds-identify` of cloud-init 22.4:
 /// `dscheck_NoCloud`, `ec2_identify_platform`, `dscheck_OpenStack`).
@@ -56,6 +60,13 @@ pub(super) fn smbios(vm: &Vm) -> Smbios {
         Datasource::OpenStack => ("OpenStack Foundation", "OpenStack Nova", String::new()),
     };
     Smbios { manufacturer: manufacturer.to_owned(), product: product.to_owned(), serial }
+}
+
+/// Whether a guest with these SMBIOS values uses the data source of `vm`.
+pub(super) fn is_same_source(smbios: &Smbios, vm: &Vm) -> bool {
+    let wanted = self::smbios(vm);
+    let is_older_spelling = wanted.serial == NO_CLOUD && smbios.serial == NO_CLOUD_BEFORE;
+    *smbios == wanted || (is_older_spelling && smbios.product == wanted.product)
 }
 
 /// The network cards of a VM on its host's bridges, in order.
@@ -88,7 +99,10 @@ impl DomainDefaults {
             serial_log: self.logs().path(vm.id),
             accel: self.accel,
             arch: self.arch,
-            machine: Machine::usual(self.arch),
+            machine: match vm.spec.hardware.machine.0 {
+                Some(version) if self.arch == Arch::X86_64 => Machine::Q35Version(version),
+                _ => Machine::usual(self.arch),
+            },
             agent: true,
             smbios: smbios(vm),
             seed: files.seed,
@@ -128,12 +142,21 @@ mod tests {
             let Smbios { product, serial, .. } = smbios(vm);
             format!("{product}: {serial}")
         };
-        assert_eq!(shown(&vm), "waifud VM: ds=nocloud-net;s=http://169.254.169.254/");
+        assert_eq!(shown(&vm), "waifud VM: ds=nocloud;s=http://169.254.169.254/;dsmode=net");
         vm.spec.cloud_init.network_config = UserData::new(b"version: 2".to_vec()).ok();
         assert_eq!(shown(&vm), "waifud VM: ");
         vm.spec.cloud_init.datasource = Datasource::Ec2;
         assert_eq!(shown(&vm), format!("waifud VM: {}", vm.id));
         vm.spec.cloud_init.datasource = Datasource::OpenStack;
         assert_eq!(shown(&vm), "OpenStack Nova: ");
+    }
+
+    #[test]
+    fn guest_started_by_the_first_release_keeps_its_datasource() {
+        let mut vm = samples::vm(2);
+        let before = Smbios { serial: NO_CLOUD_BEFORE.to_owned(), ..smbios(&vm) };
+        assert!(is_same_source(&before, &vm) && is_same_source(&smbios(&vm), &vm));
+        vm.spec.cloud_init.datasource = Datasource::Ec2;
+        assert!(!is_same_source(&before, &vm));
     }
 }

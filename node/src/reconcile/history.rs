@@ -3,15 +3,16 @@
 //! little time.
 
 use super::{
-    plan::{Adjust, Attempt, Recent, Step, needs_restart},
+    plan::{Adjust, Attempt, Plan, Recent, Step, needs_restart},
     settings::Settings,
 };
 use crate::hypervisor::{Domain, DomainState, OffReason};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 use waifud_model::{
     event::EventKind,
     ids::Generation,
+    size::ByteSize,
     vm::{Desired, RestartPolicy, Vm},
 };
 
@@ -29,6 +30,10 @@ pub(super) struct VmHistory {
     seen: Option<Option<DomainState>>,
     /// When the guest was first and last asked to shut down.
     asked: Option<(Instant, Instant)>,
+    /// When the present stop of the guest began.
+    stopping: Option<Instant>,
+    /// The memory that the guest was started with, until another size is requested.
+    boot_memory: Option<ByteSize>,
     up_since: Option<Instant>,
     died_at: Option<Instant>,
     restarts: u32,
@@ -66,7 +71,8 @@ impl VmHistory {
         }
         match state {
             Some(DomainState::Off(reason)) => {
-                self.asked = None;
+                (self.asked, self.stopping) = (None, None);
+                self.boot_memory = None;
                 self.up_since = None;
                 self.resumed = None;
                 self.adjusted.1.clear();
@@ -97,8 +103,12 @@ impl VmHistory {
                 }
                 let over = |(first, _): &(Instant, Instant)| now - *first >= settings.timeouts.grace;
                 // A guest that has yet to restart is still being asked, and its grace period goes on.
-                if vm.desired != Desired::Stopped && !needs_restart && self.asked.as_ref().is_some_and(over) {
+                let stays_on = vm.desired != Desired::Stopped && !needs_restart;
+                if stays_on && self.asked.as_ref().is_some_and(over) {
                     (self.asked, self.ours) = (None, false);
+                }
+                if stays_on && self.asked.is_none() {
+                    self.stopping = None;
                 }
                 // If the disk still fails writes, a resumed guest runs only for a moment.
                 self.resumed = self.resumed.filter(|at| now - *at < settings.timeouts.resume_again);
@@ -118,6 +128,8 @@ impl VmHistory {
         let waited = self.died_at.map(|died| now - died);
         Recent {
             asked: self.asked.map(|(first, last)| (now - first, now - last)),
+            stopping: self.stopping.map(|began| now - began),
+            boot_memory: self.boot_memory,
             restart_in: waited.map_or_else(Default::default, |waited| {
                 settings.restart.delay(self.restarts + 1).saturating_sub(waited)
             }),
@@ -129,6 +141,19 @@ impl VmHistory {
         }
     }
 
+    /// Records a plan before its steps are executed, so that the grace period of a stop runs even if they fail.
+    pub(super) fn record_plan(&mut self, plan: &Plan, now: Instant) {
+        if plan.is_stop() {
+            self.stopping.get_or_insert(now);
+        }
+    }
+
+    /// The remaining time until a guest that is being stopped is forced off; none if that time is over.
+    pub(super) fn forced_off_in(&self, grace: Duration, now: Instant) -> Option<Duration> {
+        let left = grace.saturating_sub(now - self.stopping?);
+        (!left.is_zero()).then_some(left)
+    }
+
     /// Records a completed step.
     pub(super) fn record_step(&mut self, step: &Step, vm: Option<&Vm>, now: Instant) {
         match step {
@@ -138,8 +163,16 @@ impl VmHistory {
             }
             Step::ForceStop => self.ours = true,
             Step::Resume => self.resumed = Some(now),
-            Step::Adjust(adjust) => drop(self.adjusted.1.insert(*adjust, Outcome::RequestedAt(now))),
-            Step::Start if self.died_at.take().is_some() => self.restarts += 1,
+            Step::Adjust(adjust) => self.record_adjustment(*adjust, Outcome::RequestedAt(now)),
+            Step::Start => {
+                if self.died_at.take().is_some() {
+                    self.restarts += 1;
+                }
+                // If the guest is on, this step only recorded the generation.
+                if !self.seen.flatten().is_some_and(DomainState::is_active) {
+                    self.boot_memory = vm.map(|vm| vm.spec.memory);
+                }
+            }
             Step::ReportShutDown | Step::ReportNotStarted => self.reported_stopped = vm.map(|vm| vm.generation),
             Step::ConfirmGone => self.reported_gone = true,
             _ => {}
@@ -148,7 +181,14 @@ impl VmHistory {
 
     /// Records that the running guest refused a live change.
     pub(super) fn refused(&mut self, adjust: Adjust, why: String) {
-        self.adjusted.1.insert(adjust, Outcome::Refused(why));
+        self.record_adjustment(adjust, Outcome::Refused(why));
+    }
+
+    fn record_adjustment(&mut self, adjust: Adjust, outcome: Outcome) {
+        if matches!(adjust, Adjust::Memory(_)) {
+            self.boot_memory = None;
+        }
+        self.adjusted.1.insert(adjust, outcome);
     }
 
     pub(super) const fn restarts(&self) -> u32 {

@@ -74,8 +74,9 @@ pub(super) struct Task {
     notifier: Arc<Notifier>,
     history: VmHistory,
     failures: u32,
-    /// The steps of the last pass, if all succeeded. If the next plan is the same, they had no effect.
-    taken: Vec<Step>,
+    /// The target and the steps of the last pass, if all succeeded. If the next plan for the same target has the same
+    /// steps, they had no effect.
+    taken: Option<(Target, Vec<Step>)>,
 }
 
 /// How to wait after a pass.
@@ -90,7 +91,7 @@ enum Wait {
 
 impl Task {
     pub(super) fn new(id: VmId, shared: Arc<Shared>, target: watch::Receiver<Target>, notifier: Arc<Notifier>) -> Self {
-        Self { id, shared, target, notifier, history: VmHistory::default(), failures: 0, taken: Vec::new() }
+        Self { id, shared, target, notifier, history: VmHistory::default(), failures: 0, taken: None }
     }
 
     /// Runs until the VM is not assigned to this node and nothing of it is left here.
@@ -156,11 +157,12 @@ impl Task {
         let recent = Recent { overridden_at, ..self.history.recent(&self.shared.settings, Instant::now()) };
         let plan = plan(desired.map(|desired| &desired.vm), &seen, &recent, &self.shared.settings.timeouts);
         self.show(desired, &seen, &plan);
+        self.history.record_plan(&plan, Instant::now());
         if plan.steps.is_empty() {
             self.succeeded();
             return self.rest_until(plan.hold.as_ref().and_then(super::plan::Hold::look_again));
         }
-        if plan.steps == self.taken {
+        if self.taken.as_ref().is_some_and(|(before, steps)| *before == target && *steps == plan.steps) {
             return self.failed(plan.steps.first().cloned(), &StepError::NoEffect, desired);
         }
         for step in &plan.steps {
@@ -172,7 +174,7 @@ impl Task {
             }
         }
         self.shared.statuses.doing(self.id, None);
-        self.taken = plan.steps;
+        self.taken = Some((target, plan.steps));
         ControlFlow::Continue(Wait::No)
     }
 
@@ -269,7 +271,7 @@ impl Task {
 
     fn succeeded(&mut self) {
         self.failures = 0;
-        self.taken.clear();
+        self.taken = None;
         self.shared.statuses.clear_failure(self.id);
     }
 
@@ -284,9 +286,13 @@ impl Task {
     }
 
     fn failed(&mut self, step: Option<Step>, error: &StepError, desired: Option<&DesiredVm>) -> ControlFlow<(), Wait> {
-        self.taken.clear();
+        self.taken = None;
         self.failures = self.failures.saturating_add(1);
-        let wait = self.shared.settings.retry.delay(self.failures);
+        let settings = &self.shared.settings;
+        let grace = desired.map(|desired| settings.timeouts.with(&desired.vm).grace);
+        let forced_off_in = grace.and_then(|grace| self.history.forced_off_in(grace, Instant::now()));
+        // A guest that cannot be asked to shut down is forced off as soon as its grace period is over.
+        let wait = settings.retry.delay(self.failures).min(forced_off_in.unwrap_or(Duration::MAX));
         let causes = chain(error);
         tracing::warn!(vm = %self.id, ?step, error = causes, attempts = self.failures, "retrying after an error");
         let statuses = &self.shared.statuses;

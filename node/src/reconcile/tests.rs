@@ -6,6 +6,7 @@ mod cluster;
 mod faults;
 mod interceptor;
 mod real;
+mod stops;
 mod verbs;
 mod world;
 

@@ -16,7 +16,7 @@ use super::{
     tables,
 };
 use crate::{
-    images::qemu_img::{QemuImg, ToolError},
+    images::qemu_img::{Files, QemuImg, ToolError},
     mounts,
 };
 use async_trait::async_trait;
@@ -87,7 +87,8 @@ impl DirVolumes {
         .await?;
         let size = size.to_string();
         arguments.extend([utf8(unfinished.path())?, &size]);
-        self.tool.succeed("create", &arguments).await.map_err(|e| self.tool_error(vm, e))?;
+        let files = Files { read: base.map(|base| base.path.as_path()), write: Some(unfinished.path()) };
+        self.tool.succeed("create", &arguments, files).await.map_err(|e| self.tool_error(vm, e))?;
         let dir = self.dir.clone();
         on_thread(move || dir.finish(vm, &which, unfinished)).await
     }
@@ -103,8 +104,7 @@ impl DirVolumes {
             // Images are named by their digest: the same name in another directory is the same image, and this data directory
             // was moved.
             Some(base) if have.as_deref().and_then(Path::file_name) == base.path.file_name() => {
-                let arguments = ["-q", "-u", "-f", "qcow2", "-F", base.format, "-b", utf8(&base.path)?, utf8(&path)?];
-                self.tool.succeed("rebase", &arguments).await.map_err(|e| self.tool_error(vm, e))?;
+                self.rebase(vm, &path, &base.path, base.format).await?;
             }
             // A root disk that was given to a VM as a further disk stands on its image.
             None if matches!(which, Which::Data(_)) => self.follow_image(vm, &path, have.as_deref()).await?,
@@ -116,7 +116,10 @@ impl DirVolumes {
         }
         if header.virtual_size < size {
             let arguments = ["-q", "-f", "qcow2", utf8(&path)?, &size.to_string()];
-            self.tool.succeed("resize", &arguments).await.map_err(|e| self.tool_error(vm, e))?;
+            // QEMU also opens the image below the disk, which may have got another path just now.
+            let image = base::header(&path)?.backing.map(PathBuf::from);
+            let files = Files { read: image.as_deref(), write: Some(&path) };
+            self.tool.succeed("resize", &arguments, files).await.map_err(|e| self.tool_error(vm, e))?;
         }
         Ok(())
     }
@@ -133,8 +136,14 @@ impl DirVolumes {
             return Err(VolumeError::OtherBase { vm, have: Some(image.to_owned()), wanted: Some(moved) });
         }
         let format = if moved.extension().is_some_and(|extension| extension == "raw") { "raw" } else { "qcow2" };
-        let arguments = ["-q", "-u", "-f", "qcow2", "-F", format, "-b", utf8(&moved)?, utf8(disk)?];
-        self.tool.succeed("rebase", &arguments).await.map(drop).map_err(|e| self.tool_error(vm, e))
+        self.rebase(vm, disk, &moved, format).await
+    }
+
+    /// Records another path of the same image in a disk.
+    async fn rebase(&self, vm: VmId, disk: &Path, image: &Path, format: &str) -> Result<(), VolumeError> {
+        let arguments = ["-q", "-u", "-f", "qcow2", "-F", format, "-b", utf8(image)?, utf8(disk)?];
+        let files = Files { read: Some(image), write: Some(disk) };
+        self.tool.succeed("rebase", &arguments, files).await.map(drop).map_err(|e| self.tool_error(vm, e))
     }
 
     async fn ensure_one(

@@ -1,7 +1,7 @@
 //! What people do with a disk that no VM uses: look at it, give it to a VM, delete it.
 
 use super::{DataVolume, VolumeError, names::Which, records::Records};
-use crate::images::qemu_img::{QemuImg, ToolError};
+use crate::images::qemu_img::{Files, QemuImg, ToolError};
 use serde::Deserialize;
 use std::{fs, path::Path};
 use waifud_common::files;
@@ -19,7 +19,8 @@ struct Info {
 /// If a guest has, or if it is no disk.
 pub(crate) async fn size(path: &Path) -> Result<ByteSize, VolumeError> {
     let text = path.to_str().unwrap_or_default();
-    let output = QemuImg::default().run("info", &["--output=json", "-f", "qcow2", text]).await?;
+    let files = Files { read: Some(path), write: None };
+    let output = QemuImg::default().run("info", &["--output=json", "-f", "qcow2", text], files).await?;
     let foreign = |why: String| VolumeError::Foreign { path: path.to_owned(), why };
     if !output.status.success() {
         let is_open = output.said.contains("lock");

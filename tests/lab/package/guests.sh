@@ -25,7 +25,7 @@ systemctl restart waifud
 [ "$(daemon)" != "$before" ]
 [ "$(guest)" = "$pid" ]
 before=$(daemon)
-dpkg --install /root/waifud_*.deb
+dpkg --install /srv/waifud/pool/waifud_*.deb
 [ "$(daemon)" != "$before" ]
 [ "$(guest)" = "$pid" ]
 [ "$(systemctl is-active waifud)" = active ]

@@ -29,8 +29,10 @@ apt-get remove --yes waifud waifuctl
 guest
 [ -f /etc/waifud/waifud.toml ]
 [ -d /var/lib/waifud/cluster/raft ]
-# After a new installation, waifud continues with its data.
-apt-get install --yes /root/waifud_*.deb /root/waifuctl_*.deb
+# After a new installation, waifud continues with its data. The commands are those of install.md; of all sources, only our
+# repository can be reached here.
+apt-get update -o Acquire::Retries=0
+apt-get install --yes waifud waifuctl
 systemctl start waifud
 until_true 60 runs
 
@@ -42,7 +44,7 @@ grep -q 'disks of VMs and the images below them are left' /root/purged
 ls /var/lib/waifud/volumes/*.qcow2 /var/lib/waifud/images/*
 guest
 # Without disks, a purge removes everything.
-apt-get install --yes /root/waifud_*.deb
+apt-get install --yes waifud
 rm -r /var/lib/waifud/volumes*/*
 apt-get purge --yes waifud
 [ ! -e /var/lib/waifud ]
@@ -53,4 +55,5 @@ virsh net-destroy waifud
 virsh net-undefine waifud
 virsh nwfilter-undefine waifud-guest
 nft delete table inet waifud
+nft delete table bridge waifud
 ip link delete waifu0

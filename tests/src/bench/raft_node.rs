@@ -184,6 +184,7 @@ impl Writer for Proposer {
             expires_at: None,
             created_at: Timestamp(0),
             scope: Scope::default(),
+            limits: None,
         };
         propose(&self.handle, &self.actor, Command::CreateApiToken(Box::new(token))).await
     }

@@ -118,6 +118,7 @@ impl World {
             expires_at: None,
             created_at: Timestamp(0),
             scope: Scope::default(),
+            limits: None,
         };
         self.as_root(founder.id, "api-token", Command::CreateApiToken(Box::new(api))).await?;
         for host in &hosts[1..] {

@@ -109,6 +109,16 @@ async fn scoped_token_manages_its_vms_and_sees_no_others() -> Result<()> {
         let result = team(2, arguments)?;
         assert_ne!(result.code, 0, "{arguments:?} {result:?}");
     }
+    // Since feature level 2, a token can have a quota.
+    let upgraded = admin(&cluster, &["cluster", "upgrade", "--yes"])?;
+    assert_eq!(upgraded.code, 0, "{upgraded:?}");
+    let limits = ["token", "create", "--role", "operator", "--scope", "team=web", "--max-cpus", "1"];
+    let limited = admin(&cluster, &limits)?;
+    assert_eq!(limited.code, 0, "{limited:?}");
+    fs::write(dir.path().join("token"), limited.out.trim())?;
+    wait("the token on n2", async || team(2, &["list"]).is_ok_and(|result| result.code == 0).then_some(())).await?;
+    let refused = team(2, &create_arguments("web-3", &["--label", "team=web", "-c", "2"]))?;
+    assert!(refused.code != 0 && refused.err.contains("quota for VMs with team=web"), "{refused:?}");
     let left = admin(&cluster, &["show", "db-1", "-o", "json"])?;
     assert!(left.out.replace(' ', "").contains("\"generation\":1"), "{left:?}");
     Ok(())

@@ -112,6 +112,10 @@ async fn the_token_is_revoked(cluster: &Cluster) -> Result<()> {
     let secret = secret.to_str().context("the path is not UTF-8")?;
     let login = waifuctl(&["login", &url, "--fingerprint", &fingerprint, "--token-file", secret])?.output()?;
     ensure!(login.status.success(), "{}", String::from_utf8_lossy(&login.stderr));
+    // The local socket stays the default until another context is chosen.
+    let list = waifuctl(&["context", "list", "-o", "name"])?.output()?;
+    let context = String::from_utf8(list.stdout)?;
+    ensure!(waifuctl(&["context", "use", context.trim()])?.status()?.success(), "{context:?}");
 
     let mut console = Session::start(waifuctl(&["console", "web-1", "--force", "--linger", "10m"])?)?;
     console.types("")?;

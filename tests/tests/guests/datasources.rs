@@ -24,9 +24,11 @@ use waifud_tests::{
 const BOOT: Duration = Duration::from_secs(1200);
 /// The node from which guests are checked. It runs none of them.
 const OBSERVER: usize = 3;
+/// A VM that never starts. Guests look up its name.
+const NEIGHBOUR: &str = "neighbour";
 
-/// One guest: its name, its node, additional arguments of `create`, the expected output of `cloud-id`, and whether its cloud-init
-/// reports its end to the node.
+/// One guest: its name, its node, additional arguments of `create`, the expected output of `cloud-id`, and whether it gets the
+/// default vendor-data as a whole, with which its cloud-init reports its end to the node.
 struct Case(&'static str, &'static str, &'static [&'static str], &'static str, bool);
 
 const PLAIN: Case = Case("plain", "n1", &[], "nocloud", true);
@@ -77,6 +79,7 @@ impl Bench {
         let key = SshKey::make(directory.path())?;
         let cluster = Cluster::start(Lab::new(3)?, WITH_GUESTS).await?;
         ctl(&cluster, 1, &["template", "add", "debian", "--file", image.to_str().context("the path is not UTF-8")?])?;
+        ctl(&cluster, 1, &["create", "-t", "debian", "-n", NEIGHBOUR, "-m", "512M", "--no-start", "--no-wait"])?;
         Ok(Self { cluster, directory, key })
     }
 
@@ -89,6 +92,9 @@ impl Bench {
         for (case, guest) in cases.iter().zip(&guests) {
             finished(&self.cluster, guest, 1)?;
             documents_were_applied(&self.cluster, &self.key, case, guest)?;
+            if case.4 {
+                short_names_resolve(&self.cluster, &self.key, guest).await?;
+            }
             completion_is_reported(&self.cluster, case).await?;
             waifuctl_connects_over_ssh(&self.cluster, &self.key, guest)?;
         }
@@ -152,6 +158,14 @@ fn documents_were_applied(cluster: &Cluster, key: &SshKey, case: &Case, guest: &
     assert_eq!(on("tester", "cat /var/lib/ran")?, format!("first {name}"));
     let routes = on("tester", "ip -4 -o link show up")?;
     assert_eq!(routes.contains("mtu 1300"), more.contains(&"NETWORK"), "{routes}");
+    Ok(())
+}
+
+/// The image's network configuration is cloud-init's own, with which systemd-networkd ignores the search domain from DHCP.
+async fn short_names_resolve(cluster: &Cluster, key: &SshKey, guest: &Guest) -> Result<()> {
+    let ip = cluster.client(OBSERVER).vm(&NEIGHBOUR.parse()?).await?.value.ip;
+    let found = key.run(cluster.host(OBSERVER), "tester", &guest.ip, &format!("getent hosts {NEIGHBOUR}"))?;
+    assert_eq!(found.split_whitespace().next(), Some(ip.to_string().as_str()), "{found}");
     Ok(())
 }
 

@@ -82,6 +82,7 @@ async fn done(cluster: &Cluster, end: Option<VmState>) -> Result<()> {
         _ => None,
     })
     .await
+    .with_context(|| ctl(cluster, 1, &["show", "web-1"]).unwrap_or_else(|error| format!("{error:#}")))
 }
 
 /// Fails if libvirt, the network or the data directory still has anything of the VM.

@@ -52,22 +52,22 @@ fn reaches(from: &Host, address: &str, guest: &Guest) -> bool {
     page.is_ok_and(|page| page == format!("Hello from {} at {}\n", guest.name, guest.ip))
 }
 
-/// Adds the laptop as a peer and starts its WireGuard interface. Returns the nodes' addresses in the mesh, which are its DNS servers.
+/// Adds the laptop as a peer and starts its WireGuard interface. Returns the nodes' addresses in the mesh, which resolve
+/// names of VMs.
 fn join_mesh(cluster: &Cluster, laptop: &Host) -> Result<Vec<String>> {
     let config = ctl(cluster, 1, &["net", "peer", "add", "laptop", "--no-qr"])?;
-    let dns = config.lines().find_map(|line| line.strip_prefix("DNS = ")).context("no DNS servers in the file")?;
+    let names =
+        config.lines().find(|line| line.starts_with("PostUp = resolvectl")).context("nothing resolves names")?;
     let gateways: Vec<String> =
-        dns.split(", ").filter(|word| word.parse::<std::net::Ipv4Addr>().is_ok()).map(str::to_owned).collect();
-    assert_eq!(gateways.len(), 3, "{dns}");
+        names.split(' ').filter(|word| word.parse::<std::net::Ipv4Addr>().is_ok()).map(str::to_owned).collect();
+    assert_eq!(gateways.len(), 3, "{names}");
 
-    // wg-quick would use resolvconf for this, which Debian does not install by default.
+    // This host has no systemd-resolved. The interface must come up anyway.
     let servers: String = gateways.iter().map(|gateway| format!("nameserver {gateway}\n")).collect();
     fs::write(laptop.path("/etc/resolv.conf"), servers)?;
-    let without_dns: String =
-        config.lines().filter(|line| !line.starts_with("DNS")).map(|line| format!("{line}\n")).collect();
     // All hosts have their control sockets in one directory, so the interface needs a name of its own.
     let file = format!("{DIRECTORY}/wg{}.conf", std::process::id());
-    fs::write(laptop.path(&file), without_dns)?;
+    fs::write(laptop.path(&file), config)?;
     laptop.exec("chmod", ["600", &file])?;
     laptop.exec("wg-quick", ["up", &file])?;
     Ok(gateways)

@@ -40,12 +40,11 @@ async fn vm_is_created_stopped_started_and_deleted() -> Result<()> {
     foreign.is_untouched(cluster.host(2))
 }
 
-/// The template was added on n1, and only n2 needs a copy.
+/// The template was added on n1, and n2 needs a copy.
 fn the_image_was_copied(cluster: &Cluster, vm: &Vm) -> Result<()> {
     let image = |node| cluster.host(node).path(&format!("/var/lib/waifud/images/{}.qcow2", vm.template.version));
     assert_eq!(Blake3::of(&fs::read(image(1))?), vm.template.version);
     assert_eq!(Blake3::of(&fs::read(image(2))?), vm.template.version);
-    assert!(!image(3).exists(), "n3 does not need it");
     Ok(())
 }
 

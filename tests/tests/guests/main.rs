@@ -3,6 +3,7 @@
 //!
 //! Starting such a cluster takes seconds, so each test takes one cluster through many steps.
 
+mod agent;
 mod cache;
 mod console;
 mod console_lost;

@@ -12,7 +12,7 @@ use waifud_api::client::Client;
 use waifud_model::observed::VmState;
 use waifud_tests::{
     cluster::{Cluster, wait},
-    lab::eventually,
+    lab::{Host, eventually},
 };
 
 const SERVICE: &str = "http://169.254.169.254";
@@ -75,6 +75,7 @@ async fn guest_gets_only_its_own_metadata() -> Result<()> {
 
     no_path_or_header_selects_another_guest(&mut alice, &bob)?;
     session_token_works_only_for_its_guest(&mut alice, &mut bob)?;
+    only_session_tokens_stay_in_the_guest(&cluster, &mut alice)?;
     repeated_syn_does_not_mix_up_guests(&cluster, &mut alice, &mut bob)?;
     spoofed_ip_address_gets_no_answer(&mut alice, &bob)?;
     spoofed_mac_address_gets_no_answer(&mut alice, &bob)?;
@@ -180,6 +181,36 @@ fn session_token_works_only_for_its_guest(alice: &mut Tenant, bob: &mut Tenant) 
     Ok(())
 }
 
+/// The packets that a counter of nftables has seen.
+fn packets(host: &Host, table: &str, counter: &str) -> Option<u64> {
+    let counter = host.exec("nft", ["list", "counter", "ip", table, counter]).ok()?;
+    counter.split_once("packets ")?.1.split_whitespace().next()?.parse().ok()
+}
+
+/// Packets with a token arrive with a hop limit of 1, so the guest does not forward them to its containers. Documents arrive
+/// with more.
+fn only_session_tokens_stay_in_the_guest(cluster: &Cluster, alice: &mut Tenant) -> Result<()> {
+    let host = alice.guest.host(cluster);
+    let from_service = format!("add rule ip hops forward ip saddr 169.254.169.254 ip daddr {}", alice.guest.ip);
+    host.exec(
+        "nft",
+        [format!(
+            "add table ip hops
+         add counter ip hops one
+         add counter ip hops more
+         add chain ip hops forward {{ type filter hook forward priority -10; }}
+         {from_service} ip ttl 1 counter name one
+         {from_service} ip ttl > 1 counter name more"
+        )],
+    )?;
+    let seen = || (packets(host, "hops", "one"), packets(host, "hops", "more") > Some(0));
+    alice.gets_own_user_data()?;
+    assert_eq!(seen(), (Some(0), true));
+    alice.token()?;
+    assert_ne!(seen().0, Some(0));
+    host.exec("nft", ["delete", "table", "ip", "hops"]).map(drop)
+}
+
 /// The first SYN-ACKs of a connection are dropped, so that the guest's kernel sends its SYN again from the same port. In another
 /// TCP stack, this gave one guest the identity of the next.
 fn repeated_syn_does_not_mix_up_guests(cluster: &Cluster, alice: &mut Tenant, bob: &mut Tenant) -> Result<()> {
@@ -196,9 +227,7 @@ fn repeated_syn_does_not_mix_up_guests(cluster: &Cluster, alice: &mut Tenant, bo
     let fetching = format!("{{ {fetch} || {fetch}; }} > /twice & fetching=$!");
     assert!(alice.shell.run(&fetching)?.succeeded());
     eventually("SYN-ACKs to be dropped", Duration::from_secs(30), || {
-        let counter = host.exec("nft", ["list", "counter", "ip", "twice", "lost"]).ok()?;
-        let packets: u64 = counter.split_once("packets ")?.1.split_whitespace().next()?.parse().ok()?;
-        (packets >= 2).then_some(())
+        (packets(host, "twice", "lost")? >= 2).then_some(())
     })?;
     bob.gets_own_user_data()?;
     host.exec("nft", ["delete", "table", "ip", "twice"])?;

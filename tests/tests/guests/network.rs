@@ -3,22 +3,24 @@
 use super::{
     guest::Guest,
     shell::Shell,
-    support::{ctl, three_with_tiny, until},
+    support::{ctl, three_of, until},
 };
 use anyhow::{Context, Result};
 use std::time::Duration;
 use waifud_model::observed::VmState;
 use waifud_tests::{
     cluster::{Cluster, SOON},
-    lab::{Host, Process, eventually},
+    lab::{Host, Lab, Process, eventually},
 };
 
 /// An address outside the cluster's network. Nothing there has a route back to a guest's own address.
 const OUTSIDE: &str = "198.51.100.1";
+/// A machine on the nodes' network that is not a node.
+const STRANGER: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn guest_reaches_the_outside_but_not_its_host() -> Result<()> {
-    let cluster = three_with_tiny().await?;
+    let cluster = three_of(Lab::new(STRANGER)?, "").await?;
     ctl(&cluster, 1, &["create", "-t", "tiny", "-n", "inside", "-m", "256M", "-N", "n2"])?;
     let guest = Guest::of(&cluster, &until(&cluster.client(1), "inside", VmState::Running).await?)?;
     guest.serves(&cluster).await?;
@@ -27,6 +29,8 @@ async fn guest_reaches_the_outside_but_not_its_host() -> Result<()> {
 
     the_outside_is_reached(&cluster, &guest, &mut shell)?;
     the_host_is_not_reached(&cluster, &guest, &mut shell)?;
+    other_nodes_are_not_reached(&cluster, &mut shell)?;
+    docker_does_not_cut_guests_off(&cluster, &guest, &mut shell)?;
     spoofed_source_address_is_dropped(&guest, &mut shell)?;
     dhcp_server_in_a_guest_is_blocked(&cluster, &guest, &mut shell)
 }
@@ -54,9 +58,9 @@ fn the_outside_is_reached(cluster: &Cluster, guest: &Guest, shell: &mut Shell) -
     let ping = shell.run(&format!("ping -c 1 -W 5 {OUTSIDE}"))?;
     assert!(ping.succeeded(), "{ping:?}");
 
-    let server = start_web_server(cluster.host(1))?;
-    let fetched = shell.run(&fetch(&cluster.host(1).address().to_string()))?;
-    assert_eq!(fetched.output, "n1", "{fetched:?}");
+    let server = start_web_server(cluster.host(STRANGER))?;
+    let fetched = shell.run(&fetch(&cluster.host(STRANGER).address().to_string()))?;
+    assert_eq!(fetched.output, "n4", "{fetched:?}");
     let log = server.log();
     let own = guest.host(cluster).address().to_string();
     assert!(log.contains(&own) && !log.contains(&guest.ip), "outside, the guest has its host's address: {log}");
@@ -81,6 +85,36 @@ fn the_host_is_not_reached(cluster: &Cluster, guest: &Guest, shell: &mut Shell) 
     Ok(())
 }
 
+fn other_nodes_are_not_reached(cluster: &Cluster, shell: &mut Shell) -> Result<()> {
+    let address = cluster.host(1).address().to_string();
+    let _server = start_web_server(cluster.host(1))?;
+    let url = format!("http://{address}:8000/who");
+    let reached = cluster.host(STRANGER).exec("curl", ["--silent", "--fail", "--max-time", "5", &url])?;
+    assert_eq!(reached, "n1", "other machines reach it");
+    let refused = shell.run(&fetch(&address))?;
+    assert!(!refused.succeeded() && !refused.output.contains("n1"), "{refused:?}");
+    let ping = shell.run(&format!("ping -c 1 -W 5 {address}"))?;
+    assert!(ping.succeeded(), "{ping:?}");
+    Ok(())
+}
+
+/// What Docker does to the packet filter when it starts on a host that forwards nothing yet.
+const DOCKER: &str = "iptables -N DOCKER-USER; iptables -I FORWARD -j DOCKER-USER; iptables -A DOCKER-USER -j RETURN; \
+                      iptables -P FORWARD DROP";
+
+fn docker_does_not_cut_guests_off(cluster: &Cluster, guest: &Guest, shell: &mut Shell) -> Result<()> {
+    let _server = start_web_server(cluster.host(STRANGER))?;
+    let outside = fetch(&cluster.host(STRANGER).address().to_string());
+    let metadata = "timeout 5 wget -q -O - http://169.254.169.254/latest/meta-data/local-ipv4";
+    guest.host(cluster).exec("sh", ["-ec", DOCKER])?;
+    for (command, answer) in [(outside.as_str(), "n4"), (metadata, guest.ip.as_str())] {
+        eventually(&format!("{command:?} to work beside Docker"), SOON, || {
+            shell.run(command).ok().filter(|fetched| fetched.output == answer)
+        })?;
+    }
+    Ok(())
+}
+
 fn spoofed_source_address_is_dropped(guest: &Guest, shell: &mut Shell) -> Result<()> {
     let gateway = gateway(guest)?;
     let (net, _) = gateway.rsplit_once('.').context("not an IPv4 address")?;
@@ -93,15 +127,15 @@ fn spoofed_source_address_is_dropped(guest: &Guest, shell: &mut Shell) -> Result
     Ok(())
 }
 
-/// Counts DHCP server packets from guests to the bridge, before and after the guest's filter.
+/// Counts what guests send to the port of DHCP clients, before and after the guest's filter.
 const COUNTERS: &str = "
 add table bridge probe
 add counter bridge probe sent
 add counter bridge probe passed
 add chain bridge probe before { type filter hook prerouting priority -400; }
 add chain bridge probe after { type filter hook prerouting priority 100; }
-add rule bridge probe before udp sport 67 counter name sent
-add rule bridge probe after udp sport 67 counter name passed
+add rule bridge probe before udp dport 68 counter name sent
+add rule bridge probe after udp dport 68 counter name passed
 ";
 
 const SERVER: &str = "start NET.200
@@ -129,6 +163,11 @@ fn dhcp_server_in_a_guest_is_blocked(cluster: &Cluster, guest: &Guest, shell: &m
         counter.split_once("packets ")?.1.split_whitespace().next()?.parse().ok()
     };
     eventually("the guest's DHCP packets", Duration::from_secs(30), || count("sent").filter(|packets| *packets >= 2))?;
+    // Clients accept answers from any port. This one is a request of another protocol, from a random port.
+    shell.run("killall udhcpd")?;
+    let before = count("sent");
+    shell.run(&format!("timeout 2 tftp -g -l /answer -r answer {} 68", gateway(guest)?))?;
+    assert!(count("sent") > before, "the packet was sent");
     assert_eq!(count("passed"), Some(0), "the filter drops a guest's DHCP server packets");
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! waifud is restarted, as by an upgrade or after a crash, while guests use the network and the metadata service. The interruption
-//! ends, and no guest ever gets another guest's data. Also: metadata answers cannot be forwarded beyond the guest.
+//! ends, and no guest ever gets another guest's data. Also: session tokens cannot be forwarded beyond the guest.
 
 use super::{
     guest::Guest,
@@ -71,7 +71,7 @@ async fn waifud_restart_is_brief_and_keeps_guest_metadata_separate() -> Result<(
         tiny(&cluster, "peer", "n3", &[]),
     )?;
     let mut shells = [Shell::open(&cluster, &asker)?, Shell::open(&cluster, &other)?];
-    metadata_answers_have_a_hop_limit_of_one(&cluster, &asker, &mut shells[0])?;
+    session_tokens_have_a_hop_limit_of_one(&cluster, &asker, &mut shells[0])?;
 
     let guests = [&asker, &other, &peer];
     let processes = guests.map(|guest| guest.process(&cluster));
@@ -149,9 +149,9 @@ add rule bridge far out ip saddr 169.254.169.254 ip daddr GUEST counter name ans
 add rule bridge far out ip saddr 169.254.169.254 ip daddr GUEST ip ttl 1 counter name ones
 ";
 
-/// A guest may forward packets, for its containers or because an attacker made it do so. It cannot forward answers of the metadata
-/// service, such as a session token, because they arrive with a hop limit of 1.
-fn metadata_answers_have_a_hop_limit_of_one(cluster: &Cluster, guest: &Guest, shell: &mut Shell) -> Result<()> {
+/// A guest may forward packets, for its containers or because an attacker made it do so. It cannot forward a session token, because
+/// the answer to `PUT` arrives with a hop limit of 1.
+fn session_tokens_have_a_hop_limit_of_one(cluster: &Cluster, guest: &Guest, shell: &mut Shell) -> Result<()> {
     let host = guest.host(cluster);
     host.exec("nft", [COUNTERS.replace("GUEST", &guest.ip)])?;
     let request = "PUT /latest/api/token HTTP/1.1\\r\\nHost: 169.254.169.254\\r\\n\
@@ -165,6 +165,6 @@ fn metadata_answers_have_a_hop_limit_of_one(cluster: &Cluster, guest: &Guest, sh
     };
     let all = count("answers")?;
     assert!(all >= 2, "a connection and an answer are at least two packets, not {all}");
-    assert_eq!(count("ones")?, all, "each has a hop limit of 1");
+    assert!((1..all).contains(&count("ones")?), "only the answer to PUT has a hop limit of 1");
     host.exec("nft", ["delete table bridge far"]).map(drop)
 }

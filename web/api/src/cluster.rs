@@ -13,7 +13,7 @@ pub struct ClusterStatus {
     /// The cluster's id.
     #[schema(value_type = String)]
     pub id: ClusterId,
-    /// SHA-256 of the cluster's CA certificate. `waifuctl login` shows the same value for comparison.
+    /// SHA-256 of the certificate of the cluster's CA for HTTPS. `waifuctl login` shows the same value for comparison.
     #[serde(default)]
     #[schema(value_type = String)]
     pub ca: CaFingerprint,
@@ -100,6 +100,18 @@ pub struct ClusterUpgrade {
     pub newest: u32,
     /// The nodes that do not support the next level. The level stays while there are any.
     pub waits_for: Vec<NodeEvidence>,
+}
+
+/// The CAs for HTTPS.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HttpsCas {
+    /// SHA-256 of the certificate of the CA in use.
+    #[schema(value_type = String)]
+    pub current: CaFingerprint,
+    /// SHA-256 of the certificate of the CA that will replace it, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub next: Option<CaFingerprint>,
 }
 
 /// The body of `POST /cluster/backup`.

@@ -14,8 +14,13 @@
 //!   event: observed                                 an observation; it has no id, may be missed and is never repeated
 //!   data: {"kind":"vm","name":"web-1","status":{…}}
 //!
+//!   event: heartbeat                                every 10 s, so that a page notices a silent connection
+//!   data: {"at":"2026-03-01T12:00:00.000Z"}
+//!
 //!   : keep-alive                                    a comment, at least every 15 s
 //! ```
+//!
+//! Clients must ignore events with other names, which newer servers may send.
 
 use crate::{
     schema,
@@ -40,6 +45,9 @@ pub const STREAM_OBSERVED: &str = "observed";
 
 /// The name of a server-sent event that holds a [`Forgotten`].
 pub const STREAM_FORGOTTEN: &str = "forgotten";
+
+/// The name of a server-sent event that holds a [`Heartbeat`].
+pub const STREAM_HEARTBEAT: &str = "heartbeat";
 
 /// One thing that happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -239,6 +247,14 @@ pub struct Forgotten {
     /// The missing events came before this one.
     #[schema(value_type = String)]
     pub before: EventId,
+}
+
+/// The sign that the connection works. A page does not see the stream's comments, so it can only notice by missing
+/// heartbeats that a connection is silent. Three missing ones are enough.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Heartbeat {
+    /// The time on the answering node.
+    pub at: Time,
 }
 
 /// A change in the observed state, for live displays. Anything that must be kept is an [`Event`].

@@ -1,8 +1,8 @@
 //! The filter language for VMs. The API, the command line and the panel's search box all use it.
 //!
 //! A VM matches if it meets all terms: `node=n1 status=running label.env=prod web`. A value with spaces needs double
-//! quotes. A word without a key matches part of the name. A [`Filter`] is parsed from text and has a canonical text
-//! form. This module does not fetch VMs.
+//! quotes. A word without a key matches part of the name, or with `*` the whole name: `web-*`. A [`Filter`] is parsed
+//! from text and has a canonical text form. This module does not fetch VMs.
 
 use crate::vm::Vm;
 use std::{fmt, str::FromStr};
@@ -30,9 +30,9 @@ pub enum Term {
     Status(VmState),
     /// `template=debian-12`: the VM was created from this template.
     Template(TemplateName),
-    /// `label.env=prod`: the VM has this label.
+    /// `label.env=prod`: the VM has this label. `label.env=prod,team=web`: it has both.
     Label(Label),
-    /// `web`: the VM's name contains this text.
+    /// `web`: the VM's name contains this text. `web-*`: it matches this pattern.
     Name(String),
 }
 
@@ -80,8 +80,8 @@ impl Filter {
             Term::Status(state) if vm.status.silent.is_some() => *state == VmState::Unknown,
             Term::Status(state) => vm.status.state == *state,
             Term::Template(template) => vm.template.name == *template,
-            Term::Label(label) => vm.labels.get(&label.key) == Some(&label.value),
-            Term::Name(part) => vm.name.as_str().contains(part.as_str()),
+            Term::Label(label) => vm.labels.has(label),
+            Term::Name(part) => names(part, vm.name.as_str()),
         })
     }
 }
@@ -90,6 +90,21 @@ impl FromIterator<Term> for Filter {
     fn from_iter<I: IntoIterator<Item = Term>>(terms: I) -> Self {
         Self { terms: terms.into_iter().collect() }
     }
+}
+
+/// Whether a word of a filter selects this name: with `*`, which stands for any characters, the word must match the
+/// whole name; otherwise the name must contain it.
+#[must_use]
+pub fn names(word: &str, name: &str) -> bool {
+    let Some((first, rest)) = word.split_once('*') else { return name.contains(word) };
+    let Some(mut left) = name.strip_prefix(first) else { return false };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    for part in middle.split('*') {
+        // The first match leaves the most text for the parts after it.
+        let Some((_, after)) = left.split_once(part) else { return false };
+        left = after;
+    }
+    left.ends_with(last)
 }
 
 /// Splits at spaces outside quotes, and removes the quotes.
@@ -196,12 +211,30 @@ mod tests {
     }
 
     #[test]
+    fn star_stands_for_any_characters() {
+        for (word, name) in [("*", ""), ("*", "a"), ("a*", "a"), ("a*b*b", "abb"), ("*-*", "a-b"), ("a**b", "ab")] {
+            assert!(names(word, name), "{word} {name}");
+        }
+        for (word, name) in [("a*a", "a"), ("a*b*b", "ab"), ("b*", "ab"), ("*a", "ab"), ("a*c*", "ab")] {
+            assert!(!names(word, name), "{word} {name}");
+        }
+    }
+
+    #[test]
+    fn commas_separate_labels() {
+        let vm = vm();
+        assert!("label.env=prod,env=prod".parse::<Filter>().unwrap().matches(&vm));
+        assert!(!"label.env=prod,team=web".parse::<Filter>().unwrap().matches(&vm));
+    }
+
+    #[test]
     fn filters_match_vms() {
         let vm = vm();
-        for yes in ["", "web", "node=n2 status=running", "label.env=prod template=debian-12 eb-"] {
+        for yes in ["", "web", "node=n2 status=running", "label.env=prod template=debian-12 eb-", "web-*", "*1 w*b*"] {
             assert!(yes.parse::<Filter>().unwrap().matches(&vm), "{yes}");
         }
-        for no in ["db", "node=n1", "status=unknown", "label.env=test", "label.nope=prod", "web node=n1"] {
+        for no in ["db", "node=n1", "status=unknown", "label.env=test", "label.nope=prod", "web node=n1", "eb-*", "*b"]
+        {
             assert!(!no.parse::<Filter>().unwrap().matches(&vm), "{no}");
         }
         let mut silent = vm;

@@ -28,6 +28,10 @@ pub const NEXT: &str = "waifu-next";
 /// Answer: the name of the node that answered.
 pub const NODE: &str = "waifu-node";
 
+/// Answer over HTTPS: the CAs that clients should trust, as base64 of their certificates (DER), separated by commas. The
+/// first one has signed the node's certificate, and a second one will replace it.
+pub const CAS: &str = "waifu-cas";
+
 /// Request: `local` (the default) or `linearizable`. A linearizable answer includes every write that was acknowledged
 /// before the request began.
 pub const CONSISTENCY: &str = "waifu-consistency";
@@ -35,10 +39,12 @@ pub const CONSISTENCY: &str = "waifu-consistency";
 /// Request and answer: identifies a request in answers, problems and logs.
 pub const REQUEST_ID: &str = "x-request-id";
 
-/// Answer: the generation of the VM, or of the cluster's cloud-init defaults, quoted: `"3"`. Observations never change it.
+/// Answer: identifies the answer. For a VM and for the cluster's cloud-init defaults, it begins with the generation:
+/// `"3"`, or `"3-5f0c…"` if the answer also contains observations.
 pub const ETAG: &str = "etag";
 
-/// Request: refuse with [`Stale`](crate::problem::ProblemCode::Stale) unless the object is at this generation.
+/// Request: refuse with [`Stale`](crate::problem::ProblemCode::Stale) unless the object is at the generation of this
+/// `ETag`.
 pub const IF_MATCH: &str = "if-match";
 
 /// Request for the event stream: the id of the last event received.

@@ -8,6 +8,8 @@
 //! other. Nothing here is a `Command` or a stored record, and nothing here makes decisions: there are only types,
 //! their text forms, and pure functions on them.
 
+pub mod agent;
+pub mod ca;
 #[cfg(feature = "client")]
 pub mod client;
 pub mod cloud_init;

@@ -7,6 +7,7 @@ use std::{fmt, net::SocketAddr};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     digest::Fingerprint,
+    hardware::{CpuModel, MachineType},
     ids::NodeId,
     labels::{LabelPatch, Labels},
     name::{BridgeName, NodeName},
@@ -54,6 +55,15 @@ pub struct Node {
     /// Instruction set.
     #[schema(value_type = schema::Arch)]
     pub arch: Arch,
+    /// The highest CPU baseline that its guests can have, with mitigations of CPU flaws, or `host` if it has none.
+    /// Absent if guests are emulated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub cpu_model: Option<CpuModel>,
+    /// The newest machine type of its QEMU.
+    #[serde(default, skip_serializing_if = "MachineType::is_newest")]
+    #[schema(value_type = String)]
+    pub machine: MachineType,
     /// Host bridges to which its VMs may be connected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]

@@ -50,6 +50,11 @@ pub const VM_CONSOLE: &str = "/api/v1/vms/{name}/console";
 pub const VM_VNC: &str = "/api/v1/vms/{name}/vnc";
 /// `GET` gives text (query [`LogsQuery`](crate::console::LogsQuery)), to operators.
 pub const VM_LOGS: &str = "/api/v1/vms/{name}/logs";
+/// `POST` takes an [`ExecRequest`](crate::agent::ExecRequest) and gives a stream of
+/// [`ExecOutput`](crate::agent::ExecOutput)s, to operators.
+pub const VM_EXEC: &str = "/api/v1/vms/{name}/exec";
+/// `GET` gives a file in the guest, `PUT` replaces it (query [`FileQuery`](crate::agent::FileQuery)), for operators.
+pub const VM_FILE: &str = "/api/v1/vms/{name}/file";
 /// `GET` lists [`Template`](crate::template::Template)s.
 pub const TEMPLATES: &str = "/api/v1/templates";
 /// `GET` gives a [`Template`](crate::template::Template); `DELETE` (204) takes
@@ -74,6 +79,12 @@ pub const CLUSTER: &str = "/api/v1/cluster";
 pub const CLUSTER_FIND: &str = "/api/v1/cluster/find";
 /// `POST` takes [`UpgradeQuery`](crate::cluster::UpgradeQuery) and gives a [`ClusterUpgrade`](crate::cluster::ClusterUpgrade).
 pub const CLUSTER_UPGRADE: &str = "/api/v1/cluster/upgrade";
+/// `POST` generates the CA that will replace the one for HTTPS, and gives [`HttpsCas`](crate::cluster::HttpsCas).
+pub const CLUSTER_HTTPS_CA: &str = "/api/v1/cluster/https-ca";
+/// `POST` retires the old CA for HTTPS and gives [`HttpsCas`](crate::cluster::HttpsCas).
+pub const CLUSTER_HTTPS_CA_RETIRE: &str = "/api/v1/cluster/https-ca/retire";
+/// `POST` replaces the CA that signs the nodes' certificates for each other (204).
+pub const CLUSTER_NODE_CA: &str = "/api/v1/cluster/node-ca";
 /// `POST` takes a [`ClusterBackup`](crate::cluster::ClusterBackup) and gives the state as a file encrypted with `age`.
 pub const CLUSTER_BACKUP: &str = "/api/v1/cluster/backup";
 /// `GET` gives [`HostDisks`](crate::disk::HostDisks).

@@ -51,6 +51,9 @@ pub struct TemplateVersion {
     pub vms: u32,
     /// When it was added.
     pub added_at: Time,
+    /// Why only one node has the image. Only in the answer to the request that added it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A version that the node which receives the request should download.

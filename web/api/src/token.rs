@@ -4,7 +4,7 @@ use crate::{schema, time::Time};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
-use waifud_model::{ids::TokenId, labels::Labels, token::Role};
+use waifud_model::{ids::TokenId, labels::Labels, name::BridgeName, size::ByteSize, token::Role};
 
 /// A join token to create, with which machines can join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -86,6 +86,44 @@ pub struct ApiTokenCreate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
     pub scope: Option<Labels>,
+    /// The bridges of hosts to which the token can connect VMs. A token with a scope can use no others; without a scope
+    /// it can use all that nodes offer. This and the limits below need a scope, and feature level 2 of the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub bridges: Vec<BridgeName>,
+    /// How many VMs there may be in the scope, whoever created them. The token cannot exceed this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_vms: Option<u64>,
+    /// How many CPUs all VMs in the scope may have together, whether they run or not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_cpus: Option<u64>,
+    /// How much memory all VMs in the scope may have together, in bytes or as a text like `32G`. The maximum memory of
+    /// a VM counts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub max_memory: Option<ByteSize>,
+    /// How much space all disks of the VMs in the scope may have together, in bytes or as a text like `500G`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub max_disk: Option<ByteSize>,
+}
+
+impl ApiTokenCreate {
+    /// A token for all VMs that is valid until it is revoked.
+    #[must_use]
+    pub const fn new(role: Role, description: String) -> Self {
+        Self {
+            role,
+            description,
+            valid_seconds: None,
+            scope: None,
+            bridges: Vec::new(),
+            max_vms: None,
+            max_cpus: None,
+            max_memory: None,
+            max_disk: None,
+        }
+    }
 }
 
 /// A new API token.
@@ -123,4 +161,22 @@ pub struct ApiToken {
     #[serde(default)]
     #[schema(value_type = std::collections::BTreeMap<String, String>)]
     pub scope: Labels,
+    /// The bridges of hosts to which it can connect VMs. Absent if it can use all that nodes offer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>)]
+    pub bridges: Option<Vec<BridgeName>>,
+    /// How many VMs there may be in its scope. Absent if there is no limit, as in the fields below.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_vms: Option<u64>,
+    /// How many CPUs all VMs in its scope may have together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_cpus: Option<u64>,
+    /// How much memory all VMs in its scope may have together, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub max_memory: Option<ByteSize>,
+    /// How much space all disks of the VMs in its scope may have together, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub max_disk: Option<ByteSize>,
 }

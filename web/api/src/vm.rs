@@ -92,7 +92,7 @@ vm_struct! {
             /// The instance id by which cloud-init recognises a new instance.
             #[serde(default)]
             pub instance_id: String,
-            /// The generation, which grows with every change. It is also the `ETag`.
+            /// The generation, which grows with every change. The `ETag` begins with it.
             #[schema(value_type = u64)]
             pub generation: Generation,
             /// When it was created.
@@ -213,6 +213,7 @@ pub(crate) mod tests {
                 held: None,
                 fetching: None,
                 restarts: 0,
+                agent: None,
                 cpu_percent: Some(12),
                 memory_used: Some(ByteSize::mib(3_174)),
                 met: vec![Sighting::Lease, Sighting::Metadata],

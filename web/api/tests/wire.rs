@@ -70,6 +70,8 @@ fn node_json_is_stable() {
         subnet: "10.77.1.0/24".parse().unwrap(),
         kvm: true,
         arch: Arch::X86_64,
+        cpu_model: None,
+        machine: Default::default(),
         bridges: vec!["br0".parse().unwrap()],
         labels: Labels::default(),
         version: Some("0.1.0".to_owned()),
@@ -126,6 +128,7 @@ fn template_json_is_stable() {
         nodes: vec![node_name("n1"), node_name("n2")],
         vms: 3,
         added_at: at(0),
+        warnings: Vec::new(),
     };
     check(
         &Template { name: debian(), versions: vec![version] },
@@ -250,6 +253,11 @@ fn token_json_is_stable() {
         expires_at: None,
         created_at: at(0),
         scope: std::collections::BTreeMap::from([("team".to_owned(), "web".to_owned())]).try_into().unwrap(),
+        bridges: Some(Vec::new()),
+        max_vms: None,
+        max_cpus: Some(8),
+        max_memory: Some(ByteSize::gib(32)),
+        max_disk: None,
     };
     let made = ApiTokenCreated { token: "secret".to_owned(), info };
     assert!(!format!("{made:?}").contains("secret"));
@@ -266,10 +274,16 @@ fn token_json_is_stable() {
             "created_at": "2025-10-09T08:53:20.000Z",
             "scope": {
               "team": "web"
-            }
+            },
+            "bridges": [],
+            "max_cpus": 8,
+            "max_memory": 34359738368
           }
         }"#]],
     );
+    let first = r#"{"id":"0000000000000006","description":"","role":"viewer","expires_at":null,"created_at":"2025-10-09T08:53:20.000Z"}"#;
+    let first: ApiToken = serde_json::from_str(first).unwrap();
+    assert_eq!((first.bridges, first.max_cpus), (None, None), "the answer of a released server");
     assert_eq!(serde_json::from_str::<JoinTokenCreate>("{}").unwrap(), JoinTokenCreate::default());
     let create: ApiTokenCreate = serde_json::from_str(r#"{"role":"viewer"}"#).unwrap();
     assert_eq!((create.role, create.valid_seconds), (Role::Viewer, None));
@@ -327,6 +341,7 @@ fn event_json_is_stable() {
         held: None,
         fetching: None,
         restarts: 0,
+        agent: None,
         cpu_percent: None,
         memory_used: None,
         met: vec![Sighting::Arp],
@@ -461,7 +476,6 @@ fn create_request_json_is_stable() {
               },
               "restart": "always",
               "firmware": "bios",
-              "cpu_model": "host",
               "start": false
             }"##]],
     );

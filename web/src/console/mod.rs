@@ -8,14 +8,19 @@
 //!   routes/console ──> owner? ──┬── here:  session.rs  WebSocket <──> Consoles (port.rs) <──> the node's hub
 //!                               └── there: tunnel.rs   bytes <──> peer's stream <──> the same, on the owner
 //! ```
+//!
+//! Commands and files in guests take the same way to the owner, where `agent.rs` is the port to the guests' agents.
 
+mod agent;
 mod port;
 mod session;
 mod tunnel;
 
+pub(crate) use agent::problem as agent_problem;
+pub use agent::{AgentError, GuestAgents, NewFile};
 pub use port::{Attached, ConsoleError, Consoles, FromViewer, Line, Log, ToViewer, Viewer};
 pub(crate) use session::{Reader, screen, serial};
-pub(crate) use tunnel::pass_on;
+pub(crate) use tunnel::{pass_on, pass_whole};
 
 use crate::{app::App, caller::Caller, lookup::look_up, problem::Failure, view};
 use axum::extract::{FromRequestParts as _, ws::WebSocketUpgrade};

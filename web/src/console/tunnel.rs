@@ -1,8 +1,8 @@
 //! Forwards a request to a VM's owner, including WebSocket upgrades.
 //!
 //! This node has already checked the caller and the origin of the request. The owner's answer is returned unchanged.
-//! After an upgrade, bytes are copied in both directions until either side ends. If the owner is silent, the client
-//! waits at most a second.
+//! After an upgrade, bytes are copied in both directions until either side ends. If the owner is silent, the client of
+//! a console waits at most a second.
 
 use super::OWNER_WITHIN;
 use crate::{app::App, caller::Caller, owner::HOPS, problem::Failure};
@@ -25,9 +25,10 @@ use waifud_model::{
 };
 
 /// The headers that are forwarded to the owner.
-const PASSED: [HeaderName; 8] = [
+const PASSED: [HeaderName; 9] = [
     HeaderName::from_static(HOPS),
     header::ACCEPT,
+    header::CONTENT_TYPE,
     header::CONNECTION,
     header::UPGRADE,
     header::SEC_WEBSOCKET_KEY,
@@ -39,7 +40,7 @@ const PASSED: [HeaderName; 8] = [
 /// How long the other side may continue after one side has ended. A viewer that vanished sends nothing at all.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// Forwards the request about `vm` to `owner`.
+/// Forwards the request about `vm` to `owner`, without its body.
 ///
 /// # Errors
 /// [`Failure::OwnerSilent`].
@@ -47,11 +48,27 @@ pub(crate) async fn pass_on(
     app: &App,
     caller: &Caller,
     vm: VmName,
+    owner: (NodeId, NodeName),
+    request: Request,
+) -> Result<Response, Failure> {
+    pass_whole(app, caller, vm, owner, request.map(|_| Body::empty()), Some(OWNER_WITHIN)).await
+}
+
+/// Forwards the request about `vm` to `owner`, with its body. `within` limits the time until the answer begins. Without
+/// it, only a lost connection ends the wait: an upload is answered after its last byte.
+///
+/// # Errors
+/// [`Failure::OwnerSilent`].
+pub(crate) async fn pass_whole(
+    app: &App,
+    caller: &Caller,
+    vm: VmName,
     (owner, node): (NodeId, NodeName),
     mut request: Request,
+    within: Option<Duration>,
 ) -> Result<Response, Failure> {
     let viewer = request.extensions_mut().remove::<OnUpgrade>();
-    let (parts, _) = request.into_parts();
+    let (parts, body) = request.into_parts();
     let mut passed = http::Request::builder().method(parts.method).uri(
         // The connection to the peer needs a path, even if the client sent an absolute URI.
         parts.uri.path_and_query().map_or("/", |path| path.as_str()),
@@ -61,14 +78,19 @@ pub(crate) async fn pass_on(
             passed = passed.header(name, value);
         }
     }
-    let passed = passed.body(Body::empty()).map_err(|_| Failure::Internal("a request cannot be passed on"))?;
-    let mut response = match timeout(OWNER_WITHIN, app.forward(owner, caller, passed)).await {
-        Ok(Ok(response)) => response,
-        Ok(Err(error)) => {
+    let passed = passed.body(body).map_err(|_| Failure::Internal("a request cannot be passed on"))?;
+    let forwarded = app.forward(owner, caller, passed);
+    let answered = match within {
+        Some(within) => timeout(within, forwarded).await.ok(),
+        None => Some(forwarded.await),
+    };
+    let mut response = match answered {
+        Some(Ok(response)) => response,
+        Some(Err(error)) => {
             tracing::debug!(error = &error as &dyn std::error::Error, %vm, "the owner cannot be reached");
             return Err(Failure::OwnerSilent { vm, node });
         }
-        Err(_) => return Err(Failure::OwnerSilent { vm, node }),
+        None => return Err(Failure::OwnerSilent { vm, node }),
     };
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let owners = response.extensions_mut().remove::<OnUpgrade>();

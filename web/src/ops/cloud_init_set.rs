@@ -9,17 +9,13 @@ use super::{
     propose::{self, Author, Done},
     vm_change::find,
 };
-use crate::{
-    app::App,
-    conditional::IfMatch,
-    problem::{Failure, Names},
-};
+use crate::{app::App, conditional::IfMatch, problem::Failure};
 use waifud_api::cloud_init as wire;
 use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit},
     command::{Command, Reply, SetCloudDefaults, SetCloudInit},
+    level,
     name::VmName,
-    reject::Reject,
     scope::Scope,
     vm::Vm,
 };
@@ -55,20 +51,15 @@ pub(crate) async fn preview(
     scope: &Scope,
     name: VmName,
     settings: wire::CloudInit,
+    rerun: bool,
     expect: IfMatch,
 ) -> Result<wire::CloudInitSaved, Failure> {
-    let warnings = documents::of_vm(&model(settings))?;
+    let cloud_init = model(settings);
+    let warnings = documents::of_vm(&cloud_init)?;
     let (vm, _) = find(app, scope, name).await?.map_err(Failure::Missing)?;
-    match expect.0 {
-        Some(expected) if expected != vm.generation => {
-            let names = Names { vms: [(vm.id, vm.name)].into(), ..Names::default() };
-            Err(Failure::Rejected {
-                reject: Reject::Stale { vm: vm.id, expected, actual: vm.generation },
-                names: Box::new(names),
-            })
-        }
-        _ => Ok(saved(&vm, warnings)),
-    }
+    let set = SetCloudInit { vm: vm.id, cloud_init, rerun, expect: expect.0 };
+    propose::dry_run(&app.consensus, scope, level::FIRST, move |view| view.try_set_cloud_init(&set)).await?;
+    Ok(saved(&vm, warnings))
 }
 
 /// Replaces the cloud-init defaults of the cluster.

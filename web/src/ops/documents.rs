@@ -6,7 +6,10 @@
 
 use crate::problem::Failure;
 use waifud_cloudinit::user_data::{CheckError, Warning, check, check_network_config};
-use waifud_model::cloud_init::{CloudInit, Contradiction, UserData};
+use waifud_model::cloud_init::{
+    CloudInit, Contradiction, UserData,
+    ssh_keys::{has_private_key, is_public_key},
+};
 
 /// The remedy for an invalid document. The message before it describes the mistake.
 const REMEDY: &str = "mend the document and send it again; with --dry-run (dry_run) it is only checked";
@@ -20,10 +23,25 @@ pub(super) fn of_vm(settings: &CloudInit) -> Result<Vec<String>, Failure> {
     if let Err(Contradiction { field, why }) = settings.check() {
         return Err(Failure::Document { field, why, remedy: REMEDY });
     }
-    let CloudInit { user_data, network_config, .. } = settings;
+    let CloudInit { user_data, network_config, ssh_keys, .. } = settings;
     let mut warnings = look("user_data", user_data.as_ref(), user, REMEDY)?;
     warnings.extend(look("network_config", network_config.as_ref(), check_network_config, REMEDY)?);
+    warnings.extend(keys(ssh_keys)?);
     Ok(warnings)
+}
+
+/// Checks the SSH keys of a VM. Everybody who may see the VM sees its keys, so a private one must not be stored, and is
+/// not repeated here. Anything else that is no key only causes a warning, because older versions accepted it.
+fn keys(keys: &[String]) -> Result<Vec<String>, Failure> {
+    if let Some(index) = keys.iter().position(|key| has_private_key(key)) {
+        let why = format!("key {} is a private key, or a part of one; it was not stored", index + 1);
+        let remedy = "send the public key; if others could read the request, replace the private one";
+        return Err(Failure::Document { field: "ssh_keys", why, remedy });
+    }
+    let wrong = (1..).zip(keys).filter(|(_, key)| !is_public_key(key)).map(|(number, _)| {
+        format!("ssh_keys: key {number} is no complete public key in OpenSSH's format, so guests ignore it")
+    });
+    Ok(wrong.collect())
 }
 
 /// Checks the cloud-init defaults of the cluster. Vendor-data has the same formats as user-data.
@@ -52,4 +70,32 @@ fn look(
         None => format!("{field}: {message}"),
     };
     Ok(warnings.into_iter().map(said).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_keys(keys: &[&str]) -> Result<Vec<String>, Failure> {
+        of_vm(&CloudInit { ssh_keys: keys.iter().map(|key| (*key).to_owned()).collect(), ..CloudInit::default() })
+    }
+
+    #[test]
+    fn private_keys_are_refused_without_repeating_them() {
+        let putty = ["PuTTY-User-Key-File-3: ssh-ed25519", "Private-Lines: 1", "AAAAIsecret"];
+        for keys in [&putty[..], &["ssh-ed25519 AAAA me", "-----BEGIN RSA PRIVATE KEY-----\nsecret"]] {
+            let Err(Failure::Document { field, why, .. }) = with_keys(keys) else { panic!("{keys:?}") };
+            assert_eq!(field, "ssh_keys");
+            assert!(why.contains("is a private key") && !why.contains("secret"), "{why}");
+        }
+    }
+
+    #[test]
+    fn incomplete_keys_cause_warnings() {
+        let good = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIObQF0q3CvKNguaAdeDzcJvwHosivEDPnI2txZSL0nsn me@laptop";
+        assert_eq!(with_keys(&[good]).unwrap(), [""; 0]);
+        let warnings = with_keys(&[good, "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 me"]).unwrap();
+        assert_eq!(warnings.len(), 1);
+        assert!(warnings[0].starts_with("ssh_keys: key 2 is no complete public key"), "{warnings:?}");
+    }
 }

@@ -5,14 +5,17 @@
 //! may be out of date, so an operation must not refuse a command only because something looks taken: the state machine
 //! checks everything again. A repeated request must also reach the state machine, which remembers the first reply.
 
+pub(crate) mod agent;
 pub(crate) mod cloud_init_set;
 pub(crate) mod console_open;
 pub(crate) mod disk_attach;
 pub(crate) mod disk_delete;
 mod documents;
+pub(crate) mod https_ca_change;
 pub(crate) mod join_token_create;
 pub(crate) mod level_raise;
 pub(crate) mod net_peer_change;
+pub(crate) mod node_ca_replace;
 pub(crate) mod node_change;
 pub(crate) mod place;
 mod propose;

@@ -1,17 +1,34 @@
 //! Collects the input for placement, and converts its decision for the API.
 
-use crate::ports::{Observed, Observer};
-use std::collections::BTreeMap;
+use crate::{
+    app::App,
+    caller::Caller,
+    ports::{Observed, Observer},
+};
+use axum::body::Body;
+use http::Request;
+use std::{collections::BTreeMap, time::Duration};
 use waifud_api::{problem::NodeEvidence, vm::Placement};
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
+    command::Actor,
     digest::Blake3,
     ids::NodeId,
-    node::Node,
-    placement::{Candidate, Decision, NodeRejection, Reserved},
+    level,
+    node::{Node, Platform},
+    placement::{self, Candidate, Decision, NodeRejection, PlacementError, QEMU_MEMORY, Reserved, place},
+    scope::Scope,
     size::ByteSize,
     template::TemplateVersion,
+    token::Role,
 };
+
+/// Images up to this size are fetched from another node within about a second, so it does not matter which nodes have
+/// them.
+const SMALL_IMAGE: ByteSize = ByteSize::mib(100);
+
+/// How long the chosen node may take to answer. Gossip takes a few seconds to notice that a node is off.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The nodes in the replica, and the capacity allocated on each.
 #[derive(Debug)]
@@ -26,6 +43,11 @@ impl ClusterNodes {
         Ok(Self { nodes: view.nodes()?, reserved: view.reserved_by_node()? })
     }
 
+    /// What all nodes can give to guests.
+    pub(crate) fn common_platform(&self) -> Platform {
+        Platform::common(&self.nodes)
+    }
+
     /// The candidates for a VM that uses the image `version`. The answering node counts as alive.
     pub(crate) fn candidates(&self, here: NodeId, observed: &Observed, version: Blake3) -> Vec<Candidate> {
         let candidate = |node: &Node| Candidate {
@@ -34,6 +56,7 @@ impl ClusterNodes {
             alive: node.id == here || observed.takes_part(node.id),
             cordoned: node.cordoned,
             capacity: node.capacity.clone(),
+            cpu_model: node.platform.as_ref().and_then(|platform| platform.cpu_model.clone()),
             reserved: self.reserved.get(&node.id).copied().unwrap_or_default(),
             labels: node.labels.clone(),
             has_template: observed.seen(node.id).is_some_and(|seen| seen.images.contains(&version)),
@@ -52,6 +75,50 @@ pub(crate) fn leave_out_full(candidates: &mut [Candidate], observer: &dyn Observ
             candidate.capacity.disk = candidate.reserved.disk;
         }
     }
+}
+
+/// Removes the advantage of nodes that already have a small image.
+pub(crate) fn ignore_small_image(candidates: &mut [Candidate], image: &TemplateVersion) {
+    if image.size <= SMALL_IMAGE {
+        candidates.iter_mut().for_each(|candidate| candidate.has_template = false);
+    }
+}
+
+/// Counts what a new VM takes as apply does since feature level 2: also the memory of QEMU, and no CPUs if the VM stays
+/// off.
+pub(crate) fn count_at_level(candidates: &mut [Candidate], feature_level: u32, starts: bool) {
+    if feature_level < level::SECOND {
+        return;
+    }
+    for Candidate { capacity, reserved, .. } in candidates {
+        reserved.memory = reserved.memory + QEMU_MEMORY;
+        if !starts {
+            (reserved.cpus, capacity.cpus) = (0, u32::MAX);
+        }
+    }
+}
+
+/// Chooses a node that answers. One that has just been switched off may still count as alive.
+pub(crate) async fn on_answering_node(
+    app: &App,
+    request: &placement::Request,
+    candidates: &mut [Candidate],
+) -> Result<Decision, PlacementError> {
+    loop {
+        let decision = place(request, candidates)?;
+        if decision.node == app.node || answers(app, decision.node).await {
+            return Ok(decision);
+        }
+        tracing::info!(node = %decision.name, "the node that was chosen for a VM does not answer");
+        let silent = candidates.iter_mut().filter(|candidate| candidate.id == decision.node);
+        silent.for_each(|candidate| candidate.alive = false);
+    }
+}
+
+async fn answers(app: &App, node: NodeId) -> bool {
+    let caller = Caller { actor: Actor::Node(app.node), role: Role::Viewer, scope: Scope::default() };
+    let Ok(request) = Request::get("/healthz").body(Body::empty()) else { return false };
+    matches!(tokio::time::timeout(ANSWERS_WITHIN, app.forward(node, &caller, request)).await, Ok(Ok(_)))
 }
 
 /// Converts the decision for the API.
@@ -91,22 +158,22 @@ mod tests {
         }
     }
 
-    #[test]
-    fn nodes_without_space_for_the_image_are_excluded() {
-        let image = TemplateVersion {
+    fn image(mib: u64) -> TemplateVersion {
+        TemplateVersion {
             template: TemplateName::new("t").unwrap(),
             version: Blake3::of(b"t"),
             sha256: waifud_model::digest::Sha256([0; 32]),
-            size: ByteSize::mib(100),
+            size: ByteSize::mib(mib),
             virtual_size: ByteSize::gib(1),
             format: ImageFormat::Qcow2,
             source: Source::Upload,
             origin: NodeId::from_random(1),
             added_at: Timestamp(0),
-        };
-        let [silent, roomy, small, holder, full] = [1, 2, 3, 4, 5].map(NodeId::from_random);
-        let rooms = Rooms([(roomy, 101), (small, 100), (holder, 1), (full, 0)].into());
-        let candidate = |id| Candidate {
+        }
+    }
+
+    fn candidate(id: NodeId, has_template: bool) -> Candidate {
+        Candidate {
             id,
             name: NodeName::new("n").unwrap(),
             alive: true,
@@ -120,13 +187,42 @@ mod tests {
                 kvm: true,
                 bridges: Vec::new(),
             },
-            reserved: Reserved { disk: ByteSize::gib(10), ..Reserved::default() },
+            cpu_model: None,
+            reserved: Reserved { cpus: 4, disk: ByteSize::gib(10), ..Reserved::default() },
             labels: Default::default(),
-            has_template: id == holder || id == full,
+            has_template,
             group_count: 0,
+        }
+    }
+
+    #[test]
+    fn small_image_gives_its_nodes_no_advantage() {
+        for (mib, matters) in [(13, false), (400, true)] {
+            let mut candidates = [candidate(NodeId::from_random(1), true)];
+            ignore_small_image(&mut candidates, &image(mib));
+            assert_eq!(candidates[0].has_template, matters);
+        }
+    }
+
+    #[test]
+    fn stopped_vm_fits_on_a_node_without_cpus_since_the_second_level() {
+        let fits = |feature_level, starts, memory| {
+            let mut candidates = [candidate(NodeId::from_random(1), true)];
+            count_at_level(&mut candidates, feature_level, starts);
+            let [Candidate { capacity, reserved, .. }] = &candidates;
+            placement::shortages(capacity, reserved, 1, memory, ByteSize::gib(1)).is_empty()
         };
-        let mut candidates = [silent, roomy, small, holder, full].map(candidate);
-        leave_out_full(&mut candidates, &rooms, &image);
+        assert!(fits(level::SECOND, false, ByteSize::gib(1)));
+        assert!(!fits(level::SECOND, true, ByteSize::gib(1)) && !fits(level::FIRST, false, ByteSize::gib(1)));
+        assert!(!fits(level::SECOND, false, ByteSize::gib(4)), "QEMU needs memory too");
+    }
+
+    #[test]
+    fn nodes_without_space_for_the_image_are_excluded() {
+        let [silent, roomy, small, holder, full] = [1, 2, 3, 4, 5].map(NodeId::from_random);
+        let rooms = Rooms([(roomy, 101), (small, 100), (holder, 1), (full, 0)].into());
+        let mut candidates = [silent, roomy, small, holder, full].map(|id| candidate(id, id == holder || id == full));
+        leave_out_full(&mut candidates, &rooms, &image(100));
         let left = candidates.map(|candidate| candidate.capacity.disk > candidate.reserved.disk);
         assert_eq!(left, [true, true, false, true, false]);
     }

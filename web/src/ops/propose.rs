@@ -103,6 +103,21 @@ impl Author {
     }
 }
 
+/// Asks a `rule` whether the cluster would accept a command that needs this feature level. A refusal is the failure
+/// that proposing the command would return.
+pub(crate) async fn dry_run<T: Send + 'static>(
+    consensus: &Handle,
+    scope: &Scope,
+    level: u32,
+    rule: impl FnOnce(&View<'_>) -> Result<Result<T, Reject>, ReadError> + Send + 'static,
+) -> Result<T, Failure> {
+    consensus.check_level(level).map_err(Failure::Propose)?;
+    match consensus.read(rule).await? {
+        Ok(allowed) => Ok(allowed),
+        Err(reject) => Err(rejected(consensus, scope, reject).await),
+    }
+}
+
 /// Turns a reject into a failure, with the names that are visible in the scope. If the names cannot be read, ids are
 /// shown.
 pub(crate) async fn rejected(consensus: &Handle, scope: &Scope, reject: Reject) -> Failure {

@@ -1,10 +1,17 @@
 //! Adds a template version: the image is first stored on this node and verified, then the record is added to the log.
 //!
 //! The order ensures that every version in the log has its image on at least one node. If the cluster rejects the
-//! record, the image is deleted again.
+//! record, the image is deleted again. The answer waits until another node has copied the image, or says why none has.
 
 use super::propose::{self, Author, Done};
-use crate::{app::App, ports::ImageSource, problem::Failure, view};
+use crate::{
+    app::App,
+    ports::{ImageSource, ImportError, Observed},
+    problem::Failure,
+    public_url::public_url,
+    view,
+};
+use std::sync::Arc;
 use waifud_api::template as wire;
 use waifud_consensus::ProposeError;
 use waifud_model::{
@@ -25,11 +32,16 @@ pub(crate) async fn run(
 ) -> Result<Done<wire::TemplateVersion>, Failure> {
     // Without a quorum the version could not be recorded. It is better to report this before the upload than after it.
     app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
-    let origin = match &source {
-        ImageSource::Upload(_) => Source::Upload,
-        ImageSource::Url(url) => Source::Url(url.clone()),
+    // Passwords and signatures in the URL are only needed now, so they are neither stored nor repeated in errors.
+    let url = match &source {
+        ImageSource::Upload(_) => None,
+        ImageSource::Url(url) => Some((url.clone(), public_url(url))),
     };
-    let image = app.images.import(source, expected).await?;
+    let image = app.images.import(source, expected).await.map_err(|error| match &url {
+        Some((url, public)) => without_secrets(error, url, public),
+        None => error,
+    })?;
+    let origin = url.map_or(Source::Upload, |(_, public)| Source::Url(public));
     let record = TemplateVersion {
         template,
         version: image.version,
@@ -65,6 +77,15 @@ pub(crate) async fn run(
     Ok(done.map(|_| shown))
 }
 
+/// The error with the public part of the URL.
+fn without_secrets(error: ImportError, url: &str, public: &str) -> ImportError {
+    match error {
+        ImportError::Url(why) => ImportError::Url(why.replace(url, public)),
+        ImportError::Download(why) => ImportError::Download(why.replace(url, public)),
+        other => other,
+    }
+}
+
 /// The version already existed, but this node had lost its image. The upload has restored it, so the request
 /// succeeded.
 async fn restored(app: &App, template: TemplateName, version: Blake3) -> Result<Done<wire::TemplateVersion>, Failure> {
@@ -74,13 +95,16 @@ async fn restored(app: &App, template: TemplateName, version: Blake3) -> Result<
     Ok(Done { index, replayed: false, value: show(app, &record).await? })
 }
 
-/// The version for the answer, with this node among those that have the image.
+/// The version for the answer, once a second node has the image or none can copy it.
 async fn show(app: &App, version: &TemplateVersion) -> Result<wire::TemplateVersion, Failure> {
-    let mut shown = view::template_version(&app.consensus, &app.observed(), version).await?;
-    // Gossip may not have reported this node's new image yet.
-    if let Err(place) = shown.nodes.binary_search(&app.name) {
-        shown.nodes.insert(place, app.name.clone());
+    let copies = app.images.wait_for_copy(version).await;
+    // The observations may not contain the new copies yet.
+    let mut observed = Observed::clone(&app.observed());
+    for node in copies.nodes.into_iter().chain([app.node]) {
+        Arc::make_mut(observed.nodes.entry(node).or_default()).images.insert(version.version);
     }
+    let mut shown = view::template_version(&app.consensus, &observed, version).await?;
+    shown.warnings.extend(copies.missing.map(|why| format!("only {} has the image so far: {why}", app.name)));
     Ok(shown)
 }
 

@@ -7,7 +7,16 @@ use super::{
 use crate::{api_secret::ApiSecret, app::App, ports::draw, problem::Failure, view};
 use std::time::Duration;
 use waifud_api::token::{ApiTokenCreate, ApiTokenCreated};
-use waifud_model::{command::Command, ids::TokenId, labels::Labels, scope::Scope, token::ApiToken};
+use waifud_model::{
+    command::Command,
+    ids::TokenId,
+    labels::Labels,
+    level,
+    limits::{Quota, TokenLimits},
+    name::NodeName,
+    scope::Scope,
+    token::ApiToken,
+};
 
 /// The maximum length of a description, in characters, so that it fits on a line of a list.
 const DESCRIPTION_MAX: usize = 200;
@@ -32,6 +41,7 @@ pub(crate) async fn create(
     if request.scope.as_ref().is_some_and(Labels::is_empty) {
         return Err(Failure::Field { field: "scope", why: "at least one label; leave it out for all VMs".to_owned() });
     }
+    let limits = limits(&request, app.consensus.applied().borrow().level);
     let now = log_time(app);
     let id = TokenId::from_random(u64::from_le_bytes(draw(app.random.as_ref())));
     let secret = ApiSecret::new(id, draw(app.random.as_ref()));
@@ -43,6 +53,7 @@ pub(crate) async fn create(
         expires_at: request.valid_seconds.map(|s| now.plus(Duration::from_secs(s))),
         created_at: now,
         scope: request.scope.map(Scope::new).unwrap_or_default(),
+        limits,
     };
     let info = view::api_token(&record);
     let committed = author.propose(&app.consensus, Command::CreateApiToken(Box::new(record))).await?;
@@ -50,6 +61,30 @@ pub(crate) async fn create(
         return Err(Failure::SecretShown);
     }
     Ok(Done { index: committed.index, replayed: false, value: ApiTokenCreated { token: secret.to_string(), info } })
+}
+
+/// The limits of a new token. Before feature level 2, tokens had none.
+fn limits(request: &ApiTokenCreate, feature_level: u32) -> Option<TokenLimits> {
+    let limits = TokenLimits {
+        bridges: request.bridges.iter().cloned().collect(),
+        quota: Quota {
+            vms: request.max_vms,
+            cpus: request.max_cpus,
+            memory: request.max_memory,
+            disk: request.max_disk,
+        },
+    };
+    let is_scoped = request.scope.is_some() && feature_level >= level::SECOND;
+    (is_scoped || limits != TokenLimits::default()).then_some(limits)
+}
+
+/// The nodes that do not take part now, so that they may not have applied a revocation. They still accept the token
+/// from clients that reach them.
+pub(crate) async fn absent(app: &App) -> Result<Vec<NodeName>, Failure> {
+    let nodes = app.consensus.read(|view| view.nodes()).await?;
+    let observed = app.observed();
+    let absent = nodes.into_iter().filter(|node| node.id != app.node && !observed.takes_part(node.id));
+    Ok(absent.map(|node| node.name).collect())
 }
 
 /// Revokes an API token on all nodes.

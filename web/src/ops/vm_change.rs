@@ -1,8 +1,8 @@
 //! Changes existing VMs. Each change is one command, and applies only to the generation that the caller has read, if
 //! the request names one.
 //!
-//! A dry run uses the same pure functions as the real change. The outcome can only differ if other requests change
-//! something in between.
+//! A dry run asks the rule that decides about the command, and checks nothing itself. The outcome can only differ if
+//! other requests change something in between.
 
 use super::{
     propose::{self, Author, Done},
@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     app::App,
+    caller::Caller,
     conditional::IfMatch,
     lookup::look_up,
     problem::{Failure, Missing, Names},
@@ -24,11 +25,14 @@ use waifud_model::{
     change::{Patch, VmChange},
     command::{Command, Reply},
     digest::Blake3,
+    ids::VmId,
     labels::Labels,
+    level,
     name::{NodeName, VmName},
+    placement::{NodeRejection, PlacementError},
     reject::Reject,
     scope::Scope,
-    vm::{ImageRef, Phase, Vm},
+    vm::{ImageRef, Vm, VmSpec},
     vm_value,
 };
 
@@ -91,8 +95,9 @@ pub(crate) async fn preview_reinit(
     expect: IfMatch,
 ) -> Result<wire::Vm, Failure> {
     let (mut vm, node, image) = fresh_image(app, scope, &name, template).await?;
-    check_deletable(&vm, expect)?;
-    vm.spec.image = image;
+    let id = vm.id;
+    vm.spec.image = image.clone();
+    propose::dry_run(&app.consensus, scope, level::FIRST, move |view| view.try_recreate(id, &image, expect.0)).await?;
     Ok(view::vm(&vm, node, &app.observed()))
 }
 
@@ -115,6 +120,14 @@ async fn fresh_image(
     let (vm, node) = find(app, scope, name.clone()).await?.map_err(Failure::Missing)?;
     let selector = template.unwrap_or_else(|| vm.spec.image.template.clone().into());
     let version = look_up(app, move |view| view::resolve_template(view, &selector)).await??;
+    let owner = vm.node;
+    let owner = app.consensus.read(move |view| view.node(owner)).await?;
+    if let (Some(wanted), Some(owner)) = (version.arch(), owner)
+        && owner.capacity.arch != wanted
+    {
+        let why = NodeRejection::Arch { has: owner.capacity.arch, wanted };
+        return Err(Failure::Refused(PlacementError::NoneFits(vec![(node, why)])));
+    }
     Ok((vm, node, image_of(&version)))
 }
 
@@ -135,28 +148,13 @@ pub(crate) async fn preview_delete(
     scope: &Scope,
     name: VmName,
     expect: IfMatch,
+    now: bool,
 ) -> Result<wire::Vm, Failure> {
     let (vm, node) = find(app, scope, name).await?.map_err(Failure::Missing)?;
-    check_deletable(&vm, expect)?;
+    let id = vm.id;
+    let level = Command::DeleteVm { vm: id, expect: expect.0, now }.level();
+    propose::dry_run(&app.consensus, scope, level, move |view| view.try_delete(id, expect.0)).await?;
     Ok(view::vm(&vm, node, &app.observed()))
-}
-
-/// Refuses protected VMs, and VMs that have changed since the client read them.
-fn check_deletable(vm: &Vm, expect: IfMatch) -> Result<(), Failure> {
-    if vm.spec.protected {
-        return Err(about(vm, Reject::Protected(vm.id)));
-    }
-    seen(vm, expect)
-}
-
-/// Refuses the request if the VM has changed since the client read it.
-pub(super) fn seen(vm: &Vm, expect: IfMatch) -> Result<(), Failure> {
-    match expect.0 {
-        Some(expected) if expected != vm.generation => {
-            Err(about(vm, Reject::Stale { vm: vm.id, expected, actual: vm.generation }))
-        }
-        _ => Ok(()),
-    }
 }
 
 pub(super) fn about(vm: &Vm, reject: Reject) -> Failure {
@@ -172,34 +170,40 @@ pub(crate) async fn update(
     update: VmUpdate,
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
-    let change = Box::new(resolved(app, update).await?);
-    commit(app, author, name, |vm| Command::ChangeVm { vm: vm.id, change, expect: expect.0 }).await
+    let mut change = Box::new(resolved(app, update).await?);
+    commit(app, author, name, |vm| {
+        fit_memory_max(app, &mut change, vm);
+        Command::ChangeVm { vm: vm.id, change, expect: expect.0 }
+    })
+    .await
+}
+
+/// Since feature level 2 the cluster chooses a maximum memory for new VMs, which must not limit later changes.
+fn fit_memory_max(app: &App, change: &mut VmChange, vm: &Vm) {
+    if app.consensus.applied().borrow().level >= level::SECOND {
+        change.outgrow_memory_max(&vm.spec);
+    }
 }
 
 /// Shows what [`update`] would change, using this node's copy of the state.
 pub(crate) async fn preview_update(
     app: &App,
-    scope: &Scope,
+    caller: &Caller,
     name: VmName,
     update: VmUpdate,
     expect: IfMatch,
 ) -> Result<VmUpdatePreview, Failure> {
-    let change = resolved(app, update).await?;
-    let (mut vm, node) = find(app, scope, name).await?.map_err(Failure::Missing)?;
-    seen(&vm, expect)?;
-    if vm.phase == Phase::Deleting {
-        return Err(about(&vm, Reject::VmDeleting(vm.id)));
-    }
-    let before = vm.clone();
-    let outcome = app.consensus.read(move |view| view.try_change(&before, &change)).await?;
-    let changes = match outcome {
-        Ok((spec, changes)) => {
-            within(scope, &spec.labels)?;
-            vm.spec = spec;
-            changes.into_iter().map(Into::into).collect()
-        }
-        Err(reject) => return Err(propose::rejected(&app.consensus, scope, reject).await),
-    };
+    let scope = &caller.scope;
+    let mut change = resolved(app, update).await?;
+    let (vm, node) = find(app, scope, name).await?.map_err(Failure::Missing)?;
+    fit_memory_max(app, &mut change, &vm);
+    let (id, before) = (vm.id, vm.spec);
+    let level = change.level();
+    let tried = propose::dry_run(&app.consensus, scope, level, move |view| view.try_change(id, &change, expect.0));
+    let (vm, changes) = tried.await?;
+    within(scope, &vm.spec.labels)?;
+    within_limits(app, caller, id, Some(before), vm.spec.clone()).await?;
+    let changes = changes.into_iter().map(Into::into).collect();
     Ok(VmUpdatePreview { vm: view::vm(&vm, node, &app.observed()), changes })
 }
 
@@ -236,6 +240,19 @@ pub(super) async fn find(app: &App, scope: &Scope, name: VmName) -> Result<Resul
 /// Refuses labels outside the scope, with the same reject as the state machine.
 pub(super) fn within(scope: &Scope, labels: &Labels) -> Result<(), Failure> {
     if scope.has(labels) { Ok(()) } else { Err(Failure::rejected(Reject::OutsideScope { scope: scope.clone() })) }
+}
+
+/// Refuses what the limits of the caller's token do not allow, with the same reject as the state machine.
+pub(super) async fn within_limits(
+    app: &App,
+    caller: &Caller,
+    id: VmId,
+    before: Option<VmSpec>,
+    after: VmSpec,
+) -> Result<(), Failure> {
+    let actor = caller.actor.clone();
+    let tried = app.consensus.read(move |view| view.try_limits(&actor, id, before.as_ref(), &after)).await?;
+    tried.map_err(Failure::rejected)
 }
 
 pub(super) async fn commit(

@@ -12,10 +12,11 @@ use super::{
     documents,
     place::{self, ClusterNodes},
     propose::{self, Author, Done},
-    vm_change::{owner_name, vm_of, within},
+    vm_change::{owner_name, vm_of, within, within_limits},
 };
 use crate::{
     app::App,
+    caller::Caller,
     lookup::look_up,
     ports::{Observed, Random, draw},
     problem::Failure,
@@ -26,14 +27,16 @@ use waifud_api::vm::{Placement, PlacementPreview, TemplateRef, VmCreate, VmCreat
 use waifud_model::{
     change,
     cloud_init::CloudInit,
-    command::{Command, CreateVm},
-    hardware::{DISKS_MAX, DataDisk, Hardware},
+    command::{Actor, Command, CreateVm},
+    hardware::{Baseline, CpuModel, DISKS_MAX, DataDisk, Hardware},
     ids::{Generation, NodeId, VmId},
     labels::Labels,
+    level,
     name::VmName,
-    placement::{self, Decision, Spread, place},
+    node::{Arch, Platform},
+    placement::{self, Candidate, Decision, Spread},
     reject::Reject,
-    scope::Scope,
+    settings,
     template::{ImageFormat, TemplateVersion},
     vm::{Desired, ImageRef, Vm, VmSpec},
     vm_value,
@@ -51,7 +54,7 @@ pub(crate) async fn run(app: &App, author: &Author, request: VmCreate) -> Result
     loop {
         tries -= 1;
         let observed = app.observed();
-        let (plan, decision) = match decide(app, &observed, &request).await {
+        let (plan, decision) = match decide(app, &author.actor, &observed, &request).await {
             Ok(decided) => decided,
             Err(failure) => {
                 let done = propose::expect(author.replay_or(&app.consensus, failure).await?, vm_of)?;
@@ -79,16 +82,17 @@ pub(crate) async fn run(app: &App, author: &Author, request: VmCreate) -> Result
 }
 
 /// Shows where [`run`] would place the VM.
-pub(crate) async fn preview(app: &App, scope: &Scope, request: VmCreate) -> Result<PlacementPreview, Failure> {
+pub(crate) async fn preview(app: &App, caller: &Caller, request: VmCreate) -> Result<PlacementPreview, Failure> {
     let warnings = documents::of_vm(&cloud_init_of(&request))?;
-    within(scope, &request.labels)?;
-    let (plan, decision) = decide(app, &app.observed(), &request).await?;
+    within(&caller.scope, &request.labels)?;
+    let (plan, decision) = decide(app, &caller.actor, &app.observed(), &request).await?;
     let ImageRef { template, version } = plan.spec.image.clone();
     let disk = plan.spec.disk;
     let create = create(app, &request, plan.spec, decision.node)?;
-    if let Err(reject) = app.consensus.read(move |view| view.try_create(&create)).await? {
-        return Err(propose::rejected(&app.consensus, scope, reject).await);
-    }
+    let (id, spec) = (create.id, create.spec.clone());
+    let level = settings::level_of(&spec);
+    propose::dry_run(&app.consensus, &caller.scope, level, move |view| view.try_create(&create)).await?;
+    within_limits(app, caller, id, None, spec).await?;
     Ok(PlacementPreview {
         placement: place::wire(&decision),
         template: TemplateRef { name: template, version },
@@ -114,7 +118,12 @@ fn create(app: &App, request: &VmCreate, spec: VmSpec, node: NodeId) -> Result<C
 }
 
 /// Decides what to create, and where.
-async fn decide(app: &App, observed: &Observed, request: &VmCreate) -> Result<(Plan, Decision), Failure> {
+async fn decide(
+    app: &App,
+    actor: &Actor,
+    observed: &Observed,
+    request: &VmCreate,
+) -> Result<(Plan, Decision), Failure> {
     let (selector, cd) = (request.template.clone(), request.cd.clone());
     let found = look_up(app, move |view| {
         let nodes = ClusterNodes::read(view)?;
@@ -122,11 +131,47 @@ async fn decide(app: &App, observed: &Observed, request: &VmCreate) -> Result<(P
         Ok(view::resolve_template(view, &selector)?.and_then(|version| Ok((version, cd.transpose()?, nodes))))
     });
     let (version, cd, nodes) = found.await??;
-    let plan = plan(request, &version, cd.as_ref())?;
+    let common = nodes.common_platform();
+    let mut plan = plan(request, &version, cd.as_ref())?;
+    let level = app.consensus.applied().borrow().level;
     let mut candidates = nodes.candidates(app.node, observed, version.version);
     place::leave_out_full(&mut candidates, &*app.observer, &version);
-    let decision = place(&plan.placement, &candidates).map_err(Failure::Refused)?;
+    place::ignore_small_image(&mut candidates, &version);
+    place::count_at_level(&mut candidates, level, request.start);
+    let placed = place::on_answering_node(app, &plan.placement, &mut candidates).await;
+    let decision = placed.map_err(Failure::Refused)?;
+    if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == decision.node) {
+        complete(&mut plan, request, chosen, &common, level);
+    }
+    if request.memory_max.is_none() && has_memory_quota(app, actor).await? {
+        plan.spec.hardware.memory_max = None;
+    }
     Ok((plan, decision))
+}
+
+/// True if the memory of the caller's VMs counts in a quota. A maximum memory that the cluster chose would use it up.
+async fn has_memory_quota(app: &App, actor: &Actor) -> Result<bool, Failure> {
+    let Actor::Token(id) = *actor else { return Ok(false) };
+    let token = app.consensus.read(move |view| view.api_token(id)).await?;
+    Ok(token.and_then(|token| token.limits).is_some_and(|limits| limits.quota.memory.is_some()))
+}
+
+/// Fills in the defaults that depend on the nodes. Before feature level 2 there were none.
+fn complete(plan: &mut Plan, request: &VmCreate, chosen: &Candidate, common: &Platform, feature_level: u32) {
+    if feature_level < level::SECOND {
+        return;
+    }
+    let spec = &mut plan.spec;
+    if spec.hardware.memory_max.is_none() {
+        spec.hardware.memory_max = placement::default_memory_max(spec.memory, &chosen.capacity, &chosen.reserved);
+    }
+    // A node without a model emulates its guests, or has not reported yet what it can do.
+    if let (true, Some(_), Some(model)) = (request.cpu_model.is_unspecified(), &chosen.cpu_model, &common.cpu_model) {
+        spec.hardware.cpu_model = plan.placement.cpu.map_or_else(|| model.clone(), |least| model.at_least(least));
+    }
+    if request.machine.is_newest() && chosen.capacity.arch == Arch::X86_64 {
+        spec.hardware.machine = common.machine;
+    }
 }
 
 /// The specification of the VM, and the request for placement.
@@ -148,6 +193,9 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
             bridges: request.bridges.clone(),
         } copied hardware from request
     };
+    if hardware.cpu_model.is_unspecified() {
+        hardware.cpu_model = CpuModel::default();
+    }
     for (name, size) in &request.disks {
         let Some(slot) = hardware.free_slot() else {
             let why = format!("{} given; at most {DISKS_MAX}", request.disks.len());
@@ -171,13 +219,19 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
         cpus: spec.cpus,
         memory: spec.memory_promised(),
         disk: spec.disk_promised(),
-        arch: None,
+        arch: version.arch(),
+        cpu: least_cpu(&spec.hardware.cpu_model, version),
         pin: request.node.clone(),
         node_labels: Labels::default(),
         bridges: spec.hardware.bridges.clone(),
         spread: Spread::Prefer,
     };
     Ok(Plan { spec, placement })
+}
+
+/// The least CPU that the VM needs: that of its model, or that of the image if the guest gets what its node has.
+fn least_cpu(model: &CpuModel, version: &TemplateVersion) -> Option<Baseline> {
+    if model.named().is_some() { model.baseline() } else { version.least_cpu() }
 }
 
 pub(super) fn image_of(version: &TemplateVersion) -> ImageRef {

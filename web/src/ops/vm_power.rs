@@ -10,7 +10,7 @@
 
 use super::{
     propose::{Author, Done},
-    vm_change::{about, checked, commit, find, seen},
+    vm_change::{about, checked, commit, find},
 };
 use crate::{app::App, caller::Caller, conditional::IfMatch, owner::HOPS, ports::PowerError, problem::Failure, view};
 use axum::body::Body;
@@ -23,7 +23,7 @@ use waifud_model::{
     name::VmName,
     observed::VmState,
     reject::Reject,
-    vm::{Desired, Phase, RestartPolicy, Vm},
+    vm::{Desired, RestartPolicy, Vm},
 };
 
 /// How long the owner may take. It also tries the cluster first, which takes up to a second.
@@ -109,10 +109,8 @@ fn stays_crashed(app: &App, vm: &Vm) -> bool {
 
 /// Makes the change here, without the cluster. `failure` is the reason why the cluster could not agree.
 async fn alone(app: &App, vm: &Vm, change: PowerChange, expect: IfMatch, failure: Failure) -> Result<(), Failure> {
-    seen(vm, expect)?;
-    if vm.phase == Phase::Deleting {
-        return Err(about(vm, Reject::VmDeleting(vm.id)));
-    }
+    let id = vm.id;
+    app.consensus.read(move |view| view.try_power(id, expect.0)).await?.map_err(|reject| about(vm, reject))?;
     match app.tasks.power(vm, change.desired, change.grace).await {
         Ok(()) => Ok(()),
         Err(PowerError::NotRunning) => Err(about(vm, Reject::NotRunning(vm.id))),

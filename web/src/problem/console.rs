@@ -21,7 +21,7 @@ pub(super) fn cross_site() -> Problem {
 pub(super) fn owner_silent(vm: &VmName, node: &NodeName) -> Problem {
     Problem::new(
         ProblemCode::NodeUnreachable,
-        format!("{node} does not answer. {vm} runs there, so its console, screen and log are not available"),
+        format!("{node} does not answer. {vm} runs there, so its guest and its log cannot be reached"),
     )
     .with_remedy(format!("waifuctl node show {node}"))
     .with_node(node.clone(), "silent")

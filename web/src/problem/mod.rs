@@ -15,7 +15,7 @@ mod template_spread;
 
 use crate::{
     conditional::Revision,
-    console::ConsoleError,
+    console::{AgentError, ConsoleError, agent_problem},
     ops::template_spread::SpreadError,
     ports::{DisksError, ImportError, MintError},
 };
@@ -27,7 +27,7 @@ use http::{HeaderValue, StatusCode, header};
 use std::{collections::BTreeMap, time::Duration};
 use waifud_api::{
     headers::PROBLEM_JSON,
-    problem::{Problem, ProblemCode},
+    problem::{FieldError, Problem, ProblemCode},
 };
 use waifud_consensus::{ProposeError, ReadError, RemovalError, backup::BackupError};
 use waifud_model::{
@@ -41,6 +41,7 @@ use waifud_model::{
 };
 
 pub(crate) use objects::Missing;
+pub(crate) use request::cut;
 
 /// Everything that ends a request without a success.
 #[derive(Debug, thiserror::Error)]
@@ -66,12 +67,21 @@ pub(crate) enum Failure {
     /// The connection closed before the end of the body.
     #[error("the body is incomplete")]
     BrokenOff,
-    /// The body or one of its fields could not be parsed.
-    #[error("bad body at {field:?}: {why}")]
-    Body { field: Option<String>, syntax: bool, why: String },
+    /// The body is not JSON.
+    #[error("the body is not JSON: {0}")]
+    Syntax(String),
+    /// The body is JSON, but no object.
+    #[error("the body is no object: {0}")]
+    Shape(String),
+    /// Fields of the body are wrong. Released servers answered some wrong types with the status of a syntax error.
+    #[error("bad fields: {errors:?}")]
+    Fields { errors: Vec<FieldError>, is_syntax: bool },
     /// The query could not be parsed.
     #[error("bad query: {0}")]
     Query(String),
+    /// Parameters of the query are wrong.
+    #[error("bad parameters: {0:?}")]
+    Parameters(Vec<FieldError>),
     /// A part of the path could not be parsed.
     #[error("bad path: {0}")]
     Path(String),
@@ -174,6 +184,13 @@ pub(crate) enum Failure {
         #[source]
         error: ConsoleError,
     },
+    /// The agent in a guest did not carry out the request.
+    #[error("the guest agent of {vm} did not carry it out")]
+    Agent {
+        vm: VmName,
+        #[source]
+        error: AgentError,
+    },
     /// Only another node can handle the request, and it does not answer.
     #[error("{node} does not answer: {why}")]
     Silent { node: NodeName, why: String },
@@ -256,6 +273,7 @@ impl Failure {
             Self::CrossSite => console::cross_site(),
             Self::OwnerSilent { vm, node } => console::owner_silent(vm, node),
             Self::Console { vm, error } => console::words(vm, error),
+            Self::Agent { vm, error } => agent_problem(vm, error),
             Self::NotInitialised => Problem::new(ProblemCode::NotInitialised, "this node is in no cluster yet")
                 .with_remedy("waifud init, or waifud join TOKEN"),
             Self::SecretShown => Problem::new(

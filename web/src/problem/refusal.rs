@@ -33,19 +33,18 @@ pub(super) fn words(refusal: &PlacementError) -> Problem {
 /// The simplest remedy that applies to any of the nodes.
 fn remedy(all: &[(waifud_model::name::NodeName, NodeRejection)]) -> String {
     if let Some((name, _)) = all.iter().find(|(_, why)| *why == NodeRejection::Cordoned) {
-        return format!("waifuctl node uncordon {name}, or make room: waifuctl node list shows what is promised");
+        return format!("waifuctl node uncordon {name}, or make room: waifuctl node list shows what is allocated");
     }
     let lacks_cpus = |why: &NodeRejection| match why {
         NodeRejection::Short(all) => all.iter().all(|shortage| shortage.resource == Resource::Cpus),
         _ => false,
     };
     if all.iter().any(|(_, why)| lacks_cpus(why)) {
-        return "stopped VMs count too: delete one, choose fewer CPUs, or raise the node's limit: cpus below [node] in \
-                its waifud.toml"
+        return "stop a VM, choose fewer CPUs, or raise the node's limit: cpus below [node] in its waifud.toml"
             .to_owned();
     }
     if all.iter().any(|(_, why)| matches!(why, NodeRejection::Short(_) | NodeRejection::Threads { .. })) {
-        return "choose a smaller VM, or delete one: waifuctl node list shows what is promised".to_owned();
+        return "choose a smaller VM, or delete one: waifuctl node list shows what is allocated".to_owned();
     }
     "waifuctl node list shows the state of the nodes".to_owned()
 }

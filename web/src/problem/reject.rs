@@ -1,9 +1,11 @@
 //! Problems for commands that the cluster rejected. A reject has ids; people get names.
 
 use super::{Names, short, vms};
+use crate::conditional::IfMatch;
 use waifud_api::problem::{Problem, ProblemCode};
 use waifud_common::nearest::nearest;
 use waifud_model::{
+    ids::Generation,
     name::BridgeName,
     reject::{Reject, Resource},
     size::ByteSize,
@@ -28,6 +30,18 @@ pub(super) fn words(reject: &Reject, names: &Names) -> Problem {
             Problem::new(ProblemCode::NotAllowed, format!("labels: {why}"))
                 .with_field("labels", why)
                 .with_remedy(format!("give the VM what is missing of {scope}, or use a token without a scope"))
+        }
+        Reject::BridgeNotAllowed { bridge, allowed } => {
+            let allowed: Vec<_> = allowed.iter().map(BridgeName::as_str).collect();
+            let allowed = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
+            let why = format!("the token cannot connect VMs to {bridge}; its bridges: {allowed}");
+            Problem::new(ProblemCode::NotAllowed, format!("bridges: {why}"))
+                .with_field("bridges", why)
+                .with_remedy(format!("use a token with this bridge: waifuctl token create --bridge {bridge}"))
+        }
+        Reject::OverQuota { scope, excess } => {
+            Problem::new(ProblemCode::NotAllowed, format!("the token's quota for VMs with {scope} is {excess}"))
+                .with_remedy("delete or shrink VMs, or use a token with a larger quota")
         }
         Reject::NotYours(node) => Problem::new(
             ProblemCode::NotAllowed,
@@ -145,7 +159,10 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
             let vm = names.vm(*vm);
             Problem::new(
                 ProblemCode::Stale,
-                format!("VM {vm} was changed in between: it is at generation {actual}, and the request was made for {expected}"),
+                format!(
+                    "VM {vm} was changed in between: it is at generation {actual}, and the request was made for {}",
+                    asked_for(*expected)
+                ),
             )
             .with_remedy(format!("look at it again (waifuctl show {vm}), then send the change with its new ETag"))
         }
@@ -153,7 +170,8 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
             ProblemCode::Stale,
             format!(
                 "the cluster's cloud-init defaults were changed in between: they are at generation {actual}, and the \
-                 request was made for {expected}"
+                 request was made for {}",
+                asked_for(*expected)
             ),
         )
         .with_remedy("look at them again, then send the change with their new ETag"),
@@ -202,7 +220,7 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
         .with_remedy(format!("nothing is to be done; waifuctl create -t {template}")),
         Reject::TemplateInUse { template, count } => {
             Problem::new(ProblemCode::InUse, format!("template {template} is in use by {}", vms(*count)))
-                .with_remedy(format!("delete them first: waifuctl list template={template}"))
+                .with_remedy(format!("waifuctl template delete {template} --dry-run names them"))
         }
         Reject::NoSuchPeer(_) | Reject::PeerTaken { .. } | Reject::NoPeerAddress => peers(reject),
         // `words` handles the other rejects. One that neither function handles is shown in the state machine's own
@@ -228,6 +246,11 @@ fn peers(reject: &Reject) -> Problem {
         _ => Problem::new(ProblemCode::Exhausted, "no address is left for another peer")
             .with_remedy("delete one that is no longer used: waifuctl net peer list"),
     }
+}
+
+/// The generation that a request was made for.
+fn asked_for(generation: Generation) -> String {
+    if generation == IfMatch::FOREIGN { "another object".to_owned() } else { generation.to_string() }
 }
 
 fn amount(resource: Resource, n: u64) -> String {

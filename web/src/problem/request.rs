@@ -2,7 +2,7 @@
 
 use super::Failure;
 use http::StatusCode;
-use waifud_api::problem::{Problem, ProblemCode};
+use waifud_api::problem::{FieldError, Problem, ProblemCode};
 
 /// How many characters of a client's own text are repeated in an answer.
 const ECHO: usize = 200;
@@ -36,7 +36,12 @@ pub(super) fn words(failure: &Failure) -> Problem {
         Failure::TooLarge { limit } => {
             Problem::new(ProblemCode::TooLarge, format!("the body has more than {limit}, which is the most taken here"))
         }
-        Failure::Body { field, syntax, why } => body(field.as_deref(), *syntax, why),
+        Failure::Syntax(why) => Problem::new(ProblemCode::Invalid, format!("the body is not JSON: {}", cut(why))),
+        Failure::Shape(why) => {
+            unprocessable(Problem::new(ProblemCode::Invalid, format!("the body is not valid: {}", cut(why))))
+        }
+        Failure::Fields { errors, is_syntax: true } => fields("", errors),
+        Failure::Fields { errors, is_syntax: false } => unprocessable(fields("", errors)),
         Failure::Field { field, why } => {
             Problem::new(ProblemCode::Invalid, format!("{field}: {why}")).with_field(*field, why.as_str())
         }
@@ -45,16 +50,17 @@ pub(super) fn words(failure: &Failure) -> Problem {
             unprocessable(problem.with_field(*field, why.as_str()).with_remedy(*remedy))
         }
         Failure::BrokenOff => Problem::new(ProblemCode::Invalid, "the connection closed before the end of the body"),
-        Failure::Query(why) => Problem::new(ProblemCode::Invalid, format!("the query does not read: {}", cut(why))),
+        Failure::Query(why) => query(why),
+        Failure::Parameters(errors) => fields(INVALID_QUERY, errors),
         Failure::Path(why) => Problem::new(ProblemCode::Invalid, cut(why)),
         Failure::Header { name, why } => {
-            Problem::new(ProblemCode::Invalid, format!("the header {name} does not read: {why}"))
+            Problem::new(ProblemCode::Invalid, format!("the header {name} is not valid: {why}"))
                 .with_field(*name, why.as_str())
         }
         Failure::Plain { status, text } => plain(*status, text),
         Failure::Changed { seen, now } => Problem::new(
             ProblemCode::Stale,
-            format!("it was changed in between: its ETag is \"{now}\", and the request was made for \"{seen}\""),
+            format!("it was changed in between: it is at revision {now}, and the request was made for {seen}"),
         )
         .with_remedy("read it again, and make the change to what is there now"),
         Failure::TimedOut(after) => Problem::new(
@@ -77,17 +83,24 @@ pub(super) fn words(failure: &Failure) -> Problem {
     }
 }
 
-/// 422 for JSON with the wrong content, 400 for a body that is not JSON.
-fn body(field: Option<&str>, syntax: bool, why: &str) -> Problem {
+/// Names all wrong fields, after an introduction.
+fn fields(introduction: &str, errors: &[FieldError]) -> Problem {
+    let listed: Vec<String> = errors.iter().map(|error| format!("{}: {}", error.field, error.message)).collect();
+    let detail = format!("{introduction}{}", listed.join("; "));
+    Problem { errors: errors.to_vec(), ..Problem::new(ProblemCode::Invalid, detail) }
+}
+
+/// The beginning of all messages about queries.
+const INVALID_QUERY: &str = "the query is not valid: ";
+
+/// The reason often begins with the parameter's name.
+fn query(why: &str) -> Problem {
     let why = cut(why);
-    match field {
-        Some(field) => {
-            unprocessable(Problem::new(ProblemCode::Invalid, format!("{field}: {why}")).with_field(field, why))
-        }
-        None if syntax => Problem::new(ProblemCode::Invalid, format!("the body is not JSON: {why}")),
-        None => {
-            unprocessable(Problem::new(ProblemCode::Invalid, format!("the body is not what is wanted here: {why}")))
-        }
+    let problem = Problem::new(ProblemCode::Invalid, format!("{INVALID_QUERY}{why}"));
+    let is_name = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
+    match why.split_once(": ") {
+        Some((name, why)) if is_name(name) => problem.with_field(name, why),
+        _ => problem,
     }
 }
 
@@ -113,6 +126,7 @@ fn plain(status: StatusCode, text: &str) -> Problem {
     Problem { status: status.as_u16(), ..Problem::new(code, detail) }
 }
 
-fn cut(text: &str) -> String {
+/// A text of the client, shortened for an answer.
+pub(crate) fn cut(text: &str) -> String {
     text.chars().take(ECHO).collect()
 }

@@ -39,9 +39,15 @@ pub(crate) fn vm_changed(status: StatusCode, done: Done<Vm>) -> Response {
     tagged(generation, changed(status, done))
 }
 
-/// Adds the `ETag` header.
+/// Adds the `ETag` header to the answer to a change, or to one without observations.
 pub(super) fn tagged(of: impl fmt::Display, mut response: Response) -> Response {
     conditional::tag(response.headers_mut(), of);
+    response
+}
+
+/// Makes the conditional layer add an `ETag` that covers the object's desired state `of` and the whole answer.
+pub(super) fn shown(of: impl fmt::Display, mut response: Response) -> Response {
+    conditional::tag_shown(response.extensions_mut(), of);
     response
 }
 
@@ -60,8 +66,10 @@ pub(super) fn located(path: &str, mut response: Response) -> Response {
 }
 
 /// Adds a warning to a successful answer.
-pub(super) fn warned(warning: &'static str, mut response: Response) -> Response {
-    response.headers_mut().insert(WARNING, HeaderValue::from_static(warning));
+pub(super) fn warned(warning: &str, mut response: Response) -> Response {
+    if let Ok(value) = HeaderValue::try_from(warning) {
+        response.headers_mut().insert(WARNING, value);
+    }
     response
 }
 

@@ -26,7 +26,8 @@ use waifud_api::{
 use waifud_model::name::VmName;
 
 /// Show the cloud-init settings of a VM, including its user-data.
-#[utoipa::path(get, path = "/api/v1/vms/{name}/cloud-init", tag = "vms", params(("name" = String, Path)),
+#[utoipa::path(get, path = "/api/v1/vms/{name}/cloud-init", tag = "vms", operation_id = "show_cloud_init",
+    params(("name" = String, Path)),
     responses((status = 200, body = CloudInit), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn show(
     VmOperator(caller): VmOperator,
@@ -55,7 +56,7 @@ pub(super) async fn replace(
     KeyedJson { key, body }: KeyedJson<CloudInit>,
 ) -> Result<Response, Failure> {
     if query.dry_run {
-        let checked = cloud_init_set::preview(&app, &caller.scope, name, body, expect).await?;
+        let checked = cloud_init_set::preview(&app, &caller.scope, name, body, query.rerun, expect).await?;
         return Ok(tagged(checked.generation, Json(checked).into_response()));
     }
     let author = Author::new(caller, key);

@@ -7,7 +7,7 @@ use crate::{
     extract::{Path, Query},
     finder::Finder,
     idempotency::{Keyed, KeyedJson},
-    ops::{Author, join_token_create, level_raise, token_change},
+    ops::{Author, https_ca_change, join_token_create, level_raise, node_ca_replace, token_change},
     problem::Failure,
     view,
 };
@@ -21,7 +21,7 @@ use http::{StatusCode, header};
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 use tokio_util::io::ReaderStream;
 use waifud_api::{
-    cluster::{ClusterBackup, ClusterStatus, ClusterUpgrade, NodeFind, NodeFound, UpgradeQuery},
+    cluster::{ClusterBackup, ClusterStatus, ClusterUpgrade, HttpsCas, NodeFind, NodeFound, UpgradeQuery},
     headers::OCTET_STREAM,
     page::{Page, PageQuery},
     problem::Problem,
@@ -73,6 +73,48 @@ pub(super) async fn upgrade(
     Keyed(key): Keyed,
 ) -> Result<Json<ClusterUpgrade>, Failure> {
     level_raise::run(&app, &Author::new(caller, key), query.dry_run).await.map(Json)
+}
+
+/// Generate the CA that will replace the one for HTTPS.
+///
+/// Nodes keep using the old CA until it is retired. Meanwhile they announce both in the header `Waifu-Cas`, so that
+/// clients can store the new one. Replaces a CA that was generated before and is not in use yet.
+#[utoipa::path(post, path = "/api/v1/cluster/https-ca", tag = "cluster",
+    responses((status = 200, body = HttpsCas), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn add_https_ca(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let done = https_ca_change::add(&app, &Author::new(caller, key)).await?;
+    Ok(changed(StatusCode::OK, done))
+}
+
+/// Retire the old CA for HTTPS: nodes use the new one from then on.
+///
+/// Clients that do not know the new CA no longer trust the nodes.
+#[utoipa::path(post, path = "/api/v1/cluster/https-ca/retire", tag = "cluster",
+    responses((status = 200, body = HttpsCas), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn retire_https_ca(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let done = https_ca_change::retire(&app, &Author::new(caller, key)).await?;
+    Ok(changed(StatusCode::OK, done))
+}
+
+/// Replace the CA that signs the nodes' certificates for each other, and revoke all join tokens.
+///
+/// All nodes get new certificates, also those that are off now, when they return.
+#[utoipa::path(post, path = "/api/v1/cluster/node-ca", tag = "cluster",
+    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn replace_node_ca(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    node_ca_replace::run(&app, &Author::new(caller, key)).await.map(gone)
 }
 
 /// Back up the cluster's state in one encrypted file.

@@ -10,7 +10,10 @@ use serde_json::{Map, Value, json};
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 2] = ["/api/v1/nodes/{name}/doctor", "/api/v1/disks"];
+const LIVE: [&str; 3] = ["/api/v1/nodes/{name}/doctor", "/api/v1/disks", "/api/v1/vms/{name}/exec"];
+
+/// Routes that act in a guest. They change no object of the cluster, so none of the rules for writes applies.
+const IN_GUEST: [&str; 2] = ["/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
 
 /// Routes that create an object, so there was no earlier version to match.
 const UNSEEN: [&str; 2] = ["/api/v1/templates/{name}/versions", "/api/v1/vms/{name}/undelete"];
@@ -79,12 +82,13 @@ impl Operation<'_> {
 /// Adds everything that the operations share.
 pub(super) fn complete(document: &mut Value) {
     unsigned(document);
+    unlinked(document);
     components(document);
     let Some(paths) = document.get_mut("paths").and_then(Value::as_object_mut) else { return };
     for (path, item) in paths {
         for (method, operation) in item.as_object_mut().into_iter().flatten() {
             let Some(operation) = operation.as_object_mut() else { continue };
-            let writes = method != "get";
+            let writes = method != "get" && !IN_GUEST.contains(&path.as_str());
             let given = operation.get("responses").and_then(|all| all.get("200")?.get("content")?.as_object());
             let json = given.is_some_and(|content| content.keys().any(|kind| kind.ends_with("json")));
             let rules = Operation {
@@ -128,6 +132,39 @@ fn unsigned(value: &mut Value) {
     }
 }
 
+/// Removes links to Rust code from descriptions, which come from the documentation of types.
+fn unlinked(value: &mut Value) {
+    match value {
+        Value::Object(object) => {
+            for (key, value) in object.iter_mut() {
+                match value {
+                    Value::String(text) if key == "description" && text.contains("[`") => *text = without_links(text),
+                    _ => unlinked(value),
+                }
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(unlinked),
+        _ => {}
+    }
+}
+
+fn without_links(text: &str) -> String {
+    let mut parts = text.split("[`");
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        plain.push('`');
+        let Some((name, rest)) = part.split_once("`]") else {
+            plain.push_str(part);
+            continue;
+        };
+        let target = rest.strip_prefix('(').and_then(|rest| rest.split_once(')'));
+        plain.push_str(name);
+        plain.push('`');
+        plain.push_str(target.map_or(rest, |(_, rest)| rest));
+    }
+    plain
+}
+
 fn components(document: &mut Value) {
     let headers = json!({
         "X-Request-Id": {
@@ -154,8 +191,9 @@ fn components(document: &mut Value) {
         },
         "ETag": {
             "schema": { "type": "string" },
-            "description": "For a single object: identifies its desired state (for a VM, its generation), and \
-                            observations never change it. For anything else: identifies this exact answer"
+            "description": "Identifies this exact answer. For a single object, its first part identifies the desired \
+                            state (for a VM, its generation), which is all that `If-Match` compares. The answer to a \
+                            change has only that part"
         },
         "Waifu-Next": {
             "schema": { "type": "string" },
@@ -253,11 +291,19 @@ fn parameters(operation: &mut Map<String, Value>, rules: &Operation<'_>) {
             "header",
             "If-Match",
             json!({ "type": "string" }),
-            "The ETag of the object as the client last read it: 412 if it has changed since",
+            "ETags of the object as the client last read it: 412 if its desired state has changed since",
+        );
+    }
+    if rules.path == "/api/v1/events" {
+        add(
+            "header",
+            "Last-Event-ID",
+            json!({ "type": "string" }),
+            "For a live stream: the id of the last event that the client has received",
         );
     }
     if rules.writes {
-        let key = json!({ "type": "string", "minLength": 1, "maxLength": 128, "pattern": "^[!-~]+$" });
+        let key = json!({ "type": "string", "minLength": 1, "maxLength": 128, "pattern": "^[!-~]([ -~]*[!-~])?$" });
         add(
             "header",
             "Idempotency-Key",
@@ -272,9 +318,9 @@ fn parameters(operation: &mut Map<String, Value>, rules: &Operation<'_>) {
 fn name_of(parameter: &mut Value, path: &str) {
     let pattern = match parameter["name"].as_str() {
         Some("id") => "^[0-9a-f]{15}[1-9a-f]$",
-        Some("name") if path.starts_with("/api/v1/templates") => r"^[a-z0-9]([a-z0-9.-]{0,30}[a-z0-9])?$",
+        Some("name") if path.starts_with("/api/v1/templates") => r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$",
         Some("name") if path.starts_with("/api/v1/history") => "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$",
-        Some("name") => "^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$",
+        Some("name") => "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$",
         _ => return,
     };
     parameter["schema"] = json!({ "type": "string", "pattern": pattern });
@@ -299,10 +345,12 @@ fn answers(operation: &mut Map<String, Value>, rules: &Operation<'_>) {
     let Some(answers) = answers.as_object_mut() else { return };
     // The annotations use `4XX` to stand for all the problems added below.
     answers.remove("4XX");
-    for (status, answer) in answers.iter_mut().filter(|(status, _)| status.starts_with('2') || status.starts_with('3'))
-    {
+    for (status, answer) in answers.iter_mut().filter(|(_, answer)| answer.get("$ref").is_none()) {
         if answer["description"].as_str().is_none_or(str::is_empty) {
-            answer["description"] = success(status).into();
+            answer["description"] = description(status).into();
+        }
+        if !status.starts_with(['2', '3']) {
+            continue;
         }
         let mut headers = Map::new();
         headers.insert("X-Request-Id".to_owned(), header("X-Request-Id"));
@@ -329,7 +377,13 @@ fn answers(operation: &mut Map<String, Value>, rules: &Operation<'_>) {
     }
 }
 
-fn success(status: &str) -> &'static str {
+/// The description of an answer whose annotation has none. Every answer must have one.
+fn description(status: &str) -> &'static str {
+    let problem =
+        PROBLEMS.iter().find_map(|(known, description)| (known.to_string() == status).then_some(*description));
+    if let Some(description) = problem {
+        return description;
+    }
     match status {
         "201" => "Created",
         "202" => "Accepted; the VM's node carries it out",
@@ -342,6 +396,18 @@ fn success(status: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn descriptions_have_no_links_to_code() {
+        let mut document = json!({
+            "description": "VMs that match this [`Filter`](crate::filter::Filter): `a`, see [`Code::uri`].",
+            "schema": { "description": "`[2001:db8::7]:7443`", "properties": { "description": { "type": "string" } } }
+        });
+        let schema = document["schema"].clone();
+        unlinked(&mut document);
+        assert_eq!(document["description"], "VMs that match this `Filter`: `a`, see `Code::uri`.");
+        assert_eq!(document["schema"], schema);
+    }
 
     #[test]
     fn annotations_take_precedence_over_rules() {

@@ -20,7 +20,7 @@ use waifud_api::{
 use waifud_model::{name::VmName, reject::Reject};
 
 /// List all disks, including those of deleted VMs and those that no VM uses.
-#[utoipa::path(get, path = "/api/v1/disks", tag = "disks",
+#[utoipa::path(get, path = "/api/v1/disks", tag = "disks", operation_id = "list_disks",
     responses((status = 200, body = HostDisks), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn list(
     Viewer(caller): Viewer,
@@ -39,7 +39,8 @@ pub(super) async fn list(
 }
 
 /// Delete a disk that no VM uses.
-#[utoipa::path(delete, path = "/api/v1/disks/{node}/{file}", tag = "disks", params(("node" = String, Path), ("file" = String, Path)),
+#[utoipa::path(delete, path = "/api/v1/disks/{node}/{file}", tag = "disks", operation_id = "delete_disk",
+    params(("node" = String, Path), ("file" = String, Path)),
     responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn delete(
     Admin(caller): Admin,

@@ -6,7 +6,7 @@ use crate::{
     extract::{ObjectPath, Query},
     problem::{Failure, Missing},
     sse,
-    view::{self, EventNames},
+    view::{self, DocumentAccess, EventNames},
 };
 use axum::{
     Json,
@@ -26,7 +26,8 @@ use waifud_api::{
     schema,
 };
 
-/// How often a comment is sent, so that proxies and sleeping laptops do not consider the stream dead.
+/// How often a comment is sent while nothing else is, so that proxies and sleeping laptops do not consider the stream
+/// dead. Released clients rely on it.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
 /// List events, oldest first, or follow them live.
@@ -47,12 +48,13 @@ pub(super) async fn events(
 
 async fn list(app: &App, caller: Caller, query: EventsQuery) -> Result<Response, Failure> {
     let limit = limited(query.limit)?;
+    let access = DocumentAccess::of(&caller);
     let read = app.consensus.read(move |view| {
         let query = view::event_query(view, caller.scope, query, limit)?;
         Ok((view.events(&query)?, EventNames::read(view)?))
     });
     let (events, names) = read.await?;
-    let shown: Vec<Event> = events.into_iter().map(|event| view::event(event, &names)).collect();
+    let shown: Vec<Event> = events.into_iter().map(|event| view::event(event, &names, access)).collect();
     Ok(Json(shown).into_response())
 }
 
@@ -69,6 +71,7 @@ async fn stream(app: &App, caller: Caller, query: EventsQuery, headers: &HeaderM
         return Err(Failure::Query("before and limit are for lists only, not for a stream".to_owned()));
     }
     let resumed = last_event_id(headers)?;
+    let access = DocumentAccess::of(&caller);
     // This is only the filter. Where the stream begins is decided below.
     let Caller { actor, scope, .. } = caller;
     let (filter, newest) = app
@@ -82,8 +85,8 @@ async fn stream(app: &App, caller: Caller, query: EventsQuery, headers: &HeaderM
         (None, Some(after)) => sse::Begin::At(after),
         (None, None) => sse::Begin::At(newest.unwrap_or(EventId::START.into())),
     };
-    let keep_alive = KeepAlive::new().interval(KEEP_ALIVE).text("keep-alive");
-    let mut response = Sse::new(sse::feed(app, actor, begin, filter)).keep_alive(keep_alive).into_response();
+    let keep_alive = KeepAlive::new().interval(KEEP_ALIVE).text(sse::KEEP_ALIVE_TEXT);
+    let mut response = Sse::new(sse::feed(app, actor, access, begin, filter)).keep_alive(keep_alive).into_response();
     // Proxies must not buffer the events.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(response)
@@ -111,8 +114,7 @@ pub(super) async fn history(
 ) -> Result<Json<History>, Failure> {
     let limit = limited(query.limit)?;
     let wanted = object.clone();
-    let found =
-        app.consensus.read(move |view| view::history(view, &caller.scope, &wanted, query.before, limit)).await?;
+    let found = app.consensus.read(move |view| view::history(view, &caller, &wanted, query.before, limit)).await?;
     found.map(Json).ok_or(Failure::Missing(Missing::Past { object }))
 }
 

@@ -4,6 +4,7 @@ use crate::{
     app::App,
     caller::Viewer,
     cluster_metrics,
+    exposition::Exposition,
     extract::Query,
     metrics,
     problem::{self, Failure},
@@ -15,7 +16,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Response},
 };
-use http::{StatusCode, header};
+use http::{HeaderMap, StatusCode, header};
 use std::sync::Arc;
 use waifud_api::{metrics::MetricsQuery, problem::Problem};
 use waifud_consensus::ProposeError;
@@ -81,19 +82,20 @@ async fn missing(app: &App) -> Vec<(&'static str, Failure)> {
     missing
 }
 
-/// Show metrics in the OpenMetrics text format.
+/// Show metrics in the OpenMetrics text format, or in Prometheus' text format 0.0.4 if `Accept` prefers `text/plain`.
 ///
 /// Without parameters, those of this node. With `?cluster=true`, those of all nodes: each sample has the label `node`,
-/// and `waifud_up` says which nodes answered.
+/// and `waifud_up` says which nodes answered. Series about the whole cluster then appear only once.
 #[utoipa::path(get, path = "/metrics", tag = "health", params(MetricsQuery),
-    responses((status = 200, body = String, content_type = "application/openmetrics-text")))]
+    responses((status = 200, content((String = "application/openmetrics-text"), (String = "text/plain")))))]
 pub(super) async fn numbers(
     Viewer(caller): Viewer,
     State(app): State<App>,
     Extension(list): Extension<Arc<VmList>>,
     Query(query): Query<MetricsQuery>,
+    headers: HeaderMap,
 ) -> Result<impl IntoResponse, Failure> {
-    let gauges = view::gauges(&app, &list).await?;
+    let gauges = view::gauges(&app, &list, &caller.scope).await?;
     let mut text =
         metrics::render(&app.metrics, &gauges).map_err(|_| Failure::Internal("the metrics could not be written"))?;
     if query.cluster {
@@ -101,5 +103,6 @@ pub(super) async fn numbers(
         let members: Vec<_> = nodes.into_iter().map(|node| (node.id, node.name)).collect();
         text = cluster_metrics::gather(&app, &caller, &members, text).await;
     }
-    Ok(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text))
+    let format = Exposition::wanted(&headers);
+    Ok(([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "accept")], format.write(text)))
 }

@@ -3,6 +3,7 @@
 //!
 //! Handlers decide nothing themselves. The required role is an argument type, so a handler cannot forget to check it.
 
+mod agent;
 mod answer;
 mod cloud_init;
 mod cluster;
@@ -52,6 +53,9 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(cluster::status))
         .routes(routes!(cluster::find))
         .routes(routes!(cluster::upgrade))
+        .routes(routes!(cluster::add_https_ca))
+        .routes(routes!(cluster::retire_https_ca))
+        .routes(routes!(cluster::replace_node_ca))
         .routes(routes!(cloud_init::show_defaults, cloud_init::replace_defaults))
         .routes(routes!(cluster::list_join_tokens, cluster::create_join_token))
         .routes(routes!(cluster::revoke_join_token))
@@ -78,6 +82,8 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(console::console))
         .routes(routes!(console::vnc))
         .routes(routes!(console::logs))
+        .routes(routes!(agent::exec))
+        .routes(routes!(agent::read_file, agent::write_file))
         .routes(routes!(doctor::report))
         .routes(routes!(disks::list))
         .routes(routes!(disks::delete))

@@ -1,6 +1,6 @@
 //! `/net`: subnets, the mesh, and the peers (outside machines that may reach the guests).
 
-use super::answer::{changed, gone, located, part, tagged};
+use super::answer::{changed, gone, located, part, shown, tagged};
 use crate::{
     app::App,
     caller::{Admin, Viewer},
@@ -26,7 +26,8 @@ use waifud_api::{
 use waifud_model::name::PeerName;
 
 /// Show the subnets and the mesh between the nodes.
-#[utoipa::path(get, path = "/api/v1/net", tag = "net", responses((status = 200, body = Net)))]
+#[utoipa::path(get, path = "/api/v1/net", tag = "net", operation_id = "show_net",
+    responses((status = 200, body = Net)))]
 pub(super) async fn show(_: Viewer, State(app): State<App>) -> Result<Json<Net>, Failure> {
     view::net(&app.consensus).await.map(Json)
 }
@@ -67,7 +68,7 @@ pub(super) async fn show_peer(
     Path(name): Path<PeerName>,
 ) -> Result<Response, Failure> {
     let peer = view::net_peer(&app.consensus, name).await?;
-    Ok(tagged(view::net_peer_revision(&peer)?, Json(peer).into_response()))
+    Ok(shown(view::net_peer_revision(&peer)?, Json(peer).into_response()))
 }
 
 /// Remove a peer, which can then no longer reach the guests.

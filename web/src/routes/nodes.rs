@@ -1,12 +1,14 @@
 //! `/nodes`.
 
-use super::answer::{changed, gone, part, tagged};
+use super::answer::{changed, gone, part, shown, tagged};
 use crate::{
     app::App,
     caller::{Admin, Viewer},
     conditional::{IfRevision, Revision},
     extract::{Path, Query},
-    idempotency::{Keyed, KeyedJson},
+    idempotency::{Keyed, KeyedPatch},
+    lookup::look_up_newest,
+    merge_patch::without,
     ops::{Author, Done, node_change},
     problem::Failure,
     view,
@@ -25,7 +27,7 @@ use waifud_api::{
 use waifud_model::name::NodeName;
 
 /// List the nodes, by name.
-#[utoipa::path(get, path = "/api/v1/nodes", tag = "nodes", params(PageQuery::<NodeName>),
+#[utoipa::path(get, path = "/api/v1/nodes", tag = "nodes", operation_id = "list_nodes", params(PageQuery::<NodeName>),
     responses((status = 200, body = Vec<Node>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn list(
     _: Viewer,
@@ -36,11 +38,12 @@ pub(super) async fn list(
 }
 
 /// Show one node.
-#[utoipa::path(get, path = "/api/v1/nodes/{name}", tag = "nodes", params(("name" = String, Path)),
+#[utoipa::path(get, path = "/api/v1/nodes/{name}", tag = "nodes", operation_id = "show_node",
+    params(("name" = String, Path)),
     responses((status = 200, body = Node), (status = 404, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn show(_: Viewer, State(app): State<App>, Path(name): Path<NodeName>) -> Result<Response, Failure> {
     let (node, revision) = view::node(&app.consensus, &app.observed(), name).await?;
-    Ok(tagged(revision, Json(node).into_response()))
+    Ok(shown(revision, Json(node).into_response()))
 }
 
 fn node_changed(done: Done<(Node, Revision)>) -> Response {
@@ -70,7 +73,10 @@ pub(super) async fn remove(
 }
 
 /// Change the labels of a node. Labels that the request does not name stay as they are.
-#[utoipa::path(patch, path = "/api/v1/nodes/{name}", tag = "nodes", params(("name" = String, Path)),
+///
+/// With the media type `application/merge-patch+json`, `null` instead of the labels removes all of them (RFC 7396).
+#[utoipa::path(patch, path = "/api/v1/nodes/{name}", tag = "nodes", operation_id = "update_node",
+    params(("name" = String, Path)),
     request_body(content((NodeUpdate = "application/json"), (NodeUpdate = "application/merge-patch+json"))),
     responses((status = 200, body = Node), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn update(
@@ -78,8 +84,15 @@ pub(super) async fn update(
     State(app): State<App>,
     Path(name): Path<NodeName>,
     expect: IfRevision,
-    KeyedJson { key, body }: KeyedJson<NodeUpdate>,
+    KeyedPatch { key, mut body, removes_labels }: KeyedPatch<NodeUpdate>,
 ) -> Result<Response, Failure> {
+    if removes_labels {
+        let name = name.clone();
+        // If there is no such node, the operation reports it.
+        if let Ok(node) = look_up_newest(&app, move |view| view::find_node(view, &name)).await? {
+            body.labels = without(&node.labels);
+        }
+    }
     let done = node_change::update(&app, &Author::new(caller, key), name, body, expect).await?;
     Ok(node_changed(done))
 }

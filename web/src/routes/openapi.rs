@@ -13,7 +13,7 @@ use utoipa::OpenApi;
     info(
         title = "waifud",
         description = "Any node answers for the whole cluster. Changes take an Idempotency-Key, failures are problem documents \
-                       (RFC 9457), and a VM's ETag is its generation."
+                       (RFC 9457), and a VM's ETag begins with its generation."
     ),
     // WebSocket frames, which no path refers to.
     components(schemas(waifud_api::console::FromConsole, waifud_api::console::ToConsole)),

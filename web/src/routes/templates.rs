@@ -1,6 +1,6 @@
 //! `/templates`.
 
-use super::answer::{changed, gone, part, tagged};
+use super::answer::{changed, gone, part, shown};
 use crate::{
     app::App,
     caller::{Operator, Viewer},
@@ -33,7 +33,8 @@ use waifud_model::name::TemplateName;
 const CHUNK_WITHIN: Duration = Duration::from_secs(30);
 
 /// List the templates, by name, each with its versions.
-#[utoipa::path(get, path = "/api/v1/templates", tag = "templates", params(PageQuery::<TemplateName>),
+#[utoipa::path(get, path = "/api/v1/templates", tag = "templates", operation_id = "list_templates",
+    params(PageQuery::<TemplateName>),
     responses((status = 200, body = Vec<Template>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn list(
     _: Viewer,
@@ -44,7 +45,8 @@ pub(super) async fn list(
 }
 
 /// Show one template.
-#[utoipa::path(get, path = "/api/v1/templates/{name}", tag = "templates", params(("name" = String, Path)),
+#[utoipa::path(get, path = "/api/v1/templates/{name}", tag = "templates", operation_id = "show_template",
+    params(("name" = String, Path)),
     responses((status = 200, body = Template), (status = 404, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn show(
     _: Viewer,
@@ -52,13 +54,14 @@ pub(super) async fn show(
     Path(name): Path<TemplateName>,
 ) -> Result<Response, Failure> {
     let (template, revision) = view::template(&app.consensus, &app.observed(), name).await?;
-    Ok(tagged(revision, Json(template).into_response()))
+    Ok(shown(revision, Json(template).into_response()))
 }
 
 /// Delete a template, or one of its versions.
 ///
 /// Refused while VMs use it. With `dry_run`, it only checks whether the template could be deleted.
-#[utoipa::path(delete, path = "/api/v1/templates/{name}", tag = "templates", params(("name" = String, Path), TemplateQuery),
+#[utoipa::path(delete, path = "/api/v1/templates/{name}", tag = "templates", operation_id = "delete_template",
+    params(("name" = String, Path), TemplateQuery),
     responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn delete(
     Operator(caller): Operator,
@@ -83,7 +86,7 @@ pub(super) async fn delete(
     request_body(content((TemplateAdd = "application/json"), (Vec<u8> = "application/octet-stream"))),
     responses((status = 201, body = TemplateVersion),
         (status = "4XX", body = Problem, content_type = "application/problem+json"),
-        (status = 507, body = Problem, content_type = "application/problem+json")))]
+        (status = 507, description = "The node's disk is full", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn add_version(
     Operator(caller): Operator,
     State(app): State<App>,

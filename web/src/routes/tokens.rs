@@ -1,6 +1,6 @@
 //! `/tokens`: API tokens.
 
-use super::answer::{changed, gone, part};
+use super::answer::{changed, gone, part, warned};
 use crate::{
     app::App,
     caller::Admin,
@@ -17,10 +17,10 @@ use waifud_api::{
     problem::Problem,
     token::{ApiToken, ApiTokenCreate, ApiTokenCreated},
 };
-use waifud_model::ids::TokenId;
+use waifud_model::{ids::TokenId, name::NodeName};
 
 /// List the API tokens, without their secrets, which are not stored.
-#[utoipa::path(get, path = "/api/v1/tokens", tag = "tokens", params(PageQuery::<TokenId>),
+#[utoipa::path(get, path = "/api/v1/tokens", tag = "tokens", operation_id = "list_tokens", params(PageQuery::<TokenId>),
     responses((status = 200, body = Vec<ApiToken>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn list(
     _: Admin,
@@ -33,7 +33,8 @@ pub(super) async fn list(
 /// Create an API token.
 ///
 /// The token's text is only in this answer, and it is never shown again.
-#[utoipa::path(post, path = "/api/v1/tokens", tag = "tokens", request_body = ApiTokenCreate,
+#[utoipa::path(post, path = "/api/v1/tokens", tag = "tokens", operation_id = "create_token",
+    request_body = ApiTokenCreate,
     responses((status = 201, body = ApiTokenCreated), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn create(
     Admin(caller): Admin,
@@ -45,6 +46,9 @@ pub(super) async fn create(
 }
 
 /// Revoke an API token, on all nodes.
+///
+/// A node that is cut off from the others learns of it only when it is back. The header `Waifu-Warning` names such
+/// nodes.
 #[utoipa::path(delete, path = "/api/v1/tokens/{id}", tag = "tokens", params(("id" = String, Path)),
     responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn revoke(
@@ -53,5 +57,13 @@ pub(super) async fn revoke(
     Path(id): Path<TokenId>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    token_change::revoke(&app, &Author::new(caller, key), id).await.map(gone)
+    let answer = token_change::revoke(&app, &Author::new(caller, key), id).await.map(gone)?;
+    // The token is revoked, whether the others can be listed or not.
+    let absent = token_change::absent(&app).await.unwrap_or_default();
+    if absent.is_empty() {
+        return Ok(answer);
+    }
+    let names: Vec<&str> = absent.iter().map(NodeName::as_str).collect();
+    let warning = format!("the token still works on nodes that are cut off, until they are back: {}", names.join(", "));
+    Ok(warned(&warning, answer))
 }

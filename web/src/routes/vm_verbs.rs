@@ -6,12 +6,15 @@ use crate::{
     caller::VmOperator,
     conditional::IfMatch,
     extract::{Path, Query},
-    idempotency::{Keyed, KeyedJson},
+    idempotency::{Keyed, KeyedJson, KeyedPatch},
+    lookup::look_up_newest,
+    merge_patch::without,
     ops::{
         Author, vm_change,
         vm_power::{self, PowerChange, Powered},
     },
     problem::Failure,
+    view,
 };
 use axum::{
     Json,
@@ -30,9 +33,13 @@ use waifud_model::{name::VmName, vm::Desired};
 
 /// Change a VM's configuration, as a JSON merge patch.
 ///
+/// With the media type `application/merge-patch+json`, `null` gives a setting its default again (RFC 7396). With
+/// `application/json`, settings that are `null` stay as they are, except where the schema says otherwise.
+///
 /// What a running guest cannot apply is listed as a pending change until its next start. With `dry_run`, the answer
 /// only shows what would change.
-#[utoipa::path(patch, path = "/api/v1/vms/{name}", tag = "vms", params(("name" = String, Path), DryRunQuery),
+#[utoipa::path(patch, path = "/api/v1/vms/{name}", tag = "vms", operation_id = "update_vm",
+    params(("name" = String, Path), DryRunQuery),
     request_body(content((VmUpdate = "application/json"), (VmUpdate = "application/merge-patch+json"))),
     responses((status = 200, body = VmUpdateAnswer),
         (status = "4XX", body = Problem, content_type = "application/problem+json")))]
@@ -42,10 +49,17 @@ pub(super) async fn update(
     Path(name): Path<VmName>,
     Query(query): Query<DryRunQuery>,
     expect: IfMatch,
-    KeyedJson { key, body }: KeyedJson<VmUpdate>,
+    KeyedPatch { key, mut body, removes_labels }: KeyedPatch<VmUpdate>,
 ) -> Result<Response, Failure> {
+    if removes_labels {
+        let (scope, name) = (caller.scope.clone(), name.clone());
+        // If there is no such VM, the operation reports it.
+        if let Ok((vm, _)) = look_up_newest(&app, move |view| view::find_vm(view, &scope, &name)).await? {
+            body.labels = without(&vm.spec.labels);
+        }
+    }
     if query.dry_run {
-        let preview: VmUpdatePreview = vm_change::preview_update(&app, &caller.scope, name, body, expect).await?;
+        let preview: VmUpdatePreview = vm_change::preview_update(&app, &caller, name, body, expect).await?;
         return Ok(tagged(preview.vm.generation, Json(preview).into_response()));
     }
     let done = vm_change::update(&app, &Author::new(caller, key), name, body, expect).await?;
@@ -56,7 +70,8 @@ pub(super) async fn update(
 ///
 /// The VM is shown in phase *deleting* until its node has deleted it. Its disks are kept for a while, so that the
 /// deletion can be undone.
-#[utoipa::path(delete, path = "/api/v1/vms/{name}", tag = "vms", params(("name" = String, Path), DeleteQuery),
+#[utoipa::path(delete, path = "/api/v1/vms/{name}", tag = "vms", operation_id = "delete_vm",
+    params(("name" = String, Path), DeleteQuery),
     responses((status = 202, body = Vm),
         (status = 200, body = Vm, description = "With `dry_run`: the VM could be deleted"),
         (status = "4XX", body = Problem, content_type = "application/problem+json")))]
@@ -69,7 +84,7 @@ pub(super) async fn delete(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     if query.dry_run {
-        let vm = vm_change::preview_delete(&app, &caller.scope, name, expect).await?;
+        let vm = vm_change::preview_delete(&app, &caller.scope, name, expect, query.now).await?;
         return Ok(tagged(vm.generation, Json(vm).into_response()));
     }
     let done = vm_change::delete(&app, &Author::new(caller, key), name, expect, query.now).await?;

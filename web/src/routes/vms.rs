@@ -1,6 +1,6 @@
 //! `/vms`: list, create and show VMs.
 
-use super::answer::{changed, located, part, tagged};
+use super::answer::{changed, located, part, shown, tagged};
 use crate::{
     app::App,
     caller::{Viewer, VmOperator},
@@ -30,7 +30,7 @@ use waifud_api::{
 use waifud_model::name::VmName;
 
 /// List the VMs of the cluster, by name. A token with a scope sees only the VMs in its scope.
-#[utoipa::path(get, path = "/api/v1/vms", tag = "vms", params(VmListQuery),
+#[utoipa::path(get, path = "/api/v1/vms", tag = "vms", operation_id = "list_vms", params(VmListQuery),
     responses((status = 200, body = Vec<Vm>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn list(
     Viewer(caller): Viewer,
@@ -44,16 +44,17 @@ pub(super) async fn list(
     };
     let page = PageQuery { limit: query.limit, after: query.after };
     if filter.is_empty() && page.is_all() && caller.scope.is_whole() {
-        let (json, tag) = list.json(&app.consensus, app.observed()).await?;
+        let (json, tag) = list.json(&app.consensus, app.observed(), view::DocumentAccess::of(&caller)).await?;
         let mut response = ([(header::CONTENT_TYPE, "application/json")], json).into_response();
         conditional::tag_whole(response.headers_mut(), &tag);
         return Ok(response);
     }
-    Ok(part(list.matching(&app.consensus, &app.observed(), &caller.scope, &filter, &page).await?))
+    Ok(part(list.matching(&app.consensus, &app.observed(), &caller, &filter, &page).await?))
 }
 
 /// Create a VM. With `dry_run`, the answer only shows where it would be placed.
-#[utoipa::path(post, path = "/api/v1/vms", tag = "vms", params(VmCreateQuery), request_body = VmCreate,
+#[utoipa::path(post, path = "/api/v1/vms", tag = "vms", operation_id = "create_vm",
+    params(VmCreateQuery), request_body = VmCreate,
     responses((status = 201, body = VmCreated), (status = 200, body = PlacementPreview),
         (status = "4XX", body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
@@ -64,7 +65,7 @@ pub(super) async fn create(
     KeyedJson { key, body }: KeyedJson<VmCreate>,
 ) -> Result<Response, Failure> {
     if query.dry_run {
-        return Ok(Json(vm_create::preview(&app, &caller.scope, body).await?).into_response());
+        return Ok(Json(vm_create::preview(&app, &caller, body).await?).into_response());
     }
     let done = vm_create::run(&app, &Author::new(caller, key), body).await?;
     let (path, generation) = (paths::vm(paths::VM, &done.value.vm.name), done.value.vm.generation);
@@ -72,7 +73,7 @@ pub(super) async fn create(
 }
 
 /// Show one VM, with the details that only its owner knows, such as the last error.
-#[utoipa::path(get, path = "/api/v1/vms/{name}", tag = "vms", params(("name" = String, Path)),
+#[utoipa::path(get, path = "/api/v1/vms/{name}", tag = "vms", operation_id = "show_vm", params(("name" = String, Path)),
     responses((status = 200, body = Vm), (status = 404, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn show(
     Viewer(caller): Viewer,
@@ -83,7 +84,8 @@ pub(super) async fn show(
     let scope = caller.scope.clone();
     let found = look_up(&app, move |view| view::find_vm(view, &scope, &name)).await?;
     let (vm, node) = found.map_err(Failure::Missing)?;
-    let mut shown = view::vm(&vm, node, &app.observed());
-    owner::complete(&app, &caller, &headers, &vm, &mut shown).await;
-    Ok(tagged(shown.generation, Json(shown).into_response()))
+    let mut vm_shown = view::vm(&vm, node, &app.observed());
+    view::hide_document_digests(&app.consensus, &caller, &mut vm_shown).await?;
+    owner::complete(&app, &caller, &headers, &vm, &mut vm_shown).await;
+    Ok(shown(vm_shown.generation, Json(vm_shown).into_response()))
 }

@@ -3,9 +3,9 @@
 use super::advice::advice;
 use crate::{digest::DigestCache, ports::Observed, problem::Failure, quorum_status};
 use sha2::{Digest as _, Sha256};
-use waifud_api::cluster::{CaFingerprint, ClusterStatus, Member};
+use waifud_api::cluster::{Advice, CaFingerprint, ClusterStatus, HttpsCas, Member};
 use waifud_consensus::{Handle, Status};
-use waifud_model::{ids::NodeId, node::Node, time::Timestamp};
+use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node, time::Timestamp};
 
 /// The cluster, as this node sees it.
 pub(crate) async fn status(
@@ -14,15 +14,19 @@ pub(crate) async fn status(
     observed: &Observed,
     now: Timestamp,
 ) -> Result<ClusterStatus, Failure> {
-    let (cluster, nodes, reserved) =
-        consensus.read(|view| Ok((view.cluster()?, view.nodes()?, view.reserved_by_node()?))).await?;
+    let (cluster, cas, nodes, reserved) = consensus
+        .read(|view| Ok((view.cluster()?, view.https_cas()?, view.nodes()?, view.reserved_by_node()?)))
+        .await?;
     let cluster = cluster.ok_or(Failure::NotInitialised)?;
     let status = consensus.status().borrow().clone();
     let quorum_status = quorum_status::of(&status, observed, now);
+    let https = fingerprints(&cas)?;
+    let mut advice = advice(&nodes, &reserved, &status, &quorum_status, observed, cluster.feature_level);
+    advice.extend(https.next.is_some().then(unused_https_ca));
     let name = |id: NodeId| nodes.iter().find(|node| node.id == id).map(|node| node.name.clone());
     Ok(ClusterStatus {
         id: cluster.id,
-        ca: CaFingerprint::of(Sha256::digest(&cluster.ca_cert).into()),
+        ca: https.current,
         cidr: cluster.cidr,
         answered_by: name(status.node).ok_or(Failure::NotInitialised)?,
         quorum: quorum_status.quorum,
@@ -32,8 +36,26 @@ pub(crate) async fn status(
         members: nodes.iter().map(|node| member(node, &status, observed)).collect(),
         feature_level: cluster.feature_level,
         state: digests.get(consensus).await?,
-        advice: advice(&nodes, &reserved, &status, &quorum_status, observed, cluster.feature_level),
+        advice,
     })
+}
+
+/// The CAs for HTTPS.
+pub(crate) async fn https_cas(consensus: &Handle) -> Result<HttpsCas, Failure> {
+    fingerprints(&consensus.read(|view| view.https_cas()).await?)
+}
+
+fn fingerprints(cas: &[CertificateAuthority]) -> Result<HttpsCas, Failure> {
+    let mut shown = cas.iter().map(|ca| CaFingerprint::of(Sha256::digest(&ca.certificate).into()));
+    Ok(HttpsCas { current: shown.next().ok_or(Failure::NotInitialised)?, next: shown.next() })
+}
+
+fn unused_https_ca() -> Advice {
+    Advice {
+        code: "unused_https_ca".to_owned(),
+        message: "there is a new CA for HTTPS, but the nodes still use the old one".to_owned(),
+        remedy: Some("waifuctl cluster ca retire, when all clients know the new one".to_owned()),
+    }
 }
 
 fn member(node: &Node, status: &Status, observed: &Observed) -> Member {

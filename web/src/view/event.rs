@@ -1,6 +1,7 @@
 //! Converts events for the API, with node names instead of ids, and converts selectors from names to the keys of
 //! stored events.
 
+use crate::caller::Caller;
 use std::collections::BTreeMap;
 use waifud_api::{
     event::{self as wire, EventsQuery, Since},
@@ -13,6 +14,7 @@ use waifud_model::{
     ids::NodeId,
     name::NodeName,
     scope::Scope,
+    token::Role,
 };
 
 /// The names of the nodes, by id.
@@ -30,8 +32,48 @@ impl Names {
     }
 }
 
+/// Which cloud-init documents the reader of an event may read. Events contain the digests of documents, with which
+/// guesses of a secret in a document could be tested. So other readers only get the sizes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DocumentAccess {
+    vms: bool,
+    cluster: bool,
+}
+
+impl DocumentAccess {
+    /// For callers who may read all documents.
+    pub(super) const ALL: Self = Self { vms: true, cluster: true };
+
+    /// What the routes of the documents allow to this caller.
+    pub(crate) fn of(caller: &Caller) -> Self {
+        let vms = caller.role >= Role::Operator;
+        Self { vms, cluster: vms && caller.scope.is_whole() }
+    }
+
+    /// Whether the reader may read the documents of VMs.
+    pub(super) const fn of_vms(self) -> bool {
+        self.vms
+    }
+
+    fn covers(self, field: &str) -> bool {
+        match field {
+            "user_data" | "network_config" => self.vms,
+            "default_user_data" | "vendor_data" => self.cluster,
+            _ => true,
+        }
+    }
+}
+
+/// Removes the digest from a text such as `blake3:0123456789ab 30 bytes`.
+fn size_only(text: String) -> String {
+    match text.strip_prefix("blake3:").and_then(|rest| rest.split_once(' ')) {
+        Some((_, size)) => size.to_owned(),
+        None => text,
+    }
+}
+
 /// The event as the API shows it.
-pub(crate) fn wire(event: Event, names: &Names) -> wire::Event {
+pub(crate) fn wire(event: Event, names: &Names, access: DocumentAccess) -> wire::Event {
     wire::Event {
         id: event.position().into(),
         at: event.at.into(),
@@ -39,7 +81,7 @@ pub(crate) fn wire(event: Event, names: &Names) -> wire::Event {
         command: event.command,
         subject: event.subject.into(),
         kind: event.kind,
-        changes: changes(event.changes, names),
+        changes: changes(event.changes, names, access),
     }
 }
 
@@ -53,8 +95,8 @@ pub(super) fn actor(actor: Actor, names: &Names) -> wire::Actor {
 }
 
 /// What changed, as the API shows it.
-pub(super) fn changes(changes: Vec<Change>, names: &Names) -> Vec<wire::Change> {
-    changes.into_iter().map(|change| named(change, names)).collect()
+pub(super) fn changes(changes: Vec<Change>, names: &Names, access: DocumentAccess) -> Vec<wire::Change> {
+    changes.into_iter().map(|change| shown(change, names, access)).collect()
 }
 
 /// The query for the events that a request wants, limited to the caller's scope. Without `since` the list ends with
@@ -127,9 +169,12 @@ fn node_ids(view: &View<'_>, name: &str) -> Result<Vec<NodeId>, ReadError> {
     Ok(ids)
 }
 
-/// Replaces node ids with names in the fields that hold a node.
-fn named(change: Change, names: &Names) -> wire::Change {
+/// Replaces node ids with names in the fields that hold a node, and leaves out what the reader may not know.
+fn shown(change: Change, names: &Names, access: DocumentAccess) -> wire::Change {
     let Change { field, old, new } = change;
+    if !access.covers(&field) {
+        return wire::Change { field, old: old.map(size_only), new: new.map(size_only) };
+    }
     if !matches!(field.as_str(), "node" | "origin") {
         return wire::Change { field, old, new };
     }

@@ -2,11 +2,19 @@
 
 use super::list::VmList;
 use crate::{app::App, metrics::Gauges, problem::Failure, quorum_status, view};
+use std::collections::BTreeMap;
 use waifud_consensus::Role;
-use waifud_model::observed::VmState;
+use waifud_model::{
+    observed::VmState,
+    scope::Scope,
+    vm::{Desired, Phase, Vm},
+};
 
 /// Counts VMs and nodes by state.
-pub(crate) async fn gauges(app: &App, list: &VmList) -> Result<Gauges, Failure> {
+///
+/// All nodes know all VMs, but each reports only its own by name, so that sums over the nodes are right. VMs outside
+/// the scope are counted and not named.
+pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Gauges, Failure> {
     let observed = app.observed();
     let records = list.records(&app.consensus).await?;
     let nodes = app.consensus.read(|view| view.nodes()).await?;
@@ -23,16 +31,33 @@ pub(crate) async fn gauges(app: &App, list: &VmList) -> Result<Gauges, Failure> 
         term: status.term,
         leads: status.role == Role::Leader,
         quorum: quorum_status.quorum,
+        voters: BTreeMap::from([
+            ("alive", quorum_status.alive.into()),
+            ("silent", (quorum_status.voters - quorum_status.alive).into()),
+        ]),
+        host: app.doctor.readings(),
         ..Gauges::default()
     };
     for vm in records.vms() {
         let seen = view::vm_status(vm, observed.seen(vm.node));
         let state = if seen.silent.is_some() { VmState::Unknown } else { seen.state };
         *gauges.vms.entry(state.to_string()).or_default() += 1;
+        if vm.node == app.node {
+            *gauges.own_vms.entry(state.to_string()).or_default() += 1;
+            if is_down(vm, state) && scope.has(&vm.spec.labels) {
+                gauges.down.push(vm.name.to_string());
+            }
+        }
     }
     for node in &nodes {
         let heard = node.id == app.node || observed.alive(node.id).is_some();
         *gauges.nodes.entry(if heard { "alive" } else { "silent" }).or_default() += 1;
     }
     Ok(gauges)
+}
+
+/// True if the VM should run or be paused, and is neither. Nothing is claimed about a VM whose state is unknown.
+fn is_down(vm: &Vm, state: VmState) -> bool {
+    let wanted = vm.phase == Phase::Live && vm.desired != Desired::Stopped;
+    wanted && state != VmState::of(vm.desired) && state != VmState::Unknown
 }

@@ -3,7 +3,8 @@
 //! Several objects can have had the same name. Most are distinguished by id. Templates and peers have no id besides
 //! their name, so for them a `created` event begins a new object.
 
-use super::event::{self, Names};
+use super::event::{self, DocumentAccess, Names};
+use crate::caller::Caller;
 use std::collections::BTreeSet;
 use waifud_api::{
     history::{AuditEntry, AuditQuery, Effect, History, ObjectHistory},
@@ -21,7 +22,7 @@ use waifud_model::{
 /// or if the scope excludes all of them.
 pub(crate) fn history(
     view: &View<'_>,
-    scope: &Scope,
+    caller: &Caller,
     object: &ObjectName,
     before: Option<waifud_api::event::Since>,
     limit: u32,
@@ -31,7 +32,7 @@ pub(crate) fn history(
     known.extend(living.as_ref().map(SubjectKey::from));
     let mut keys = Vec::new();
     for key in known {
-        if view.sees(scope, &key)? {
+        if view.sees(&caller.scope, &key)? {
             keys.push(key);
         }
     }
@@ -54,7 +55,9 @@ pub(crate) fn history(
     if let Some(subject) = living.filter(|_| by_object.is_empty() && query.before.is_none()) {
         by_object.push((subject, Vec::new()));
     }
-    let objects = by_object.into_iter().map(|(subject, events)| object_history(subject, events, &names)).collect();
+    let access = DocumentAccess::of(caller);
+    let objects = by_object.into_iter().map(|(subject, events)| object_history(subject, events, &names, access));
+    let objects = objects.collect();
     Ok(Some(History { objects, more }))
 }
 
@@ -106,10 +109,10 @@ fn by_object(events: Vec<Event>) -> Vec<(Subject, Vec<Event>)> {
     by_object
 }
 
-fn object_history(subject: Subject, events: Vec<Event>, names: &Names) -> ObjectHistory {
+fn object_history(subject: Subject, events: Vec<Event>, names: &Names, access: DocumentAccess) -> ObjectHistory {
     let at = |kind| events.iter().find(|event| event.kind == kind).map(|event| event.at.into());
     let (created_at, deleted_at) = (at(EventKind::Created), at(EventKind::Deleted));
-    let events = events.into_iter().map(|event| event::wire(event, names)).collect();
+    let events = events.into_iter().map(|event| event::wire(event, names, access)).collect();
     ObjectHistory { subject: subject.into(), created_at, deleted_at, events }
 }
 
@@ -140,7 +143,8 @@ fn entry(events: Vec<Event>, names: &Names) -> Option<AuditEntry> {
     let effects = events.into_iter().map(|event| Effect {
         subject: event.subject.into(),
         kind: event.kind,
-        changes: event::changes(event.changes, names),
+        // Only admins may read the audit log, and they may read all documents.
+        changes: event::changes(event.changes, names, DocumentAccess::ALL),
     });
     let effects = effects.collect();
     Some(AuditEntry { index, at, actor, role: authority.role, token: authority.token, command, effects })

@@ -7,11 +7,15 @@
 //! ```
 //!
 //! The answer is the same as if the replica and the observations were read for each request. The cached data is never
-//! older than the index stored with it. Nothing that depends on the caller or the time may be cached here. After the
-//! first request the cache takes about 2 KiB of memory for each VM.
+//! older than the index stored with it. Nothing that depends on the time may be cached here, and of the caller only
+//! whether it may read documents. After the first request the cache takes about 2 KiB of memory for each VM.
 
-use super::vm::{merge_brief, node_names};
-use crate::{conditional::Whole, ports::Observed, problem::Failure};
+use super::{
+    document_digests::DigestKey,
+    event::DocumentAccess,
+    vm::{merge_brief, node_names},
+};
+use crate::{caller::Caller, conditional::Whole, ports::Observed, problem::Failure};
 use bytes::Bytes;
 use serde::Serializer as _;
 use std::{collections::BTreeMap, sync::Arc};
@@ -28,7 +32,6 @@ use waifud_consensus::{
 use waifud_model::{
     ids::NodeId,
     name::{NodeName, VmName},
-    scope::Scope,
     vm::Vm,
 };
 
@@ -37,6 +40,7 @@ use waifud_model::{
 pub(crate) struct Records {
     vms: Vec<VmBrief>,
     nodes: BTreeMap<NodeId, NodeName>,
+    key: DigestKey,
 }
 
 impl Records {
@@ -46,11 +50,17 @@ impl Records {
     }
 
     fn read(view: &View<'_>) -> Result<Self, ReadError> {
-        Ok(Self { vms: view.vms_brief()?, nodes: node_names(view)? })
+        Ok(Self { vms: view.vms_brief()?, nodes: node_names(view)?, key: DigestKey::read(view)? })
     }
 
-    fn shown<'a>(&'a self, observed: &'a Observed) -> impl Iterator<Item = wire::Vm> {
-        self.vms.iter().filter_map(|vm| Some(merge_brief(vm, self.nodes.get(&vm.vm.node)?.clone(), observed)))
+    fn shown<'a>(&'a self, observed: &'a Observed, access: DocumentAccess) -> impl Iterator<Item = wire::Vm> {
+        self.vms.iter().filter_map(move |vm| {
+            let mut shown = merge_brief(vm, self.nodes.get(&vm.vm.node)?.clone(), observed);
+            if !access.of_vms() {
+                self.key.hide(&mut shown);
+            }
+            Some(shown)
+        })
     }
 }
 
@@ -62,7 +72,8 @@ pub(crate) struct VmList(Mutex<Option<Kept>>);
 struct Kept {
     index: u64,
     records: Arc<Records>,
-    json: Option<(Arc<Observed>, Bytes, Whole)>,
+    /// For callers who may not read the documents of VMs, and for those who may.
+    json: [Option<(Arc<Observed>, Bytes, Whole)>; 2],
 }
 
 impl VmList {
@@ -74,35 +85,42 @@ impl VmList {
 
     /// All VMs as JSON, with its `ETag`. The tag is cached too: hashing ten thousand VMs takes longer than the rest of
     /// a cached answer.
-    pub(crate) async fn json(&self, consensus: &Handle, observed: Arc<Observed>) -> Result<(Bytes, Whole), Failure> {
+    pub(crate) async fn json(
+        &self,
+        consensus: &Handle,
+        observed: Arc<Observed>,
+        access: DocumentAccess,
+    ) -> Result<(Bytes, Whole), Failure> {
         // The lock is held while reading and writing, because concurrent requests want the same result.
         let mut kept = self.0.lock().await;
-        let kept = current(&mut kept, consensus).await?;
-        if let Some((of, json, tag)) = &kept.json
+        let Kept { records, json: [hidden, open], .. } = current(&mut kept, consensus).await?;
+        let written = if access.of_vms() { open } else { hidden };
+        if let Some((of, json, tag)) = &*written
             && Arc::ptr_eq(of, &observed)
         {
             return Ok((json.clone(), tag.clone()));
         }
         let mut json = Vec::new();
-        let written = serde_json::Serializer::new(&mut json).collect_seq(kept.records.shown(&observed));
-        written.map_err(|_| Failure::Internal("a list cannot be written"))?;
+        let list = serde_json::Serializer::new(&mut json).collect_seq(records.shown(&observed, access));
+        list.map_err(|_| Failure::Internal("a list cannot be written"))?;
         let tag = Whole::of(&json);
         let json = Bytes::from(json);
-        kept.json = Some((observed, json.clone(), tag.clone()));
+        *written = Some((observed, json.clone(), tag.clone()));
         Ok((json, tag))
     }
 
-    /// One page of the VMs in a scope that match a filter, ordered by name.
+    /// One page of the VMs that the caller sees and that match a filter, ordered by name.
     pub(crate) async fn matching(
         &self,
         consensus: &Handle,
         observed: &Observed,
-        scope: &Scope,
+        caller: &Caller,
         filter: &Filter,
         page: &PageQuery<VmName>,
     ) -> Result<Page<wire::Vm>, Failure> {
         let records = self.records(consensus).await?;
-        Ok(Page::of(records.shown(observed).filter(|vm| scope.has(&vm.labels) && filter.matches(vm)), page))
+        let shown = records.shown(observed, DocumentAccess::of(caller));
+        Ok(Page::of(shown.filter(|vm| caller.scope.has(&vm.labels) && filter.matches(vm)), page))
     }
 }
 
@@ -115,7 +133,7 @@ async fn current<'a>(kept: &'a mut Option<Kept>, consensus: &Handle) -> Result<&
         Some(kept) => kept,
         None => {
             let records = consensus.read(Records::read).await?;
-            Kept { index, records: Arc::new(records), json: None }
+            Kept { index, records: Arc::new(records), json: [None, None] }
         }
     };
     Ok(kept.insert(now))

@@ -12,7 +12,11 @@ use waifud_consensus::{
     Handle, Status,
     state::{ReadError, View},
 };
-use waifud_model::{name::NodeName, node::Node, placement::Reserved};
+use waifud_model::{
+    name::NodeName,
+    node::{Node, Platform},
+    placement::Reserved,
+};
 
 /// All nodes, by name.
 pub(crate) async fn list(consensus: &Handle, observed: &Observed) -> Result<Vec<wire::Node>, Failure> {
@@ -60,6 +64,7 @@ pub(crate) fn find(view: &View<'_>, name: &NodeName) -> Result<Result<Node, Miss
 fn show(node: &Node, reserved: &Reserved, status: &Status, observed: &Observed, level: u32) -> wire::Node {
     let seen = observed.seen(node.id);
     let capacity = &node.capacity;
+    let Platform { cpu_model, machine } = node.platform.clone().unwrap_or_default();
     wire::Node {
         name: node.name.clone(),
         id: node.id,
@@ -80,6 +85,8 @@ fn show(node: &Node, reserved: &Reserved, status: &Status, observed: &Observed, 
         subnet: node.subnet,
         kvm: capacity.kvm,
         arch: capacity.arch,
+        cpu_model,
+        machine,
         bridges: capacity.bridges.clone(),
         labels: node.labels.clone(),
         version: seen.and_then(|seen| seen.version.clone()),

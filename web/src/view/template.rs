@@ -4,6 +4,7 @@ use crate::{
     conditional::Revision,
     ports::Observed,
     problem::{Failure, Missing},
+    public_url::public_url,
 };
 use std::collections::BTreeMap;
 use waifud_api::template::{self as wire, TemplateSelector, VersionPrefix};
@@ -52,11 +53,12 @@ impl Context {
             format: version.format,
             url: match &version.source {
                 Source::Upload => None,
-                Source::Url(url) => Some(url.clone()),
+                Source::Url(url) => Some(public_url(url)),
             },
             nodes,
             vms,
             added_at: version.added_at.into(),
+            warnings: Vec::new(),
         }
     }
 }

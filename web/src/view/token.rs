@@ -29,6 +29,8 @@ pub(crate) fn join_token(token: &JoinToken) -> wire::JoinToken {
 
 /// The public fields of an API token.
 pub(crate) fn api_token(token: &ApiToken) -> wire::ApiToken {
+    let limits = token.limits.as_ref();
+    let quota = limits.map(|limits| limits.quota).unwrap_or_default();
     wire::ApiToken {
         id: token.id,
         description: token.description.clone(),
@@ -36,5 +38,10 @@ pub(crate) fn api_token(token: &ApiToken) -> wire::ApiToken {
         expires_at: token.expires_at.map(Into::into),
         created_at: token.created_at.into(),
         scope: token.scope.labels().clone(),
+        bridges: limits.map(|limits| limits.bridges.iter().cloned().collect()),
+        max_vms: quota.vms,
+        max_cpus: quota.cpus,
+        max_memory: quota.memory,
+        max_disk: quota.disk,
     }
 }

@@ -63,7 +63,7 @@ pub(crate) fn merge(vm: &Vm, node: NodeName, observed: &Observed) -> WireVm {
 
 /// The same as [`merge`], from the reduced record that lists read.
 pub(super) fn merge_brief(brief: &VmBrief, node: NodeName, observed: &Observed) -> WireVm {
-    let info = |DocumentBrief { digest, size }| UserDataInfo { digest, size };
+    let info = |DocumentBrief { digest, size }| UserDataInfo { digest, size, keyed: false };
     let documents = [brief.user_data, brief.network_config].map(|document| document.map(info));
     merge_with(&brief.vm, documents, node, observed)
 }
@@ -137,6 +137,7 @@ pub(crate) fn status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         doing: None,
         held: None,
         restarts: 0,
+        agent: None,
         cpu_percent: usage.cpu,
         memory_used: usage.memory,
         met: report.map(|report| report.sightings.iter().collect()).unwrap_or_default(),

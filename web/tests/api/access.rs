@@ -50,7 +50,7 @@ async fn roles_limit_every_operation() {
         let secrets = path.ends_with("tokens") || path.ends_with("audit");
         let documents = path.ends_with("cloud-init");
         // Viewers may not see a guest's output, and a console gives access to the guest.
-        let consoles = ["/console", "/vnc", "/logs"].iter().any(|end| path.ends_with(end));
+        let consoles = ["/console", "/vnc", "/logs", "/file"].iter().any(|end| path.ends_with(end));
         let viewer = node.call_as(Role::Viewer, json(method.clone(), &path, "{}")).await.status;
         assert_eq!(
             viewer == StatusCode::FORBIDDEN,

@@ -1,10 +1,10 @@
 //! Cloud-init documents of VMs and of the cluster: validation, conditional replacement, and secrecy.
 
-use crate::fixture::{Answer, Cluster, Log, Node, get, json};
+use crate::fixture::{Answer, Cluster, DEADLINE, Log, Node, get, json};
 use expect_test::expect;
 use http::{Method, Request};
 use serde_json::json as value;
-use waifud_model::token::Role;
+use waifud_model::{digest::Blake3, token::Role};
 
 const PATH: &str = "/api/v1/vms/web-1/cloud-init";
 const DEFAULTS: &str = "/api/v1/cluster/cloud-init";
@@ -40,7 +40,7 @@ async fn document_errors_name_the_line_but_never_quote_it() {
         value!({ "user_data": SECRET.repeat(10_000) }),
         value!({ "network_config": format!("version: 3\n# {SECRET}\n") }),
         value!({ "network_config": format!("ethernets: {{{SECRET}: [}}\n") }),
-        value!({ "network_config": "version: 2\n", "datasource": "ec2" }),
+        value!({ "network_config": "version: 2\nethernets: {nic: {dhcp4: true}}\n", "datasource": "ec2" }),
         value!({ "datasource": "azure" }),
     ] {
         let answer = web_1(node, documents.clone()).await;
@@ -66,7 +66,7 @@ async fn document_errors_name_the_line_but_never_quote_it() {
         → mend the document and send it again; with --dry-run (dry_run) it is only checked
         422 invalid: network_config: the datasource ec2 has no place for one; no_cloud has
         → mend the document and send it again; with --dry-run (dry_run) it is only checked
-        422 invalid: datasource: unknown variant `azure`, expected one of `no_cloud`, `ec2`, `open_stack`
+        422 invalid: datasource: "azure" is not possible; choose no_cloud, ec2, open_stack
         → -
     "#]].assert_eq(&problems);
     assert_eq!(node.get("/api/v1/vms").await.json(), value!([]), "no VM was created");
@@ -140,7 +140,7 @@ async fn stale_etag_prevents_replacing_documents() {
     "##]]
     .assert_eq(&shown.shown());
 
-    let next = value!({ "user_data": "#cloud-config\npackages: [vim]\n", "network_config": "version: 2\n" });
+    let next = value!({ "user_data": "#cloud-config\npackages: [vim]\n", "network_config": "version: 2\nethernets: {nic: {dhcp4: true}}\n" });
     let checked = node.call(put(&format!("{PATH}?dry_run=true&rerun=true"), Some("\"1\""), &next)).await;
     assert_eq!(checked.header("etag"), "\"1\"");
     let kept = node.call(put(PATH, Some("\"1\""), &next)).await;
@@ -172,7 +172,7 @@ async fn stale_etag_prevents_replacing_documents() {
     assert_eq!(
         node.get(PATH).await.json(),
         value!({
-            "user_data": next["user_data"], "network_config": "version: 2\n", "ssh_keys": [],
+            "user_data": next["user_data"], "network_config": "version: 2\nethernets: {nic: {dhcp4: true}}\n", "ssh_keys": [],
             "datasource": "no_cloud", "imds": "any"
         }),
         "fields that are not sent are cleared"
@@ -201,13 +201,13 @@ async fn stale_etag_prevents_replacing_documents() {
         → waifuctl list
         404 no_such_vm: no VM "wbe-1"; did you mean "web-1" on n1?
         → waifuctl list
-        422 invalid: user-data: unknown field `user-data`, expected one of `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`
+        422 invalid: user-data: there is no such field; did you mean user_data?
         → -
         400 invalid: ssh_keys: each is one line of at most 8192 bytes
         → -
         422 invalid: user_data: line 1: cloud-init would ignore it, because it does not begin with a line that says what it is; make the first line #cloud-config for YAML, or #!/bin/sh for a script
         → mend the document and send it again; with --dry-run (dry_run) it is only checked
-        422 invalid: the body is not what is wanted here: invalid type: string, expected struct CloudInit
+        422 invalid: the body is not valid: it must be an object, not this text
         → -
     "#]].assert_eq(&problems);
 }
@@ -306,4 +306,39 @@ async fn cloud_init_secrets_never_leak() {
     let (lines, found) = log.lines();
     assert!(lines > all.len(), "every request is in the log at least once");
     assert_eq!(found, [] as [&str; 0]);
+}
+
+#[tokio::test]
+async fn viewers_cannot_test_guesses_of_a_document() {
+    let cluster = Cluster::start(2).await;
+    let node = &cluster.nodes[0];
+    let document = format!("#cloud-config\npassword: {SECRET}\n");
+    for name in ["web-1", "web-2"] {
+        let body = value!({ "name": name, "template": "tiny", "user_data": document });
+        assert_eq!(node.post("/api/v1/vms", &body.to_string()).await.status.as_u16(), 201);
+    }
+    let applied = node.consensus.applied().borrow().index;
+    assert!(cluster.nodes[1].consensus.wait_applied(applied, DEADLINE).await);
+    let shown = async |node: &Node, role: Role, path: &str| {
+        let answer = node.call_as(role, get(path)).await.json();
+        let vm = if answer.is_array() { answer[0].clone() } else { answer };
+        assert_eq!(vm["user_data"]["size"], document.len(), "{path}");
+        vm["user_data"]["digest"].as_str().unwrap().to_owned()
+    };
+    let web_1 = "/api/v1/vms/web-1";
+    let digest = Blake3::of(document.as_bytes()).to_string();
+    let hidden = shown(node, Role::Viewer, web_1).await;
+    assert!(hidden != digest && hidden.parse::<Blake3>().is_ok(), "{hidden}");
+    assert_ne!(hidden, shown(node, Role::Viewer, "/api/v1/vms/web-2").await, "equal documents cannot be found");
+    // The cached list of one role is never the answer to the other.
+    for node in &cluster.nodes {
+        for path in [web_1, "/api/v1/vms", "/api/v1/vms?filter=web-1", "/api/v1/vms"] {
+            assert_eq!(shown(node, Role::Operator, path).await, digest, "{path}");
+            assert_eq!(shown(node, Role::Viewer, path).await, hidden, "{path}");
+        }
+    }
+    let other = document.replace(SECRET, "hunter3");
+    assert_eq!(node.call(put(PATH, None, &value!({ "user_data": other }))).await.status.as_u16(), 200);
+    let changed = node.call_as(Role::Viewer, get(web_1)).await.json();
+    assert_ne!(changed["user_data"]["digest"], hidden.as_str());
 }

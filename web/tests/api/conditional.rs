@@ -1,13 +1,18 @@
 //! Conditional requests: `If-None-Match` on reads and `If-Match` on changes. The paths come from the API's OpenAPI
 //! document, so new operations are tested too.
 
-use crate::fixture::{Answer, Cluster, Node, delete, get, json};
+use crate::fixture::{Answer, Cluster, NOW, Node, delete, get, json};
 use axum::body::Body;
 use expect_test::expect;
 use http::{HeaderValue, Method, Request, StatusCode};
 use serde_json::Value;
 use std::sync::Arc;
-use waifud_model::mesh::MeshKey;
+use waifud_api::vm::Vm;
+use waifud_model::{
+    ids::Generation,
+    mesh::MeshKey,
+    observed::{VmObservation, VmState},
+};
 
 /// How often to try a path again whose answer changed between two requests.
 const ATTEMPTS: usize = 5;
@@ -151,7 +156,7 @@ async fn etag_is_valid_for_one_change() {
     node.observe(|observed| {
         observed.nodes.values_mut().for_each(|node| Arc::make_mut(node).version = Some("9.9.9".to_owned()));
     });
-    assert_eq!(node.get("/api/v1/nodes/n1").await.header("etag"), seen, "observations do not change the ETag");
+    assert_ne!(node.get("/api/v1/nodes/n1").await.header("etag"), seen, "a client that polls sees the observation");
     let label = |rack: &str| json(Method::PATCH, "/api/v1/nodes/n1", &format!(r#"{{"labels":{{"rack":"{rack}"}}}}"#));
     let mut first = label("a");
     first.headers_mut().insert("idempotency-key", HeaderValue::from_static("once"));
@@ -159,7 +164,7 @@ async fn etag_is_valid_for_one_change() {
     assert_eq!(changed.status, StatusCode::OK);
     let refused = with(node, label("b"), "if-match", &seen).await;
     expect![[r#"
-        412 stale: it was changed in between: its ETag is "r3e0663a4806b89d1", and the request was made for "r511402aba5d6e3d0"
+        412 stale: it was changed in between: it is at revision r3e0663a4806b89d1, and the request was made for r511402aba5d6e3d0
         → read it again, and make the change to what is there now
     "#]].assert_eq(&refused.summary());
     // A client that missed the answer repeats the request with the same key and gets the original result.
@@ -177,4 +182,46 @@ async fn etag_is_valid_for_one_change() {
     let peer = node.get("/api/v1/net/peers/laptop").await.header("etag").to_owned();
     let gone = with(node, delete("/api/v1/net/peers/laptop"), "if-match", &peer).await;
     assert_eq!(gone.status, StatusCode::NO_CONTENT);
+}
+
+#[tokio::test]
+async fn polling_a_vm_sees_it_start_and_its_etag_stays_valid_for_a_change() {
+    let cluster = with_objects().await;
+    let node = &cluster.nodes[0];
+    let pending = node.get("/api/v1/vms/web-1").await;
+    let seen = pending.header("etag").to_owned();
+    assert_eq!(with(node, get("/api/v1/vms/web-1"), "if-none-match", &seen).await.status, StatusCode::NOT_MODIFIED);
+    let vm: Vm = serde_json::from_value(pending.json()).unwrap();
+    node.observe_vm(1, vm.id, VmObservation::new(VmState::Running, Generation(1), NOW));
+    let polled = with(node, get("/api/v1/vms/web-1"), "if-none-match", &seen).await;
+    assert_eq!((polled.status, &polled.json()["status"]["state"]), (StatusCode::OK, &"running".into()));
+
+    let describe = |text: &str| json(Method::PATCH, "/api/v1/vms/web-1", &format!(r#"{{"description":"{text}"}}"#));
+    assert_eq!(with(node, describe("a"), "if-match", &seen).await.status, StatusCode::OK, "nobody changed the VM");
+    assert_eq!(with(node, describe("b"), "if-match", &seen).await.status, StatusCode::PRECONDITION_FAILED);
+    let head = Request::head("/api/v1/vms/web-1").body(Body::empty()).unwrap();
+    let now = node.get("/api/v1/vms/web-1").await.header("etag").to_owned();
+    assert_eq!(with(node, head, "if-none-match", &now).await.status, StatusCode::NOT_MODIFIED);
+}
+
+#[tokio::test]
+async fn if_match_accepts_lists_and_weak_tags() {
+    let cluster = with_objects().await;
+    let node = &cluster.nodes[0];
+    let change = || json(Method::PATCH, "/api/v1/vms/web-1?dry_run=true", "{}");
+    for tags in ["\"9\", W/\"1-5f\", \"0\"", "W/\"1\"", "\"odd\",\"1\""] {
+        let answer = with(node, change(), "if-match", tags).await;
+        assert_eq!(answer.status, StatusCode::OK, "{tags}: {}", answer.text());
+    }
+    let refused = with(node, change(), "if-match", "\"odd\"").await;
+    expect![[r#"
+        412 stale: VM web-1 was changed in between: it is at generation 1, and the request was made for another object
+        → look at it again (waifuctl show web-1), then send the change with its new ETag
+    "#]]
+    .assert_eq(&refused.summary());
+    let revision = node.get("/api/v1/nodes/n1").await.header("etag").trim_matches('"').to_owned();
+    let cordon = || json(Method::POST, "/api/v1/nodes/n1/cordon", "");
+    let listed = format!("\"other\", W/\"{revision}\"");
+    assert_eq!(with(node, cordon(), "if-match", &listed).await.status, StatusCode::OK);
+    assert_eq!(with(node, cordon(), "if-match", &listed).await.status, StatusCode::PRECONDITION_FAILED);
 }

@@ -245,3 +245,31 @@ async fn event_lists_page_backwards_and_can_be_filtered() {
         assert_eq!(node.get(&format!("/api/v1/events?{bad}")).await.status.as_u16(), 400, "{bad}");
     }
 }
+
+#[tokio::test]
+async fn idle_stream_sends_heartbeats() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let stream = node.router.clone().oneshot(stream_request("/api/v1/events")).await.unwrap();
+    let text = read_stream(stream, |text| text.contains("event: heartbeat") && text.ends_with("\n\n")).await;
+    assert!(text.contains(r#"data: {"at":"2025-10-09T08:53:20.000Z"}"#), "{text}");
+    assert!(text.contains("keep-alive"), "released clients get their comment: {text}");
+}
+
+#[tokio::test]
+async fn viewers_get_no_digests_of_documents() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let stream = node.router.clone().oneshot(stream_request("/api/v1/events")).await.unwrap();
+    let body = r##"{"name":"web-1","template":"tiny","user_data":"#cloud-config\npassword: hunter2\n"}"##;
+    assert_eq!(node.post("/api/v1/vms", body).await.status.as_u16(), 201);
+    for path in ["/api/v1/events?subject=vm", "/api/v1/history/vm/web-1"] {
+        for (role, sees) in [(Role::Viewer, false), (Role::Operator, true)] {
+            let answer = node.call_as(role, get(path)).await;
+            assert!(answer.text().contains("32 bytes"), "{role} {path}: {}", answer.text());
+            assert_eq!(answer.text().contains("blake3:"), sees, "{role} {path}: {}", answer.text());
+        }
+    }
+    let text = read_stream(stream, |text| text.contains("32 bytes")).await;
+    assert!(!text.contains("blake3:"), "{text}");
+}

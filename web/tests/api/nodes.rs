@@ -56,7 +56,7 @@ async fn cordoned_node_takes_no_vms_and_last_node_stays() {
     .collect();
     expect![[r#"
         409 no_node_fits: node n1 cannot take the VM: it is cordoned
-        → waifuctl node uncordon n1, or make room: waifuctl node list shows what is promised
+        → waifuctl node uncordon n1, or make room: waifuctl node list shows what is allocated
         409 last_node: this is the last node, and it holds the whole state
         → to give up the cluster, stop waifud and remove its data directory
         404 no_such_node: no node "n2"; did you mean "n1"?

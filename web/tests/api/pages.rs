@@ -75,19 +75,19 @@ async fn invalid_page_parameters_are_rejected() {
         problems.push_str(&node.get(&format!("/api/v1/{query}")).await.summary());
     }
     expect_test::expect![[r#"
-        400 invalid: the query does not read: limit: "0" is not a number from 1 to 1000; leave it out for the whole list
+        400 invalid: the query is not valid: limit: "0" is not a number from 1 to 1000; leave it out for the whole list
         → -
-        400 invalid: the query does not read: limit: "1001" is not a number from 1 to 1000; leave it out for the whole list
+        400 invalid: the query is not valid: limit: "1001" is not a number from 1 to 1000; leave it out for the whole list
         → -
-        400 invalid: the query does not read: limit: "ten" is not a number from 1 to 1000; leave it out for the whole list
+        400 invalid: the query is not valid: limit: "ten" is not a number from 1 to 1000; leave it out for the whole list
         → -
-        400 invalid: the query does not read: after: "Web_1" is not a VM name: only lower-case letters, digits and '-' are allowed
+        400 invalid: the query is not valid: after: "Web_1" is not a VM name: only lower-case letters, digits and '-' are allowed
         → -
-        400 invalid: the query does not read: after: a peer name must not be empty
+        400 invalid: the query is not valid: after: a peer name must not be empty
         → -
-        400 invalid: the query does not read: after: "x" is not a token id (16 hex digits)
+        400 invalid: the query is not valid: after: "x" is not a token id (16 hex digits)
         → -
-        400 invalid: the query does not read: before: unknown field `before`, expected `limit` or `after`
+        400 invalid: the query is not valid: before: there is no such field; possible are limit, after
         → -
     "#]].assert_eq(&problems);
 }

@@ -48,21 +48,21 @@ async fn malformed_requests_return_problem_documents() {
         → -
         400 invalid: the body is not JSON: EOF while parsing an object at line 1 column 1
         → -
-        422 invalid: template: missing field `template`
+        422 invalid: template: it is required
         → -
-        422 invalid: memroy: unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `prot
+        422 invalid: memroy: there is no such field; did you mean memory?
         → -
-        422 invalid: cpus: invalid type: string "many", expected u32
+        422 invalid: cpus: it must be a whole number from 0 to 4294967295, not this text
         → -
         422 invalid: name: "../x" is not a VM name: only lower-case letters, digits and '-' are allowed
         → -
-        400 invalid: the query does not read: filter: "colour" cannot be filtered by; there are node, status, template and label.<key>
+        400 invalid: the query is not valid: filter: "colour" cannot be filtered by; there are node, status, template and label.<key>
         → -
-        400 invalid: the query does not read: colour: unknown field `colour`, expected one of `filter`, `limit`, `after`
+        400 invalid: the query is not valid: colour: there is no such field; possible are filter, limit, after
         → -
-        400 invalid: the header Idempotency-Key does not read: it must be 1 to 128 printable ASCII characters; a fresh UUID for each request is best
+        400 invalid: the header Idempotency-Key is not valid: it must be 1 to 128 printable ASCII characters; a fresh UUID for each request is best
         → -
-        400 invalid: the header Waifu-Index does not read: it must be a number
+        400 invalid: the header Waifu-Index is not valid: it must be a number
         → -
         400 invalid: uses: 1 to 1000
         → -
@@ -112,4 +112,28 @@ async fn panic_fails_only_its_own_request() {
     "#]]
     .assert_eq(&node.get("/api/v1/vms/web-1").await.summary());
     assert_eq!(node.get("/api/v1/vms").await.status.as_u16(), 200);
+}
+
+#[tokio::test]
+async fn all_wrong_fields_and_parameters_are_named() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let wrong = |answer: &Answer| -> Vec<String> {
+        answer.problem().errors.iter().map(|error| format!("{}: {}", error.field, error.message)).collect()
+    };
+    let body = r#"{"cpus":"two","memory":"12X","start":1,"colour":"red"}"#;
+    let answer = node.post("/api/v1/vms", body).await;
+    assert_eq!(answer.status.as_u16(), 422);
+    expect![[r#"
+        cpus: it must be a whole number from 0 to 4294967295, not this text
+        memory: "12X" is not a size; write a number with K, M, G or T, for example 512M or 10G
+        start: it must be true or false, not a number
+        template: it is required"#]]
+    .assert_eq(&wrong(&answer).into_iter().filter(|error| !error.starts_with("colour")).collect::<Vec<_>>().join("\n"));
+    assert_eq!(answer.problem().errors.len(), 5, "{}", answer.text());
+    assert_eq!(wrong(&node.post("/api/v1/net/peers", "{}").await), ["name: it is required", "key: it is required"]);
+    let query = node.get("/api/v1/events?limit=x&colour=red&since=yesterday&kind=created").await;
+    let fields: Vec<String> = query.problem().errors.into_iter().map(|error| error.field).collect();
+    assert_eq!((query.status.as_u16(), fields), (400, ["limit", "colour", "since"].map(str::to_owned).to_vec()));
+    assert!(!query.text().contains("invalid digit"), "{}", query.text());
 }

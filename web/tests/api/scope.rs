@@ -32,7 +32,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 57] = [
+const OPERATIONS: [(&str, &str, Rule); 63] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -47,6 +47,9 @@ const OPERATIONS: [(&str, &str, Rule); 57] = [
     ("get", "/api/v1/vms/{name}/console", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/vnc", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/logs", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/exec", Rule::Vm(r#"{"command":["true"]}"#)),
+    ("get", "/api/v1/vms/{name}/file", Rule::Vm("")),
+    ("put", "/api/v1/vms/{name}/file", Rule::Vm("")),
     ("get", "/api/v1/history/{kind}/{name}", Rule::Vm("")),
     ("delete", "/api/v1/vms/{name}", Rule::Vm("")),
     ("get", "/api/v1/vms", Rule::Lists),
@@ -73,6 +76,9 @@ const OPERATIONS: [(&str, &str, Rule); 57] = [
     ("post", "/api/v1/nodes/{name}/uncordon", Rule::Forbidden),
     ("post", "/api/v1/cluster/find", Rule::Forbidden),
     ("post", "/api/v1/cluster/upgrade", Rule::Forbidden),
+    ("post", "/api/v1/cluster/https-ca", Rule::Forbidden),
+    ("post", "/api/v1/cluster/https-ca/retire", Rule::Forbidden),
+    ("post", "/api/v1/cluster/node-ca", Rule::Forbidden),
     ("post", "/api/v1/cluster/backup", Rule::Forbidden),
     ("get", "/api/v1/disks", Rule::Forbidden),
     ("delete", "/api/v1/disks/{node}/{file}", Rule::Forbidden),
@@ -93,7 +99,7 @@ const OPERATIONS: [(&str, &str, Rule); 57] = [
 ];
 
 /// A client with a bearer token, and the node's router behind the authentication layer.
-struct Bearer {
+pub(crate) struct Bearer {
     router: Router,
     token: String,
 }
@@ -107,7 +113,7 @@ impl Bearer {
     }
 
     /// Uses an existing token with a node.
-    fn with(node: &Node, token: &str) -> Self {
+    pub(crate) fn with(node: &Node, token: &str) -> Self {
         let router = node.router.clone().layer(from_fn_with_state(node.app.clone(), bearer::identify));
         Self { router, token: token.to_owned() }
     }
@@ -117,7 +123,7 @@ impl Bearer {
         tokio::time::timeout(DEADLINE, self.router.clone().oneshot(request)).await.expect("in time").unwrap()
     }
 
-    async fn ask(&self, request: Request<Body>) -> Answer {
+    pub(crate) async fn ask(&self, request: Request<Body>) -> Answer {
         Answer::read(self.begin(request).await).await
     }
 
@@ -125,7 +131,7 @@ impl Bearer {
         self.ask(get(path)).await
     }
 
-    async fn post(&self, path: &str, body: &str) -> Answer {
+    pub(crate) async fn post(&self, path: &str, body: &str) -> Answer {
         self.ask(json(Method::POST, path, body)).await
     }
 }
@@ -362,9 +368,10 @@ async fn forwarded_requests_keep_the_scope() {
     }
     let applied = asked.consensus.applied().borrow().index;
     assert!(owner.consensus.wait_applied(applied, DEADLINE).await);
+    let before = cluster.forwarded().len();
     let logs = bearer.get("/api/v1/vms/web-1/logs").await;
     assert_eq!(logs.status, StatusCode::OK, "{}", logs.text());
-    assert_eq!(cluster.forwarded().len(), 1, "the request was forwarded to the owner");
+    assert_eq!(cluster.forwarded().len(), before + 1, "the request was forwarded to the owner");
     assert_eq!(bearer.get("/api/v1/vms/db-1/logs").await.status, StatusCode::NOT_FOUND);
 
     // Without quorum, no command is applied, so the owner itself must check the scope.

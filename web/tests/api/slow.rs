@@ -68,8 +68,7 @@ async fn slow_upload_succeeds_and_stalled_upload_fails() {
     let half = Duration::from_secs(25);
     let (answer, took) = send(&cluster, path, "application/octet-stream", 3, half, false).await;
     assert_eq!(code(answer).await, "invalid");
-    // The server waits a further second for the rest of the body, so that the client receives the answer.
-    assert!((105..108).contains(&took.as_secs()), "thirty seconds after the last byte: {took:?}");
+    assert!((105..107).contains(&took.as_secs()), "thirty seconds after the last byte: {took:?}");
     assert!(cluster.nodes[0].images.held.lock().unwrap().len() == 1, "nothing of the upload is kept");
     // The upload takes ten times the idle limit, but it is never idle for so long, so it succeeds.
     let (_, took) = send(&cluster, path, "application/octet-stream", 12, half, true).await;

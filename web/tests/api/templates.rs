@@ -1,10 +1,17 @@
 //! Templates: upload, download, verification and deletion. A rejected image leaves nothing behind.
 
-use crate::fixture::{Answer, Cluster, delete, json};
+use crate::fixture::{Answer, Cluster, delete, json, node_id};
 use axum::body::Body;
 use expect_test::expect;
 use http::{Method, Request};
-use waifud_model::digest::Blake3;
+use std::collections::BTreeSet;
+use waifud_model::{
+    command::{Actor, Command},
+    digest::Blake3,
+    name::TemplateName,
+    template::{Source, TemplateVersion},
+};
+use waifud_web::ports::ImageCopies;
 
 #[tokio::test]
 async fn template_versions_can_be_added_and_deleted() {
@@ -48,13 +55,29 @@ async fn template_versions_can_be_added_and_deleted() {
     node.post("/api/v1/vms", r#"{"template":"debian-12"}"#).await;
     expect![[r#"
         409 in_use: template debian-12 is in use by 1 VM
-        → delete them first: waifuctl list template=debian-12
+        → waifuctl template delete debian-12 --dry-run names them
     "#]]
     .assert_eq(&node.call(delete("/api/v1/templates/debian-12")).await.summary());
     for what in ["debian-12?dry_run=true", "nope?dry_run=true"] {
         let [tried, done] = [what, what.split('?').next().unwrap()].map(|what| format!("/api/v1/templates/{what}"));
         assert_eq!(node.call(delete(&tried)).await.summary(), node.call(delete(&done)).await.summary());
     }
+}
+
+#[tokio::test]
+async fn answer_names_the_copies_of_a_new_image() {
+    let cluster = Cluster::start(2).await;
+    let node = &cluster.nodes[0];
+    let nodes = BTreeSet::from([node_id(1), node_id(2)]);
+    *node.images.copies.lock().unwrap() = ImageCopies { nodes, missing: None };
+    let added = node.upload("debian-12", b"first").await.json();
+    assert_eq!((&added["nodes"], added.get("warnings")), (&serde_json::json!(["n1", "n2"]), None));
+
+    let missing = Some("no other node is alive".to_owned());
+    *node.images.copies.lock().unwrap() = ImageCopies { missing, ..ImageCopies::default() };
+    let added = node.upload("debian-12", b"second").await.json();
+    assert_eq!(added["nodes"], serde_json::json!(["n1"]));
+    assert_eq!(added["warnings"], serde_json::json!(["only n1 has the image so far: no other node is alive"]));
 }
 
 #[tokio::test]
@@ -85,13 +108,13 @@ async fn rejected_image_is_not_kept() {
         → get the file and its published checksum again; nothing of this one was kept
         422 bad_image: not a usable image: it is empty or truncated
         → give a raw or a plain qcow2 image; qemu-img convert makes one
-        400 invalid: the query does not read: sha256: "12" is not a SHA-256 digest (64 hex digits)
+        400 invalid: the query is not valid: sha256: "12" is not a SHA-256 digest (64 hex digits)
         → -
         415 unsupported_media: the body must be application/octet-stream or application/json, as Content-Type says it
         → -
         422 url_not_allowed: http://127.0.0.1/x leads into the nodes' own networks
         → give an http or https URL outside the nodes' own networks, or download it and add the file
-        422 invalid: sha256: missing field `sha256`
+        422 invalid: sha256: it is required
         → -
         409 version_exists: template tiny has these bytes already, as version b6e5e0473460…
         → nothing is to be done; waifuctl create -t tiny
@@ -112,4 +135,36 @@ async fn template_is_downloaded_from_its_url() {
     let added = node.call(json(Method::POST, "/api/v1/templates/debian-12/versions", &body)).await;
     assert_eq!(added.status.as_u16(), 201);
     assert_eq!(added.json()["url"], "https://images.test/debian.raw");
+}
+
+#[tokio::test]
+async fn secrets_in_template_urls_are_neither_stored_nor_shown() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let url = "https://images.test/debian.raw?signature=hunter2";
+    let sha256 = Blake3::of(b"debian.raw?signature=hunter2");
+    let added =
+        node.post("/api/v1/templates/signed/versions", &format!(r#"{{"url":"{url}","sha256":"{sha256}"}}"#)).await;
+    assert_eq!((added.status.as_u16(), &added.json()["url"]), (201, &"https://images.test/debian.raw".into()));
+    let stored = async |name: &str| {
+        let name: TemplateName = name.parse().unwrap();
+        node.consensus.read(move |view| view.newest_version(&name)).await.unwrap().unwrap()
+    };
+    let record = stored("signed").await;
+    assert_eq!(record.source, Source::Url("https://images.test/debian.raw".to_owned()));
+
+    // Earlier versions stored the whole URL.
+    let source = Source::Url("https://ci:hunter2@images.test/old.raw?signature=hunter2".to_owned());
+    let old = TemplateVersion { template: "old".parse().unwrap(), source, ..record };
+    let admin = Actor::Local { node: node.app.node, uid: 0 };
+    node.propose_as(admin, "old", Command::AddTemplateVersion(Box::new(old))).await;
+    let shown = node.get("/api/v1/templates/old").await;
+    assert_eq!(shown.json()["versions"][0]["url"], "https://images.test/old.raw");
+    for path in ["/api/v1/templates", "/api/v1/events", "/api/v1/history/template/old"] {
+        let answer = node.get(path).await;
+        assert!(answer.text().contains("old.raw") && !answer.text().contains("hunter2"), "{}", answer.text());
+    }
+    let refused = format!(r#"{{"url":"ftp://ci:hunter2@x","sha256":"{sha256}"}}"#);
+    let refused = node.post("/api/v1/templates/x/versions", &refused).await;
+    assert!(refused.text().contains("ftp://x") && !refused.text().contains("hunter2"), "{}", refused.text());
 }

@@ -1,6 +1,6 @@
 //! Join tokens and API tokens: creation, use, revocation, and the rate limit for requests without a token.
 
-use crate::fixture::{Cluster, DEADLINE, delete, get, json};
+use crate::fixture::{Cluster, DEADLINE, delete, get, json, node_id};
 use axum::{Router, middleware::from_fn_with_state};
 use expect_test::expect;
 use http::{Method, StatusCode};
@@ -125,4 +125,19 @@ async fn unauthenticated_requests_are_rate_limited() {
     let answer = rejected.expect("2000 requests exceed the limit");
     assert_eq!((answer.status().as_u16(), &answer.headers()["retry-after"]), (429, &"1".parse().unwrap()));
     assert_eq!(node.send(get("/healthz")).await.status, StatusCode::OK, "requests on other listeners are not limited");
+}
+
+#[tokio::test]
+async fn revocation_names_nodes_that_are_cut_off() {
+    let cluster = Cluster::start(2).await;
+    let node = &cluster.nodes[0];
+    let revoke = async || {
+        let made = node.post("/api/v1/tokens", r#"{"role":"viewer"}"#).await.json();
+        node.call(delete(&format!("/api/v1/tokens/{}", made["info"]["id"].as_str().unwrap()))).await
+    };
+    assert_eq!(revoke().await.header("waifu-warning"), "");
+    node.observe(|observed| Arc::make_mut(observed.nodes.get_mut(&node_id(2)).unwrap()).alive = false);
+    let revoked = revoke().await;
+    assert_eq!(revoked.status, StatusCode::NO_CONTENT);
+    assert!(revoked.header("waifu-warning").ends_with(": n2"), "{}", revoked.header("waifu-warning"));
 }

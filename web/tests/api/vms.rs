@@ -88,7 +88,8 @@ async fn vm_lifecycle_from_creation_to_deletion() {
     let observation = VmObservation::new(VmState::Running, Generation(1), NOW);
     node.observe_vm(1, vm.id, observation);
     let shown = node.get("/api/v1/vms/web-1").await;
-    assert_eq!((shown.header("etag"), shown.json()["status"]["state"].as_str()), ("\"1\"", Some("running")));
+    assert!(shown.header("etag").starts_with("\"1-"), "{}", shown.header("etag"));
+    assert_eq!(shown.json()["status"]["state"], "running");
 
     let list = node.get("/api/v1/vms?filter=status%3Drunning%20label.env%3Dprod").await;
     assert_eq!(list.json(), serde_json::json!([shown.json()]));
@@ -285,14 +286,14 @@ async fn placement_error_gives_the_reason_for_each_node() {
         409
         {
           "code": "no_node_fits",
-          "detail": "node n1 cannot take the VM: it has 8 GiB of memory left to promise, 64 GiB are wanted",
+          "detail": "node n1 cannot take the VM: it has 8 GiB of memory unallocated (stopped VMs keep theirs), 64 GiB are needed",
           "nodes": [
             {
               "node": "n1",
-              "reason": "has 8 GiB of memory left to promise, 64 GiB are wanted"
+              "reason": "has 8 GiB of memory unallocated (stopped VMs keep theirs), 64 GiB are needed"
             }
           ],
-          "remedy": "choose a smaller VM, or delete one: waifuctl node list shows what is promised",
+          "remedy": "choose a smaller VM, or delete one: waifuctl node list shows what is allocated",
           "status": 409,
           "title": "No node can take the VM",
           "type": "urn:waifud:problem:no_node_fits"
@@ -310,7 +311,7 @@ async fn placement_error_gives_the_reason_for_each_node() {
     .collect();
     expect![[r#"
         409 no_node_fits: node n1 cannot take the VM: it has 4 CPU threads, one VM cannot have 64 CPUs there
-        → choose a smaller VM, or delete one: waifuctl node list shows what is promised
+        → choose a smaller VM, or delete one: waifuctl node list shows what is allocated
         404 no_such_node: no node "n9"
         → waifuctl node list
         400 invalid: memory: 0 B given; at least 64 MiB, in whole MiB

@@ -28,7 +28,7 @@ pub(super) fn write(work: &mut Work<'_>, edit: Edit, changes: Changes) -> Result
     if after != before {
         after.generation = before.generation.next();
     }
-    rows::vm::update(work.db, &after, &before.spec)?;
+    rows::vm::update(work.db, &after, before.allocation())?;
     work.events.add(subject(&after), EventKind::Changed, changes)?;
     Ok(Reply::Vm(Box::new(after)))
 }

@@ -6,7 +6,7 @@ use super::{
         rows, rules,
         stop::{Halt, Stop},
     },
-    FEATURE_LEVEL, Work, nodes, power,
+    FEATURE_LEVEL, Work, cas, nodes, power,
 };
 use waifud_model::{
     command::{InitCluster, Reply},
@@ -52,6 +52,7 @@ pub(super) fn raise_level(work: &mut Work<'_>, wanted: u32) -> Result<Reply, Sto
     work.level = wanted;
     if wanted == level::SECOND {
         power::start_recording_times(work)?;
+        cas::separate(work)?;
     }
     let changes = Changes::none().diff("feature_level", &current, &wanted);
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;

@@ -4,6 +4,7 @@
 //! This module must depend on nothing but the command, its index and the tables. A check that depends on the state
 //! belongs to the `rules`.
 
+mod cas;
 mod changes;
 mod cloud_init;
 mod cluster;
@@ -109,12 +110,12 @@ fn attempt(db: &Connection, known: &mut Cached, index: i64, envelope: &Envelope)
     let author = Author { actor, authority: caller.authority().cloned(), command: command.verb() };
     let events = EventWriter::new(db, &mut known.events, index, now, author);
     let mut work = Work { db, view, index, now, caller, events, level: known.level };
-    scope::may_issue(view, &work.caller, command)?;
+    let before = scope::may_issue(view, &work.caller, command)?;
     let reply = match command {
         Command::InitCluster(init) if !founded => cluster::init(&mut work, init)?,
         _ => dispatch(&mut work, command)?,
     };
-    scope::may_result_in(&work.caller, &reply)?;
+    scope::may_result_in(view, &work.caller, before.as_ref(), &reply)?;
     work.events.trim()?;
     requests::remember(db, &mut known.requests, &who, request, &reply, now)?;
     known.level = work.level;
@@ -125,8 +126,13 @@ fn dispatch(work: &mut Work<'_>, command: &Command) -> Result<Reply, Stop> {
     match command {
         Command::InitCluster(_) => Err(Reject::AlreadyInitialised.into()),
         Command::RaiseFeatureLevel(level) => cluster::raise_level(work, *level),
+        Command::AddHttpsCa(ca) => cas::add_https(work, ca),
+        Command::RetireHttpsCa => cas::retire_https(work),
+        Command::ReplaceNodeCa(ca) => cas::replace_for_nodes(work, ca),
         Command::AddNode(add) => nodes::add(work, add),
-        Command::UpdateNode { node, advertise, capacity } => nodes::update(work, *node, *advertise, capacity),
+        Command::UpdateNode { node, advertise, capacity, platform } => {
+            nodes::update(work, *node, *advertise, capacity, platform.as_ref())
+        }
         Command::RotateNodeKey { node, fingerprint } => nodes::rotate_key(work, *node, *fingerprint),
         Command::SetMeshEnd { node, end } => nodes::set_mesh_end(work, *node, *end),
         Command::SetCordon { node, cordoned } => nodes::set_cordon(work, *node, *cordoned),

@@ -15,12 +15,13 @@ use waifud_model::{
     command::{AddNode, NewNode, Reply},
     digest::Fingerprint,
     event::{EventKind, Subject},
+    hardware::CpuModel,
     ids::NodeId,
     labels::{LabelPatch, Labels},
     level,
     mesh::MeshEnd,
     name::BridgeName,
-    node::{Capacity, Node},
+    node::{Capacity, Node, Platform},
     token::Role,
 };
 
@@ -56,6 +57,7 @@ pub(super) fn insert(work: &mut Work<'_>, new: &NewNode, subnet: Ipv4Net) -> Res
         subnet,
         mesh: None,
         joined_at: work.now,
+        platform: None,
     };
     rows::node::insert(work.db, &node)?;
     let capacity = &node.capacity;
@@ -79,10 +81,12 @@ pub(super) fn update(
     id: NodeId,
     advertise: SocketAddr,
     capacity: &Capacity,
+    platform: Option<&Platform>,
 ) -> Result<Reply, Stop> {
     work.caller.owner(id)?;
     let old = rules::nodes::may_update(work.view, id, advertise, capacity)?;
-    let new = Node { advertise, capacity: capacity.clone(), ..old.clone() };
+    let platform = platform.or(old.platform.as_ref()).cloned();
+    let new = Node { advertise, capacity: capacity.clone(), platform, ..old.clone() };
     let (was, is) = (&old.capacity, &new.capacity);
     let changes = Changes::none()
         .diff("advertise", &old.advertise, &new.advertise)
@@ -92,7 +96,9 @@ pub(super) fn update(
         .diff("disk", &was.disk, &is.disk)
         .diff("arch", &was.arch, &is.arch)
         .diff("kvm", &was.kvm, &is.kvm)
-        .diff("bridges", &list(&was.bridges), &list(&is.bridges));
+        .diff("bridges", &list(&was.bridges), &list(&is.bridges))
+        .diff("cpu_model", &cpu_model(&old), &cpu_model(&new))
+        .diff("machine", &machine(&old), &machine(&new));
     change(work, new, changes)
 }
 
@@ -131,6 +137,15 @@ pub(super) fn delete_disk(work: &mut Work<'_>, id: NodeId, disk: &str) -> Result
     let node = rules::nodes::may_delete_disk(work.view, id, disk)?;
     work.events.add(subject(&node), EventKind::Changed, Changes::none().unset("disk", disk))?;
     Ok(Reply::Done)
+}
+
+fn cpu_model(node: &Node) -> String {
+    let model = node.platform.as_ref().and_then(|platform| platform.cpu_model.as_ref());
+    model.map(CpuModel::to_string).unwrap_or_default()
+}
+
+fn machine(node: &Node) -> String {
+    node.platform.as_ref().map(|platform| platform.machine.to_string()).unwrap_or_default()
 }
 
 fn list(bridges: &[BridgeName]) -> String {

@@ -30,7 +30,7 @@ pub(super) fn set(
 ) -> Result<Reply, Stop> {
     let node = work.caller.operator_or_node()?;
     let mut vm = rules::power::may_set(work.view, id, node, desired, asked, expect)?;
-    let (grace_before, before) = (vm.grace, vm.generation);
+    let (grace_before, before, allocation) = (vm.grace, vm.generation, vm.allocation());
     // Only a stop has a grace period. A repeated stop may set a shorter one.
     vm.grace = grace.filter(|_| desired == Desired::Stopped);
     vm.power_at = power_time(work, &vm, asked);
@@ -40,9 +40,9 @@ pub(super) fn set(
         vm.generation = before.next();
     }
     if vm.grace == grace_before && vm.power_at.is_none() {
-        rows::vm::update_desired_state(work.db, &vm)?;
+        rows::vm::update_desired_state(work.db, &vm, allocation)?;
     } else {
-        rows::vm::update(work.db, &vm, &vm.spec)?;
+        rows::vm::update(work.db, &vm, allocation)?;
     }
     work.events.add(subject(&vm), EventKind::Changed, changes)?;
     Ok(Reply::Vm(Box::new(vm)))
@@ -55,11 +55,13 @@ fn power_time(work: &Work<'_>, vm: &Vm, asked: Option<Timestamp>) -> Option<Time
     vm.power_at.map(|last| last.plus(Duration::from_millis(1)).max(work.now).max(asked.unwrap_or_default()))
 }
 
-/// Starts recording the time for all existing VMs, when the cluster reaches that feature level.
+/// Starts recording the time for all existing VMs, when the cluster reaches that feature level. From then on, CPUs of
+/// stopped VMs do not count.
 pub(super) fn start_recording_times(work: &Work<'_>) -> Result<(), Stop> {
     for mut vm in work.view.vms()? {
+        let allocation = vm.allocation();
         vm.power_at = Some(work.now);
-        rows::vm::update(work.db, &vm, &vm.spec)?;
+        rows::vm::update(work.db, &vm, allocation)?;
     }
     Ok(())
 }
@@ -76,7 +78,7 @@ pub(super) fn reboot(
     vm.grace = grace;
     vm.power_at = power_time(work, &vm, None);
     vm.generation = vm.generation.next();
-    rows::vm::update(work.db, &vm, &vm.spec)?;
+    rows::vm::update(work.db, &vm, vm.allocation())?;
     let changes = Changes::none().diff("reboots", &before, &vm.reboots);
     work.events.add(subject(&vm), EventKind::Changed, changes)?;
     Ok(Reply::Vm(Box::new(vm)))

@@ -22,8 +22,9 @@ pub(super) fn report(work: &mut Work<'_>, reports: &[VmReport]) -> Result<Reply,
         let Some(mut vm) = rules::reports::reported_vm(work.view, report, node)? else { continue };
         let mut changes = Changes::none();
         if rules::reports::changes_desired_state(report, &vm) {
+            let allocation = vm.allocation();
             changes = set_desired(&mut vm, Desired::Stopped);
-            rows::vm::update_desired_state(work.db, &vm)?;
+            rows::vm::update_desired_state(work.db, &vm, allocation)?;
         }
         if let Some(detail) = &report.detail {
             changes = changes.text("error", start_of(detail));

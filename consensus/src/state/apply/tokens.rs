@@ -8,6 +8,8 @@ use waifud_model::{
     command::Reply,
     event::{EventKind, Subject},
     ids::TokenId,
+    limits::TokenLimits,
+    name::BridgeName,
     token::{ApiToken, JoinToken, Role},
 };
 
@@ -32,8 +34,21 @@ pub(super) fn create_api(work: &mut Work<'_>, token: &ApiToken) -> Result<Reply,
     for (key, value) in token.scope.labels().iter() {
         changes = changes.set(&format!("scope.{key}"), value);
     }
+    if let Some(limits) = &token.limits {
+        changes = changes.and(limit_changes(limits));
+    }
     work.events.add(Subject::Token(token.id), EventKind::Created, changes)?;
     Ok(Reply::Done)
+}
+
+/// The limits of a new token in its event.
+fn limit_changes(limits: &TokenLimits) -> Changes {
+    let bridges: Vec<_> = limits.bridges.iter().map(BridgeName::as_str).collect();
+    let bridges = if bridges.is_empty() { "none".to_owned() } else { bridges.join(" ") };
+    let quota = limits.quota.limits();
+    quota.fold(Changes::none().set("bridges", bridges), |changes, (quantity, limit)| {
+        changes.set(&format!("quota.{quantity}"), quantity.text(limit))
+    })
 }
 
 pub(super) fn revoke_join(work: &mut Work<'_>, id: TokenId) -> Result<Reply, Stop> {

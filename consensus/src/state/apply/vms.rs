@@ -64,9 +64,9 @@ pub(super) fn delete(work: &mut Work<'_>, id: VmId, expect: Option<Generation>, 
     if now && !vm.delete_now {
         vm.delete_now = true;
         changes = changes.set("now", true);
-        rows::vm::update(work.db, &vm, &vm.spec)?;
+        rows::vm::update(work.db, &vm, vm.allocation())?;
     } else {
-        rows::vm::update_desired_state(work.db, &vm)?;
+        rows::vm::update_desired_state(work.db, &vm, vm.allocation())?;
     }
     work.events.add(subject(&vm), EventKind::Deleting, changes)?;
     Ok(Reply::Vm(Box::new(vm)))

@@ -7,7 +7,7 @@ use super::{
 use ipnet::Ipv4Net;
 use rusqlite::{Connection, Row, params};
 use std::net::Ipv4Addr;
-use waifud_model::state::ClusterInfo;
+use waifud_model::{ca::CertificateAuthority, state::ClusterInfo};
 
 pub(in super::super) const COLUMNS: &str = "id, ca_cert, ca_key, cidr, subnet_prefix, feature_level";
 
@@ -58,6 +58,11 @@ pub(in super::super) fn last_peer(row: &Row<'_>) -> Result<Option<Ipv4Addr>, Rea
 
 pub(super) fn set_last_peer(db: &Connection, ip: Ipv4Addr) -> Result<(), Stop> {
     db.prepare_cached("UPDATE cluster SET last_peer = ?1")?.execute([ip.to_bits()])?;
+    Ok(())
+}
+
+pub(in super::super) fn set_ca(db: &Connection, ca: &CertificateAuthority) -> Result<(), Stop> {
+    db.prepare_cached("UPDATE cluster SET ca_cert = ?1, ca_key = ?2")?.execute(params![ca.certificate, ca.key])?;
     Ok(())
 }
 

@@ -6,6 +6,7 @@
 
 pub(super) mod cloud_defaults;
 pub(super) mod cluster;
+pub(super) mod https_ca;
 pub(super) mod net_peer;
 pub(super) mod node;
 pub(super) mod template;
@@ -99,12 +100,6 @@ impl<'a> Cells<'a> {
         let at = self.step();
         let bytes = self.row.get_ref(at)?.as_blob().map_err(corrupt(self.table))?;
         rmp_serde::from_slice(bytes).map_err(corrupt(self.table))
-    }
-
-    /// The next cell, an optional MessagePack value.
-    pub(super) fn packed_or_none<T: DeserializeOwned>(&mut self) -> Result<Option<T>, ReadError> {
-        let bytes: Option<Vec<u8>> = self.plain()?;
-        bytes.map(|bytes| rmp_serde::from_slice(&bytes)).transpose().map_err(corrupt(self.table))
     }
 
     /// Returns the converted value, or an error if there is none.

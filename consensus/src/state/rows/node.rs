@@ -10,9 +10,9 @@ use waifud_model::{
     labels::Labels,
     mesh::{MeshEnd, MeshKey},
     name::BridgeName,
-    node::{Arch, Capacity, Node},
+    node::{Arch, Capacity, Node, Platform},
     placement::Reserved,
-    vm::VmSpec,
+    vm::Allocation,
 };
 
 pub(in super::super) const COLUMNS: &str = "id, name, advertise, fingerprint, cordoned, cpus, threads, memory, disk, subnet, mesh_key, mesh_port, joined_at, more";
@@ -24,6 +24,8 @@ struct More {
     arch: Arch,
     kvm: bool,
     bridges: Vec<BridgeName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    platform: Option<Platform>,
 }
 
 /// The stored number of a node's id. Apply accepts only ids for which it is positive.
@@ -43,9 +45,9 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<Node, ReadError> {
     let (key, port): (Option<[u8; 32]>, Option<u16>) = (cells.plain()?, cells.plain()?);
     let mesh = key.zip(port).map(|(key, port)| MeshEnd { key: MeshKey(key), port });
     let joined_at = cells.time()?;
-    let More { labels, arch, kvm, bridges } = cells.packed()?;
+    let More { labels, arch, kvm, bridges, platform } = cells.packed()?;
     let capacity = Capacity { cpus, threads, memory, disk, arch, kvm, bridges };
-    Ok(Node { id, name, advertise, fingerprint, labels, cordoned, capacity, subnet, mesh, joined_at })
+    Ok(Node { id, name, advertise, fingerprint, labels, cordoned, capacity, subnet, mesh, joined_at, platform })
 }
 
 /// Writes a new row. It does not use `REPLACE`, which would delete other rows with the same unique values.
@@ -69,7 +71,7 @@ pub(in super::super) fn update(db: &Connection, node: &Node) -> Result<(), Stop>
 
 fn write(db: &Connection, node: &Node, sql: &str) -> Result<(), Stop> {
     let Capacity { cpus, threads, memory, disk, arch, kvm, bridges } = node.capacity.clone();
-    let more = More { labels: node.labels.clone(), arch, kvm, bridges };
+    let more = More { labels: node.labels.clone(), arch, kvm, bridges, platform: node.platform.clone() };
     db.prepare_cached(sql)?.execute(params![
         key(node.id),
         node.name.as_str(),
@@ -100,15 +102,16 @@ pub(in super::super) fn last_ip(row: &Row<'_>) -> Result<Option<Ipv4Addr>, ReadE
     Ok(bits.map(Ipv4Addr::from_bits))
 }
 
-/// Updates a node's totals when a VM is added, changed or removed. `given` is a newly allocated address.
+/// Updates a node's totals when a VM is added, changed or removed, from what it took before and takes now. `given` is a
+/// newly allocated address.
 pub(super) fn recount(
     db: &Connection,
     node: NodeId,
-    [before, after]: [Option<&VmSpec>; 2],
+    [before, after]: [Option<Allocation>; 2],
     given: Option<Ipv4Addr>,
 ) -> Result<(), Stop> {
-    let difference = |what: &str, of: fn(&VmSpec) -> u64| {
-        let of = |spec: Option<&VmSpec>| number(what, spec.map_or(0, of));
+    let difference = |what: &str, of: fn(Allocation) -> u64| {
+        let of = |allocation: Option<Allocation>| number(what, allocation.map_or(0, of));
         Ok::<_, Stop>(of(after)? - of(before)?)
     };
     db.prepare_cached(
@@ -118,9 +121,9 @@ pub(super) fn recount(
     .execute(params![
         key(node),
         i64::from(after.is_some()) - i64::from(before.is_some()),
-        difference("cpus", |spec| spec.cpus.into())?,
-        difference("memory", |spec| spec.memory_promised().as_bytes())?,
-        difference("disk", |spec| spec.disk_promised().as_bytes())?,
+        difference("cpus", |allocation| allocation.cpus.into())?,
+        difference("memory", |allocation| allocation.memory.as_bytes())?,
+        difference("disk", |allocation| allocation.disk.as_bytes())?,
         given.map(Ipv4Addr::to_bits),
     ])?;
     Ok(())

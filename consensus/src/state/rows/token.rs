@@ -1,10 +1,15 @@
 //! Join tokens and API tokens as rows.
 
-use super::{super::stop::Stop, Cells, ReadError, Word, number};
+use super::{
+    super::{read::corrupt, stop::Stop},
+    Cells, ReadError, Word, number,
+};
 use rusqlite::{Connection, Row, params};
 use waifud_model::{
     digest::Blake3,
     ids::TokenId,
+    limits::TokenLimits,
+    scope::Scope,
     time::Timestamp,
     token::{ApiToken, JoinToken},
 };
@@ -62,8 +67,25 @@ pub(in super::super) fn read_api(row: &Row<'_>) -> Result<ApiToken, ReadError> {
         None => None,
         Some(time) => Some(Timestamp(cells.known("expires_at", time.ok())?)),
     };
-    let (created_at, scope) = (cells.time()?, cells.packed_or_none()?.unwrap_or_default());
-    Ok(ApiToken { id, description, hash, role, expires_at, created_at, scope })
+    let created_at = cells.time()?;
+    let scope: Option<Vec<u8>> = cells.plain()?;
+    let (scope, limits) = scope.as_deref().map(read_scope).transpose()?.unwrap_or_default();
+    Ok(ApiToken { id, description, hash, role, expires_at, created_at, scope, limits })
+}
+
+/// The column `scope` has the scope's labels (a map), or a list of these and the token's limits. The first release
+/// knows only the former.
+fn read_scope(bytes: &[u8]) -> Result<(Scope, Option<TokenLimits>), ReadError> {
+    let labels = rmp_serde::from_slice::<Scope>(bytes).map(|scope| (scope, None));
+    labels.or_else(|_| rmp_serde::from_slice(bytes)).map_err(corrupt("api_tokens"))
+}
+
+fn packed_scope(ApiToken { scope, limits, .. }: &ApiToken) -> Result<Option<Vec<u8>>, Stop> {
+    Ok(match limits {
+        Some(_) => Some(rmp_serde::to_vec_named(&(scope, limits))?),
+        None if scope.is_whole() => None,
+        None => Some(rmp_serde::to_vec_named(scope)?),
+    })
 }
 
 pub(in super::super) fn insert_api(db: &Connection, token: &ApiToken) -> Result<(), Stop> {
@@ -78,7 +100,7 @@ pub(in super::super) fn insert_api(db: &Connection, token: &ApiToken) -> Result<
         token.role.word(),
         token.expires_at.map(|time| number("expires_at", time.0)).transpose()?,
         number("created_at", token.created_at.0)?,
-        Some(&token.scope).filter(|scope| !scope.is_whole()).map(rmp_serde::to_vec_named).transpose()?,
+        packed_scope(token)?,
     ])?;
     Ok(())
 }

@@ -18,7 +18,7 @@ use waifud_model::{
     labels::Labels,
     name::VmName,
     time::Timestamp,
-    vm::{ImageRef, Mac, Vm, VmSpec},
+    vm::{Allocation, ImageRef, Mac, Vm, VmSpec},
     vm_value,
 };
 
@@ -132,11 +132,11 @@ pub(in super::super) fn insert(db: &Connection, vm: &Vm) -> Result<(), Stop> {
          created_at, more, cd_template, cd_version, user_data, network_config)
          VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20)",
     )?;
-    super::node::recount(db, vm.node, [None, Some(&vm.spec)], Some(vm.ip))
+    super::node::recount(db, vm.node, [None, Some(vm.allocation())], Some(vm.ip))
 }
 
-/// Writes the whole row. `before` is the specification that is currently counted in its node's totals.
-pub(in super::super) fn update(db: &Connection, vm: &Vm, before: &VmSpec) -> Result<(), Stop> {
+/// Writes the whole row. `before` is what the VM took of its node's capacity until now.
+pub(in super::super) fn update(db: &Connection, vm: &Vm, before: Allocation) -> Result<(), Stop> {
     write(
         db,
         vm,
@@ -144,10 +144,12 @@ pub(in super::super) fn update(db: &Connection, vm: &Vm, before: &VmSpec) -> Res
          phase = ?10, ip = ?11, mac = ?12, generation = ?13, instance = ?14, created_at = ?15, more = ?16, cd_template = ?17,
          cd_version = ?18, user_data = ?19, network_config = ?20 WHERE id = ?1",
     )?;
-    if *before == vm.spec {
-        return Ok(());
-    }
-    super::node::recount(db, vm.node, [Some(before), Some(&vm.spec)], None)
+    recount(db, vm, before)
+}
+
+fn recount(db: &Connection, vm: &Vm, before: Allocation) -> Result<(), Stop> {
+    let now = vm.allocation();
+    if before == now { Ok(()) } else { super::node::recount(db, vm.node, [Some(before), Some(now)], None) }
 }
 
 fn write(db: &Connection, vm: &Vm, sql: &str) -> Result<(), Stop> {
@@ -197,18 +199,19 @@ fn more(vm: &Vm) -> Result<Vec<u8>, Stop> {
     })?)
 }
 
-/// Writes only the desired state, phase and generation, so that the rest of the row need not be written.
-pub(in super::super) fn update_desired_state(db: &Connection, vm: &Vm) -> Result<(), Stop> {
+/// Writes only the desired state, phase and generation, so that the rest of the row need not be written. `before` is as
+/// for [`update`].
+pub(in super::super) fn update_desired_state(db: &Connection, vm: &Vm, before: Allocation) -> Result<(), Stop> {
     db.prepare_cached("UPDATE vms SET desired = ?2, phase = ?3, generation = ?4 WHERE id = ?1")?.execute(params![
         vm.id.as_bytes(),
         vm.desired.word(),
         vm.phase.word(),
         number("generation", vm.generation.0)?,
     ])?;
-    Ok(())
+    recount(db, vm, before)
 }
 
 pub(in super::super) fn delete(db: &Connection, vm: &Vm) -> Result<(), Stop> {
     db.prepare_cached("DELETE FROM vms WHERE id = ?1")?.execute([vm.id.as_bytes()])?;
-    super::node::recount(db, vm.node, [Some(&vm.spec), None], None)
+    super::node::recount(db, vm.node, [Some(vm.allocation()), None], None)
 }

@@ -13,12 +13,18 @@ pub(in crate::state) fn may_init(init: &InitCluster) -> Result<Ipv4Net, Reject> 
         return bad("cidr", error.to_string());
     }
     for (field, der) in [("ca_cert", &init.ca_cert), ("ca_key", &init.ca_key)] {
-        if !(1..=DER_MAX).contains(&der.len()) {
-            return bad(field, format!("has {} bytes; 1 to {DER_MAX} are possible", der.len()));
-        }
+        check_der(field, der)?;
     }
     nodes::check_values(&init.node)?;
     network::next_subnet(init.cidr, init.subnet_prefix, None, |_| false).ok_or(Reject::NoSubnet)
+}
+
+/// Whether a CA's certificate or key has a possible length.
+pub(super) fn check_der(field: &str, der: &[u8]) -> Result<(), Reject> {
+    if (1..=DER_MAX).contains(&der.len()) {
+        return Ok(());
+    }
+    bad(field, format!("has {} bytes; 1 to {DER_MAX} are possible", der.len()))
 }
 
 /// Whether `wanted` is the next feature level. Levels rise one at a time, so that all builds refuse the same numbers and

@@ -3,14 +3,15 @@
 
 use super::{super::view::View, RuleError};
 use waifud_model::{
-    command::Actor, event::Authority, ids::NodeId, reject::Reject, scope::Scope, time::Timestamp, token::Role,
+    command::Actor, event::Authority, ids::NodeId, limits::TokenLimits, reject::Reject, scope::Scope, time::Timestamp,
+    token::Role,
 };
 
 /// The permissions of a command's actor at this point of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::state) enum Permissions {
-    /// A person or their program, and the VMs that they may access.
-    Person(Authority, Scope),
+    /// A person or their program, the VMs that they may access, and the limits of their token.
+    Person(Authority, Scope, Option<TokenLimits>),
     /// A node, acting on its own.
     Node(NodeId),
 }
@@ -22,10 +23,13 @@ impl Permissions {
             // Users of a member's local socket are root or in its group. A removed node is not trusted.
             Actor::Local { node, .. } => view.has_node(*node)?.then(Self::local),
             Actor::Node(node) => view.has_node(*node)?.then_some(Self::Node(*node)),
-            Actor::Token(id) => view
-                .api_token(*id)?
-                .filter(|token| token.expires_at.is_none_or(|end| now < end))
-                .map(|token| Self::Person(Authority { role: token.role, token: Some(token.description) }, token.scope)),
+            Actor::Token(id) => {
+                let token = view.api_token(*id)?.filter(|token| token.expires_at.is_none_or(|end| now < end));
+                token.map(|token| {
+                    let authority = Authority { role: token.role, token: Some(token.description) };
+                    Self::Person(authority, token.scope, token.limits)
+                })
+            }
         };
         permissions.ok_or_else(|| Reject::UnknownActor.into())
     }
@@ -40,13 +44,13 @@ impl Permissions {
     }
 
     fn local() -> Self {
-        Self::Person(Authority { role: Role::Admin, token: None }, Scope::default())
+        Self::Person(Authority { role: Role::Admin, token: None }, Scope::default(), None)
     }
 
     /// A person's role and token.
     pub(in crate::state) fn authority(&self) -> Option<&Authority> {
         match self {
-            Self::Person(authority, _) => Some(authority),
+            Self::Person(authority, ..) => Some(authority),
             Self::Node(_) => None,
         }
     }
@@ -54,15 +58,23 @@ impl Permissions {
     /// The VMs that a person may access, unless it is all of them.
     pub(in crate::state) fn scope(&self) -> Option<&Scope> {
         match self {
-            Self::Person(_, scope) if !scope.is_whole() => Some(scope),
+            Self::Person(_, scope, _) if !scope.is_whole() => Some(scope),
             Self::Person(..) | Self::Node(_) => None,
+        }
+    }
+
+    /// The limits of a person's token, if it has any.
+    pub(in crate::state) fn limits(&self) -> Option<&TokenLimits> {
+        match self {
+            Self::Person(.., limits) => limits.as_ref(),
+            Self::Node(_) => None,
         }
     }
 
     /// For commands of people.
     pub(in crate::state) fn at_least(&self, needed: Role) -> Result<(), Reject> {
         match self {
-            Self::Person(person, _) if person.role >= needed => Ok(()),
+            Self::Person(person, ..) if person.role >= needed => Ok(()),
             _ => Err(Reject::NotAllowed { needed }),
         }
     }

@@ -2,39 +2,61 @@
 //!
 //! Apply checks them before and after every command, so that no command has to implement them. Before a command: VMs
 //! outside the scope appear not to exist, and commands that are not about VMs are refused. After it: if the resulting
-//! VM is outside the scope, the command is undone.
+//! VM is outside the scope or exceeds the limits of the token, the command is undone.
 
-use super::{super::view::View, RuleError, permissions::Permissions, vms};
+use super::{super::view::View, RuleError, limits, permissions::Permissions, vms};
 use waifud_model::{
     command::{Command, Reply},
     labels::Labels,
     reject::Reject,
     scope::{Scope, Target},
     token::Role,
+    vm::VmSpec,
 };
 
-/// Whether the scope of the caller's token allows the command.
-pub(in crate::state) fn may_issue(view: View<'_>, caller: &Permissions, command: &Command) -> Result<(), RuleError> {
-    let Some(scope) = caller.scope() else { return Ok(()) };
+/// Whether the scope of the caller's token allows the command. Returns the present specification of its VM, for
+/// [`may_result_in`].
+pub(in crate::state) fn may_issue(
+    view: View<'_>,
+    caller: &Permissions,
+    command: &Command,
+) -> Result<Option<VmSpec>, RuleError> {
+    let Some(scope) = caller.scope() else { return Ok(None) };
     // Every command needs at least this role. It is checked first, so that the error does not reveal whether a VM
     // outside the scope exists.
     caller.at_least(Role::Operator)?;
     match command.target() {
-        Target::Vm(id) if !scope.has(&vms::find(view, id)?.spec.labels) => Err(Reject::NoSuchVm(id).into()),
-        Target::Vm(_) => Ok(()),
-        Target::NewVm(labels) => inside(scope, labels).map_err(Into::into),
+        Target::Vm(id) => {
+            let spec = vms::find(view, id)?.spec;
+            if scope.has(&spec.labels) { Ok(Some(spec)) } else { Err(Reject::NoSuchVm(id).into()) }
+        }
+        Target::NewVm(labels) => {
+            inside(scope, labels)?;
+            Ok(None)
+        }
         Target::Other => Err(Reject::VmsOnly.into()),
     }
 }
 
-/// Whether the scope of the caller's token allows the result of the command. Otherwise apply undoes the command.
-pub(in crate::state) fn may_result_in(caller: &Permissions, reply: &Reply) -> Result<(), Reject> {
+/// Whether the scope and the limits of the caller's token allow the result of the command. Otherwise apply undoes the
+/// command. `before` is what [`may_issue`] returned.
+pub(in crate::state) fn may_result_in(
+    view: View<'_>,
+    caller: &Permissions,
+    before: Option<&VmSpec>,
+    reply: &Reply,
+) -> Result<(), RuleError> {
     let Some(scope) = caller.scope() else { return Ok(()) };
-    match reply {
-        Reply::Vm(vm) => inside(scope, &vm.spec.labels),
+    let vm = match reply {
+        Reply::Vm(vm) => vm,
         Reply::Done | Reply::Node(_) | Reply::Template(_) | Reply::CloudDefaults(_) | Reply::NetPeer(_) => {
-            Err(Reject::VmsOnly)
+            return Err(Reject::VmsOnly.into());
         }
+    };
+    inside(scope, &vm.spec.labels)?;
+    match caller.limits() {
+        Some(limits) => limits::allow(view, (scope, limits), vm.id, before, &vm.spec),
+        None => Ok(()),
     }
 }
 

@@ -5,12 +5,13 @@ use super::{super::view::View, RuleError, SECTOR, bad};
 use waifud_model::{
     cloud_init::{CloudInit, Contradiction},
     ids::VmId,
+    level,
     node::Node,
-    placement,
+    placement::{self, QEMU_MEMORY},
     reject::{Reject, Resource},
     size::ByteSize,
     template::{ImageFormat, TemplateVersion},
-    vm::{ImageRef, VmSpec},
+    vm::{Desired, ImageRef, VmSpec},
 };
 
 /// Linux kernels with a distribution's initrd do not boot with less; small unikernels do.
@@ -22,18 +23,19 @@ const SSH_KEY_MAX: usize = 8 << 10;
 /// Limit for all keys of a VM together; they are in every document of its metadata.
 const SSH_KEYS_BYTES: usize = 64 << 10;
 
-/// Whether `node` can run the VM `id` with this specification. `before` is the VM's current specification; none for a
-/// new VM.
+/// Whether `node` can run the VM `id` with this specification and desired state. `before` is the VM's current
+/// specification; none for a new VM.
 pub(super) fn fits(
     view: View<'_>,
     node: &Node,
     id: VmId,
     spec: &VmSpec,
+    desired: Desired,
     before: Option<&VmSpec>,
 ) -> Result<(), RuleError> {
     check_values(id, spec, node)?;
     images_exist(view, spec)?;
-    has_capacity(view, spec, before, node)
+    has_capacity(view, node, spec, desired, before)
 }
 
 fn check_values(id: VmId, spec: &VmSpec, node: &Node) -> Result<(), Reject> {
@@ -102,17 +104,26 @@ fn image(view: View<'_>, image: &ImageRef) -> Result<TemplateVersion, RuleError>
 
 /// Whether the node has enough unallocated CPUs, memory and disk space. The resources of `before` are already
 /// allocated to the VM.
-fn has_capacity(view: View<'_>, spec: &VmSpec, before: Option<&VmSpec>, node: &Node) -> Result<(), RuleError> {
+fn has_capacity(
+    view: View<'_>,
+    node: &Node,
+    spec: &VmSpec,
+    desired: Desired,
+    before: Option<&VmSpec>,
+) -> Result<(), RuleError> {
+    let level = view.level()?;
     let mut reserved = view.reserved(node.id)?;
-    if let Some(before) = before {
+    if let Some(before) = before.map(|before| before.allocation(desired, level)) {
         reserved.cpus = reserved.cpus.saturating_sub(before.cpus.into());
-        reserved.memory = reserved.memory.saturating_sub(before.memory_promised());
-        reserved.disk = reserved.disk.saturating_sub(before.disk_promised());
+        reserved.memory = reserved.memory.saturating_sub(before.memory);
+        reserved.disk = reserved.disk.saturating_sub(before.disk);
+    } else if level >= level::SECOND {
+        reserved.memory = reserved.memory + QEMU_MEMORY;
     }
-    let (memory, disk) = (spec.memory_promised(), spec.disk_promised());
+    let wanted = spec.allocation(desired, level);
     // If a host's capacity shrank below what is allocated, existing VMs keep their resources, but none can get more.
     let grows = |of: fn(&VmSpec) -> u64| before.is_none_or(|before| of(before) < of(spec));
-    let shortages = placement::shortages(&node.capacity, &reserved, spec.cpus, memory, disk);
+    let shortages = placement::shortages(&node.capacity, &reserved, wanted.cpus, wanted.memory, wanted.disk);
     let short = shortages.iter().find(|short| match short.resource {
         Resource::Cpus => grows(|spec| spec.cpus.into()),
         Resource::Memory => grows(|spec| spec.memory_promised().as_bytes()),

@@ -17,6 +17,9 @@ const SCOPE_LABELS_MAX: usize = 8;
 /// label.
 const SCOPE_VALUE_MAX: usize = 256;
 
+/// The names of as many bridges fit into an event.
+const BRIDGES_MAX: usize = 16;
+
 /// Whether a join token may be created.
 pub(in crate::state) fn may_create_join(view: View<'_>, token: &JoinToken, now: Timestamp) -> Result<(), RuleError> {
     check_join_values(token, now)?;
@@ -43,6 +46,7 @@ fn check_api_values(token: &ApiToken, now: Timestamp) -> Result<(), Reject> {
         return bad("description", format!("one line of at most {DESCRIPTION_MAX} bytes"));
     }
     check_scope(&token.scope, token.role)?;
+    check_limits(token)?;
     token.expires_at.map_or(Ok(()), |end| check_expiry(end, now))
 }
 
@@ -60,6 +64,15 @@ fn check_scope(scope: &Scope, role: Role) -> Result<(), Reject> {
         }
         None => Ok(()),
     }
+}
+
+fn check_limits(token: &ApiToken) -> Result<(), Reject> {
+    let Some(limits) = &token.limits else { return Ok(()) };
+    if token.scope.is_whole() {
+        return bad("scope", "a token with bridges or a quota needs one");
+    }
+    let count = limits.bridges.len();
+    if count > BRIDGES_MAX { bad("bridges", format!("{count} given; at most {BRIDGES_MAX}")) } else { Ok(()) }
 }
 
 fn check_id(id: TokenId) -> Result<(), Reject> {

@@ -10,7 +10,7 @@ use waifud_model::{
     network,
     node::Node,
     reject::Reject,
-    vm::{ImageRef, Phase, Vm, VmSpec},
+    vm::{ImageRef, Phase, Vm},
 };
 
 /// A VM before and after a command. Apply sets the new generation.
@@ -40,7 +40,7 @@ pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm) -> Result<
     }
     // For changes, this check is part of applying the change.
     change::check(&create.spec)?;
-    specification::fits(view, &node, create.id, &create.spec, None)?;
+    specification::fits(view, &node, create.id, &create.spec, create.desired, None)?;
     free_address(view, &node, create.past.map(|past| past.ip))
 }
 
@@ -74,16 +74,10 @@ pub(in crate::state) fn may_change(
     expect: Option<Generation>,
 ) -> Result<Edit, RuleError> {
     let before = find_changeable(view, id, expect)?;
-    let spec = changed_spec(view, &before, change)?;
+    let spec = change.applied(&before)?;
+    let node = view.node(before.node)?.ok_or(Reject::NoSuchNode(before.node))?;
+    specification::fits(view, &node, id, &spec, before.desired, Some(&before.spec))?;
     Ok(Edit { after: Vm { spec, ..before.clone() }, before })
-}
-
-/// The specification of `vm` after a change, if its node can run that.
-pub(in crate::state) fn changed_spec(view: View<'_>, vm: &Vm, change: &VmChange) -> Result<VmSpec, RuleError> {
-    let spec = change.applied(vm)?;
-    let node = view.node(vm.node)?.ok_or(Reject::NoSuchNode(vm.node))?;
-    specification::fits(view, &node, vm.id, &spec, Some(&vm.spec))?;
-    Ok(spec)
 }
 
 /// Whether a VM may be renamed.
@@ -141,7 +135,7 @@ pub(in crate::state) fn may_confirm_deletion(view: View<'_>, id: VmId, node: Nod
 }
 
 /// The VM with this id, if it may be changed now.
-pub(super) fn find_changeable(view: View<'_>, id: VmId, expect: Option<Generation>) -> Result<Vm, RuleError> {
+pub(in crate::state) fn find_changeable(view: View<'_>, id: VmId, expect: Option<Generation>) -> Result<Vm, RuleError> {
     let vm = find(view, id)?;
     is_changeable(&vm, expect)?;
     Ok(vm)

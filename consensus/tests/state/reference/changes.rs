@@ -16,12 +16,12 @@ use waifud_model::{
     vm::{Desired, ImageRef, Phase, Vm, VmSpec},
 };
 
-/// The resources that a VM takes from its node.
-pub(super) fn amounts(spec: &VmSpec) -> [(Resource, u64); 3] {
+/// The resources that a VM takes from its node. The CPUs of some VMs do not count.
+pub(super) fn amounts(spec: &VmSpec, takes_cpus: bool) -> [(Resource, u64); 3] {
     let memory = spec.hardware.memory_max.map_or(spec.memory, |most| most.max(spec.memory));
     let disks: u64 = spec.hardware.disks.iter().map(|disk| disk.size.as_bytes()).sum();
     [
-        (Resource::Cpus, spec.cpus.into()),
+        (Resource::Cpus, if takes_cpus { spec.cpus.into() } else { 0 }),
         (Resource::Memory, memory.as_bytes()),
         (Resource::Disk, spec.disk.as_bytes() + disks),
     ]
@@ -155,7 +155,7 @@ impl Reference {
         self.sizes(&vm, &vm.spec)?;
         self.images(&vm.spec)?;
         let node = self.node(vm.node)?;
-        self.room(&node, &vm.spec, Some(&before))?;
+        self.room(&node, &vm.spec, vm.desired, Some(&before))?;
         Ok(self.changed_vm(&before, vm))
     }
 

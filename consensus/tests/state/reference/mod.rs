@@ -1,6 +1,7 @@
 //! A reference model of the same rules, with maps and loops instead of a database. It shares only the data types with
 //! apply.
 
+mod cas;
 mod changes;
 mod net_peers;
 mod nodes;
@@ -12,6 +13,7 @@ use std::{
     time::Duration,
 };
 use waifud_model::{
+    ca::CertificateAuthority,
     cloud_init::{CloudDefaults, Datasource, Imds},
     command::{Actor, Command, Envelope, Origin, Reply},
     digest::Blake3,
@@ -72,6 +74,11 @@ pub(crate) fn plain(reject: Reject) -> Reject {
 }
 
 impl Reference {
+    /// True since feature level 2.
+    pub(crate) fn is_second_level(&self) -> bool {
+        self.state.cluster.as_ref().is_some_and(|cluster| cluster.feature_level >= 2)
+    }
+
     pub(crate) fn apply(&mut self, index: u64, envelope: &Envelope) -> Result<(Reply, bool), Reject> {
         let mut next = self.clone();
         next.index = index;
@@ -91,8 +98,10 @@ impl Reference {
             return if known.body == request.body { Ok((known.reply.clone(), true)) } else { Err(Reject::KeyReused) };
         }
         self.before(&who, command)?;
+        let earlier = self.state.vms.clone();
         let reply = self.command(who.clone(), command)?;
         scope::after(&who, &reply)?;
+        self.quota(actor, &earlier)?;
         let lifetime = match request.origin {
             Origin::Client => Duration::from_hours(24),
             Origin::Internal => Duration::from_mins(10),
@@ -144,11 +153,16 @@ impl Reference {
                     subnet_prefix: init.subnet_prefix,
                     feature_level: 1,
                 });
+                let (certificate, key) = (init.ca_cert.clone(), init.ca_key.clone());
+                self.state.https_cas = vec![CertificateAuthority { certificate, key }];
                 self.event(Subject::Cluster, EventKind::Created);
                 Ok(self.admit(&init.node, 0))
             }
+            Command::AddHttpsCa(ca) => self.add_https_ca(ca),
+            Command::RetireHttpsCa => self.retire_https_ca(),
+            Command::ReplaceNodeCa(ca) => self.replace_node_ca(ca),
             Command::AddNode(add) => self.add_node(&add.node, add.token),
-            Command::UpdateNode { node, advertise, capacity } => {
+            Command::UpdateNode { node, advertise, capacity, platform } => {
                 let old = self.node(*node)?;
                 if let Some(other) = self.state.nodes.values().find(|n| n.id != *node && n.advertise == *advertise) {
                     return Err(Reject::NodeTaken { what: "address".into(), holder: other.id });
@@ -157,7 +171,8 @@ impl Reference {
                 if capacity.cpus < was.cpus || capacity.memory < was.memory || capacity.disk < was.disk {
                     self.shrunk.insert(*node);
                 }
-                Ok(self.changed(Node { advertise: *advertise, capacity: capacity.clone(), ..old }))
+                let platform = platform.clone().or(old.platform);
+                Ok(self.changed(Node { advertise: *advertise, capacity: capacity.clone(), platform, ..old }))
             }
             Command::RotateNodeKey { node, fingerprint } => {
                 let old = self.node(*node)?;
@@ -344,7 +359,10 @@ impl Reference {
             | Command::SetCloudDefaults(_)
             | Command::AddNetPeer { .. }
             | Command::RemoveNetPeer(_)
-            | Command::DeleteDisk { .. } => (Some(Role::Admin), None),
+            | Command::DeleteDisk { .. }
+            | Command::AddHttpsCa(_)
+            | Command::RetireHttpsCa
+            | Command::ReplaceNodeCa(_) => (Some(Role::Admin), None),
             Command::CreateVm(_)
             | Command::ChangeVm { .. }
             | Command::RenameVm { .. }

@@ -68,6 +68,7 @@ impl Reference {
             subnet: format!("10.77.0.{}/28", subnet * 16).parse().unwrap(),
             mesh: None,
             joined_at: self.state.log_time,
+            platform: None,
         };
         self.event(Subject::Node(node.id, node.name.clone()), EventKind::Created);
         self.state.nodes.insert(node.id, node.clone());

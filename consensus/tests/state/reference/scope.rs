@@ -1,10 +1,12 @@
 //! The reference model's rules for tokens that are limited to some VMs.
 
 use super::{Reference, Who};
+use std::collections::BTreeMap;
 use waifud_model::{
     command::{Actor, Command, Reply},
     ids::VmId,
     labels::Labels,
+    limits::{Excess, Quantity},
     reject::Reject,
     scope::Scope,
     token::Role,
@@ -29,6 +31,22 @@ impl Reference {
         let Actor::Token(id) = actor else { return Vec::new() };
         let Some(token) = self.state.api_tokens.get(id) else { return Vec::new() };
         self.state.vms.values().filter(|vm| !has(&token.scope, &vm.spec.labels)).cloned().collect()
+    }
+
+    /// The quota of CPUs, the only limit in these logs. `earlier` are the VMs before the command.
+    pub(super) fn quota(&self, actor: &Actor, earlier: &BTreeMap<VmId, Vm>) -> Result<(), Reject> {
+        let Actor::Token(id) = actor else { return Ok(()) };
+        let Some(token) = self.state.api_tokens.get(id) else { return Ok(()) };
+        let Some(limit) = token.limits.as_ref().and_then(|limits| limits.quota.cpus) else { return Ok(()) };
+        let cpus = |vms: &BTreeMap<VmId, Vm>| -> u64 {
+            vms.values().filter(|vm| has(&token.scope, &vm.spec.labels)).map(|vm| u64::from(vm.spec.cpus)).sum()
+        };
+        let (used, after) = (cpus(earlier), cpus(&self.state.vms));
+        if after > used && after > limit {
+            let excess = Excess { quantity: Quantity::Cpus, limit, used, wanted: after - used };
+            return Err(Reject::OverQuota { scope: token.scope.clone(), excess });
+        }
+        Ok(())
     }
 
     pub(super) fn before(&self, who: &Who, command: &Command) -> Result<(), Reject> {

@@ -9,7 +9,7 @@ use waifud_model::{
     ids::Generation,
     name::TemplateName,
     node::Node,
-    reject::Reject,
+    reject::{Reject, Resource},
     size::ByteSize,
     vm::{Desired, ImageRef, Mac, Phase, RestartPolicy, Vm, VmSpec},
 };
@@ -42,7 +42,7 @@ impl Reference {
         }
         sizes(&node, spec)?;
         self.images(spec)?;
-        self.room(&node, spec, None)?;
+        self.room(&node, spec, create.desired, None)?;
         let there: Vec<&Vm> = self.state.vms.values().filter(|vm| vm.node == node.id).collect();
         // Guests have the host numbers 2 to 14 of sixteen.
         let base = node.subnet.network().to_bits();
@@ -70,23 +70,32 @@ impl Reference {
             disk_life: create.past.map_or(1, |past| past.disk_life),
             reboots: create.past.map_or(0, |past| past.reboots),
             grace: None,
-            power_at: (self.state.cluster.as_ref().unwrap().feature_level >= 2).then_some(self.state.log_time),
+            power_at: self.is_second_level().then_some(self.state.log_time),
             delete_now: false,
             created_at: self.state.log_time,
         };
         Ok(self.put(vm, EventKind::Created))
     }
 
+    /// True if the CPUs of a VM with this desired state count: since feature level 2, only those of VMs that are on.
+    fn counts_cpus(&self, desired: Desired) -> bool {
+        desired != Desired::Stopped || !self.is_second_level()
+    }
+
     /// Checks that the node has enough capacity for what the VM needs in addition to `before`.
-    pub(super) fn room(&self, node: &Node, spec: &VmSpec, before: Option<&Vm>) -> Result<(), Reject> {
+    pub(super) fn room(&self, node: &Node, spec: &VmSpec, desired: Desired, before: Option<&Vm>) -> Result<(), Reject> {
         let others =
             || self.state.vms.values().filter(|vm| vm.node == node.id && Some(vm.id) != before.map(|vm| vm.id));
+        // Since feature level 2, each VM needs memory for QEMU, this one too.
+        let qemu = if self.is_second_level() { (others().count() as u64 + 1) * (80 << 20) } else { 0 };
         let capacity = &node.capacity;
         let has = [u64::from(capacity.cpus), capacity.memory.as_bytes(), capacity.disk.as_bytes()];
-        for (n, (resource, wanted)) in amounts(spec).into_iter().enumerate() {
-            let used: u64 = others().map(|vm| amounts(&vm.spec)[n].1).sum();
+        let takes_cpus = self.counts_cpus(desired);
+        for (n, (resource, wanted)) in amounts(spec, takes_cpus).into_iter().enumerate() {
+            let taken: u64 = others().map(|vm| amounts(&vm.spec, self.counts_cpus(vm.desired))[n].1).sum();
+            let used = if resource == Resource::Memory { taken + qemu } else { taken };
             let free = u64::saturating_sub(has[n], used);
-            if wanted > free && before.is_none_or(|before| amounts(&before.spec)[n].1 < wanted) {
+            if wanted > free && before.is_none_or(|before| amounts(&before.spec, takes_cpus)[n].1 < wanted) {
                 return Err(Reject::DoesNotFit { node: node.id, resource, wanted, free });
             }
         }

@@ -46,6 +46,18 @@ fn fields_left_out_are_not_changed() {
 }
 
 #[test]
+fn document_with_keyed_digest_is_compared_by_size() {
+    let mut vm = laden();
+    let info = vm.user_data.as_mut().unwrap();
+    (info.size, info.keyed) = (10, true);
+    let changed = |text: &str| {
+        let document = document(&format!("template: debian-12\nuser_data: {text:?}\n"));
+        !compare(&document, &vm).fields.is_empty()
+    };
+    assert!(!changed("#!/bin/sh\n") && changed("#!/bin/bash\n"));
+}
+
+#[test]
 fn every_different_field_is_found() {
     check(
         &laden(),

@@ -37,7 +37,8 @@ fn any_labels() -> impl Strategy<Value = Labels> {
 
 /// A VM and its cloud-init data.
 fn any_vm() -> impl Strategy<Value = (Vm, CloudInit)> {
-    let size = || prop_oneof![(1_u64..64).prop_map(ByteSize::gib), (1_u64..1 << 40).prop_map(ByteSize::bytes)];
+    // No VM has less than a mebibyte of anything, and a number that small is refused for its missing unit.
+    let size = || prop_oneof![(1_u64..64).prop_map(ByteSize::gib), (1_u64 << 20..1 << 40).prop_map(ByteSize::bytes)];
     let text = || {
         prop_oneof![
             word(),
@@ -47,6 +48,8 @@ fn any_vm() -> impl Strategy<Value = (Vm, CloudInit)> {
         ]
     };
     let bytes = prop_oneof![text().prop_map(String::into_bytes), prop::collection::vec(any::<u8>(), 0..40)];
+    // The cluster stores no empty documents.
+    let bytes = bytes.prop_filter("a document", |bytes| !bytes.is_empty());
     let data = move || prop::option::of(bytes.clone().prop_map(|bytes| UserData::new(bytes).unwrap()));
     let labels = any_labels();
     let disks = prop::collection::btree_map("[a-z][a-z0-9]{0,9}".prop_map(|name| name.parse().unwrap()), size(), 0..4);
@@ -176,6 +179,7 @@ fn export_as_yaml_and_toml() {
         cd: iso@9f3c21ab01cd0000000000000000000000000000000000000000000000000000
         bridges:
         - br0
+        cpu_model: host
         labels:
           env: prod
           team: a,b
@@ -215,6 +219,7 @@ fn export_as_yaml_and_toml() {
         disk = "10G"
         cd = "iso@9f3c21ab01cd0000000000000000000000000000000000000000000000000000"
         bridges = ["br0"]
+        cpu_model = "host"
         description = """
         shop
         front"""
@@ -240,6 +245,17 @@ fn export_as_yaml_and_toml() {
         base64 = "H4v/"
     "#]]
     .assert_eq(&toml(&documents).unwrap());
+}
+
+/// A new VM without a model gets one that the cluster chooses.
+#[test]
+fn exported_vm_keeps_its_cpu_model() {
+    let mut it = sample();
+    for model in ["host", "Skylake-Server", "x86-64-v3.ssbd"] {
+        it.hardware.cpu_model = model.parse().unwrap();
+        let text = yaml(&[Document::Vm(Box::new(vm(&it, None, &[])))]).unwrap();
+        assert!(text.contains(&format!("\ncpu_model: {model}\n")), "{text}");
+    }
 }
 
 #[test]

@@ -3,17 +3,26 @@
 
 use super::{
     Image, Origin, WantedNode, WantedTemplate, WantedVm,
+    mend::{Mended, mend, variants},
     tree::{Fault, Path, Tree},
 };
-use crate::documents::{Sources, ssh_keys};
+use crate::{
+    checksum,
+    documents::{Sources, filled, ssh_keys},
+    typed,
+};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_path_to_error::Segment;
-use std::path::{Path as FilePath, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path as FilePath, PathBuf},
+};
 use waifud_api::{
     document::{KINDS, NodeDocument, TemplateDocument, VmDocument},
     user_data::UserDataIn,
 };
+use waifud_model::cloud_init::ssh_keys::has_private_key;
 
 /// A typed document.
 pub(super) enum Described {
@@ -51,7 +60,10 @@ pub(super) fn document(
     };
     let described = match kind.as_str() {
         "vm" => reader.typed(&mut tree).and_then(|document| reader.vm(document, &tree)),
-        "template" => reader.typed(&mut tree).and_then(|document| reader.template(document, &tree)),
+        "template" => {
+            reader.checksum(&mut tree);
+            reader.typed(&mut tree).and_then(|document| reader.template(document, &tree))
+        }
         "node" => reader.typed(&mut tree).map(|document| reader.node(document)),
         other => {
             let line = tree.line(&["kind".to_owned()]).unwrap_or(line);
@@ -86,6 +98,8 @@ impl Reader<'_> {
 
     /// Returns none if the document cannot be parsed; the reasons are in `faults`.
     fn typed<T: DeserializeOwned>(&mut self, tree: &mut Tree) -> Option<T> {
+        // One message for each value is enough, and a required field that was removed for its value is not missing.
+        let mut reported = BTreeSet::<Path>::new();
         loop {
             let error = match serde_path_to_error::deserialize::<_, T>(&tree.value) {
                 Ok(document) => return Some(document),
@@ -94,22 +108,72 @@ impl Reader<'_> {
             let path: Path = error.path().iter().filter_map(step).collect();
             let why = error.into_inner().to_string();
             if let Some(missing) = between(&why, "missing field `") {
-                let line = tree.line(&path).unwrap_or(self.line);
-                self.fault(line, format!("{missing} is missing"));
+                if !reported.contains(&[&path[..], &[missing.to_owned()]].concat()) {
+                    let line = tree.line(&path).unwrap_or(self.line);
+                    self.fault(line, format!("{missing} is missing"));
+                }
                 if !tree.fill(&path, missing) {
                     return None;
                 }
                 continue;
             }
             let line = tree.line(&path).unwrap_or(self.line);
-            self.fault(line, describe(&path, &why));
+            match mend(tree, &path, &why) {
+                Some(Mended::Accepted) => continue,
+                Some(Mended::Refused(what)) => {
+                    self.fault(line, format!("{}: {what}", path.join(".")));
+                    reported.insert(path);
+                    continue;
+                }
+                None => {}
+            }
+            if reported.insert(path.clone()) {
+                self.fault(line, describe(&path, &why));
+            }
             if !tree.remove(&path) {
                 return None;
             }
         }
     }
 
+    /// Replaces a published form of a checksum by its digits.
+    fn checksum(&mut self, tree: &mut Tree) {
+        let path = ["sha256".to_owned()];
+        let line = tree.line(&path).unwrap_or(self.line);
+        // Digits alone are a number in YAML.
+        let written = tree.written.get(&path[..]).cloned();
+        let Some(value) = tree.at(&path).filter(|value| !value.is_null()) else { return };
+        let Some(text) = value.as_str().map(str::to_owned).or(written) else { return };
+        match checksum::sha256(&text) {
+            Ok(sum) => *value = Value::String(sum.to_string()),
+            Err(why) => {
+                // The rest can be parsed with any checksum.
+                *value = Value::String("0".repeat(64));
+                self.fault(line, format!("sha256: {why}"));
+            }
+        }
+    }
+
+    /// Refuses sizes that are small numbers without a unit, as the command line does.
+    fn check_units(&mut self, tree: &Tree) {
+        let plain = ["memory", "memory_max", "disk"].into_iter();
+        let plain = plain.filter_map(|field| Some((vec![field.to_owned()], tree.value.get(field)?)));
+        let disks = tree.value.get("disks").and_then(Value::as_object).into_iter().flatten();
+        let disks = disks.map(|(name, size)| (vec!["disks".to_owned(), name.clone()], size));
+        for (path, size) in plain.chain(disks) {
+            let text = match size {
+                Value::String(text) => text.clone(),
+                Value::Number(number) => number.to_string(),
+                _ => continue,
+            };
+            if let Err(why) = typed::size(&text) {
+                self.fault(tree.line(&path).unwrap_or(self.line), format!("{}: {why}", path.join(".")));
+            }
+        }
+    }
+
     fn vm(&mut self, mut document: VmDocument, tree: &Tree) -> Option<Described> {
+        self.check_units(tree);
         let mut sources = Sources::default();
         let at = |field: &str| tree.line(&[field.to_owned()]).unwrap_or(self.line);
         let lines = ["user_data", "user_data_file", "network_config", "network_config_file", "ssh_key_files"].map(at);
@@ -117,6 +181,10 @@ impl Reader<'_> {
         self.load("user_data", user_data, &mut document.user_data, [lines[0], lines[1]], &mut sources);
         let network_config = document.network_config_file.take();
         self.load("network_config", network_config, &mut document.network_config, [lines[2], lines[3]], &mut sources);
+        if document.ssh_keys.iter().flatten().any(|key| has_private_key(key)) {
+            let line = tree.line(&["ssh_keys".to_owned()]).unwrap_or(self.line);
+            self.fault(line, "ssh_keys: there is a private key, but only public ones are sent");
+        }
         if let Some(files) = document.ssh_key_files.take() {
             let paths: Vec<_> = files.iter().map(|file| self.beside(file)).collect();
             match ssh_keys(&paths) {
@@ -137,6 +205,8 @@ impl Reader<'_> {
         [at, file_at]: [usize; 2],
         sources: &mut Sources,
     ) {
+        // An empty text means that there is none.
+        *inline = inline.take().map(|data| data.and_then(filled));
         let Some(file) = file else {
             if inline.is_some() {
                 sources.note(field, format!("{}:{at}: {field}", self.file));
@@ -147,7 +217,7 @@ impl Reader<'_> {
             return self.fault(file_at, format!("{field}_file: cannot be used together with {field}"));
         }
         match sources.read(field, &self.beside(&file)) {
-            Ok(read) => *inline = Some(Some(read)),
+            Ok(read) => *inline = Some(filled(read)),
             Err(failure) => self.fault(file_at, format!("{field}_file: {failure}")),
         }
     }
@@ -208,8 +278,13 @@ fn between<'a>(text: &'a str, before: &str) -> Option<&'a str> {
 /// Rewrites an error message of serde for users.
 fn describe(path: &[String], why: &str) -> String {
     let Some(unknown) = between(why, "unknown field `") else {
+        if let Some(known) = variants(why) {
+            let typed = why.split('`').nth(1).unwrap_or_default();
+            return format!("{}: {typed:?} is unknown; use one of {}", path.join("."), known.join(", "));
+        }
         // serde mentions Rust types.
         let why = why.replace("expected u32", "expected a whole number");
+        let why = why.replace("expected a boolean", "expected true or false");
         return format!("{}: {why}", path.join("."));
     };
     let known: Vec<_> = why.split('`').skip(3).step_by(2).collect();

@@ -1,18 +1,24 @@
 //! Reads the files of `apply`. Returns all documents, or all errors with file and line.
 //!
 //! ```text
-//!   paths ──> texts ──> yaml.rs, toml.rs ──> tree.rs: values with lines ──> decode.rs: typed documents, with the files that they name
+//!   paths ──> directory.rs ──> texts ──> yaml.rs, toml.rs ──> tree.rs: values with lines
+//!                                                                │
+//!         typed documents, with the files that they name <── decode.rs, mend.rs (other spellings)
 //! ```
 
 mod decode;
+mod directory;
+mod mend;
 mod toml;
 mod tree;
 mod yaml;
 
+pub(crate) use directory::looks_like_document;
 pub(crate) use tree::Fault;
 
 use crate::documents::Sources;
 use decode::Described;
+use directory::Listed;
 use std::{
     collections::BTreeMap,
     io::Read as _,
@@ -20,6 +26,7 @@ use std::{
 };
 use tree::Tree;
 use waifud_api::document::{KINDS, NodeDocument, VmDocument};
+use waifud_common::text;
 use waifud_model::{digest::Sha256, name::TemplateName};
 
 /// The position of a document.
@@ -86,6 +93,8 @@ pub(crate) struct Wanted {
     pub(crate) templates: Vec<WantedTemplate>,
     pub(crate) vms: Vec<WantedVm>,
     pub(crate) nodes: Vec<WantedNode>,
+    /// Files and directories in the given directories that were not read.
+    pub(crate) skipped: Vec<PathBuf>,
 }
 
 impl Wanted {
@@ -99,7 +108,10 @@ pub(crate) fn read(paths: &[PathBuf]) -> Result<Wanted, Vec<Fault>> {
     let (mut wanted, mut faults) = (Wanted::default(), Vec::new());
     for path in paths {
         match files(path) {
-            Ok(files) => files.iter().for_each(|path| file(path, &mut wanted, &mut faults)),
+            Ok(Listed { files, skipped }) => {
+                files.iter().for_each(|path| file(path, &mut wanted, &mut faults));
+                wanted.skipped.extend(skipped);
+            }
             Err(fault) => faults.push(fault),
         }
     }
@@ -115,37 +127,31 @@ pub(crate) fn read(paths: &[PathBuf]) -> Result<Wanted, Vec<Fault>> {
     Err(faults)
 }
 
-/// The file itself, or the YAML and TOML files in a directory, sorted by name. Skips subdirectories, so that it is easy to see what
-/// is applied.
-fn files(path: &Path) -> Result<Vec<PathBuf>, Fault> {
-    let fault = |error: std::io::Error| Fault { file: path.display().to_string(), line: None, what: error.to_string() };
+/// The file itself, or the YAML and TOML files in a directory.
+fn files(path: &Path) -> Result<Listed, Fault> {
     if crate::documents::is_stdin(path) || !path.is_dir() {
-        return Ok(vec![path.to_owned()]);
+        return Ok(Listed { files: vec![path.to_owned()], ..Listed::default() });
     }
-    let mut files = Vec::new();
-    for entry in std::fs::read_dir(path).map_err(fault)? {
-        let path = entry.map_err(fault)?.path();
-        let known = path.extension().is_some_and(|end| ["yaml", "yml", "toml"].iter().any(|known| end == *known));
-        if known && path.is_file() {
-            files.push(path);
-        }
-    }
-    files.sort();
-    Ok(files)
+    let fault = |error: std::io::Error| Fault { file: path.display().to_string(), line: None, what: error.to_string() };
+    directory::list(path).map_err(fault)
 }
 
 fn file(path: &Path, wanted: &mut Wanted, faults: &mut Vec<Fault>) {
     let stdin = crate::documents::is_stdin(path);
     let name = if stdin { "stdin".to_owned() } else { path.display().to_string() };
-    let text = if stdin {
-        let mut text = String::new();
-        std::io::stdin().lock().read_to_string(&mut text).map(|_| text)
+    let bytes = if stdin {
+        let mut bytes = Vec::new();
+        std::io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes)
     } else {
-        std::fs::read_to_string(path)
+        std::fs::read(path)
     };
+    let text = bytes.map_err(|error| error.to_string()).and_then(|bytes| {
+        let text = text::decode(&bytes).map_err(|error| error.to_string())?;
+        Ok(text::unix_lines(&text).into_owned())
+    });
     let text = match text {
         Ok(text) => text,
-        Err(error) => return faults.push(Fault { file: name, line: None, what: error.to_string() }),
+        Err(what) => return faults.push(Fault { file: name, line: None, what }),
     };
     // Paths are relative to the document, or to the current directory for a document from stdin.
     let dir = if stdin { Path::new("") } else { path.parent().unwrap_or(Path::new("")) };
@@ -159,7 +165,7 @@ fn trees(path: &Path, name: &str, text: &str) -> Result<Vec<Tree>, Vec<Fault>> {
     // stdin has no file extension, so TOML is recognised by the header of a list.
     let listed = |line: &str| KINDS.iter().any(|kind| line.trim_end() == format!("[[{kind}]]"));
     let is_toml = match path.extension() {
-        Some(ending) => ending == "toml",
+        Some(ending) => ending.eq_ignore_ascii_case("toml"),
         None => text.lines().any(listed),
     };
     if is_toml {

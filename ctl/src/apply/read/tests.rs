@@ -3,6 +3,11 @@
 use super::*;
 use expect_test::{Expect, expect};
 use std::fs;
+use waifud_api::document::Size;
+use waifud_model::{cloud_init::Datasource, size::ByteSize, vm::RestartPolicy};
+
+/// A public key.
+const KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIObQF0q3CvKNguaAdeDzcJvwHosivEDPnI2txZSL0nsn me@laptop";
 
 /// Writes `files` to a temporary directory and reads those in `named`.
 fn read_files(files: &[(&str, &str)], named: &[&str]) -> Result<Wanted, String> {
@@ -39,11 +44,11 @@ fn files_may_have_several_documents_in_any_form() {
 #[test]
 fn file_paths_are_relative_to_the_document() {
     let vm = "kind: vm\nname: a\ntemplate: t\nuser_data_file: beside.yaml\nssh_keys: [ssh-rsa A]\nssh_key_files: [beside.pub]\n";
-    let files = [("a.yaml", vm), ("beside.yaml", "#cloud-config\n"), ("beside.pub", "ssh-ed25519 B me\n")];
+    let files = [("a.yaml", vm), ("beside.yaml", "#cloud-config\n"), ("beside.pub", KEY)];
     let wanted = read_files(&files, &["a.yaml"]).unwrap();
     let document = &wanted.vms[0].document;
     assert_eq!(document.user_data.as_ref().unwrap().as_ref().unwrap().0.as_bytes(), b"#cloud-config\n");
-    assert_eq!(document.ssh_keys.as_ref().unwrap(), &["ssh-rsa A", "ssh-ed25519 B me"]);
+    assert_eq!(document.ssh_keys.as_ref().unwrap(), &["ssh-rsa A", KEY]);
     assert_eq!((&document.user_data_file, &document.ssh_key_files), (&None, &None));
 }
 
@@ -61,7 +66,7 @@ fn all_errors_are_reported_with_line_numbers() {
             ),
             (
                 "c.toml",
-                "[[vm]]\nname = 'a'\ntemplate = 't'\nrunning = 'yes'\n\n[[template]]\nname = 't'\nurl = 'https://x/y'\n",
+                "[[vm]]\nname = 'a'\ntemplate = 't'\nrunning = 'maybe'\n\n[[template]]\nname = 't'\nurl = 'https://x/y'\n",
             ),
             ("d.toml", "vm = \n"),
             ("f.yaml", "kind: node\nlabels: {zone: a}\ncordoned: true\n"),
@@ -69,18 +74,17 @@ fn all_errors_are_reported_with_line_numbers() {
             ("beside.key", "-----BEGIN OPENSSH PRIVATE KEY-----\n"),
         ],
         expect![[r#"
-            a.yaml:1: name is missing
             a.yaml:2: name: "Web_1" is not a VM name: only lower-case letters, digits and '-' are allowed
             a.yaml:4: there is no field "memroy"; did you mean "memory"?
             a.yaml:5: cpus: invalid type: string "two", expected a whole number
             a.yaml:7: disks.data: "lots" is not a size; write a number with K, M, G or T, for example 512M or 10G
-            a.yaml:10: labels.env: invalid type: integer `1`, expected a string
+            a.yaml:10: labels.env: 1 without quotes is a number; write "1"
             b.yaml:1: name is missing
             b.yaml:4: kind: "machine" is unknown; use vm, template or node
             b.yaml:6: kind is missing; use vm, template or node
             b.yaml:12: user_data_file: cannot be used together with user_data
             b.yaml:14: expected a document with fields and kind: vm, template or node
-            c.toml:4: running: invalid type: string "yes", expected a boolean
+            c.toml:4: running: invalid type: string "maybe", expected true or false
             c.toml:8: url: sha256 is missing; it is needed to verify the image
             d.toml:1: string values must be quoted, expected literal string
             e.yaml:4: user_data_file: nope.yaml: No such file or directory (os error 2)
@@ -89,6 +93,115 @@ fn all_errors_are_reported_with_line_numbers() {
             f.yaml:3: there is no field "cordoned"; the fields are name, labels
         "#]],
     );
+}
+
+#[test]
+fn errors_name_the_cause_and_the_accepted_form() {
+    let names =
+        ["101", "1e3", "0x10", "null", "007", "24.10", "true"].map(|name| format!("- {{name: {name}, template: t}}\n"));
+    let sizes = "vm:\n- {name: a, template: t, memory: 1.5}\n- {name: b, template: t, memory: 4096, disk: 20}\n\
+                 - {name: c, template: t, disks: {data: '20480'}}\n- {name: d, template: t, restart: sometimes}\n";
+    faults(
+        &[("a.yaml", &format!("vm:\n{}", names.concat())), ("b.yaml", sizes), ("c.toml", "[[vm]]\nname = 1.10\n")],
+        expect![[r#"
+            a.yaml:2: name: 101 without quotes is a number; write "101"
+            a.yaml:3: name: 1e3 without quotes is a number; write "1e3"
+            a.yaml:4: name: 0x10 without quotes is a number; write "0x10"
+            a.yaml:5: name: it has no value
+            a.yaml:6: name: 007 without quotes is a number; write "007"
+            a.yaml:7: name: 24.10 without quotes is a number; write "24.10"
+            a.yaml:8: name: true without quotes is true or false; write "true"
+            b.yaml:2: memory: 1.5 has no unit; write 1.5G or 1.5M
+            b.yaml:3: disk: 20 without a unit means bytes; write 20G, or 20M
+            b.yaml:3: memory: 4096 without a unit means bytes; write 4096M
+            b.yaml:4: disks.data: 20480 without a unit means bytes; write 20480M
+            b.yaml:5: restart: "sometimes" is unknown; use one of on_failure, always, never
+            c.toml:1: template is missing
+            c.toml:2: name: 1.10 without quotes is a number; write "1.10"
+        "#]],
+    );
+}
+
+#[test]
+fn words_that_other_commands_print_are_accepted() {
+    let text = "\
+kind: vm
+name: no
+template: t
+running: no
+protected: yes
+cpus: '2'
+memory: 512Mi
+memory_max: 0.5G
+restart: on-failure
+datasource: nocloud
+user_data: ''
+network_config: {}
+";
+    let wanted = read_files(&[("a.yaml", text)], &["a.yaml"]).unwrap();
+    let document = &wanted.vms[0].document;
+    assert_eq!((document.name.as_str(), document.running, document.protected), ("no", Some(false), Some(true)));
+    let half = Some(Size(ByteSize::mib(512)));
+    assert_eq!((document.cpus, document.memory, document.memory_max), (Some(2), half, Some(half)));
+    assert_eq!((document.restart, document.datasource), (Some(RestartPolicy::OnFailure), Some(Datasource::NoCloud)));
+    assert_eq!((&document.user_data, &document.network_config), (&Some(None), &Some(None)));
+}
+
+#[test]
+fn private_keys_in_documents_are_not_sent() {
+    let text = "kind: vm\nname: a\ntemplate: t\nssh_keys:\n- |\n  -----BEGIN OPENSSH PRIVATE KEY-----\n  b3Bl\n";
+    let refused = read_files(&[("a.yaml", text)], &["a.yaml"]).unwrap_err();
+    assert!(refused.starts_with("a.yaml:4: ssh_keys: there is a private key"), "{refused}");
+}
+
+#[test]
+fn published_checksums_are_accepted() {
+    let sum = "0".repeat(64);
+    let forms =
+        [sum.clone(), format!("'sha256:{sum}'"), format!("{sum} *disk.qcow2"), format!("SHA256 (a.qcow2) = {sum}")];
+    for form in forms {
+        let text = format!("kind: template\nname: t\nurl: https://x/y\nsha256: {form}\n");
+        let wanted = read_files(&[("a.yaml", &text)], &["a.yaml"]).unwrap();
+        assert!(matches!(&wanted.templates[0].image, Image::Url { sha256: Sha256([0, ..]), .. }), "{form}");
+    }
+    let long = format!("kind: template\nname: t\nurl: https://x/y\nsha256: {}\n", "0".repeat(128));
+    let refused = read_files(&[("a.yaml", &long)], &["a.yaml"]).unwrap_err();
+    assert!(refused.starts_with("a.yaml:4: sha256: this is a SHA-512"), "{refused}");
+}
+
+#[test]
+fn files_of_windows_and_old_macs_are_read() {
+    let text = "# the shop\nkind: vm\nname: a\ntemplate: t\ndescription: Käse\nuser_data:\n  packages: [nginx]\n";
+    let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let dir = tempfile::tempdir().unwrap();
+    for (name, bytes) in [
+        ("MAC.YAML", text.replace('\n', "\r").into_bytes()),
+        ("dos.yml", text.replace('\n', "\r\n").into_bytes()),
+        ("mark.yaml", format!("\u{feff}{text}").into_bytes()),
+        ("powershell.yaml", utf16),
+    ] {
+        let file = dir.path().join(name);
+        fs::write(&file, bytes).unwrap();
+        let wanted = read(&[file]).unwrap_or_else(|faults| panic!("{}", faults[0]));
+        let document = &wanted.vms[0].document;
+        assert_eq!(document.description.as_deref(), Some("Käse"), "{name}");
+        let user_data = document.user_data.as_ref().unwrap().as_ref().unwrap();
+        assert_eq!(user_data.0.as_bytes(), b"#cloud-config\npackages: [nginx]\n", "{name}");
+    }
+    let latin1 = dir.path().join("latin1.yaml");
+    fs::write(&latin1, b"kind: vm\nname: K\xe4se\n").unwrap();
+    assert!(read(&[latin1]).unwrap_err()[0].what.contains("line 2 is not UTF-8"));
+}
+
+#[test]
+fn skipped_files_are_listed() {
+    let vm = |name: &str| format!("kind: vm\nname: {name}\ntemplate: t\n");
+    let (up, low, text) = (vm("up"), vm("low"), vm("txt"));
+    let files = [("UP.YAML", up.as_str()), ("low.yaml", low.as_str()), ("notepad.yaml.txt", text.as_str())];
+    let wanted = read_files(&files, &["."]).unwrap();
+    let names: Vec<_> = wanted.vms.iter().map(|vm| vm.document.name.as_str()).collect();
+    assert_eq!(names, ["up", "low"]);
+    assert!(wanted.skipped.len() == 1 && wanted.skipped[0].ends_with("notepad.yaml.txt"), "{:?}", wanted.skipped);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use super::tree::{Fault, INLINE, Path, Tree, as_text, is_encoded};
 use serde_json::{Map, Number, Value};
-use std::{borrow::Cow, collections::BTreeMap};
+use std::collections::BTreeMap;
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
@@ -15,7 +15,8 @@ use toml::{
 pub(super) fn read(file: &str, text: &str) -> Result<Tree, Vec<Fault>> {
     let (root, errors) = DeTable::parse_recoverable(text);
     let breaks = text.match_indices('\n').map(|(at, _)| at).collect();
-    let mut reader = Reader { file, breaks, lines: BTreeMap::from([(Vec::new(), 1)]), faults: Vec::new() };
+    let lines = BTreeMap::from([(Vec::new(), 1)]);
+    let mut reader = Reader { file, breaks, lines, written: BTreeMap::new(), faults: Vec::new() };
     for error in errors {
         let line = error.span().map(|span| reader.line(span.start));
         reader.faults.push(Fault { file: file.to_owned(), line, what: error.message().to_owned() });
@@ -24,7 +25,8 @@ pub(super) fn read(file: &str, text: &str) -> Result<Tree, Vec<Fault>> {
         return Err(reader.faults);
     }
     let value = reader.table(root.get_ref(), &mut Vec::new());
-    if reader.faults.is_empty() { Ok(Tree { value, lines: reader.lines }) } else { Err(reader.faults) }
+    let Reader { lines, written, faults, .. } = reader;
+    if faults.is_empty() { Ok(Tree { value, lines, written }) } else { Err(faults) }
 }
 
 struct Reader<'a> {
@@ -32,6 +34,8 @@ struct Reader<'a> {
     /// Where each line ends.
     breaks: Vec<usize>,
     lines: BTreeMap<Path, usize>,
+    /// The source of the numbers.
+    written: BTreeMap<Path, String>,
     faults: Vec<Fault>,
 }
 
@@ -60,10 +64,12 @@ impl Reader<'_> {
             DeValue::Boolean(value) => Value::Bool(*value),
             DeValue::Datetime(time) => Value::String(time.to_string()),
             DeValue::Integer(number) => {
+                self.written.insert(path.clone(), number.as_str().to_owned());
                 let read = i64::from_str_radix(number.as_str(), number.radix()).map(Number::from);
                 self.number(value.span().start, read.ok())
             }
             DeValue::Float(number) => {
+                self.written.insert(path.clone(), number.as_str().to_owned());
                 let read = number.as_str().parse().ok().and_then(Number::from_f64);
                 self.number(value.span().start, read)
             }
@@ -79,10 +85,12 @@ impl Reader<'_> {
                 Value::Array(items)
             }
             DeValue::Table(table) => match (self.table(table, path), path.last()) {
+                // An empty table means that there is none.
+                (Value::Object(map), Some(key)) if INLINE.contains(&key.as_str()) && map.is_empty() => Value::Null,
                 (Value::Object(map), Some(key)) if INLINE.contains(&key.as_str()) && !is_encoded(&map) => {
                     // A map of strings, numbers and lists can always be serialized.
                     let json = serde_json::to_string_pretty(&map).unwrap_or_default();
-                    Value::String(as_text(key, Cow::Owned(json)))
+                    Value::String(as_text(key, &json))
                 }
                 (value, _) => value,
             },

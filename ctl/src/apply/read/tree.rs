@@ -1,7 +1,7 @@
 //! The common form of YAML and TOML: values and their line numbers.
 
 use serde_json::{Map, Value};
-use std::{borrow::Cow, collections::BTreeMap};
+use std::collections::BTreeMap;
 
 /// The path to a value from the root: keys, and indexes of list items.
 pub(super) type Path = Vec<String>;
@@ -15,8 +15,8 @@ pub(super) const DEPTH_MAX: usize = 100;
 /// The fields whose value may be a mapping instead of a string: it is passed to the guest as text.
 pub(super) const INLINE: [&str; 2] = ["user_data", "network_config"];
 
-/// The first line by which cloud-init recognises a cloud-config.
-const CLOUD_CONFIG: &str = "#cloud-config\n";
+/// The beginning of the first line of a cloud-config.
+const CLOUD_CONFIG: &str = "#cloud-config";
 
 /// An error in a file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +43,17 @@ impl std::fmt::Display for Fault {
 pub(super) struct Tree {
     pub(super) value: Value,
     pub(super) lines: BTreeMap<Path, usize>,
+    /// The source of numbers and other values that are not strings, because `007` and `1.10` are names for people.
+    pub(super) written: BTreeMap<Path, String>,
+}
+
+/// The entries whose paths begin with `key`, without it.
+fn below<T: Clone>(all: &BTreeMap<Path, T>, key: &str) -> BTreeMap<Path, T> {
+    let part = |(path, entry): (&Path, &T)| {
+        let (first, rest) = path.split_first()?;
+        (first == key).then(|| (rest.to_vec(), entry.clone()))
+    };
+    all.iter().filter_map(part).collect()
 }
 
 impl Tree {
@@ -53,11 +64,7 @@ impl Tree {
 
     /// The part of the tree at `key` of its root, as a separate tree.
     pub(super) fn part(&self, key: &str, value: Value) -> Self {
-        let below = |(path, line): (&Path, &usize)| {
-            let (first, rest) = path.split_first()?;
-            (first == key).then(|| (rest.to_vec(), *line))
-        };
-        Self { value, lines: self.lines.iter().filter_map(below).collect() }
+        Self { value, lines: below(&self.lines, key), written: below(&self.written, key) }
     }
 
     /// Removes the value at `path`, so that the rest can be parsed without it.
@@ -84,7 +91,8 @@ impl Tree {
         }
     }
 
-    fn at(&mut self, path: &[String]) -> Option<&mut Value> {
+    /// The value at `path`.
+    pub(super) fn at(&mut self, path: &[String]) -> Option<&mut Value> {
         path.iter().try_fold(&mut self.value, |value, key| match value {
             Value::Object(map) => map.get_mut(key),
             Value::Array(list) => key.parse::<usize>().ok().and_then(|n| list.get_mut(n)),
@@ -98,12 +106,14 @@ pub(super) fn is_encoded(map: &Map<String, Value>) -> bool {
     map.len() == 1 && map.contains_key("base64")
 }
 
-/// The text for a mapping under the key `field`.
-pub(super) fn as_text(field: &str, mapping: Cow<'_, str>) -> String {
-    let mut text = if field == "user_data" { CLOUD_CONFIG.to_owned() } else { String::new() };
-    text.push_str(&mapping);
-    if !text.ends_with('\n') {
-        text.push('\n');
-    }
-    text
+/// The text for a mapping under the key `field`. user-data gets the line by which cloud-init recognises a cloud-config,
+/// unless it has it. Only `## template: jinja` may come before it.
+pub(super) fn as_text(field: &str, mapping: &str) -> String {
+    let first = mapping.split_inclusive('\n').next().unwrap_or_default();
+    let is_template = first.starts_with("##") && first.contains("template:");
+    let (template, rest) = mapping.split_at(if is_template { first.len() } else { 0 });
+    let needs_mark = field == "user_data" && !rest.starts_with(CLOUD_CONFIG);
+    let mark = if needs_mark { format!("{CLOUD_CONFIG}\n") } else { String::new() };
+    let end = if mapping.ends_with('\n') { "" } else { "\n" };
+    format!("{template}{mark}{rest}{end}")
 }

@@ -1,25 +1,32 @@
 //! Parses YAML into trees, one for each document.
 //!
-//! Scalars follow the core schema of YAML 1.2. Mappings that are user-data or network-config are kept as their source text instead,
-//! because cloud-init follows YAML 1.1, where `0644` and `yes` have another meaning.
+//! Scalars follow the core schema of YAML 1.2. Mappings that are user-data or network-config are kept as their source
+//! text instead, because cloud-init follows YAML 1.1, where `0644` and `yes` have another meaning. Aliases in this text
+//! are replaced if their anchors are outside of it.
 
 use super::tree::{DEPTH_MAX, Fault, INLINE, Path, Tree, VALUES_MAX, as_text, is_encoded};
 use granit_parser::{Event, Parser, ScalarStyle, Span, StructureStyle};
 use serde_json::{Map, Number, Value};
 use std::{
-    borrow::Cow,
     collections::{BTreeMap, HashMap},
+    ops::Range,
 };
 
-/// Parses all documents in `text`; skips empty ones.
+/// The key that copies the fields of other mappings (yaml.org/type/merge.html).
+const MERGE: &str = "<<";
+
+/// Parses all documents in `text`, whose lines end with `\n`; skips empty ones.
 pub(super) fn read(file: &str, text: &str) -> Result<Vec<Tree>, Fault> {
     let mut reader = Reader {
         file,
         text,
+        line_starts: std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect(),
         trees: Vec::new(),
         lines: BTreeMap::new(),
+        written: BTreeMap::new(),
         open: Vec::new(),
         anchors: HashMap::new(),
+        resolved: Vec::new(),
         values: 0,
     };
     for next in Parser::new_from_str(text) {
@@ -32,11 +39,17 @@ pub(super) fn read(file: &str, text: &str) -> Result<Vec<Tree>, Fault> {
 struct Reader<'a> {
     file: &'a str,
     text: &'a str,
+    /// The byte where each line begins.
+    line_starts: Vec<usize>,
     trees: Vec<Tree>,
     /// The line numbers of the current document.
     lines: BTreeMap<Path, usize>,
+    /// The source of the values in it that are not strings.
+    written: BTreeMap<Path, String>,
     open: Vec<Open>,
-    anchors: HashMap<usize, Value>,
+    anchors: HashMap<usize, Anchored>,
+    /// Aliases in mappings that are kept as text, with their values: those whose anchors are elsewhere.
+    resolved: Vec<(Range<usize>, String)>,
     values: usize,
 }
 
@@ -49,12 +62,39 @@ struct Open {
     flow: bool,
     /// The last line with a part of it.
     last_line: usize,
+    /// The texts of its parts, if an alias may need them: keys and values, or items.
+    parts: Option<Vec<String>>,
 }
 
 enum Filling {
     Sequence(Vec<Value>),
-    /// The second field is the key whose value comes next, if any.
-    Mapping(Map<String, Value>, Option<String>),
+    Mapping {
+        map: Map<String, Value>,
+        /// The key whose value comes next, if any.
+        key: Option<String>,
+        /// The fields of merged mappings. Those of the mapping itself override them.
+        merged: Map<String, Value>,
+    },
+}
+
+/// A complete value.
+struct Node {
+    value: Value,
+    anchor: usize,
+    /// The byte where it begins.
+    at: usize,
+    first_line: usize,
+    last_line: usize,
+    /// Its YAML text on one line, if an alias may need it.
+    text: Option<String>,
+}
+
+/// A value that aliases can refer to.
+#[derive(Clone)]
+struct Anchored {
+    value: Value,
+    at: usize,
+    text: String,
 }
 
 impl Reader<'_> {
@@ -63,27 +103,43 @@ impl Reader<'_> {
     }
 
     fn take(&mut self, event: Event<'_>, span: Span) -> Result<(), Fault> {
-        let line = span.start.line();
+        let first_line = span.start.line();
+        let at = span.start.byte_offset().unwrap_or(0);
         match event {
             Event::DocumentStart(..) => {
                 self.lines.clear();
+                self.written.clear();
                 self.anchors.clear();
+                self.resolved.clear();
             }
-            Event::Scalar(value, style, anchor, tag) => {
-                let text = tag.is_some_and(|tag| tag.suffix() == "str") || style != ScalarStyle::Plain;
-                let value = if text { Value::String(value.into_owned()) } else { plain(&value) };
-                self.node(value, anchor, line, last_line(span))?;
+            Event::Scalar(source, style, anchor, tag) => {
+                let tag = tag.as_ref().map(|tag| tag.suffix());
+                let is_text = style != ScalarStyle::Plain || tag == Some("str");
+                let text = self.needs_text(anchor).then(|| on_one_line(&source, is_text, tag == Some("binary")));
+                let value = if is_text { Value::String(source.to_string()) } else { plain(&source) };
+                if !value.is_string() {
+                    self.written.insert(self.path(), source.into_owned());
+                }
+                self.node(Node { value, anchor, at, first_line, last_line: last_line(span), text })?;
             }
             Event::Alias(id) => {
-                let Some(value) = self.anchors.get(&id).cloned() else {
-                    return Err(self.fault(line, "an alias to a value that is not complete yet"));
+                let Some(Anchored { value, at: anchor_at, text }) = self.anchors.get(&id).cloned() else {
+                    return Err(self.fault(first_line, "an alias to a value that is not complete yet"));
                 };
                 self.values += count(&value);
-                self.node(value, 0, line, line)?;
+                if self.inline_start().is_some_and(|start| anchor_at < start) {
+                    self.resolved.push((span.byte_range().unwrap_or_default(), text.clone()));
+                }
+                let value = match value {
+                    Value::Object(map) => self.mapping(map, |_| text.clone()),
+                    value => value,
+                };
+                self.node(Node { value, anchor: 0, at, first_line, last_line: first_line, text: Some(text) })?;
             }
             Event::SequenceStart(style, anchor, _) => self.begin(Filling::Sequence(Vec::new()), style, anchor, span)?,
             Event::MappingStart(style, anchor, _) => {
-                self.begin(Filling::Mapping(Map::new(), None), style, anchor, span)?
+                let into = Filling::Mapping { map: Map::new(), key: None, merged: Map::new() };
+                self.begin(into, style, anchor, span)?;
             }
             Event::SequenceEnd | Event::MappingEnd => self.end(span)?,
             _ => {}
@@ -91,52 +147,105 @@ impl Reader<'_> {
         Ok(())
     }
 
+    /// Whether an alias may need the text of the next value, which has this anchor or none.
+    fn needs_text(&self, anchor: usize) -> bool {
+        anchor > 0 || self.open.last().is_some_and(|open| open.parts.is_some())
+    }
+
     fn begin(&mut self, into: Filling, style: StructureStyle, anchor: usize, span: Span) -> Result<(), Fault> {
         let line = span.start.line();
         if self.open.len() == DEPTH_MAX {
             return Err(self.fault(line, "it is nested too deeply"));
         }
-        let byte = span.byte_range().map_or(0, |range| range.start);
-        let start = (byte, line, span.start.col());
-        self.open.push(Open { into, anchor, start, flow: style == StructureStyle::Flow, last_line: line });
+        let start = (span.start.byte_offset().unwrap_or(0), line, span.start.col());
+        let parts = self.needs_text(anchor).then(Vec::new);
+        self.open.push(Open { into, anchor, start, flow: style == StructureStyle::Flow, last_line: line, parts });
         Ok(())
     }
 
     fn end(&mut self, span: Span) -> Result<(), Fault> {
-        let Some(open) = self.open.pop() else { return Ok(()) };
+        let Some(Open { into, anchor, start, flow, last_line, parts }) = self.open.pop() else { return Ok(()) };
         // For a block, the parser reports the end where the next value starts; for a flow mapping, at the bracket.
-        let last = if open.flow { span.end.line() } else { open.last_line };
-        let value = match open.into {
-            Filling::Sequence(list) => Value::Array(list),
-            Filling::Mapping(map, _)
-                if self.awaited().is_some_and(|key| INLINE.contains(&key)) && !is_encoded(&map) =>
-            {
-                let end = span.byte_range().map_or(open.start.0, |range| range.end);
-                let text = if open.flow {
-                    self.text.get(open.start.0..end).unwrap_or_default().into()
-                } else {
-                    self.lines_of(open.start, last)
+        let last_line = if flow { span.end.line() } else { last_line };
+        let (value, text) = match into {
+            Filling::Sequence(list) => (Value::Array(list), parts.map(|items| format!("[{}]", items.join(", ")))),
+            Filling::Mapping { mut map, mut merged, .. } => {
+                merged.append(&mut map);
+                let fields = |parts: Vec<String>| {
+                    let fields: Vec<_> = parts.chunks(2).map(|field| field.join(": ")).collect();
+                    format!("{{{}}}", fields.join(", "))
                 };
-                Value::String(as_text(self.awaited().unwrap_or_default(), text))
+                let value = self.mapping(merged, |reader| {
+                    if flow {
+                        reader.source(start.0..span.end.byte_offset().unwrap_or(start.0))
+                    } else {
+                        reader.block(start, last_line)
+                    }
+                });
+                (value, parts.map(fields))
             }
-            Filling::Mapping(map, _) => Value::Object(map),
         };
-        self.node(value, open.anchor, open.start.1, last)
+        self.node(Node { value, anchor, at: start.0, first_line: start.1, last_line, text })
     }
 
-    /// The lines of a block, moved to the left by its indentation.
-    fn lines_of(&self, (_, first, indent): (usize, usize, usize), last: usize) -> Cow<'_, str> {
-        let line = |line: &str| {
+    /// The value of a mapping: its text if it is user-data or network-config. An empty one means that there is none.
+    fn mapping(&self, map: Map<String, Value>, text: impl FnOnce(&Self) -> String) -> Value {
+        match self.awaited().filter(|key| INLINE.contains(key)) {
+            Some(_) if map.is_empty() => Value::Null,
+            Some(key) if !is_encoded(&map) => Value::String(as_text(key, &text(self))),
+            _ => Value::Object(map),
+        }
+    }
+
+    /// Where the outermost mapping begins that is kept as text and not complete yet.
+    fn inline_start(&self) -> Option<usize> {
+        let is_inline = |open: &Open| match &open.into {
+            Filling::Mapping { key: Some(key), .. } => INLINE.contains(&key.as_str()),
+            _ => false,
+        };
+        let parent = self.open.iter().position(is_inline)?;
+        self.open.get(parent + 1).map(|open| open.start.0)
+    }
+
+    /// The source text of a range, with the values of aliases whose anchors are elsewhere.
+    fn source(&self, range: Range<usize>) -> String {
+        let (mut text, mut at) = (String::new(), range.start);
+        for (alias, value) in &self.resolved {
+            if alias.start >= at && alias.end <= range.end {
+                text.push_str(self.text.get(at..alias.start).unwrap_or_default());
+                text.push_str(value);
+                at = alias.end;
+            }
+        }
+        text.push_str(self.text.get(at..range.end).unwrap_or_default());
+        text
+    }
+
+    /// The byte where a line begins.
+    fn line_start(&self, line: usize) -> usize {
+        self.line_starts.get(line - 1).copied().unwrap_or(self.text.len())
+    }
+
+    /// The lines of a block mapping and the comments above it, moved to the left by its indentation. A comment can be
+    /// `## template: jinja`, which changes what the mapping means.
+    fn block(&self, (_, first, indent): (usize, usize, usize), last: usize) -> String {
+        let key_line = self.lines.get(&self.path()).copied().unwrap_or(first);
+        let is_comment = |line: &usize| {
+            let text = self.text.get(self.line_start(*line)..self.line_start(line + 1)).unwrap_or_default();
+            text.trim_start().starts_with('#')
+        };
+        let first = (key_line + 1..first).find(is_comment).unwrap_or(first);
+        let moved = |line: &str| {
             let spaces = line.bytes().take(indent).take_while(|byte| *byte == b' ').count();
             line.get(spaces..).unwrap_or_default().to_owned()
         };
-        self.text.split_inclusive('\n').skip(first - 1).take(last + 1 - first).map(line).collect::<String>().into()
+        self.source(self.line_start(first)..self.line_start(last + 1)).split_inclusive('\n').map(moved).collect()
     }
 
     /// The key whose value is being parsed.
     fn awaited(&self) -> Option<&str> {
         match self.open.last() {
-            Some(Open { into: Filling::Mapping(_, Some(key)), .. }) => Some(key),
+            Some(Open { into: Filling::Mapping { key: Some(key), .. }, .. }) => Some(key),
             _ => None,
         }
     }
@@ -145,36 +254,56 @@ impl Reader<'_> {
     fn path(&self) -> Path {
         let step = |open: &Open| match &open.into {
             Filling::Sequence(list) => list.len().to_string(),
-            Filling::Mapping(_, key) => key.clone().unwrap_or_default(),
+            Filling::Mapping { key, .. } => key.clone().unwrap_or_default(),
         };
         self.open.iter().map(step).collect()
     }
 
     /// Adds a complete value.
-    fn node(&mut self, value: Value, anchor: usize, line: usize, last: usize) -> Result<(), Fault> {
+    fn node(&mut self, Node { value, anchor, at, first_line: line, last_line, text }: Node) -> Result<(), Fault> {
         self.values += 1;
         if self.values > VALUES_MAX {
             return Err(self.fault(line, format!("more than {VALUES_MAX} values")));
         }
         if anchor > 0 {
-            self.anchors.insert(anchor, value.clone());
+            let text = text.clone().unwrap_or_default();
+            self.anchors.insert(anchor, Anchored { value: value.clone(), at, text });
         }
         let path = self.path();
+        let is_in_text = self.inline_start().is_some();
         let fault = |what: String| Fault { file: self.file.to_owned(), line: Some(line), what };
         let Some(open) = self.open.last_mut() else {
             self.lines.insert(Vec::new(), line);
+            let lines = std::mem::take(&mut self.lines);
+            let written = std::mem::take(&mut self.written);
             if !value.is_null() {
-                self.trees.push(Tree { value, lines: std::mem::take(&mut self.lines) });
+                self.trees.push(Tree { value, lines, written });
             }
             return Ok(());
         };
-        open.last_line = open.last_line.max(last);
+        open.last_line = open.last_line.max(last_line);
+        if let Some(parts) = &mut open.parts {
+            parts.extend(text);
+        }
         match &mut open.into {
             Filling::Sequence(list) => {
                 self.lines.insert(path, line);
                 list.push(value);
             }
-            Filling::Mapping(map, awaited) => match awaited.take() {
+            Filling::Mapping { map, key: awaited, merged } => match awaited.take() {
+                Some(key) if key == MERGE => {
+                    let mappings = if let Value::Array(list) = value { list } else { vec![value] };
+                    for mapping in mappings {
+                        match mapping {
+                            Value::Object(fields) => fields.into_iter().for_each(|(key, value)| {
+                                merged.entry(key).or_insert(value);
+                            }),
+                            // It may be an alias to other user-data, which is text here but a mapping for cloud-init.
+                            _ if is_in_text => {}
+                            _ => return Err(fault(format!("{MERGE} needs a mapping, or a list of mappings"))),
+                        }
+                    }
+                }
                 Some(key) => {
                     map.insert(key, value);
                 }
@@ -184,9 +313,6 @@ impl Reader<'_> {
                         Value::Bool(_) | Value::Number(_) | Value::Null => value.to_string(),
                         Value::Array(_) | Value::Object(_) => return Err(fault("a key must be one word".to_owned())),
                     };
-                    if key == "<<" {
-                        return Err(fault("merge keys (<<) are not supported; write out the fields".to_owned()));
-                    }
                     if map.contains_key(&key) {
                         return Err(fault(format!("{key:?} appears twice")));
                     }
@@ -200,6 +326,17 @@ impl Reader<'_> {
             },
         }
         Ok(())
+    }
+}
+
+/// A scalar on one line, as part of a flow collection. Keeps unquoted numbers and dates as they are written.
+fn on_one_line(source: &str, is_text: bool, is_binary: bool) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '/' | '+' | '-' | '~' | '<');
+    match source {
+        "" if !is_text => "~".to_owned(),
+        _ if !is_text && source.chars().all(is_plain) => source.to_owned(),
+        // A JSON string is a quoted scalar.
+        _ => format!("{}{}", if is_binary { "!!binary " } else { "" }, Value::from(source)),
     }
 }
 
@@ -244,108 +381,4 @@ fn plain(text: &str) -> Value {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    fn one(text: &str) -> Tree {
-        let mut trees = read("a.yaml", text).unwrap();
-        assert_eq!(trees.len(), 1, "{trees:?}");
-        trees.remove(0)
-    }
-
-    #[test]
-    fn scalars_follow_the_core_schema() {
-        let tree = one(
-            "a: [1, -2, +3, 0x10, 0o17, 1.5, 1e3, .5, ~, true, no, 4G, 1.2.3.4, '5', \"6\", !!str 7, 2026-01-01]\n",
-        );
-        let values =
-            json!([1, -2, 3, 16, 15, 1.5, 1000.0, 0.5, null, true, "no", "4G", "1.2.3.4", "5", "6", "7", "2026-01-01"]);
-        assert_eq!(tree.value["a"], values);
-    }
-
-    #[test]
-    fn documents_have_line_numbers() {
-        let trees = read("a.yaml", "# first\na: 1\nb:\n  - x\n  - c: 2\n---\n---\n- a: 3\n").unwrap();
-        assert_eq!(trees.len(), 2);
-        let line = |tree: usize, path: &[&str]| {
-            trees[tree].line(&path.iter().map(|key| (*key).to_owned()).collect::<Vec<_>>())
-        };
-        assert_eq!(line(0, &["a"]), Some(2));
-        assert_eq!(line(0, &["b"]), Some(3));
-        assert_eq!(line(0, &["b", "1", "c"]), Some(5));
-        assert_eq!(line(0, &["b", "1", "nope"]), Some(5));
-        assert_eq!(line(1, &["0", "a"]), Some(8));
-    }
-
-    #[test]
-    fn user_data_mapping_keeps_its_source_text() {
-        let text = "\
-name: a
-user_data:
-  # why
-  write_files:
-    - path: /x   # here
-      permissions: 0644
-      content: |
-        yes
-
-        no
-  runcmd: [ [a, b],
-    'c' ]
-
-# the next field
-cpus: 2
-network_config: {version: 2}
-";
-        let tree = one(text);
-        let config = "\
-#cloud-config
-write_files:
-  - path: /x   # here
-    permissions: 0644
-    content: |
-      yes
-
-      no
-runcmd: [ [a, b],
-  'c' ]
-";
-        assert_eq!(tree.value["user_data"], json!(config));
-        assert_eq!(tree.value["network_config"], json!("{version: 2}\n"));
-        assert_eq!(tree.value["cpus"], json!(2));
-        assert_eq!(one("user_data: {base64: AAAA}\n").value["user_data"], json!({ "base64": "AAAA" }));
-        assert_eq!(one("user_data: |\n  #!/bin/sh\n  date\n").value["user_data"], json!("#!/bin/sh\ndate\n"));
-    }
-
-    #[test]
-    fn aliases_are_resolved() {
-        assert_eq!(one("a: &x {k: [1]}\nb: *x\n").value, json!({ "a": { "k": [1] }, "b": { "k": [1] } }));
-    }
-
-    #[test]
-    fn parse_errors_have_line_numbers() {
-        for (text, line, words) in [
-            ("a: 1\nb: [1\n", 2, ""),
-            ("a: 1\na: 2\n", 2, "twice"),
-            ("a: 1\n<<: {b: 1}\n", 2, "merge keys"),
-            ("a: 1\n[x]: 2\n", 2, "one word"),
-            ("a: *b\n", 1, ""),
-        ] {
-            let fault = read("a.yaml", text).unwrap_err();
-            assert!(fault.what.contains(words), "{fault}");
-            assert_eq!(fault.line, Some(line), "{fault}");
-        }
-        let mut bomb = "a: &a0 [1]\n".to_owned();
-        for n in 1..40 {
-            bomb.push_str(&format!("b{n}: &a{n} [{0}, {0}]\n", format!("*a{}", n - 1)));
-        }
-        assert!(read("a.yaml", &bomb).unwrap_err().what.contains("values"));
-        assert!(
-            read("a.yaml", &format!("{}{}", "[".repeat(DEPTH_MAX + 1), "]".repeat(DEPTH_MAX + 1)))
-                .unwrap_err()
-                .what
-                .contains("deeply")
-        );
-    }
-}
+mod tests;

@@ -7,16 +7,14 @@ use super::super::{
     Inner,
     admission::{self, Refusal},
     dial,
+    members::ServerVerifier,
     protocol::CloseCode,
     serve, tls,
 };
 use crate::identity::Certificate;
 use rustls::{
     DigitallySignedStruct, Error, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -52,7 +50,7 @@ pub(super) async fn connect_to(inner: &Arc<Inner>, addr: SocketAddr) -> Result<N
     let silent = |why: String| ConnectError::Silent { addr, why };
     let not_a_member = |why: String| ConnectError::NotAMember { addr, why };
     let identity = inner.identity.borrow().clone();
-    let config = tls::client_config_for_any_node(&identity).map_err(|e| silent(e.to_string()))?;
+    let config = tls::client_config_for_any_node(&identity, &inner.members).map_err(|e| silent(e.to_string()))?;
     // The name is sent, but the other side ignores it.
     let connecting = inner.endpoint.connect_with(config, addr, &identity.node().dns_name());
     let connecting = connecting.map_err(|e| silent(e.to_string()))?;
@@ -83,9 +81,9 @@ pub(super) async fn connect_to(inner: &Arc<Inner>, addr: SocketAddr) -> Result<N
     Ok(node)
 }
 
-/// Accepts the certificate of any node that the CA signed.
+/// Accepts the certificate of any node of the cluster.
 #[derive(Debug)]
-pub(in crate::peers) struct AnyNode(pub(in crate::peers) Arc<WebPkiServerVerifier>);
+pub(in crate::peers) struct AnyNode(pub(in crate::peers) ServerVerifier);
 
 impl ServerCertVerifier for AnyNode {
     fn verify_server_cert(

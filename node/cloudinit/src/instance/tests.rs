@@ -26,6 +26,7 @@ pub(crate) fn sample() -> Instance {
         node: NodeName::new("node-a").unwrap(),
         template: TemplateName::new("debian-12").unwrap(),
         created_at: Timestamp(1_760_000_000_123),
+        labels: Labels::default(),
     }
 }
 
@@ -64,5 +65,9 @@ fn openstack_uuid_differs_from_system_uuid() {
 fn instance_round_trips_through_json() {
     let mut vm = sample();
     vm.cloud_init.user_data = data([0, 159, 146, 150]);
-    assert_eq!(serde_json::from_str::<Instance>(&serde_json::to_string(&vm).unwrap()).unwrap(), vm);
+    let mut json = serde_json::to_value(&vm).unwrap();
+    assert_eq!(serde_json::from_value::<Instance>(json.clone()).unwrap(), vm);
+    // Earlier versions wrote no labels.
+    json.as_object_mut().unwrap().remove("labels").unwrap();
+    assert_eq!(serde_json::from_value::<Instance>(json).unwrap(), vm);
 }

@@ -70,7 +70,7 @@ fn files_are_at_their_recorded_positions() {
         }
         at += record.len();
     }
-    assert_eq!(names, ["meta-data", "network-config", "user-data"]);
+    assert_eq!(names, ["meta-data", "network-config", "user-data", "vendor-data"]);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn empty_user_data_file_exists() {
     vm.cloud_init.network_config = data(NETWORK);
     let image = image(&Documents::render(&vm));
     let has = |name: &str| image.windows(name.len()).any(|w| w == name.as_bytes());
-    assert!(has("user-data") && !has("vendor-data") && has("network-config"));
+    assert!(has("user-data") && has("vendor-data") && has("network-config"));
 }
 
 /// cloud-init finds the disk with blkid. Not every machine has it.
@@ -113,7 +113,7 @@ fn linux_can_mount_and_read_the_image() {
     };
     let files = read(&target);
     assert!(Command::new("umount").arg(&target).status().unwrap().success());
-    let wanted: Vec<_> = ["meta-data", "network-config", "user-data"]
+    let wanted: Vec<_> = ["meta-data", "network-config", "user-data", "vendor-data"]
         .map(|name| (name.to_owned(), documents().nocloud(name).unwrap().bytes().to_vec()))
         .into();
     assert_eq!(files, wanted);

@@ -1,92 +1,74 @@
 //! Checks the YAML and JSON kinds of user-data: their structure, and keys that are probably typing errors.
 
 use super::{
-    CheckError, Warning, keys,
-    yaml::{self, Duplicate, Outline, Root},
+    CheckError, Warning, after_first_word, key_name, keys, shape,
+    yaml::{self, Document, Pair},
 };
-
-/// The maximum length of a quoted key. Only text that looks like a key is quoted, because an error in the YAML can
-/// turn a secret into a key.
-const QUOTABLE: usize = 40;
 
 /// Only the image's own configuration may contain this key (22.4 `doc/rtd/reference/network-config.rst`).
 const NETWORK: &str = "cloud-init ignores the key `network` in user-data; give it as network-config";
 
+/// Keys for programs and files, in which `{{` may have a meaning of its own.
+const PROGRAMS: [&str; 3] = ["bootcmd", "runcmd", "write_files"];
+
 /// Checks `#cloud-config`.
 pub(super) fn check(text: &str) -> Result<Vec<Warning>, CheckError> {
-    let outline = yaml::outline(text)?;
-    match outline.root {
-        Root::Empty => return Ok(vec![Warning::whole("it is empty; cloud-init does nothing")]),
-        Root::Mapping => {}
-        Root::Scalar | Root::Sequence => {
-            return Err(CheckError::Shape {
-                line: outline.line,
-                what: "a cloud-config",
-                expected: "have keys with values",
-            });
-        }
-    }
-    let mut warnings = duplicates(&outline);
-    for key in outline.top.iter().filter(|key| key.name != "<<" && !keys::known(&key.name)) {
-        if key.name == "network" {
+    let Document { root, mut warnings } = yaml::parse(text)?;
+    let Some(root) = root else { return Ok(vec![Warning::whole("it is empty; cloud-init does nothing")]) };
+    let Some(pairs) = root.pairs() else { return Err(shape(root.line, "a cloud-config", "have keys with values")) };
+    for (key, _) in pairs {
+        let Some(name) = key.text().filter(|name| *name != "<<" && !keys::known(name)) else { continue };
+        if name == "network" {
             warnings.push(Warning::at(key.line, NETWORK));
             continue;
         }
-        let key_named = name(&key.name);
-        let hint = keys::meant(&key.name).map_or_else(String::new, |meant| format!("; did you mean `{meant}`?"));
-        warnings.push(Warning::at(key.line, format!("cloud-init does not know {key_named}{hint}")));
+        let hint = keys::meant(name).map_or_else(String::new, |meant| format!("; did you mean `{meant}`?"));
+        warnings.push(Warning::at(key.line, format!("cloud-init does not know {}{hint}", key_name(name))));
     }
+    warnings.extend(unrendered(pairs));
     warnings.sort_by_key(|warning| warning.line);
     Ok(warnings)
 }
 
+/// Warns about the first `{{ … }}` that the guest gets as it is, because the text is not marked as a template.
+fn unrendered(pairs: &[Pair]) -> Option<Warning> {
+    let line = pairs.iter().find_map(|(key, value)| {
+        let is_program = key.text().is_some_and(|name| PROGRAMS.contains(&name));
+        value.find(&|text: &str| has_variable(text, is_program))
+    })?;
+    let message = "{{ … }} stays as it is: cloud-init only renders a text whose first line is `## template: jinja`";
+    Some(Warning::at(line, message))
+}
+
+/// Whether the text contains a variable of a Jinja template; in programs only one of cloud-init's own (22.4
+/// `doc/rtd/explanation/instancedata.rst`).
+fn has_variable(text: &str, is_program: bool) -> bool {
+    text.split("{{").skip(1).any(|rest| {
+        let name = rest.trim_start_matches(['-', ' ']);
+        let is_own = ["v1.", "ds."].iter().any(|own| name.starts_with(own));
+        is_own || (!is_program && name.starts_with(|c: char| c.is_ascii_alphabetic()) && rest.contains("}}"))
+    })
+}
+
 /// Checks `#cloud-config-archive`: a list (22.4 `cloudinit/user_data.py`, `_explode_archive`).
 pub(super) fn check_archive(text: &str) -> Result<Vec<Warning>, CheckError> {
-    let outline = yaml::outline(text)?;
-    match outline.root {
-        Root::Empty => Ok(vec![Warning::whole("it is empty; cloud-init does nothing")]),
-        Root::Sequence => Ok(duplicates(&outline)),
-        Root::Scalar | Root::Mapping => Err(CheckError::Shape {
-            line: outline.line,
-            what: "a cloud-config archive",
-            expected: "be a list of parts",
-        }),
+    let Document { root, warnings } = yaml::parse(text)?;
+    match root {
+        None => Ok(vec![Warning::whole("it is empty; cloud-init does nothing")]),
+        Some(root) if root.items().is_some() => Ok(warnings),
+        Some(root) => Err(shape(root.line, "a cloud-config archive", "be a list of parts")),
     }
 }
 
 /// Checks `#cloud-config-jsonp`: JSON after the first word (22.4 `cloudinit/handlers/cloud_config.py`,
 /// `_merge_patch`).
 pub(super) fn check_json_patch(text: &str) -> Result<Vec<Warning>, CheckError> {
-    let start = text.trim_start();
-    // The prefix was matched case-insensitively and is ASCII, so its length is fixed.
-    let json = start.get("#cloud-config-jsonp".len()..).unwrap_or_default();
+    let json = after_first_word(text, "#cloud-config-jsonp")?;
     let before = text.get(..text.len() - json.len()).unwrap_or_default();
     let line = before.matches('\n').count();
     match serde_json::from_str::<Vec<serde::de::IgnoredAny>>(json) {
         Ok(_) => Ok(Vec::new()),
-        Err(error) if error.is_data() => Err(CheckError::Shape {
-            line: line + error.line(),
-            what: "a JSON patch",
-            expected: "be a list of operations",
-        }),
+        Err(error) if error.is_data() => Err(shape(line + error.line(), "a JSON patch", "be a list of operations")),
         Err(error) => Err(CheckError::Json { line: line + error.line(), column: error.column() }),
-    }
-}
-
-/// Warns about duplicate keys: cloud-init's YAML parser silently uses the last one.
-pub(super) fn duplicates(outline: &Outline) -> Vec<Warning> {
-    let say = |Duplicate { name: key, first, again }: &Duplicate| {
-        Warning::at(*again, format!("{} is on line {first} already; cloud-init keeps only the last", name(key)))
-    };
-    outline.duplicates.iter().map(say).collect()
-}
-
-/// A key as it may appear in a message.
-fn name(key: &str) -> String {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.');
-    if !key.is_empty() && key.len() <= QUOTABLE && key.bytes().all(plain) {
-        format!("the key `{key}`")
-    } else {
-        "this key".to_owned()
     }
 }

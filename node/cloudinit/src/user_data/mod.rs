@@ -1,12 +1,13 @@
 //! Checks user-data, vendor-data and network-config before a guest gets them.
 //!
-//! A check returns the kind that cloud-init will recognise, and the problems by line. The data is never changed, and
+//! A check returns the kind that the guest will recognise, and the problems by line. The data is never changed, and
 //! never quoted, because it contains passwords and keys: messages name only lines, and keys of mappings if they look
 //! like keys.
 //!
 //! An error is something that cloud-init would ignore or fail on; a warning is something that cloud-init silently
 //! handles differently than intended. Not checked: the values of keys (they depend on the cloud-init release in the
-//! image), parts of MIME multiparts, compressed data, templates, and the targets of `#include`.
+//! image), parts of MIME multiparts, compressed data, templates, the targets of `#include`, and formats of other
+//! programs than cloud-init.
 
 mod cloud_config;
 mod keys;
@@ -19,12 +20,14 @@ mod yaml;
 pub use kind::Kind;
 pub use network_config::check as check_network_config;
 
+use std::borrow::Cow;
+use waifud_common::text::{TextError, decode, false_space};
 use waifud_model::cloud_init::UserData;
 
-/// The result for user-data that cloud-init can use.
+/// The result for user-data that the guest can use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checked {
-    /// The kind that cloud-init recognises.
+    /// The kind that the guest recognises.
     pub kind: Kind,
     /// Warnings for the user, sorted by line.
     pub warnings: Vec<Warning>,
@@ -64,10 +67,13 @@ pub enum CheckError {
     },
     /// It is neither text nor compressed.
     #[error("line {line}: it is not UTF-8; save it as UTF-8, or compress it with gzip")]
-    NotUtf8 {
+    NotText {
         /// The line of the first invalid byte.
         line: usize,
     },
+    /// It is text in another encoding.
+    #[error(transparent)]
+    Encoding(#[from] TextError),
     /// It begins with a byte order mark, which hides the first line from cloud-init.
     #[error(
         "line 1: it begins with a byte order mark, behind which cloud-init does not see the first line; save it as UTF-8 without one"
@@ -89,6 +95,24 @@ pub enum CheckError {
         /// The violated rule.
         message: String,
     },
+    /// It is valid YAML, but cloud-init's parser cannot build it, and then ignores the whole text.
+    #[error("line {line}, column {column}: cloud-init cannot load it: {reason}")]
+    Unloadable {
+        /// The line, from 1.
+        line: usize,
+        /// The column, from 1, in characters.
+        column: usize,
+        /// The violated rule, or the remedy.
+        reason: &'static str,
+    },
+    /// It contains an expression of a template language.
+    #[error(
+        "line {line}: this is a template that was not rendered; render it first, or, in user-data, make the first line `## template: jinja` to let cloud-init do it"
+    )]
+    Unrendered {
+        /// The line of the expression.
+        line: usize,
+    },
     /// It is not valid JSON.
     #[error("line {line}, column {column}: it is not JSON")]
     Json {
@@ -103,7 +127,7 @@ pub enum CheckError {
         /// The line where the wrong element begins.
         line: usize,
         /// The wrong element.
-        what: &'static str,
+        what: String,
         /// What cloud-init expects, to complete "must …".
         expected: &'static str,
     },
@@ -116,9 +140,13 @@ impl CheckError {
         match self {
             Self::Empty | Self::TooLarge { .. } => None,
             Self::ByteOrderMark | Self::Unrecognised { .. } => Some(1),
-            Self::NotUtf8 { line } | Self::Yaml { line, .. } | Self::Json { line, .. } | Self::Shape { line, .. } => {
-                Some(*line)
-            }
+            Self::Encoding(error) => error.line(),
+            Self::NotText { line }
+            | Self::Yaml { line, .. }
+            | Self::Unloadable { line, .. }
+            | Self::Unrendered { line }
+            | Self::Json { line, .. }
+            | Self::Shape { line, .. } => Some(*line),
         }
     }
 
@@ -126,7 +154,7 @@ impl CheckError {
     #[must_use]
     pub const fn column(&self) -> Option<usize> {
         match self {
-            Self::Yaml { column, .. } | Self::Json { column, .. } => Some(*column),
+            Self::Yaml { column, .. } | Self::Unloadable { column, .. } | Self::Json { column, .. } => Some(*column),
             _ => None,
         }
     }
@@ -135,12 +163,12 @@ impl CheckError {
 /// Checks user-data or vendor-data.
 ///
 /// # Errors
-/// If cloud-init would ignore it or fail on it.
+/// If the guest would ignore it or fail on it.
 pub fn check(bytes: &[u8]) -> Result<Checked, CheckError> {
     limit(bytes)?;
     let kind = Kind::of(bytes);
     if kind == Kind::Gzip {
-        let message = "it is compressed, so nobody has looked into it; a MIME multipart in it is not merged with the cluster's default user-data";
+        let message = "it is compressed, so it was not checked; a MIME multipart in it is not merged with the cluster's default user-data";
         return Ok(Checked { kind, warnings: vec![Warning::whole(message)] });
     }
     let text = text(bytes)?;
@@ -150,8 +178,11 @@ pub fn check(bytes: &[u8]) -> Result<Checked, CheckError> {
         Kind::CloudConfigJsonPatch => cloud_config::check_json_patch(text)?,
         Kind::Include => include(text),
         Kind::Jinja => jinja(text)?,
+        Kind::Script | Kind::PartHandler => warn_of_false_space(text).into_iter().collect(),
+        Kind::Boothook => boothook(text)?,
+        Kind::Ignition => ignition(text)?,
         Kind::Unknown => return Err(CheckError::Unrecognised { fix: fix(text) }),
-        Kind::Script | Kind::Boothook | Kind::PartHandler | Kind::Multipart | Kind::Gzip => Vec::new(),
+        Kind::Multipart | Kind::Gzip | Kind::Cloudbase | Kind::Talos => Vec::new(),
     };
     Ok(Checked { kind, warnings })
 }
@@ -166,26 +197,87 @@ fn limit(bytes: &[u8]) -> Result<(), CheckError> {
 }
 
 fn text(bytes: &[u8]) -> Result<&str, CheckError> {
-    std::str::from_utf8(bytes)
-        .map_err(|error| {
-            let good = bytes.get(..error.valid_up_to()).unwrap_or_default();
-            CheckError::NotUtf8 { line: 1 + good.iter().filter(|b| **b == b'\n').count() }
-        })
-        .and_then(|text| if text.starts_with('\u{feff}') { Err(CheckError::ByteOrderMark) } else { Ok(text) })
+    match decode(bytes) {
+        Ok(Cow::Borrowed(text)) if text.len() == bytes.len() => Ok(text),
+        Ok(_) => Err(CheckError::ByteOrderMark),
+        // Text in an encoding such as Windows-1252 consists mostly of ASCII.
+        Err(TextError::NotUtf8 { line }) if bytes.iter().filter(|byte| byte.is_ascii()).count() <= bytes.len() / 2 => {
+            Err(CheckError::NotText { line })
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
-/// Suggests how to fix a beginning that cloud-init does not recognise.
+fn shape(line: usize, what: impl Into<String>, expected: &'static str) -> CheckError {
+    CheckError::Shape { line, what: what.into(), expected }
+}
+
+/// The maximum length of a quoted key. Only text that looks like a key is quoted, because an error in the YAML can
+/// turn a secret into a key.
+const QUOTABLE: usize = 40;
+
+/// A key as it may appear in a message.
+fn key_name(key: &str) -> String {
+    let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.');
+    if !key.is_empty() && key.len() <= QUOTABLE && key.bytes().all(plain) {
+        format!("the key `{key}`")
+    } else {
+        "this key".to_owned()
+    }
+}
+
+/// Suggests how to fix a beginning that the guest does not recognise.
 fn fix(text: &str) -> &'static str {
-    let keys = yaml::outline(text).map(|outline| outline.top).unwrap_or_default();
+    let root = yaml::parse(text).ok().and_then(|document| document.root);
+    let keys: Vec<_> = root.iter().flat_map(|root| root.pairs().unwrap_or_default()).collect();
+    let has = |name: &str| keys.iter().any(|(key, _)| key.text() == Some(name));
     let first = text.trim_start().lines().next().unwrap_or_default().to_ascii_lowercase().replace([' ', '_'], "-");
-    if keys.iter().any(|key| matches!(key.name.as_str(), "network" | "version" | "ethernets")) {
+    let is_kind = |line: &str| ["#!", "#cloud-", "## template: jinja"].iter().any(|kind| line.starts_with(kind));
+    if has("variant") && has("version") {
+        "it looks like a Butane configuration: convert it to Ignition with butane, and give the result"
+    } else if ["network", "version", "ethernets"].into_iter().any(has) {
         "it looks like a network-config, which is a document of its own"
     } else if first.trim_start_matches(['#', '-']).starts_with("cloud-config")
-        || keys.iter().any(|key| keys::known(&key.name))
+        || keys.iter().any(|(key, _)| key.text().is_some_and(keys::known))
     {
         "it looks like cloud-config: make the first line exactly #cloud-config"
+    } else if text.lines().any(is_kind) {
+        "another line does: move it to the beginning"
     } else {
         "make the first line #cloud-config for YAML, or #!/bin/sh for a script"
+    }
+}
+
+/// Warns about the first character in a program that looks like a space.
+fn warn_of_false_space(text: &str) -> Option<Warning> {
+    (1..).zip(text.lines()).filter(|(_, line)| !line.trim_start().starts_with('#')).find_map(|(number, line)| {
+        let name = line.chars().find_map(false_space)?;
+        Some(Warning::at(number, format!("{name} does not separate words; use an ordinary space")))
+    })
+}
+
+/// The text after the word by which cloud-init recognises it. It does so in any case, but removes the word only in
+/// lower case (22.4 `cloudinit/util.py`, `strip_prefix_suffix`).
+fn after_first_word<'a>(text: &'a str, prefix: &str) -> Result<&'a str, CheckError> {
+    let rest = text.trim_start().strip_prefix(prefix);
+    rest.ok_or_else(|| shape(1, "the first word", "be in lower case"))
+}
+
+/// Checks `#cloud-boothook`: what follows is executed (22.4 `cloudinit/handlers/boot_hook.py`).
+fn boothook(text: &str) -> Result<Vec<Warning>, CheckError> {
+    let program = after_first_word(text, "#cloud-boothook")?;
+    let mut warnings: Vec<_> = warn_of_false_space(text).into_iter().collect();
+    if !program.trim_start().starts_with("#!") {
+        warnings.push(Warning::whole("the guest cannot execute it: the second line must be #!/bin/sh or similar"));
+    }
+    Ok(warnings)
+}
+
+/// Checks that a configuration for Ignition is JSON.
+fn ignition(text: &str) -> Result<Vec<Warning>, CheckError> {
+    match serde_json::from_str::<serde::de::IgnoredAny>(text) {
+        Ok(_) => Ok(Vec::new()),
+        Err(error) => Err(CheckError::Json { line: error.line(), column: error.column() }),
     }
 }
 
@@ -216,15 +308,20 @@ fn include(text: &str) -> Vec<Warning> {
 fn jinja(text: &str) -> Result<Vec<Warning>, CheckError> {
     let start = text.trim_start();
     let (_, body) = start.split_once('\n').unwrap_or_default();
-    let first = body.trim_start();
-    if first.starts_with('{') {
+    if body.trim_start().starts_with('{') {
         return Ok(Vec::new());
     }
     match Kind::of(body.as_bytes()) {
+        Kind::CloudConfig if !["{{", "{%", "{#"].iter().any(|mark| body.contains(mark)) => cloud_config::check(text),
+        // The rendered text becomes a file as it is, and the kernel needs `#!` at its very beginning.
+        Kind::Script if !body.starts_with('#') => {
+            Err(shape(2, "the line after `## template: jinja`", "begin with #!, without white space before it"))
+        }
+        Kind::CloudConfig | Kind::CloudConfigJsonPatch | Kind::Script | Kind::Boothook => Ok(Vec::new()),
         Kind::Unknown => Ok(vec![Warning::whole(
             "what follows the template's first line does not say what it is; cloud-init ignores a template that renders to nothing it knows",
         )]),
-        Kind::CloudConfig if !["{{", "{%", "{#"].iter().any(|mark| body.contains(mark)) => cloud_config::check(text),
-        _ => Ok(Vec::new()),
+        // 22.4 `cloudinit/stages.py`, `_default_handlers`.
+        kind => Ok(vec![Warning::whole(format!("cloud-init only renders cloud-config and scripts, not this {kind}"))]),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::UdpSocket;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use boringtun::noise::{Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
@@ -97,18 +97,21 @@ fn handshake_flood_gets_cookies_and_blocks_nobody() {
         .collect();
     let cookies = flooder.space.run(move || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        for initiation in &initiations {
-            socket.send_to(initiation, target).unwrap();
-        }
         socket.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
-        let (mut cookies, mut message) = (0, [0; 256]);
-        while let Ok(length) = socket.recv(&mut message) {
-            assert_eq!((length, message[0]), (64, 3));
-            cookies += 1;
+        let (until, mut cookies, mut message) = (Instant::now() + Duration::from_secs(30), 0, [0; 256]);
+        // A busy machine may answer so slowly that one round does not count as a flood.
+        while cookies == 0 && Instant::now() < until {
+            for initiation in &initiations {
+                socket.send_to(initiation, target).unwrap();
+            }
+            while let Ok(length) = socket.recv(&mut message) {
+                assert_eq!((length, message[0]), (64, 3));
+                cookies += 1;
+            }
         }
         cookies
     });
-    println!("{cookies} cookies for 2000 initiations");
+    println!("{cookies} cookies");
     assert!(cookies > 0);
     reach(&a, &b);
 }

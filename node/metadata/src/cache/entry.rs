@@ -11,7 +11,12 @@
 //! generation it needs.
 
 use blake3::Hash;
-use std::{collections::HashMap, net::Ipv4Addr, str::FromStr};
+use std::{
+    collections::HashMap,
+    net::Ipv4Addr,
+    str::FromStr,
+    sync::{Arc, PoisonError, RwLock},
+};
 use waifud_cloudinit::{Documents, Instance};
 use waifud_model::ids::{ClusterId, Generation, VmId};
 
@@ -95,12 +100,18 @@ impl Entry {
 #[derive(Clone)]
 pub(super) struct Seal {
     cluster: ClusterId,
-    key: [u8; 32],
+    /// Shared by all clones.
+    key: Arc<RwLock<[u8; 32]>>,
 }
 
 impl Seal {
     pub(super) fn new(cluster: ClusterId, secret: &[u8]) -> Self {
-        Self { cluster, key: blake3::derive_key(CONTEXT, secret) }
+        Self { cluster, key: Arc::new(RwLock::new(blake3::derive_key(CONTEXT, secret))) }
+    }
+
+    /// Replaces the secret, also in all clones.
+    pub(super) fn use_secret(&self, secret: &[u8]) {
+        *self.key.write().unwrap_or_else(PoisonError::into_inner) = blake3::derive_key(CONTEXT, secret);
     }
 
     pub(super) fn vm_key(&self, vm: VmId) -> String {
@@ -157,7 +168,8 @@ impl Seal {
     }
 
     fn mac(&self, fields: &[impl AsRef<[u8]>]) -> Hash {
-        let mut hasher = blake3::Hasher::new_keyed(&self.key);
+        let key = *self.key.read().unwrap_or_else(PoisonError::into_inner);
+        let mut hasher = blake3::Hasher::new_keyed(&key);
         let cluster = self.cluster.to_string();
         for field in std::iter::once(cluster.as_bytes()).chain(fields.iter().map(AsRef::as_ref)) {
             hasher.update(&u64::try_from(field.len()).unwrap_or(u64::MAX).to_be_bytes());

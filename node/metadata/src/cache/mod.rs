@@ -119,6 +119,11 @@ impl Cache {
         Ok(Self { seal, link, queue, _writer: stop.drop_guard() })
     }
 
+    /// Uses another secret from now on. Entries that were written with the previous one are ignored and replaced.
+    pub fn use_secret(&self, secret: &[u8]) {
+        self.seal.use_secret(secret);
+    }
+
     /// Queues an entry to be written as soon as possible. Only the latest entry of each VM is written.
     ///
     /// # Errors

@@ -30,8 +30,8 @@ const TOKEN: HeaderName = HeaderName::from_static("x-aws-ec2-metadata-token");
 const TOKEN_TTL: HeaderName = HeaderName::from_static("x-aws-ec2-metadata-token-ttl-seconds");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// The path for EC2 tokens; it has no dated versions.
-const TOKEN_PATH: &str = "/latest/api/token";
+/// The segments of the path for EC2 tokens; it has no dated versions.
+const TOKEN_PATH: [&str; 3] = ["latest", "api", "token"];
 
 /// The deadline for looking up a guest. That normally takes no more than a memory access; after this time the guest
 /// should retry.
@@ -144,12 +144,14 @@ impl Service {
     fn answer_guest(&self, documents: &Documents, request: &Request, now: SystemTime) -> Response {
         let (path, headers) = (request.uri().path(), request.headers());
         let size = request.body().size_hint().upper();
+        // Slashes are ignored here as in the paths of documents.
+        let for_token = path.split('/').filter(|segment| !segment.is_empty()).eq(TOKEN_PATH);
         match *request.method() {
-            Method::PUT if path == TOKEN_PATH => match size {
+            Method::PUT if for_token => match size {
                 Some(0..=PUT_BODY) => self.give_token(documents, headers, now),
                 _ => StatusCode::PAYLOAD_TOO_LARGE.into_response(),
             },
-            Method::GET | Method::HEAD if path == TOKEN_PATH => not_allowed("PUT"),
+            _ if for_token => not_allowed("PUT"),
             Method::GET | Method::HEAD if size != Some(0) => StatusCode::PAYLOAD_TOO_LARGE.into_response(),
             Method::GET | Method::HEAD => self.give_document(documents, path, headers, now),
             _ => not_allowed("GET, HEAD"),

@@ -47,7 +47,13 @@ pub async fn run(mut listener: Listener, router: Router, stop: CancellationToken
 }
 
 async fn serve(stream: Stream, peer: Peer, router: Router, stop: CancellationToken) {
+    let reach = stream.reach();
     let service = hyper::service::service_fn(move |mut request: http::Request<hyper::body::Incoming>| {
+        // The answer is a session token. As in EC2 (`HttpPutResponseHopLimit`), it must not leave the guest through a
+        // misconfigured router. Other answers may, so that containers in the guest get them.
+        if *request.method() == http::Method::PUT {
+            reach.limit_to_guest();
+        }
         request.extensions_mut().insert(peer);
         // A router is always ready.
         router.clone().call(request)
@@ -69,3 +75,6 @@ async fn serve(stream: Stream, peer: Peer, router: Router, stop: CancellationTok
         tracing::trace!(%error, peer = %peer.0, "a connection ended early");
     }
 }
+
+#[cfg(test)]
+mod tests;

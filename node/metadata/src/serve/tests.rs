@@ -28,6 +28,7 @@ use waifud_cloudinit::Instance;
 use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit, Imds, UserData},
     ids::VmId,
+    labels::Labels,
     name::{NodeName, TemplateName, VmName},
     node::Arch,
     size::ByteSize,
@@ -63,6 +64,7 @@ pub(crate) fn instance(number: u8, instance_number: u32, imds: Imds) -> Instance
         node: NodeName::new("n1").unwrap(),
         template: TemplateName::new("debian-12").unwrap(),
         created_at: Timestamp(1_760_000_000_000),
+        labels: Labels::default(),
     }
 }
 
@@ -207,7 +209,10 @@ async fn only_get_head_and_token_put_are_allowed() {
             "{method}"
         );
     }
-    assert_eq!(ask(&service, 2, "GET", "/latest/api/token", &[]).await.headers["allow"], "PUT");
+    for method in ["GET", "HEAD", "POST", "DELETE", "OPTIONS"] {
+        let answer = ask(&service, 2, method, "/latest/api/token", &[]).await;
+        assert_eq!((answer.status.as_u16(), &answer.headers["allow"]), (405, &"PUT".parse().unwrap()), "{method}");
+    }
     assert_eq!(status(&service, 2, "HEAD", "/user-data", &[]).await, 200);
     let ttl = [("X-aws-ec2-metadata-token-ttl-seconds", "60")];
     for (method, path, size, expected) in [
@@ -229,6 +234,8 @@ async fn token_requests_follow_ec2() {
         assert_eq!(status(&service, 2, "PUT", "/latest/api/token", &headers).await, expected, "{ttl}");
     }
     assert_eq!(status(&service, 2, "PUT", "/latest/api/token", &[]).await, 400);
+    let ttl = [("X-aws-ec2-metadata-token-ttl-seconds", "60")];
+    assert_eq!(status(&service, 2, "PUT", "//latest/api/token/", &ttl).await, 200);
     let forwarded = [("X-aws-ec2-metadata-token-ttl-seconds", "60"), ("X-Forwarded-For", "10.0.0.1")];
     assert_eq!(status(&service, 2, "PUT", "/latest/api/token", &forwarded).await, 403);
 }

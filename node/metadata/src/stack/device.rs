@@ -6,14 +6,8 @@ use super::MTU;
 use smoltcp::{
     phy::{self, DeviceCapabilities, Medium},
     time::Instant,
-    wire::Ipv4Packet,
 };
 use std::collections::VecDeque;
-
-/// The hop limit of all outgoing packets. The host forwards them and decrements it, so they reach the guest with 1
-/// and cannot be forwarded: this keeps an IMDSv2 token from leaving the guest through a misconfigured router or a
-/// container's bridge.
-const HOP_LIMIT: u8 = 2;
 
 /// The queue length at which sockets must keep their data: 364 kB, the windows of ten connections.
 const QUEUE: usize = 256;
@@ -92,11 +86,6 @@ impl phy::TxToken for Outgoing<'_> {
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, length: usize, write: F) -> R {
         let mut bytes = vec![0; length];
         let result = write(&mut bytes);
-        // This is done here because the hop limit of smoltcp's replies to segments without a socket cannot be set.
-        if let Ok(mut ip) = Ipv4Packet::new_checked(&mut bytes) {
-            ip.set_hop_limit(HOP_LIMIT);
-            ip.fill_checksum();
-        }
         self.0.push_back(bytes);
         result
     }

@@ -30,7 +30,7 @@ use tokio::sync::mpsc;
 
 pub use admission::Limits;
 pub use listener::{Listener, Peer};
-pub use stream::Stream;
+pub use stream::{Reach, Stream};
 
 /// The maximum size of sent IP packets, in bytes: what WireGuard leaves of an Ethernet frame, and the MTU of the
 /// guests' bridge. The segment size announced to peers follows from it.

@@ -13,6 +13,23 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+/// The hop limit of data that must stay in the guest. The host forwards packets and decrements it, so they arrive with
+/// 1, and the guest does not forward them.
+const GUEST_ONLY: u8 = 2;
+
+/// Sets how far a connection's data travels. It can be used after its [`Stream`] has been given away.
+#[derive(Debug, Clone)]
+pub struct Reach(Arc<Connection>);
+
+impl Reach {
+    /// From now on, the guest receives data but does not forward it, for example to a container on a bridge.
+    ///
+    /// This cannot be undone: TCP may send data again later, together with newer data.
+    pub fn limit_to_guest(&self) {
+        self.0.lock().tcp().set_hop_limit(Some(GUEST_ONLY));
+    }
+}
+
 /// An accepted connection. Dropping it closes it gracefully: data that was written is still sent.
 #[derive(Debug)]
 pub struct Stream {
@@ -23,6 +40,12 @@ pub struct Stream {
 impl Stream {
     pub(super) fn new(connection: Arc<Connection>, notifier: Arc<Notifier>) -> Self {
         Self { connection, notifier }
+    }
+
+    /// The setting of how far its data travels.
+    #[must_use]
+    pub fn reach(&self) -> Reach {
+        Reach(self.connection.clone())
     }
 
     fn write(&self, cx: &Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {

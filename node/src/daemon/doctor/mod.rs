@@ -24,6 +24,7 @@ use judge::{Certificate, FileSystemSpace};
 use nix::sys::statvfs::statvfs;
 use probes::Probes;
 use std::{
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
@@ -32,12 +33,12 @@ use std::{
 };
 use tokio::{net::UdpSocket, sync::watch};
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::causes::chain;
+use waifud_common::{causes::chain, clock::timestamp};
 use waifud_consensus::{Handle, Liveness};
 use waifud_gossip::identity::Identity;
 use waifud_metadata::cache::Cache;
 use waifud_model::{ids::NodeId, size::ByteSize};
-use waifud_web::ports::Doctor;
+use waifud_web::ports::{DiskSpace, Doctor, HostReadings};
 
 pub(crate) use probes::Probe;
 
@@ -205,6 +206,29 @@ impl Doctor for NodeDoctor {
         findings.extend(probed);
         tracing::debug!(at = clock::now().0, ?findings, "examined this node");
         findings
+    }
+
+    fn readings(&self) -> HostReadings {
+        let layout = Layout::new(&self.data_dir);
+        let mut file_systems = BTreeSet::new();
+        let mut disks = Vec::new();
+        for directory in [self.data_dir.clone(), layout.volumes(), layout.images()] {
+            // Each file system is listed once, so that sums are right.
+            if let Ok(stat) = statvfs(&directory)
+                && file_systems.insert(stat.filesystem_id())
+            {
+                disks.push(DiskSpace {
+                    directory: directory.display().to_string(),
+                    free: ByteSize::bytes(stat.blocks_available().saturating_mul(stat.fragment_size())),
+                    size: ByteSize::bytes(stat.blocks().saturating_mul(stat.fragment_size())),
+                });
+            }
+        }
+        let mut certificates = BTreeMap::from([("peers", timestamp(self.identity.borrow().expires_at()))]);
+        if let Some(end) = self.tls_cert.as_ref().and_then(|path| judge::end_of(path).ok()) {
+            certificates.insert("https", timestamp(end));
+        }
+        HostReadings { disks, certificates }
     }
 }
 

@@ -7,7 +7,7 @@ use super::{announce, findings};
 use crate::{
     daemon::{clock, doctor::Probe, observer::IMAGE_ROOM},
     faults::lock,
-    images::{Dependents, ImageError, ImageStore as _, Store},
+    images::{Dependents, ImageError, ImageStore as _, Store, check_confinement},
 };
 use async_trait::async_trait;
 use std::{
@@ -235,9 +235,11 @@ impl Probe for BaseImageMonitor {
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        match self.inventory().await {
+        let mut found = match self.inventory().await {
             Ok(inventory) => findings::of(&inventory),
             Err(error) => vec![Finding::unknown(Check::Other, error).about(findings::TOPIC)],
-        }
+        };
+        found.extend(check_confinement().await.err().map(|error| findings::unconfined(&chain(&error))));
+        found
     }
 }

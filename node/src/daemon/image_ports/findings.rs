@@ -73,6 +73,14 @@ pub(super) fn of(inventory: &Inventory) -> Vec<Finding> {
     findings.into_iter().map(|finding| finding.about(TOPIC)).collect()
 }
 
+/// `qemu-img` reads new images with all rights of the daemon.
+pub(super) fn unconfined(reason: &str) -> Finding {
+    let seen = format!("qemu-img cannot be confined while it reads new images: {reason}");
+    let means = "an image that exploits a fault in qemu-img could take over this node";
+    let remedy = "use a kernel with Landlock, as Debian's is; until then, add only images that you trust";
+    Finding::warning(Check::Other, seen, means, remedy).about(TOPIC)
+}
+
 fn lost(image: &Image) -> Finding {
     let why = image.failure.as_deref().unwrap_or("it is being fetched again");
     let seen = format!("{} is missing or damaged on this node: {why}", image.name());
@@ -175,6 +183,13 @@ mod tests {
         let found = of(&Inventory { strays: vec!["/i/a.qcow2".into(), "/i/b.qcow2".into()], ..Inventory::default() });
         assert_eq!((found.len(), found[0].verdict), (1, Verdict::Warning));
         assert!(found[0].seen.starts_with("no template has /i/a.qcow2, and 1 more"), "{}", found[0].seen);
+    }
+
+    #[test]
+    fn missing_confinement_is_a_warning_with_its_reason() {
+        let finding = unconfined("this kernel has no Landlock");
+        assert_eq!((finding.verdict, finding.name().as_str()), (Verdict::Warning, TOPIC));
+        assert!(finding.seen.ends_with("new images: this kernel has no Landlock"), "{}", finding.seen);
     }
 
     #[test]

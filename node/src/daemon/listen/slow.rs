@@ -11,10 +11,8 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 use waifud_model::{
-    ids::ClusterId,
     node::{Arch, Capacity, Node},
     size::ByteSize,
-    state::ClusterInfo,
     time::Timestamp,
 };
 
@@ -79,6 +77,10 @@ async fn slow_request_body_is_read_to_the_end() {
 
 /// Serves HTTPS with the operator's own certificate, and returns its address and the trust roots for clients.
 async fn https(dir: &Path) -> (SocketAddr, RootCertStore) {
+    https_with(dir, CONNECTIONS).await
+}
+
+async fn https_with(dir: &Path, limits: Limits) -> (SocketAddr, RootCertStore) {
     let made = rcgen::generate_simple_self_signed(["n1".to_owned()]).unwrap();
     let mut config = Config::default();
     for (name, text, place) in [
@@ -89,14 +91,6 @@ async fn https(dir: &Path) -> (SocketAddr, RootCertStore) {
         std::fs::write(&path, text).unwrap();
         *place = Some(path);
     }
-    let cluster = ClusterInfo {
-        id: ClusterId::from_random([1; 16]),
-        ca_cert: Vec::new(),
-        ca_key: Vec::new(),
-        cidr: waifud_model::network::DEFAULT_CIDR,
-        subnet_prefix: waifud_model::network::DEFAULT_SUBNET_PREFIX,
-        feature_level: 1,
-    };
     let size = ByteSize::gib(1);
     let node = Node {
         id: NodeId::from_random(1),
@@ -117,9 +111,11 @@ async fn https(dir: &Path) -> (SocketAddr, RootCertStore) {
         subnet: waifud_model::network::DEFAULT_CIDR,
         mesh: None,
         joined_at: Timestamp(0),
+        platform: None,
     };
-    let tls = acceptor(&config, &cluster, &node, tokio::sync::watch::channel(Arc::default()).1).unwrap();
-    let door = Https::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
+    let (cas, table) = (tokio::sync::watch::channel(Arc::default()).1, tokio::sync::watch::channel(Arc::default()).1);
+    let tls = acceptor(&config, cas, &node, table).unwrap();
+    let door = Https { limits, ..Https::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap() };
     let address = door.listener.local_addr().unwrap();
     tokio::spawn(door.serve(tls, router(), CancellationToken::new()));
     let mut roots = RootCertStore::empty();
@@ -155,4 +151,32 @@ async fn connection_without_tls_hello_is_closed() {
     let (said, took) = until_the_end(TcpStream::connect(address).await.unwrap()).await;
     assert_eq!(said, "");
     assert!((10..12).contains(&took.as_secs()), "{took:?}");
+}
+
+#[tokio::test]
+async fn connections_over_the_limit_are_closed_before_the_handshake() {
+    let dir = tempfile::tempdir().unwrap();
+    let (address, roots) = https_with(dir.path(), Limits { all: 10, address: 2 }).await;
+    let first = TcpStream::connect(address).await.unwrap();
+    let _second = TcpStream::connect(address).await.unwrap();
+    let mut refused = TcpStream::connect(address).await.unwrap();
+    let ended = tokio::time::timeout(TLS_HANDSHAKE / 2, refused.read(&mut [0; 1])).await;
+    assert!(matches!(ended.expect("closed at once"), Ok(0) | Err(_)));
+    drop(first);
+    // The place becomes free as soon as the server notices the end of the first connection.
+    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let connector = TlsConnector::from(Arc::new(config));
+    let connected = tokio::time::timeout(TLS_HANDSHAKE / 2, async {
+        loop {
+            let stream = TcpStream::connect(address).await.unwrap();
+            if connector.connect(ServerName::try_from("n1").unwrap(), stream).await.is_ok() {
+                break;
+            }
+        }
+    });
+    connected.await.expect("a new connection is accepted");
 }

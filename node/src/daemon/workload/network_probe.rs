@@ -1,9 +1,14 @@
-//! The doctor's findings about the guests' network: what could not be set up, or was removed and could not be restored.
+//! The doctor's findings about the guests' network: what could not be set up, or was removed and could not be restored;
+//! and packet filters of other programs that drop packets of guests.
 
-use crate::{daemon::doctor::Probe, net::LibvirtNetwork};
+use crate::{
+    daemon::doctor::Probe,
+    net::{LibvirtNetwork, NetworkError, OtherFirewall},
+};
 use async_trait::async_trait;
 use std::sync::Arc;
 use waifud_api::doctor::{Check, Finding};
+use waifud_common::causes::chain;
 
 /// See the module.
 #[derive(Debug)]
@@ -16,7 +21,9 @@ impl Probe for NetworkProbe {
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        vec![judge(&self.0.problems()).about(self.topic())]
+        let own = judge(&self.0.problems()).about(self.topic());
+        let others = judge_others(self.0.other_firewalls().await);
+        [own].into_iter().chain(others.into_iter().map(|finding| finding.about("firewall"))).collect()
     }
 }
 
@@ -26,6 +33,27 @@ fn judge(problems: &[String]) -> Finding {
     }
     let means = "VMs here may have no network or address, or reach networks that they must not";
     Finding::wrong(Check::Other, problems.join("; "), means, "systemctl restart libvirtd; VMs run on")
+}
+
+fn judge_others(found: Result<Vec<OtherFirewall>, NetworkError>) -> Vec<Finding> {
+    let one = |OtherFirewall { name, remedy, is_examined }| {
+        if is_examined {
+            let seen = format!("{name} drops packets by default and has no rule for VMs");
+            let means = "VMs here may get no address or metadata, or not reach other machines";
+            Finding::warning(Check::Other, seen, means, remedy)
+        } else {
+            let seen =
+                format!("waifud cannot read the rules of {name}; if VMs here do not reach other machines: {remedy}");
+            Finding::unknown(Check::Other, seen)
+        }
+    };
+    match found {
+        Ok(others) if others.is_empty() => {
+            vec![Finding::well(Check::Other, "no packet filter of another program drops packets of VMs by default")]
+        }
+        Ok(others) => others.into_iter().map(one).collect(),
+        Err(error) => vec![Finding::unknown(Check::Other, chain(&error))],
+    }
 }
 
 #[cfg(test)]
@@ -38,5 +66,15 @@ mod tests {
         assert_eq!(judge(&[]).verdict, Verdict::Well);
         let finding = judge(&["dnsmasq is missing: not found".to_owned()]);
         assert_eq!((finding.verdict, finding.seen.as_str()), (Verdict::Wrong, "dnsmasq is missing: not found"));
+    }
+
+    #[test]
+    fn firewall_without_rules_for_guests_is_reported_with_its_remedy() {
+        let other = |is_examined| OtherFirewall { name: "ufw".to_owned(), remedy: "ufw allow".to_owned(), is_examined };
+        assert_eq!(judge_others(Ok(Vec::new()))[0].verdict, Verdict::Well);
+        let found = judge_others(Ok(vec![other(true), other(false)]));
+        assert_eq!((found[0].verdict, found[0].remedy.as_deref()), (Verdict::Warning, Some("ufw allow")));
+        assert_eq!(found[1].verdict, Verdict::Unknown);
+        assert!(found[1].seen.ends_with("other machines: ufw allow"));
     }
 }

@@ -3,13 +3,14 @@
 use crate::{
     hypervisor::{
         Adjustment, Boot, Card, Cause, Disk, Domain, DomainSpec, DomainState, ExtraDisk, HypervisorError, Live,
-        LiveCard, LiveDisk, OffReason,
+        LiveCard, LiveDisk, Machine, OffReason,
     },
     volumes::fake::FakeVolumes,
 };
 use std::net::Ipv4Addr;
 use tokio::time::Instant;
 use waifud_model::{
+    hardware::MachineType,
     ids::{Generation, VmId},
     size::ByteSize,
     time::Timestamp,
@@ -106,6 +107,10 @@ impl Guest {
             cards: spec.cards.iter().map(live_card).collect(),
             firmware: spec.firmware,
             cpu_model: spec.cpu_model.clone(),
+            machine: match spec.machine {
+                Machine::Q35Version(version) => MachineType(Some(version)),
+                _ => MachineType::default(),
+            },
             smbios: spec.smbios.clone(),
             seed: spec.seed.is_some(),
         })

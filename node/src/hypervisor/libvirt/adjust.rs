@@ -5,7 +5,7 @@ use super::{
     explain::not_live,
     ffi::Handle,
     live::Description,
-    session::{Result, Session, has_agent, refused},
+    session::{Result, Session, refused},
 };
 use crate::hypervisor::{
     Adjustment, Card, Cause, ExtraDisk, HypervisorError,
@@ -16,9 +16,6 @@ use virt::{error::Error, sys};
 use waifud_model::{ids::VmId, size::ByteSize, vm::Mac};
 
 const WHAT: &str = "adjust";
-
-/// How long the agent may take to apply a new number of CPUs, in seconds.
-const AGENT_S: i32 = 2;
 
 /// A change that the guest has yet to complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +44,6 @@ struct Subject<'a> {
     vm: VmId,
     what: &'static str,
     handle: Handle,
-    xml: String,
     guest: Description,
     session: &'a Session,
 }
@@ -72,7 +68,7 @@ impl Session {
     /// How far the guest is with a change that it was asked to complete.
     pub(super) fn progress(&self, vm: VmId, awaited: Awaited) -> Result<Progress> {
         let Some(handle) = self.active(WHAT, vm)? else { return Ok(Progress::Done) };
-        let guest = describe(vm, &handle)?.1;
+        let guest = describe(vm, &handle)?;
         Ok(match awaited {
             Awaited::Memory(wanted) => match guest.memory().current {
                 now if now == wanted => Progress::Done,
@@ -86,21 +82,21 @@ impl Session {
 
     fn subject(&self, vm: VmId, what: &'static str) -> Result<Subject<'_>> {
         let (handle, _) = self.ours(vm)?;
-        let (xml, guest) = describe(vm, &handle)?;
+        let guest = describe(vm, &handle)?;
         if !guest.is_active() {
             return Err(HypervisorError::Refused { what: WHAT, vm, source: Cause::new("the guest is off") });
         }
-        Ok(Subject { vm, what, handle, xml, guest, session: self })
+        Ok(Subject { vm, what, handle, guest, session: self })
     }
 }
 
-fn describe(vm: VmId, handle: &Handle) -> Result<(String, Description)> {
+fn describe(vm: VmId, handle: &Handle) -> Result<Description> {
     let xml = handle.xml_desc(0).map_err(|e| refused(WHAT, vm, &e))?;
-    let guest = Description::parse(&xml).map_err(|source| HypervisorError::Refused { what: WHAT, vm, source })?;
-    Ok((xml, guest))
+    Description::parse(&xml).map_err(|source| HypervisorError::Refused { what: WHAT, vm, source })
 }
 
 impl Subject<'_> {
+    /// Plugs CPUs in or out. A guest may not use a new one until it is set online, which needs the guest's agent.
     fn cpus(&self, cpus: u32) -> Result<()> {
         let have = self.guest.cpus();
         if cpus > have.most {
@@ -115,23 +111,7 @@ impl Subject<'_> {
             let done = self.handle.set_vcpus_flags(cpus, sys::VIR_DOMAIN_VCPU_LIVE);
             done.map_err(|e| self.explain(&e))?;
         }
-        self.enable_cpus(cpus);
         Ok(())
-    }
-
-    /// Some guests do not use a new CPU until it is set online. The agent can do that; without an agent, the guest
-    /// has to do it by itself.
-    fn enable_cpus(&self, cpus: u32) {
-        if !has_agent(&self.xml) {
-            return;
-        }
-        let asked = self
-            .handle
-            .limit_agent(AGENT_S)
-            .and_then(|()| self.handle.set_vcpus_flags(cpus, sys::VIR_DOMAIN_VCPU_LIVE | sys::VIR_DOMAIN_VCPU_GUEST));
-        if let Err(error) = asked {
-            tracing::debug!(vm = %self.vm, error = error.message(), "could not enable CPUs through the agent");
-        }
     }
 
     fn memory(&self, memory: ByteSize) -> Result<Option<Awaited>> {

@@ -37,16 +37,23 @@ const NOT_LIVE: [(&str, &str); 6] = [
     ("waiting to open tray", "it has locked its CD drive: eject the CD there first"),
 ];
 
+/// Part of libvirt's message if another operation kept the domain busy for too long. The guest was not asked then.
+const BUSY: &str = "state change lock";
+
 /// Why the running guest cannot apply the change; none if the cause is not the guest.
 pub(super) fn not_live(error: &Error) -> Option<Cause> {
-    let known = NOT_LIVE.iter().find(|(part, _)| error.message().contains(part));
     let cannot = is(error, ErrorNumber::OperationUnsupported)
         || is(error, ErrorNumber::ConfigUnsupported)
         || is(error, ErrorNumber::NoSupport)
         || is(error, ErrorNumber::OperationTimeout);
-    match known {
+    explain_refusal(error.message(), cannot)
+}
+
+/// `cannot` is true if the error's code means that the guest cannot do it.
+fn explain_refusal(message: &str, cannot: bool) -> Option<Cause> {
+    match NOT_LIVE.iter().find(|(part, _)| message.contains(part)) {
         Some((_, why)) => Some(Cause::new(*why)),
-        None => cannot.then(|| cause(error)),
+        None => (cannot && !message.contains(BUSY)).then(|| explain(message)),
     }
 }
 
@@ -64,5 +71,15 @@ mod tests {
         let said = "Failed to connect socket to '/var/run/libvirt/libvirt-sock': No such file or directory";
         assert_eq!(explain(said).to_string(), format!("{said} (is libvirtd running? `systemctl start libvirtd`)"));
         assert_eq!(explain("something new").to_string(), "something new");
+    }
+
+    #[test]
+    fn busy_domain_is_no_refusal_of_the_guest() {
+        let busy = "Timed out during operation: cannot acquire state change lock (held by monitor=remoteDispatch)";
+        assert_eq!(explain_refusal(busy, true), None, "the change is tried again");
+        let slow = "Timed out during operation: unplug request timed out";
+        assert_eq!(explain_refusal(slow, true), Some(Cause::new("it did not let go in time")));
+        assert!(explain_refusal("this device cannot be hotplugged", true).is_some());
+        assert_eq!(explain_refusal("internal error", false), None);
     }
 }

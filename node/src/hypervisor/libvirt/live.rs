@@ -6,7 +6,12 @@ use crate::hypervisor::{
 };
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
-use waifud_model::{digest::Blake3, size::ByteSize, vm::Mac};
+use waifud_model::{
+    digest::Blake3,
+    hardware::{MachineType, Q35},
+    size::ByteSize,
+    vm::Mac,
+};
 
 /// The parts of a domain's XML description that waifud needs. For a guest that is off, it is the definition.
 #[derive(Debug, Deserialize)]
@@ -23,6 +28,8 @@ pub(super) struct Description {
     vcpu: Vcpu,
     #[serde(default)]
     sysinfo: SysInfo,
+    #[serde(default)]
+    os: Os,
     devices: Devices,
 }
 
@@ -46,6 +53,20 @@ struct Vcpu {
     current: Option<u32>,
     #[serde(rename = "$text")]
     most: u32,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Os {
+    #[serde(rename = "type")]
+    kind: OsType,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct OsType {
+    #[serde(rename = "@machine")]
+    machine: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -171,6 +192,11 @@ impl Description {
 
     pub(super) const fn memory(&self) -> Memory {
         Memory { current: self.current_memory.size(), most: self.memory.size() }
+    }
+
+    /// The machine type. While the guest is on, libvirt gives the version for which `q35` stands.
+    pub(super) fn machine(&self) -> MachineType {
+        MachineType(Q35::parse(&self.os.kind.machine))
     }
 
     pub(super) fn smbios(&self) -> Smbios {
@@ -308,6 +334,7 @@ mod tests {
     fn parses_a_running_guest() {
         let guest = Description::parse(RUNNING).unwrap();
         assert!(guest.is_active() && guest.is_emulated() && guest.has_seed());
+        assert_eq!(guest.machine().to_string(), "pc-q35-7.2");
         assert_eq!(guest.cpus(), Cpus { current: 2, most: 4 });
         assert_eq!(guest.memory(), Memory { current: ByteSize::gib(2), most: ByteSize::gib(4) });
         let disks: Vec<_> = guest.disks().iter().map(|(slot, disk)| (*slot, disk.path(), disk.alias())).collect();

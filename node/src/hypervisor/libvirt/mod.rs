@@ -13,6 +13,8 @@
 //! ```
 
 mod adjust;
+mod agent;
+mod cpus;
 mod crash_reason;
 pub mod event_loop;
 mod explain;
@@ -26,8 +28,8 @@ mod session;
 mod state;
 
 use super::{
-    Adjustment, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, Health, Hypervisor, HypervisorError, Line,
-    StartMode, Usage, pty::Pty,
+    Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, Health, Hypervisor,
+    HypervisorError, Line, StartMode, Usage, pty::Pty,
 };
 use crate::faults::lock;
 use adjust::{Awaited, Progress};
@@ -35,7 +37,7 @@ use async_trait::async_trait;
 use lane::{Lane, Opener, Report};
 use session::{Marks, Session};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     path::PathBuf,
     sync::{Arc, Mutex},
@@ -102,6 +104,8 @@ pub struct Libvirt {
     /// Its health is not reported either: it uses the same libvirtd as the others, but more rarely.
     console: OnceCell<Lane>,
     marks: Marks,
+    /// How many CPUs those guests use that do not use all they have.
+    used_cpus: Mutex<BTreeMap<VmId, u32>>,
     config: LibvirtConfig,
     events: broadcast::Sender<DomainEvent>,
     health: watch::Sender<Health>,
@@ -135,7 +139,8 @@ impl Libvirt {
         let change = Lane::start("change", opener(&config, &marks, None), report(CHANGE))?;
         let stop = Lane::start("stop", opener(&config, &marks, None), report(STOP))?;
         let agent = Arc::new(Lane::start("agent", opener(&config, &marks, None), Arc::new(|_| ()))?);
-        Ok(Self { look, change, stop, agent, console: OnceCell::new(), marks, config, events, health })
+        let (console, used_cpus) = (OnceCell::new(), Mutex::default());
+        Ok(Self { look, change, stop, agent, console, marks, used_cpus, config, events, health })
     }
 
     /// The disk files of all domains on this host, including foreign ones.
@@ -284,7 +289,9 @@ impl Hypervisor for Libvirt {
     }
 
     async fn find(&self, vm: VmId) -> Result<Option<Domain>, HypervisorError> {
-        self.look.call("look at a domain", self.config.look, move |session| session.find(vm)).await
+        let found = self.look.call("look at a domain", self.config.look, move |session| session.find(vm)).await?;
+        let Some(domain) = found else { return Ok(None) };
+        Ok(Some(self.with_used_cpus(domain).await))
     }
 
     async fn usage(&self) -> Result<Vec<Usage>, HypervisorError> {
@@ -293,6 +300,11 @@ impl Hypervisor for Libvirt {
 
     async fn agent_addresses(&self, vm: VmId) -> Result<Vec<Ipv4Addr>, HypervisorError> {
         self.agent.call("ask a guest's agent", self.config.look, move |session| session.agent_addresses(vm)).await
+    }
+
+    async fn ask_agent(&self, vm: VmId, request: String) -> Result<String, AgentError> {
+        let what = "ask a guest's agent";
+        self.agent.call(what, self.config.look, move |session| Ok(session.ask_agent(vm, &request))).await?
     }
 
     async fn define(&self, spec: &DomainSpec) -> Result<(), HypervisorError> {
@@ -325,12 +337,15 @@ impl Hypervisor for Libvirt {
     }
 
     async fn adjust(&self, vm: VmId, adjustment: &Adjustment) -> Result<(), HypervisorError> {
-        let (what, adjustment) = (adjustment.what(), adjustment.clone());
-        let adjust = move |session: &Session| session.adjust(vm, &adjustment);
+        let (what, change) = (adjustment.what(), adjustment.clone());
+        let adjust = move |session: &Session| session.adjust(vm, &change);
         match self.change.call("adjust a guest", self.config.change, adjust).await? {
             Some(awaited @ Awaited::Memory(_)) => self.await_balloon(vm, what, awaited).await,
             Some(awaited) => self.await_release(vm, what, awaited).await,
-            None => Ok(()),
+            None => match adjustment {
+                Adjustment::Cpus(cpus) => self.use_cpus(vm, what, *cpus).await,
+                _ => Ok(()),
+            },
         }
     }
 

@@ -215,6 +215,7 @@ impl Session {
             cards: guest.cards(),
             firmware: started_from.firmware,
             cpu_model: started_from.cpu_model.clone(),
+            machine: guest.machine(),
             smbios: guest.smbios(),
             seed: guest.has_seed(),
         }))

@@ -33,7 +33,7 @@ pub(crate) fn data_slot(target: &str) -> Option<u8> {
 /// libvirt's name and bus for the CD drive. The Arm machine type has no traditional bus for one.
 pub(super) const fn drive(spec: &DomainSpec) -> (&'static str, &'static str) {
     match (spec.drive, spec.machine) {
-        (Drive::Plain, Machine::Q35) => ("sda", "sata"),
+        (Drive::Plain, Machine::Q35 | Machine::Q35Version(_)) => ("sda", "sata"),
         (Drive::Plain, Machine::Pc) => ("hda", "ide"),
         (Drive::Virtio, _) | (_, Machine::Virt) => ("sda", SCSI),
     }

@@ -93,6 +93,34 @@ fn kvm_domain() {
 }
 
 #[test]
+fn baseline_is_made_from_a_model_that_libvirt_knows() {
+    let spec = DomainSpec {
+        cpu_model: "x86-64-v2-AES.spec-ctrl".parse().unwrap(),
+        machine: Machine::Q35Version(waifud_model::hardware::Q35::parse("pc-q35-7.2").unwrap()),
+        ..spec()
+    };
+    let xml = xml(&spec, None);
+    let (_, rest) = xml.split_once("<cpu ").unwrap();
+    let (cpu, _) = rest.split_once("  </cpu>").unwrap();
+    expect_test::expect![[r#"
+        mode="custom" match="exact">
+            <model fallback="forbid">qemu64</model>
+            <feature policy="disable" name="svm"/>
+            <feature policy="require" name="cx16"/>
+            <feature policy="require" name="lahf_lm"/>
+            <feature policy="require" name="pni"/>
+            <feature policy="require" name="popcnt"/>
+            <feature policy="require" name="sse4.1"/>
+            <feature policy="require" name="sse4.2"/>
+            <feature policy="require" name="ssse3"/>
+            <feature policy="require" name="aes"/>
+            <feature policy="optional" name="spec-ctrl"/>
+    "#]]
+    .assert_eq(cpu);
+    assert!(xml.contains(r#"<type arch="x86_64" machine="pc-q35-7.2">hvm</type>"#), "{xml}");
+}
+
+#[test]
 fn domain_with_all_devices() {
     expect_file!["goldens/equipped.xml"].assert_eq(&xml(&equipped(), None));
 }

@@ -1,6 +1,8 @@
 //! Tests of the ruleset as text, with the real `nft`, and with real packets. A guest, the host and an external
 //! machine are network namespaces that exist only during the test.
 
+mod bridges;
+
 use super::{super::layout::example, *};
 use expect_test::expect_file;
 use nix::sys::socket::sockopt::TcpMaxSeg;
@@ -10,9 +12,20 @@ use std::{
     process::{Child, Command as Process},
 };
 
+/// Everything that an administrator can set.
+fn access() -> Access {
+    let closed = ["10.0.0.0/8", "100.64.0.0/10", "203.0.113.64/26"].map(|net| net.parse().unwrap());
+    Access { closed: closed.to_vec(), tailscale: true, ..Access::default() }
+}
+
+/// One of these is the external machine's address as another node.
+fn nodes() -> BTreeSet<Ipv4Addr> {
+    BTreeSet::from([[198, 51, 100, 7], [203, 0, 113, 3]].map(Ipv4Addr::from))
+}
+
 #[test]
 fn ruleset_matches_golden() {
-    expect_file!["../goldens/ruleset.nft"].assert_eq(&ruleset(&example()));
+    expect_file!["../goldens/ruleset.nft"].assert_eq(&ruleset(&example(), &access(), &nodes()));
 }
 
 /// Runs a script with a ruleset as its input, in a new network namespace.
@@ -39,48 +52,57 @@ fn nft_accepts_all_variants() {
         NetworkLayout { no_masquerade: vec![], ..example() },
         NetworkLayout { no_masquerade: overlapping, ..example() },
     ] {
-        in_namespace("nft -c -f -", &ruleset(&layout));
+        for access in [access(), Access::default(), Access { guest_routers: true, ..access() }] {
+            for nodes in [nodes(), BTreeSet::new()] {
+                in_namespace("nft -c -f -", &ruleset(&layout, &access, &nodes));
+            }
+        }
     }
 }
 
 #[test]
-fn ruleset_replaces_only_its_own_table() {
-    let rules = ruleset(&example());
+fn ruleset_replaces_only_its_own_tables() {
+    let rules = ruleset(&example(), &access(), &nodes());
     // Apply it twice, because the second time it replaces an existing table.
     let script = format!(
         "nft add table inet other; for i in 1 2; do nft -f - <<'R'\n{rules}R\ndone
          nft list tables; nft list table inet waifud | grep -c masquerade"
     );
-    assert_eq!(in_namespace(&script, ""), "table inet other\ntable inet waifud\n1\n");
+    assert_eq!(in_namespace(&script, ""), "table inet other\ntable inet waifud\ntable bridge waifud\n1\n");
 }
 
 /// The example's network with one guest; an external machine, which has the addresses of a stranger (203.0.113.2), of
-/// a friend (192.168.10.2) and of the host's cloud metadata service; and the mesh, with a guest of another node at
-/// 10.77.9.2, a laptop at 10.77.255.2 and our own metadata service. Only the mesh's end here has a small MTU.
+/// another node (203.0.113.3), in a closed network (203.0.113.70), of a friend (192.168.10.2) and of the host's cloud
+/// metadata service; a machine in the tailnet; and the mesh, with a guest of another node at 10.77.9.2, a laptop at
+/// 10.77.255.2 and our own metadata service. Only the mesh's end here has a small MTU. The host redirects port 8080 to
+/// the stranger, as Docker does for published ports.
 const LANDSCAPE: &str = r#"
 mount -t tmpfs none /run; mkdir /run/netns
-for ns in guest outside mesh; do ip netns add $ns; ip -n $ns link set lo up; done
+for ns in guest outside mesh tailnet; do ip netns add $ns; ip -n $ns link set lo up; done
 ip link set lo up
 ip link add waifubr0 type bridge
 ip link add tap0 type veth peer name eth0 netns guest
 ip link set tap0 master waifubr0
 ip link add up0 type veth peer name eth0 netns outside
+ip link add tailscale0 type veth peer name eth0 netns tailnet
 ip addr add 10.77.3.1/24 dev waifubr0
 ip addr add 203.0.113.1/24 dev up0
 ip addr add 192.168.10.1/24 dev up0
+ip addr add 100.64.0.1/24 dev tailscale0
 ip link add waifu0 mtu 1420 type veth peer name eth0 mtu 9000 netns mesh
 ip addr add 10.77.3.1/32 dev waifu0
 for link in tap0 waifubr0; do ip link set $link mtu 9000; done
-for link in waifubr0 tap0 up0 waifu0; do ip link set $link up; done
+for link in waifubr0 tap0 up0 waifu0 tailscale0; do ip link set $link up; done
 ip -n guest link set eth0 mtu 9000
 ip -n guest addr add 10.77.3.2/24 dev eth0
 ip -n guest addr add 10.99.0.5/24 dev eth0
-ip -n outside addr add 203.0.113.2/24 dev eth0
-ip -n outside addr add 192.168.10.2/24 dev eth0
+for address in 203.0.113.2 203.0.113.3 203.0.113.70 192.168.10.2; do ip -n outside addr add $address/24 dev eth0; done
+ip -n tailnet addr add 100.64.0.9/24 dev eth0
 for address in 10.77.9.2 10.77.255.2 169.254.169.254; do ip -n mesh addr add $address/32 dev eth0; done
 ip -n outside addr add 169.254.169.254/32 dev eth0
-for ns in guest outside mesh; do ip -n $ns link set eth0 up; done
+for ns in guest outside mesh tailnet; do ip -n $ns link set eth0 up; done
 ip -n guest route add default via 10.77.3.1 src 10.77.3.2
+ip -n tailnet route add 10.77.3.0/24 via 100.64.0.1
 ip -n outside route add 10.77.3.0/24 via 203.0.113.1 src 203.0.113.2
 ip -n outside route add 10.99.0.0/24 via 203.0.113.1
 ip route add 10.99.0.0/24 dev waifubr0
@@ -94,6 +116,14 @@ ip -n outside route add 10.77.9.0/24 via 203.0.113.1 src 203.0.113.2
 for all in all waifu0; do echo 0 > /proc/sys/net/ipv4/conf/$all/rp_filter; done
 echo 1 > /proc/sys/net/ipv4/ip_forward
 nft -f "$RULES"
+nft -f - <<'N'
+table ip published {
+	chain prerouting {
+		type nat hook prerouting priority dstnat;
+		fib daddr type local tcp dport 8080 dnat to 203.0.113.2:80
+	}
+}
+N
 exec "$@"
 "#;
 
@@ -119,7 +149,7 @@ fn again(mut command: Process, role: &str) -> Process {
 fn outside_of_everything() {
     let dir = tempfile::tempdir().unwrap();
     let rules = dir.path().join("rules.nft");
-    std::fs::write(&rules, ruleset(&example())).unwrap();
+    std::fs::write(&rules, ruleset(&example(), &access(), &nodes())).unwrap();
     let mut command = Process::new("unshare");
     command.args(["--map-root-user", "--net", "--mount", "sh", "-ec", LANDSCAPE, "sh"]).env("RULES", rules);
     let output = again(command, "inside").output().unwrap();
@@ -208,10 +238,17 @@ fn inside() {
     assert!(!connects("guest", "10.77.3.1", 22), "the host's SSH");
     assert!(!connects("guest", "203.0.113.1", 22), "the host's SSH by its other address");
     assert!(!connects("guest", "203.0.113.1", 53), "the host's DNS by its other address");
+    assert!(!connects("guest", "203.0.113.1", 8080), "a port that the host redirects");
 
     assert!(connects("guest", "203.0.113.2", 80), "the world");
     assert_eq!(outside.wait_for("from"), "from 203.0.113.1 large", "under the host's address");
     assert!(!connects("outside", "10.77.3.2", 80), "a stranger to a guest");
+    assert!(!connects("guest", "203.0.113.3", 22), "another node");
+    assert!(!connects("guest", "203.0.113.70", 80), "a closed network");
+
+    assert!(connects("tailnet", "10.77.3.2", 80), "the tailnet to a guest, which answers into a closed network");
+    assert_eq!(guest.wait_for("from"), "from 100.64.0.9 large");
+    assert!(!connects("guest", "100.64.0.9", 80), "a guest to the closed tailnet");
 
     assert!(connects("guest", "192.168.10.2", 80), "a friend");
     assert_eq!(outside.wait_for("from"), "from 10.77.3.2 large", "under the guest's own address");

@@ -71,6 +71,9 @@ pub(super) struct Remedy {
 pub(super) fn remedy(vm: &Vm, seen: &Observed, live: &Live, recent: &Recent, timeouts: &GuestTimeouts) -> Remedy {
     let mut remedy = Remedy::default();
     for Difference { waiting, field, now, wanted, way } in differences(vm, seen, live) {
+        if matches!(way, Way::Now(Adjust::Memory(_))) && has_idle_balloon(vm, seen, live, recent) {
+            continue;
+        }
         let why = match way {
             Way::AtStart(why) => why,
             Way::Now(adjust) => match recent.adjusted.get(&adjust) {
@@ -89,6 +92,23 @@ pub(super) fn remedy(vm: &Vm, seen: &Observed, live: &Live, recent: &Recent, tim
         remedy.pending.push(Pending { waiting, field, now, wanted, why });
     }
     remedy
+}
+
+/// True if the guest still has all the memory that it booted with, and nobody has requested another size since. The
+/// hypervisor requested the size of the record when it started the guest. The balloon driver complies once it runs. A
+/// guest without that driver keeps the memory, which is allocated to it.
+///
+/// A daemon that was restarted does not know what was requested at the start. It assumes the record's size if the guest
+/// domain was defined for this generation and no other size was requested since.
+fn has_idle_balloon(vm: &Vm, seen: &Observed, live: &Live, recent: &Recent) -> bool {
+    let was_requested = match recent.boot_memory {
+        Some(memory) => memory == vm.spec.memory,
+        None => {
+            let defined = seen.domain.as_ref().and_then(|domain| domain.defined);
+            defined == Some(vm.generation) && !recent.adjusted.contains_key(&Adjust::Memory(vm.spec.memory))
+        }
+    };
+    was_requested && live.memory.current == live.memory.most
 }
 
 /// All differences between the running guest and its record.
@@ -145,7 +165,7 @@ fn memory(vm: &Vm, live: &Live, found: &mut Found) {
         let way = if wanted <= now.most {
             Way::Now(Adjust::Memory(wanted))
         } else {
-            at_start(format!("the guest was started with room for {}", now.most))
+            at_start(format!("the guest was started with room for {}; --memory-max sets how much", now.most))
         };
         found.add(Waiting::Memory, "memory", now.current, wanted, way);
     }
@@ -210,6 +230,10 @@ fn machine(vm: &Vm, live: &Live, found: &mut Found) {
     if live.cpu_model != wanted.cpu_model {
         found.add(Waiting::Hardware, "cpu_model", &live.cpu_model, &wanted.cpu_model, why());
     }
+    // `newest` is no particular type, so that any will do until the next start.
+    if !wanted.machine.is_newest() && live.machine != wanted.machine {
+        found.add(Waiting::Hardware, "machine", live.machine, wanted.machine, why());
+    }
 }
 
 fn cd(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {
@@ -243,7 +267,7 @@ fn cards(vm: &Vm, live: &Live, found: &mut Found) {
 
 fn cloud_init(vm: &Vm, live: &Live, found: &mut Found) {
     let has_seed = vm.spec.cloud_init.network_config.is_some();
-    if live.smbios == domain_spec::smbios(vm) && live.seed == has_seed {
+    if domain_spec::is_same_source(&live.smbios, vm) && live.seed == has_seed {
         return;
     }
     let why = at_start("cloud-init learns its data source from the firmware when the guest starts");

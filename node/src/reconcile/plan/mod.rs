@@ -40,6 +40,7 @@ use stop::keep_stopped;
 use waifud_model::{
     ids::Generation,
     observed::{VmState, Waits},
+    size::ByteSize,
     time::Timestamp,
     vm::{Desired, Phase, Vm},
 };
@@ -81,6 +82,10 @@ impl Observed {
 pub struct Recent {
     /// How long ago the guest was first and last asked to shut down.
     pub asked: Option<(Duration, Duration)>,
+    /// How long ago its present stop began, even if it could not be asked since. The grace period runs from there.
+    pub stopping: Option<Duration>,
+    /// The memory that the running guest was started with, unless another size was requested since.
+    pub boot_memory: Option<ByteSize>,
     /// The remaining delay before a guest that died is started again.
     pub restart_in: Duration,
     /// How long ago a paused guest was last resumed.
@@ -161,6 +166,12 @@ impl Plan {
 
     fn act(state: VmState, steps: Vec<Step>) -> Self {
         Self { steps, ..Self::rest(state) }
+    }
+
+    /// True if the guest is being stopped: it is asked to shut down, or has some time left to do so.
+    #[must_use]
+    pub fn is_stop(&self) -> bool {
+        self.steps.contains(&Step::Shutdown) || matches!(self.hold, Some(Hold::Asked(_) | Hold::Job(_)))
     }
 
     /// The kinds of pending changes, in the short form that is sent to the other nodes.

@@ -81,6 +81,9 @@ pub enum Adjust {
 pub enum Hold {
     /// The guest was asked to shut down; it is checked again after this time.
     Asked(Duration),
+    /// Another tool has paused a guest that must be off, for a job that ends by itself. The guest is asked to shut down
+    /// after the job, and forced off after this time.
+    Job(Duration),
     /// The guest died; it is started again after this time.
     Restart(Duration),
     /// A live change was requested; the guest is checked again after this time.
@@ -112,7 +115,11 @@ impl Hold {
     #[must_use]
     pub const fn look_again(&self) -> Option<Duration> {
         match self {
-            Self::Asked(after) | Self::Restart(after) | Self::Adjusting(after) | Self::DiskError(after) => Some(*after),
+            Self::Asked(after)
+            | Self::Job(after)
+            | Self::Restart(after)
+            | Self::Adjusting(after)
+            | Self::DiskError(after) => Some(*after),
             Self::RootMissing(_) | Self::DiskMissing(..) => Some(MOUNTED_AGAIN),
             Self::Busy | Self::Reported | Self::Behind { .. } | Self::MovedAway => None,
         }
@@ -187,6 +194,9 @@ impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Asked(_) => f.write_str("the guest was asked to shut down and has some time left to do so"),
+            Self::Job(_) => f.write_str(
+                "another tool has paused the guest, for a snapshot, a dump or a migration; it is shut down afterwards",
+            ),
             Self::Restart(after) => {
                 write!(f, "the guest died and will be started again after a delay of {} s", after.as_secs())
             }

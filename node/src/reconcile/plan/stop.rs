@@ -5,7 +5,6 @@ use super::{
     prepare::{has_old_roots, lost, missing, prepare, preparing, unwanted_disks},
 };
 use crate::hypervisor::{DomainState, PauseReason};
-use std::time::Duration;
 use waifud_model::{observed::VmState, vm::Vm};
 
 pub(super) fn keep_stopped(vm: &Vm, seen: &Observed, recent: &Recent, timeouts: &GuestTimeouts) -> Plan {
@@ -34,21 +33,21 @@ pub(super) fn old_roots(vm: &Vm, seen: &Observed) -> Vec<Step> {
     has_old_roots(vm, seen).then_some(Step::RemoveOldRoots).into_iter().collect()
 }
 
-/// Asks a running guest to shut down, and forces it off after the grace period.
+/// Asks a running guest to shut down, and forces it off after the grace period, even if it could not be asked.
 pub(super) fn ask_to_stop(state: DomainState, recent: &Recent, timeouts: &GuestTimeouts) -> Plan {
-    let hold = |time| Plan::hold(VmState::Stopping, Hold::Asked(time));
-    let first = recent.asked.map_or(Duration::ZERO, |(first, _)| first);
-    if first >= timeouts.grace {
+    let begun = recent.stopping.max(recent.asked.map(|(first, _)| first)).unwrap_or_default();
+    let left = timeouts.grace.saturating_sub(begun);
+    if left.is_zero() {
         return Plan::act(VmState::Stopping, vec![Step::ForceStop]);
     }
-    match recent.asked {
-        Some(_) if state == DomainState::ShuttingDown => hold(timeouts.grace - first),
-        Some((_, last)) if last < timeouts.ask_again => hold((timeouts.ask_again - last).min(timeouts.grace - first)),
-        // A paused guest sees the request only when it is resumed. The request comes first, so that the grace period runs even
-        // if the guest cannot be resumed.
-        _ if state == DomainState::Paused(PauseReason::Asked) => {
-            Plan::act(VmState::Stopping, vec![Step::Shutdown, Step::Resume])
+    match (state, recent.asked) {
+        (DomainState::ShuttingDown, _) => Plan::hold(VmState::Stopping, Hold::Asked(left)),
+        (DomainState::Paused(PauseReason::Busy), _) => Plan::hold(VmState::Stopping, Hold::Job(left)),
+        (_, Some((_, last))) if last < timeouts.ask_again => {
+            Plan::hold(VmState::Stopping, Hold::Asked((timeouts.ask_again - last).min(left)))
         }
+        // libvirt refuses the request while the guest is paused.
+        (DomainState::Paused(_), _) => Plan::act(VmState::Stopping, vec![Step::Resume, Step::Shutdown]),
         _ => Plan::act(VmState::Stopping, vec![Step::Shutdown]),
     }
 }

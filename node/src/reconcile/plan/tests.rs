@@ -182,6 +182,7 @@ fn plan_for_a_desired_stopped_guest() {
     let stop = vm(2, Desired::Stopped);
     let stop = Some(&stop);
     let asked = |first, last| Recent { asked: Some((secs(first), secs(last))), ..idle() };
+    let tried = |secs_ago| Recent { stopping: Some(secs(secs_ago)), ..idle() };
     let running = all(Running, 1, Some(1));
     check(
         &[
@@ -193,6 +194,9 @@ fn plan_for_a_desired_stopped_guest() {
             ("grace period over", stop, running, asked(60, 5)),
             ("paused, grace period over", stop, all(Paused(PauseReason::Asked), 1, Some(1)), asked(60, 0)),
             ("going down", stop, all(ShuttingDown, 1, Some(1)), asked(20, 20)),
+            ("going down by itself", stop, all(ShuttingDown, 1, Some(1)), idle()),
+            ("cannot be asked", stop, all(Running, 1, Some(1)), tried(59)),
+            ("could not be asked, grace period over", stop, all(Running, 1, Some(1)), tried(60)),
             ("off", stop, all(Off(ShutDown), 1, Some(1)), idle()),
             ("off, up to date", stop, all(Off(ShutDown), 2, Some(1)), idle()),
             (
@@ -211,6 +215,9 @@ fn plan_for_a_desired_stopped_guest() {
             grace period over: stopping ForceStop
             paused, grace period over: stopping ForceStop
             going down: stopping (Asked(40s))
+            going down by itself: stopping (Asked(60s))
+            cannot be asked: stopping Shutdown
+            could not be asked, grace period over: stopping ForceStop
             off: stopped EnsureRoot DefineDomain
             off, up to date: stopped
             its disk is missing: failed (RootMissing(None))
@@ -307,6 +314,7 @@ fn plan_for_pause_and_resume() {
             ("its disk is full after a while", run, paused(PauseReason::DiskError), resumed(30)),
             ("paused, must be off", stop, paused(PauseReason::Asked), idle()),
             ("its disk is full, must be off", stop, paused(PauseReason::DiskError), idle()),
+            ("a snapshot is taken, must be off", stop, paused(PauseReason::Busy), idle()),
         ],
         expect![[r#"
             nothing exists: fetching EnsureImage EnsureRoot ReserveAddress DefineDomain Start
@@ -321,8 +329,9 @@ fn plan_for_pause_and_resume() {
             its disk is full, must run: paused Resume
             its disk is still full: paused (DiskError(20s))
             its disk is full after a while: paused Resume
-            paused, must be off: stopping Shutdown Resume
-            its disk is full, must be off: stopping Shutdown
+            paused, must be off: stopping Resume Shutdown
+            its disk is full, must be off: stopping Resume Shutdown
+            a snapshot is taken, must be off: stopping (Job(60s))
         "#]],
     );
 }

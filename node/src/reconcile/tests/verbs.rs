@@ -88,7 +88,7 @@ async fn changes_impossible_while_running_wait_for_the_next_start() {
     world.seen(vm, VmState::Running, 2).await;
     let waits = [
         "cpus: 1 → 8: the guest was started with room for 4 CPUs",
-        "memory: 1 GiB → 2 GiB: the guest was started with room for 1 GiB",
+        "memory: 1 GiB → 2 GiB: the guest was started with room for 1 GiB; --memory-max sets how much",
         "firmware: bios → uefi: the guest's hardware is set when it starts",
     ];
     assert_eq!(world.pending(vm), waits);

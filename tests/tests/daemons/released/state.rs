@@ -51,7 +51,9 @@ async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
         }
         let exported = cluster.waifuctl(3, &["export", "--all", "--with-user-data"])?;
         ensure!(exported.status.success(), "{}", String::from_utf8_lossy(&exported.stderr));
-        assert_eq!(String::from_utf8(exported.stdout)?, text(&release, "state/export.yaml")?);
+        // Documents name the model `host`, because a new VM without a model gets another one.
+        let exported = String::from_utf8(exported.stdout)?.replace("cpu_model: host\n", "");
+        assert_eq!(exported, text(&release, "state/export.yaml")?);
         api::compare(&cluster, &release)?;
     }
     Ok(())

@@ -1,9 +1,9 @@
-//! Template images are deleted by mistake, damaged by a faulty disk, or lose their template while VM disks still need them. Guests keep
-//! running meanwhile and can be restarted afterwards.
+//! Template images are deleted by mistake, damaged by a faulty disk, lost with a node, or lose their template while VM disks still need
+//! them. Guests keep running meanwhile and can be restarted afterwards.
 
 use crate::{
     guest::Guest,
-    support::{ctl, three_with_tiny, tiny},
+    support::{ctl, three_with_tiny, tiny, until},
 };
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -12,9 +12,24 @@ use std::{
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
 };
+use waifud_model::observed::VmState;
 use waifud_tests::cluster::{Cluster, wait};
 
 const IMAGES: &str = "/var/lib/waifud/images";
+
+/// The node that took a new template is killed as soon as the template was added.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_template_survives_the_loss_of_its_first_node() -> Result<()> {
+    let mut cluster = three_with_tiny().await?;
+    let copier = [2, 3].into_iter().find(|node| !images(&cluster, *node).is_empty());
+    let copier = copier.context("no second copy when `template add` had returned")?;
+    cluster.daemon(1).kill9()?;
+    // The remaining node has to get the image from the second copy.
+    let other = format!("n{}", 5 - copier);
+    ctl(&cluster, copier, &["create", "-t", "tiny", "-n", "web-1", "-m", "256M", "-N", &other, "--no-wait"])?;
+    let vm = until(&cluster.client(copier), "web-1", VmState::Running).await?;
+    Guest::of(&cluster, &vm)?.serves(&cluster).await
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
@@ -32,12 +47,12 @@ async fn images_in_use_are_kept_and_restored() -> Result<()> {
     File::options().write(true).open(&image)?.write_all_at(b"damage", 4096)?;
     is_restored(&cluster, &image, &original).await?;
     // All copies are deleted, and only the running guest still has the file open.
-    for node in [1, 2] {
+    for node in 1..=3 {
         fs::remove_dir_all(cluster.host(node).path(IMAGES))?;
     }
     is_restored(&cluster, &image, &original).await?;
     assert_eq!(guest.process(&cluster), process, "the guest did not notice");
-    only_copy_is_reported(&cluster).await?;
+    second_copy_is_made_again(&cluster).await?;
     ctl(&cluster, 1, &["reboot", "web-1"])?;
     guest.serves(&cluster).await?;
 
@@ -76,11 +91,11 @@ fn templates(cluster: &Cluster) -> Result<String> {
     Ok(worst.unwrap_or("well").to_owned())
 }
 
-async fn only_copy_is_reported(cluster: &Cluster) -> Result<()> {
-    wait("a warning", async || (templates(cluster).ok()? == "warning").then_some(())).await?;
-    let image = image(cluster, 2).context("no image on n2")?;
-    ctl(cluster, 1, &["template", "add", "tiny", "--file", image.to_str().context("the path is not UTF-8")?])?;
-    wait("a second copy", async || (templates(cluster).ok()? == "well").then_some(())).await
+/// Only n2 has the image, until another node copies it.
+async fn second_copy_is_made_again(cluster: &Cluster) -> Result<()> {
+    let is_copied = || [1, 3].into_iter().any(|node| !images(cluster, node).is_empty());
+    wait("a second copy", async || is_copied().then_some(())).await?;
+    wait("the doctor to find it", async || (templates(cluster).ok()? == "well").then_some(())).await
 }
 
 /// A user copies a disk and then deletes the VM and its template. The copy still needs the image.
@@ -105,8 +120,15 @@ async fn copied_disk_keeps_its_image(cluster: &Cluster, guest: &Guest, image: &P
 /// Removing the only node that has a template must not lose it. The template is copied if the node is up; otherwise the removal is
 /// refused and the error names the template.
 async fn leaving_node_hands_over_its_templates(cluster: &mut Cluster) -> Result<()> {
+    // Cordoned nodes make no second copy.
+    for node in ["n1", "n2"] {
+        ctl(cluster, 3, &["node", "cordon", node])?;
+    }
     let file = cluster.host(2).path("/var/lib/waifud/empty.qcow2");
-    ctl(cluster, 3, &["template", "add", "last", "--file", file.to_str().context("the path is not UTF-8")?])?;
+    let file = file.to_str().context("the path is not UTF-8")?;
+    let added = cluster.waifuctl(3, &["template", "add", "last", "--file", file])?;
+    let stderr = String::from_utf8_lossy(&added.stderr);
+    ensure!(added.status.success() && stderr.contains("only n3 has the image so far"), "{stderr}");
     let client = cluster.client(1);
     let name = "last".parse()?;
     wait("n1 to know where the template is", async || {

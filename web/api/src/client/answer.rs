@@ -61,11 +61,17 @@ impl Freshness {
             applied: number(headers::APPLIED),
             index: number(headers::INDEX),
             stale: text(headers::STALE).map(str::to_owned),
-            generation: text(headers::ETAG).and_then(|tag| tag.trim_matches('"').parse().ok()).map(Generation),
+            generation: text(headers::ETAG).and_then(generation),
             request_id: text(headers::REQUEST_ID).map(str::to_owned),
             warnings: warnings.filter_map(|value| value.to_str().ok()).map(str::to_owned).collect(),
         }
     }
+}
+
+/// The generation at the beginning of an `ETag`. Weak tags are digests.
+fn generation(tag: &str) -> Option<Generation> {
+    let tag = tag.strip_prefix('"')?.strip_suffix('"')?;
+    tag.split('-').next()?.parse().ok().map(Generation)
 }
 
 /// Parses the whole answer as JSON.
@@ -100,4 +106,16 @@ pub(super) async fn problem(mut response: Response) -> Problem {
             if text.is_empty() { format!("the answer is {status}") } else { format!("the answer is {status}: {text}") };
         Problem { status: status.as_u16(), ..Problem::new(ProblemCode::Other, detail) }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn etag_begins_with_the_generation() {
+        for (tag, number) in [("\"3\"", Some(3)), ("\"3-5f0c\"", Some(3)), ("W/\"12\"", None), ("\"r5f-12\"", None)] {
+            assert_eq!(generation(tag), number.map(Generation), "{tag}");
+        }
+    }
 }

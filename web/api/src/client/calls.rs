@@ -6,7 +6,7 @@ use super::{
     request::{Body, Request},
 };
 use crate::{
-    cluster::{ClusterStatus, ClusterUpgrade, NodeFind, NodeFound},
+    cluster::{ClusterStatus, ClusterUpgrade, HttpsCas, NodeFind, NodeFound},
     filter::Filter,
     headers,
     node::{Node, NodeUpdate},
@@ -289,6 +289,32 @@ impl Client {
     pub async fn upgrade_cluster(&self, dry_run: bool) -> Result<Answer<ClusterUpgrade>, ClientError> {
         let path = format!("{}?dry_run={dry_run}", paths::CLUSTER_UPGRADE);
         self.post(path, Body::Empty, &IdempotencyKey::random()).await
+    }
+
+    /// Generates the CA that will replace the one for HTTPS.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn add_https_ca(&self) -> Result<Answer<HttpsCas>, ClientError> {
+        self.post(paths::CLUSTER_HTTPS_CA.to_owned(), Body::Empty, &IdempotencyKey::random()).await
+    }
+
+    /// Retires the old CA for HTTPS, so that nodes use the new one.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn retire_https_ca(&self) -> Result<Answer<HttpsCas>, ClientError> {
+        self.post(paths::CLUSTER_HTTPS_CA_RETIRE.to_owned(), Body::Empty, &IdempotencyKey::random()).await
+    }
+
+    /// Replaces the CA that signs the nodes' certificates for each other, and revokes all join tokens.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn replace_node_ca(&self) -> Result<Answer<()>, ClientError> {
+        let path = paths::CLUSTER_NODE_CA.to_owned();
+        let (_, response) = self.send(&self.write(Method::POST, path, Body::Empty, &IdempotencyKey::random())).await?;
+        Ok(Answer { value: (), freshness: answer::Freshness::of(response.headers()) })
     }
 
     /// Creates a join token.

@@ -15,6 +15,7 @@
 //! A write is only repeated automatically if it cannot take effect twice: it has a key, and the server remembers keys.
 //! The client can read its own writes on any node, because it sends the highest index it has seen with every request.
 
+mod agent;
 mod answer;
 mod backup;
 mod calls;
@@ -37,6 +38,7 @@ mod tls;
 mod upload;
 mod vm_change;
 
+pub use agent::Exec;
 pub use answer::{Answer, Freshness};
 pub use backup::Backup;
 pub use calls::IdempotencyKey;
@@ -117,6 +119,8 @@ struct Inner {
     preferred: AtomicUsize,
     /// The highest log index in any answer.
     index: AtomicU64,
+    /// The CAs in the first answer over HTTPS.
+    cas: OnceLock<Vec<Vec<u8>>>,
 }
 
 /// An endpoint and the connections to it.
@@ -139,7 +143,8 @@ impl Client {
             return Err(SetupError::NoEndpoint);
         }
         let hosts = config.endpoints.iter().map(|e| Host::new(e.clone(), &config)).collect::<Result<_, _>>()?;
-        let inner = Inner { config, hosts, preferred: AtomicUsize::new(0), index: AtomicU64::new(0) };
+        let (preferred, index) = (AtomicUsize::new(0), AtomicU64::new(0));
+        let inner = Inner { config, hosts, preferred, index, cas: OnceLock::new() };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -148,6 +153,13 @@ impl Client {
     pub fn endpoint(&self) -> &Endpoint {
         let preferred = self.inner.preferred.load(std::sync::atomic::Ordering::Relaxed);
         &self.inner.hosts[preferred % self.inner.hosts.len()].endpoint
+    }
+
+    /// The certificates (DER) of the CAs that clients should trust, as announced by the first node that answered over
+    /// HTTPS. None if no node has announced any.
+    #[must_use]
+    pub fn announced_cas(&self) -> Option<&[Vec<u8>]> {
+        self.inner.cas.get().map(Vec::as_slice)
     }
 }
 

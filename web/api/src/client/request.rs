@@ -10,7 +10,7 @@
 //! ```
 
 use super::{Client, ClientError, Endpoint, Refusal, answer, error::plain};
-use crate::{headers, problem::Problem};
+use crate::{ca, headers, problem::Problem};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use reqwest::{Method, Response, header::CONTENT_TYPE};
@@ -189,9 +189,17 @@ impl Client {
         }
     }
 
-    /// Remembers the highest index. Later requests ask for a state that has applied it.
+    /// Remembers the highest index, because later requests ask for a state that has applied it, and the CAs.
     pub(super) fn remember(&self, response: &Response) {
-        let index = response.headers().get(headers::INDEX).and_then(|v| v.to_str().ok()).and_then(|v| v.parse().ok());
+        let text = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
+        // Without TLS, nothing proves that a node has announced them.
+        if response.url().scheme() == "https"
+            && let Some(cas) = text(headers::CAS).and_then(ca::from_header)
+        {
+            // Only the first announcement counts.
+            let _ = self.inner.cas.set(cas);
+        }
+        let index = text(headers::INDEX).and_then(|value| value.parse().ok());
         if let Some(index) = index {
             self.inner.index.fetch_max(index, Ordering::Relaxed);
         }

@@ -23,7 +23,7 @@ use waifud_model::{digest::Sha256, name::TemplateName};
 const CHUNK: usize = 256 << 10;
 
 /// Called with the number of bytes sent and the total.
-type Progress = Arc<dyn Fn(u64, u64) + Send + Sync>;
+pub(super) type Progress = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
 impl Client {
     /// Uploads a file as a version of a template. The answer arrives when the image is stored and verified.
@@ -57,7 +57,7 @@ impl Client {
     }
 }
 
-async fn open(path: PathBuf, progress: Progress) -> Result<(reqwest::Body, u64), ClientError> {
+pub(super) async fn open(path: PathBuf, progress: Progress) -> Result<(reqwest::Body, u64), ClientError> {
     let opened = async {
         let file = tokio::fs::File::open(&path).await?;
         let facts = file.metadata().await?;

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     cloud_init::{Datasource, Imds},
+    hardware::CpuModel,
     labels::Labels,
     name::{BridgeName, DiskName, NodeName, VmName},
     size::ByteSize,
@@ -73,8 +74,8 @@ vm_struct! {
         requested(upkeep)
         requested(hardware)
         {
-            /// The maximum to which its memory can grow while it runs, in bytes or as a text. Without this, it is the memory
-            /// it boots with.
+            /// The maximum to which its memory can grow while it runs, in bytes or as a text. Without this, it is up to
+            /// twice the memory if its node has plenty, and otherwise the memory.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<u64>)]
             pub memory_max: Option<ByteSize>,
@@ -101,7 +102,7 @@ impl VmCreate {
     /// A VM from `template`, with defaults for everything else.
     #[must_use]
     pub fn from_template(template: TemplateSelector) -> Self {
-        vm_value! {
+        let create = vm_value! {
             Self {
                 name: None,
                 template,
@@ -121,7 +122,9 @@ impl VmCreate {
                 bridges: Vec::new(),
                 start: Self::default_start(),
             } default all
-        }
+        };
+        // The cluster chooses the model. The table's default is that of records from before it did.
+        Self { cpu_model: CpuModel::unspecified(), ..create }
     }
 
     /// The default number of virtual CPUs.
@@ -206,13 +209,13 @@ mod tests {
     fn minimal_request_gets_defaults() {
         let request: VmCreate = serde_json::from_str(r#"{"template":"debian-12"}"#).unwrap();
         assert_eq!(request, VmCreate::from_template("debian-12".parse().unwrap()));
-        expect![[r#"{"template":"debian-12","cpus":1,"memory":536870912,"datasource":"no_cloud","imds":"any","restart":"on_failure","firmware":"bios","cpu_model":"host","start":true}"#]]
+        expect![[r#"{"template":"debian-12","cpus":1,"memory":536870912,"datasource":"no_cloud","imds":"any","restart":"on_failure","firmware":"bios","start":true}"#]]
             .assert_eq(&serde_json::to_string(&request).unwrap());
     }
 
     #[test]
     fn unknown_field_is_rejected_by_name() {
         let error = serde_json::from_str::<VmCreate>(r#"{"template":"debian-12","memroy":"4G"}"#).unwrap_err();
-        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `firmware`, `cpu_model`, `memory_max`, `disks`, `cd`, `bridges`, `start` at line 1 column 32"].assert_eq(&error.to_string());
+        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `firmware`, `cpu_model`, `machine`, `memory_max`, `disks`, `cd`, `bridges`, `start` at line 1 column 32"].assert_eq(&error.to_string());
     }
 }

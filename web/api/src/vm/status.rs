@@ -1,6 +1,6 @@
 //! The observed state of a VM.
 
-use crate::{schema, time::Time};
+use crate::{agent::GuestAgent, schema, time::Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use waifud_model::{
@@ -49,6 +49,10 @@ pub struct VmStatus {
     /// but some may have failed. Absent if there is no report, for example because the guest does not run cloud-init.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cloud_init_done: bool,
+    /// The guest agent, which runs commands and transfers files. Absent if the guest is not running or has
+    /// started none. Lists omit this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent: Option<GuestAgent>,
     /// The load of all its CPUs together, in percent, which the owner measures every 30 seconds. Absent while the
     /// guest is not running, before the second measurement, and while the owner is silent.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -116,12 +116,12 @@ impl Raw {
 }
 
 #[tokio::test(start_paused = true)]
-async fn guest_is_identified_by_socket_address_and_hop_limit_is_two() {
+async fn guest_is_identified_by_socket_address() {
     let mut lab = lab(Limits::default());
     let mut raw = lab.raw(5, 4000);
     raw.syn().await;
     let answer = raw.next_segment().await;
-    assert_eq!((answer.hops, answer.mss, answer.from, answer.to), (2, Some(1380), SERVICE, raw.me));
+    assert_eq!((answer.hops, answer.mss, answer.from, answer.to), (64, Some(1380), SERVICE, raw.me));
     let ack = Some(answer.seq.wrapping_add(1));
     raw.send(TcpControl::Psh, 1001, ack, 60_000, b"hello").await;
     let (mut stream, peer) = lab.accept().await;
@@ -132,8 +132,24 @@ async fn guest_is_identified_by_socket_address_and_hop_limit_is_two() {
     let answer = raw.next_segment().await;
     assert_eq!(
         (&hello, answer.payload.as_slice(), answer.hops, answer.ack),
-        (b"hello", b"you too".as_slice(), 2, 1006)
+        (b"hello", b"you too".as_slice(), 64, 1006)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn limited_data_stays_in_the_guest_when_sent_again() {
+    let mut lab = lab(Limits::default());
+    let mut raw = lab.raw(5, 4000);
+    raw.open().await;
+    let (mut stream, _) = lab.accept().await;
+    stream.write_all(b"open").await.unwrap();
+    assert_eq!(raw.next_segment().await.hops, 64);
+    stream.reach().limit_to_guest();
+    stream.write_all(b"secret").await.unwrap();
+    // Nothing is acknowledged, so TCP repeats the data.
+    for _ in 0..4 {
+        assert_eq!(raw.next_segment().await.hops, 2);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -221,7 +237,7 @@ async fn half_open_connections_per_source_are_limited() {
     raw.me.set_port(1);
     raw.send(TcpControl::None, 1001, Some(1), 100, b"").await;
     let answer = raw.next_segment().await;
-    assert_eq!((answer.rst, answer.hops), (true, 2));
+    assert!(answer.rst);
 }
 
 #[tokio::test(start_paused = true)]

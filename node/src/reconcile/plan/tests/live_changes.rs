@@ -29,6 +29,7 @@ fn live(vm: &Vm) -> Observed {
         cards: Vec::new(),
         firmware: vm.spec.hardware.firmware,
         cpu_model: vm.spec.hardware.cpu_model.clone(),
+        machine: vm.spec.hardware.machine,
         smbios: domain_spec::smbios(vm),
         seed: false,
     };
@@ -61,6 +62,7 @@ fn plan_for_live_changes_of_a_running_guest() {
     let room = changed(|vm| vm.spec.hardware.memory_max = Some(ByteSize::gib(4)));
     let machine = changed(|vm| {
         vm.spec.hardware.firmware = Firmware::Uefi;
+        vm.spec.hardware.machine = "pc-q35-7.2".parse().unwrap();
         vm.spec.cloud_init.datasource = Datasource::Ec2;
     });
     let cd = changed(|vm| vm.spec.hardware.cd = Some(vm.spec.image.clone()));
@@ -69,6 +71,8 @@ fn plan_for_live_changes_of_a_running_guest() {
     let requested = |secs_ago| tried(&[(memory, Attempt::Requested(secs(secs_ago)))]);
     let refused = tried(&[(Adjust::Cpus(2), Attempt::Refused("it has no driver".to_owned()))]);
     let with_cd = Observed { cd: Some("/cd".into()), ..live(&before) };
+    let roomy = Vm { generation: Generation(1), ..room.clone() };
+    let booted = |memory| Recent { boot_memory: Some(memory), ..idle() };
     check(
         &[
             ("more CPUs, a larger disk", Some(&more), live(&before), idle()),
@@ -79,6 +83,9 @@ fn plan_for_live_changes_of_a_running_guest() {
             ("less memory, requested again", Some(&less), noted(live(&before)), requested(60)),
             ("more than its maximum", Some(&too_much), live(&before), idle()),
             ("a higher maximum", Some(&room), live(&before), idle()),
+            ("its balloon driver does not run yet", Some(&roomy), deflated(&roomy), booted(roomy.spec.memory)),
+            ("less memory than it booted with", Some(&roomy), deflated(&roomy), booted(ByteSize::gib(2))),
+            ("started by the first release", Some(&before), first_release(live(&before)), idle()),
             ("firmware and datasource", Some(&machine), live(&before), idle()),
             ("a CD with a missing image", Some(&cd), live(&before), idle()),
             ("a CD", Some(&cd), with_cd.clone(), idle()),
@@ -98,11 +105,15 @@ fn plan_for_live_changes_of_a_running_guest() {
             less memory, requested again: running Adjust(Memory(512 MiB))
             more than its maximum: running DefineDomain Start
                 cpus: 1 → 8: the guest was started with room for 4 CPUs
-                memory: 1 GiB → 2 GiB: the guest was started with room for 1 GiB
+                memory: 1 GiB → 2 GiB: the guest was started with room for 1 GiB; --memory-max sets how much
             a higher maximum: running DefineDomain Start
                 memory_max: 1 GiB → 4 GiB: the guest's maximum memory is set when it starts
+            its balloon driver does not run yet: running
+            less memory than it booted with: running Adjust(Memory(1 GiB))
+            started by the first release: running
             firmware and datasource: running DefineDomain Start
                 firmware: bios → uefi: the guest's hardware is set when it starts
+                machine:  → pc-q35-7.2: the guest's hardware is set when it starts
                 datasource: waifud VM → ec2: cloud-init learns its data source from the firmware when the guest starts
             a CD with a missing image: running EnsureCd DefineDomain Start
             a CD: running DefineDomain Adjust(Cd) Start
@@ -111,6 +122,23 @@ fn plan_for_live_changes_of_a_running_guest() {
             its definition was edited: running DefineDomain
         "#]],
     );
+}
+
+/// The guest has all memory that it booted with.
+fn deflated(vm: &Vm) -> Observed {
+    let mut seen = live(vm);
+    if let Some(live) = seen.domain.as_mut().and_then(|domain| domain.live.as_mut()) {
+        live.memory.current = live.memory.most;
+    }
+    seen
+}
+
+/// The guest was started with the serial number that the first release wrote.
+fn first_release(mut seen: Observed) -> Observed {
+    if let Some(live) = seen.domain.as_mut().and_then(|domain| domain.live.as_mut()) {
+        live.smbios.serial = "ds=nocloud-net;s=http://169.254.169.254/".to_owned();
+    }
+    seen
 }
 
 /// The domain is recorded as satisfying generation 2.

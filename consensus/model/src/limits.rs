@@ -1,0 +1,210 @@
+//! The limits of a token with a scope: the bridges to which its holder may connect VMs, and a quota for all VMs in the
+//! scope. Pure.
+
+use crate::{name::BridgeName, size::ByteSize, vm::VmSpec};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, fmt, iter::Sum};
+
+/// What the holder of a token may use.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TokenLimits {
+    /// The bridges of hosts to which the holder may connect VMs.
+    pub bridges: BTreeSet<BridgeName>,
+    /// What all VMs in the token's scope may use together.
+    pub quota: Quota,
+}
+
+impl TokenLimits {
+    /// The first bridge to which a VM would get a new network card without permission. Cards that it already has may
+    /// stay, because somebody else has added them.
+    #[must_use]
+    pub fn forbidden_bridge<'a>(&self, before: &[BridgeName], after: &'a [BridgeName]) -> Option<&'a BridgeName> {
+        let cards = |list: &[BridgeName], bridge: &BridgeName| list.iter().filter(|other| *other == bridge).count();
+        after.iter().find(|bridge| !self.bridges.contains(*bridge) && cards(after, bridge) > cards(before, bridge))
+    }
+}
+
+/// What several VMs may use together. A quantity without a value is not limited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Quota {
+    /// The number of VMs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vms: Option<u64>,
+    /// Virtual CPUs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpus: Option<u64>,
+    /// Memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<ByteSize>,
+    /// The space of all disks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk: Option<ByteSize>,
+}
+
+impl Quota {
+    /// The limited quantities, with their limits.
+    pub fn limits(self) -> impl Iterator<Item = (Quantity, u64)> {
+        let limits = [
+            (Quantity::Vms, self.vms),
+            (Quantity::Cpus, self.cpus),
+            (Quantity::Memory, self.memory.map(ByteSize::as_bytes)),
+            (Quantity::Disk, self.disk.map(ByteSize::as_bytes)),
+        ];
+        limits.into_iter().filter_map(|(quantity, limit)| Some((quantity, limit?)))
+    }
+
+    /// True if a VM that changes from `before` to `after` uses more of something that is limited.
+    #[must_use]
+    pub fn restricts(self, before: Usage, after: Usage) -> bool {
+        self.limits().any(|(quantity, _)| after.amount(quantity) > before.amount(quantity))
+    }
+
+    /// The first limit that a VM would exceed by changing from `before` to `after`, if the other VMs use `others`.
+    /// Using less is always possible, also above the limit.
+    #[must_use]
+    pub fn excess(self, others: Usage, before: Usage, after: Usage) -> Option<Excess> {
+        self.limits().find_map(|(quantity, limit)| {
+            let [others, before, after] = [others, before, after].map(|usage| usage.amount(quantity));
+            let used = others.saturating_add(before);
+            let wanted = after.checked_sub(before).filter(|more| *more > 0)?;
+            (used.saturating_add(wanted) > limit).then_some(Excess { quantity, limit, used, wanted })
+        })
+    }
+}
+
+/// Something that a quota limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Quantity {
+    /// The number of VMs.
+    Vms,
+    /// Virtual CPUs.
+    Cpus,
+    /// Bytes of memory.
+    Memory,
+    /// Bytes of disk space.
+    Disk,
+}
+
+impl Quantity {
+    /// The text form of an amount.
+    #[must_use]
+    pub fn text(self, amount: u64) -> String {
+        match self {
+            Self::Vms | Self::Cpus => amount.to_string(),
+            Self::Memory | Self::Disk => ByteSize::bytes(amount).to_string(),
+        }
+    }
+}
+
+impl fmt::Display for Quantity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Vms => "vms",
+            Self::Cpus => "cpus",
+            Self::Memory => "memory",
+            Self::Disk => "disk",
+        })
+    }
+}
+
+/// What some VMs use of a quota, whether they run or not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Usage {
+    vms: u64,
+    cpus: u64,
+    memory: ByteSize,
+    disk: ByteSize,
+}
+
+impl Usage {
+    /// What one VM uses.
+    #[must_use]
+    pub fn of(spec: &VmSpec) -> Self {
+        Self { vms: 1, cpus: spec.cpus.into(), memory: spec.memory_promised(), disk: spec.disk_promised() }
+    }
+
+    const fn amount(self, quantity: Quantity) -> u64 {
+        match quantity {
+            Quantity::Vms => self.vms,
+            Quantity::Cpus => self.cpus,
+            Quantity::Memory => self.memory.as_bytes(),
+            Quantity::Disk => self.disk.as_bytes(),
+        }
+    }
+}
+
+impl Sum for Usage {
+    fn sum<I: Iterator<Item = Self>>(iter: I) -> Self {
+        iter.fold(Self::default(), |sum, one| Self {
+            vms: sum.vms.saturating_add(one.vms),
+            cpus: sum.cpus.saturating_add(one.cpus),
+            memory: sum.memory + one.memory,
+            disk: sum.disk + one.disk,
+        })
+    }
+}
+
+/// A limit that a command would exceed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Excess {
+    /// What is limited.
+    pub quantity: Quantity,
+    /// The limit.
+    pub limit: u64,
+    /// How much all VMs use now.
+    pub used: u64,
+    /// How much more the command needs.
+    pub wanted: u64,
+}
+
+impl fmt::Display for Excess {
+    /// `8 CPUs (6 in use), and this needs 4 more`
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [limit, used, wanted] = [self.limit, self.used, self.wanted].map(|amount| self.quantity.text(amount));
+        let unit = match self.quantity {
+            Quantity::Vms => "VMs",
+            Quantity::Cpus => "CPUs",
+            Quantity::Memory => "of memory",
+            Quantity::Disk => "of disk space",
+        };
+        write!(f, "{limit} {unit} ({used} in use), and this needs {wanted} more")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bridges(names: &[&str]) -> Vec<BridgeName> {
+        names.iter().map(|name| BridgeName::new(*name).unwrap()).collect()
+    }
+
+    #[test]
+    fn only_new_cards_need_a_permitted_bridge() {
+        let limits = TokenLimits { bridges: bridges(&["lan"]).into_iter().collect(), ..TokenLimits::default() };
+        let forbidden = |before: &[&str], after: &[&str]| {
+            limits.forbidden_bridge(&bridges(before), &bridges(after)).map(ToString::to_string)
+        };
+        assert_eq!(forbidden(&[], &["lan", "lan"]), None);
+        assert_eq!(forbidden(&["dmz"], &["lan", "dmz"]), None);
+        assert_eq!(forbidden(&["dmz"], &["dmz", "dmz"]).as_deref(), Some("dmz"));
+        assert_eq!(forbidden(&["dmz"], &["wan"]).as_deref(), Some("wan"));
+    }
+
+    #[test]
+    fn quota_refuses_growth_only() {
+        let quota = Quota { cpus: Some(8), memory: Some(ByteSize::gib(4)), ..Quota::default() };
+        let usage = |cpus, gib| Usage { vms: 1, cpus, memory: ByteSize::gib(gib), disk: ByteSize::ZERO };
+        let none = Usage::default();
+        assert_eq!(quota.excess(usage(6, 1), none, usage(2, 3)), None);
+        let excess = quota.excess(usage(6, 1), none, usage(4, 1)).unwrap();
+        assert_eq!(excess.to_string(), "8 CPUs (6 in use), and this needs 4 more");
+        let excess = quota.excess(usage(1, 3), usage(1, 1), usage(1, 2)).unwrap();
+        assert_eq!(excess.to_string(), "4 GiB of memory (4 GiB in use), and this needs 1 GiB more");
+        assert_eq!(quota.excess(usage(20, 20), usage(4, 4), usage(3, 4)), None);
+        assert!(!quota.restricts(usage(4, 4), usage(3, 4)) && quota.restricts(usage(3, 4), usage(4, 4)));
+    }
+}

@@ -1,0 +1,65 @@
+//! Commands that replace the cluster's CAs. For HTTPS, the new one is added, and later the old one is retired.
+
+use super::{
+    super::{events::Changes, rows, rules, stop::Stop},
+    Work, tokens,
+};
+use waifud_model::{
+    ca::CertificateAuthority,
+    command::Reply,
+    digest::Blake3,
+    event::{EventKind, Subject},
+    token::Role,
+};
+
+/// Creates the table of the CAs for HTTPS when the cluster reaches its feature level. Until then, the nodes' CA was also the one for HTTPS.
+pub(super) fn separate(work: &Work<'_>) -> Result<(), Stop> {
+    rows::https_ca::create_table(work.db)?;
+    if let Some(info) = work.view.cluster()? {
+        let ca = CertificateAuthority { certificate: info.ca_cert, key: info.ca_key };
+        rows::https_ca::insert(work.db, &ca, work.now)?;
+    }
+    Ok(())
+}
+
+/// Adds the CA that will replace the one for HTTPS. It replaces another one that was added before.
+pub(super) fn add_https(work: &mut Work<'_>, new: &CertificateAuthority) -> Result<Reply, Stop> {
+    work.caller.at_least(Role::Admin)?;
+    let present = rules::cas::may_add_https(work.view, new)?;
+    rows::https_ca::delete_next(work.db)?;
+    rows::https_ca::insert(work.db, new, work.now)?;
+    let changes = match present.get(1) {
+        Some(replaced) => Changes::none().diff("next_https_ca", &shown(replaced), &shown(new)),
+        None => Changes::none().set("next_https_ca", shown(new)),
+    };
+    work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
+    Ok(Reply::Done)
+}
+
+/// Deletes the CA for HTTPS, so that the added one takes its place.
+pub(super) fn retire_https(work: &mut Work<'_>) -> Result<Reply, Stop> {
+    work.caller.at_least(Role::Admin)?;
+    let (old, new) = rules::cas::may_retire_https(work.view)?;
+    rows::https_ca::delete_first(work.db)?;
+    let changes = Changes::none().diff("https_ca", &shown(&old), &shown(&new));
+    work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
+    Ok(Reply::Done)
+}
+
+/// Replaces the CA of the nodes' certificates for each other.
+pub(super) fn replace_for_nodes(work: &mut Work<'_>, new: &CertificateAuthority) -> Result<Reply, Stop> {
+    work.caller.at_least(Role::Admin)?;
+    let old = rules::cas::may_replace_for_nodes(work.view, new)?;
+    rows::cluster::set_ca(work.db, new)?;
+    // They contain the fingerprint of the old CA, so no machine could join with them.
+    for token in work.view.join_tokens()? {
+        tokens::delete_join(work, token.id)?;
+    }
+    let changes = Changes::none().diff("ca_cert", &Blake3::of(&old), &shown(new));
+    work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
+    Ok(Reply::Done)
+}
+
+fn shown(ca: &CertificateAuthority) -> Blake3 {
+    Blake3::of(&ca.certificate)
+}

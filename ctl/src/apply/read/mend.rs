@@ -1,0 +1,102 @@
+//! Accepts values in the spellings that other commands print and accept, and explains the others in the file's terms.
+//!
+//! The spelling that a field needs comes from serde's error, so new fields need nothing here.
+
+use super::tree::Tree;
+use serde_json::{Number, Value};
+
+/// What became of a value that its field does not accept.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Mended {
+    /// It has the right spelling now.
+    Accepted,
+    /// It was replaced, so that the rest can be parsed. The message says what is wrong with it.
+    Refused(String),
+}
+
+/// Changes the value at `path` after the error `why`. Returns none if nothing can be done; the value is unchanged then.
+pub(super) fn mend(tree: &mut Tree, path: &[String], why: &str) -> Option<Mended> {
+    let written = tree.written.get(path).cloned();
+    let value = tree.at(path)?;
+    if let Value::String(text) = &*value {
+        *value = respelled(text, why)?;
+        return Some(Mended::Accepted);
+    }
+    let kind = match value {
+        _ if !why.ends_with("expected a string") => return None,
+        Value::Number(_) => "a number",
+        Value::Bool(_) => "true or false",
+        Value::Null => {
+            *value = Value::from("x");
+            return Some(Mended::Refused("it has no value".to_owned()));
+        }
+        _ => return None,
+    };
+    let text = written.unwrap_or_else(|| value.to_string());
+    let message = format!("{text} without quotes is {kind}; write \"{text}\"");
+    *value = Value::String(text);
+    Some(Mended::Refused(message))
+}
+
+/// The value that a text stands for, if the field needs another type or another spelling.
+fn respelled(text: &str, why: &str) -> Option<Value> {
+    if why.ends_with("expected a boolean") {
+        return match text.to_ascii_lowercase().as_str() {
+            "yes" | "true" | "on" => Some(Value::Bool(true)),
+            "no" | "false" | "off" => Some(Value::Bool(false)),
+            _ => None,
+        };
+    }
+    if why.ends_with("expected u32") {
+        return text.parse::<u32>().ok().map(|number| Value::Number(Number::from(number)));
+    }
+    // `on-failure` and `nocloud` are words of the command line for `on_failure` and `no_cloud`.
+    let plain = |word: &str| word.to_ascii_lowercase().replace(['-', '_'], "");
+    let known = variants(why)?;
+    known.into_iter().find(|known| plain(known) == plain(text)).map(Value::from)
+}
+
+/// The accepted words in an error about an unknown one.
+pub(super) fn variants(why: &str) -> Option<Vec<&str>> {
+    why.starts_with("unknown variant `").then(|| why.split('`').skip(3).step_by(2).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+    use std::collections::BTreeMap;
+
+    fn mended(value: Value, why: &str) -> (Option<Mended>, Value) {
+        let path = vec!["a".to_owned()];
+        let written = BTreeMap::from([(path.clone(), "1.10".to_owned())]);
+        let mut tree = Tree { value: json!({ "a": value }), lines: BTreeMap::new(), written };
+        let end = mend(&mut tree, &path, why);
+        (end, tree.value["a"].clone())
+    }
+
+    #[test]
+    fn words_of_other_commands_are_accepted() {
+        let unknown = "unknown variant `x`, expected one of `no_cloud`, `ec2`, `open_stack`";
+        for (text, why, value) in [
+            ("no", "invalid type: string \"no\", expected a boolean", json!(false)),
+            ("Yes", "invalid type: string \"Yes\", expected a boolean", json!(true)),
+            ("2", "invalid type: string \"2\", expected u32", json!(2)),
+            ("nocloud", unknown, json!("no_cloud")),
+            ("Open-Stack", unknown, json!("open_stack")),
+        ] {
+            assert_eq!(mended(json!(text), why), (Some(Mended::Accepted), value), "{text}");
+        }
+        for (text, why) in [("maybe", "expected a boolean"), ("-2", "expected u32"), ("azure", unknown), ("x", "odd")] {
+            assert_eq!(mended(json!(text), why), (None, json!(text)), "{text}");
+        }
+    }
+
+    #[test]
+    fn number_for_a_text_is_explained_as_written() {
+        let (end, value) = mended(json!(1.1), "invalid type: floating point `1.1`, expected a string");
+        assert_eq!(end, Some(Mended::Refused("1.10 without quotes is a number; write \"1.10\"".to_owned())));
+        assert_eq!(value, json!("1.10"));
+        assert_eq!(mended(json!([1]), "invalid type: sequence, expected a string"), (None, json!([1])));
+    }
+}

@@ -1,0 +1,47 @@
+//! The vendor-data that guests get if the cluster has none of its own. It has three parts: a cloud-config with which
+//! cloud-init reports its end, and two scripts for what stock images lack: the search domain and the guest agent.
+//!
+//! The scripts are not `runcmd` or `packages`, because cloud-init merges cloud-configs by key: a user's own list would
+//! replace ours. It keeps the scripts of vendor-data apart (22.4 `cloudinit/config/cc_scripts_vendor.py`) and runs them
+//! once for each instance-id, after the user's `packages` and before the user's scripts. If a script fails, cloud-init
+//! reports a failure, so ours always succeed.
+//!
+//! A user can decline everything with `vendor_data: {enabled: false}`, and the scripts alone with
+//! `vendor_data: {prefix: 'true'}`, which runs `true` with their names. EC2 has no vendor-data.
+
+use crate::{Instance, instance::DOMAIN, phone_home};
+use std::borrow::Cow;
+
+const SEARCH_DOMAIN: &str = include_str!("vendor_data/search-domain");
+const GUEST_AGENT: &str = include_str!("vendor_data/guest-agent");
+
+/// A line that none of the parts contains.
+const BOUNDARY: &str = "waifud-vendor-data";
+
+/// The vendor-data that a guest gets.
+pub(super) fn render(instance: &Instance) -> Cow<'_, [u8]> {
+    if let Some(given) = &instance.defaults.vendor_data {
+        return Cow::Borrowed(given.as_bytes());
+    }
+    let agent = part("x-shellscript", "waifud-guest-agent", GUEST_AGENT);
+    let parts = if instance.cloud_init.network_config.is_some() {
+        // The user has chosen the network, and the documents are on a disk that was written when the VM was started:
+        // its instance-id may be an old one by the time of a report.
+        agent
+    } else {
+        let domain = SEARCH_DOMAIN.replace("@MAC@", &instance.mac.to_string()).replace("@DOMAIN@", DOMAIN);
+        let domain = part("x-shellscript", "waifud-search-domain", &domain);
+        part("cloud-config", "waifud-report", &phone_home::cloud_config()) + &domain + &agent
+    };
+    let head = format!("Content-Type: multipart/mixed; boundary=\"{BOUNDARY}\"\nMIME-Version: 1.0\n");
+    Cow::Owned(format!("{head}{parts}\n--{BOUNDARY}--\n").into_bytes())
+}
+
+/// One part, as it is, so that people can read it.
+fn part(kind: &str, name: &str, text: &str) -> String {
+    let disposition = format!("Content-Disposition: attachment; filename=\"{name}\"");
+    format!("\n--{BOUNDARY}\nContent-Type: text/{kind}\n{disposition}\n\n{text}")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,91 @@
+# Alert rules for Prometheus. monitoring.md describes how to scrape waifud and what each series means.
+#
+# The rules work with a job for each node and with one job for the whole cluster (?cluster=true). `up` is compared for
+# the job "waifud" only.
+
+groups:
+  - name: waifud
+    rules:
+      - alert: WaifudNodeDown
+        expr: up{job="waifud"} == 0 or waifud_up == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: waifud on {{ or $labels.node $labels.instance }} does not answer
+          description: >-
+            Its VMs may still run, but nobody can see or change them. Check that the machine is on and that waifud runs
+            there (systemctl status waifud).
+
+      - alert: WaifudNoQuorum
+        expr: waifud_raft_quorum == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ or $labels.node $labels.instance }} has no quorum"
+          description: >-
+            VMs keep running, but nothing can be created, changed or deleted there. waifuctl cluster status names the
+            nodes to switch on.
+
+      - alert: WaifudQuorumAtRisk
+        expr: >-
+          waifud_cluster_voters{state="alive"} - ignoring(state) waifud_cluster_voters{state="silent"} == 1
+          and ignoring(state) waifud_cluster_voters{state="silent"} > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The loss of one more voting node stops all changes
+          description: waifuctl cluster status names the silent nodes. Switch them on, or remove them from the cluster.
+
+      - alert: WaifudVmDown
+        expr: waifud_vm_down == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: VM {{ $labels.vm }} should run and does not
+          description: waifuctl show {{ $labels.vm }} shows the reason.
+
+      - alert: WaifudVmsUnknown
+        expr: waifud_vms{state="unknown"} > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The state of {{ $value }} VMs on {{ or $labels.node $labels.instance }} is unknown
+          description: libvirt does not answer there. waifuctl doctor shows more.
+
+      - alert: WaifudDiskAlmostFull
+        expr: waifud_disk_free_bytes / waifud_disk_size_bytes < 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $value | humanizePercentage }} of {{ $labels.directory }} are free on
+            {{ or $labels.node $labels.instance }}
+          description: >-
+            When it is full, guests that write are paused. Delete VMs or templates, or enlarge the file system.
+
+      - alert: WaifudCertificateExpires
+        expr: waifud_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            A certificate ({{ $labels.certificate }}) of {{ or $labels.node $labels.instance }} expires in
+            {{ $value | humanizeDuration }}
+          description: >-
+            waifud renews its own certificates a month before. If it did not, waifuctl doctor shows the reason. Renew
+            your own certificate ([api] tls_cert) and restart waifud.
+
+      - alert: WaifudInternalErrors
+        expr: sum without (method, route, status) (increase(waifud_http_requests_total{status="500"}[15m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: waifud on {{ or $labels.node $labels.instance }} had internal errors
+          description: journalctl -u waifud there shows them, with the id of each request.

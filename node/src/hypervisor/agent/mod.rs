@@ -1,0 +1,141 @@
+//! Requests to the QEMU guest agent: its version, CPUs, commands and files.
+//!
+//! An agent answers one short request at a time and cannot stream, so output and files travel in pieces. It runs inside
+//! the guest, which may lie, hang or block commands: nothing here may trust an answer further than its own request.
+//! The commands and their fields are those of `qga/qapi-schema.json` in QEMU.
+//!
+//! ```text
+//!   exec.rs  file.rs  cpus.rs ──> Agent::ask ──> Hypervisor::ask_agent ──> libvirt ──> agent
+//! ```
+
+mod cpus;
+mod exec;
+mod file;
+#[cfg(test)]
+mod tests;
+
+pub use cpus::IdleCpus;
+pub use exec::exec;
+pub use file::read_file;
+
+use super::{Hypervisor, HypervisorError};
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use std::{
+    io,
+    time::{Duration, Instant},
+};
+use tokio::time::sleep;
+use waifud_model::ids::VmId;
+
+/// How many bytes travel in one request. The agent parses a request character by character, and on emulated CPUs that are
+/// shared with others it needs more than the deadline for some hundred kilobytes.
+const PIECE: usize = 48 << 10;
+/// How long a busy guest may leave requests unanswered while a command or a transfer is under way.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The pause before such a request is repeated.
+const AGAIN: Duration = Duration::from_millis(250);
+
+/// Why an agent did not do something.
+#[derive(Debug, thiserror::Error)]
+pub enum AgentError {
+    /// The guest is off.
+    #[error("the guest is off")]
+    Off,
+    /// The guest has started no agent.
+    #[error("no guest agent runs")]
+    Absent,
+    /// The agent does not react, so the request was not sent.
+    #[error("the guest agent does not answer")]
+    Silent,
+    /// The request was sent and not answered in time. Whether it took effect is unknown.
+    #[error("the guest agent has stopped answering")]
+    Unanswered,
+    /// The guest's configuration blocks this command.
+    #[error("the guest does not allow {0}")]
+    Blocked(String),
+    /// The agent refused, with this message.
+    #[error("{0}")]
+    Refused(String),
+    /// The new contents of a file could not be read.
+    #[error("the contents of the file are incomplete")]
+    Contents(#[source] io::Error),
+    /// The hypervisor failed. Whether the request took effect is unknown.
+    #[error(transparent)]
+    Hypervisor(#[from] HypervisorError),
+}
+
+/// The agent of one guest.
+#[derive(Debug, Clone, Copy)]
+pub struct Agent<'a> {
+    hypervisor: &'a dyn Hypervisor,
+    vm: VmId,
+    patience: Duration,
+}
+
+/// What an agent says about itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AgentInfo {
+    /// Its version, which is that of QEMU.
+    pub version: String,
+    /// The commands that it knows and that the guest's configuration blocks.
+    pub blocks: Vec<String>,
+}
+
+/// The answer to every request.
+#[derive(Deserialize)]
+struct Answer<T> {
+    #[serde(rename = "return")]
+    value: T,
+}
+
+#[derive(Deserialize)]
+struct Info {
+    version: String,
+    supported_commands: Vec<CommandInfo>,
+}
+
+#[derive(Deserialize)]
+struct CommandInfo {
+    name: String,
+    enabled: bool,
+}
+
+impl<'a> Agent<'a> {
+    /// The agent of this VM's guest.
+    #[must_use]
+    pub const fn new(hypervisor: &'a dyn Hypervisor, vm: VmId) -> Self {
+        Self { hypervisor, vm, patience: Duration::ZERO }
+    }
+
+    /// The same agent, for requests that must not fail because the guest is busy for a moment.
+    const fn patient(self) -> Self {
+        Self { patience: PATIENCE, ..self }
+    }
+
+    /// What the agent says about itself.
+    ///
+    /// # Errors
+    /// See [`AgentError`].
+    pub async fn info(self) -> Result<AgentInfo, AgentError> {
+        let Info { version, supported_commands } = self.ask("guest-info", json!({})).await?;
+        let blocked = supported_commands.into_iter().filter(|command| !command.enabled);
+        Ok(AgentInfo { version, blocks: blocked.map(|command| command.name).collect() })
+    }
+
+    async fn ask<T: DeserializeOwned>(self, command: &str, arguments: Value) -> Result<T, AgentError> {
+        let request = json!({ "execute": command, "arguments": arguments }).to_string();
+        let until = Instant::now() + self.patience;
+        let answer = loop {
+            match self.hypervisor.ask_agent(self.vm, request.clone()).await {
+                // The request was not sent, so it can be repeated.
+                Err(AgentError::Silent) if Instant::now() < until => sleep(AGAIN).await,
+                other => break other?,
+            }
+        };
+        let answer = serde_json::from_str::<Answer<T>>(&answer);
+        answer.map(|answer| answer.value).map_err(|error| {
+            AgentError::Refused(format!("the guest agent's answer to {command} could not be parsed: {error}"))
+        })
+    }
+}

@@ -1,0 +1,148 @@
+//! Starts a process that can open only the files that it needs. `qemu-img` reads images that strangers have made, and
+//! it does so as root.
+//!
+//! Landlock limits the files, and a seccomp filter refuses system calls that Landlock does not restrict. The kernel
+//! applies both to one thread and to the processes that this thread starts. So a short-lived thread restricts itself
+//! and starts the process. That needs no code between `fork` and `exec`, where almost nothing is allowed.
+
+use landlock::{
+    ABI, Access as _, AccessFs, AccessNet, BitFlags, Ruleset, RulesetAttr as _, RulesetCreatedAttr as _, RulesetError,
+    RulesetStatus, Scope, path_beneath_rules,
+};
+use nix::libc;
+use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    thread,
+};
+use tokio::{runtime::Handle, sync::oneshot};
+
+/// The newest version of Landlock whose restrictions are used, from Linux 6.12. Older kernels apply what they know.
+const LANDLOCK: ABI = ABI::V6;
+
+/// Where programs and their libraries are. Debian has all of them below `/usr`.
+const PROGRAMS: [&str; 3] = ["/usr", "/etc/ld.so.cache", "/etc/ld.so.preload"];
+
+/// System calls that are refused.
+const REFUSED: &[libc::c_long] = &[
+    // Connections. Landlock does not restrict those to libvirt's socket, which lets root control the whole machine.
+    // io_uring can connect without the first call.
+    libc::SYS_socket,
+    libc::SYS_io_uring_setup,
+    // Changes to files that are not open for writing. Landlock restricts only the first, and only since Linux 6.2.
+    libc::SYS_truncate,
+    libc::SYS_fchmod,
+    libc::SYS_fchmodat,
+    libc::SYS_fchown,
+    libc::SYS_fchownat,
+    libc::SYS_setxattr,
+    libc::SYS_lsetxattr,
+    libc::SYS_fsetxattr,
+    // fchmodat2 and setxattrat. Their numbers are the same on all architectures, and libc does not have them for all.
+    452,
+    463,
+];
+
+/// Older forms of the same calls, which newer architectures do not have.
+#[cfg(target_arch = "x86_64")]
+const REFUSED_OLD: &[libc::c_long] = &[libc::SYS_chmod, libc::SYS_chown, libc::SYS_lchown];
+#[cfg(not(target_arch = "x86_64"))]
+const REFUSED_OLD: &[libc::c_long] = &[];
+
+/// The files that a process may open, besides programs and libraries.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Files<'a> {
+    /// A file that it may read.
+    pub read: Option<&'a Path>,
+    /// A file that it may read and write. It must exist.
+    pub write: Option<&'a Path>,
+}
+
+/// Why a process has more rights than it needs.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unconfined {
+    /// There is no Landlock.
+    #[error("this kernel has no Landlock, or it is switched off")]
+    NoLandlock,
+    /// Landlock returned an error.
+    #[error("Landlock could not limit the files")]
+    Files(#[from] RulesetError),
+    /// The seccomp filter could not be installed.
+    #[error("system calls could not be refused")]
+    Calls(#[from] seccompiler::Error),
+    /// There is no thread to restrict.
+    #[error("no thread could be started")]
+    Thread(#[source] io::Error),
+}
+
+/// Checks whether processes can be confined on this machine.
+pub(crate) async fn check_confinement() -> Result<(), Unconfined> {
+    let ((), restricted) = confined(Path::new(""), Files::default(), || ()).await.map_err(Unconfined::Thread)?;
+    restricted
+}
+
+/// Calls `start` on a thread that can open only `files`, and run `program`. What it starts has the same restrictions.
+/// If they cannot be applied, `start` is called nevertheless, and the reason is returned too.
+pub(super) async fn confined<T: Send + 'static>(
+    program: &Path,
+    files: Files<'_>,
+    start: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<(T, Result<(), Unconfined>)> {
+    let rules = rules(program, files);
+    let runtime = Handle::current();
+    let (sender, started) = oneshot::channel();
+    thread::Builder::new().name("confined".to_owned()).spawn(move || {
+        let _runtime = runtime.enter();
+        let restricted = restrict(&rules);
+        // An error means that the caller has given up.
+        sender.send((start(), restricted)).ok();
+    })?;
+    started.await.map_err(io::Error::other)
+}
+
+fn rules(program: &Path, files: Files<'_>) -> Vec<(PathBuf, BitFlags<AccessFs>)> {
+    let run = AccessFs::from_read(LANDLOCK);
+    let read: BitFlags<AccessFs> = AccessFs::ReadFile.into();
+    let write = AccessFs::ReadFile | AccessFs::WriteFile | AccessFs::Truncate;
+    let mut rules: Vec<_> = PROGRAMS.iter().map(|path| (PathBuf::from(path), run)).collect();
+    // A program without a path is one of those.
+    rules.extend(program.is_absolute().then(|| (program.to_owned(), run)));
+    // QEMU tests on the first whether the kernel supports its file locks, and seeds its random numbers from the second.
+    rules.extend([(PathBuf::from("/dev/null"), write), (PathBuf::from("/dev/urandom"), read)]);
+    rules.extend(files.read.map(|path| (path.to_owned(), read)));
+    rules.extend(files.write.map(|path| (path.to_owned(), write)));
+    rules
+}
+
+/// Restricts the calling thread for the rest of its life.
+fn restrict(rules: &[(PathBuf, BitFlags<AccessFs>)]) -> Result<(), Unconfined> {
+    // Each is applied even if the other is not available.
+    let limited = limit_files(rules);
+    refuse_calls()?;
+    limited
+}
+
+fn limit_files(rules: &[(PathBuf, BitFlags<AccessFs>)]) -> Result<(), Unconfined> {
+    let mut ruleset = Ruleset::default()
+        .handle_access(AccessFs::from_all(LANDLOCK))?
+        .handle_access(AccessNet::from_all(LANDLOCK))?
+        .scope(Scope::from_all(LANDLOCK))?
+        .create()?;
+    for (path, access) in rules {
+        // Files that do not exist are left out.
+        ruleset = ruleset.add_rules(path_beneath_rules([path], *access))?;
+    }
+    match ruleset.restrict_self()?.ruleset {
+        RulesetStatus::NotEnforced => Err(Unconfined::NoLandlock),
+        RulesetStatus::PartiallyEnforced | RulesetStatus::FullyEnforced => Ok(()),
+    }
+}
+
+fn refuse_calls() -> Result<(), seccompiler::Error> {
+    let calls = REFUSED.iter().chain(REFUSED_OLD).map(|call| (*call, Vec::new())).collect();
+    let refuse = SeccompAction::Errno(libc::EPERM.unsigned_abs());
+    let arch = TargetArch::try_from(std::env::consts::ARCH)?;
+    let filter = SeccompFilter::new(calls, SeccompAction::Allow, refuse, arch)?;
+    seccompiler::apply_filter(&BpfProgram::try_from(filter)?)
+}

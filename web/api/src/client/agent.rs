@@ -1,0 +1,155 @@
+//! The calls that run commands and transfer files in guests.
+//!
+//! A command is never repeated automatically, because it may have run. A request that was refused before the command
+//! started is.
+
+use super::{
+    Client, ClientError, Endpoint, Refusal,
+    calls::with_query,
+    error::plain,
+    request::{Body, Request},
+    upload,
+};
+use crate::{
+    agent::{ExecOutput, ExecRequest, FileQuery},
+    paths,
+};
+use bytes::{Bytes, BytesMut};
+use futures::{FutureExt as _, Stream, StreamExt as _};
+use reqwest::{Method, Response};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::timeout;
+use waifud_model::name::VmName;
+
+/// How long a command may take to start, and a file to open. The input of a command is written into the guest first.
+const START_WITHIN: Duration = Duration::from_mins(2);
+/// The connection is considered dead after this long without data. The server sends something every 5 s.
+const SILENCE: Duration = Duration::from_secs(30);
+
+/// A command that runs in a guest. Dropping this ends the command.
+pub struct Exec {
+    endpoint: Endpoint,
+    response: Response,
+    unread: BytesMut,
+}
+
+impl fmt::Debug for Exec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Exec").field("endpoint", &self.endpoint).finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    /// Starts a command in a VM's guest.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn exec(&self, vm: &VmName, command: &ExecRequest) -> Result<Exec, ClientError> {
+        let request = Request {
+            method: Method::POST,
+            path: paths::vm(paths::VM_EXEC, vm),
+            headers: Vec::new(),
+            body: self.json(command)?,
+            repeatable: false,
+            answer_timeout: Some(START_WITHIN),
+        };
+        let (endpoint, response) = self.send(&request).await?;
+        Ok(Exec { endpoint, response, unread: BytesMut::new() })
+    }
+
+    /// Reads a file in a VM's guest, as a stream of its bytes.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`]; and if the file does not exist.
+    pub async fn read_file(
+        &self,
+        vm: &VmName,
+        path: &str,
+    ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + use<>, ClientError> {
+        let query = FileQuery { path: Some(path.to_owned()), mode: None };
+        let request = Request { answer_timeout: Some(START_WITHIN), ..Request::get(file_path(vm, query)) };
+        let (endpoint, response) = self.send(&request).await?;
+        Ok(response.bytes_stream().map(move |chunk| chunk.map_err(|error| broken(&endpoint, plain(&error)))))
+    }
+
+    /// Writes a local file into a VM's guest, and replaces the contents of a file that exists there. `progress` is
+    /// called with the bytes sent and the total.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`]; and if the local file cannot be read. The file in the guest may then be
+    /// incomplete.
+    pub async fn write_file(
+        &self,
+        vm: &VmName,
+        file: FileQuery,
+        local: &Path,
+        progress: impl Fn(u64, u64) + Send + Sync + 'static,
+    ) -> Result<(), ClientError> {
+        let (local, progress): (PathBuf, upload::Progress) = (local.to_owned(), Arc::new(progress));
+        let request = Request {
+            method: Method::PUT,
+            path: file_path(vm, file),
+            headers: Vec::new(),
+            body: Body::Opened(Box::new(move || upload::open(local.clone(), Arc::clone(&progress)).boxed())),
+            repeatable: false,
+            answer_timeout: None,
+        };
+        self.send(&request).await.map(drop)
+    }
+}
+
+fn file_path(vm: &VmName, FileQuery { path, mode }: FileQuery) -> String {
+    let query = [("path", path), ("mode", mode)].into_iter().filter_map(|(name, value)| Some((name, value?)));
+    with_query(&paths::vm(paths::VM_FILE, vm), &query.collect::<Vec<_>>())
+}
+
+fn broken(endpoint: &Endpoint, reason: String) -> ClientError {
+    ClientError::Unanswered(vec![Refusal { endpoint: endpoint.clone(), reason }])
+}
+
+impl Exec {
+    /// The next output of the command, or its end.
+    ///
+    /// # Errors
+    /// [`ClientError::Unanswered`] if the connection broke: the command may have ended or not.
+    pub async fn next(&mut self) -> Result<ExecOutput, ClientError> {
+        loop {
+            while let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
+                let line = self.unread.split_to(end + 1);
+                if line.trim_ascii().is_empty() {
+                    continue;
+                }
+                return serde_json::from_slice(&line).map_err(|error| ClientError::Protocol {
+                    endpoint: self.endpoint.clone(),
+                    what: format!("a line about the command could not be parsed: {error}"),
+                });
+            }
+            match timeout(SILENCE, self.response.chunk()).await {
+                Ok(Ok(Some(chunk))) => self.unread.extend_from_slice(&chunk),
+                Ok(Ok(None)) => return Err(broken(&self.endpoint, "the connection ended".to_owned())),
+                Ok(Err(error)) => return Err(broken(&self.endpoint, plain(&error))),
+                Err(_) => {
+                    let reason = format!("no sign of life for {} s", SILENCE.as_secs());
+                    return Err(broken(&self.endpoint, reason));
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_in_guests_are_escaped() {
+        let vm = "web-1".parse().unwrap();
+        let query = FileQuery { path: Some("/a b&mode=7?#ä".to_owned()), mode: Some("640".to_owned()) };
+        assert_eq!(file_path(&vm, query), "/api/v1/vms/web-1/file?path=%2Fa+b%26mode%3D7%3F%23%C3%A4&mode=640");
+    }
+}

@@ -1,0 +1,107 @@
+//! Limits of tokens with a scope: their bridges, and the quota for all VMs in the scope.
+
+use crate::{
+    fixture::{Answer, Cluster, Node, json, node_id},
+    scope::Bearer,
+};
+use expect_test::expect;
+use http::{Method, StatusCode};
+use serde_json::{Value, json as value};
+use waifud_model::command::{Actor, Command};
+
+const LIMITED: &str =
+    r#"{"role":"operator","scope":{"team":"web"},"bridges":["lan"],"max_vms":2,"max_cpus":3,"max_memory":"256M"}"#;
+
+async fn raise_level(node: &Node) {
+    node.propose_as(Actor::Node(node_id(1)), "level", Command::RaiseFeatureLevel(2)).await;
+}
+
+async fn bearer(node: &Node, token: &str) -> Bearer {
+    let made = node.post("/api/v1/tokens", token).await;
+    assert_eq!(made.status, StatusCode::CREATED, "{}", made.text());
+    Bearer::with(node, made.json()["token"].as_str().unwrap())
+}
+
+/// A request for a small VM of the team, with these additional fields.
+fn web_vm(name: &str, more: Value) -> String {
+    let mut body = value!({ "name": name, "template": "tiny", "memory": "64M", "labels": { "team": "web" } });
+    body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    body.to_string()
+}
+
+/// Sends a request as a dry run and then for real. Both must give the same refusal.
+async fn refused(bearer: &Bearer, method: Method, path: &str, body: &str) -> String {
+    let trial: Answer = bearer.ask(json(method.clone(), &format!("{path}?dry_run=true"), body)).await;
+    let answer = bearer.ask(json(method, path, body)).await;
+    assert!(!answer.status.is_success() && !trial.status.is_success(), "{} {}", trial.text(), answer.text());
+    assert_eq!(trial.summary(), answer.summary());
+    answer.summary()
+}
+
+#[tokio::test]
+async fn token_with_a_scope_has_a_quota_and_its_own_bridges() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    node.offer_bridges(&["br0", "lan"]).await;
+    raise_level(node).await;
+    let made = node.post("/api/v1/tokens", LIMITED).await.json();
+    assert_eq!(node.get("/api/v1/tokens").await.json(), value!([made["info"]]));
+    let info = &made["info"];
+    assert_eq!((&info["bridges"], &info["max_vms"], &info["max_cpus"]), (&value!(["lan"]), &value!(2), &value!(3)));
+    assert_eq!((&info["max_memory"], &info["max_disk"]), (&value!(256 << 20), &Value::Null));
+    let bearer = Bearer::with(node, made["token"].as_str().unwrap());
+
+    let vms = "/api/v1/vms";
+    let mut refusals = refused(&bearer, Method::POST, vms, &web_vm("web-1", value!({ "bridges": ["br0"] }))).await;
+    let first = bearer.post(vms, &web_vm("web-1", value!({ "bridges": ["lan"] }))).await;
+    assert_eq!(first.status, StatusCode::CREATED, "{}", first.text());
+    assert_eq!(first.json()["vm"]["memory_max"], Value::Null, "the cluster must not use up the quota");
+    refusals += &refused(&bearer, Method::POST, vms, &web_vm("web-2", value!({ "cpus": 3 }))).await;
+    refusals += &refused(&bearer, Method::PATCH, "/api/v1/vms/web-1", r#"{"memory":"512M"}"#).await;
+    // Others share the quota, but are not bound by it.
+    for name in ["web-2", "web-3"] {
+        let others = node.post(vms, &web_vm(name, value!({ "bridges": ["br0"] }))).await;
+        assert_eq!(others.status, StatusCode::CREATED, "{}", others.text());
+    }
+    refusals += &refused(&bearer, Method::POST, vms, &web_vm("web-4", value!({}))).await;
+    expect![[r#"
+        403 not_allowed: bridges: the token cannot connect VMs to br0; its bridges: lan
+        → use a token with this bridge: waifuctl token create --bridge br0
+        403 not_allowed: the token's quota for VMs with team=web is 3 CPUs (1 in use), and this needs 3 more
+        → delete or shrink VMs, or use a token with a larger quota
+        403 not_allowed: the token's quota for VMs with team=web is 256 MiB of memory (64 MiB in use), and this needs 448 MiB more
+        → delete or shrink VMs, or use a token with a larger quota
+        403 not_allowed: the token's quota for VMs with team=web is 2 VMs (3 in use), and this needs 1 more
+        → delete or shrink VMs, or use a token with a larger quota
+    "#]]
+    .assert_eq(&refusals);
+    let kept = bearer.ask(json(Method::PATCH, "/api/v1/vms/web-2", r#"{"description":"ours"}"#)).await;
+    assert_eq!(kept.status, StatusCode::OK, "the card on br0 stays: {}", kept.text());
+}
+
+#[tokio::test]
+async fn tokens_from_the_first_level_keep_their_rights() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    node.offer_bridges(&["br0"]).await;
+    let scoped = r#"{"role":"operator","scope":{"team":"web"}}"#;
+    let early = bearer(node, scoped).await;
+    assert_eq!(node.get("/api/v1/tokens").await.json()[0]["bridges"], Value::Null);
+    let refused = node.post("/api/v1/tokens", LIMITED).await;
+    assert!(refused.text().contains("does not support it"), "{}", refused.text());
+
+    raise_level(node).await;
+    let late = bearer(node, scoped).await;
+    let connected = |name| web_vm(name, value!({ "bridges": ["br0"] }));
+    assert_eq!(early.post("/api/v1/vms", &connected("web-1")).await.status, StatusCode::CREATED);
+    expect![[r#"
+        403 not_allowed: bridges: the token cannot connect VMs to br0; its bridges: none
+        → use a token with this bridge: waifuctl token create --bridge br0
+    "#]]
+    .assert_eq(&late.post("/api/v1/vms", &connected("web-2")).await.summary());
+    expect![[r#"
+        400 invalid: scope: a token with bridges or a quota needs one
+        → -
+    "#]]
+    .assert_eq(&node.post("/api/v1/tokens", r#"{"role":"operator","max_cpus":8}"#).await.summary());
+}

@@ -1,0 +1,79 @@
+//! `/metrics`: series that can be summed, both text formats, and the alert rules and the dashboard that use them.
+
+use crate::{
+    fixture::{Cluster, DEADLINE, get, node_id},
+    vms::web_1,
+};
+use http::HeaderValue;
+use waifud_model::{command::Actor, scope::Scope, token::Role};
+use waifud_web::Caller;
+
+/// The files in the package that refer to metrics.
+const USERS: [&str; 2] = [
+    include_str!("../../../node/package/monitoring/alerts.yml"),
+    include_str!("../../../node/package/monitoring/dashboard.json"),
+];
+
+/// The sum of all samples of a family, as `sum()` of Prometheus computes it.
+fn sum(metrics: &str, family: &str) -> f64 {
+    let samples = metrics.lines().filter(|line| line.split(['{', ' ']).next() == Some(family));
+    samples.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+}
+
+#[tokio::test]
+async fn sums_over_the_cluster_count_each_vm_once() {
+    let cluster = Cluster::start(3).await;
+    let node = &cluster.nodes[0];
+    web_1(node, "n2", node).await;
+    let applied = node.consensus.applied().borrow().index;
+    for other in &cluster.nodes {
+        assert!(other.consensus.wait_applied(applied, DEADLINE).await);
+    }
+    let answer = node.get("/metrics?cluster=true").await;
+    let metrics = answer.text();
+    for (family, total) in
+        [("waifud_cluster_vms", 1.0), ("waifud_vms", 1.0), ("waifud_vm_down", 1.0), ("waifud_cluster_nodes", 3.0)]
+    {
+        assert!((sum(metrics, family) - total).abs() < 0.1, "{family}: {metrics}");
+    }
+    assert!(metrics.contains("waifud_vm_down{node=\"n2\",vm=\"web-1\"} 1\n"), "{metrics}");
+
+    // Names of VMs outside the scope are not shown.
+    let labels = serde_json::from_str(r#"{"team":"web"}"#).unwrap();
+    let actor = Actor::Local { node: node_id(2), uid: 0 };
+    let mut request = get("/metrics");
+    request.extensions_mut().insert(Caller { actor, role: Role::Viewer, scope: Scope::new(labels) });
+    let scoped = cluster.nodes[1].send(request).await;
+    assert!(scoped.text().contains("waifud_vms{") && !scoped.text().contains("web-1"), "{}", scoped.text());
+}
+
+#[tokio::test]
+async fn alerts_and_dashboard_use_existing_metrics() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    web_1(node, "n1", node).await;
+    let answer = node.get("/metrics?cluster=true").await;
+    let metrics = answer.text();
+    let words = USERS.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_lowercase() && c != '_'));
+    let names = words.filter(|word| word.starts_with("waifud_"));
+    let mut count = 0;
+    for name in names {
+        count += 1;
+        assert!(metrics.lines().any(|line| line.split('{').next() == Some(name)), "there is no {name}: {metrics}");
+    }
+    assert!(count > 20, "{count}");
+}
+
+#[tokio::test]
+async fn accept_chooses_the_text_format() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let open_metrics = node.get("/metrics").await;
+    assert!(open_metrics.header("content-type").starts_with("application/openmetrics-text"));
+    let mut request = get("/metrics");
+    request.headers_mut().insert("accept", HeaderValue::from_static("text/plain;version=0.0.4"));
+    let text = node.call(request).await;
+    assert_eq!(text.header("content-type"), "text/plain; version=0.0.4; charset=utf-8");
+    assert!(text.text().contains("# TYPE waifud_http_requests_total counter\n"), "{}", text.text());
+    assert!(!text.text().contains("# EOF"), "{}", text.text());
+}

@@ -1,0 +1,75 @@
+//! Where new VMs are placed, and the defaults that they get from the nodes.
+
+use crate::fixture::{Cluster, DEADLINE, Node, json};
+use http::Method;
+use serde_json::Value;
+use waifud_model::{
+    command::{Actor, Command},
+    level,
+    node::Platform,
+};
+
+async fn raise_level(node: &Node) {
+    let raise = Command::RaiseFeatureLevel(level::SECOND);
+    node.propose_as(Actor::Node(node.app.node), "level", raise).await;
+}
+
+/// Reports what the node can give to its guests, and waits until `other` has applied it.
+async fn report(node: &Node, cpu_model: &str, machine: &str, other: &Node) {
+    let nodes = node.consensus.read(|view| view.nodes()).await.unwrap();
+    let known = nodes.into_iter().find(|known| known.id == node.app.node).unwrap();
+    let platform = Some(Platform { cpu_model: cpu_model.parse().ok(), machine: machine.parse().unwrap() });
+    let (advertise, capacity) = (known.advertise, known.capacity);
+    let update = Command::UpdateNode { node: known.id, advertise, capacity, platform };
+    node.propose_as(Actor::Node(known.id), "platform", update).await;
+    let applied = node.consensus.applied().borrow().index;
+    assert!(other.consensus.wait_applied(applied, DEADLINE).await);
+}
+
+async fn created(node: &Node, body: &str) -> Value {
+    let answer = node.post("/api/v1/vms", body).await;
+    assert_eq!(answer.status.as_u16(), 201, "{}", answer.text());
+    answer.json()["vm"].clone()
+}
+
+#[tokio::test]
+async fn node_that_does_not_answer_gets_no_vm() {
+    let cluster = Cluster::start(3).await;
+    let asked = &cluster.nodes[1];
+    // Gossip has not noticed yet that this node is off.
+    cluster.stall(1);
+    assert_eq!(created(asked, r#"{"template":"tiny"}"#).await["node"], "n2");
+    let pinned = asked.post("/api/v1/vms", r#"{"template":"tiny","node":"n1"}"#).await;
+    assert_eq!(pinned.problem().detail, "node n1 cannot take the VM: it is not reachable");
+}
+
+#[tokio::test]
+async fn new_vm_can_grow_and_outgrow_its_maximum() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    assert_eq!(created(node, r#"{"template":"tiny","name":"old"}"#).await.get("memory_max"), None);
+    raise_level(node).await;
+    let vm = created(node, r#"{"template":"tiny","name":"new","memory":"512M"}"#).await;
+    assert_eq!(vm["memory_max"], 1_u64 << 30);
+    let grown = node.call(json(Method::PATCH, "/api/v1/vms/new", r#"{"memory":"2G"}"#)).await;
+    assert_eq!((grown.status.as_u16(), grown.json().get("memory_max")), (200, None), "{}", grown.text());
+}
+
+#[tokio::test]
+async fn new_vm_gets_the_hardware_that_all_nodes_have() {
+    let cluster = Cluster::start(2).await;
+    let [first, second] = [&cluster.nodes[0], &cluster.nodes[1]];
+    raise_level(first).await;
+    report(first, "x86-64-v3.spec-ctrl.ssbd", "pc-q35-10.0", second).await;
+    report(second, "x86-64-v2-AES.ssbd", "pc-q35-9.2", first).await;
+    let vm = created(first, r#"{"template":"tiny"}"#).await;
+    assert_eq!((&vm["cpu_model"], &vm["machine"]), (&"x86-64-v2-AES.ssbd".into(), &"pc-q35-9.2".into()));
+    let own = created(first, r#"{"template":"tiny","cpu_model":"host"}"#).await;
+    assert_eq!(own["cpu_model"], "host");
+
+    assert_eq!(first.upload("rocky-10", b"rocky image").await.status.as_u16(), 201);
+    let vm = created(first, r#"{"template":"rocky-10"}"#).await;
+    assert_eq!((&vm["node"], &vm["cpu_model"]), (&"n1".into(), &"x86-64-v3.ssbd".into()));
+    let refused = first.post("/api/v1/vms", r#"{"template":"rocky-10","node":"n2"}"#).await;
+    assert!(refused.problem().detail.contains("all features of x86-64-v3"), "{}", refused.text());
+}
