@@ -130,6 +130,11 @@ impl Context {
         Ok(Self { client, target, warned: Mutex::default(), cas_compared: Once::new(), ui })
     }
 
+    /// Applies the option `--unchecked` to all requests.
+    pub(crate) fn unchecked(self, unchecked: bool) -> Self {
+        Self { client: self.client.unchecked(unchecked), ..self }
+    }
+
     /// Returns the value of an answer. Prints the server's warnings, and a note if the answer may be out of date.
     pub(crate) fn value<T>(&self, answer: Answer<T>) -> T {
         self.follow_cas();

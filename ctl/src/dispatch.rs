@@ -21,10 +21,10 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
     let ui = || Ui::new(&cli.global, terminal);
     match cli.command {
         Command::List(args) => list::run(&context()?, &args).await,
-        Command::Create(args) => create::run(&context()?, *args).await,
+        Command::Create(args) => create::run(&context()?.unchecked(args.unchecked), *args).await,
         Command::Show(args) => show::run(&context()?, &args).await,
         Command::Ip(args) => show::ip(&context()?, &args).await,
-        Command::Edit(args) => edit::run(&context()?, &args).await,
+        Command::Edit(args) => edit::run(&context()?.unchecked(args.unchecked), &args).await,
         Command::Delete(args) => delete::run(&context()?, &args).await,
         Command::Undelete(args) => undelete::run(&context()?, &args).await,
         Command::Start(args) => power::start(&context()?, &args).await,
@@ -42,7 +42,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Rename(args) => change::rename(&context()?, &args).await,
         Command::Reinit(args) => change::reinit(&context()?, &args).await,
         Command::Apply(args) if args.schema => apply::schema(),
-        Command::Apply(args) => apply::run(&context()?, &args).await,
+        Command::Apply(args) => apply::run(&context()?.unchecked(args.unchecked), &args).await,
         Command::Export(args) => export::run(&context()?, &args).await,
         Command::Ssh(args) => ssh::run(&context()?, &args).await,
         Command::Shell(args) => shell::run(&context()?, &args).await,

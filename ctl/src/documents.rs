@@ -6,6 +6,7 @@
 use crate::{
     endpoint::{read, read_text},
     exit::Failure,
+    private_key,
     progress::Progress,
 };
 use std::{
@@ -13,10 +14,10 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_api::{client::ClientError, problem::Problem, user_data::UserDataIn};
-use waifud_common::text::{decode, unix_lines};
+use waifud_common::text::unix_lines;
 use waifud_model::cloud_init::{
     Datasource, Imds,
-    ssh_keys::{SshKeyError, has_private_key, is_public_key, read as public_keys},
+    ssh_keys::{SshKeyError, is_public_key, read as public_keys},
 };
 
 /// The name of stdin in messages.
@@ -144,17 +145,8 @@ fn document(path: &Path) -> Result<UserDataIn, Failure> {
 
 /// Takes user-data or a network-config from the user. A private key may be given by mistake, and must not be sent.
 pub(crate) fn user_data(bytes: Vec<u8>) -> Result<UserDataIn, String> {
-    if decode(&bytes).is_ok_and(|text| is_private_key(&text)) {
-        return Err("this is a private key, so it was not sent".to_owned());
-    }
+    private_key::refuse(&bytes)?;
     UserDataIn::new(bytes).map_err(|error| error.to_string())
-}
-
-/// Whether the text is a private key, and not a document with keys for the guest: those are indented in YAML, and may
-/// stand anywhere in scripts, JSON and MIME messages.
-fn is_private_key(text: &str) -> bool {
-    let is_free = text.trim_start().starts_with(['#', '<', '{']) || text.to_ascii_lowercase().contains("mime-version:");
-    !is_free && text.lines().any(|line| !line.starts_with([' ', '\t']) && has_private_key(line))
 }
 
 /// Returns none for an empty document.

@@ -5,6 +5,7 @@
 use crate::{
     exit::Failure,
     options::{Consistency, Global},
+    private_key,
     settings::{ContextName, SavedContext, Settings, config_dir},
 };
 use std::{
@@ -103,8 +104,8 @@ impl Target {
         let named = global.token_file.is_some() || environment.token_file.is_some();
         config.token = match (&self.token_file, &environment.token) {
             // A token in the environment overrides the context's file, and a file given by option or variable overrides both.
-            (Some(file), None) => Some(read_text(file)?.trim().to_owned()),
-            (Some(file), Some(_)) if named => Some(read_text(file)?.trim().to_owned()),
+            (Some(file), None) => Some(read_secret(file)?),
+            (Some(file), Some(_)) if named => Some(read_secret(file)?),
             (_, token) => token.clone(),
         };
         config.ca_pem = self.ca_file.as_deref().map(read_pem).transpose()?;
@@ -127,6 +128,12 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     let bytes = read(path)?;
     let text = decode(&bytes).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))?;
     Ok(text.into_owned())
+}
+
+/// Reads a token or a password that will be sent to a node.
+pub(crate) fn read_secret(path: &Path) -> Result<String, Failure> {
+    private_key::refuse_file(path)?;
+    Ok(read_text(path)?.trim().to_owned())
 }
 
 /// Reads a file with PEM certificates. The text around the certificates may be in any encoding.

@@ -9,7 +9,7 @@
 //! ```text
 //!   options ◄── context ◄── output ◄── views ◄── wait ◄── commands ◄── cli
 //!
-//!   options   exit, guest, options, panel, peer, route, saved_context, settings, terminal, time, typed
+//!   options   exit, guest, options, panel, peer, private_key, route, saved_context, settings, terminal, time, typed
 //!   context   ca_file, checksum, confirm, context, documents, edit, endpoint, progress, secret, shell
 //!   output    console, output
 //!   views     complete, views, watch
@@ -40,6 +40,7 @@ mod options;
 mod output;
 mod panel;
 mod peer;
+mod private_key;
 mod progress;
 mod route;
 mod saved_context;

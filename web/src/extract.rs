@@ -1,11 +1,11 @@
-//! Variants of axum's `Path` and `Query` whose errors become problems like all others.
+//! Reads paths, queries and headers. Unlike with axum's extractors, errors become problems like all others.
 
 use crate::{field_errors::plain, problem::Failure};
 use axum::extract::{FromRequestParts, Path as AxumPath, Query as AxumQuery};
 use http::{Uri, request::Parts, uri::InvalidUri};
 use serde::de::DeserializeOwned;
 use std::{fmt::Display, str::FromStr};
-use waifud_api::{problem::FieldError, select::ObjectName};
+use waifud_api::{headers, problem::FieldError, select::ObjectName};
 use waifud_model::{
     event::SubjectKindError,
     name::{NameError, NodeName},
@@ -55,6 +55,19 @@ impl<S: Send + Sync> FromRequestParts<S> for ObjectPath {
             .map_err(|error| Failure::Path(error.body_text()))?;
         let kind = kind.parse().map_err(|error: SubjectKindError| Failure::Path(format!("the kind: {error}")))?;
         ObjectName::new(kind, &name).map(Self).map_err(|error| Failure::Path(error.to_string()))
+    }
+}
+
+/// Whether the request has the header [`headers::UNCHECKED`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Unchecked(pub(crate) bool);
+
+impl<S: Send + Sync> FromRequestParts<S> for Unchecked {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
+        let value = parts.headers.get(headers::UNCHECKED);
+        Ok(Self(value.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"))))
     }
 }
 

@@ -49,6 +49,9 @@ pub(crate) struct Args {
     /// Label of the VMs that --prune may delete; if given several times, a VM must have all of them
     #[arg(short, long, value_name = "KEY=VALUE", requires = "prune")]
     label: Vec<Label>,
+    /// Store user-data and network-config even if they fail the checks
+    #[arg(long)]
+    pub(crate) unchecked: bool,
     /// Print the JSON Schema of the files, for editors
     #[arg(long, exclusive = true)]
     pub(crate) schema: bool,

@@ -1,6 +1,6 @@
 //! `cluster backup`: saves the cluster's state to an encrypted file. An existing file is replaced only once the new one is complete.
 
-use crate::{context::Context, documents::is_stdin, endpoint::read_text, exit::Failure, secret};
+use crate::{context::Context, documents::is_stdin, endpoint::read_secret, exit::Failure, secret};
 use std::{
     io::{self, Write},
     path::{Path, PathBuf},
@@ -51,7 +51,7 @@ async fn copy(from: &mut Backup, to: &mut impl Write, meter: impl Fn(u64, u64)) 
 async fn password(context: &Context, file: Option<&Path>) -> Result<String, Failure> {
     match file {
         Some(file) if is_stdin(file) => return secret::from_stdin(),
-        Some(file) => return Ok(read_text(file)?.trim().to_owned()),
+        Some(file) => return read_secret(file),
         None if !context.terminal.can_ask() => {
             return Err(Failure::Usage("there is no terminal to ask for a password: use --password-file".to_owned()));
         }

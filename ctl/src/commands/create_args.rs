@@ -60,6 +60,9 @@ pub(crate) struct Args {
     /// File with cloud-init network-config, passed on unchanged [default: the guest uses DHCP]
     #[arg(long, value_name = "FILE")]
     network_config: Option<PathBuf>,
+    /// Store user-data and network-config even if they fail the checks
+    #[arg(long)]
+    pub(crate) unchecked: bool,
     /// Cloud platform to present to the guest [default: no_cloud]
     #[arg(long, value_enum)]
     datasource: Option<DatasourceArg>,

@@ -41,6 +41,9 @@ pub(crate) struct Args {
     /// File with the new network-config; an empty one removes it
     #[arg(long, value_name = "FILE")]
     network_config: Option<PathBuf>,
+    /// Store user-data and network-config even if they fail the checks
+    #[arg(long)]
+    pub(crate) unchecked: bool,
     /// File with OpenSSH public keys that replace the current ones; may be given several times
     #[arg(long, value_name = "FILE")]
     ssh_key: Vec<PathBuf>,

@@ -11,7 +11,7 @@
 use crate::{
     ca_file, confirm,
     context::Ui,
-    endpoint::{read_pem, read_text},
+    endpoint::{read_pem, read_secret},
     exit::Failure,
     saved_context::{has_local_node, how_to_use, in_use, put},
     secret,
@@ -160,7 +160,7 @@ async fn trusted(endpoint: &Endpoint) -> Result<bool, Failure> {
 async fn token(ui: &Ui, file: Option<PathBuf>) -> Result<String, Failure> {
     let given = match file {
         Some(file) if crate::documents::is_stdin(&file) => secret::from_stdin()?,
-        Some(file) => read_text(&file)?.trim().to_owned(),
+        Some(file) => read_secret(&file)?,
         None => match std::env::var("WAIFU_TOKEN") {
             Ok(token) if !token.trim().is_empty() => token.trim().to_owned(),
             _ if ui.terminal.can_ask() => secret::ask(ui, "Token: ").await?.unwrap_or_default(),

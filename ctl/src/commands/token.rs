@@ -3,7 +3,7 @@
 use super::revoke::would_revoke;
 use crate::{complete, context::Context, exit::Failure, output::Select, time::parse_validity, typed::size, wait};
 use std::{collections::BTreeMap, time::Duration};
-use waifud_api::token::ApiTokenCreate;
+use waifud_api::token::LimitedTokenCreate;
 use waifud_model::{
     ids::TokenId,
     labels::{Label, Labels},
@@ -101,7 +101,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let valid_seconds = valid.map(|valid| valid.as_secs());
             let Limits { bridge: bridges, max_vms, max_cpus, max_memory, max_disk } = limits;
             let scope = labels(scope)?;
-            let request = ApiTokenCreate {
+            let request = LimitedTokenCreate {
                 role,
                 description,
                 valid_seconds,
@@ -112,7 +112,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 max_memory,
                 max_disk,
             };
-            let made = context.value(wait::accepted(context.client.create_api_token(&request)).await?);
+            let made = context.value(wait::accepted(context.client.create_limited_token(&request)).await?);
             context.out.word(&made, &made.token)?;
             if context.terminal.out && !context.out.has_format() {
                 context.hint("the token is not shown again; enter it at:  waifuctl login https://NODE:7443");

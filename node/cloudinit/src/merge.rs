@@ -9,6 +9,8 @@
 //! Therefore no `Merge-Type` header is set: it would be combined with that setting and not replaced by it. If both
 //! are scripts, both run, the default first.
 //!
+//! Only cloud-init reads such a message. If one of the two is for another program, the guest gets its own alone.
+//!
 //! Vendor-data is not merged here. cloud-init handles it separately, and user-data takes precedence over it.
 
 use crate::user_data::Kind;
@@ -25,6 +27,9 @@ pub fn user_data<'a>(default: Option<&'a UserData>, own: Option<&'a UserData>) -
     match (default.map(UserData::as_bytes), own.map(UserData::as_bytes)) {
         (None, None) => None,
         (Some(one), None) | (None, Some(one)) => Some(Cow::Borrowed(one)),
+        (Some(default), Some(own)) if [default, own].iter().any(|data| !Kind::of(data).is_for_cloud_init()) => {
+            Some(Cow::Borrowed(own))
+        }
         (Some(default), Some(own)) => Some(Cow::Owned(multipart(&[("cluster-default", default), ("user-data", own)]))),
     }
 }

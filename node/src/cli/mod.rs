@@ -5,6 +5,7 @@
 
 mod args;
 mod documents;
+mod input;
 mod output;
 mod recover;
 mod status;
@@ -13,7 +14,6 @@ use args::Invocation;
 use clap::ArgMatches;
 use std::{
     error::Error,
-    io::{self, Read as _},
     net::{Ipv4Addr, SocketAddr},
     path::Path,
     process::ExitCode,
@@ -159,23 +159,15 @@ async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
 /// The token: the argument, a file, or standard input (`-`).
 fn token(matches: &ArgMatches) -> Result<String, Box<dyn Error>> {
     if let Some(file) = matches.get_one::<std::path::PathBuf>("token-file") {
-        return read_token(file).map_err(|e| format!("{}: {e}", file.display()).into());
+        return Ok(input::read_text(file)?);
     }
     match matches.get_one::<String>("token").map(String::as_str) {
-        Some("-") => {
-            let mut text = String::new();
-            io::stdin().read_to_string(&mut text)?;
-            Ok(text)
-        }
+        Some("-") => Ok(input::read_text(Path::new("-"))?),
         Some(token) => Ok(token.to_owned()),
         None => Err("no token: give it as an argument, with --token-file FILE, or `-` for standard input; \
                      create one with `waifuctl cluster token create` on a member"
             .into()),
     }
-}
-
-fn read_token(file: &Path) -> io::Result<String> {
-    std::fs::read_to_string(file)
 }
 
 /// The configured name, or the first label of the host name.

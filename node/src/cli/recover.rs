@@ -1,13 +1,12 @@
 //! The dialogues of `recover`, `rejoin` and `restore`. The library does the work.
 
-use super::{joining_node, name, output, token};
+use super::{input, joining_node, name, output, token};
 use clap::ArgMatches;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use std::{
     error::Error,
-    fs,
-    io::{self, BufRead as _, IsTerminal as _, Read as _},
-    path::{Path, PathBuf},
+    io::{self, BufRead as _, IsTerminal as _},
+    path::PathBuf,
 };
 use waifud_api::time::Time;
 use waifud_node::{
@@ -80,7 +79,7 @@ pub(super) async fn rejoin(config: &Config, matches: &ArgMatches) -> Result<(), 
 pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
     let file = matches.get_one::<PathBuf>("file").ok_or("no backup was given")?;
     let password = match matches.get_one::<PathBuf>("password-file") {
-        Some(file) => read(file).map_err(|error| format!("{}: {error}", file.display()))?,
+        Some(file) => input::read_text(file)?,
         None if io::stdin().is_terminal() => typed_unseen("password of the backup:")?,
         None => return Err("no password: give it with --password-file FILE, or - for standard input".into()),
     };
@@ -135,13 +134,4 @@ fn typed_unseen(question: &str) -> io::Result<String> {
     let password = typed();
     tcsetattr(io::stdin(), SetArg::TCSANOW, &before)?;
     password
-}
-
-fn read(file: &Path) -> io::Result<String> {
-    if file != Path::new("-") {
-        return fs::read_to_string(file);
-    }
-    let mut text = String::new();
-    io::stdin().read_to_string(&mut text)?;
-    Ok(text)
 }

@@ -1,18 +1,23 @@
 //! Starts a process that can open only the files that it needs. `qemu-img` reads images that strangers have made, and
-//! it does so as root.
+//! the daemon that starts it is root.
 //!
 //! Landlock limits the files, and a seccomp filter refuses system calls that Landlock does not restrict. The kernel
 //! applies both to one thread and to the processes that this thread starts. So a short-lived thread restricts itself
 //! and starts the process. That needs no code between `fork` and `exec`, where almost nothing is allowed.
+//!
+//! The thread also gives up root's capabilities. The process does not get them back, because the seccomp filter comes
+//! with `no_new_privs` (capabilities(7), prctl(2)). It keeps the user id, which the daemon has no capability to change.
 
 use landlock::{
     ABI, Access as _, AccessFs, AccessNet, BitFlags, Ruleset, RulesetAttr as _, RulesetCreatedAttr as _, RulesetError,
     RulesetStatus, Scope, path_beneath_rules,
 };
-use nix::libc;
+use nix::{libc, unistd::geteuid};
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter, TargetArch};
 use std::{
     io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     thread,
 };
@@ -71,6 +76,9 @@ pub(crate) enum Unconfined {
     /// The seccomp filter could not be installed.
     #[error("system calls could not be refused")]
     Calls(#[from] seccompiler::Error),
+    /// The capabilities could not be changed.
+    #[error("root's capabilities could not be dropped")]
+    Capabilities(#[from] rustix::io::Errno),
     /// There is no thread to restrict.
     #[error("no thread could be started")]
     Thread(#[source] io::Error),
@@ -119,8 +127,20 @@ fn rules(program: &Path, files: Files<'_>) -> Vec<(PathBuf, BitFlags<AccessFs>)>
 fn restrict(rules: &[(PathBuf, BitFlags<AccessFs>)]) -> Result<(), Unconfined> {
     // Each is applied even if the other is not available.
     let limited = limit_files(rules);
+    let dropped = drop_capabilities(rules);
     refuse_calls()?;
+    dropped?;
     limited
+}
+
+/// Drops all capabilities, unless a file or its directory belongs to another account, like the disks that libvirt has
+/// given to QEMU's. Then the process may ignore the permissions of the files that Landlock allows.
+fn drop_capabilities(rules: &[(PathBuf, BitFlags<AccessFs>)]) -> rustix::io::Result<()> {
+    let is_foreign = |path: &Path| path.metadata().is_ok_and(|file| file.uid() != geteuid().as_raw());
+    let has_foreign = rules.iter().flat_map(|(path, _)| path.ancestors()).any(is_foreign);
+    let needed = if has_foreign { CapabilitySet::DAC_OVERRIDE } else { CapabilitySet::empty() };
+    let kept = capabilities(None)?.permitted & needed;
+    set_capabilities(None, CapabilitySets { effective: kept, permitted: kept, inheritable: CapabilitySet::empty() })
 }
 
 fn limit_files(rules: &[(PathBuf, BitFlags<AccessFs>)]) -> Result<(), Unconfined> {

@@ -251,6 +251,13 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn process_has_no_capabilities() {
+        let proc = Files { read: Some(Path::new("/proc")), write: None };
+        let status = QemuImg::replaced("grep", PATIENCE).succeed("CapPrm", &["/proc/self/status"], proc).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&status), "CapPrm:\t0000000000000000\n");
+    }
+
+    #[tokio::test]
     async fn sockets_and_changed_permissions_are_refused() {
         let perl = QemuImg::replaced("perl", PATIENCE);
         for call in ["socket(my $s, AF_UNIX, SOCK_STREAM, 0) or die $!", "chmod(0600, '/nonexistent') or die $!"] {

@@ -53,7 +53,7 @@ impl Tokens {
     /// A client on this connection.
     pub(super) fn new(connection: Connection) -> Result<Self> {
         let description = "x".repeat(200);
-        let create = ApiTokenCreate::new(Role::Viewer, description);
+        let create = ApiTokenCreate { role: Role::Viewer, description, valid_seconds: None, scope: None };
         Ok(Self { connection, body: serde_json::to_vec(&create)?.into() })
     }
 }

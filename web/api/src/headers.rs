@@ -36,6 +36,10 @@ pub const CAS: &str = "waifu-cas";
 /// before the request began.
 pub const CONSISTENCY: &str = "waifu-consistency";
 
+/// Request: `true` stores the user-data and network-config of a VM even if they fail the checks. The errors become
+/// warnings.
+pub const UNCHECKED: &str = "waifu-unchecked";
+
 /// Request and answer: identifies a request in answers, problems and logs.
 pub const REQUEST_ID: &str = "x-request-id";
 

@@ -68,10 +68,31 @@ pub struct JoinToken {
     pub created_at: Time,
 }
 
-/// An API token to create.
+/// An API token to create, without bridges and a quota. Programs write all its fields, so it gets no new ones.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApiTokenCreate {
+    /// Its role, which decides what it allows.
+    #[schema(value_type = schema::Role)]
+    pub role: Role,
+    /// What it is for.
+    #[serde(default)]
+    pub description: String,
+    /// For how many seconds it is valid. Without this it is valid until revoked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_seconds: Option<u64>,
+    /// The scope: the token gives access only to VMs that have all of these labels, and hides all others. Without a
+    /// scope it gives access to all VMs. The role admin cannot have a scope.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
+    pub scope: Option<Labels>,
+}
+
+/// An API token to create.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ApiTokenCreate)]
+pub struct LimitedTokenCreate {
     /// Its role, which decides what it allows.
     #[schema(value_type = schema::Role)]
     pub role: Role,
@@ -108,15 +129,13 @@ pub struct ApiTokenCreate {
     pub max_disk: Option<ByteSize>,
 }
 
-impl ApiTokenCreate {
-    /// A token for all VMs that is valid until it is revoked.
-    #[must_use]
-    pub const fn new(role: Role, description: String) -> Self {
+impl From<ApiTokenCreate> for LimitedTokenCreate {
+    fn from(ApiTokenCreate { role, description, valid_seconds, scope }: ApiTokenCreate) -> Self {
         Self {
             role,
             description,
-            valid_seconds: None,
-            scope: None,
+            valid_seconds,
+            scope,
             bridges: Vec::new(),
             max_vms: None,
             max_cpus: None,

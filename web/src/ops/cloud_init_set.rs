@@ -1,15 +1,14 @@
 //! Changes the cloud-init settings of a VM, or the defaults of the cluster.
 //!
 //! Both are replaced as a whole, and only if they are still at the generation that the caller has read, so that no
-//! edit is lost. Documents are checked before the VM is looked up, so that mistakes are reported even if the VM no
-//! longer exists.
+//! edit is lost. Mistakes in documents are reported even if the VM no longer exists.
 
 use super::{
     documents,
     propose::{self, Author, Done},
     vm_change::find,
 };
-use crate::{app::App, conditional::IfMatch, problem::Failure};
+use crate::{app::App, conditional::IfMatch, extract::Unchecked, problem::Failure};
 use waifud_api::cloud_init as wire;
 use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit},
@@ -27,11 +26,13 @@ pub(crate) async fn set(
     name: VmName,
     settings: wire::CloudInit,
     rerun: bool,
+    unchecked: Unchecked,
     expect: IfMatch,
 ) -> Result<Done<wire::CloudInitSaved>, Failure> {
     let cloud_init = model(settings);
-    let warnings = documents::of_vm(&cloud_init)?;
-    let committed = match find(app, &author.scope, name).await? {
+    let found = find(app, &author.scope, name).await?;
+    let warnings = documents::of_vm(&cloud_init, found.as_ref().ok().map(|(vm, _)| &vm.spec.cloud_init), unchecked)?;
+    let committed = match found {
         Ok((vm, _)) => {
             let set = SetCloudInit { vm: vm.id, cloud_init, rerun, expect: expect.0 };
             author.propose(&app.consensus, Command::SetCloudInit(Box::new(set))).await?
@@ -52,11 +53,13 @@ pub(crate) async fn preview(
     name: VmName,
     settings: wire::CloudInit,
     rerun: bool,
+    unchecked: Unchecked,
     expect: IfMatch,
 ) -> Result<wire::CloudInitSaved, Failure> {
     let cloud_init = model(settings);
-    let warnings = documents::of_vm(&cloud_init)?;
-    let (vm, _) = find(app, scope, name).await?.map_err(Failure::Missing)?;
+    let found = find(app, scope, name).await?;
+    let warnings = documents::of_vm(&cloud_init, found.as_ref().ok().map(|(vm, _)| &vm.spec.cloud_init), unchecked)?;
+    let (vm, _) = found.map_err(Failure::Missing)?;
     let set = SetCloudInit { vm: vm.id, cloud_init, rerun, expect: expect.0 };
     propose::dry_run(&app.consensus, scope, level::FIRST, move |view| view.try_set_cloud_init(&set)).await?;
     Ok(saved(&vm, warnings))

@@ -4,7 +4,7 @@
 //! The result is a list of warnings, or the first error, with line numbers. Neither answers nor logs may repeat the
 //! documents' content, because it may contain secrets.
 
-use crate::problem::Failure;
+use crate::{extract::Unchecked, problem::Failure};
 use waifud_cloudinit::user_data::{CheckError, Warning, check, check_network_config};
 use waifud_model::cloud_init::{
     CloudInit, Contradiction, UserData,
@@ -14,18 +14,33 @@ use waifud_model::cloud_init::{
 /// The remedy for an invalid document. The message before it describes the mistake.
 const REMEDY: &str = "mend the document and send it again; with --dry-run (dry_run) it is only checked";
 
+/// The same for a document that the caller can insist on.
+const CHECK_REMEDY: &str =
+    "correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)";
+
 /// The same for the cluster's defaults, which have no dry run.
 const DEFAULTS_REMEDY: &str = "mend the document and send it again; nothing was changed";
 
-/// Checks the cloud-init settings of a VM.
-pub(super) fn of_vm(settings: &CloudInit) -> Result<Vec<String>, Failure> {
+/// Checks the cloud-init settings of a VM. An error in a document is only a warning if the caller insists, or if the
+/// VM has this document already: it must not prevent other changes.
+pub(super) fn of_vm(
+    settings: &CloudInit,
+    stored: Option<&CloudInit>,
+    Unchecked(unchecked): Unchecked,
+) -> Result<Vec<String>, Failure> {
     // The state machine checks this too, but a dry run does not reach it.
     if let Err(Contradiction { field, why }) = settings.check() {
         return Err(Failure::Document { field, why, remedy: REMEDY });
     }
     let CloudInit { user_data, network_config, ssh_keys, .. } = settings;
-    let mut warnings = look("user_data", user_data.as_ref(), user, REMEDY)?;
-    warnings.extend(look("network_config", network_config.as_ref(), check_network_config, REMEDY)?);
+    let tolerate = |checked, is_stored: bool| match checked {
+        Err(Failure::Document { field, why, .. }) if unchecked || is_stored => Ok(vec![format!("{field}: {why}")]),
+        other => other,
+    };
+    let checked = look("user_data", user_data.as_ref(), user, CHECK_REMEDY);
+    let mut warnings = tolerate(checked, stored.is_some_and(|stored| stored.user_data == *user_data))?;
+    let checked = look("network_config", network_config.as_ref(), check_network_config, CHECK_REMEDY);
+    warnings.extend(tolerate(checked, stored.is_some_and(|stored| stored.network_config == *network_config))?);
     warnings.extend(keys(ssh_keys)?);
     Ok(warnings)
 }
@@ -77,7 +92,11 @@ mod tests {
     use super::*;
 
     fn with_keys(keys: &[&str]) -> Result<Vec<String>, Failure> {
-        of_vm(&CloudInit { ssh_keys: keys.iter().map(|key| (*key).to_owned()).collect(), ..CloudInit::default() })
+        of_vm(
+            &CloudInit { ssh_keys: keys.iter().map(|key| (*key).to_owned()).collect(), ..CloudInit::default() },
+            None,
+            Unchecked(true),
+        )
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{api_secret::ApiSecret, app::App, ports::draw, problem::Failure, view};
 use std::time::Duration;
-use waifud_api::token::{ApiTokenCreate, ApiTokenCreated};
+use waifud_api::token::{ApiTokenCreated, LimitedTokenCreate};
 use waifud_model::{
     command::Command,
     ids::TokenId,
@@ -28,7 +28,7 @@ const VALID_MAX: u64 = 100 * 365 * 86_400;
 pub(crate) async fn create(
     app: &App,
     author: &Author,
-    request: ApiTokenCreate,
+    request: LimitedTokenCreate,
 ) -> Result<Done<ApiTokenCreated>, Failure> {
     if request.description.chars().count() > DESCRIPTION_MAX || request.description.chars().any(char::is_control) {
         let why = format!("at most {DESCRIPTION_MAX} characters, none of them control characters");
@@ -64,7 +64,7 @@ pub(crate) async fn create(
 }
 
 /// The limits of a new token. Before feature level 2, tokens had none.
-fn limits(request: &ApiTokenCreate, feature_level: u32) -> Option<TokenLimits> {
+fn limits(request: &LimitedTokenCreate, feature_level: u32) -> Option<TokenLimits> {
     let limits = TokenLimits {
         bridges: request.bridges.iter().cloned().collect(),
         quota: Quota {

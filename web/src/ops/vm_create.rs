@@ -17,6 +17,7 @@ use super::{
 use crate::{
     app::App,
     caller::Caller,
+    extract::Unchecked,
     lookup::look_up,
     ports::{Observed, Random, draw},
     problem::Failure,
@@ -47,8 +48,13 @@ use waifud_model::{
 const TRIES: usize = 4;
 
 /// Creates a VM.
-pub(crate) async fn run(app: &App, author: &Author, request: VmCreate) -> Result<Done<VmCreated>, Failure> {
-    let warnings = documents::of_vm(&cloud_init_of(&request))?;
+pub(crate) async fn run(
+    app: &App,
+    author: &Author,
+    request: VmCreate,
+    unchecked: Unchecked,
+) -> Result<Done<VmCreated>, Failure> {
+    let warnings = documents::of_vm(&cloud_init_of(&request), None, unchecked)?;
     within(&author.scope, &request.labels)?;
     let mut tries = TRIES;
     loop {
@@ -82,8 +88,13 @@ pub(crate) async fn run(app: &App, author: &Author, request: VmCreate) -> Result
 }
 
 /// Shows where [`run`] would place the VM.
-pub(crate) async fn preview(app: &App, caller: &Caller, request: VmCreate) -> Result<PlacementPreview, Failure> {
-    let warnings = documents::of_vm(&cloud_init_of(&request))?;
+pub(crate) async fn preview(
+    app: &App,
+    caller: &Caller,
+    request: VmCreate,
+    unchecked: Unchecked,
+) -> Result<PlacementPreview, Failure> {
+    let warnings = documents::of_vm(&cloud_init_of(&request), None, unchecked)?;
     within(&caller.scope, &request.labels)?;
     let (plan, decision) = decide(app, &caller.actor, &app.observed(), &request).await?;
     let ImageRef { template, version } = plan.spec.image.clone();

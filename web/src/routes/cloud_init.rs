@@ -6,7 +6,7 @@ use crate::{
     app::App,
     caller::{Admin, Operator, VmOperator},
     conditional::IfMatch,
-    extract::{Path, Query},
+    extract::{Path, Query, Unchecked},
     idempotency::KeyedJson,
     lookup::look_up,
     ops::{Author, cloud_init_set},
@@ -44,7 +44,8 @@ pub(super) async fn show(
 ///
 /// With `rerun`, cloud-init runs all its modules again at the next boot. With `dry_run`, the documents are only
 /// checked.
-#[utoipa::path(put, path = "/api/v1/vms/{name}/cloud-init", tag = "vms", params(("name" = String, Path), CloudInitQuery),
+#[utoipa::path(put, path = "/api/v1/vms/{name}/cloud-init", tag = "vms", params(("name" = String, Path), CloudInitQuery,
+        ("Waifu-Unchecked" = Option<String>, Header, nullable = false, description = "`true` stores documents that fail the checks")),
     request_body = CloudInit,
     responses((status = 200, body = CloudInitSaved), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn replace(
@@ -53,14 +54,15 @@ pub(super) async fn replace(
     Path(name): Path<VmName>,
     Query(query): Query<CloudInitQuery>,
     expect: IfMatch,
+    unchecked: Unchecked,
     KeyedJson { key, body }: KeyedJson<CloudInit>,
 ) -> Result<Response, Failure> {
     if query.dry_run {
-        let checked = cloud_init_set::preview(&app, &caller.scope, name, body, query.rerun, expect).await?;
+        let checked = cloud_init_set::preview(&app, &caller.scope, name, body, query.rerun, unchecked, expect).await?;
         return Ok(tagged(checked.generation, Json(checked).into_response()));
     }
     let author = Author::new(caller, key);
-    let done = cloud_init_set::set(&app, &author, name, body, query.rerun, expect).await?;
+    let done = cloud_init_set::set(&app, &author, name, body, query.rerun, unchecked, expect).await?;
     Ok(tagged(done.value.generation, changed(StatusCode::OK, done)))
 }
 

@@ -15,7 +15,7 @@ use http::StatusCode;
 use waifud_api::{
     page::{Page, PageQuery},
     problem::Problem,
-    token::{ApiToken, ApiTokenCreate, ApiTokenCreated},
+    token::{ApiToken, ApiTokenCreated, LimitedTokenCreate},
 };
 use waifud_model::{ids::TokenId, name::NodeName};
 
@@ -34,12 +34,12 @@ pub(super) async fn list(
 ///
 /// The token's text is only in this answer, and it is never shown again.
 #[utoipa::path(post, path = "/api/v1/tokens", tag = "tokens", operation_id = "create_token",
-    request_body = ApiTokenCreate,
+    request_body = LimitedTokenCreate,
     responses((status = 201, body = ApiTokenCreated), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn create(
     Admin(caller): Admin,
     State(app): State<App>,
-    KeyedJson { key, body }: KeyedJson<ApiTokenCreate>,
+    KeyedJson { key, body }: KeyedJson<LimitedTokenCreate>,
 ) -> Result<Response, Failure> {
     let done = token_change::create(&app, &Author::new(caller, key), body).await?;
     Ok(changed(StatusCode::CREATED, done))

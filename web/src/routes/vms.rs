@@ -5,7 +5,7 @@ use crate::{
     app::App,
     caller::{Viewer, VmOperator},
     conditional,
-    extract::{Path, Query},
+    extract::{Path, Query, Unchecked},
     idempotency::KeyedJson,
     lookup::look_up,
     ops::{Author, vm_create},
@@ -54,7 +54,9 @@ pub(super) async fn list(
 
 /// Create a VM. With `dry_run`, the answer only shows where it would be placed.
 #[utoipa::path(post, path = "/api/v1/vms", tag = "vms", operation_id = "create_vm",
-    params(VmCreateQuery), request_body = VmCreate,
+    params(VmCreateQuery,
+        ("Waifu-Unchecked" = Option<String>, Header, nullable = false, description = "`true` stores documents that fail the checks")),
+    request_body = VmCreate,
     responses((status = 201, body = VmCreated), (status = 200, body = PlacementPreview),
         (status = "4XX", body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
@@ -62,12 +64,13 @@ pub(super) async fn create(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
     Query(query): Query<VmCreateQuery>,
+    unchecked: Unchecked,
     KeyedJson { key, body }: KeyedJson<VmCreate>,
 ) -> Result<Response, Failure> {
     if query.dry_run {
-        return Ok(Json(vm_create::preview(&app, &caller, body).await?).into_response());
+        return Ok(Json(vm_create::preview(&app, &caller, body, unchecked).await?).into_response());
     }
-    let done = vm_create::run(&app, &Author::new(caller, key), body).await?;
+    let done = vm_create::run(&app, &Author::new(caller, key), body, unchecked).await?;
     let (path, generation) = (paths::vm(paths::VM, &done.value.vm.name), done.value.vm.generation);
     Ok(tagged(generation, located(&path, changed(StatusCode::CREATED, done))))
 }

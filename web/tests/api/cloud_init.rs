@@ -49,21 +49,21 @@ async fn document_errors_name_the_line_but_never_quote_it() {
     }
     expect![[r#"
         422 invalid: user_data: line 3, column 9: it is not YAML: mapping values are not allowed in this context
-        → mend the document and send it again; with --dry-run (dry_run) it is only checked
+        → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: user_data: line 1: cloud-init would ignore it, because it does not begin with a line that says what it is; it looks like cloud-config: make the first line exactly #cloud-config
-        → mend the document and send it again; with --dry-run (dry_run) it is only checked
+        → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: user_data: line 2: a cloud-config must have keys with values
-        → mend the document and send it again; with --dry-run (dry_run) it is only checked
+        → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: user_data: it is empty; leave it out, or begin with #cloud-config or #!
-        → mend the document and send it again; with --dry-run (dry_run) it is only checked
+        → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: user_data: line 1: it is not UTF-8; save it as UTF-8, or compress it with gzip
-        → mend the document and send it again; with --dry-run (dry_run) it is only checked
+        → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: user_data: it has 70000 bytes; at most 65536 are allowed
         → -
         422 invalid: network_config: line 1: `version` must be 1 or 2
-        → mend the document and send it again; with --dry-run (dry_run) it is only checked
+        → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: network_config: line 1, column 22: it is not YAML: mismatched bracket '[' closed by '}'
-        → mend the document and send it again; with --dry-run (dry_run) it is only checked
+        → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: network_config: the datasource ec2 has no place for one; no_cloud has
         → mend the document and send it again; with --dry-run (dry_run) it is only checked
         422 invalid: datasource: "azure" is not possible; choose no_cloud, ec2, open_stack
@@ -82,7 +82,7 @@ async fn document_errors_name_the_line_but_never_quote_it() {
               "message": "line 2, column 4: it is not YAML: unclosed bracket '['"
             }
           ],
-          "remedy": "mend the document and send it again; with --dry-run (dry_run) it is only checked",
+          "remedy": "correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)",
           "status": 422,
           "title": "The request is not valid",
           "type": "urn:waifud:problem:invalid"
@@ -206,7 +206,7 @@ async fn stale_etag_prevents_replacing_documents() {
         400 invalid: ssh_keys: each is one line of at most 8192 bytes
         → -
         422 invalid: user_data: line 1: cloud-init would ignore it, because it does not begin with a line that says what it is; make the first line #cloud-config for YAML, or #!/bin/sh for a script
-        → mend the document and send it again; with --dry-run (dry_run) it is only checked
+        → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: the body is not valid: it must be an object, not this text
         → -
     "#]].assert_eq(&problems);

@@ -66,6 +66,17 @@ pub fn has_private_key(text: &str) -> bool {
     PRIVATE.iter().any(|mark| text.contains(mark)) || text.lines().any(|line| is_private_der(line.trim()))
 }
 
+/// Whether the bytes are a private key in a binary format: DER, or a PKCS #12 container.
+#[must_use]
+pub fn is_binary_private_key(bytes: &[u8]) -> bool {
+    let content = match bytes {
+        [0x30, 0x82, _, _, content @ ..] | [0x30, 0x81, _, content @ ..] | [0x30, 0..=0x80, content @ ..] => content,
+        _ => return false,
+    };
+    // The version number. It is 3 in PKCS #12 (RFC 7292, section 4).
+    matches!(content, [2, 1, 0 | 1 | 3, ..])
+}
+
 /// Whether the line is a complete public key, with or without options in front.
 #[must_use]
 pub fn is_public_key(line: &str) -> bool {
@@ -179,11 +190,7 @@ fn fields(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
 /// of PKCS #1, PKCS #8 and SEC 1 are sequences that begin with the version 0 or 1; public keys are not.
 fn is_private_der(line: &str) -> bool {
     let bytes = line.get(..12).and_then(|start| BASE64.decode(start).ok()).unwrap_or_default();
-    let content = match bytes.as_slice() {
-        [0x30, 0x82, _, _, content @ ..] | [0x30, 0x81, _, content @ ..] | [0x30, 0..=0x7f, content @ ..] => content,
-        _ => return false,
-    };
-    matches!(content, [2, 1, 0 | 1, ..])
+    is_binary_private_key(&bytes)
 }
 
 #[cfg(test)]

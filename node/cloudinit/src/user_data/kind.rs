@@ -82,7 +82,7 @@ impl Kind {
     /// MIME multipart whose parts are `text/plain`.
     #[must_use]
     pub const fn is_for_cloud_init(self) -> bool {
-        !matches!(self, Self::Cloudbase | Self::Ignition | Self::Talos)
+        !matches!(self, Self::Cloudbase | Self::Ignition | Self::Talos | Self::Unknown)
     }
 }
 

@@ -12,7 +12,9 @@ use crate::{
     node::{Node, NodeUpdate},
     paths,
     template::{Template, TemplateAdd, TemplateSelector, TemplateVersion},
-    token::{ApiToken, ApiTokenCreate, ApiTokenCreated, JoinToken, JoinTokenCreate, JoinTokenCreated},
+    token::{
+        ApiToken, ApiTokenCreate, ApiTokenCreated, JoinToken, JoinTokenCreate, JoinTokenCreated, LimitedTokenCreate,
+    },
     vm::{PlacementPreview, Vm, VmCreate, VmCreated},
 };
 use reqwest::Method;
@@ -94,6 +96,7 @@ impl Client {
             repeatable: true,
             answer_timeout: Some(self.inner.config.answer_timeout),
         };
+        let request = if self.unchecked { request.header(headers::UNCHECKED, true) } else { request };
         request.header(headers::IDEMPOTENCY_KEY, key)
     }
 
@@ -346,6 +349,17 @@ impl Client {
     /// # Errors
     /// As every call: see [`ClientError`].
     pub async fn create_api_token(&self, token: &ApiTokenCreate) -> Result<Answer<ApiTokenCreated>, ClientError> {
+        self.post(paths::TOKENS.to_owned(), self.json(token)?, &IdempotencyKey::random()).await
+    }
+
+    /// Creates an API token that can have bridges and a quota.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn create_limited_token(
+        &self,
+        token: &LimitedTokenCreate,
+    ) -> Result<Answer<ApiTokenCreated>, ClientError> {
         self.post(paths::TOKENS.to_owned(), self.json(token)?, &IdempotencyKey::random()).await
     }
 

@@ -109,6 +109,8 @@ impl fmt::Debug for Config {
 #[derive(Debug, Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// Whether writes have the header [`UNCHECKED`](crate::headers::UNCHECKED).
+    unchecked: bool,
 }
 
 #[derive(Debug)]
@@ -145,7 +147,13 @@ impl Client {
         let hosts = config.endpoints.iter().map(|e| Host::new(e.clone(), &config)).collect::<Result<_, _>>()?;
         let (preferred, index) = (AtomicUsize::new(0), AtomicU64::new(0));
         let inner = Inner { config, hosts, preferred, index, cas: OnceLock::new() };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self { inner: Arc::new(inner), unchecked: false })
+    }
+
+    /// With `true`, this client stores the user-data and network-config of VMs even if they fail the checks.
+    #[must_use]
+    pub fn unchecked(self, unchecked: bool) -> Self {
+        Self { unchecked, ..self }
     }
 
     /// The endpoint that answered last, or the first.
