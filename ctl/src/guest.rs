@@ -1,31 +1,7 @@
-//! Determines the login user of a guest, from its cloud-config or from the name of its template. Pure.
-//!
-//! The template's name is only used if the cloud-config names no user.
+//! Finds the login user of a guest in its cloud-config. Pure.
 
 use serde::Deserialize;
-
-/// The default users of cloud images, by the start of the template's name (source: the distributions' documentation).
-const IMAGES: [(&str, &str); 14] = [
-    ("debian", "debian"),
-    ("ubuntu", "ubuntu"),
-    ("fedora", "fedora"),
-    ("centos", "cloud-user"),
-    ("rocky", "rocky"),
-    ("almalinux", "almalinux"),
-    ("alma", "almalinux"),
-    ("rhel", "cloud-user"),
-    ("alpine", "alpine"),
-    ("arch", "arch"),
-    ("opensuse", "opensuse"),
-    ("freebsd", "freebsd"),
-    ("gentoo", "gentoo"),
-    ("cirros", "cirros"),
-];
-
-/// The default user of the images with this template name.
-pub(crate) fn of_template(template: &str) -> Option<&'static str> {
-    IMAGES.iter().find(|(image, _)| template.starts_with(image)).map(|(_, user)| *user)
-}
+use waifud_model::template::UserName;
 
 /// The parts of a cloud-config that define users.
 #[derive(Debug, Deserialize)]
@@ -71,25 +47,12 @@ pub(crate) fn of_user_data(text: &str) -> Option<String> {
         Some(Users::One(user)) => user.name(),
         None => None,
     };
-    config.user.and_then(User::name).or(first).filter(|name| name != "default" && is_user(name))
-}
-
-/// Whether this is a valid user name. It becomes an argument of ssh, so it must not look like an option.
-pub(crate) fn is_user(name: &str) -> bool {
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    (1..=32).contains(&name.len()) && name.chars().all(fits) && !name.starts_with(['-', '.'])
+    config.user.and_then(User::name).or(first).filter(|name| name != "default" && name.parse::<UserName>().is_ok())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn default_users_of_images() {
-        assert_eq!(of_template("debian-12"), Some("debian"));
-        assert_eq!(of_template("ubuntu-24.04-minimal"), Some("ubuntu"));
-        assert_eq!(of_template("golden"), None);
-    }
 
     #[test]
     fn user_from_cloud_config() {

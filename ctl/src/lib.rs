@@ -13,7 +13,7 @@
 //!   context   ca_file, checksum, confirm, context, documents, edit, endpoint, progress, secret, shell
 //!   output    console, output
 //!   views     complete, views, watch
-//!   wait      apply, wait
+//!   wait      apply, image, wait
 //!   commands  commands, help
 //!   cli       cli, dispatch
 //! ```
@@ -34,6 +34,7 @@ mod endpoint;
 mod exit;
 mod guest;
 mod help;
+mod image;
 #[cfg(test)]
 mod layers;
 mod options;

@@ -101,7 +101,7 @@ impl Key {
                 Format::from_str(value, false).map(drop).map_err(|_| format!("{value:?} is not one of {}", words()))
             }
             Self::Timeout => parse_span(value).map(drop),
-            Self::User if crate::guest::is_user(value) => Ok(()),
+            Self::User if value.parse::<waifud_model::template::UserName>().is_ok() => Ok(()),
             Self::User => Err(format!("{value:?} is not a user name")),
             // It is read from any directory.
             Self::SshKeys if Path::new(value).is_absolute() => Ok(()),

@@ -27,7 +27,6 @@ mod finder;
 mod freshness;
 mod host_readings;
 mod idempotency;
-mod image_copies;
 mod layers;
 mod lookup;
 mod merge_patch;

@@ -4,17 +4,17 @@
 //! local reconciler ([`Tasks`]), the encoder of join tokens ([`JoinTokens`]), the wall clock and the source of
 //! randomness. No trait here may refer to QUIC, gossip or libvirt, so that tests can use small fakes.
 
+mod images;
+
 pub use crate::ca_generator::{CaGenerator, GenerateCaError};
+use crate::caller::Caller;
 pub use crate::host_readings::{DiskSpace, HostReadings};
-pub use crate::image_copies::ImageCopies;
-use crate::{caller::Caller, public_url::public_url};
 use async_trait::async_trait;
 use axum::body::Body;
-use bytes::Bytes;
-use futures::stream::BoxStream;
+pub use images::{Copying, ImageCopies, ImageSource, Images, ImportError, Imported};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt, io,
+    fmt,
     net::SocketAddr,
     str::FromStr,
     sync::Arc,
@@ -24,18 +24,17 @@ use waifud_api::{
     cluster::StateDigest,
     disk::HostDisk,
     doctor::Finding,
-    vm::{Fetching, LastError, PendingChange},
+    vm::{LastError, PendingChange},
 };
 pub use waifud_common::clock::Clock;
 use waifud_model::{
-    digest::{Blake3, Sha256},
+    digest::Blake3,
     hardware::DataDisk,
     ids::{NodeId, TokenId, VmId},
     level,
     observed::{VmObservation, VmUsage},
     size::ByteSize,
     state::ClusterInfo,
-    template::{ImageFormat, TemplateVersion},
     time::Timestamp,
     vm::{Desired, Vm},
 };
@@ -182,40 +181,6 @@ pub struct ForwardError {
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
-/// This node's image store.
-#[async_trait]
-pub trait Images: Send + Sync + fmt::Debug {
-    /// Reads `source` to its end, verifies it, and stores it under the BLAKE3 of its bytes.
-    ///
-    /// Nothing remains if this fails or if the future is dropped.
-    ///
-    /// If the data could not be read, has the wrong checksum, or is not a bootable image.
-    async fn import(&self, source: ImageSource, expected: Option<Sha256>) -> Result<Imported, ImportError>;
-
-    /// Call this if the cluster refused the version that was just imported. Its image may be deleted, unless another
-    /// template uses it or another import of it is running.
-    async fn release(&self, version: Blake3);
-
-    /// Call this once the state contains the version that was just imported. From then on the image may be deleted as
-    /// soon as the version is. Returns true if this node did not have an undamaged image before the import.
-    async fn recorded(&self, _version: Blake3) -> bool {
-        false
-    }
-
-    /// Waits until a second node has the image of `version`, which was just added here. Ends early if that is impossible.
-    async fn wait_for_copy(&self, _version: &TemplateVersion) -> ImageCopies {
-        ImageCopies::default()
-    }
-
-    /// Copies `version` from other nodes to this one in the background, and returns the progress.
-    async fn copy_here(&self, _version: &TemplateVersion) -> Copying {
-        Copying::Failed("this node stores no images".to_owned())
-    }
-
-    /// The progress of `version` while it is copied from other nodes to this one.
-    fn fetching(&self, version: Blake3) -> Option<Fetching>;
-}
-
 /// The disk files on this node.
 #[async_trait]
 pub trait Disks: Send + Sync + fmt::Debug {
@@ -255,88 +220,6 @@ pub trait Disks: Send + Sync + fmt::Debug {
 
 /// The node's own error.
 pub type DisksError = Box<dyn std::error::Error + Send + Sync>;
-
-/// The progress of copying an image from other nodes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Copying {
-    /// The image is complete.
-    Done,
-    /// This many bytes have been copied.
-    Running(ByteSize),
-    /// Copying failed with this error. The next call tries again.
-    Failed(String),
-}
-
-/// Where an image's bytes come from.
-pub enum ImageSource {
-    /// A request body.
-    Upload(BoxStream<'static, io::Result<Bytes>>),
-    /// A URL from which to download the image.
-    Url(String),
-}
-
-impl fmt::Debug for ImageSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Upload(_) => f.write_str("Upload"),
-            Self::Url(url) => f.debug_tuple("Url").field(&public_url(url)).finish(),
-        }
-    }
-}
-
-/// An image that is in the store now.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Imported {
-    /// BLAKE3 of the stored bytes.
-    pub version: Blake3,
-    /// SHA-256 of the same bytes.
-    pub sha256: Sha256,
-    /// Bytes stored.
-    pub size: ByteSize,
-    /// Size of the disk a guest sees.
-    pub virtual_size: ByteSize,
-    /// The format of the image.
-    pub format: ImageFormat,
-}
-
-/// Why an image could not be imported. Each message is a sentence for the person who sent it.
-#[derive(Debug, thiserror::Error)]
-pub enum ImportError {
-    /// The data does not have the expected checksum.
-    #[error("the bytes have SHA-256 {actual}, not {expected}")]
-    Checksum {
-        /// The expected checksum.
-        expected: Sha256,
-        /// The actual checksum.
-        actual: Sha256,
-    },
-    /// The data is not an image, or the image is unsafe: truncated, with a backing file, or a decompression bomb.
-    #[error("not a usable image: {0}")]
-    NotAnImage(String),
-    /// The image is larger than the store allows.
-    #[error("the image is larger than {0}")]
-    TooLarge(ByteSize),
-    /// The store's disk is full.
-    #[error("no space is left in the image store; {needed} would be needed, {free} are free")]
-    NoSpace {
-        /// The space that is needed, as far as known.
-        needed: ByteSize,
-        /// The free space.
-        free: ByteSize,
-    },
-    /// Downloads from this URL are not allowed.
-    #[error("{0}")]
-    Url(String),
-    /// The download failed: the server's answer, a timeout, a broken connection.
-    #[error("the download failed: {0}")]
-    Download(String),
-    /// The client disconnected before the end.
-    #[error("the upload broke off")]
-    BrokenOff(#[source] io::Error),
-    /// The store itself failed.
-    #[error("the image store failed")]
-    Store(#[source] Box<dyn std::error::Error + Send + Sync>),
-}
 
 /// This node's reconciler, which runs the VMs of this node.
 #[async_trait]

@@ -15,7 +15,7 @@ use crate::{
     mesh::{MeshEnd, MeshKey, NetPeer},
     name::{NodeName, PeerName, TemplateName, VmName},
     node::{Capacity, Node, Platform},
-    template::TemplateVersion,
+    template::{TemplateVersion, VersionChange},
     time::Timestamp,
     token::{ApiToken, JoinToken},
     vm::{Console, Desired, ImageRef, Vm},
@@ -299,6 +299,8 @@ pub enum Command {
     /// Replaces the CA that signs the nodes' certificates for each other. Join tokens name the old one, so this revokes
     /// them. Since feature level 2.
     ReplaceNodeCa(CertificateAuthority),
+    /// Changes what is recorded about a template version, or makes it the newest one.
+    ChangeTemplateVersion(VersionChange),
 }
 
 /// The first command of every cluster.

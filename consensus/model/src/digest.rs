@@ -5,18 +5,19 @@ use std::{fmt, str::FromStr};
 
 /// The text is not a digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a {kind} digest (64 hex digits)")]
+#[error("{text:?} is not a {kind} digest ({digits} hex digits)")]
 pub struct DigestError {
     text: String,
     kind: &'static str,
+    digits: usize,
 }
 
-/// Three kinds of 32-byte digests that must not be confused; hex in text, bytes on the wire.
+/// Kinds of digests that must not be confused; hex in text, bytes on the wire.
 macro_rules! digest {
-    ($(#[$doc:meta])* $name:ident, $kind:literal) => {
+    ($(#[$doc:meta])* $name:ident, $kind:literal, $bytes:literal) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(pub [u8; 32]);
+        pub struct $name(pub [u8; $bytes]);
 
         impl $name {
             /// The first twelve hex digits, for display.
@@ -42,9 +43,9 @@ macro_rules! digest {
             type Err = DigestError;
 
             fn from_str(text: &str) -> Result<Self, DigestError> {
-                let mut bytes = [0; 32];
-                hex::decode_to_slice(text, &mut bytes)
-                    .map_err(|_| DigestError { text: text.chars().take(80).collect(), kind: $kind })?;
+                let mut bytes = [0; $bytes];
+                let error = |_| DigestError { text: text.chars().take(80).collect(), kind: $kind, digits: 2 * $bytes };
+                hex::decode_to_slice(text, &mut bytes).map_err(error)?;
                 Ok(Self(bytes))
             }
         }
@@ -69,15 +70,19 @@ macro_rules! digest {
 
 digest!(
     /// BLAKE3 of some bytes: identifies a template version, a state or a request body.
-    Blake3, "BLAKE3"
+    Blake3, "BLAKE3", 32
 );
 digest!(
     /// SHA-256 of some bytes: published by distributions for their images, and used to pin the cluster's CA.
-    Sha256, "SHA-256"
+    Sha256, "SHA-256", 32
+);
+digest!(
+    /// SHA-512 of some bytes: published by Debian and Alpine for their images.
+    Sha512, "SHA-512", 64
 );
 digest!(
     /// SHA-256 of a node certificate's subject public key info (RFC 7469 pins are the same value).
-    Fingerprint, "key fingerprint"
+    Fingerprint, "key fingerprint", 32
 );
 
 impl Blake3 {

@@ -22,6 +22,7 @@ extern crate self as waifud_model;
 mod bytes;
 pub mod ca;
 pub mod change;
+pub mod checksum;
 pub mod cloud_init;
 pub mod command;
 pub mod digest;

@@ -90,6 +90,7 @@ impl Command {
             | Self::RemoveNetPeer(_)
             | Self::DeleteDisk { .. }
             | Self::AddTemplateVersion(_)
+            | Self::ChangeTemplateVersion(_)
             | Self::DeleteTemplate { .. }
             | Self::ReportVmEvents(_)
             | Self::RaiseFeatureLevel(_)

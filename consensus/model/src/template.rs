@@ -1,8 +1,11 @@
 //! Templates: named series of immutable image versions.
 
+mod system;
+
+pub use system::{GuestSystem, UserName, UserNameError};
+
 use crate::{
-    digest::{Blake3, Sha256},
-    hardware::Baseline,
+    digest::{Blake3, Sha256, Sha512},
     ids::NodeId,
     name::TemplateName,
     node::Arch,
@@ -32,6 +35,12 @@ pub struct TemplateVersion {
     pub origin: NodeId,
     /// When it was added, in log time. A template's name without a version refers to its newest one.
     pub added_at: Timestamp,
+    /// SHA-512 of the stored bytes. Since feature level 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sha512: Option<Sha512>,
+    /// What is recorded about the system in the image. Since feature level 2; read it with [`Self::guest`].
+    #[serde(default, skip_serializing_if = "GuestSystem::is_unknown")]
+    pub system: GuestSystem,
 }
 
 impl TemplateVersion {
@@ -44,65 +53,30 @@ impl TemplateVersion {
         }
     }
 
-    /// The instruction set that the image is for, if the name of its file or of the template contains one.
+    /// The system in the image: what is recorded, and otherwise what its URL and the template's name show.
     #[must_use]
-    pub fn arch(&self) -> Option<Arch> {
-        self.names().find_map(arch_in)
-    }
-
-    /// The least CPU that its guests need, if the name of its file or of the template shows that. Red Hat Enterprise
-    /// Linux 10 and the distributions that are built from it do not start on older CPUs.
-    #[must_use]
-    pub fn least_cpu(&self) -> Option<Baseline> {
-        self.names().find_map(least_cpu_in)
-    }
-
-    /// The names in its URL, and that of the template. The file's name says more than the directories before it.
-    fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn guest(&self) -> GuestSystem {
         let url = match &self.source {
-            Source::Url(url) => url.split(['?', '#']).next().unwrap_or_default(),
+            Source::Url(url) => url,
             Source::Upload => "",
         };
-        url.rsplit('/').chain([self.template.as_str()])
+        let system = self.system.clone().or(GuestSystem::of_names(self.template.as_str(), url));
+        // Baselines exist only for x86.
+        GuestSystem { least_cpu: system.least_cpu.filter(|_| system.arch != Some(Arch::Aarch64)), ..system }
     }
 }
 
-/// Red Hat Enterprise Linux, and what is built from it.
-const ENTERPRISE_LINUXES: [&str; 7] = ["rhel", "centos", "almalinux", "rocky", "rockylinux", "oraclelinux", "ol"];
-
-/// The least CPU of an Enterprise Linux from version 10 on. AlmaLinux also builds one for older CPUs, with `v2` in its
-/// name.
-fn least_cpu_in(name: &str) -> Option<Baseline> {
-    let name = name.to_ascii_lowercase();
-    let mut words = name.split(|c: char| !c.is_ascii_alphanumeric());
-    // The version follows the name, either immediately or as the next number.
-    let number = words.by_ref().find_map(|word| {
-        let (letters, rest) = word.split_at(word.find(|c: char| c.is_ascii_digit()).unwrap_or(word.len()));
-        let digits = rest.split(|c: char| !c.is_ascii_digit()).next().unwrap_or_default();
-        ENTERPRISE_LINUXES.contains(&letters).then(|| digits.parse::<u32>().ok())
-    })?;
-    let version = number.or_else(|| words.clone().find_map(|word| word.parse().ok()))?;
-    let is_for_older = words.any(|word| word == "v2");
-    (version >= 10).then_some(if is_for_older { Baseline::V2 } else { Baseline::V3 })
-}
-
-/// The names of instruction sets in the names of images.
-const ARCHES: [(&str, Arch); 5] = [
-    ("x86_64", Arch::X86_64),
-    ("x86-64", Arch::X86_64),
-    ("amd64", Arch::X86_64),
-    ("aarch64", Arch::Aarch64),
-    ("arm64", Arch::Aarch64),
-];
-
-/// The only instruction set that a name contains.
-fn arch_in(name: &str) -> Option<Arch> {
-    let name = name.to_ascii_lowercase();
-    let begins_word = |at: usize| !name[..at].ends_with(|c: char| c.is_ascii_alphanumeric());
-    let contains = |word: &str| name.match_indices(word).any(|(at, _)| begins_word(at));
-    let mut found = ARCHES.iter().filter(|(word, _)| contains(word)).map(|(_, arch)| *arch);
-    let first = found.next()?;
-    found.all(|other| other == first).then_some(first)
+/// A change of what is recorded about a template version. Its image stays the same.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionChange {
+    /// The template.
+    pub template: TemplateName,
+    /// The version.
+    pub version: Blake3,
+    /// New values; those that are unknown here stay as they are.
+    pub system: GuestSystem,
+    /// Whether it becomes the newest version, which the template's name refers to.
+    pub newest: bool,
 }
 
 /// An image's format. It is detected from the content, never from a file's name.
@@ -131,6 +105,7 @@ pub enum Source {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hardware::Baseline;
 
     fn version(template: &str, url: Option<&str>) -> TemplateVersion {
         TemplateVersion {
@@ -143,12 +118,14 @@ mod tests {
             source: url.map_or(Source::Upload, |url| Source::Url(url.to_owned())),
             origin: NodeId::from_random(1),
             added_at: Timestamp(0),
+            sha512: None,
+            system: Default::default(),
         }
     }
 
     #[test]
     fn names_of_images_show_the_least_cpu() {
-        let least = |name: &str| version("a", Some(&format!("https://a.example/10/{name}"))).least_cpu();
+        let least = |name: &str| version("a", Some(&format!("https://a.example/10/{name}"))).guest().least_cpu;
         for name in [
             "Rocky-10-GenericCloud-Base.latest.x86_64.qcow2",
             "CentOS-Stream-GenericCloud-10-latest.x86_64.qcow2",
@@ -162,12 +139,13 @@ mod tests {
         for name in ["Rocky-8-GenericCloud-Base-8.10-20240528.0.x86_64.qcow2", "debian-13-genericcloud-amd64.qcow2"] {
             assert_eq!(least(name), None, "{name}");
         }
-        assert_eq!(version("rhel10", None).least_cpu(), Some(Baseline::V3));
+        assert_eq!(least("Rocky-10-GenericCloud-Base.latest.aarch64.qcow2"), None);
+        assert_eq!(version("rhel10", None).guest().least_cpu, Some(Baseline::V3));
     }
 
     #[test]
     fn names_of_images_contain_their_instruction_set() {
-        let arch = |template: &str, url: Option<&str>| version(template, url).arch();
+        let arch = |template: &str, url: Option<&str>| version(template, url).guest().arch;
         let debian = "https://cloud.debian.org/images/cloud/bookworm/latest/debian-12-genericcloud-arm64.qcow2?x=amd64";
         assert_eq!(arch("debian-12", Some(debian)), Some(Arch::Aarch64));
         assert_eq!(arch("a", Some("https://a.example/amd64/Rocky-9.latest.x86_64.qcow2")), Some(Arch::X86_64));

@@ -35,6 +35,7 @@ impl Command {
             Self::ConfirmVmGone { .. } => "confirm_vm_gone",
             Self::OpenConsole { .. } => "open_console",
             Self::AddTemplateVersion(_) => "add_template_version",
+            Self::ChangeTemplateVersion(_) => "change_template_version",
             Self::DeleteTemplate { .. } => "delete_template",
             Self::ReportVmEvents(_) => "report_vm_events",
             Self::RaiseFeatureLevel(_) => "raise_feature_level",

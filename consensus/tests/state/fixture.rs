@@ -18,7 +18,7 @@ use waifud_model::{
     reject::Reject,
     scope::Scope,
     size::ByteSize,
-    template::{ImageFormat, Source, TemplateVersion},
+    template::{GuestSystem, ImageFormat, Source, TemplateVersion, VersionChange},
     time::Timestamp,
     token::{ApiToken, JoinToken, Role},
     vm::{Desired, ImageRef, RestartPolicy, VmSpec},
@@ -129,6 +129,11 @@ pub(crate) fn add_node(n: u8, token: u8) -> Command {
     Command::AddNode(Box::new(AddNode { node: new_node(n), token: token_id(token) }))
 }
 
+pub(crate) fn change_version(t: u8, v: u8, newest: bool) -> Command {
+    let system = GuestSystem { user: "admin".parse().ok().filter(|_| newest), ..GuestSystem::cpu_in("rocky-10-amd64") };
+    Command::ChangeTemplateVersion(VersionChange { template: template(t), version: version(v), system, newest })
+}
+
 pub(crate) fn template_version(t: u8, v: u8) -> TemplateVersion {
     TemplateVersion {
         template: template(t),
@@ -140,6 +145,8 @@ pub(crate) fn template_version(t: u8, v: u8) -> TemplateVersion {
         source: Source::Url("https://user:hunter2@example.com/image.qcow2?signature=hunter2".to_owned()),
         origin: node_id(0),
         added_at: Timestamp(0),
+        sha512: None,
+        system: Default::default(),
     }
 }
 

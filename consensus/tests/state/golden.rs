@@ -50,6 +50,7 @@ fn name(command: &Command) -> &'static str {
         Command::ConfirmVmGone { .. } => "ConfirmVmGone",
         Command::OpenConsole { .. } => "OpenConsole",
         Command::AddTemplateVersion(_) => "AddTemplateVersion",
+        Command::ChangeTemplateVersion(_) => "ChangeTemplateVersion",
         Command::DeleteTemplate { .. } => "DeleteTemplate",
         Command::ReportVmEvents(_) => "ReportVmEvents",
         Command::RaiseFeatureLevel(_) => "RaiseFeatureLevel",
@@ -127,6 +128,7 @@ fn one_of_each() -> Vec<(Actor, Command)> {
         (local(), Command::AddHttpsCa(ca(1))),
         (local(), Command::RetireHttpsCa),
         (local(), Command::ReplaceNodeCa(ca(2))),
+        (local(), change_version(0, 0, true)),
     ]
 }
 
@@ -169,7 +171,7 @@ fn envelopes() -> Vec<Envelope> {
 fn log_entries_keep_their_bytes() {
     let envelopes = envelopes();
     let names: std::collections::BTreeSet<&str> = envelopes.iter().map(|e| name(&e.command)).collect();
-    assert_eq!(names.len(), 33, "a variant is missing: {names:?}");
+    assert_eq!(names.len(), 34, "a variant is missing: {names:?}");
     let mut lines = String::new();
     for envelope in &envelopes {
         let bytes = rmp_serde::to_vec_named(envelope).unwrap();
@@ -197,8 +199,19 @@ fn states_keep_their_digest() {
     let mut bench = Bench::empty();
     let outcomes: Vec<bool> = envelopes().iter().map(|envelope| bench.apply(envelope).unwrap().is_ok()).collect();
     assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 4, "{outcomes:?}");
-    expect!["ada5aa5d1f8bd4316f68499481e85da2bbd4b864bba61d1f052caaec6026d5ea"]
+    expect!["027a6476f7dfda4534c2f3ca8a9ab33f211600b3d9ea6f6bff194dcb3867fe7e"]
         .assert_eq(&bench.view().digest().unwrap().to_string());
+}
+
+/// The first release had 32 entries here, and computed this digest. It must never change.
+#[test]
+fn released_entries_give_the_released_digest() {
+    let mut bench = Bench::empty();
+    for envelope in &envelopes()[..32] {
+        let _outcome = bench.apply(envelope).unwrap();
+    }
+    let digest = bench.view().digest().unwrap().to_string();
+    assert_eq!(digest, "098b38050074d376c1758ca45296f08d13df691352d3d9c256abfa1952b1e971");
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -238,6 +238,7 @@ fn commands() -> impl Strategy<Value = Command> {
             .prop_map(|(vm, console)| Command::OpenConsole { vm, console }),
         4 => vec(reports(), 0..4).prop_map(Command::ReportVmEvents),
         3 => templates,
+        1 => (0..2_u8, 0..3_u8, any::<bool>()).prop_map(|(t, v, newest)| change_version(t, v, newest)),
         2 => (0..2_u8, option::of(0..3_u8)).prop_map(|(t, v)| Command::DeleteTemplate { template: template(t), version: v.map(version) }),
         4 => adds,
         2 => (node(), 0..5_u8, capacities(), any::<bool>()).prop_map(|(node, n, capacity, reports)| {

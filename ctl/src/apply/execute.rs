@@ -7,10 +7,11 @@
 use super::{
     compare::{Difference, Field},
     plan::{Action, Object, Plan, Step},
-    read::{Image, WantedTemplate, WantedVm},
+    read::{WantedTemplate, WantedVm},
 };
 use crate::{
     context::Context,
+    edit,
     exit::{self, Failure},
     output::{Cell, Column, Row, Style, Tone},
     views::placement::reasons,
@@ -22,7 +23,7 @@ use waifud_api::{
     cloud_init::{CloudInit, CloudInitQuery},
     exit::Exit,
     node::NodeUpdate,
-    template::TemplateAdd,
+    problem::ProblemCode,
     vm::{Vm, VmCreate},
     vm_change::VmUpdate,
 };
@@ -124,7 +125,12 @@ fn report_failure(context: &Context, object: &Object, failure: &Failure) -> Step
 
 async fn take(context: &Context, action: Action) -> Result<Option<(Vm, Goal)>, Failure> {
     match action {
-        Action::AddVersion { wanted, image } => add(context, wanted, image).await.map(|()| None),
+        Action::AddVersion { wanted } => add(context, *wanted).await.map(|()| None),
+        Action::ChangeVersion { template, update, .. } => {
+            context.value(wait::accepted(context.client.update_version(&template, &update)).await?);
+            context.progress.done(&format!("template {template} is changed"), "");
+            Ok(None)
+        }
         Action::Create { wanted, request, .. } => create(context, &wanted, &request).await,
         Action::Change { wanted, vm, difference, cloud_init } => {
             change(context, &wanted, *vm, &difference, cloud_init.as_deref()).await
@@ -135,28 +141,15 @@ async fn take(context: &Context, action: Action) -> Result<Option<(Vm, Goal)>, F
     }
 }
 
-async fn add(context: &Context, wanted: WantedTemplate, image: Image) -> Result<(), Failure> {
-    let (answer, phase) = match image {
-        Image::File { path, sha256 } => {
-            let phase = context.progress.transfer(&format!("template {}: sending {}", wanted.name, path.display()));
-            let upload = context.client.upload_template(&wanted.name, sha256, &path, phase.meter());
-            (wait::accepted(upload).await?, phase)
+async fn add(context: &Context, wanted: WantedTemplate) -> Result<(), Failure> {
+    match wanted.image.add(context, &wanted.name).await {
+        // The plan cannot recognise a version from before feature level 2 by its SHA-512.
+        Err(failure) if edit::is(&failure, ProblemCode::VersionExists) => {
+            context.hint(&format!("template {} has this version already", wanted.name));
+            Ok(())
         }
-        Image::Url { url, sha256 } => {
-            let phase = context.progress.phase(&format!("template {}: a node downloads {url}", wanted.name));
-            let request = TemplateAdd { url, sha256 };
-            (wait::accepted(context.client.download_template(&wanted.name, &request)).await?, phase)
-        }
-    };
-    let version = context.value(answer);
-    phase.done(
-        &format!("template {}", version.template),
-        &format!("version {}, {}", version.version.short(), version.size),
-    );
-    for warning in &version.warnings {
-        context.hint(&format!("warning: {warning}"));
+        added => added.map(drop),
     }
-    Ok(())
 }
 
 async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Result<Option<(Vm, Goal)>, Failure> {

@@ -15,6 +15,7 @@ use waifud_api::{
 use waifud_model::{
     cloud_init::{Datasource, Imds},
     settings::default,
+    template::GuestSystem,
     vm::Desired,
     vm_setting_names,
 };
@@ -77,7 +78,19 @@ fn selector(template: &TemplateRef, templates: &[Template]) -> TemplateSelector 
 pub(crate) fn template(template: &Template) -> Option<TemplateDocument> {
     let newest = template.versions.first()?;
     let url = newest.url.clone()?;
-    Some(TemplateDocument { name: template.name.clone(), url: Some(url), file: None, sha256: Some(newest.sha256) })
+    // What the template's name and the URL show is left out, so that clusters of feature level 1 accept the document.
+    let implied = GuestSystem::of_names(template.name.as_str(), &url);
+    let GuestSystem { user, arch, least_cpu } = newest.system().without(&implied);
+    Some(TemplateDocument {
+        name: template.name.clone(),
+        url: Some(url),
+        file: None,
+        sha256: Some(newest.sha256),
+        sha512: None,
+        user,
+        arch,
+        least_cpu,
+    })
 }
 
 /// Describes a node: only its labels.

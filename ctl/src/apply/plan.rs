@@ -3,15 +3,16 @@
 
 use super::{
     compare::{Difference, Field},
-    read::{Image, WantedTemplate, WantedVm},
+    read::{WantedTemplate, WantedVm},
 };
 use serde::Serialize;
 use waifud_api::{
     cloud_init::CloudInit,
     node::NodeUpdate,
+    template::VersionUpdate,
     vm::{Placement, Vm, VmCreate},
 };
-use waifud_model::name::NodeName;
+use waifud_model::name::{NodeName, TemplateName};
 
 /// All steps.
 #[derive(Debug, Default)]
@@ -60,7 +61,9 @@ impl Object {
 #[derive(Debug)]
 pub(crate) enum Action {
     /// Adds a version to a template.
-    AddVersion { wanted: WantedTemplate, image: Image },
+    AddVersion { wanted: Box<WantedTemplate> },
+    /// Changes what is recorded about the system in a template version.
+    ChangeVersion { template: TemplateName, fields: Vec<Field>, update: VersionUpdate },
     /// Creates a VM. The placement is none if it is not known yet.
     Create { wanted: Box<WantedVm>, request: Box<VmCreate>, placement: Option<Placement> },
     /// Changes a VM.
@@ -81,7 +84,7 @@ impl Action {
         match self {
             Self::AddVersion { .. } => "add_version",
             Self::Create { .. } => "create",
-            Self::Change { .. } | Self::Label { .. } => "change",
+            Self::Change { .. } | Self::Label { .. } | Self::ChangeVersion { .. } => "change",
             Self::Unchanged => "unchanged",
             Self::Delete { .. } => "delete",
             Self::Cannot { .. } => "cannot",
@@ -92,7 +95,7 @@ impl Action {
     pub(crate) const fn rank(&self) -> u8 {
         match self {
             Self::AddVersion { .. } => 0,
-            Self::Change { .. } | Self::Label { .. } => 1,
+            Self::Change { .. } | Self::Label { .. } | Self::ChangeVersion { .. } => 1,
             Self::Create { .. } => 2,
             Self::Delete { .. } => 3,
             Self::Unchanged => 4,
@@ -153,7 +156,7 @@ impl<'a> PlanRow<'a> {
             Action::Create { placement, .. } => (placement.as_ref().map(|p| p.node.to_string()), &[], &[]),
             Action::Change { vm, difference, .. } => (Some(vm.node.to_string()), &difference.fields, &[]),
             Action::Delete { vm } => (Some(vm.node.to_string()), &[], &[]),
-            Action::Label { fields, .. } => (None, fields, &[]),
+            Action::Label { fields, .. } | Action::ChangeVersion { fields, .. } => (None, fields, &[]),
             Action::Cannot { fields, why, .. } => (None, fields, why),
             Action::AddVersion { .. } | Action::Unchanged => (None, &[], &[]),
         };

@@ -3,9 +3,9 @@
 use super::{
     compare::Field,
     plan::{Action, Plan, Step},
-    read::Image,
 };
 use crate::{
+    image::{Image, Source},
     output::{Tone, printable},
     views::placement::reasons,
 };
@@ -30,13 +30,14 @@ pub(crate) fn plan(plan: &Plan, colour: bool) -> String {
 fn one(text: &mut String, step: &Step, width: usize, colour: bool) {
     let (mark, tone) = match &step.action {
         Action::AddVersion { .. } | Action::Create { .. } => ("+", Tone::Good),
-        Action::Change { .. } | Action::Label { .. } => ("~", Tone::Warn),
+        Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } => ("~", Tone::Warn),
         Action::Delete { .. } => ("-", Tone::Bad),
         Action::Unchanged => ("=", Tone::Plain),
         Action::Cannot { .. } => ("!", Tone::Bad),
     };
     let what = match &step.action {
-        Action::AddVersion { image, .. } => from(image),
+        Action::AddVersion { wanted } => from(&wanted.image),
+        Action::ChangeVersion { .. } => "the system in its image".to_owned(),
         Action::Create { request, placement, .. } => {
             let place = placement.as_ref().map(|placement| format!("; on {}: {}", placement.node, reasons(placement)));
             format!("{}{}", made_of(request), place.unwrap_or_default())
@@ -51,7 +52,7 @@ fn one(text: &mut String, step: &Step, width: usize, colour: bool) {
     let _ = writeln!(text, "{} {object:width$}  {}", tone.paint(mark, colour), printable(&what));
     let (fields, why): (&[Field], &[String]) = match &step.action {
         Action::Change { difference, .. } => (&difference.fields, &[]),
-        Action::Label { fields, .. } => (fields, &[]),
+        Action::Label { fields, .. } | Action::ChangeVersion { fields, .. } => (fields, &[]),
         Action::Cannot { fields, why, .. } => (fields, why),
         _ => (&[], &[]),
     };
@@ -86,12 +87,10 @@ fn short(value: &str) -> String {
 }
 
 fn from(image: &Image) -> String {
-    match image {
-        Image::Url { url, sha256 } => format!("a version from {url}, SHA-256 {}", sha256.short()),
-        Image::File { path, sha256 } => {
-            let sha256 = sha256.map(|sha256| format!(", SHA-256 {}", sha256.short())).unwrap_or_default();
-            format!("a version from {}{sha256}", path.display())
-        }
+    let checksum = image.checksum.map(|sum| format!(", {} {sum:.12}", sum.algorithm())).unwrap_or_default();
+    match &image.source {
+        Source::Url { url, .. } => format!("a version from {url}{checksum}"),
+        Source::File(path) => format!("a version from {}{checksum}", path.display()),
     }
 }
 
@@ -112,7 +111,7 @@ fn counts(plan: &Plan) -> String {
         let words = match &step.action {
             Action::AddVersion { .. } => "template versions to add",
             Action::Create { .. } => "to create",
-            Action::Change { .. } | Action::Label { .. } => "to change",
+            Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } => "to change",
             Action::Delete { .. } => "to delete",
             Action::Unchanged => "unchanged",
             Action::Cannot { .. } => "that cannot be done",

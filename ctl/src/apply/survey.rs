@@ -4,12 +4,11 @@
 //! reached is there no plan.
 
 use super::{
-    compare::{self, Difference},
+    compare::{self, Difference, Field},
     plan::{Action, Object, Plan, Step},
-    read::{Image, Wanted, WantedNode, WantedTemplate, WantedVm},
+    read::{Wanted, WantedNode, WantedTemplate, WantedVm},
 };
 use crate::{
-    checksum,
     context::Context,
     exit::{Failure, cause, field_errors},
     wait,
@@ -23,13 +22,14 @@ use waifud_api::{
     filter::{Filter, Term},
     node::NodeUpdate,
     problem::Problem,
-    template::Template,
+    template::{Template, TemplateVersion, VersionUpdate},
     vm::Vm,
     vm_change::VmUpdate,
 };
 use waifud_model::{
     labels::Label,
     name::{TemplateName, VmName},
+    template::GuestSystem,
     vm::Phase,
 };
 
@@ -67,30 +67,37 @@ pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -
 }
 
 /// The step for a template: adds a version unless there is one with the same checksum.
-fn version(context: &Context, wanted: WantedTemplate, have: &[Template]) -> Result<Step, Failure> {
+fn version(context: &Context, mut wanted: WantedTemplate, have: &[Template]) -> Result<Step, Failure> {
     let object = Object::template(&wanted.name);
-    let image = match wanted.image.clone() {
-        Image::File { path, sha256: None } => {
-            let _phase = context.progress.phase(&format!("reading {}", path.display()));
-            let sha256 = Some(checksum::of_file(&path)?);
-            Image::File { path, sha256 }
-        }
-        image => image,
-    };
-    let (Image::Url { sha256, .. } | Image::File { sha256: Some(sha256), .. }) = &image else {
-        return Err(Failure::Usage(format!("{}: the checksum of {object} is unknown", wanted.origin)));
-    };
-    let versions =
-        have.iter().find(|template| template.name == wanted.name).map(|template| template.versions.as_slice());
-    let place = versions.unwrap_or_default().iter().position(|version| version.sha256 == *sha256);
+    wanted.image.checksum = wanted.image.find_checksum(context)?;
+    let template = have.iter().find(|template| template.name == wanted.name);
+    let versions = template.map(|template| template.versions.as_slice()).unwrap_or_default();
+    let place = wanted.image.checksum.and_then(|checksum| versions.iter().position(|version| version.has(checksum)));
     let notes = match place {
         Some(place) if place > 0 => {
             vec!["it has this version, but its name alone means a newer one".to_owned()]
         }
         _ => Vec::new(),
     };
-    let action = if place.is_some() { Action::Unchanged } else { Action::AddVersion { wanted, image } };
+    let action = match place.and_then(|place| versions.get(place)) {
+        Some(version) => change_version(wanted, version),
+        None => Action::AddVersion { wanted: Box::new(wanted) },
+    };
     Ok(Step { object, action, notes })
+}
+
+/// The action for a version that the template has.
+fn change_version(wanted: WantedTemplate, version: &TemplateVersion) -> Action {
+    let changed = wanted.image.system.without(&version.system());
+    if changed.is_unknown() {
+        return Action::Unchanged;
+    }
+    let values = version.system().fields().into_iter().zip(changed.fields()).filter(|(_, (_, new))| new.is_some());
+    let fields =
+        values.map(|((name, old), (_, new))| Field { field: name.to_owned(), old, new, takes: None }).collect();
+    let GuestSystem { user, arch, least_cpu } = changed;
+    let update = VersionUpdate { version: Some(version.version.into()), newest: false, user, arch, least_cpu };
+    Action::ChangeVersion { template: wanted.name, fields, update }
 }
 
 /// The step for a node. A document can only change the labels of a node, not create one.

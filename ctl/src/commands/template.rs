@@ -1,26 +1,17 @@
 //! `template`: manages the images that VMs are created from.
 
-use crate::{
-    checksum, complete, confirm,
-    context::Context,
-    exit::Failure,
-    output::Select,
-    views::template::{VersionRow, details},
-    wait,
-};
-use std::path::PathBuf;
+mod version;
+
+use crate::{complete, confirm, context::Context, exit::Failure, output::Select, views::template::VersionRow, wait};
 use waifud_api::{
     client::ClientError,
     exit::Exit,
     filter::Filter,
     problem::{Problem, ProblemCode},
-    template::{Template, TemplateAdd, TemplateSelector, TemplateVersion},
+    template::{Template, TemplateSelector, TemplateVersion},
     vm::TemplateRef,
 };
-use waifud_model::{
-    digest::{Blake3, Sha256},
-    name::TemplateName,
-};
+use waifud_model::{digest::Blake3, name::TemplateName};
 
 /// See the module.
 #[derive(Debug, clap::Subcommand)]
@@ -42,8 +33,14 @@ pub(crate) enum Command {
     /// Add a version from a file or a URL; creates the template if needed
     #[command(before_help = "Examples:
   waifuctl template add tiny --file tiny.qcow2
-  waifuctl template add debian-12 --url https://…/debian-12-genericcloud-amd64.qcow2 --sha256 …")]
-    Add(Add),
+  waifuctl template add debian-12 --url https://…/debian-12-generic-amd64.qcow2 --sums https://…/SHA512SUMS
+  waifuctl template add golden --url https://…/golden.qcow2 --checksum sha256:… --user admin")]
+    Add(Box<version::Add>),
+    /// Change the default user or the CPU of a version, or go back to an older version
+    #[command(before_help = "Examples:
+  waifuctl template set golden --user admin
+  waifuctl template set debian-12@9f3c21 --newest")]
+    Set(version::Set),
     /// Delete a template, or one of its versions (NAME@VERSION)
     #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
@@ -63,28 +60,6 @@ pub(crate) enum Command {
     },
 }
 
-/// The arguments of `template add`.
-#[derive(Debug, clap::Args)]
-// The derived group would contain every argument, but only these two exclude each other.
-#[group(skip)]
-#[command(group = clap::ArgGroup::new("source").required(true).args(["file", "url"]))]
-pub(crate) struct Add {
-    /// Template
-    name: TemplateName,
-    /// Image file on this machine, qcow2 or raw
-    #[arg(long)]
-    file: Option<PathBuf>,
-    /// URL of an image, qcow2 or raw; a node downloads it
-    #[arg(long, requires = "sha256")]
-    url: Option<String>,
-    /// SHA-256 checksum of the image, or its line of SHA256SUMS; required with --url
-    #[arg(long, value_name = "HEX", value_parser = checksum::sha256)]
-    sha256: Option<Sha256>,
-    /// Succeed if the template has this version already
-    #[arg(long)]
-    if_not_exists: bool,
-}
-
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::List(select) => list(context, &select).await,
@@ -93,7 +68,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let rows: Vec<_> = template.versions.into_iter().map(VersionRow).collect();
             context.out.list(&rows)
         }
-        Command::Add(add) => add_version(context, add).await,
+        Command::Add(add) => version::add(context, *add).await,
+        Command::Set(set) => version::set(context, set).await,
         Command::Delete { template, if_exists, dry_run } => match delete(context, &template, dry_run).await {
             Err(failure) if if_exists && failure.exit() == Exit::NotFound => {
                 context.hint(&format!("there is no template {template}"));
@@ -110,63 +86,6 @@ async fn list(context: &Context, select: &Select) -> Result<(), Failure> {
         context.hint("There are no templates yet. To add one: waifuctl template add NAME --file IMAGE");
     }
     context.out.list(&select.keep(templates)?)
-}
-
-/// The version with these bytes, if the template has it already.
-async fn existing(context: &Context, add: &Add) -> Result<Option<TemplateVersion>, Failure> {
-    let sha256 = match (add.sha256, &add.file) {
-        (Some(sha256), _) => sha256,
-        (None, Some(file)) => {
-            let _phase = context.progress.phase(&format!("reading {}", file.display()));
-            checksum::of_file(file)?
-        }
-        (None, None) => return Ok(None),
-    };
-    match context.client.template(&add.name).await {
-        Ok(answer) => Ok(context.value(answer).versions.into_iter().find(|version| version.sha256 == sha256)),
-        Err(error) if wait::is_missing(&error) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-async fn add_version(context: &Context, add: Add) -> Result<(), Failure> {
-    if add.if_not_exists
-        && let Some(version) = existing(context, &add).await?
-    {
-        context.hint(&format!("template {} has this version already: {}", add.name, version.version.short()));
-        return show(context, version);
-    }
-    let (answer, phase) = match (add.file, add.url, add.sha256) {
-        (Some(file), _, sha256) => {
-            let phase = context.progress.transfer(&format!("sending {}", file.display()));
-            let upload = context.client.upload_template(&add.name, sha256, &file, phase.meter());
-            (wait::accepted(upload).await?, phase)
-        }
-        (None, Some(url), Some(sha256)) => {
-            let phase = context.progress.phase(&format!("a node downloads {url}"));
-            let request = TemplateAdd { url, sha256 };
-            (wait::accepted(context.client.download_template(&add.name, &request)).await?, phase)
-        }
-        _ => return Err(Failure::Usage("use --file, or --url with --sha256".to_owned())),
-    };
-    let version: TemplateVersion = context.value(answer);
-    phase.done(
-        &format!("template {}", version.template),
-        &format!("version {}, {}", version.version.short(), version.size),
-    );
-    for warning in &version.warnings {
-        context.hint(&format!("warning: {warning}"));
-    }
-    show(context, version)
-}
-
-/// Prints a version for programs; for people, the progress has already shown it.
-fn show(context: &Context, version: TemplateVersion) -> Result<(), Failure> {
-    if context.out.is_for_programs() {
-        let row = VersionRow(version);
-        return context.out.one(&row, |style| details(&row.0, style));
-    }
-    Ok(())
 }
 
 async fn delete(context: &Context, template: &TemplateSelector, dry_run: bool) -> Result<(), Failure> {

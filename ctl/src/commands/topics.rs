@@ -124,8 +124,8 @@ failed. With an SSH option (-i, -l, …), waifuctl wait asks over SSH only.
 const SSH: &str = "\
 waifuctl ssh NAME [-- COMMAND] runs ssh with what the cluster knows about the VM:
 
-  user      --login; else the user created by the VM's cloud-config; else the default user of its template's images
-            (debian, ubuntu, fedora, …); else waifuctl config set user
+  user      --login; else the user created by the VM's cloud-config; else the default user of its template
+            (waifuctl template set NAME --user); else waifuctl config set user
   route     direct if this machine has a route to the VM: as a node, as a peer (waifuctl net peer add), or through
             Tailscale. Otherwise through a jump host (ssh -J): --jump, else the context's jump host, else the node
             that answers

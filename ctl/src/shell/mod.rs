@@ -22,7 +22,13 @@ use waifud_api::{
     history::HistoryQuery,
     vm::Vm,
 };
-use waifud_model::{cloud_init::instance_id, event::EventKind, ids::VmId, observed::VmState};
+use waifud_model::{
+    cloud_init::instance_id,
+    event::EventKind,
+    ids::VmId,
+    observed::VmState,
+    template::{GuestSystem, UserName},
+};
 
 /// Where SSH servers listen (RFC 4253, section 4.1).
 const SSH_PORT: u16 = 22;
@@ -67,7 +73,7 @@ impl SshOptions {
 }
 
 fn user(text: &str) -> Result<String, String> {
-    if guest::is_user(text) { Ok(text.to_owned()) } else { Err("that is not a user name".to_owned()) }
+    text.parse::<UserName>().map(|user| user.to_string()).map_err(|error| error.to_string())
 }
 
 fn jump(text: &str) -> Result<String, String> {
@@ -129,19 +135,25 @@ pub(crate) async fn find(context: &Context, vm: &Vm, options: &SshOptions) -> Re
     })
 }
 
-/// The user: from the options, the VM's cloud-config, its template's name, or the default setting.
+/// The user: from the options, the VM's cloud-config, its template, or the default setting.
 async fn login(context: &Context, vm: &Vm, options: &SshOptions) -> Option<String> {
     if let Some(user) = &options.login {
         return Some(user.clone());
     }
     let user_data = match &vm.user_data {
-        // Only operators may read it. Without permission, uses the template's name.
+        // Only operators may read it. Without permission, uses the template's user.
         Some(_) => context.client.cloud_init(&vm.name).await.ok().and_then(|answer| answer.value.0.user_data),
         None => None,
     };
     let user = user_data.and_then(|text| guest::of_user_data(&String::from_utf8_lossy(text.0.as_bytes())));
-    user.or_else(|| guest::of_template(vm.template.name.as_str()).map(str::to_owned))
-        .or_else(|| context.settings.defaults.get(Key::User).map(str::to_owned))
+    if user.is_some() {
+        return user;
+    }
+    // Nodes of the first release know no user of a template.
+    let versions = context.client.template(&vm.template.name).await.map(|answer| answer.value.versions);
+    let version = versions.unwrap_or_default().into_iter().find(|version| version.version == vm.template.version);
+    let user = version.and_then(|version| version.user).or(GuestSystem::of_template(vm.template.name.as_str()).user);
+    user.map(|user| user.to_string()).or_else(|| context.settings.defaults.get(Key::User).map(str::to_owned))
 }
 
 /// The name under which the host key is stored. A guest with a new instance-id creates new keys.

@@ -56,11 +56,14 @@ impl Row for VersionRow {
         Column::text("ADDED"),
         Column::wide("SOURCE"),
         Column::wide("SHA256"),
+        Column::wide("USER"),
+        Column::wide("ARCH"),
+        Column::wide("LEAST_CPU"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
         let version = &self.0;
-        vec![
+        let mut cells = vec![
             style.digest(version.version).into(),
             style.size(version.size).into(),
             style.size(version.virtual_size).into(),
@@ -70,7 +73,9 @@ impl Row for VersionRow {
             style.since(Some(version.added_at)).into(),
             version.url.as_deref().unwrap_or("upload").into(),
             version.sha256.to_string().into(),
-        ]
+        ];
+        cells.extend(version.system().fields().map(|(_, value)| Cell::from(value.as_deref().unwrap_or("-"))));
+        cells
     }
 
     /// The form that `create` and `template delete` accept.
@@ -135,8 +140,8 @@ mod tests {
         let wide = out(Some(Format::Wide)).list_text(&templates).unwrap();
         assert!(wide.ends_with("  qcow2\n"), "the remedy for a CD that is no ISO names this column: {wide}");
         expect![[r#"
-            VERSION         SIZE    DISK  FORMAT  VMS  NODES  ADDED  SOURCE  SHA256
-            9f3c21ab01cd  12 MiB  64 MiB  qcow2     2  n1,n3  1h     upload  00000000000000000000000000000000000000000000000000000000000000ff
+            VERSION         SIZE    DISK  FORMAT  VMS  NODES  ADDED  SOURCE  SHA256                                                            USER  ARCH  LEAST_CPU
+            9f3c21ab01cd  12 MiB  64 MiB  qcow2     2  n1,n3  1h     upload  00000000000000000000000000000000000000000000000000000000000000ff  -     -     -
         "#]].assert_eq(&out(Some(Format::Wide)).list_text(&[VersionRow(version())]).unwrap());
     }
 }

@@ -26,11 +26,7 @@ use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_gossip::peers::{PeerStream, Peers, Protocol, Service};
 use waifud_model::{
-    digest::{Blake3, Sha256},
-    ids::NodeId,
-    observed::image_key,
-    size::ByteSize,
-    template::TemplateVersion,
+    checksum::Checksum, digest::Blake3, ids::NodeId, observed::image_key, size::ByteSize, template::TemplateVersion,
 };
 use waifud_web::ports::{Copying, ImageCopies, ImageSource, Images, ImportError, Imported};
 
@@ -115,15 +111,21 @@ impl WebImages {
 
 #[async_trait]
 impl Images for WebImages {
-    async fn import(&self, source: ImageSource, sha256: Option<Sha256>) -> Result<Imported, ImportError> {
+    async fn import(&self, source: ImageSource, checksum: Option<Checksum>) -> Result<Imported, ImportError> {
         let progress = watch::Sender::new(Progress::default());
         let imported = match source {
-            ImageSource::Upload(stream) => self.store.import(stream, Expected { sha256, size: None }, &progress).await,
-            ImageSource::Url(url) => self.store.download(&url, sha256, &progress).await,
+            ImageSource::Upload(stream) => {
+                self.store.import(stream, Expected { checksum, size: None }, &progress).await
+            }
+            ImageSource::Url(url) => self.store.download(&url, checksum, &progress).await,
         };
-        let ImportedImage { version, sha256, size, virtual_size, format } = imported.map_err(explain)?;
+        let ImportedImage { version, sha256, sha512, size, virtual_size, format } = imported.map_err(explain)?;
         announce(&self.gossip, version);
-        Ok(Imported { version, sha256, size, virtual_size, format })
+        Ok(Imported { version, sha256, sha512, size, virtual_size, format })
+    }
+
+    async fn download_text(&self, url: &str) -> Result<String, ImportError> {
+        self.store.downloader.text(url).await.map_err(explain)
     }
 
     /// Deletes nothing, because another request may have imported the same bytes a moment ago and still wait for its commit, or this
@@ -219,7 +221,7 @@ impl ImageStore for AnnouncedStore {
 fn explain(error: ImageError) -> ImportError {
     match error {
         ImageError::Refused(refusal) => ImportError::NotAnImage(refusal.to_string()),
-        ImageError::Sha256 { expected, found } => ImportError::Checksum { expected, actual: found },
+        ImageError::Checksum { expected, found } => ImportError::Checksum { expected, actual: found },
         ImageError::TooLarge { max } => ImportError::TooLarge(max),
         ImageError::NoSpace { needed, free, .. } => ImportError::NoSpace { needed, free },
         ImageError::Upload { source } => ImportError::BrokenOff(source),

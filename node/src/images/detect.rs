@@ -59,9 +59,7 @@ pub(crate) fn detect(file: &File) -> Result<ImageFormat, LookError> {
     if head[start..].iter().take(14).map(u8::to_ascii_lowercase).collect::<Vec<_>>().starts_with(b"<!doctype html")
         || head[start..].to_ascii_lowercase().starts_with(b"<html")
     {
-        return Err(
-            Refusal::NotAnImage { why: "it is a web page; the address is that of a page, not of the image" }.into()
-        );
+        return Err(Refusal::WebPage.into());
     }
     // Before the partition table: installers' CDs have one too, so that they can be written to a USB stick.
     if iso(file, len)? {

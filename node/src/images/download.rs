@@ -21,10 +21,14 @@ use std::{
     time::Duration,
 };
 use tokio::time::Instant;
+use waifud_common::text::decode;
 use waifud_model::size::ByteSize;
 
 /// Mirror networks send a client on twice or three times.
 const REDIRECTS_MAX: usize = 5;
+
+/// The limit for files of checksums. One with a thousand files has 200 KiB.
+const TEXT_MAX: ByteSize = ByteSize::mib(4);
 
 /// What may be downloaded, and how long it may take.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +76,12 @@ pub enum DownloadError {
         /// What it answered.
         status: StatusCode,
     },
+    /// A file of checksums is too large to be one.
+    #[error("{url} has more than {TEXT_MAX}, so it is no file of checksums")]
+    NotText {
+        /// What was asked for.
+        url: String,
+    },
     /// The server hangs.
     #[error("{url}: the server did not go on within {after:?}")]
     Timeout {
@@ -95,7 +105,7 @@ pub enum DownloadError {
         url: String,
     },
     /// The connection is no longer protected, and nothing else is.
-    #[error("{url}: the server leads from https to http; give the file's SHA-256 to allow that")]
+    #[error("{url}: the server leads from https to http; give the file's checksum to allow that")]
     Downgrade {
         /// What was asked for.
         url: String,
@@ -134,7 +144,7 @@ pub(super) struct Body {
 
 /// Downloads.
 #[derive(Debug)]
-pub(super) struct Downloader {
+pub(crate) struct Downloader {
     settings: DownloadSettings,
 }
 
@@ -164,6 +174,20 @@ impl Downloader {
         }
         let size = answer.content_length().map(ByteSize::bytes);
         Ok(Body { size, stream: self.body(shown, answer.bytes_stream()) })
+    }
+
+    /// Downloads a file of checksums. Nothing verifies it, so a redirect from https to http is refused.
+    pub(crate) async fn text(&self, url: &str) -> Result<String, ImageError> {
+        let mut stream = self.get(url, false).await?.stream;
+        let mut bytes = Vec::new();
+        while let Some(block) = stream.next().await {
+            bytes.extend_from_slice(&block?);
+            if bytes.len() as u64 > TEXT_MAX.as_bytes() {
+                return Err(DownloadError::NotText { url: shown(&parse(url)?) }.into());
+            }
+        }
+        // The names of other files may have any encoding.
+        Ok(decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())
     }
 
     fn client(

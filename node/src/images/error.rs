@@ -2,10 +2,7 @@
 
 use super::{download::DownloadError, fetch::FetchError, qemu_img::ToolError, refusal::Refusal};
 use std::{io, path::PathBuf};
-use waifud_model::{
-    digest::{Blake3, Sha256},
-    size::ByteSize,
-};
+use waifud_model::{checksum::Checksum, digest::Blake3, size::ByteSize};
 
 /// Why an image could not be taken in, found or handed on.
 #[derive(Debug, thiserror::Error)]
@@ -14,12 +11,12 @@ pub enum ImageError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The bytes are others than were promised.
-    #[error("the file's SHA-256 is {found}, not {expected}")]
-    Sha256 {
+    #[error("the file's {} is {found}, not {expected}", found.algorithm())]
+    Checksum {
         /// What was promised.
-        expected: Sha256,
+        expected: Box<Checksum>,
         /// What came.
-        found: Sha256,
+        found: Box<Checksum>,
     },
     /// More bytes than are taken.
     #[error("the file has more than {max}, the most that is taken ([images] max_size)")]

@@ -3,16 +3,18 @@
 //! wrong, and when the caller gives up, nothing is left behind.
 
 use super::{
-    ImageError, inspect::inspect, integrity::Held, layout::Layout, progress::Progress, qemu_img::QemuImg, tree::Tree,
+    ImageError, LookError, Refusal, detect::detect, inspect::inspect, integrity::Held, layout::Layout,
+    progress::Progress, qemu_img::QemuImg, tree::Tree,
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use sha2::{Digest, Sha256 as Sha256Hasher};
+use sha2::{Digest, Sha256 as Sha256Hasher, Sha512 as Sha512Hasher};
 use std::{io::Write, pin::pin};
 use tempfile::NamedTempFile;
 use tokio::sync::{mpsc, watch};
 use waifud_model::{
-    digest::{Blake3, Sha256},
+    checksum::Checksum,
+    digest::{Blake3, Sha256, Sha512},
     size::ByteSize,
     template::ImageFormat,
 };
@@ -27,6 +29,8 @@ pub struct ImportedImage {
     pub version: Blake3,
     /// SHA-256 of its bytes.
     pub sha256: Sha256,
+    /// SHA-512 of its bytes.
+    pub sha512: Sha512,
     /// How many bytes it has.
     pub size: ByteSize,
     /// Size of the disk a guest sees.
@@ -38,8 +42,8 @@ pub struct ImportedImage {
 /// What is known before the first byte.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Expected {
-    /// The SHA-256 that its publisher states; anything else is refused.
-    pub sha256: Option<Sha256>,
+    /// The checksum that its publisher states; anything else is refused.
+    pub checksum: Option<Checksum>,
     /// How many bytes there will be. Only a hint: it refuses early what will not fit.
     pub size: Option<ByteSize>,
 }
@@ -58,6 +62,7 @@ struct Written {
     file: NamedTempFile,
     version: Blake3,
     sha256: Sha256,
+    sha512: Sha512,
     size: ByteSize,
 }
 
@@ -89,13 +94,20 @@ where
     }
     progress.send_replace(Progress { done: ByteSize::ZERO, total: expected.size });
     let written = receive(layout, limits, stream, expected.size, progress).await?;
-    if let Some(expected) = expected.sha256.filter(|sha256| *sha256 != written.sha256) {
-        return Err(ImageError::Sha256 { expected, found: written.sha256 });
+    if let Some(expected) = expected.checksum
+        && let Some(found) = expected.mismatch(written.sha256, written.sha512)
+    {
+        // A login page has a wrong checksum too, but that is not the cause.
+        if let Err(LookError::Refused(Refusal::WebPage)) = detect(written.file.as_file()) {
+            return Err(Refusal::WebPage.into());
+        }
+        return Err(ImageError::Checksum { expected: expected.into(), found: found.into() });
     }
     let seen = inspect(tool, written.file.path(), limits.max_virtual_size).await?;
     let imported = ImportedImage {
         version: written.version,
         sha256: written.sha256,
+        sha512: written.sha512,
         size: written.size,
         virtual_size: seen.virtual_size,
         format: seen.format,
@@ -154,6 +166,7 @@ fn write(
 ) -> Result<Option<Written>, ImageError> {
     let mut file = layout.temporary()?;
     let (mut version, mut sha256, mut size) = (blake3::Hasher::new(), Sha256Hasher::new(), ByteSize::ZERO);
+    let mut sha512 = Sha512Hasher::new();
     loop {
         match queue.blocking_recv() {
             Some(Block::More(block)) => {
@@ -164,6 +177,7 @@ fn write(
                 file.write_all(&block).map_err(|e| layout.write_error(file.path(), needed, e))?;
                 version.update(&block);
                 sha256.update(&block);
+                sha512.update(&block);
             }
             Some(Block::End) => break,
             None => return Ok(None),
@@ -171,7 +185,8 @@ fn write(
     }
     file.as_file().sync_all().map_err(|e| layout.write_error(file.path(), size, e))?;
     let version = Blake3(*version.finalize().as_bytes());
-    Ok(Some(Written { file, version, sha256: Sha256(sha256.finalize().into()), size }))
+    let sha512 = Sha512(sha512.finalize().into());
+    Ok(Some(Written { file, version, sha256: Sha256(sha256.finalize().into()), sha512, size }))
 }
 
 /// Makes the tree, which reads everything back from the disk, and gives both their names. False if the same bytes were here.

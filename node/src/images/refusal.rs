@@ -22,6 +22,9 @@ pub enum Refusal {
         /// The format's name.
         format: &'static str,
     },
+    /// A web page, such as a login form or a list of mirrors.
+    #[error("it is a web page; the address is that of a page, not of the image")]
+    WebPage,
     /// Nothing that a machine could start from.
     #[error("the file is neither qcow2 nor a disk with a partition table: {why}")]
     NotAnImage {

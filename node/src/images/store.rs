@@ -34,7 +34,8 @@ use tokio::{
     time::Instant,
 };
 use waifud_model::{
-    digest::{Blake3, Sha256},
+    checksum::Checksum,
+    digest::Blake3,
     size::ByteSize,
     template::{ImageFormat, TemplateVersion},
 };
@@ -62,7 +63,7 @@ pub struct StoreSettings {
 pub struct Store {
     layout: Layout,
     limits: Limits,
-    downloader: Downloader,
+    pub(crate) downloader: Downloader,
     patience: Patience,
     peers: Arc<dyn ImagePeers>,
     tool: QemuImg,
@@ -119,11 +120,11 @@ impl Store {
     pub async fn download(
         &self,
         url: &str,
-        expected: Option<Sha256>,
+        expected: Option<Checksum>,
         progress: &watch::Sender<Progress>,
     ) -> Result<ImportedImage, ImageError> {
         let body = self.downloader.get(url, expected.is_some()).await?;
-        let expected = Expected { sha256: expected, size: body.size };
+        let expected = Expected { checksum: expected, size: body.size };
         let imported = import::import(&self.layout, &self.tool, self.limits, body.stream, expected, progress).await?;
         self.taken_in(imported).await
     }

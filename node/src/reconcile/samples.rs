@@ -22,6 +22,8 @@ pub(crate) fn image() -> TemplateVersion {
         source: Source::Upload,
         origin: NodeId::from_random(1),
         added_at: Timestamp(0),
+        sha512: None,
+        system: Default::default(),
     }
 }
 

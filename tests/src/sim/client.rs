@@ -198,6 +198,8 @@ pub(crate) fn template(rng: &mut SimRng, nodes: &[(NodeId, NodeName)]) -> Result
         source: Source::Upload,
         origin: rng.pick(nodes).map(|(node, _)| *node).unwrap_or_default(),
         added_at: Timestamp(0),
+        sha512: None,
+        system: Default::default(),
     })))
 }
 

@@ -20,6 +20,8 @@ mod rolling;
 mod scope;
 mod secrets;
 mod support;
+mod template_versions;
 mod templates;
 mod tls;
 mod unchecked;
+mod web_server;

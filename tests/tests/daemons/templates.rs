@@ -1,6 +1,9 @@
 //! Invalid templates are rejected with the cause, and leave no files behind. Also: how nodes fetch images.
 
-use super::support::{disk_image, run, text, three};
+use super::{
+    support::{disk_image, run, text, three},
+    web_server::{WebServer, url},
+};
 use anyhow::Result;
 use std::{fs, path::Path, process::Command, time::Duration};
 use waifud_tests::cluster::Cluster;
@@ -13,7 +16,7 @@ fn stored(cluster: &Cluster, index: usize) -> Vec<String> {
     names
 }
 
-fn refused(cluster: &Cluster, arguments: &[&str], expected: &[&str]) -> Result<()> {
+pub(crate) fn refused(cluster: &Cluster, arguments: &[&str], expected: &[&str]) -> Result<()> {
     let before = stored(cluster, 1);
     let output = cluster.waifuctl(1, arguments)?;
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -56,9 +59,7 @@ async fn invalid_images_and_requests_are_rejected() -> Result<()> {
     refused(&cluster, &["template", "add", "bad", "--file", text(&good), "--sha256", &wrong], &["sha-256"])?;
     refused(&cluster, &["template", "add", "../x", "--file", text(&good)], &["../x"])?;
 
-    let server = Server::start()?;
-    let url = |path: &str| format!("http://{}/{path}", server.address);
-    let _served = server.serve(&cluster)?;
+    let _server = WebServer::start(&cluster)?;
     refused(&cluster, &["template", "add", "bad", "--url", &url("missing"), "--sha256", &wrong], &["404"])?;
     refused(&cluster, &["template", "add", "bad", "--url", "ftp://x/y", "--sha256", &wrong], &["ftp"])?;
 
@@ -117,29 +118,6 @@ async fn upload_to_a_full_disk_names_the_cause() -> Result<()> {
     let again = cluster.waifuctl(1, &["template", "add", "disk", "--file", text(&good)])?;
     assert!(again.status.success(), "{}", String::from_utf8_lossy(&again.stderr));
     Ok(())
-}
-
-/// A web server inside a host. It has no files, so every download fails.
-struct Server {
-    address: &'static str,
-}
-
-impl Server {
-    fn start() -> Result<Self> {
-        Ok(Self { address: "127.0.0.1:8099" })
-    }
-
-    fn serve(&self, cluster: &Cluster) -> Result<waifud_tests::lab::Process> {
-        let root = cluster.host(1).path("/run/waifud/www");
-        fs::create_dir_all(&root)?;
-        let process = cluster
-            .host(1)
-            .spawn("python3", ["-m", "http.server", "8099", "--bind", "127.0.0.1", "--directory", "/run/waifud/www"])?;
-        waifud_tests::lab::eventually("the web server", Duration::from_secs(20), || {
-            cluster.host(1).exec("curl", ["-s", "http://127.0.0.1:8099/"]).ok()
-        })?;
-        Ok(process)
-    }
 }
 
 /// The server accepts the connection but never answers.

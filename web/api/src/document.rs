@@ -11,7 +11,7 @@ pub use json_schema::json_schema;
 
 use crate::{
     schema::{self, Firmware, RestartPolicy},
-    template::TemplateSelector,
+    template::{TemplateSelector, with_system},
     user_data::UserDataIn,
     vm_change::given,
 };
@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, fmt};
 use utoipa::ToSchema;
 use waifud_model::{
     cloud_init::{Datasource, Imds},
-    digest::Sha256,
+    digest::{Sha256, Sha512},
     labels::Labels,
     name::{BridgeName, DiskName, NodeName, TemplateName, VmName},
     size::ByteSize,
@@ -162,24 +162,30 @@ impl VmDocument {
     }
 }
 
-/// A template: an image from a URL, or from a file relative to the document. If the template has no version with the
-/// same bytes, one is added. Versions are never changed or removed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct TemplateDocument {
-    /// Its name.
-    #[schema(value_type = String)]
-    pub name: TemplateName,
-    /// The http or https URL from which a node downloads the image. Requires `sha256`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub url: Option<String>,
-    /// An image file on this machine, relative to the document.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub file: Option<String>,
-    /// The SHA-256 that the image must have.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub sha256: Option<Sha256>,
+with_system! {
+    /// A template: an image from a URL, or from a file relative to the document. If the template has no version with the
+    /// same bytes, one is added. Versions are never removed.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct TemplateDocument {
+        /// Its name.
+        #[schema(value_type = String)]
+        pub name: TemplateName,
+        /// The http or https URL from which a node downloads the image. Requires `sha256` or `sha512`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub url: Option<String>,
+        /// An image file on this machine, relative to the document.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub file: Option<String>,
+        /// The SHA-256 that the image must have.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<String>)]
+        pub sha256: Option<Sha256>,
+        /// The SHA-512 that the image must have.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<String>)]
+        pub sha512: Option<Sha512>,
+    } described by schema
 }
 
 /// The labels of a node. Documents cannot add or remove nodes.

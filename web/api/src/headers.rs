@@ -40,6 +40,9 @@ pub const CONSISTENCY: &str = "waifu-consistency";
 /// warnings.
 pub const UNCHECKED: &str = "waifu-unchecked";
 
+/// Upload of an image: the name of its file, which may show the system in it.
+pub const FILE_NAME: &str = "waifu-file-name";
+
 /// Request and answer: identifies a request in answers, problems and logs.
 pub const REQUEST_ID: &str = "x-request-id";
 

@@ -58,10 +58,11 @@ pub const VM_FILE: &str = "/api/v1/vms/{name}/file";
 /// `GET` lists [`Template`](crate::template::Template)s.
 pub const TEMPLATES: &str = "/api/v1/templates";
 /// `GET` gives a [`Template`](crate::template::Template); `DELETE` (204) takes
-/// [`TemplateQuery`](crate::template::TemplateQuery).
+/// [`TemplateQuery`](crate::template::TemplateQuery); `PATCH` takes a
+/// [`VersionUpdate`](crate::template::VersionUpdate).
 pub const TEMPLATE: &str = "/api/v1/templates/{name}";
-/// `POST` takes bytes (`application/octet-stream`, query [`UploadQuery`](crate::template::UploadQuery)) or a
-/// [`TemplateAdd`](crate::template::TemplateAdd), and gives a [`TemplateVersion`](crate::template::TemplateVersion).
+/// `POST` takes bytes (`application/octet-stream`, query [`VersionUpload`](crate::template::VersionUpload)) or a
+/// [`VersionDownload`](crate::template::VersionDownload), and gives a [`TemplateVersion`](crate::template::TemplateVersion).
 pub const TEMPLATE_VERSIONS: &str = "/api/v1/templates/{name}/versions";
 /// `GET` lists [`Node`](crate::node::Node)s.
 pub const NODES: &str = "/api/v1/nodes";

@@ -1,11 +1,16 @@
 //! Templates, and the selectors for one of their versions.
 
+mod fields;
+
+pub(crate) use fields::with_system;
+
 use crate::{schema, text::serde_by_text, time::Time};
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
-    digest::{Blake3, Sha256},
+    checksum::Checksum,
+    digest::{Blake3, Sha256, Sha512},
     name::{NameError, NodeName, TemplateName},
     size::ByteSize,
     template::ImageFormat,
@@ -21,53 +26,122 @@ pub struct Template {
     pub versions: Vec<TemplateVersion>,
 }
 
-/// One immutable version of a template.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct TemplateVersion {
-    /// The template.
-    #[schema(value_type = String)]
-    pub template: TemplateName,
-    /// BLAKE3 of the stored bytes.
-    #[schema(value_type = String)]
-    pub version: Blake3,
-    /// SHA-256 of the same bytes.
-    #[schema(value_type = String)]
-    pub sha256: Sha256,
-    /// Bytes stored.
-    #[schema(value_type = u64)]
-    pub size: ByteSize,
-    /// Size of the disk a guest sees, in bytes: no VM's disk may be smaller.
-    #[schema(value_type = u64)]
-    pub virtual_size: ByteSize,
-    /// The format of the image.
-    #[schema(value_type = schema::ImageFormat)]
-    pub format: ImageFormat,
-    /// The URL from which the image was downloaded. Absent if a client uploaded it.
-    pub url: Option<String>,
-    /// The names of the nodes that are known to have the image.
-    #[schema(value_type = Vec<String>)]
-    pub nodes: Vec<NodeName>,
-    /// The number of VMs that use it.
-    pub vms: u32,
-    /// When it was added.
-    pub added_at: Time,
-    /// Why only one node has the image. Only in the answer to the request that added it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
+with_system! {
+    /// One immutable version of a template.
+    #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+    pub struct TemplateVersion {
+        /// The template.
+        #[schema(value_type = String)]
+        pub template: TemplateName,
+        /// BLAKE3 of the stored bytes.
+        #[schema(value_type = String)]
+        pub version: Blake3,
+        /// SHA-256 of the same bytes.
+        #[schema(value_type = String)]
+        pub sha256: Sha256,
+        /// SHA-512 of the same bytes. Absent for versions from before feature level 2.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<String>)]
+        pub sha512: Option<Sha512>,
+        /// Bytes stored.
+        #[schema(value_type = u64)]
+        pub size: ByteSize,
+        /// Size of the disk a guest sees, in bytes: no VM's disk may be smaller.
+        #[schema(value_type = u64)]
+        pub virtual_size: ByteSize,
+        /// The format of the image.
+        #[schema(value_type = schema::ImageFormat)]
+        pub format: ImageFormat,
+        /// The URL from which the image was downloaded. Absent if a client uploaded it.
+        pub url: Option<String>,
+        /// The names of the nodes that are known to have the image.
+        #[schema(value_type = Vec<String>)]
+        pub nodes: Vec<NodeName>,
+        /// The number of VMs that use it.
+        pub vms: u32,
+        /// When it was added.
+        pub added_at: Time,
+        /// Why only one node has the image, or that no checksum confirms it. Only in the answer that added it.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub warnings: Vec<String>,
+    } described by schema
 }
 
-/// A version that the node which receives the request should download.
+impl TemplateVersion {
+    /// True if the image is known to have this checksum.
+    #[must_use]
+    pub fn has(&self, checksum: Checksum) -> bool {
+        checksum == Checksum::Sha256(self.sha256) || Some(checksum) == self.sha512.map(Checksum::Sha512)
+    }
+}
+
+with_system! {
+    /// A version that the node which receives the request should download. One of `sha256`, `sha512` and `sums` verifies
+    /// it. Without any, the URL must be https.
+    #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    #[schema(as = TemplateAdd)]
+    pub struct VersionDownload {
+        /// The http or https URL of the image.
+        pub url: String,
+        /// The SHA-256 that the image must have.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<String>)]
+        pub sha256: Option<Sha256>,
+        /// The SHA-512 that the image must have.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<String>)]
+        pub sha512: Option<Sha512>,
+        /// The URL of a file with the image's checksum, such as `SHA512SUMS`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub sums: Option<String>,
+    } described by schema
+}
+
+with_system! {
+    /// The query of an upload.
+    #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+    #[serde(deny_unknown_fields)]
+    #[into_params(parameter_in = Query)]
+    pub struct VersionUpload {
+        /// The SHA-256 that the image must have.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[param(value_type = Option<String>)]
+        pub sha256: Option<Sha256>,
+        /// The SHA-512 that the image must have.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[param(value_type = Option<String>)]
+        pub sha512: Option<Sha512>,
+    } described by param
+}
+
+with_system! {
+    /// A change of what is recorded about a version. Fields that are left out stay as they are.
+    #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+    #[serde(deny_unknown_fields)]
+    pub struct VersionUpdate {
+        /// The version. Without this, it is the newest one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[schema(value_type = Option<String>)]
+        pub version: Option<VersionPrefix>,
+        /// Make it the newest version, which new VMs get.
+        #[serde(default)]
+        pub newest: bool,
+    } described by schema
+}
+
+/// A [`VersionDownload`] with a SHA-256 and nothing else.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TemplateAdd {
     /// The http or https URL of the image.
     pub url: String,
-    /// The SHA-256 that the image must have. It is required, because no unverified image is ever booted.
+    /// The SHA-256 that the image must have.
     #[schema(value_type = String)]
     pub sha256: Sha256,
 }
 
-/// The query of an upload.
+/// A [`VersionUpload`] with at most a SHA-256.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]

@@ -118,6 +118,10 @@ fn node_json_is_stable() {
 #[test]
 fn template_json_is_stable() {
     let version = TemplateVersion {
+        sha512: None,
+        user: None,
+        arch: None,
+        least_cpu: None,
         template: debian(),
         version: Blake3([1; 32]),
         sha256: Sha256([2; 32]),

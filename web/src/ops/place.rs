@@ -169,6 +169,8 @@ mod tests {
             source: Source::Upload,
             origin: NodeId::from_random(1),
             added_at: Timestamp(0),
+            sha512: None,
+            system: Default::default(),
         }
     }
 

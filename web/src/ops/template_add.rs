@@ -3,45 +3,85 @@
 //! The order ensures that every version in the log has its image on at least one node. If the cluster rejects the
 //! record, the image is deleted again. The answer waits until another node has copied the image, or says why none has.
 
-use super::propose::{self, Author, Done};
+use super::{
+    propose::{self, Author, Done},
+    template_change::version_of,
+};
 use crate::{
     app::App,
-    ports::{ImageSource, ImportError, Observed},
+    ports::{ImageSource, Imported, Observed},
     problem::Failure,
-    public_url::public_url,
     view,
 };
 use std::sync::Arc;
 use waifud_api::template as wire;
 use waifud_consensus::ProposeError;
 use waifud_model::{
-    command::{Command, Reply},
-    digest::{Blake3, Sha256},
+    checksum::Checksum,
+    command::Command,
+    digest::{Blake3, Sha256, Sha512},
+    level,
     name::TemplateName,
     reject::Reject,
-    template::{Source, TemplateVersion},
+    template::{GuestSystem, Source, TemplateVersion},
 };
 
-/// Imports an image as a new version of `template`.
-pub(crate) async fn run(
+/// An image that this node has stored, and what the request says about it.
+pub(super) struct NewImage {
+    pub(super) image: Imported,
+    pub(super) source: Source,
+    /// Empty if it is unknown.
+    pub(super) file_name: String,
+    pub(super) system: GuestSystem,
+}
+
+/// Imports an uploaded image as a new version of `template`.
+pub(crate) async fn upload(
     app: &App,
     author: &Author,
     template: TemplateName,
-    source: ImageSource,
-    expected: Option<Sha256>,
+    body: ImageSource,
+    file_name: String,
+    query: wire::VersionUpload,
 ) -> Result<Done<wire::TemplateVersion>, Failure> {
-    // Without a quorum the version could not be recorded. It is better to report this before the upload than after it.
+    let checksum = one_checksum(query.sha256, query.sha512)?;
+    check_cluster(app, &query.system()).await?;
+    let image = app.images.import(body, checksum).await?;
+    record(app, author, template, NewImage { image, source: Source::Upload, file_name, system: query.system() }).await
+}
+
+/// The checksum of a request. Two are refused, because only one would be compared.
+pub(super) fn one_checksum(sha256: Option<Sha256>, sha512: Option<Sha512>) -> Result<Option<Checksum>, Failure> {
+    if sha256.is_some() && sha512.is_some() {
+        return Err(Failure::Field { field: "sha512", why: "it cannot be used together with sha256".to_owned() });
+    }
+    Ok(Checksum::strongest(sha256, sha512))
+}
+
+/// Checks that the cluster can record a version. It is better to report this before the transfer than after it.
+pub(super) async fn check_cluster(app: &App, system: &GuestSystem) -> Result<(), Failure> {
     app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
-    // Passwords and signatures in the URL are only needed now, so they are neither stored nor repeated in errors.
-    let url = match &source {
-        ImageSource::Upload(_) => None,
-        ImageSource::Url(url) => Some((url.clone(), public_url(url))),
-    };
-    let image = app.images.import(source, expected).await.map_err(|error| match &url {
-        Some((url, public)) => without_secrets(error, url, public),
-        None => error,
-    })?;
-    let origin = url.map_or(Source::Upload, |(_, public)| Source::Url(public));
+    app.consensus.check_level(if system.is_unknown() { level::FIRST } else { level::SECOND }).map_err(Failure::Propose)
+}
+
+/// Completes what the request says about the system. The file's name says most about the CPU. The user of the previous
+/// version comes first, because an operator may have corrected it.
+async fn system_of(app: &App, template: TemplateName, new: &NewImage) -> Result<GuestSystem, Failure> {
+    let previous = app.consensus.read(move |view| view.newest_version(&template)).await?;
+    let previous = previous.map(|version| version.system).unwrap_or_default();
+    Ok(new.system.clone().or(GuestSystem::cpu_in(&new.file_name)).or(previous).or(GuestSystem::of_file(&new.file_name)))
+}
+
+/// Records an image as a new version of `template`.
+pub(super) async fn record(
+    app: &App,
+    author: &Author,
+    template: TemplateName,
+    new: NewImage,
+) -> Result<Done<wire::TemplateVersion>, Failure> {
+    let is_second_level = app.consensus.check_level(level::SECOND).is_ok();
+    let system = if is_second_level { system_of(app, template.clone(), &new).await? } else { GuestSystem::default() };
+    let NewImage { image, source, .. } = new;
     let record = TemplateVersion {
         template,
         version: image.version,
@@ -49,10 +89,12 @@ pub(crate) async fn run(
         size: image.size,
         virtual_size: image.virtual_size,
         format: image.format,
-        source: origin,
+        source,
         origin: app.node,
         // The state machine replaces this with the log's time, so that all nodes agree on which version is the newest.
         added_at: app.clock.now(),
+        sha512: is_second_level.then_some(image.sha512),
+        system,
     };
     let committed = match author.propose(&app.consensus, Command::AddTemplateVersion(Box::new(record))).await {
         Ok(committed) => committed,
@@ -68,22 +110,10 @@ pub(crate) async fn run(
             return Err(failure);
         }
     };
-    let done = propose::expect(committed, |reply| match reply {
-        Reply::Template(version) => Some(*version),
-        _ => None,
-    })?;
+    let done = propose::expect(committed, version_of)?;
     app.images.recorded(done.value.version).await;
     let shown = show(app, &done.value).await?;
     Ok(done.map(|_| shown))
-}
-
-/// The error with the public part of the URL.
-fn without_secrets(error: ImportError, url: &str, public: &str) -> ImportError {
-    match error {
-        ImportError::Url(why) => ImportError::Url(why.replace(url, public)),
-        ImportError::Download(why) => ImportError::Download(why.replace(url, public)),
-        other => other,
-    }
 }
 
 /// The version already existed, but this node had lost its image. The upload has restored it, so the request

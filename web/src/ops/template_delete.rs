@@ -1,7 +1,10 @@
 //! Deletes a template, or one of its versions. The nodes delete the images when they apply the command.
 
-use super::propose::{Author, Done};
-use crate::{app::App, conditional::IfRevision, problem::Failure, view};
+use super::{
+    propose::{Author, Done},
+    template_change::find,
+};
+use crate::{app::App, conditional::IfRevision, problem::Failure};
 use waifud_api::template::{TemplateSelector, VersionPrefix};
 use waifud_model::{command::Command, digest::Blake3, name::TemplateName};
 
@@ -33,17 +36,8 @@ pub(crate) async fn preview(
     app.consensus.read(move |view| view.try_delete_template(&template, version)).await?.map_err(Failure::rejected)
 }
 
-/// Finds the selected version, or `None` for all versions. Checks that the template has not changed since the client
-/// read it.
+/// Finds the selected version, or `None` for all versions.
 async fn meant(app: &App, selector: TemplateSelector, expect: IfRevision) -> Result<Option<Blake3>, Failure> {
-    expect.settle(&app.consensus).await?;
-    let one = selector.version.is_some();
-    let read = app.consensus.read(move |view| {
-        let found = view::resolve_template(view, &selector)?;
-        Ok((found, view.template_versions(&selector.name)?))
-    });
-    let (found, versions) = read.await?;
-    let found = found?;
-    expect.check(&view::template_revision(&versions)?)?;
-    Ok(one.then_some(found.version))
+    let is_one = selector.version.is_some();
+    Ok(is_one.then_some(find(app, selector, expect).await?))
 }

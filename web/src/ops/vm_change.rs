@@ -122,7 +122,7 @@ async fn fresh_image(
     let version = look_up(app, move |view| view::resolve_template(view, &selector)).await??;
     let owner = vm.node;
     let owner = app.consensus.read(move |view| view.node(owner)).await?;
-    if let (Some(wanted), Some(owner)) = (version.arch(), owner)
+    if let (Some(wanted), Some(owner)) = (version.guest().arch, owner)
         && owner.capacity.arch != wanted
     {
         let why = NodeRejection::Arch { has: owner.capacity.arch, wanted };

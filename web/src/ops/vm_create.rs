@@ -230,7 +230,7 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
         cpus: spec.cpus,
         memory: spec.memory_promised(),
         disk: spec.disk_promised(),
-        arch: version.arch(),
+        arch: version.guest().arch,
         cpu: least_cpu(&spec.hardware.cpu_model, version),
         pin: request.node.clone(),
         node_labels: Labels::default(),
@@ -242,7 +242,7 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
 
 /// The least CPU that the VM needs: that of its model, or that of the image if the guest gets what its node has.
 fn least_cpu(model: &CpuModel, version: &TemplateVersion) -> Option<Baseline> {
-    if model.named().is_some() { model.baseline() } else { version.least_cpu() }
+    if model.named().is_some() { model.baseline() } else { version.guest().least_cpu }
 }
 
 pub(super) fn image_of(version: &TemplateVersion) -> ImageRef {

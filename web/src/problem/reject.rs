@@ -217,7 +217,10 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
             ProblemCode::VersionExists,
             format!("template {template} has these bytes already, as version {}", short(version)),
         )
-        .with_remedy(format!("nothing is to be done; waifuctl create -t {template}")),
+        .with_remedy(format!(
+            "to give it to new VMs again: waifuctl template set {template}@{} --newest",
+            version.short()
+        )),
         Reject::TemplateInUse { template, count } => {
             Problem::new(ProblemCode::InUse, format!("template {template} is in use by {}", vms(*count)))
                 .with_remedy(format!("waifuctl template delete {template} --dry-run names them"))

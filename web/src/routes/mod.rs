@@ -45,7 +45,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(vm_verbs::reinit))
         .routes(routes!(cloud_init::show, cloud_init::replace))
         .routes(routes!(templates::list))
-        .routes(routes!(templates::show, templates::delete))
+        .routes(routes!(templates::show, templates::update, templates::delete))
         .routes(routes!(nodes::list))
         .routes(routes!(nodes::show, nodes::update, nodes::remove))
         .routes(routes!(nodes::cordon))

@@ -6,8 +6,8 @@ use crate::{
     caller::{Operator, Viewer},
     conditional::IfRevision,
     extract::{Path, Query},
-    idempotency::{self, Keyed},
-    ops::{Author, template_add, template_delete},
+    idempotency::{self, Keyed, KeyedJson},
+    ops::{Author, template_add, template_change, template_delete, template_download},
     ports::ImageSource,
     problem::Failure,
     view,
@@ -22,10 +22,10 @@ use futures::{StreamExt, stream};
 use http::{HeaderMap, StatusCode, header};
 use std::{io, time::Duration};
 use waifud_api::{
-    headers::OCTET_STREAM,
+    headers::{FILE_NAME, OCTET_STREAM},
     page::{Page, PageQuery},
     problem::Problem,
-    template::{Template, TemplateAdd, TemplateQuery, TemplateVersion, UploadQuery},
+    template::{Template, TemplateQuery, TemplateVersion, VersionDownload, VersionUpdate, VersionUpload},
 };
 use waifud_model::name::TemplateName;
 
@@ -57,6 +57,20 @@ pub(super) async fn show(
     Ok(shown(revision, Json(template).into_response()))
 }
 
+/// Change what is recorded about a version of a template, or make it the newest one.
+#[utoipa::path(patch, path = "/api/v1/templates/{name}", tag = "templates", operation_id = "update_template",
+    params(("name" = String, Path)), request_body = VersionUpdate,
+    responses((status = 200, body = TemplateVersion), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn update(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(name): Path<TemplateName>,
+    expect: IfRevision,
+    KeyedJson { key, body }: KeyedJson<VersionUpdate>,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, template_change::run(&app, &Author::new(caller, key), name, body, expect).await?))
+}
+
 /// Delete a template, or one of its versions.
 ///
 /// Refused while VMs use it. With `dry_run`, it only checks whether the template could be deleted.
@@ -82,8 +96,9 @@ pub(super) async fn delete(
 ///
 /// The body is either the image itself, or JSON with the URL from which to download it.
 #[utoipa::path(post, path = "/api/v1/templates/{name}/versions", tag = "templates",
-    params(("name" = String, Path), UploadQuery),
-    request_body(content((TemplateAdd = "application/json"), (Vec<u8> = "application/octet-stream"))),
+    params(("name" = String, Path), VersionUpload,
+        ("Waifu-File-Name" = Option<String>, Header, nullable = false, description = "The name of the uploaded file")),
+    request_body(content((VersionDownload = "application/json"), (Vec<u8> = "application/octet-stream"))),
     responses((status = 201, body = TemplateVersion),
         (status = "4XX", body = Problem, content_type = "application/problem+json"),
         (status = 507, description = "The node's disk is full", body = Problem, content_type = "application/problem+json")))]
@@ -91,24 +106,29 @@ pub(super) async fn add_version(
     Operator(caller): Operator,
     State(app): State<App>,
     Path(name): Path<TemplateName>,
-    Query(query): Query<UploadQuery>,
+    Query(query): Query<VersionUpload>,
     request: Request,
 ) -> Result<Response, Failure> {
     let (parts, body) = request.into_parts();
     let seal = |body: &[u8]| idempotency::seal(app.random.as_ref(), &parts.method, &parts.uri, &parts.headers, body);
-    let (key, source, expected) = if idempotency::is_json(&parts.headers) {
+    let done = if idempotency::is_json(&parts.headers) {
         let limit = crate::BODY_LIMIT;
         let bytes = to_bytes(body, crate::BODY_LIMIT_BYTES).await.map_err(|_| Failure::TooLarge { limit })?;
-        let add: TemplateAdd = idempotency::parse(&bytes)?;
-        (seal(&bytes)?, ImageSource::Url(add.url), Some(add.sha256))
+        let add: VersionDownload = idempotency::parse(&bytes)?;
+        // The caller must not believe that a checksum in the query was compared.
+        if query != VersionUpload::default() && add.sha256.is_none() {
+            return Err(Failure::Query("its parameters are for uploads; put them into the body".to_owned()));
+        }
+        template_download::run(&app, &Author::new(caller, seal(&bytes)?), name, add).await?
     } else if is_bytes(&parts.headers) {
         // The image is not hashed a second time for the key. Two uploads count as the same request if their target and
         // checksum are equal.
-        (seal(b"")?, upload(body), query.sha256)
+        let author = Author::new(caller, seal(b"")?);
+        let file_name = parts.headers.get(FILE_NAME).and_then(|name| name.to_str().ok()).unwrap_or_default();
+        template_add::upload(&app, &author, name, upload(body), file_name.to_owned(), query).await?
     } else {
         return Err(Failure::MediaType { wanted: "application/octet-stream or application/json" });
     };
-    let done = template_add::run(&app, &Author::new(caller, key), name, source, expected).await?;
     Ok(changed(StatusCode::CREATED, done))
 }
 

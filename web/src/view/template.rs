@@ -16,7 +16,7 @@ use waifud_consensus::{
 use waifud_model::{
     ids::NodeId,
     name::{NodeName, TemplateName},
-    template::{Source, TemplateVersion},
+    template::{GuestSystem, Source, TemplateVersion},
 };
 
 /// Template versions, each with the number of VMs created from it, and the node names needed to show them.
@@ -44,10 +44,12 @@ impl Context {
         let mut nodes: Vec<NodeName> =
             self.nodes.iter().filter(|(id, _)| holds(id)).map(|(_, name)| name.clone()).collect();
         nodes.sort();
+        let GuestSystem { user, arch, least_cpu } = version.guest();
         wire::TemplateVersion {
             template: version.template.clone(),
             version: version.version,
             sha256: version.sha256,
+            sha512: version.sha512,
             size: version.size,
             virtual_size: version.virtual_size,
             format: version.format,
@@ -59,6 +61,9 @@ impl Context {
             vms,
             added_at: version.added_at.into(),
             warnings: Vec::new(),
+            user,
+            arch,
+            least_cpu,
         }
     }
 }
@@ -76,10 +81,16 @@ pub(crate) async fn list(consensus: &Handle, observed: &Observed) -> Result<Vec<
     Ok(shown)
 }
 
-/// The revision of a template, which covers the list of its versions.
+/// The revision of a template, which covers the list of its versions and their systems.
 pub(crate) fn revision(versions: &[TemplateVersion]) -> Result<Revision, Failure> {
+    let systems: Vec<_> = versions.iter().map(|version| &version.system).collect();
     let versions: Vec<_> = versions.iter().map(|version| (&version.template, version.version)).collect();
-    Revision::of(&versions)
+    // Nodes of feature level 1 must compute the same revision.
+    if systems.iter().all(|system| system.is_unknown()) {
+        Revision::of(&versions)
+    } else {
+        Revision::of(&(versions, systems))
+    }
 }
 
 /// One template, with its revision.
@@ -101,7 +112,7 @@ pub(crate) async fn one(
     Ok((wire::Template { name, versions: context.all(observed).collect() }, revision))
 }
 
-/// One version that was just added.
+/// One version that was just added or changed.
 pub(crate) async fn version(
     consensus: &Handle,
     observed: &Observed,

@@ -9,7 +9,7 @@ use waifud_model::{
     node::Platform,
 };
 
-async fn raise_level(node: &Node) {
+pub(crate) async fn raise_level(node: &Node) {
     let raise = Command::RaiseFeatureLevel(level::SECOND);
     node.propose_as(Actor::Node(node.app.node), "level", raise).await;
 }

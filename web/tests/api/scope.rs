@@ -68,6 +68,7 @@ const OPERATIONS: [(&str, &str, Rule); 63] = [
     ("get", "/api/v1/net/peers", Rule::Readable),
     ("get", "/api/v1/net/peers/{name}", Rule::Readable),
     ("get", "/api/v1/schema/apply.json", Rule::Readable),
+    ("patch", "/api/v1/templates/{name}", Rule::Forbidden),
     ("delete", "/api/v1/templates/{name}", Rule::Forbidden),
     ("post", "/api/v1/templates/{name}/versions", Rule::Forbidden),
     ("patch", "/api/v1/nodes/{name}", Rule::Forbidden),

@@ -30,6 +30,7 @@ async fn template_versions_can_be_added_and_deleted() {
           "size": 5,
           "template": "debian-12",
           "url": null,
+          "user": "debian",
           "version": "22896bcbc3d1c76a0b90c4c3523dbea532ad63196fafdbd52cced52200d3dae4",
           "virtual_size": 2147483648,
           "vms": 0
@@ -98,7 +99,7 @@ async fn rejected_image_is_not_kept() {
         node.call(upload("", "text/plain", "bytes")).await,
         node.post("/api/v1/templates/other/versions", &format!(r#"{{"url":"http://127.0.0.1/x","sha256":"{wrong}"}}"#))
             .await,
-        node.post("/api/v1/templates/other/versions", r#"{"url":"https://images.test/x"}"#).await,
+        node.post("/api/v1/templates/other/versions", r#"{"url":"http://images.test/x"}"#).await,
         node.upload("tiny", b"tiny image").await,
         node.upload("Tiny", b"tiny image").await,
     ];
@@ -114,10 +115,10 @@ async fn rejected_image_is_not_kept() {
         → -
         422 url_not_allowed: http://127.0.0.1/x leads into the nodes' own networks
         → give an http or https URL outside the nodes' own networks, or download it and add the file
-        422 invalid: sha256: it is required
+        422 invalid: url: without a checksum, only https is accepted
         → -
         409 version_exists: template tiny has these bytes already, as version b6e5e0473460…
-        → nothing is to be done; waifuctl create -t tiny
+        → to give it to new VMs again: waifuctl template set tiny@b6e5e0473460 --newest
         400 invalid: "Tiny" is not a template name: only lower-case letters, digits, '-' and '.' are allowed
         → -
     "#]].assert_eq(&problems);
@@ -167,4 +168,40 @@ async fn secrets_in_template_urls_are_neither_stored_nor_shown() {
     let refused = format!(r#"{{"url":"ftp://ci:hunter2@x","sha256":"{sha256}"}}"#);
     let refused = node.post("/api/v1/templates/x/versions", &refused).await;
     assert!(refused.text().contains("ftp://x") && !refused.text().contains("hunter2"), "{}", refused.text());
+}
+
+#[tokio::test]
+async fn checksums_are_read_again_if_the_image_was_just_replaced() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let list = |bytes: &[u8]| format!("{}  a+b.raw", Blake3::of(bytes));
+    *node.images.texts.lock().unwrap() = vec![list(b"older"), list(b"a%2Bb.raw")];
+    let body = r#"{"url":"https://images.test/a%2Bb.raw","sums":"https://images.test/SUMS"}"#;
+    let added = node.post("/api/v1/templates/a/versions", body).await;
+    assert_eq!((added.status.as_u16(), added.json().get("warnings")), (201, None), "{}", added.text());
+}
+
+#[tokio::test]
+async fn https_download_without_a_checksum_causes_a_warning() {
+    let cluster = Cluster::start(1).await;
+    let added =
+        cluster.nodes[0].post("/api/v1/templates/a/versions", r#"{"url":"https://images.test/a"}"#).await.json();
+    let warning = added["warnings"][0].as_str().unwrap();
+    assert!(warning.starts_with("no checksum confirms") && warning.ends_with(added["sha256"].as_str().unwrap()));
+}
+
+#[tokio::test]
+async fn system_of_an_image_waits_for_the_feature_level() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let add = || node.post("/api/v1/templates/a/versions", r#"{"url":"https://images.test/a","user":"ops"}"#);
+    let change = || node.call(json(Method::PATCH, "/api/v1/templates/tiny", r#"{"user":"ops"}"#));
+    for refused in [add().await, change().await] {
+        assert!(refused.text().contains("cluster upgrade"), "{}", refused.text());
+    }
+    assert!(!node.images.held.lock().unwrap().contains(&Blake3::of(b"a")), "nothing is downloaded in vain");
+    crate::placement::raise_level(node).await;
+    for accepted in [add().await, change().await] {
+        assert_eq!(accepted.json()["user"], "ops");
+    }
 }

@@ -123,13 +123,16 @@ impl<'de> Deserialize<'de> for CpuModel {
 }
 
 /// A set of CPU features that the x86-64 ABI defines, lowest first. Neither libvirt nor QEMU know these names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Baseline {
     /// About 2009: Nehalem.
+    #[serde(rename = "x86-64-v2")]
     V2,
     /// The same with AES, which the ABI leaves out and nearly all such CPUs have.
+    #[serde(rename = "x86-64-v2-AES")]
     V2Aes,
     /// About 2013: Haswell, Zen.
+    #[serde(rename = "x86-64-v3")]
     V3,
 }
 

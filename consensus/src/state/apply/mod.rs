@@ -159,6 +159,7 @@ fn dispatch(work: &mut Work<'_>, command: &Command) -> Result<Reply, Stop> {
         Command::ConfirmVmGone { vm } => vms::confirm_gone(work, *vm),
         Command::OpenConsole { vm, console } => vms::open_console(work, *vm, *console),
         Command::AddTemplateVersion(version) => templates::add(work, version),
+        Command::ChangeTemplateVersion(change) => templates::change(work, change),
         Command::DeleteTemplate { template, version } => templates::delete(work, template, *version),
         Command::ReportVmEvents(reports) => reports::report(work, reports),
     }

@@ -1,4 +1,4 @@
-//! Commands that add and delete template versions. A template exists as long as it has a version.
+//! Commands that add, change and delete template versions. A template exists as long as it has a version.
 
 use super::{
     super::{
@@ -14,7 +14,7 @@ use waifud_model::{
     digest::Blake3,
     event::{EventKind, Subject},
     name::TemplateName,
-    template::{Source, TemplateVersion},
+    template::{GuestSystem, Source, TemplateVersion, VersionChange},
     token::Role,
 };
 
@@ -35,8 +35,33 @@ pub(super) fn add(work: &mut Work<'_>, version: &TemplateVersion) -> Result<Repl
     if let Source::Url(url) = &version.source {
         changes = changes.set("source", public_part(url));
     }
+    let changes = with_system(changes, &GuestSystem::default(), &version.system);
     work.events.add(Subject::Template(version.template.clone()), kind, changes)?;
     Ok(Reply::Template(Box::new(version)))
+}
+
+pub(super) fn change(work: &mut Work<'_>, change: &VersionChange) -> Result<Reply, Stop> {
+    work.caller.at_least(Role::Operator)?;
+    let (old, newest) = rules::templates::may_change(work.view, change)?;
+    let version = TemplateVersion { system: change.system.clone().or(old.system.clone()), ..old.clone() };
+    rows::template::update(work.db, &version, change.newest.then_some(work.index))?;
+    let changes = if change.newest && newest != version.version {
+        Changes::none().diff("version", &newest, &version.version)
+    } else {
+        Changes::none().set("of_version", version.version)
+    };
+    let changes = with_system(changes, &old.system, &version.system);
+    work.events.add(Subject::Template(version.template.clone()), EventKind::Changed, changes)?;
+    Ok(Reply::Template(Box::new(version)))
+}
+
+/// Adds the values that are new or have changed.
+fn with_system(changes: Changes, old: &GuestSystem, new: &GuestSystem) -> Changes {
+    old.fields().into_iter().zip(new.fields()).fold(changes, |changes, ((field, old), (_, new))| match (old, new) {
+        (Some(old), Some(new)) => changes.diff(field, &old, &new),
+        (None, Some(new)) => changes.set(field, new),
+        (_, None) => changes,
+    })
 }
 
 pub(super) fn delete(work: &mut Work<'_>, template: &TemplateName, version: Option<Blake3>) -> Result<Reply, Stop> {

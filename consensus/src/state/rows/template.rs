@@ -4,10 +4,10 @@ use super::{super::stop::Stop, Cells, ReadError, Word, number};
 use rusqlite::{Connection, Row, params};
 use serde::{Deserialize, Serialize};
 use waifud_model::{
-    digest::{Blake3, Sha256},
+    digest::{Blake3, Sha256, Sha512},
     ids::NodeId,
     name::TemplateName,
-    template::{Source, TemplateVersion},
+    template::{GuestSystem, Source, TemplateVersion},
 };
 
 pub(in super::super) const COLUMNS: &str =
@@ -17,6 +17,15 @@ pub(in super::super) const COLUMNS: &str =
 #[derive(Serialize, Deserialize)]
 struct More {
     source: Source,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sha512: Option<Sha512>,
+    #[serde(default, skip_serializing_if = "GuestSystem::is_unknown")]
+    system: GuestSystem,
+}
+
+fn more(version: &TemplateVersion) -> Result<Vec<u8>, Stop> {
+    let more = More { source: version.source.clone(), sha512: version.sha512, system: version.system.clone() };
+    Ok(rmp_serde::to_vec_named(&more)?)
 }
 
 pub(in super::super) fn read(row: &Row<'_>) -> Result<TemplateVersion, ReadError> {
@@ -24,13 +33,24 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<TemplateVersion, ReadError
     let (template, version, sha256) = (cells.parsed()?, Blake3(cells.plain()?), Sha256(cells.plain()?));
     let (size, virtual_size, format) = (cells.size()?, cells.size()?, cells.word()?);
     let (origin, added_at) = (cells.id("origin", NodeId::new)?, cells.time()?);
-    let More { source } = cells.packed()?;
-    Ok(TemplateVersion { template, version, sha256, size, virtual_size, format, source, origin, added_at })
+    let More { source, sha512, system } = cells.packed()?;
+    Ok(TemplateVersion {
+        template,
+        version,
+        sha256,
+        size,
+        virtual_size,
+        format,
+        source,
+        origin,
+        added_at,
+        sha512,
+        system,
+    })
 }
 
 /// `index` is the Raft index of the command that adds the version.
 pub(in super::super) fn insert(db: &Connection, version: &TemplateVersion, index: i64) -> Result<(), Stop> {
-    let more = More { source: version.source.clone() };
     db.prepare_cached(
         "INSERT INTO template_versions (template, version, sha256, size, virtual_size, format, origin, added_at,
          added_index, more) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)",
@@ -45,8 +65,18 @@ pub(in super::super) fn insert(db: &Connection, version: &TemplateVersion, index
         super::node::key(version.origin),
         number("added_at", version.added_at.0)?,
         index,
-        rmp_serde::to_vec_named(&more)?,
+        more(version)?,
     ])?;
+    Ok(())
+}
+
+/// Writes the fields that can change. With the Raft index of the command, the version becomes the newest one.
+pub(in super::super) fn update(db: &Connection, version: &TemplateVersion, index: Option<i64>) -> Result<(), Stop> {
+    db.prepare_cached(
+        "UPDATE template_versions SET more = ?3, added_index = coalesce(?4, added_index)
+         WHERE template = ?1 AND version = ?2",
+    )?
+    .execute(params![version.template.as_str(), version.version.0, more(version)?, index])?;
     Ok(())
 }
 

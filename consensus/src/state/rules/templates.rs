@@ -1,4 +1,4 @@
-//! Rules for adding and deleting template versions.
+//! Rules for adding, changing and deleting template versions.
 
 use super::{super::view::View, RuleError, SECTOR, bad};
 use waifud_model::{
@@ -6,7 +6,7 @@ use waifud_model::{
     name::TemplateName,
     reject::Reject,
     size::ByteSize,
-    template::{Source, TemplateVersion},
+    template::{Source, TemplateVersion, VersionChange},
 };
 
 /// The longest URL that browsers and proxies accept.
@@ -40,6 +40,17 @@ fn check_values(version: &TemplateVersion) -> Result<(), Reject> {
         return bad("source", format!("an URL has at most {URL_MAX} bytes and no control characters"));
     }
     Ok(())
+}
+
+/// Whether a template version may be changed. Returns it, and the template's newest version so far.
+pub(in crate::state) fn may_change(
+    view: View<'_>,
+    change: &VersionChange,
+) -> Result<(TemplateVersion, Blake3), RuleError> {
+    let VersionChange { template, version, .. } = change;
+    let newest = view.newest_version(template)?.ok_or_else(|| Reject::NoSuchTemplate(template.clone()))?;
+    let missing = || Reject::NoSuchVersion { template: template.clone(), version: *version };
+    Ok((view.template_version(template, *version)?.ok_or_else(missing)?, newest.version))
 }
 
 /// The versions of a template that a command deletes, and those that it keeps.

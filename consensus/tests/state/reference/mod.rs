@@ -317,6 +317,7 @@ impl Reference {
                 self.event(Subject::Template(version.template.clone()), kind);
                 Ok(Reply::Template(Box::new(version)))
             }
+            Command::ChangeTemplateVersion(change) => self.change_version(change),
             Command::DeleteTemplate { template, version } => self.delete_template(template, *version),
             Command::ReportVmEvents(reports) => self.reports(who, reports),
             Command::RaiseFeatureLevel(wanted) => {
@@ -370,6 +371,7 @@ impl Reference {
             | Command::SetCloudInit(_)
             | Command::DeleteVm { .. }
             | Command::OpenConsole { .. }
+            | Command::ChangeTemplateVersion(_)
             | Command::DeleteTemplate { .. } => (Some(Role::Operator), None),
             Command::AddTemplateVersion(version) => (Some(Role::Operator), Some(version.origin)),
             Command::SetPower { vm, .. } | Command::RebootVm { vm, .. } => match (who, self.vm(*vm)) {

@@ -11,6 +11,7 @@ use waifud_model::{
     node::Node,
     reject::{Reject, Resource},
     size::ByteSize,
+    template::VersionChange,
     vm::{Desired, ImageRef, Mac, Phase, RestartPolicy, Vm, VmSpec},
 };
 
@@ -110,6 +111,23 @@ impl Reference {
     pub(crate) fn newest(&self, template: &TemplateName) -> Option<Blake3> {
         let of_it = self.added.iter().filter(|(key, _)| key.0 == *template && self.state.templates.contains_key(*key));
         of_it.max_by_key(|(_, index)| **index).map(|(key, _)| key.1)
+    }
+
+    pub(super) fn change_version(&mut self, change: &VersionChange) -> Result<Reply, Reject> {
+        let key = (change.template.clone(), change.version);
+        if self.versions(&key.0).is_empty() {
+            return Err(Reject::NoSuchTemplate(key.0));
+        }
+        let Some(version) = self.state.templates.get_mut(&key) else {
+            return Err(Reject::NoSuchVersion { template: key.0, version: key.1 });
+        };
+        version.system = change.system.clone().or(version.system.clone());
+        let reply = Reply::Template(Box::new(version.clone()));
+        if change.newest {
+            self.added.insert(key, self.index);
+        }
+        self.event(Subject::Template(change.template.clone()), EventKind::Changed);
+        Ok(reply)
     }
 
     pub(super) fn delete_template(

@@ -2,13 +2,13 @@
 //! rest again.
 
 use super::{
-    Image, Origin, WantedNode, WantedTemplate, WantedVm,
+    Origin, WantedNode, WantedTemplate, WantedVm,
     mend::{Mended, mend, variants},
     tree::{Fault, Path, Tree},
 };
 use crate::{
-    checksum,
     documents::{Sources, filled, ssh_keys},
+    image::{Image, Source},
     typed,
 };
 use serde::de::DeserializeOwned;
@@ -22,7 +22,7 @@ use waifud_api::{
     document::{KINDS, NodeDocument, TemplateDocument, VmDocument},
     user_data::UserDataIn,
 };
-use waifud_model::cloud_init::ssh_keys::has_private_key;
+use waifud_model::{checksum::Checksum, cloud_init::ssh_keys::has_private_key};
 
 /// A typed document.
 pub(super) enum Described {
@@ -61,8 +61,8 @@ pub(super) fn document(
     let described = match kind.as_str() {
         "vm" => reader.typed(&mut tree).and_then(|document| reader.vm(document, &tree)),
         "template" => {
-            reader.checksum(&mut tree);
-            reader.typed(&mut tree).and_then(|document| reader.template(document, &tree))
+            let checksums = ["sha256", "sha512"].map(|field| reader.take_checksum(&mut tree, field));
+            reader.typed(&mut tree).and_then(|document| reader.template(document, checksums, &tree))
         }
         "node" => reader.typed(&mut tree).map(|document| reader.node(document)),
         other => {
@@ -136,22 +136,16 @@ impl Reader<'_> {
         }
     }
 
-    /// Replaces a published form of a checksum by its digits.
-    fn checksum(&mut self, tree: &mut Tree) {
-        let path = ["sha256".to_owned()];
+    /// Reads a checksum in any published form, and leaves its field empty.
+    fn take_checksum(&mut self, tree: &mut Tree, field: &str) -> Option<Checksum> {
+        let path = [field.to_owned()];
         let line = tree.line(&path).unwrap_or(self.line);
         // Digits alone are a number in YAML.
         let written = tree.written.get(&path[..]).cloned();
-        let Some(value) = tree.at(&path).filter(|value| !value.is_null()) else { return };
-        let Some(text) = value.as_str().map(str::to_owned).or(written) else { return };
-        match checksum::sha256(&text) {
-            Ok(sum) => *value = Value::String(sum.to_string()),
-            Err(why) => {
-                // The rest can be parsed with any checksum.
-                *value = Value::String("0".repeat(64));
-                self.fault(line, format!("sha256: {why}"));
-            }
-        }
+        let value = tree.at(&path).filter(|value| !value.is_null())?;
+        let text = value.as_str().map(str::to_owned).or(written)?;
+        *value = Value::Null;
+        text.parse().map_err(|why| self.fault(line, format!("{field}: {why}"))).ok()
     }
 
     /// Refuses sizes that are small numbers without a unit, as the command line does.
@@ -228,32 +222,47 @@ impl Reader<'_> {
         if file == "-" { self.dir.join("./-") } else { self.dir.join(file) }
     }
 
-    fn template(&mut self, document: TemplateDocument, tree: &Tree) -> Option<Described> {
+    fn template(
+        &mut self,
+        document: TemplateDocument,
+        [sha256, sha512]: [Option<Checksum>; 2],
+        tree: &Tree,
+    ) -> Option<Described> {
         let at = |field: &str| tree.line(&[field.to_owned()]).unwrap_or(self.line);
         let (url_at, file_at) = (at("url"), at("file"));
-        let image = match (document.url, document.file, document.sha256) {
+        if sha256.is_some() && sha512.is_some() {
+            self.fault(at("sha512"), "sha512: cannot be used together with sha256");
+        }
+        let checksum = sha256.or(sha512);
+        let has_checksum = checksum.is_some() || self.faults.iter().any(|fault| fault.what.starts_with("sha"));
+        let system = document.system();
+        let source = match (document.url, document.file, has_checksum) {
             (Some(_), Some(_), _) => {
                 self.fault(file_at, "file: cannot be used together with url");
                 return None;
             }
-            (Some(_), None, None) => {
-                self.fault(url_at, "url: sha256 is missing; it is needed to verify the image");
+            (Some(_), None, false) => {
+                self.fault(url_at, "url: sha256 or sha512 is missing; it is needed to verify the image");
                 return None;
             }
             (None, None, _) => {
-                self.fault(self.line, "url (with sha256) or file is missing");
+                self.fault(self.line, "url (with sha256 or sha512) or file is missing");
                 return None;
             }
-            (Some(url), None, Some(sha256)) => Image::Url { url, sha256 },
-            (None, Some(file), sha256) => Image::File { path: self.beside(&file), sha256 },
+            (Some(url), None, true) => Source::Url { url, sums: None },
+            (None, Some(file), _) => Source::File(self.beside(&file)),
         };
-        if let Image::File { path, .. } = &image
+        if let Source::File(path) = &source
             && let Err(error) = std::fs::metadata(path)
         {
             self.fault(file_at, format!("file: {}: {error}", path.display()));
         }
         let origin = Origin { file: self.file.to_owned(), line: self.line };
-        Some(Described::Template(WantedTemplate { origin, name: document.name, image }))
+        Some(Described::Template(WantedTemplate {
+            origin,
+            name: document.name,
+            image: Image { source, checksum, system },
+        }))
     }
 
     fn node(&self, document: NodeDocument) -> Described {

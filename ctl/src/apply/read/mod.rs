@@ -16,7 +16,7 @@ mod yaml;
 pub(crate) use directory::looks_like_document;
 pub(crate) use tree::Fault;
 
-use crate::documents::Sources;
+use crate::{documents::Sources, image::Image};
 use decode::Described;
 use directory::Listed;
 use std::{
@@ -27,7 +27,7 @@ use std::{
 use tree::Tree;
 use waifud_api::document::{KINDS, NodeDocument, VmDocument};
 use waifud_common::text;
-use waifud_model::{digest::Sha256, name::TemplateName};
+use waifud_model::name::TemplateName;
 
 /// The position of a document.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,25 +59,6 @@ pub(crate) struct WantedTemplate {
     pub(crate) origin: Origin,
     pub(crate) name: TemplateName,
     pub(crate) image: Image,
-}
-
-/// Where an image comes from.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Image {
-    /// A download.
-    Url {
-        /// The address.
-        url: String,
-        /// The checksum of the image.
-        sha256: Sha256,
-    },
-    /// A file on this machine.
-    File {
-        /// The path.
-        path: PathBuf,
-        /// The checksum of the image, if the document has it.
-        sha256: Option<Sha256>,
-    },
 }
 
 /// The wanted labels of a node.

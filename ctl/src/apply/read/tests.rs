@@ -38,7 +38,7 @@ fn files_may_have_several_documents_in_any_form() {
     assert_eq!(wanted.vms[2].document.disks.as_ref().unwrap().len(), 1);
     assert_eq!(wanted.vms[3].document.cd, Some(None));
     assert_eq!(wanted.nodes[0].document.labels.as_ref().unwrap().get("zone"), Some("a"));
-    assert!(matches!(&wanted.templates[0].image, Image::File { path, sha256: None } if path.ends_with("t.qcow2")));
+    assert!(matches!(&wanted.templates[0].image.source, crate::image::Source::File(path) if path.ends_with("t.qcow2")));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn all_errors_are_reported_with_line_numbers() {
             b.yaml:12: user_data_file: cannot be used together with user_data
             b.yaml:14: expected a document with fields and kind: vm, template or node
             c.toml:4: running: invalid type: string "maybe", expected true or false
-            c.toml:8: url: sha256 is missing; it is needed to verify the image
+            c.toml:8: url: sha256 or sha512 is missing; it is needed to verify the image
             d.toml:1: string values must be quoted, expected literal string
             e.yaml:4: user_data_file: nope.yaml: No such file or directory (os error 2)
             e.yaml:5: ssh_key_files: beside.key is a private key; the public one is probably beside.key.pub
@@ -162,11 +162,14 @@ fn published_checksums_are_accepted() {
     for form in forms {
         let text = format!("kind: template\nname: t\nurl: https://x/y\nsha256: {form}\n");
         let wanted = read_files(&[("a.yaml", &text)], &["a.yaml"]).unwrap();
-        assert!(matches!(&wanted.templates[0].image, Image::Url { sha256: Sha256([0, ..]), .. }), "{form}");
+        assert_eq!(wanted.templates[0].image.checksum, Some(sum.parse().unwrap()), "{form}");
     }
-    let long = format!("kind: template\nname: t\nurl: https://x/y\nsha256: {}\n", "0".repeat(128));
-    let refused = read_files(&[("a.yaml", &long)], &["a.yaml"]).unwrap_err();
-    assert!(refused.starts_with("a.yaml:4: sha256: this is a SHA-512"), "{refused}");
+    let read = |digits: usize| {
+        let text = format!("kind: template\nname: t\nurl: https://x/y\nsha512: {}\n", "0".repeat(digits));
+        read_files(&[("a.yaml", &text)], &["a.yaml"])
+    };
+    assert_eq!(read(128).unwrap().templates[0].image.checksum.unwrap().algorithm(), "SHA-512");
+    assert_eq!(read(32).unwrap_err(), "a.yaml:4: sha512: this is an MD5, but a SHA-256 or a SHA-512 is needed\n");
 }
 
 #[test]

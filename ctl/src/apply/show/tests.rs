@@ -28,9 +28,10 @@ fn change(lines: &str) -> Action {
 }
 
 fn example() -> Plan {
-    let image = Image::Url { url: "https://x/y.qcow2".to_owned(), sha256: waifud_model::digest::Sha256([7; 32]) };
+    let source = Source::Url { url: "https://x/y.qcow2".to_owned(), sums: None };
+    let image = Image { source, checksum: "07".repeat(32).parse().ok(), system: Default::default() };
     let origin = Origin { file: "a.yaml".to_owned(), line: 1 };
-    let template = WantedTemplate { origin, name: "debian-12".parse().unwrap(), image: image.clone() };
+    let template = WantedTemplate { origin, name: "debian-12".parse().unwrap(), image };
     let new = wanted("template: debian-12\nmemory: 4G\ncpus: 2\ndisks: {data: 20G}\nrunning: false\n");
     let placement =
         Placement { node: "n2".parse().unwrap(), reason: "most free memory of 3".to_owned(), rejected: Vec::new() };
@@ -56,7 +57,7 @@ fn example() -> Plan {
         ),
         Step {
             object: Object::template("debian-12"),
-            action: Action::AddVersion { wanted: template, image },
+            action: Action::AddVersion { wanted: Box::new(template) },
             notes: vec![],
         },
     ];

@@ -66,8 +66,8 @@ fn blocks(bytes: &[u8]) -> impl Stream<Item = io::Result<Bytes>> + use<> {
     stream::iter(blocks)
 }
 
-fn sha256(bytes: &[u8]) -> Sha256 {
-    Sha256(sha2::Sha256::digest(bytes).into())
+fn sha256(bytes: &[u8]) -> Checksum {
+    Checksum::Sha256(waifud_model::digest::Sha256(sha2::Sha256::digest(bytes).into()))
 }
 
 async fn import(store: &Store, bytes: &[u8]) -> Result<ImportedImage, ImageError> {
@@ -91,6 +91,8 @@ fn record(image: &ImportedImage) -> TemplateVersion {
         source: Source::Upload,
         origin: NodeId::from_random(1),
         added_at: Timestamp(0),
+        sha512: None,
+        system: Default::default(),
     }
 }
 
@@ -114,7 +116,7 @@ async fn what_was_taken_in_a_moment_ago_is_not_removed_as_idle() {
 async fn an_image_comes_in() {
     let (_dir, store) = store(Arc::new(NoPeers));
     let bytes = image(3);
-    let expected = Expected { sha256: Some(sha256(&bytes)), size: Some(ByteSize::bytes(bytes.len() as u64)) };
+    let expected = Expected { checksum: Some(sha256(&bytes)), size: Some(ByteSize::bytes(bytes.len() as u64)) };
     let progress = watch::Sender::default();
     let imported = store.import(blocks(&bytes), expected, &progress).await.unwrap();
     assert_eq!(imported.version, Blake3::of(&bytes));
@@ -140,14 +142,14 @@ async fn an_image_comes_in() {
 async fn what_is_refused_leaves_nothing_behind() {
     let (_dir, store) = store(Arc::new(NoPeers));
     let bytes = image(1);
-    let wrong = Expected { sha256: Some(sha256(b"other")), size: None };
+    let wrong = Expected { checksum: Some(sha256(b"other")), size: None };
     let error = store.import(blocks(&bytes), wrong, &watch::Sender::default()).await.unwrap_err();
-    assert!(matches!(error, ImageError::Sha256 { found, .. } if found == sha256(&bytes)), "{error}");
+    assert!(matches!(&error, ImageError::Checksum { found, .. } if **found == sha256(&bytes)), "{error}");
     let error = import(&store, b"hello").await.unwrap_err();
     assert!(matches!(error, ImageError::Refused(Refusal::NotAnImage { .. })), "{error}");
     let error = import(&store, &vec![0; 65 << 20]).await.unwrap_err();
     assert!(matches!(error, ImageError::TooLarge { .. }), "{error}");
-    let hint = |size| Expected { sha256: None, size: Some(size) };
+    let hint = |size| Expected { checksum: None, size: Some(size) };
     let error = store.import(blocks(b""), hint(ByteSize::gib(1)), &watch::Sender::default()).await.unwrap_err();
     assert!(matches!(error, ImageError::TooLarge { .. }), "{error}");
     let broken = blocks(&bytes[..20_000]).chain(stream::iter([Err(io::ErrorKind::ConnectionReset.into())]));
@@ -202,7 +204,7 @@ fn a_full_disk_is_named_and_left_clean() {
         let store = Store::open(settings(disk), Arc::new(NoPeers)).unwrap();
         let bytes = image(2);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let hint = Expected { sha256: None, size: Some(ByteSize::mib(2)) };
+        let hint = Expected { checksum: None, size: Some(ByteSize::mib(2)) };
         let early = runtime.block_on(store.import(stream::pending(), hint, &watch::Sender::default())).unwrap_err();
         assert!(matches!(&early, ImageError::NoSpace { needed, .. } if *needed == ByteSize::mib(2)), "{early}");
         let late = runtime.block_on(import(&store, &bytes)).unwrap_err();

@@ -11,7 +11,7 @@ use crate::{
     headers,
     node::{Node, NodeUpdate},
     paths,
-    template::{Template, TemplateAdd, TemplateSelector, TemplateVersion},
+    template::{Template, TemplateAdd, TemplateSelector, TemplateVersion, VersionDownload, VersionUpdate},
     token::{
         ApiToken, ApiTokenCreate, ApiTokenCreated, JoinToken, JoinTokenCreate, JoinTokenCreated, LimitedTokenCreate,
     },
@@ -195,9 +195,37 @@ impl Client {
         name: &TemplateName,
         add: &TemplateAdd,
     ) -> Result<Answer<TemplateVersion>, ClientError> {
+        let download = VersionDownload { url: add.url.clone(), sha256: Some(add.sha256), ..VersionDownload::default() };
+        self.download_version(name, &download).await
+    }
+
+    /// Like [`Self::download_template`], with other checksums and a description of the system in the image.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn download_version(
+        &self,
+        name: &TemplateName,
+        add: &VersionDownload,
+    ) -> Result<Answer<TemplateVersion>, ClientError> {
         let path = paths::template(paths::TEMPLATE_VERSIONS, name);
         let request = self.write(Method::POST, path, self.json(add)?, &IdempotencyKey::random());
         let (endpoint, response) = self.send(&Request { answer_timeout: None, ..request }).await?;
+        answer::json(&endpoint, response).await
+    }
+
+    /// Changes what is recorded about a template version, or makes it the newest one.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn update_version(
+        &self,
+        name: &TemplateName,
+        update: &VersionUpdate,
+    ) -> Result<Answer<TemplateVersion>, ClientError> {
+        let path = paths::template(paths::TEMPLATE, name);
+        let request = self.write(Method::PATCH, path, self.json(update)?, &IdempotencyKey::random());
+        let (endpoint, response) = self.send(&request).await?;
         answer::json(&endpoint, response).await
     }
 

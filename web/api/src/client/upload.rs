@@ -5,7 +5,10 @@ use super::{
     calls::with_query,
     request::{Body, Request},
 };
-use crate::{headers, paths, template::TemplateVersion};
+use crate::{
+    headers, paths,
+    template::{TemplateVersion, VersionUpload},
+};
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
 use std::{
@@ -40,12 +43,33 @@ impl Client {
         file: &Path,
         progress: impl Fn(u64, u64) + Send + Sync + 'static,
     ) -> Result<Answer<TemplateVersion>, ClientError> {
+        self.upload_version(name, &VersionUpload { sha256, ..VersionUpload::default() }, file, progress).await
+    }
+
+    /// Like [`Self::upload_template`], with other checksums and a description of the system in the image.
+    ///
+    /// # Errors
+    /// As [`Self::upload_template`].
+    pub async fn upload_version(
+        &self,
+        name: &TemplateName,
+        upload: &VersionUpload,
+        file: &Path,
+        progress: impl Fn(u64, u64) + Send + Sync + 'static,
+    ) -> Result<Answer<TemplateVersion>, ClientError> {
+        let file_name =
+            file.file_name().unwrap_or_default().to_string_lossy().replace(|c: char| !c.is_ascii_graphic(), "_");
         let (file, progress): (PathBuf, Progress) = (file.to_owned(), Arc::new(progress));
-        let query: Vec<_> = sha256.iter().map(|sum| ("sha256", sum.to_string())).collect();
+        let sums = [
+            ("sha256", upload.sha256.map(|sum| sum.to_string())),
+            ("sha512", upload.sha512.map(|sum| sum.to_string())),
+        ];
+        let fields = sums.into_iter().chain(upload.system().fields());
+        let query: Vec<_> = fields.filter_map(|(name, value)| Some((name, value?))).collect();
         let request = Request {
             method: reqwest::Method::POST,
             path: with_query(&paths::template(paths::TEMPLATE_VERSIONS, name), &query),
-            headers: Vec::new(),
+            headers: vec![(headers::FILE_NAME, file_name)],
             body: Body::Opened(Box::new(move || open(file.clone(), Arc::clone(&progress)).boxed())),
             // A failed upload is not repeated automatically, because it may be gigabytes.
             repeatable: false,

@@ -1,0 +1,143 @@
+//! `template add` and `template set`: add a version, and change what is recorded about it.
+
+use crate::{
+    complete,
+    context::Context,
+    edit,
+    exit::Failure,
+    image::{Image, Source},
+    views::template::{VersionRow, details},
+    wait,
+};
+use std::path::PathBuf;
+use waifud_api::{
+    problem::ProblemCode,
+    template::{TemplateSelector, TemplateVersion, VersionUpdate},
+};
+use waifud_model::{
+    checksum::Checksum,
+    hardware::Baseline,
+    name::TemplateName,
+    node::Arch,
+    template::{GuestSystem, UserName},
+};
+
+/// The arguments of `template add`.
+#[derive(Debug, clap::Args)]
+// The derived group would contain every argument, but only some exclude each other.
+#[group(skip)]
+#[command(group = clap::ArgGroup::new("source").required(true).args(["file", "url"]))]
+#[command(group = clap::ArgGroup::new("verified").args(["checksum", "sha256", "sums"]))]
+pub(crate) struct Add {
+    /// Template
+    name: TemplateName,
+    /// Image file on this machine, qcow2 or raw
+    #[arg(long)]
+    file: Option<PathBuf>,
+    /// URL of an image, qcow2 or raw; a node downloads it. Without a checksum, it must be https
+    #[arg(long)]
+    url: Option<String>,
+    /// SHA-256 or SHA-512 of the image: the digits, sha512:DIGITS, or its line from a file of checksums
+    #[arg(long)]
+    checksum: Option<Checksum>,
+    /// The same as --checksum
+    #[arg(long, value_name = "HEX")]
+    sha256: Option<Checksum>,
+    /// URL of a file with the image's checksum, such as SHA512SUMS
+    #[arg(long, value_name = "URL", requires = "url", conflicts_with = "file")]
+    sums: Option<String>,
+    #[command(flatten)]
+    system: System,
+    /// Succeed if the template has this version already
+    #[arg(long)]
+    if_not_exists: bool,
+}
+
+/// The arguments of `template set`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["user", "arch", "least_cpu", "newest"]))]
+pub(crate) struct Set {
+    /// A version; the template's name alone means the newest
+    #[arg(value_name = "NAME[@VERSION]", add = complete::templates())]
+    template: TemplateSelector,
+    #[command(flatten)]
+    system: System,
+    /// Make it the newest version, which new VMs get
+    #[arg(long)]
+    newest: bool,
+}
+
+/// The options that describe the system in an image.
+#[derive(Debug, clap::Args)]
+struct System {
+    /// The image's default user, as whom waifuctl ssh logs in
+    #[arg(long)]
+    user: Option<UserName>,
+    /// The image's instruction set: x86_64 or aarch64
+    #[arg(long, value_parser = arch)]
+    arch: Option<Arch>,
+    /// The least CPU on which the image starts: x86-64-v2, x86-64-v2-AES or x86-64-v3
+    #[arg(long, value_name = "MODEL", value_parser = baseline)]
+    least_cpu: Option<Baseline>,
+}
+
+fn arch(text: &str) -> Result<Arch, &'static str> {
+    GuestSystem::cpu_in(text).arch.ok_or("write x86_64 (amd64) or aarch64 (arm64)")
+}
+
+fn baseline(text: &str) -> Result<Baseline, String> {
+    let found = Baseline::ALL.into_iter().find(|baseline| baseline.name().eq_ignore_ascii_case(text));
+    found.ok_or_else(|| format!("write one of {}", Baseline::ALL.map(Baseline::name).join(", ")))
+}
+
+pub(super) async fn add(context: &Context, add: Add) -> Result<(), Failure> {
+    let source = match (add.file, add.url) {
+        (Some(path), _) => Source::File(path),
+        (None, Some(url)) => Source::Url { url, sums: add.sums },
+        (None, None) => return Err(Failure::Usage("use --file or --url".to_owned())),
+    };
+    let System { user, arch, least_cpu } = add.system;
+    let image = Image { source, checksum: add.checksum.or(add.sha256), system: GuestSystem { user, arch, least_cpu } };
+    if add.if_not_exists
+        && let Some(version) = existing(context, &add.name, &image).await?
+    {
+        context.hint(&format!("template {} has this version already: {}", add.name, version.version.short()));
+        return show(context, version);
+    }
+    match image.add(context, &add.name).await {
+        // Only the node could find the checksum.
+        Err(failure) if add.if_not_exists && edit::is(&failure, ProblemCode::VersionExists) => {
+            context.hint(&format!("template {} has this version already", add.name));
+            Ok(())
+        }
+        added => show(context, added?),
+    }
+}
+
+/// The version with these bytes, if the template has it already.
+async fn existing(context: &Context, name: &TemplateName, image: &Image) -> Result<Option<TemplateVersion>, Failure> {
+    let Some(checksum) = image.find_checksum(context)? else { return Ok(None) };
+    match context.client.template(name).await {
+        Ok(answer) => Ok(context.value(answer).versions.into_iter().find(|version| version.has(checksum))),
+        Err(error) if wait::is_missing(&error) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub(super) async fn set(context: &Context, set: Set) -> Result<(), Failure> {
+    let Set { template: TemplateSelector { name, version }, system: System { user, arch, least_cpu }, newest } = set;
+    let update = VersionUpdate { version, newest, user, arch, least_cpu };
+    let version = context.value(wait::accepted(context.client.update_version(&name, &update)).await?);
+    let result = if newest { "is the newest version" } else { "is changed" };
+    context.progress.done(&format!("{name}@{} {result}", version.version.short()), "");
+    show(context, version)
+}
+
+/// Prints a version for programs; for people, the progress has already shown it.
+fn show(context: &Context, version: TemplateVersion) -> Result<(), Failure> {
+    if context.out.is_for_programs() {
+        let row = VersionRow(version);
+        return context.out.one(&row, |style| details(&row.0, style));
+    }
+    Ok(())
+}

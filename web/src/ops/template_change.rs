@@ -1,0 +1,49 @@
+//! Changes what is recorded about a template version, or makes it the newest one.
+
+use super::propose::{self, Author, Done};
+use crate::{app::App, conditional::IfRevision, problem::Failure, view};
+use waifud_api::template::{self as wire, TemplateSelector, VersionUpdate};
+use waifud_model::{
+    command::{Command, Reply},
+    digest::Blake3,
+    name::TemplateName,
+    template::{TemplateVersion, VersionChange},
+};
+
+/// Changes a version of `template`.
+pub(crate) async fn run(
+    app: &App,
+    author: &Author,
+    template: TemplateName,
+    update: VersionUpdate,
+    expect: IfRevision,
+) -> Result<Done<wire::TemplateVersion>, Failure> {
+    let selector = TemplateSelector { name: template.clone(), version: update.version.clone() };
+    let committed = match find(app, selector, expect).await {
+        Ok(version) => {
+            let change = VersionChange { template, version, system: update.system(), newest: update.newest };
+            author.propose(&app.consensus, Command::ChangeTemplateVersion(change)).await?
+        }
+        Err(failure) => author.replay_or(&app.consensus, failure).await?,
+    };
+    let done = propose::expect(committed, version_of)?;
+    let shown = view::template_version(&app.consensus, &app.observed(), &done.value).await?;
+    Ok(done.map(|_| shown))
+}
+
+pub(super) fn version_of(reply: Reply) -> Option<TemplateVersion> {
+    if let Reply::Template(version) = reply { Some(*version) } else { None }
+}
+
+/// Finds the selected version. Checks that the template has not changed since the client read it.
+pub(super) async fn find(app: &App, selector: TemplateSelector, expect: IfRevision) -> Result<Blake3, Failure> {
+    expect.settle(&app.consensus).await?;
+    let read = app.consensus.read(move |view| {
+        let found = view::resolve_template(view, &selector)?;
+        Ok((found, view.template_versions(&selector.name)?))
+    });
+    let (found, versions) = read.await?;
+    let found = found?;
+    expect.check(&view::template_revision(&versions)?)?;
+    Ok(found.version)
+}

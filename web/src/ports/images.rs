@@ -1,0 +1,148 @@
+//! The port to this node's image store.
+
+use crate::public_url::public_url;
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use std::{collections::BTreeSet, fmt, io};
+use waifud_api::vm::Fetching;
+use waifud_model::{
+    checksum::Checksum,
+    digest::{Blake3, Sha256, Sha512},
+    ids::NodeId,
+    size::ByteSize,
+    template::{ImageFormat, TemplateVersion},
+};
+
+/// This node's image store.
+#[async_trait]
+pub trait Images: Send + Sync + fmt::Debug {
+    /// Reads `source` to its end, verifies it, and stores it under the BLAKE3 of its bytes.
+    ///
+    /// Nothing remains if this fails or if the future is dropped.
+    ///
+    /// If the data could not be read, has the wrong checksum, or is not a bootable image.
+    async fn import(&self, source: ImageSource, expected: Option<Checksum>) -> Result<Imported, ImportError>;
+
+    /// Downloads a small text, such as a file of checksums, under the rules for images.
+    ///
+    /// # Errors
+    /// If the download fails, or the file is too large.
+    async fn download_text(&self, url: &str) -> Result<String, ImportError>;
+
+    /// Call this if the cluster refused the version that was just imported. Its image may be deleted, unless another
+    /// template uses it or another import of it is running.
+    async fn release(&self, version: Blake3);
+
+    /// Call this once the state contains the version that was just imported. From then on the image may be deleted as
+    /// soon as the version is. Returns true if this node did not have an undamaged image before the import.
+    async fn recorded(&self, _version: Blake3) -> bool {
+        false
+    }
+
+    /// Waits until a second node has the image of `version`, which was just added here. Ends early if that is impossible.
+    async fn wait_for_copy(&self, _version: &TemplateVersion) -> ImageCopies {
+        ImageCopies::default()
+    }
+
+    /// Copies `version` from other nodes to this one in the background, and returns the progress.
+    async fn copy_here(&self, _version: &TemplateVersion) -> Copying {
+        Copying::Failed("this node stores no images".to_owned())
+    }
+
+    /// The progress of `version` while it is copied from other nodes to this one.
+    fn fetching(&self, version: Blake3) -> Option<Fetching>;
+}
+
+/// The progress of copying an image from other nodes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Copying {
+    /// The image is complete.
+    Done,
+    /// This many bytes have been copied.
+    Running(ByteSize),
+    /// Copying failed with this error. The next call tries again.
+    Failed(String),
+}
+
+/// Where an image's bytes come from.
+pub enum ImageSource {
+    /// A request body.
+    Upload(BoxStream<'static, io::Result<Bytes>>),
+    /// A URL from which to download the image.
+    Url(String),
+}
+
+impl fmt::Debug for ImageSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Upload(_) => f.write_str("Upload"),
+            Self::Url(url) => f.debug_tuple("Url").field(&public_url(url)).finish(),
+        }
+    }
+}
+
+/// An image that is in the store now.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Imported {
+    /// BLAKE3 of the stored bytes.
+    pub version: Blake3,
+    /// SHA-256 of the same bytes.
+    pub sha256: Sha256,
+    /// SHA-512 of the same bytes.
+    pub sha512: Sha512,
+    /// Bytes stored.
+    pub size: ByteSize,
+    /// Size of the disk a guest sees.
+    pub virtual_size: ByteSize,
+    /// The format of the image.
+    pub format: ImageFormat,
+}
+
+/// Why an image could not be imported. Each message is a sentence for the person who sent it.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// The data does not have the expected checksum.
+    #[error("the bytes have {} {actual}, not {expected}", actual.algorithm())]
+    Checksum {
+        /// The expected checksum.
+        expected: Box<Checksum>,
+        /// The actual checksum.
+        actual: Box<Checksum>,
+    },
+    /// The data is not an image, or the image is unsafe: truncated, with a backing file, or a decompression bomb.
+    #[error("not a usable image: {0}")]
+    NotAnImage(String),
+    /// The image is larger than the store allows.
+    #[error("the image is larger than {0}")]
+    TooLarge(ByteSize),
+    /// The store's disk is full.
+    #[error("no space is left in the image store; {needed} would be needed, {free} are free")]
+    NoSpace {
+        /// The space that is needed, as far as known.
+        needed: ByteSize,
+        /// The free space.
+        free: ByteSize,
+    },
+    /// Downloads from this URL are not allowed.
+    #[error("{0}")]
+    Url(String),
+    /// The download failed: the server's answer, a timeout, a broken connection.
+    #[error("the download failed: {0}")]
+    Download(String),
+    /// The client disconnected before the end.
+    #[error("the upload broke off")]
+    BrokenOff(#[source] io::Error),
+    /// The store itself failed.
+    #[error("the image store failed")]
+    Store(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// The copies of an image that was just added.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ImageCopies {
+    /// The nodes that have it.
+    pub nodes: BTreeSet<NodeId>,
+    /// Why only one node has it, if a second one should.
+    pub missing: Option<String>,
+}
