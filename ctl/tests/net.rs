@@ -77,7 +77,7 @@ async fn private_key_stays_in_the_configuration() {
         MTU = 1420
         # Resolves names of VMs (NAME.waifu.internal) where systemd-resolved runs.
         # Remove this line for apps on phones and macOS, which refuse it.
-        PostUp = resolvectl domain %i '~waifu.internal' && resolvectl dns %i 10.77.1.1 || true
+        PostUp = resolvectl domain %i waifu.internal && resolvectl default-route %i no && resolvectl dns %i 10.77.1.1 || true
 
         # n1
         [Peer]
@@ -188,7 +188,7 @@ async fn peer_configuration_is_updated_in_place() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("waifu.conf");
     let earlier = format!(
-        "\u{feff}[Interface]\r\nPrivateKey = {private}\r\nDNS = 10.77.9.1\r\n\r\n[Peer]\r\nPublicKey = old\r\n"
+        "\u{feff}[Interface]\r\nPrivateKey = {private}\r\nDNS = 10.77.9.1, waifu.internal\r\n\r\n[Peer]\r\nPublicKey = old\r\n"
     );
     fs::write(&path, &earlier).unwrap();
     let update = async |name| fake.run(&["net", "peer", "config", name, "--update", path.to_str().unwrap()]).await;

@@ -91,15 +91,6 @@ Architectures: ${archs[*]}
 Components: main
 Acquire-By-Hash: yes
 SHA256:$hashes
-Origin: waifud
-Label: waifud
-Suite: stable
-Codename: stable
-Date: $(LC_ALL=C date --utc '+%a, %d %b %Y %T UTC')
-Architectures: ${archs[*]}
-Components: main
-Acquire-By-Hash: yes
-SHA256:$hashes
 END
 gpg --batch --quiet --clearsign < "$release/Release" | replace "$release/InRelease"
 

@@ -27,6 +27,9 @@ pub async fn identify(State(app): State<App>, mut request: Request, next: Next) 
     let who = match caller(&app, request.headers()).await {
         Ok(Some(caller)) => {
             let who = RateKey::Caller(caller.actor.clone());
+            if let Some(Authenticated(connection)) = request.extensions().get() {
+                connection.notify_one();
+            }
             request.extensions_mut().insert(caller);
             who
         }
@@ -38,6 +41,10 @@ pub async fn identify(State(app): State<App>, mut request: Request, next: Next) 
     }
     next.run(request).await
 }
+
+/// An extension that listeners add to requests. It is notified if the request has a valid token.
+#[derive(Debug, Clone, Default)]
+pub struct Authenticated(pub std::sync::Arc<tokio::sync::Notify>);
 
 async fn caller(app: &App, headers: &HeaderMap) -> Result<Option<Caller>, Failure> {
     let Some(secret) = presented(headers) else { return Ok(None) };

@@ -215,6 +215,9 @@ fn put(headers: &mut HeaderMap, tag: String) {
 pub(crate) async fn layer(request: Request, next: Next) -> Response {
     let known = known(request.headers());
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    // The client library of the first release reads the whole tag as the generation.
+    let agent = request.headers().get(header::USER_AGENT);
+    let wants_generation = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"waifud-api/0.1."));
     let response = next.run(request).await;
     let json = |kind: &HeaderValue| kind.to_str().is_ok_and(|kind| kind.ends_with("json"));
     if !reads || response.status() != StatusCode::OK || !response.headers().get(header::CONTENT_TYPE).is_some_and(json)
@@ -228,6 +231,7 @@ pub(crate) async fn layer(request: Request, next: Next) -> Response {
             return Failure::Internal("an answer is incomplete").into_response();
         };
         match parts.extensions.remove::<Shown>() {
+            Some(Shown(desired)) if wants_generation => put(&mut parts.headers, format!("\"{desired}\"")),
             Some(Shown(desired)) => put(&mut parts.headers, format!("\"{desired}-{}\"", short(&bytes))),
             None => tag_whole(&mut parts.headers, &Whole::of(&bytes)),
         }

@@ -30,7 +30,10 @@ impl Command {
             | Self::ChangeTemplateVersion(_)
             | Self::ReplaceNodeCa(_)
             | Self::UpdateNode { platform: Some(_), .. } => SECOND,
-            Self::OpenConsole { console: Console::Command | Console::FileRead | Console::FileWrite, .. } => SECOND,
+            Self::OpenConsole {
+                console: Console::Command | Console::FileRead | Console::FileWrite | Console::Ssh,
+                ..
+            } => SECOND,
             Self::AddTemplateVersion(version) if version.sha512.is_some() || !version.system.is_unknown() => SECOND,
             Self::CreateApiToken(token) if token.limits.is_some() => SECOND,
             Self::CreateVm(create) if create.past.is_some() => SECOND,

@@ -10,12 +10,12 @@ mod headroom;
 pub use headroom::default_memory_max;
 
 use crate::{
-    hardware::{Baseline, CpuModel},
+    hardware::{Baseline, CpuModel, MachineType},
     ids::NodeId,
     labels::Labels,
     level,
     name::{BridgeName, NodeName},
-    node::{Arch, Capacity},
+    node::{Arch, Capacity, Platform},
     reject::Resource,
     size::ByteSize,
 };
@@ -48,6 +48,8 @@ pub struct Request {
     pub arch: Option<Arch>,
     /// The least CPU that the VM needs, if that is known.
     pub cpu: Option<Baseline>,
+    /// The machine type that the VM needs.
+    pub machine: MachineType,
     /// Use only this node.
     pub pin: Option<NodeName>,
     /// The node must have all of these.
@@ -118,8 +120,8 @@ pub struct Candidate {
     pub cordoned: bool,
     /// Its total capacity.
     pub capacity: Capacity,
-    /// The highest model that its CPU can provide, if that is known and matters for its guests.
-    pub cpu_model: Option<CpuModel>,
+    /// The CPU model and the machine type that it can provide, if they are known.
+    pub platform: Platform,
     /// How much of its capacity is allocated.
     pub reserved: Reserved,
     /// Its labels.
@@ -178,6 +180,8 @@ pub enum NodeRejection {
         /// What the image is for.
         wanted: Arch,
     },
+    /// Its QEMU is too old for this machine type.
+    Machine(MachineType),
     /// Its CPU lacks features that the VM needs.
     Cpu {
         /// The model that has them.
@@ -245,6 +249,7 @@ impl fmt::Display for NodeRejection {
             Self::Dead => f.write_str("is not reachable"),
             Self::Cordoned => f.write_str("is cordoned"),
             Self::Arch { has, wanted } => write!(f, "is {has}, the image is for {wanted}"),
+            Self::Machine(wanted) => write!(f, "has a QEMU that is too old for the machine type {wanted}"),
             Self::Cpu { wanted } => write!(f, "has a CPU without all features of {wanted}, which the VM needs"),
             Self::Label { key, value } => write!(f, "has no label {key}={value}"),
             Self::Bridge { wanted, has } if has.is_empty() => write!(f, "lets VMs on no bridge, so not on {wanted}"),
@@ -335,10 +340,8 @@ fn obstacle(request: &Request, candidate: &Candidate) -> Option<NodeRejection> {
     if let Some(wanted) = request.arch.filter(|wanted| *wanted != capacity.arch) {
         return Some(NodeRejection::Arch { has: capacity.arch, wanted });
     }
-    if let Some(wanted) = request.cpu
-        && candidate.cpu_model.as_ref().is_some_and(|cpu| cpu.baseline() < Some(wanted))
-    {
-        return Some(NodeRejection::Cpu { wanted: CpuModel::of(wanted, |_| false) });
+    if let Some(why) = lacking_hardware(&candidate.platform, request.cpu, request.machine) {
+        return Some(why);
     }
     if let Some((key, value)) =
         request.node_labels.iter().find(|(key, value)| candidate.labels.get(key) != Some(*value))
@@ -406,6 +409,17 @@ fn scores(request: &Request, fit: &[&Candidate]) -> Vec<Score> {
         }
     };
     fit.iter().map(score).collect()
+}
+
+/// Why a node cannot provide this CPU or this machine type. What it has not reported is no reason.
+#[must_use]
+pub fn lacking_hardware(node: &Platform, cpu: Option<Baseline>, machine: MachineType) -> Option<NodeRejection> {
+    if let Some(wanted) = cpu
+        && node.cpu_model.as_ref().is_some_and(|has| has.baseline() < cpu)
+    {
+        return Some(NodeRejection::Cpu { wanted: CpuModel::of(wanted, |_| false) });
+    }
+    machine.0.zip(node.machine.0).filter(|(wanted, has)| wanted > has).map(|_| NodeRejection::Machine(machine))
 }
 
 #[cfg(test)]

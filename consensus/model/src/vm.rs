@@ -187,6 +187,8 @@ pub enum Console {
     FileRead,
     /// A file that the guest's agent writes.
     FileWrite,
+    /// A shell over SSH, which the client opens itself.
+    Ssh,
 }
 
 impl fmt::Display for Console {
@@ -198,6 +200,7 @@ impl fmt::Display for Console {
             Self::Command => "command",
             Self::FileRead => "file (read)",
             Self::FileWrite => "file (written)",
+            Self::Ssh => "ssh",
         })
     }
 }

@@ -63,7 +63,7 @@ pub(crate) struct Difference {
     pub(crate) lost: Vec<(DiskName, ByteSize)>,
     /// Differences that no change can resolve, and what to do instead.
     pub(crate) cannot: Vec<String>,
-    /// Fields that only apply to new VMs.
+    /// Fields that only apply to new VMs, or that could not be compared.
     pub(crate) notes: Vec<String>,
 }
 
@@ -132,8 +132,10 @@ impl Finder {
         self.difference.update.cpus = self.differs("cpus", document.cpus.as_ref(), &vm.cpus);
         let memory = document.memory.map(|size| size.0);
         self.difference.update.memory = self.differs("memory", memory.as_ref(), &vm.memory);
+        let is_same_limit =
+            |wanted: Option<ByteSize>| wanted.is_none() && vm.hardware.memory_max == Some(memory.unwrap_or(vm.memory));
         let wanted = document.memory_max.map(|most| most.map(|size| size.0));
-        if let Some(wanted) = wanted.filter(|wanted| *wanted != vm.hardware.memory_max) {
+        if let Some(wanted) = wanted.filter(|wanted| *wanted != vm.hardware.memory_max && !is_same_limit(*wanted)) {
             self.field("memory_max", shown(vm.hardware.memory_max), shown(wanted));
             self.difference.update.memory_max = Some(wanted);
         }
@@ -211,7 +213,10 @@ impl Finder {
             let wanted = wanted.as_ref().map(|data| UserDataInfo::from(&data.0));
             let is_same = match (&wanted, have) {
                 // A viewer gets no digest to compare with.
-                (Some(wanted), Some(have)) if have.keyed => wanted.size == have.size,
+                (Some(wanted), Some(have)) if have.keyed => {
+                    self.difference.notes.push(format!("{field}: only its size is compared without the role operator"));
+                    wanted.size == have.size
+                }
                 _ => wanted == *have,
             };
             if !is_same {
@@ -314,10 +319,11 @@ macro_rules! set_plain {
 pub(crate) fn create(document: &VmDocument) -> VmCreate {
     let base = VmCreate::from_template(document.template.clone());
     let document = document.clone();
+    let memory = document.memory.map_or(base.memory, |size| size.0);
     let mut create = VmCreate {
         name: Some(document.name),
         cpus: document.cpus.unwrap_or(base.cpus),
-        memory: document.memory.map_or(base.memory, |size| size.0),
+        memory,
         disk: document.disk.map(|size| size.0),
         node: document.node,
         user_data: document.user_data.flatten(),
@@ -326,7 +332,8 @@ pub(crate) fn create(document: &VmDocument) -> VmCreate {
         datasource: document.datasource.unwrap_or_default(),
         imds: document.imds.unwrap_or_default(),
         labels: document.labels.unwrap_or_default(),
-        memory_max: document.memory_max.flatten().map(|size| size.0),
+        // Without a maximum, the cluster would choose one.
+        memory_max: document.memory_max.map(|most| most.map_or(memory, |size| size.0)),
         disks: document.disks.unwrap_or_default().into_iter().map(|(name, size)| (name, size.0)).collect(),
         cd: document.cd.flatten(),
         bridges: document.bridges.unwrap_or_default(),

@@ -64,7 +64,31 @@ pub(crate) async fn resize(context: &Context, args: ResizeArgs) -> Result<(), Fa
         ..VmUpdate::default()
     };
     let change = Change { update, expect, dry_run: args.dry_run };
-    make(context, &args.name, &change, "resizing", ("is resized", "")).await
+    make(context, &args.name, &change, "resizing", ("is resized", "")).await?;
+    if !args.dry_run && context.wait {
+        // The change has succeeded, also if the VM cannot be read now.
+        let vm = context.client.vm(&args.name).await.ok();
+        vm.iter().flat_map(|vm| resize_warnings(&change.update, &vm.value)).for_each(|text| context.hint(&text));
+    }
+    Ok(())
+}
+
+/// What a resize has not done, although users may expect it.
+fn resize_warnings(update: &VmUpdate, vm: &Vm) -> Vec<String> {
+    let name = &vm.name;
+    let mut warnings = Vec::new();
+    if update.cpus.is_some_and(|cpus| cpus > 1) && vm.status.agent.as_ref().is_some_and(|agent| !agent.answers) {
+        warnings.push(format!(
+            "warning: no guest agent answers in {name}, so new CPUs may stay offline until: waifuctl reboot {name}"
+        ));
+    }
+    if let (Some(memory), None, Some(most)) = (update.memory, update.memory_max, vm.hardware.memory_max)
+        && most > memory + memory
+    {
+        warnings
+            .push(format!("{most} stay allocated to {name}; to free them: waifuctl resize {name} --memory-max none"));
+    }
+    warnings
 }
 
 pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {

@@ -38,7 +38,10 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     } else {
         let target = shell::find(context, &vm, &args.options).await?;
         match shell::answers(&target).await {
-            Ok(()) => return Err(shell::become_ssh(target.line(&[], &[]))),
+            Ok(()) => {
+                context.client.announce_shell(&vm.name).await?;
+                return Err(shell::become_ssh(target.line(&[], &[])));
+            }
             Err(why) => format!("no SSH server answers: {}", without_number(&why)),
         }
     };

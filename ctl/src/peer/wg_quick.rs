@@ -39,7 +39,7 @@ impl WgQuick<'_> {
 
     /// The content of an earlier file with the present nodes. The user's own settings stay.
     pub(crate) fn update(&self, earlier: &str) -> String {
-        interface(earlier) + &self.names() + &self.peers()
+        interface(earlier, &self.net.domain) + &self.names() + &self.peers()
     }
 
     /// Sends queries for names of VMs to the nodes. With `DNS =` all queries would go there, also while no node is
@@ -55,7 +55,7 @@ impl WgQuick<'_> {
         format!(
             "# Resolves names of VMs (NAME.{domain}) where systemd-resolved runs.\n\
              # Remove this line for apps on phones and macOS, which refuse it.\n\
-             PostUp = resolvectl domain %i '~{domain}' && resolvectl dns %i {servers} || true\n"
+             PostUp = resolvectl domain %i {domain} && resolvectl default-route %i no && resolvectl dns %i {servers} || true\n"
         )
     }
 
@@ -72,11 +72,11 @@ impl WgQuick<'_> {
     }
 }
 
-/// The section `[Interface]` of an earlier file, without the lines about name servers and their comments.
-fn interface(earlier: &str) -> String {
+/// The section `[Interface]` of an earlier file, without our lines about name servers and their comments.
+fn interface(earlier: &str, domain: &str) -> String {
     let mut lines = Vec::new();
     for line in earlier.lines().take_while(|line| !line.trim().eq_ignore_ascii_case("[Peer]")) {
-        if is_about_names(line) {
+        if is_about_names(line) && line.contains(domain) {
             remove_last_comment(&mut lines);
         } else {
             lines.push(line);
@@ -140,7 +140,7 @@ pub(crate) mod tests {
             MTU = 1420
             # Resolves names of VMs (NAME.waifu.internal) where systemd-resolved runs.
             # Remove this line for apps on phones and macOS, which refuse it.
-            PostUp = resolvectl domain %i '~waifu.internal' && resolvectl dns %i 10.77.1.1 10.77.2.1 || true
+            PostUp = resolvectl domain %i waifu.internal && resolvectl default-route %i no && resolvectl dns %i 10.77.1.1 10.77.2.1 || true
 
             # n1
             [Peer]
@@ -165,9 +165,9 @@ pub(crate) mod tests {
         let new = WgQuick { private: None, ip: Ipv4Addr::new(10, 77, 255, 1), net: &net };
         let earlier = "[Interface]\nPrivateKey = x\nAddress = 10.77.255.1/32\nMTU = 1380\n\
                        # The nodes resolve NAME.waifu.internal.\nDNS = 10.77.1.1, waifu.internal\n\
-                       # Mine.\nTable = off\n\n# n1\n[Peer]\nPublicKey = old\n";
+                       # Mine.\nDNS = 9.9.9.9\n\n# n1\n[Peer]\nPublicKey = old\n";
         let updated = new.update(earlier);
-        let own = "[Interface]\nPrivateKey = x\nAddress = 10.77.255.1/32\nMTU = 1380\n# Mine.\nTable = off\n";
+        let own = "[Interface]\nPrivateKey = x\nAddress = 10.77.255.1/32\nMTU = 1380\n# Mine.\nDNS = 9.9.9.9\n";
         let text = new.text();
         let (_, rest) = text.split_once("MTU = 1420\n").unwrap();
         assert_eq!(updated, format!("{own}{rest}"));

@@ -15,8 +15,9 @@ use waifud_api::{
 const START_WITHIN: Duration = Duration::from_secs(15);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long cloud-init may take to end after the guest has reported. The report is one of its last steps.
-const END_WITHIN: Duration = Duration::from_secs(10);
+/// How long cloud-init may take to end after the guest has reported. The report is one of its last steps, but
+/// a busy emulated guest needs a minute just to run the command.
+const END_WITHIN: Duration = Duration::from_mins(2);
 
 /// The exit codes of `cloud-init status` (its documentation). Other codes come from something else, such as a shell
 /// without this command, or the note in cloud images that root cannot log in.
@@ -58,10 +59,13 @@ pub(super) async fn finished(context: &Context, vm: &Vm) -> Option<Result<(), Fa
 
 /// Whether cloud-init has succeeded, after the guest has reported its end. Without an agent, only the end is known.
 pub(super) async fn succeeded(context: &Context, vm: &Vm) -> Result<(), Failure> {
-    match timeout(END_WITHIN, run(context, vm)).await {
-        Ok(Ok(code)) => result(context, vm, code).unwrap_or(Ok(())),
-        Ok(Err(_)) | Err(_) => Ok(()),
-    }
+    timeout(END_WITHIN, finished(context, vm)).await.ok().flatten().unwrap_or_else(|| {
+        context.hint(&format!(
+            "warning: cloud-init of {} has ended, but no guest agent reports whether it succeeded",
+            vm.name
+        ));
+        Ok(())
+    })
 }
 
 async fn run(context: &Context, vm: &Vm) -> Result<i32, ClientError> {

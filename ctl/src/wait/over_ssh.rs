@@ -9,7 +9,10 @@ use crate::{
     shell::{self, SshOptions, SshTarget, answers},
 };
 use std::{pin::pin, process::Stdio, time::Duration};
-use tokio::{process::Command, time::Instant};
+use tokio::{
+    process::Command,
+    time::{Instant, timeout_at},
+};
 use waifud_api::{exit::Exit, vm::Vm};
 use waifud_model::cloud_init::{Datasource, Imds};
 
@@ -93,7 +96,12 @@ pub(crate) async fn cloud_init_done(
         Err(CheckError::NoLogin(failure)) if may_report(vm) => {
             context.hint(&format!("{failure}; waiting for the guest to report"));
             phase.doing(&format!("waiting for {}: its cloud-init", vm.name));
-            reported.await.map(drop)
+            reported.await?;
+            cloud_init::succeeded(context, vm).await
+        }
+        // cloud-init may have installed the agent in the meantime.
+        Err(CheckError::NoLogin(failure)) => {
+            timeout_at(limit.end(), cloud_init::finished(context, vm)).await.ok().flatten().unwrap_or(Err(failure))
         }
         ended => Ok(ended?),
     }

@@ -19,12 +19,14 @@ use rustls::{
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
 use std::{fmt, sync::Arc};
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 
 /// The table of the replicated state, and members that are not in it yet.
 pub(super) struct Members {
     table: PeerTableWatch,
     introduced: Introduced,
+    /// Notified when a certificate is refused because neither its CA nor its key is known.
+    pub(super) unknown_ca: Notify,
 }
 
 impl fmt::Debug for Members {
@@ -35,7 +37,7 @@ impl fmt::Debug for Members {
 
 impl Members {
     pub(super) fn new(table: PeerTableWatch) -> Self {
-        Self { table, introduced: Introduced::default() }
+        Self { table, introduced: Introduced::default(), unknown_ca: Notify::new() }
     }
 
     /// The table of the replicated state.
@@ -65,7 +67,13 @@ impl Members {
             let shown = Certificate::parse(certificate).ok()?;
             Some(self.table().get(&shown.subject.node)?.fingerprint == shown.fingerprint)
         };
-        if is_of_other_ca && is_known() == Some(true) { Ok(()) } else { Err(error) }
+        if is_of_other_ca {
+            if is_known() == Some(true) {
+                return Ok(());
+            }
+            self.unknown_ca.notify_one();
+        }
+        Err(error)
     }
 }
 

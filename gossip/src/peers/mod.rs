@@ -217,6 +217,12 @@ impl Peers {
         self.inner.refused.subscribe()
     }
 
+    /// Waits until a certificate of an unknown CA has been refused since the last call. It may be that of a stranger, or
+    /// of a node that joined after the cluster replaced its CA.
+    pub async fn refused_unknown_ca(&self) {
+        self.inner.members.unknown_ca.notified().await;
+    }
+
     /// Temporarily admits those of `members` that are not in the table yet. They must have been reported by a member.
     /// Must be called within a runtime.
     pub fn introduce(&self, members: PeerTable) {

@@ -7,7 +7,7 @@ groups:
   - name: waifud
     rules:
       - alert: WaifudNodeDown
-        expr: up{job="waifud"} == 0 or waifud_up == 0
+        expr: up{job=~"waifud(-cluster)?"} == 0 or waifud_up == 0
         for: 2m
         labels:
           severity: critical

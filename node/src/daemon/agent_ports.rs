@@ -57,7 +57,7 @@ impl Shared {
             Err(AgentError::Blocked(command)) => {
                 Some(GuestAgent { answers: true, version: None, blocks: vec![command] })
             }
-            Err(AgentError::Silent | AgentError::Unanswered) => {
+            Err(AgentError::Absent | AgentError::Silent | AgentError::Unanswered) => {
                 Some(GuestAgent { answers: false, version: None, blocks: Vec::new() })
             }
             Err(error) => {

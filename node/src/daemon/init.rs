@@ -4,7 +4,7 @@
 //! prepared in another directory and moved into place in one step, so that a machine is either a member or not, and an interrupted attempt
 //! does not prevent the next one. No port is opened.
 
-use super::{clock, layout::Layout, random};
+use super::{clock, https_ca::NewCas, layout::Layout, random};
 use crate::{
     config::{Config, SUBNET_PREFIX},
     net::{MESH, NetworkError, UsedNetwork, refuse_overlap},
@@ -27,12 +27,14 @@ use waifud_consensus::{
 };
 use waifud_gossip::identity::{Ca, DirError, Identity, IdentityDir, IdentityError, KeyError, NodeKey};
 use waifud_model::{
+    ca::CertificateAuthority,
     command::{Actor, Command, InitCluster, NewNode, Origin, RequestKey},
     digest::Blake3,
     ids::{ClusterId, NodeId},
     level,
     node::Node,
 };
+use waifud_web::ports::{CaGenerator as _, GenerateCaError};
 
 /// Why no cluster was created.
 #[derive(Debug, thiserror::Error)]
@@ -72,6 +74,9 @@ pub enum InitError {
     /// No key could be generated.
     #[error("no key could be generated")]
     Key(#[from] KeyError),
+    /// No CA for HTTPS could be generated.
+    #[error(transparent)]
+    HttpsCa(#[from] GenerateCaError),
     /// No identity could be created.
     #[error("this node's identity could not be created")]
     Identity(#[from] IdentityError),
@@ -134,7 +139,7 @@ pub async fn init(
         subnet_prefix: SUBNET_PREFIX,
         node,
     };
-    let node = write_first_command(making.raft(), id, first).await?;
+    let node = write_first_commands(making.raft(), id, first, NewCas.https_ca(cluster)?).await?;
     layout.commit_membership().map_err(failed)?;
     Ok(Initialised { cluster, node })
 }
@@ -168,8 +173,13 @@ fn other_ranges(cidr: Ipv4Net) -> impl Iterator<Item = Ipv4Net> {
     all().skip_while(move |range| *range <= cidr).chain(all().take_while(move |range| *range < cidr))
 }
 
-/// Starts consensus without peers, commits the first command, and stops consensus again.
-async fn write_first_command(dir: PathBuf, id: NodeId, first: InitCluster) -> Result<Node, InitError> {
+/// Starts consensus without peers, commits the first commands, and stops consensus again.
+async fn write_first_commands(
+    dir: PathBuf,
+    id: NodeId,
+    first: InitCluster,
+    https: CertificateAuthority,
+) -> Result<Node, InitError> {
     let (_alive, liveness) = watch::channel(Liveness::default());
     let handle = Handle::start(ConsensusConfig::new(dir, id, clock::wall()), Arc::new(Alone), liveness).await?;
     let made = async {
@@ -188,6 +198,12 @@ async fn write_first_command(dir: PathBuf, id: NodeId, first: InitCluster) -> Re
             let request = RequestKey { key: format!("level {level}"), ..request.clone() };
             let command = Command::RaiseFeatureLevel(level);
             handle.propose(Proposal { request, actor: Actor::Node(id), command, request_id: None }).await?;
+        }
+        // Until now, the nodes' CA was also the one for HTTPS.
+        for command in [Command::AddHttpsCa(https), Command::RetireHttpsCa] {
+            let request = RequestKey { key: command.verb().to_owned(), ..request.clone() };
+            let actor = Actor::Local { node: id, uid: nix::unistd::getuid().as_raw() };
+            handle.propose(Proposal { request, actor, command, request_id: None }).await?;
         }
         let node = handle.read(move |view| view.node(id)).await?;
         node.ok_or_else(|| InitError::Propose(ProposeError::Halted("the first node is not in the state".to_owned())))

@@ -38,7 +38,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 use waifud_model::{command::Actor, ids::NodeId, scope::Scope, token::Role};
-use waifud_web::{Caller, bearer::Remote};
+use waifud_web::{Caller, bearer::Authenticated, bearer::Remote};
 
 /// A client that connects but does not complete the TLS handshake is disconnected after this long.
 const TLS_HANDSHAKE: Duration = Duration::from_secs(10);
@@ -262,12 +262,15 @@ async fn serve_connection<S>(
 {
     let first = Arc::new(Notify::new());
     let asked = Arc::clone(&first);
+    let authenticated = Authenticated::default();
+    let token_seen = Arc::clone(&authenticated.0);
     let service = tower::service_fn(move |request: Request<Incoming>| {
         asked.notify_one();
         let mut request = request.map(Body::new);
         request.headers_mut().remove(Caller::HEADER);
         if let Some(remote) = remote {
             request.extensions_mut().insert(Remote(remote));
+            request.extensions_mut().insert(authenticated.clone());
         }
         if let Some(caller) = &caller {
             request.extensions_mut().insert(caller.clone());
@@ -286,6 +289,14 @@ async fn serve_connection<S>(
             connection.as_mut().graceful_shutdown();
             connection.await
         }
+        // Clients without a token must not keep their places, but their last request is still answered.
+        () = silent(&token_seen), if remote.is_some() => {
+            connection.as_mut().graceful_shutdown();
+            tokio::select! {
+                result = connection => result,
+                () = silent(&token_seen) => return,
+            }
+        }
         () = silent(&first) => {
             tracing::debug!("a client connected but sent no request");
             return;
@@ -296,7 +307,7 @@ async fn serve_connection<S>(
     }
 }
 
-/// Returns if no request came in time. Never returns once there was one.
+/// Returns if there is no notification in time. Never returns once there was one.
 async fn silent(first: &Notify) {
     if timeout(HEADERS, first.notified()).await.is_ok() {
         std::future::pending().await

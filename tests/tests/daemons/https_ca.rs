@@ -1,9 +1,6 @@
 //! The CA for HTTPS is replaced while clients keep working. Afterwards the old CA's key is useless to a thief.
 
-use super::{
-    openapi::authority,
-    support::{text, three},
-};
+use super::support::{https_ca, node_ca, text, three};
 use anyhow::{Context, Result, ensure};
 use std::{fs, path::Path, process::Output, time::Duration};
 use waifud_tests::{
@@ -11,8 +8,6 @@ use waifud_tests::{
     lab::program,
 };
 
-/// Where a node keeps its certificate and key for other nodes, and the certificate of the CA that signed it.
-pub(crate) const IDENTITY: &str = "/var/lib/waifud/cluster/identity";
 /// How long a daemon may take to stop.
 pub(crate) const STOP: Duration = Duration::from_secs(20);
 /// What `waifuctl` reports if it does not trust a certificate.
@@ -42,7 +37,8 @@ async fn https_ca_is_replaced_while_clients_keep_working() -> Result<()> {
     let home = tempfile::tempdir()?;
     let (token, old) = (home.path().join("token"), home.path().join("old.pem"));
     fs::write(&token, admin(&cluster, &["token", "create", "--role", "viewer"])?)?;
-    fs::write(&old, authority(&cluster.host(1).path(IDENTITY))?)?;
+    fs::write(&old, https_ca(&cluster).await?)?;
+    assert_ne!(fs::read_to_string(&old)?, node_ca(&cluster, 1)?, "a new cluster has two CAs");
     let url = |node: usize| format!("https://{}:7443", cluster.host(node).address());
     let (first, second) = (url(1), url(2));
     let fingerprint = cluster.status(1).await?.ca.to_string();
@@ -76,8 +72,9 @@ async fn https_ca_is_replaced_while_clients_keep_working() -> Result<()> {
     .await?;
     wait("the context to forget the old CA", async || (use_context(&cluster).ok()? == 1).then_some(())).await?;
 
-    // n2 now serves a certificate that was signed with the old key.
-    let stolen = format!("{IDENTITY}/identity.pem");
+    // n2 now serves a certificate of the nodes' CA, which is the old CA for HTTPS in a cluster of the first release.
+    let stolen = "/var/lib/waifud/cluster/identity/identity.pem";
+    fs::write(&old, node_ca(&cluster, 1)?)?;
     cluster.daemon(2).terminate(STOP)?;
     cluster.configure(2, &format!("{WITHOUT_GUESTS}[api]\ntls_cert = \"{stolen}\"\ntls_key = \"{stolen}\"\n"))?;
     cluster.start_daemon(2)?;

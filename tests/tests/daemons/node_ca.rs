@@ -1,8 +1,8 @@
 //! The CA that signs the nodes' certificates for each other is replaced while a node is off.
 
 use super::{
-    https_ca::{IDENTITY, STOP, admin},
-    openapi::authority,
+    https_ca::{STOP, admin},
+    support::node_ca as ca,
 };
 use anyhow::Result;
 use waifud_tests::{
@@ -14,7 +14,6 @@ use waifud_tests::{
 async fn node_that_was_off_returns_after_the_ca_was_replaced() -> Result<()> {
     let mut cluster = Cluster::start_on(Lab::plain(4)?, 3, WITHOUT_GUESTS).await?;
     wait("the feature level", async || admin(&cluster, &["cluster", "upgrade", "--yes"]).ok()).await?;
-    let ca = |cluster: &Cluster, node: usize| authority(&cluster.host(node).path(IDENTITY));
     let old = ca(&cluster, 1)?;
     let token = admin(&cluster, &["cluster", "token", "create", "--valid", "1d"])?;
     assert!(!token.is_empty());

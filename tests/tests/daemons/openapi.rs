@@ -1,9 +1,9 @@
 //! The server behaves exactly as its OpenAPI document describes. Schemathesis, which knows only the document, tests this over HTTPS with
 //! a token.
 
-use super::support::{disk_image, key, small, text};
+use super::support::{disk_image, https_ca, key, small, text};
 use anyhow::{Context, Result};
-use std::{path::Path, process::Command};
+use std::process::Command;
 use waifud_api::token::ApiTokenCreate;
 use waifud_model::token::Role;
 use waifud_tests::{
@@ -30,7 +30,7 @@ async fn server_conforms_to_its_openapi_document() -> Result<()> {
     let token = client.create_api_token(&token).await?.value.token;
     let (token_file, ca) = (dir.path().join("token"), dir.path().join("ca.pem"));
     std::fs::write(&token_file, token)?;
-    std::fs::write(&ca, authority(&cluster.host(1).path("/var/lib/waifud/cluster/identity"))?)?;
+    std::fs::write(&ca, https_ca(&cluster).await?)?;
     let url = format!("https://{}:7443", cluster.host(1).address());
     let output = cluster.host(1).command(SCRIPT).args(["run", &url, text(&token_file), text(&ca)]).output()?;
     let stdout = String::from_utf8_lossy(&output.stdout);
@@ -39,19 +39,6 @@ async fn server_conforms_to_its_openapi_document() -> Result<()> {
     let operations = tested_operations(&stdout).context("the tool does not report the number of operations")?;
     assert!(operations > 30, "{stdout}");
     Ok(())
-}
-
-/// The certificate of the cluster's CA, which is the last one in a node's certificate file.
-pub(crate) fn authority(identity: &Path) -> Result<String> {
-    let begin = "-----BEGIN CERTIFICATE-----";
-    for file in std::fs::read_dir(identity)? {
-        let text = std::fs::read_to_string(file?.path())?;
-        if let Some(last) = text.split(begin).skip(1).last() {
-            let end = last.find("-----END CERTIFICATE-----").context("a certificate without an end")?;
-            return Ok(format!("{begin}{}-----END CERTIFICATE-----\n", &last[..end]));
-        }
-    }
-    anyhow::bail!("no certificate in {}", identity.display())
 }
 
 /// The number of tested operations, from the tool's output.

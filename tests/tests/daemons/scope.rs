@@ -1,9 +1,6 @@
 //! A team with a scoped token can manage its own VMs through any node. To the team, other VMs do not exist.
 
-use super::{
-    openapi::authority,
-    support::{text, three_with_template},
-};
+use super::support::{https_ca, text, three_with_template};
 use anyhow::{Context, Result};
 use std::{fs, path::Path};
 use waifud_tests::{
@@ -52,8 +49,7 @@ async fn scoped_token_manages_its_vms_and_sees_no_others() -> Result<()> {
         admin(&cluster, &["token", "create", "--role", "operator", "--scope", "team=web", "--for", "team web"])?;
     assert_eq!(token.code, 0, "{token:?}");
     fs::write(dir.path().join("token"), token.out.trim())?;
-    let identity = cluster.host(1).path("/var/lib/waifud/cluster/identity");
-    fs::write(dir.path().join("ca.pem"), authority(&identity)?)?;
+    fs::write(dir.path().join("ca.pem"), https_ca(&cluster).await?)?;
     let listed = admin(&cluster, &["token", "list", "--columns", "role,scope,for"])?;
     assert_eq!(listed.out, "operator\tteam=web\tteam web\n", "{listed:?}");
     let listed = admin(&cluster, &["token", "list", "-o", "json"])?;

@@ -81,3 +81,21 @@ pub(crate) fn small(name: &str) -> VmCreate {
 pub(crate) fn key(text: &str) -> IdempotencyKey {
     text.parse().expect("an idempotency key")
 }
+
+/// The certificate of the CA for HTTPS, as n1 presents it.
+pub(crate) async fn https_ca(cluster: &Cluster) -> Result<String> {
+    let connect = ["s_client", "-showcerts", "-connect", "127.0.0.1:7443"];
+    wait("HTTPS", async || last_certificate(&cluster.host(1).exec("openssl", connect).ok()?)).await
+}
+
+/// The certificate of the CA that signed a node's certificate for other nodes.
+pub(crate) fn node_ca(cluster: &Cluster, node: usize) -> Result<String> {
+    let files = std::fs::read_dir(cluster.host(node).path("/var/lib/waifud/cluster/identity"))?;
+    let found = files.flatten().find_map(|file| last_certificate(&std::fs::read_to_string(file.path()).ok()?));
+    found.ok_or_else(|| anyhow::anyhow!("n{node} has no certificate"))
+}
+
+fn last_certificate(text: &str) -> Option<String> {
+    let end = "-----END CERTIFICATE-----";
+    Some(format!("{}{end}\n", text.get(text.rfind("-----BEGIN CERTIFICATE-----")?..text.rfind(end)?)?))
+}

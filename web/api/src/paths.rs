@@ -53,6 +53,8 @@ pub const VM_LOGS: &str = "/api/v1/vms/{name}/logs";
 /// `POST` takes an [`ExecRequest`](crate::agent::ExecRequest) and gives a stream of
 /// [`ExecOutput`](crate::agent::ExecOutput)s, to operators.
 pub const VM_EXEC: &str = "/api/v1/vms/{name}/exec";
+/// `POST` (204) records that the caller opens a shell over SSH.
+pub const VM_SHELL: &str = "/api/v1/vms/{name}/shell";
 /// `GET` gives a file in the guest, `PUT` replaces it (query [`FileQuery`](crate::agent::FileQuery)), for operators.
 pub const VM_FILE: &str = "/api/v1/vms/{name}/file";
 /// `GET` lists [`Template`](crate::template::Template)s.

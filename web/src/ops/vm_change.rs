@@ -5,6 +5,7 @@
 //! other requests change something in between.
 
 use super::{
+    hardware,
     propose::{self, Author, Done},
     vm_create::image_of,
 };
@@ -29,7 +30,6 @@ use waifud_model::{
     labels::Labels,
     level,
     name::{NodeName, VmName},
-    placement::{NodeRejection, PlacementError},
     reject::Reject,
     scope::Scope,
     vm::{ImageRef, Vm, VmSpec},
@@ -120,14 +120,7 @@ async fn fresh_image(
     let (vm, node) = find(app, scope, name.clone()).await?.map_err(Failure::Missing)?;
     let selector = template.unwrap_or_else(|| vm.spec.image.template.clone().into());
     let version = look_up(app, move |view| view::resolve_template(view, &selector)).await??;
-    let owner = vm.node;
-    let owner = app.consensus.read(move |view| view.node(owner)).await?;
-    if let (Some(wanted), Some(owner)) = (version.guest().arch, owner)
-        && owner.capacity.arch != wanted
-    {
-        let why = NodeRejection::Arch { has: owner.capacity.arch, wanted };
-        return Err(Failure::Refused(PlacementError::NoneFits(vec![(node, why)])));
-    }
+    hardware::check_image(app, &vm, &version).await?;
     Ok((vm, node, image_of(&version)))
 }
 
@@ -171,11 +164,15 @@ pub(crate) async fn update(
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
     let mut change = Box::new(resolved(app, update).await?);
-    commit(app, author, name, |vm| {
-        fit_memory_max(app, &mut change, vm);
-        Command::ChangeVm { vm: vm.id, change, expect: expect.0 }
-    })
-    .await
+    let committed = match find(app, &author.scope, name).await? {
+        Ok((vm, _)) => {
+            hardware::check_change(app, &vm, &change).await?;
+            fit_memory_max(app, &mut change, &vm);
+            author.propose(&app.consensus, Command::ChangeVm { vm: vm.id, change, expect: expect.0 }).await?
+        }
+        Err(missing) => author.replay_or(&app.consensus, Failure::Missing(missing)).await?,
+    };
+    shown(app, propose::expect(committed, vm_of)?).await
 }
 
 /// Since feature level 2 the cluster chooses a maximum memory for new VMs, which must not limit later changes.
@@ -196,6 +193,7 @@ pub(crate) async fn preview_update(
     let scope = &caller.scope;
     let mut change = resolved(app, update).await?;
     let (vm, node) = find(app, scope, name).await?.map_err(Failure::Missing)?;
+    hardware::check_change(app, &vm, &change).await?;
     fit_memory_max(app, &mut change, &vm);
     let (id, before) = (vm.id, vm.spec);
     let level = change.level();

@@ -10,6 +10,7 @@
 
 use super::{
     documents,
+    hardware::{self, least_cpu},
     place::{self, ClusterNodes},
     propose::{self, Author, Done},
     vm_change::{owner_name, vm_of, within, within_limits},
@@ -29,7 +30,7 @@ use waifud_model::{
     change,
     cloud_init::CloudInit,
     command::{Actor, Command, CreateVm},
-    hardware::{Baseline, CpuModel, DISKS_MAX, DataDisk, Hardware},
+    hardware::{CpuModel, DISKS_MAX, DataDisk, Hardware},
     ids::{Generation, NodeId, VmId},
     labels::Labels,
     level,
@@ -60,13 +61,18 @@ pub(crate) async fn run(
     loop {
         tries -= 1;
         let observed = app.observed();
-        let (plan, decision) = match decide(app, &author.actor, &observed, &request).await {
+        let (mut plan, decision) = match decide(app, &author.actor, &observed, &request).await {
             Ok(decided) => decided,
             Err(failure) => {
                 let done = propose::expect(author.replay_or(&app.consensus, failure).await?, vm_of)?;
                 return replayed(app, done, &observed, warnings).await;
             }
         };
+        // Other requests compete for the capacity, and headroom must not be the reason for a refusal.
+        if tries + 1 < TRIES {
+            plan.spec.hardware.memory_max = request.memory_max;
+        }
+        let has_headroom = plan.spec.hardware.memory_max != request.memory_max;
         let command = Command::CreateVm(Box::new(create(app, &request, plan.spec, decision.node)?));
         match author.try_propose(&app.consensus, command).await? {
             Ok(committed) => {
@@ -81,6 +87,7 @@ pub(crate) async fn run(
                     warnings,
                 }));
             }
+            Err(Reject::DoesNotFit { .. }) if has_headroom => {}
             Err(reject) if tries > 0 && another_try_helps(&request, &reject) => {}
             Err(reject) => return Err(propose::rejected(&app.consensus, &author.scope, reject).await),
         }
@@ -143,6 +150,7 @@ async fn decide(
     });
     let (version, cd, nodes) = found.await??;
     let common = nodes.common_platform();
+    hardware::check_model(app, &request.cpu_model, &version)?;
     let mut plan = plan(request, &version, cd.as_ref())?;
     let level = app.consensus.applied().borrow().level;
     let mut candidates = nodes.candidates(app.node, observed, version.version);
@@ -173,11 +181,14 @@ fn complete(plan: &mut Plan, request: &VmCreate, chosen: &Candidate, common: &Pl
         return;
     }
     let spec = &mut plan.spec;
-    if spec.hardware.memory_max.is_none() {
+    // Installers and Windows often lack the balloon driver, so they would keep all of the maximum.
+    if spec.hardware.memory_max.is_none() && spec.hardware.cd.is_none() {
         spec.hardware.memory_max = placement::default_memory_max(spec.memory, &chosen.capacity, &chosen.reserved);
     }
     // A node without a model emulates its guests, or has not reported yet what it can do.
-    if let (true, Some(_), Some(model)) = (request.cpu_model.is_unspecified(), &chosen.cpu_model, &common.cpu_model) {
+    if let (true, Some(_), Some(model)) =
+        (request.cpu_model.is_unspecified(), &chosen.platform.cpu_model, &common.cpu_model)
+    {
         spec.hardware.cpu_model = plan.placement.cpu.map_or_else(|| model.clone(), |least| model.at_least(least));
     }
     if request.machine.is_newest() && chosen.capacity.arch == Arch::X86_64 {
@@ -232,17 +243,13 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
         disk: spec.disk_promised(),
         arch: version.guest().arch,
         cpu: least_cpu(&spec.hardware.cpu_model, version),
+        machine: spec.hardware.machine,
         pin: request.node.clone(),
         node_labels: Labels::default(),
         bridges: spec.hardware.bridges.clone(),
         spread: Spread::Prefer,
     };
     Ok(Plan { spec, placement })
-}
-
-/// The least CPU that the VM needs: that of its model, or that of the image if the guest gets what its node has.
-fn least_cpu(model: &CpuModel, version: &TemplateVersion) -> Option<Baseline> {
-    if model.named().is_some() { model.baseline() } else { version.guest().least_cpu }
 }
 
 pub(super) fn image_of(version: &TemplateVersion) -> ImageRef {

@@ -1,4 +1,5 @@
-//! `/vms/{name}/exec` and `/file`: commands and files in a guest, which only the VM's owner can reach.
+//! `/vms/{name}/exec` and `/file`: commands and files in a guest, which only the VM's owner can reach. `/shell` only
+//! records an event.
 
 use crate::{
     app::App,
@@ -6,8 +7,10 @@ use crate::{
     console::{self, Place, Reader, pass_whole},
     extract::{Path, Query},
     idempotency,
-    ops::agent,
+    lookup::look_up,
+    ops::{agent, console_open},
     problem::Failure,
+    view,
 };
 use axum::{
     body::{Body, to_bytes},
@@ -17,14 +20,14 @@ use axum::{
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream, stream::BoxStream};
 use http::{StatusCode, header};
-use std::time::Duration;
+use std::{io, time::Duration};
 use tokio::time::timeout;
 use waifud_api::{
     agent::{ExecOutput, ExecRequest, FileQuery, NDJSON},
     headers::OCTET_STREAM,
     problem::Problem,
 };
-use waifud_model::{name::VmName, size::ByteSize};
+use waifud_model::{name::VmName, size::ByteSize, vm::Console};
 
 /// The largest request: the largest input in base64, and the largest arguments with escapes.
 const REQUEST_MAX: ByteSize = ByteSize::mib(16);
@@ -63,6 +66,22 @@ pub(super) async fn exec(
     let lines = lines(output).take_until(async move { reader.forbidden().await });
     let headers = [(header::CONTENT_TYPE, NDJSON), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     Ok((headers, Body::from_stream(lines)).into_response())
+}
+
+/// Record that the caller opens a shell in the guest of a VM.
+///
+/// The client connects with SSH by itself. This request adds the same event to the VM as an opened console.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/shell", tag = "vms", params(("name" = String, Path)),
+    responses((status = 204)))]
+pub(super) async fn announce_shell(
+    VmOperator(caller): VmOperator,
+    State(app): State<App>,
+    Path(name): Path<VmName>,
+) -> Result<StatusCode, Failure> {
+    let scope = caller.scope.clone();
+    let (vm, _) = look_up(&app, move |view| view::find_vm(view, &scope, &name)).await?.map_err(Failure::Missing)?;
+    console_open::record(&app, &caller, &vm, Console::Ssh);
+    Ok(StatusCode::NO_CONTENT)
 }
 
 async fn command(request: Request) -> Result<ExecRequest, Failure> {
@@ -110,7 +129,7 @@ pub(super) async fn read_file(
     }
     let contents = agent::read(&app, &caller, &vm, query).await?;
     let reader = Reader::new(&app, caller, vm.id);
-    let contents = contents.take_until(async move { reader.forbidden().await });
+    let contents = broken_off_by(contents, async move { reader.forbidden().await });
     let headers = [
         (header::CONTENT_TYPE, OCTET_STREAM),
         // Browsers must not show a guest's file as a page of this site.
@@ -118,6 +137,18 @@ pub(super) async fn read_file(
         (header::CONTENT_DISPOSITION, "attachment"),
     ];
     Ok((headers, Body::from_stream(contents)).into_response())
+}
+
+/// Ends the contents with an error when `forbidden` completes. After a normal end, a part would look like the file.
+fn broken_off_by(
+    contents: BoxStream<'static, io::Result<Bytes>>,
+    forbidden: impl Future<Output: Send> + Send,
+) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    stream::unfold(contents.take_until(Box::pin(forbidden)), |mut contents| async move {
+        let next = contents.next().await;
+        let next = next.or_else(|| contents.take_result().map(|_| Err(io::ErrorKind::PermissionDenied.into())))?;
+        Some((next, contents))
+    })
 }
 
 /// Write a file in the guest of a VM.
@@ -144,4 +175,15 @@ pub(super) async fn write_file(
     }
     agent::write(&app, &caller, &vm, query, request.into_body()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn transfer_that_loses_its_permission_ends_with_an_error() {
+        let items: Vec<_> = broken_off_by(stream::pending().boxed(), async {}).collect().await;
+        assert!(matches!(items[..], [Err(_)]), "{items:?}");
+    }
 }

@@ -13,7 +13,7 @@ const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 const LIVE: [&str; 3] = ["/api/v1/nodes/{name}/doctor", "/api/v1/disks", "/api/v1/vms/{name}/exec"];
 
 /// Routes that act in a guest. They change no object of the cluster, so none of the rules for writes applies.
-const IN_GUEST: [&str; 2] = ["/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
+const IN_GUEST: [&str; 3] = ["/api/v1/vms/{name}/shell", "/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
 
 /// Routes that create an object, so there was no earlier version to match.
 const UNSEEN: [&str; 2] = ["/api/v1/templates/{name}/versions", "/api/v1/vms/{name}/undelete"];

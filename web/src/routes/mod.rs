@@ -83,6 +83,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(console::vnc))
         .routes(routes!(console::logs))
         .routes(routes!(agent::exec))
+        .routes(routes!(agent::announce_shell))
         .routes(routes!(agent::read_file, agent::write_file))
         .routes(routes!(doctor::report))
         .routes(routes!(disks::list))

@@ -73,3 +73,23 @@ async fn new_vm_gets_the_hardware_that_all_nodes_have() {
     let refused = first.post("/api/v1/vms", r#"{"template":"rocky-10","node":"n2"}"#).await;
     assert!(refused.problem().detail.contains("all features of x86-64-v3"), "{}", refused.text());
 }
+
+#[tokio::test]
+async fn hardware_that_cannot_start_is_refused() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    raise_level(node).await;
+    report(node, "x86-64-v2-AES", "pc-q35-9.2", node).await;
+    assert_eq!(node.upload("rocky-10", b"rocky image").await.status.as_u16(), 201);
+    created(node, r#"{"template":"tiny","name":"a"}"#).await;
+    for (method, path, body, why) in [
+        (Method::POST, "", r#"{"template":"tiny","machine":"pc-q35-10.0"}"#, "too old for the machine type"),
+        (Method::POST, "", r#"{"template":"rocky-10","cpu_model":"x86-64-v2"}"#, "does not start on x86-64-v2"),
+        (Method::POST, "/a/reinit?template=rocky-10", "", "does not start on x86-64-v2-AES"),
+        (Method::PATCH, "/a", r#"{"cpu_model":"x86-64-v3"}"#, "all features of x86-64-v3"),
+        (Method::PATCH, "/a?dry_run=true", r#"{"machine":"pc-q35-10.0"}"#, "too old for the machine type"),
+    ] {
+        let refused = node.call(json(method, &format!("/api/v1/vms{path}"), body)).await;
+        assert!(refused.status.is_client_error() && refused.text().contains(why), "{body}: {}", refused.text());
+    }
+}

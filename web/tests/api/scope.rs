@@ -32,7 +32,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 63] = [
+const OPERATIONS: [(&str, &str, Rule); 65] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -47,6 +47,7 @@ const OPERATIONS: [(&str, &str, Rule); 63] = [
     ("get", "/api/v1/vms/{name}/console", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/vnc", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/logs", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/shell", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/exec", Rule::Vm(r#"{"command":["true"]}"#)),
     ("get", "/api/v1/vms/{name}/file", Rule::Vm("")),
     ("put", "/api/v1/vms/{name}/file", Rule::Vm("")),

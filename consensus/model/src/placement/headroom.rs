@@ -3,22 +3,25 @@
 use super::Reserved;
 use crate::{node::Capacity, size::ByteSize};
 
-/// A smaller part of its memory is not worth a maximum that people see and have to think about.
+/// A smaller part of the usual headroom is not worth a maximum that people see and have to think about.
 const USEFUL_SHARE: u64 = 4;
 
-/// The maximum memory of a new VM with this memory: twice as much, while half of the node's memory stays unallocated.
+/// The most headroom. It is allocated, so large VMs would otherwise take the place of whole other VMs.
+const HEADROOM_MAX: ByteSize = ByteSize::gib(2);
+
+/// The maximum memory of a new VM: up to twice its memory, while half of the node's memory stays unallocated.
 /// None if the VM gets no useful headroom.
 ///
-/// The maximum is allocated to the VM, because a guest can use all of it until its balloon driver runs. So at most a
-/// quarter of a node's memory becomes headroom, and VMs without headroom still fit when the node fills up. `reserved`
-/// is what other VMs take.
+/// The maximum is allocated to the VM, because a guest can use all of it until its balloon driver runs. `reserved` is
+/// what other VMs take.
 #[must_use]
 pub fn default_memory_max(memory: ByteSize, capacity: &Capacity, reserved: &Reserved) -> Option<ByteSize> {
     let unallocated = capacity.memory.saturating_sub(reserved.memory).saturating_sub(memory);
     let spare = unallocated.saturating_sub(ByteSize::bytes(capacity.memory.as_bytes() / 2));
+    let wanted = memory.min(HEADROOM_MAX);
     // Guests get their memory in whole MiB.
-    let headroom = ByteSize::mib(spare.min(memory).as_bytes() >> 20);
-    let is_useful = headroom.as_bytes() >= memory.as_bytes() / USEFUL_SHARE;
+    let headroom = ByteSize::mib(spare.min(wanted).as_bytes() >> 20);
+    let is_useful = headroom.as_bytes() >= wanted.as_bytes() / USEFUL_SHARE;
     (is_useful && headroom > ByteSize::ZERO).then(|| memory + headroom)
 }
 

@@ -180,3 +180,25 @@ async fn connections_over_the_limit_are_closed_before_the_handshake() {
     });
     connected.await.expect("a new connection is accepted");
 }
+
+#[tokio::test(start_paused = true)]
+async fn busy_connection_is_kept_only_with_a_token() {
+    for (path, is_kept) in [("/", false), ("/token", true)] {
+        let accept = async |axum::Extension(Authenticated(connection))| connection.notify_one();
+        let (mut client, server) = tokio::io::duplex(1 << 16);
+        let remote = Some(Ipv4Addr::LOCALHOST.into());
+        tokio::spawn(serve_connection(
+            server,
+            None,
+            remote,
+            router().route("/token", get(accept)),
+            CancellationToken::new(),
+        ));
+        let mut is_open = true;
+        for _ in 0..10 {
+            is_open = client.write_all(format!("GET {path} HTTP/1.1\r\nhost: n1\r\n\r\n").as_bytes()).await.is_ok();
+            sleep(HEADERS / 4).await;
+        }
+        assert_eq!(is_open, is_kept, "{path}");
+    }
+}

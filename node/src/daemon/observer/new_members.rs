@@ -3,7 +3,8 @@
 //! A node that returns only knows the members from before it stopped. If one that joined since is the leader, this node refuses it and
 //! never receives the log that would introduce it. So when a node with a certificate of the cluster's CA is refused, this node asks the
 //! members that it knows for the current list, over their authenticated links. Such a certificate alone must not be enough: removed nodes
-//! keep theirs, and they had access to the CA's key.
+//! keep theirs, and they had access to the CA's key. A refused certificate of an unknown CA causes the same question,
+//! because the cluster may have replaced its CA.
 //!
 //! If all known members were replaced, there is none left to ask. Then a person vouches for the new ones with a join token of theirs:
 //! `waifud join` writes the list that it received to a file.
@@ -51,10 +52,17 @@ pub(super) async fn search(peers: Peers, file: PathBuf, stop: CancellationToken)
     let mut unknown_nodes = peers.unknown_nodes();
     let mut pause = AGAIN;
     let meeting = async {
-        // Ends with the endpoint.
-        while unknown_nodes.wait_for(|unknown_nodes| !unknown_nodes.is_empty()).await.is_ok() {
+        loop {
+            let has_unknown_ca = tokio::select! {
+                refused = unknown_nodes.wait_for(|unknown_nodes| !unknown_nodes.is_empty()) => match refused {
+                    Ok(_) => false,
+                    // The endpoint is gone.
+                    Err(_) => return,
+                },
+                () = peers.refused_unknown_ca() => true,
+            };
             tokio::time::sleep(SETTLE).await;
-            if unknown_nodes.borrow_and_update().is_empty() {
+            if unknown_nodes.borrow_and_update().is_empty() && !has_unknown_ca {
                 continue;
             }
             if let Some(members) = members_from_join(&file) {
@@ -66,10 +74,11 @@ pub(super) async fn search(peers: Peers, file: PathBuf, stop: CancellationToken)
             if let Some(members) = newest(&peers).await {
                 peers.introduce(members);
             }
-            pause = if unknown_nodes.borrow().is_empty() { AGAIN } else { (pause * 2).min(AGAIN_MAX) };
+            pause =
+                if unknown_nodes.borrow().is_empty() && !has_unknown_ca { AGAIN } else { (pause * 2).min(AGAIN_MAX) };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                // Both start another round at once. If the endpoint is gone, the loop's condition ends it.
+                // Both start another round at once. If the endpoint is gone, that round ends the loop.
                 _ = unknown_nodes.changed() => {}
                 () = appears(&file) => {}
             }

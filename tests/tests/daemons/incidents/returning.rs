@@ -1,6 +1,9 @@
 //! Nodes return after the cluster has changed without them.
 
-use crate::support::{key, label, run, small, three, with_template};
+use crate::{
+    https_ca::admin,
+    support::{key, label, node_ca, run, small, three, with_template},
+};
 use anyhow::{Result, ensure};
 use std::{io::ErrorKind, process::Command, time::Duration};
 use waifud_api::node::NodeRole;
@@ -14,9 +17,25 @@ const STOP: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_returns_to_a_leader_it_does_not_know() -> Result<()> {
+    return_to_a_new_leader(false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_returns_to_a_leader_with_an_unknown_ca() -> Result<()> {
+    return_to_a_new_leader(true).await
+}
+
+async fn return_to_a_new_leader(replaces_ca: bool) -> Result<()> {
     let mut cluster = with_template(Cluster::start_on(Lab::plain(5)?, 3, WITHOUT_GUESTS).await?).await?;
     cluster.client(1).create_vm(&small("before"), &key("before")).await?;
     cluster.daemon(3).kill9()?;
+    if replaces_ca {
+        let old = node_ca(&cluster, 1)?;
+        admin(&cluster, &["cluster", "ca", "replace", "--nodes"])?;
+        for node in [1, 2] {
+            wait("a new certificate", async || (node_ca(&cluster, node).ok()? != old).then_some(())).await?;
+        }
+    }
     for index in [4, 5] {
         cluster.join_through(index, 1, WITHOUT_GUESTS)?;
     }

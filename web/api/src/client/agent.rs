@@ -62,6 +62,16 @@ impl Client {
         Ok(Exec { endpoint, response, unread: BytesMut::new() })
     }
 
+    /// Records in the audit trail that the caller opens a shell over SSH.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn announce_shell(&self, vm: &VmName) -> Result<(), ClientError> {
+        let answer_timeout = Some(self.inner.config.answer_timeout);
+        let request = Request { method: Method::POST, answer_timeout, ..Request::get(paths::vm(paths::VM_SHELL, vm)) };
+        self.send(&request).await.map(drop)
+    }
+
     /// Reads a file in a VM's guest, as a stream of its bytes.
     ///
     /// # Errors

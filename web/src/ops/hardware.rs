@@ -1,0 +1,62 @@
+//! Checks that a VM's image, its CPU model and its node fit together, so that its guest can start.
+//!
+//! The proposing node checks this and not `apply`, because some of it is derived from names by rules that may change.
+
+use crate::{app::App, problem::Failure};
+use waifud_model::{
+    change::VmChange,
+    hardware::{Baseline, CpuModel, MachineType},
+    level,
+    placement::{NodeRejection, PlacementError, lacking_hardware},
+    template::TemplateVersion,
+    vm::Vm,
+};
+
+/// The least CPU that the VM needs: that of its model, or that of the image if the guest gets what its node has.
+pub(super) fn least_cpu(model: &CpuModel, version: &TemplateVersion) -> Option<Baseline> {
+    if model.named().is_some() { model.baseline() } else { version.guest().least_cpu }
+}
+
+/// Refuses a baseline that is too low for the image, or that some nodes may not know.
+pub(super) fn check_model(app: &App, model: &CpuModel, version: &TemplateVersion) -> Result<(), Failure> {
+    let Some(baseline) = model.baseline() else { return Ok(()) };
+    app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+    let Some(least) = version.guest().least_cpu.filter(|least| *least > baseline) else { return Ok(()) };
+    let why = format!("{} does not start on {model}; set the CPU model {}", version.template, model.at_least(least));
+    Err(Failure::Field { field: "cpu_model", why })
+}
+
+/// Checks that a VM can start from another image.
+pub(super) async fn check_image(app: &App, vm: &Vm, version: &TemplateVersion) -> Result<(), Failure> {
+    check_on_owner(app, vm, &vm.spec.hardware.cpu_model, vm.spec.hardware.machine, version).await
+}
+
+/// Checks that a VM can start after a change.
+pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Result<(), Failure> {
+    if change.cpu_model.is_none() && change.machine.is_none() {
+        return Ok(());
+    }
+    let image = vm.spec.image.clone();
+    let version = app.consensus.read(move |view| view.template_version(&image.template, image.version)).await?;
+    // The VM was deleted or recreated just now.
+    let Some(version) = version else { return Ok(()) };
+    let model = change.cpu_model.as_ref().unwrap_or(&vm.spec.hardware.cpu_model);
+    check_on_owner(app, vm, model, change.machine.unwrap_or(vm.spec.hardware.machine), &version).await
+}
+
+async fn check_on_owner(
+    app: &App,
+    vm: &Vm,
+    model: &CpuModel,
+    machine: MachineType,
+    version: &TemplateVersion,
+) -> Result<(), Failure> {
+    check_model(app, model, version)?;
+    let owner = vm.node;
+    let Some(owner) = app.consensus.read(move |view| view.node(owner)).await? else { return Ok(()) };
+    let has = owner.capacity.arch;
+    let other_arch =
+        version.guest().arch.filter(|wanted| *wanted != has).map(|wanted| NodeRejection::Arch { has, wanted });
+    let why = other_arch.or(lacking_hardware(&owner.platform.unwrap_or_default(), least_cpu(model, version), machine));
+    why.map_or(Ok(()), |why| Err(Failure::Refused(PlacementError::NoneFits(vec![(owner.name, why)]))))
+}
