@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# debian-image.sh [OUT]: builds a Debian 12 image with Debian's cloud-init, similar to Debian's cloud images, and prints its
-# path. Root.
+# debian-image.sh [--13] [OUT]: builds a Debian 12 image with Debian's cloud-init, similar to Debian's cloud images, and
+# prints its path. Root. With --13 it is Debian 13, which lacks the guest agent as the official images do; its directory
+# /srv/mirror is an apt repository with the agent, which is not among its sources.
 #
 # cloud-init has its default list of datasources and detects them in the default way, from SMBIOS and the disks. It renders
 # the network with netplan for systemd-networkd, like Debian's genericcloud image. The differences make the image fast on
@@ -15,8 +16,18 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 images=$here/../../target/lab/images
 release=bookworm
 packages=(linux-image-cloud-amd64 initramfs-tools zstd systemd-sysv systemd-resolved libnss-resolve udev dbus netplan.io
-	iproute2 iputils-ping openssh-server sudo cloud-init cloud-guest-utils qemu-guest-agent python3 curl ca-certificates
+	iproute2 iputils-ping openssh-server sudo cloud-init cloud-guest-utils python3 curl ca-certificates
 	wireguard-tools)
+hooks=()
+if [ "${1:-}" = --13 ]; then
+	shift
+	release=trixie
+	hooks=(--customize-hook="$here/debian/mirror.sh")
+	# cloud-init needs a DHCP client of its own for EC2 and OpenStack.
+	packages+=(dhcpcd-base)
+else
+	packages+=(qemu-guest-agent)
+fi
 # The versions of these packages are part of the recipe's hash.
 versioned=(linux-image-cloud-amd64 cloud-init systemd)
 # Units for long-running machines or machines with a screen.
@@ -33,9 +44,9 @@ recipe() {
 build_root() { # DIRECTORY
 	local log=$work/log
 	# The initramfs settings must exist before the kernel package is installed, because that builds the initramfs.
-	mmdebstrap --variant=apt --skip=check/empty \
+	mmdebstrap --variant=apt --skip=check/empty "${hooks[@]}" \
 		--include="$(IFS=, && echo "${packages[*]}")" \
-		--aptopt="$work/apt.conf" \
+		--aptopt="$work/apt.conf" --dpkgopt=force-unsafe-io \
 		--essential-hook='mkdir -p "$1"/etc/initramfs-tools/conf.d "$1"/usr/share/initramfs-tools/modules.d' \
 		--essential-hook="copy-in $here/debian/initramfs.conf /etc/initramfs-tools/conf.d" \
 		--essential-hook="copy-in $here/debian/modules /usr/share/initramfs-tools/modules.d" \
@@ -67,7 +78,7 @@ build_disk() { # ROOT OUT
 	syslinux --offset $((start * 512)) --install "$disk"
 	dd if=/usr/lib/syslinux/mbr/mbr.bin of="$disk" conv=notrunc bs=440 count=1 status=none
 	mke2fs -q -t ext4 -L root -d "$1" -E "offset=$((root_start * 512))" "$disk" $((size_kib - root_start / 2))K
-	qemu-img convert -c -O qcow2 "$disk" "$2"
+	qemu-img convert -c -O qcow2 -o compression_type=zstd "$disk" "$2"
 }
 
 PATH=$PATH:/usr/sbin:/sbin
@@ -77,17 +88,17 @@ for tool in mmdebstrap sfdisk mkfs.vfat mke2fs mcopy syslinux qemu-img; do
 done
 
 mkdir -p "$images" && images=$(realpath "$images")
-image=$images/debian-$(recipe | sha256sum | cut -c1-16).qcow2
+image=$images/$release-$(recipe | sha256sum | cut -c1-16).qcow2
 # Only one process builds the image, because parallel tests request it at the same time.
-exec 9> "$images/.lock-debian" && flock 9
+exec 9> "$images/.lock-$release" && flock 9
 if [ ! -f "$image" ]; then
 	work=$(mktemp -d -p "$images") && trap 'rm -rf "$work"' EXIT
 	chmod 755 "$work" # apt drops root to download
-	"$here/debian-sources.sh" > "$work/sources.list"
+	"$here/debian-sources.sh" | sed "s/ bookworm/ $release/" > "$work/sources.list"
 	apt-config dump | grep -E '^Acquire::(https?|Retries|AllowInsecure)' > "$work/apt.conf" || true
 	build_root "$work/root"
 	build_disk "$work/root" "$work/debian.qcow2"
-	find "$images" -name 'debian-*.qcow2' -delete # earlier recipes
+	find "$images" -name "$release-*.qcow2" -delete # earlier recipes
 	mv "$work/debian.qcow2" "$image"
 fi
 if [ $# -gt 0 ]; then cp --reflink=auto "$image" "$1" && image=$1; fi

@@ -13,8 +13,7 @@ use super::checked;
 /// # Errors
 /// When a tool is missing. `tests/lab/install.sh` installs them.
 pub fn tiny_image() -> Result<PathBuf> {
-    let path = checked(&mut Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/lab/tiny-image.sh")))?;
-    Ok(PathBuf::from(path.trim()))
+    built("tiny-image.sh", &[])
 }
 
 /// The path of an image of Debian 12 with its cloud-init, which is built first if necessary. The build takes a minute or two. The
@@ -23,6 +22,18 @@ pub fn tiny_image() -> Result<PathBuf> {
 /// # Errors
 /// When not run as root, when apt cannot download, or when a tool is missing. `tests/lab/install.sh --for test` installs them.
 pub fn debian_image() -> Result<PathBuf> {
-    let path = checked(&mut Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/lab/debian-image.sh")))?;
+    built("debian-image.sh", &[])
+}
+
+/// Like [`debian_image`], with Debian 13 and without the guest agent. `/srv/mirror` in it is an apt repository that has the agent.
+///
+/// # Errors
+/// As [`debian_image`].
+pub fn debian_13_image() -> Result<PathBuf> {
+    built("debian-image.sh", &["--13"])
+}
+
+fn built(script: &str, arguments: &[&str]) -> Result<PathBuf> {
+    let path = checked(Command::new(format!("{}/lab/{script}", env!("CARGO_MANIFEST_DIR"))).args(arguments))?;
     Ok(PathBuf::from(path.trim()))
 }

@@ -35,7 +35,7 @@ use anyhow::{Context, Result, bail};
 
 pub use deadline::eventually;
 pub use host::Host;
-pub use image::{debian_image, tiny_image};
+pub use image::{debian_13_image, debian_image, tiny_image};
 pub use latency::AddedLatency;
 pub use process::{Process, program};
 pub use redis::Redis;

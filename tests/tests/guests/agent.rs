@@ -1,41 +1,33 @@
 //! Commands and files in a real Debian through its guest agent, also without a network, and CPUs that it brings online.
-//! All requests go through a node that does not run the guest.
+//! All requests go through a node that does not run the guest. A boot takes minutes, so the guest is that of
+//! `datasources`.
 
-use super::{
-    guest::Guest,
-    support::{ctl, until},
-};
+use super::{guest::Guest, support::ctl};
 use anyhow::{Context, Result, ensure};
 use std::{
     fs,
     io::Write as _,
     process::{Command, Output, Stdio},
 };
-use waifud_model::observed::VmState;
 use waifud_tests::{
-    cluster::{Cluster, SOON, WITH_GUESTS},
-    lab::{Lab, debian_image, eventually, program},
+    cluster::{Cluster, SOON},
+    lab::{eventually, program},
 };
 
-/// More than one answer of the agent can hold.
-const LARGE: usize = 5_000_000;
+/// Twenty times what one request to the agent holds.
+const LARGE: usize = 1_000_000;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn guest_agent_runs_commands_and_copies_files() -> Result<()> {
-    let image = debian_image()?;
-    let cluster = Cluster::start(Lab::new(2)?, WITH_GUESTS).await?;
-    ctl(&cluster, 1, &["template", "add", "debian", "--file", image.to_str().context("the path is not UTF-8")?])?;
-    // Nobody can log in over SSH, so only the guest itself can tell when its cloud-init has finished.
-    let create = ["create", "-t", "debian", "-n", "web-1", "-m", "1G", "-c", "1", "-N", "n2"];
-    ctl(&cluster, 1, &[&create[..], &["--wait", "cloud-init", "--timeout", "20m"]].concat())?;
-    let guest = Guest::of(&cluster, &until(&cluster.client(1), "web-1", VmState::Running).await?)?;
-
-    commands_behave_as_if_they_ran_here(&cluster)?;
-    files_are_copied_unchanged(&cluster)?;
-    agent_is_shown(&cluster)?;
-    new_cpu_is_online(&cluster)?;
-    commands_are_in_the_audit_trail(&cluster)?;
-    commands_run_without_a_network(&cluster, &guest)
+/// Checks the guest `web-1`, which has one CPU and does not run on n1. Afterwards it has no network.
+pub(super) fn check(cluster: &Cluster, guest: &Guest) -> Result<()> {
+    // There is no SSH key here, so only the guest itself can report the result of its cloud-init.
+    let waited = cluster.waifuctl(1, &["wait", "web-1", "--for", "cloud-init"])?;
+    assert!(waited.status.success() && !String::from_utf8_lossy(&waited.stderr).contains("warning"), "{waited:?}");
+    commands_behave_as_if_they_ran_here(cluster)?;
+    files_are_copied_unchanged(cluster)?;
+    agent_is_shown(cluster)?;
+    new_cpu_is_online(cluster)?;
+    commands_are_in_the_audit_trail(cluster)?;
+    commands_run_without_a_network(cluster, guest)
 }
 
 /// Runs a command in the guest, with this input.
@@ -112,7 +104,7 @@ fn new_cpu_is_online(cluster: &Cluster) -> Result<()> {
 
 fn commands_are_in_the_audit_trail(cluster: &Cluster) -> Result<()> {
     let trail = || ctl(cluster, 1, &["audit", "--to", "vm/web-1", "--limit", "1000"]).ok();
-    for opened in ["command", "file (read)", "file (written)"] {
+    for opened in ["ssh", "command", "file (read)", "file (written)"] {
         let entry = format!("opened console={opened}");
         eventually(&format!("the entry for {opened}"), SOON, || trail().filter(|trail| trail.contains(&entry)))?;
     }

@@ -4,6 +4,7 @@
 //! A boot takes minutes on an emulated CPU, so two guests boot at a time, one on each of two nodes.
 
 use super::{
+    agent,
     guest::Guest,
     support::{ctl, until},
 };
@@ -17,7 +18,7 @@ use waifud_api::client::Client;
 use waifud_model::observed::VmState;
 use waifud_tests::{
     cluster::{Cluster, WITH_GUESTS, wait},
-    lab::{Lab, SshKey, debian_image, eventually, program},
+    lab::{Lab, SshKey, debian_13_image, debian_image, eventually, program},
 };
 
 /// Enough for a whole boot on a busy machine, while other guests boot.
@@ -31,7 +32,7 @@ const NEIGHBOUR: &str = "neighbour";
 /// default vendor-data as a whole, with which its cloud-init reports its end to the node.
 struct Case(&'static str, &'static str, &'static [&'static str], &'static str, bool);
 
-const PLAIN: Case = Case("plain", "n1", &[], "nocloud", true);
+const PLAIN: Case = Case("web-1", "n2", &[], "nocloud", true);
 const OTHERS: [&[Case]; 2] = [
     &[
         Case("stack", "n1", &["--datasource", "open_stack"], "openstack", true),
@@ -44,16 +45,17 @@ const OTHERS: [&[Case]; 2] = [
 const NETWORK: &str = "version: 2\nethernets:\n  any:\n    match: {name: \"e*\"}\n    dhcp4: true\n    mtu: 1300\n";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn debian_applies_its_cloud_init_documents() -> Result<()> {
-    let bench = Bench::start().await?;
+async fn debian_applies_its_documents_and_obeys_its_agent() -> Result<()> {
+    let bench = Bench::start(&debian_image()?).await?;
     let guests = bench.check(&[PLAIN]).await?;
-    clock_is_right_after_a_pause(&bench.cluster, &bench.key, &guests[0]).await
+    clock_is_right_after_a_pause(&bench.cluster, &bench.key, &guests[0]).await?;
+    agent::check(&bench.cluster, &guests[0])
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
 async fn debian_applies_documents_from_each_datasource() -> Result<()> {
-    let bench = Bench::start().await?;
+    let bench = Bench::start(&debian_image()?).await?;
     for cases in OTHERS {
         for guest in &bench.check(cases).await? {
             if guest.name == "stack" {
@@ -65,7 +67,44 @@ async fn debian_applies_documents_from_each_datasource() -> Result<()> {
     Ok(())
 }
 
-/// A cluster with the template `debian`, and an operator's SSH key.
+/// A user's own packages from the image's repository, and a command that fails.
+const WITH_MIRROR: &str = "#cloud-config\n\
+    apt: {preserve_sources_list: true}\n\
+    bootcmd: ['echo deb [trusted=yes] file:/srv/mirror ./ > /etc/apt/sources.list']\n\
+    packages: [hello]\n\
+    runcmd: ['false']\n";
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+async fn debian_13_gets_the_agent_if_a_mirror_answers() -> Result<()> {
+    let bench = Bench::start(&debian_13_image()?).await?;
+    let cluster = &bench.cluster;
+    let user_data = written(bench.directory.path(), "with-mirror", WITH_MIRROR)?;
+    ctl(
+        cluster,
+        1,
+        &["create", "-t", "golden", "-n", "mirrored", "-m", "1G", "-N", "n1", "-u", &user_data, "--no-wait"],
+    )?;
+    let guests = bench.check(&[PLAIN]).await?;
+
+    // Without a mirror there is no agent, but cloud-init has neither errors nor warnings, for which it would exit with 2.
+    let on = |command| bench.key.run(cluster.host(OBSERVER), "tester", &guests[0].ip, command);
+    assert!(on("cloud-init --version 2>&1")?.contains(" 25."));
+    on("sudo cloud-init status --long")?;
+    assert_eq!(
+        cluster.client(2).vm(&"web-1".parse()?).await?.value.status.agent.map(|agent| agent.answers),
+        Some(false)
+    );
+    let resized = cluster.waifuctl(2, &["resize", "web-1", "-c", "2"])?;
+    assert!(String::from_utf8_lossy(&resized.stderr).contains("may stay offline"), "{resized:?}");
+
+    let waited = cluster.waifuctl(OBSERVER, &["wait", "mirrored", "--for", "cloud-init", "--timeout", "20m"])?;
+    assert!(String::from_utf8_lossy(&waited.stderr).contains("cloud-init of mirrored failed"), "{waited:?}");
+    assert_eq!(ctl(cluster, OBSERVER, &["exec", "mirrored", "-n", "--", "hello"])?, "Hello, world!\n");
+    Ok(())
+}
+
+/// A cluster with the template `golden`, and an operator's SSH key.
 struct Bench {
     cluster: Cluster,
     directory: TempDir,
@@ -73,13 +112,24 @@ struct Bench {
 }
 
 impl Bench {
-    async fn start() -> Result<Self> {
-        let image = debian_image()?;
+    async fn start(image: &Path) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let key = SshKey::make(directory.path())?;
         let cluster = Cluster::start(Lab::new(3)?, WITH_GUESTS).await?;
-        ctl(&cluster, 1, &["template", "add", "debian", "--file", image.to_str().context("the path is not UTF-8")?])?;
-        ctl(&cluster, 1, &["create", "-t", "debian", "-n", NEIGHBOUR, "-m", "512M", "--no-start", "--no-wait"])?;
+        ctl(
+            &cluster,
+            1,
+            &[
+                "template",
+                "add",
+                "golden",
+                "--user",
+                "debian",
+                "--file",
+                image.to_str().context("the path is not UTF-8")?,
+            ],
+        )?;
+        ctl(&cluster, 1, &["create", "-t", "golden", "-n", NEIGHBOUR, "-m", "512M", "--no-start", "--no-wait"])?;
         Ok(Self { cluster, directory, key })
     }
 
@@ -128,7 +178,7 @@ async fn created(cluster: &Cluster, directory: &Path, key: &SshKey, case: &Case)
     let user_data = written(directory, "user-data", &user_data(name, "first", key))?;
     let network = written(directory, "network-config", NETWORK)?;
     let public = written(directory, "key.pub", key.public())?;
-    let mut arguments = vec!["create", "-t", "debian", "-n", *name, "-m", "1G", "-N", *node, "-u", &user_data];
+    let mut arguments = vec!["create", "-t", "golden", "-n", *name, "-m", "1G", "-N", *node, "-u", &user_data];
     // An emulated Debian takes minutes to boot on a busy machine.
     arguments.extend(["--ssh-key", &public, "--timeout", "20m"]);
     arguments.extend(more.iter().map(|word| if *word == "NETWORK" { network.as_str() } else { word }));
@@ -191,7 +241,7 @@ async fn completion_is_reported(cluster: &Cluster, case: &Case) -> Result<()> {
     Ok(())
 }
 
-/// `waifuctl` connects by name with an operator's key, as the user of the cloud-config, and reads the status of cloud-init over SSH.
+/// `waifuctl` connects by name with an operator's key, as the user of the template, and reads the status of cloud-init over SSH.
 fn waifuctl_connects_over_ssh(cluster: &Cluster, key: &SshKey, guest: &Guest) -> Result<()> {
     let host = cluster.host(OBSERVER);
     let identity = key.lay(host)?;
@@ -206,6 +256,7 @@ fn waifuctl_connects_over_ssh(cluster: &Cluster, key: &SshKey, guest: &Guest) ->
     assert_eq!(run(&["wait", name, "--for", "ssh"])?, guest.ip);
     assert_eq!(run(&["wait", name, "--for", "cloud-init", "-i", identity])?, guest.ip);
     assert_eq!(run(&["ssh", name, "-i", identity, "--", "hostname"])?, name);
+    run(&["shell", name, "-i", identity])?;
     Ok(())
 }
 

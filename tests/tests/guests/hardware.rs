@@ -140,6 +140,12 @@ async fn firmware_and_cpu_change_at_reboot(cluster: &Cluster, guest: &Guest) -> 
     assert_eq!(guest.serial(cluster).matches("STOPPING").count(), stops, "a forced reboot skips the clean shutdown");
     let model = Shell::open(cluster, guest)?.run("grep -m 1 'model name' /proc/cpuinfo")?.output;
     assert!(model.contains("Nehalem"), "{model}");
+
+    ctl(cluster, 3, &["set", "web-1", "--cpu-model", "x86-64-v3.spec-ctrl"])?;
+    ctl(cluster, 1, &["reboot", "web-1", "--force"])?;
+    guest.serves(cluster).await?;
+    let flags = Shell::open(cluster, guest)?.run("grep -m 1 flags /proc/cpuinfo")?.output;
+    assert!(flags.contains(" avx2") && flags.contains(" aes") && !flags.contains("rdrand"), "{flags}");
     Ok(())
 }
 
