@@ -3,7 +3,7 @@
 # programs. With --panel, it builds only the panel.
 #
 # It uses the development profile and also builds one test program, so that cargo selects the same crate features as for all
-# tests and compiles nothing twice.
+# tests and compiles nothing twice. With WAIFUD_LAB_BUILT=1 it trusts that this was done, and does not wait for cargo's lock.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
@@ -21,5 +21,5 @@ if stale "$panel/dist/index.html" "$panel/src" "$panel/build.mjs" "$panel/packag
 fi
 [ "${1:-}" != --panel ] || exit 0
 
-cargo build --quiet --locked --manifest-path "$root/Cargo.toml" --workspace --bins --test wire
+[ -n "${WAIFUD_LAB_BUILT:-}" ] || cargo build --quiet --locked --manifest-path "$root/Cargo.toml" --workspace --bins --test wire
 realpath "${CARGO_TARGET_DIR:-$root/target}/debug"

@@ -20,6 +20,11 @@ as_root=
 [ "$EUID" = 0 ] || as_root="sudo --preserve-env env PATH=$PATH"
 hosts() { $as_root "$here/hosts.sh" "$1" --name "$lab" "${@:2}"; }
 
+# Runs an ignored test of the API. test.sh may have set a runner with another PATH, for tests that need root.
+with_tools() { # DIRECTORY TEST
+	env -u CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER PATH="$1:$PATH" cargo test --workspace --locked --test api "$2" -- --ignored
+}
+
 # Validates the OpenAPI document, generates a client from it, and uses the client.
 openapi() {
 	local dir=$tools/openapi-$validator-$generator
@@ -27,24 +32,23 @@ openapi() {
 		# A virtual environment cannot be moved, so an incomplete one is deleted and created again in place.
 		rm -rf "$dir"
 		python3 -m venv "$dir"
-		"$dir/bin/pip" install --quiet --disable-pip-version-check "openapi-spec-validator==$validator" \
+		"$dir/bin/pip" install --quiet --no-compile --disable-pip-version-check "openapi-spec-validator==$validator" \
 			"openapi-python-client==$generator" || { rm -rf "$dir" && exit 1; }
 	fi
-	# test.sh may have set a runner with another PATH, for tests that need root.
-	env -u CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER PATH="$dir/bin:$PATH" \
-		cargo test --workspace --locked --test api generated_client_works -- --ignored
+	with_tools "$dir/bin" generated_client_works
 }
 
-# Checks the alert rules with promtool. Debian's package also has a server that would start, so only promtool is unpacked.
+# Checks the alert rules and the metrics with promtool. Debian's package also has a server that would start, so only promtool
+# is unpacked.
 alerts() {
 	if ! command -v promtool > /dev/null && [ ! -x "$tools/usr/bin/promtool" ]; then
 		mkdir -p "$tools"
 		(cd "$tools" && apt-get -qq download prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb |
-			tar --extract ./usr/bin/promtool && rm prometheus_*.deb) ||
-			{ echo "contract: promtool cannot be installed, so the alert rules are not checked" >&2 && return 0; }
+			tar --extract ./usr/bin/promtool && rm prometheus_*.deb)
 	fi
 	(cd node/package/monitoring && PATH=$PATH:$tools/usr/bin &&
 		promtool check rules alerts.yml && promtool test rules alerts.test.yml)
+	with_tools "$tools/usr/bin" promtool_accepts_the_metrics
 }
 
 # Runs ignored tests on the host. It builds the whole workspace, because cargo would recompile it with other features for

@@ -37,7 +37,7 @@ masked=(apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all
 die() { echo "debian-image: $*" >&2 && exit 1; }
 
 recipe() {
-	cat "${BASH_SOURCE[0]}" "$here"/debian/*
+	cat "${BASH_SOURCE[0]}" "$here"/debian/* "$here/kernel-options"
 	apt-cache policy "${versioned[@]}" | grep -E '^[a-z]|Candidate'
 }
 
@@ -74,7 +74,8 @@ build_disk() { # ROOT OUT
 		sfdisk --quiet --wipe-partitions=never "$disk" 2> >(grep -v "contains a vfat signature" >&2)
 	mcopy -i "$disk@@$((start * 512))" "$1"/boot/vmlinuz-* ::vmlinuz
 	mcopy -i "$disk@@$((start * 512))" "$1"/boot/initrd.img-* ::initrd
-	mcopy -i "$disk@@$((start * 512))" "$here/debian/syslinux.cfg" ::syslinux.cfg
+	sed "/APPEND/s/\$/ $(grep -v '^#' "$here/kernel-options" | xargs)/" "$here/debian/syslinux.cfg" > "$work/syslinux.cfg"
+	mcopy -i "$disk@@$((start * 512))" "$work/syslinux.cfg" ::syslinux.cfg
 	syslinux --offset $((start * 512)) --install "$disk"
 	dd if=/usr/lib/syslinux/mbr/mbr.bin of="$disk" conv=notrunc bs=440 count=1 status=none
 	mke2fs -q -t ext4 -L root -d "$1" -E "offset=$((root_start * 512))" "$disk" $((size_kib - root_start / 2))K

@@ -34,6 +34,11 @@ plain=
 private=(etc/libvirt etc/waifud run/dbus run/libvirt run/waifud
 	var/cache/libvirt var/lib/libvirt var/lib/waifud var/log/libvirt)
 
+# What libvirtd has learnt about QEMU. Each new host would start QEMU several times to learn it again. libvirtd checks
+# whether these files are still valid.
+capabilities=var/cache/libvirt/qemu/capabilities
+known_capabilities=$here/../../target/lab/capabilities
+
 # Matches the command line of a `run` process.
 supervises='hosts.sh run '
 
@@ -107,6 +112,9 @@ start_host() { # INDEX
 	printf '127.0.0.1 localhost\n192.0.2.%d %s\n' "$1" "$host" > "$lab/$host/etc/hosts"
 	: > "$lab/$host/etc/resolv.conf"
 	libvirt_settings "$lab/$host/etc/libvirt"
+	if [ -z "$plain" ] && [ -d "$known_capabilities" ]; then
+		mkdir -p "$lab/$host/$capabilities" && cp -a "$known_capabilities/." "$lab/$host/$capabilities"
+	fi
 	hold "$host" --net --mount --uts --pid --fork --kill-child --mount-proc -- \
 		bash "$self" first-process "$host" "$(realpath "$lab/$host")"
 	await 5 "$host" test -f "$lab/$host/up"
@@ -187,6 +195,8 @@ discard() {
 		kill -KILL "$pid" 2> /dev/null || true
 		await 10 "the end of $directory" not holder_of "$(basename "$directory")"
 	done
+	# This fails if there are none, or if another lab has left its own.
+	mv --no-target-directory "$lab/n1/$capabilities" "$known_capabilities" 2> /dev/null || true
 	rm -rf "$(realpath "$lab")" "$lab"
 	rmdir "$(dirname "$lab")" 2> /dev/null || true # other labs may use it
 }

@@ -19,7 +19,7 @@ install() {
 	# A virtual environment cannot be moved, so an incomplete one is deleted and created again in place.
 	rm -rf "$tools"
 	python3 -m venv "$tools"
-	"$tools/bin/pip" install --quiet --disable-pip-version-check "schemathesis==$version" || { rm -rf "$tools" && exit 1; }
+	"$tools/bin/pip" install --quiet --no-compile --disable-pip-version-check "schemathesis==$version" || { rm -rf "$tools" && exit 1; }
 }
 
 run() { # URL TOKEN CA

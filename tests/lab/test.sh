@@ -9,6 +9,10 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 cd "$here/../.."
 
 tests/lab/install.sh --for test
+# Tests would otherwise wait for the images. If building one fails here, the test that needs it tries again and reports why.
+if [ $# = 0 ] && [ "$EUID" = 0 ]; then { tests/lab/tiny-image.sh && tests/lab/debian-image.sh; } > /dev/null 2>&1 & fi
+tests/lab/build.sh --panel
+[ $# != 0 ] || cargo test --workspace --locked --no-run --quiet
 tests/lab/build.sh > /dev/null
 if [ "$EUID" != 0 ]; then
 	sudo --validate
@@ -21,7 +25,6 @@ status=0
 contract=
 if [ $# = 0 ]; then
 	# contract.sh mostly waits for guests, so it runs beside the other tests. Its output follows theirs.
-	cargo test --workspace --locked --no-run --quiet
 	output=$(mktemp)
 	tests/lab/contract.sh > "$output" 2>&1 &
 	contract=$!

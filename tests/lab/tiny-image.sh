@@ -29,7 +29,7 @@ kernel() {
 }
 
 # Everything that determines the image's content. Any change gives a new image.
-recipe() { cat "${BASH_SOURCE[0]}" "$here"/tiny/* "$(command -v busybox)" && echo "$1"; }
+recipe() { cat "${BASH_SOURCE[0]}" "$here"/tiny/* "$here/kernel-options" "$(command -v busybox)" && echo "$1"; }
 
 build_initramfs() { # KERNEL_TREE OUT
 	local root release module file
@@ -56,7 +56,8 @@ build_disk() { # KERNEL INITRD OUT
 	printf 'label: dos\nstart=%d, type=e, bootable\n' "$start" | sfdisk --quiet "$disk"
 	mkfs.vfat -F 16 --offset="$start" "$disk" $((size_kib - start / 2)) > /dev/null
 	# Kernel messages would mix with the shell's output, so only panics are printed; lockup reports on a busy machine are off.
-	printf 'DEFAULT tiny\nLABEL tiny\n  LINUX /vmlinuz\n  INITRD /initrd\n  APPEND console=ttyS0 loglevel=1 nowatchdog\n' > "$work/syslinux.cfg"
+	printf 'DEFAULT tiny\nLABEL tiny\n  LINUX /vmlinuz\n  INITRD /initrd\n  APPEND console=ttyS0 loglevel=1 nowatchdog %s\n' \
+		"$(grep -v '^#' "$here/kernel-options" | xargs)" > "$work/syslinux.cfg"
 	mcopy -i "$disk@@$((start * 512))" "$1" ::vmlinuz
 	mcopy -i "$disk@@$((start * 512))" "$2" ::initrd
 	mcopy -i "$disk@@$((start * 512))" "$work/syslinux.cfg" ::syslinux.cfg

@@ -2,7 +2,7 @@
 //! inject faults through the lab or through [`Cluster::daemon`].
 #![expect(clippy::expect_used, reason = "a test that misuses its cluster must fail at that point")]
 
-use crate::lab::{Host, Lab, Process, eventually, program};
+use crate::lab::{Host, Lab, Process, eventually, pause, program};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     collections::BTreeSet,
@@ -355,12 +355,13 @@ impl Cluster {
 /// # Errors
 /// When there is no value in time; the message contains `what`.
 pub async fn wait<T>(what: &str, ask: impl AsyncFn() -> Option<T>) -> Result<T> {
+    let began = std::time::Instant::now();
     let asking = async {
         loop {
             if let Some(answer) = ask().await {
                 return answer;
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(pause(began)).await;
         }
     };
     tokio::time::timeout(SOON, asking).await.with_context(|| format!("timed out after {SOON:?} waiting for {what}"))

@@ -4,22 +4,24 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// The time between two polls: much shorter than the waits, and long enough not to take CPU time from other processes.
-const PAUSE: Duration = Duration::from_millis(10);
+/// The time until the next poll of a wait. It grows with the wait, because polls take CPU time from what is awaited.
+pub(crate) fn pause(began: Instant) -> Duration {
+    (began.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_millis(300))
+}
 
 /// Calls `ask` until it returns a value, and returns that value.
 ///
 /// # Errors
 /// When there is no value within `limit`; the message contains `what`.
 pub fn eventually<T>(what: &str, limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Result<T> {
-    let deadline = Instant::now() + limit;
+    let began = Instant::now();
     loop {
         if let Some(answer) = ask() {
             return Ok(answer);
         }
-        if Instant::now() >= deadline {
+        if began.elapsed() >= limit {
             bail!("timed out after {limit:?} waiting for {what}");
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(pause(began));
     }
 }

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::OnceLock;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 
 use super::checked;
 
@@ -13,7 +14,9 @@ use super::checked;
 /// # Errors
 /// When a tool is missing. `tests/lab/install.sh` installs them.
 pub fn tiny_image() -> Result<PathBuf> {
-    built("tiny-image.sh", &[])
+    // The script needs a second to find that nothing has changed.
+    static PATH: OnceLock<Result<PathBuf>> = OnceLock::new();
+    PATH.get_or_init(|| built("tiny-image.sh", &[])).as_ref().cloned().map_err(|error| anyhow!("{error:#}"))
 }
 
 /// The path of an image of Debian 12 with its cloud-init, which is built first if necessary. The build takes a minute or two. The

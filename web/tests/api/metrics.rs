@@ -77,3 +77,19 @@ async fn accept_chooses_the_text_format() {
     assert!(text.text().contains("# TYPE waifud_http_requests_total counter\n"), "{}", text.text());
     assert!(!text.text().contains("# EOF"), "{}", text.text());
 }
+
+#[tokio::test]
+#[ignore = "needs promtool; tests/lab/contract.sh runs it"]
+async fn promtool_accepts_the_metrics() {
+    let cluster = Cluster::start(2).await;
+    let node = &cluster.nodes[0];
+    web_1(node, "n1", node).await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for path in ["/metrics", "/metrics?cluster=true"] {
+        let mut request = get(path);
+        request.headers_mut().insert("accept", HeaderValue::from_static("text/plain;version=0.0.4"));
+        std::fs::write(file.path(), node.call(request).await.text()).unwrap();
+        let mut promtool = tokio::process::Command::new("promtool");
+        crate::openapi::run(promtool.args(["check", "metrics"]).stdin(file.reopen().unwrap())).await;
+    }
+}

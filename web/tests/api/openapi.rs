@@ -59,7 +59,7 @@ async fn released_operation_ids_and_schemas_stay() {
     }
 }
 
-async fn run(command: &mut Command) {
+pub(crate) async fn run(command: &mut Command) {
     let output = command.output().await.unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     assert!(output.status.success(), "{command:?}\n{stdout}{stderr}");
