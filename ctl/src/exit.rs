@@ -228,7 +228,7 @@ mod tests {
         let refusal = Refusal { endpoint: "https://n1".parse().unwrap(), reason };
         expect![[r#"
             error: no endpoint answers [unreachable]
-              https://n1:7443  its certificate is of a CA that is not known here
+              https://n1:7443  its certificate is signed by an unknown CA
             try: waifuctl login https://host:7443, to check and save the cluster's CA; or use --ca-file
         "#]]
         .assert_eq(&render(&Failure::Client(ClientError::Unreachable(vec![refusal])), false));

@@ -87,6 +87,16 @@ pub const fn false_space(character: char) -> Option<&'static str> {
     })
 }
 
+/// Explains a parser's error in `line` by a [`false_space`] outside a comment, there or in the line before: parsers
+/// often notice one a line too late. Returns its line, from one, and a message.
+#[must_use]
+pub fn false_space_near(text: &str, line: usize) -> Option<(usize, String)> {
+    (1..=line).zip(text.lines()).skip(line.saturating_sub(2)).find_map(|(number, content)| {
+        let name = content.chars().take_while(|c| *c != '#').find_map(false_space)?;
+        Some((number, format!("there is {name} in this line; use an ordinary space")))
+    })
+}
+
 fn utf8(bytes: &[u8]) -> Result<&str, TextError> {
     str::from_utf8(bytes).map_err(|error| {
         let before = &bytes[..error.valid_up_to()];

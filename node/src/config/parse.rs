@@ -46,7 +46,11 @@ pub fn parse(path: &Path, text: &str, variables: Vec<Given>, flags: Vec<Given>) 
     let (table, broken) = DeTable::parse_recoverable(text);
     for error in &broken {
         let at = error.span().map_or(0, |span| span.start);
-        errors.push(ConfigError { place: file.place(at), message: error.message().to_owned() });
+        let line = 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count();
+        let cause = waifud_common::text::false_space_near(text, line).filter(|(found, _)| *found == line);
+        let message =
+            cause.map_or_else(|| error.message().to_owned(), |(_, cause)| format!("{}: {cause}", error.message()));
+        errors.push(ConfigError { place: file.place(at), message });
     }
     // If the file is not valid TOML, the recovered part would only give errors that follow from the first.
     if broken.is_empty() {

@@ -177,6 +177,8 @@ fn file_is_read_in_the_encodings_of_editors() {
     std::fs::write(file.path(), b"[node]\nname = \"K\xe4se\"\n").unwrap();
     let error = load(Some(file.path()), Vec::new(), Vec::new()).unwrap_err();
     assert!(waifud_common::causes::chain(&error).ends_with("line 2 is not UTF-8: save the file as UTF-8"));
+    std::fs::write(file.path(), "[node]\nname =\u{a0}\"n1\"\n").unwrap();
+    assert!(load(Some(file.path()), Vec::new(), Vec::new()).unwrap_err().to_string().contains("a no-break space"));
 }
 
 #[test]

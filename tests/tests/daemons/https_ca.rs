@@ -11,7 +11,7 @@ use waifud_tests::{
 /// How long a daemon may take to stop.
 pub(crate) const STOP: Duration = Duration::from_secs(20);
 /// What `waifuctl` reports if it does not trust a certificate.
-const UNTRUSTED: &str = "CA that is not known here";
+const UNTRUSTED: &str = "unknown CA";
 
 /// Runs `waifuctl` on the first host, as a user with this home directory.
 fn user(cluster: &Cluster, home: &Path, arguments: &[&str]) -> Result<Output> {

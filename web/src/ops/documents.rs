@@ -12,14 +12,14 @@ use waifud_model::cloud_init::{
 };
 
 /// The remedy for an invalid document. The message before it describes the mistake.
-const REMEDY: &str = "mend the document and send it again; with --dry-run (dry_run) it is only checked";
+const REMEDY: &str = "correct the document and send it again; with --dry-run (dry_run) it is only checked";
 
 /// The same for a document that the caller can insist on.
 const CHECK_REMEDY: &str =
     "correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)";
 
 /// The same for the cluster's defaults, which have no dry run.
-const DEFAULTS_REMEDY: &str = "mend the document and send it again; nothing was changed";
+const DEFAULTS_REMEDY: &str = "correct the document and send it again; nothing was changed";
 
 /// Checks the cloud-init settings of a VM. An error in a document is only a warning if the caller insists, or if the
 /// VM has this document already: it must not prevent other changes.

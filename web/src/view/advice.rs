@@ -15,7 +15,7 @@ use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved}
 
 /// The remedy for a node that has stopped taking part. The callers append how to restart it.
 const MAKE_ROOM: &str =
-    "if its disk is full, make room: it then takes part again by itself. Otherwise mend the cause, then";
+    "if its disk is full, make room: it then takes part again by itself. Otherwise fix the cause, then";
 
 /// All advice.
 pub(super) fn advice(

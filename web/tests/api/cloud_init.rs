@@ -65,7 +65,7 @@ async fn document_errors_name_the_line_but_never_quote_it() {
         422 invalid: network_config: line 1, column 22: it is not YAML: mismatched bracket '[' closed by '}'
         → correct the document and send it again, or store it as it is with --unchecked (Waifu-Unchecked: true)
         422 invalid: network_config: the datasource ec2 has no place for one; no_cloud has
-        → mend the document and send it again; with --dry-run (dry_run) it is only checked
+        → correct the document and send it again; with --dry-run (dry_run) it is only checked
         422 invalid: datasource: "azure" is not possible; choose no_cloud, ec2, open_stack
         → -
     "#]].assert_eq(&problems);
@@ -262,7 +262,7 @@ async fn cluster_cloud_init_defaults_can_be_read_and_replaced() {
         412 stale: the cluster's cloud-init defaults were changed in between: they are at generation 1, and the request was made for 0
         → look at them again, then send the change with their new ETag
         422 invalid: vendor_data: line 1: cloud-init would ignore it, because it does not begin with a line that says what it is; make the first line #cloud-config for YAML, or #!/bin/sh for a script
-        → mend the document and send it again; nothing was changed
+        → correct the document and send it again; nothing was changed
         403 not_allowed: this needs the role admin, and the caller is operator
         → use a token of role admin: waifuctl token create --role admin
         403 not_allowed: this needs the role operator, and the caller is viewer

@@ -136,9 +136,13 @@ fn file(path: &Path, wanted: &mut Wanted, faults: &mut Vec<Fault>) {
     };
     // Paths are relative to the document, or to the current directory for a document from stdin.
     let dir = if stdin { Path::new("") } else { path.parent().unwrap_or(Path::new("")) };
+    let first = faults.len();
     match trees(path, &name, &text) {
         Ok(trees) => trees.into_iter().for_each(|tree| within(&name, dir, tree, wanted, faults)),
         Err(more) => faults.extend(more),
+    }
+    if let Some((line, what)) = faults.get(first).and_then(|fault| text::false_space_near(&text, fault.line?)) {
+        faults.insert(first, Fault { file: name, line: Some(line), what });
     }
 }
 

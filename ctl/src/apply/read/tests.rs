@@ -226,3 +226,11 @@ fn file_without_documents_is_an_error() {
     "#]],
     );
 }
+
+#[test]
+fn no_break_space_is_named_with_its_line() {
+    for (file, text) in [("a.yaml", "\nkind:\u{a0}vm\nname: a\n"), ("a.toml", "[[vm]]\nname =\u{a0}\"a\"\n")] {
+        let refused = read_files(&[(file, text)], &[file]).unwrap_err();
+        assert!(refused.contains(&format!("{file}:2: there is a no-break space")), "{refused}");
+    }
+}

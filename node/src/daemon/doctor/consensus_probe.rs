@@ -34,7 +34,7 @@ fn judge(status: &Status, writing: Option<Duration>) -> Finding {
             Check::Other,
             seen,
             "its vote is missing, and the state it shows is out of date; its VMs keep running",
-            "if its disk is full, make room: it then takes part again by itself. Otherwise mend the cause, then: systemctl \
+            "if its disk is full, make room: it then takes part again by itself. Otherwise fix the cause, then: systemctl \
              restart waifud",
         );
     }

@@ -175,7 +175,7 @@ impl NodeDoctor {
 
     fn certificates(&self) -> Finding {
         let mut all = vec![Certificate {
-            what: "this node's for its peers".to_owned(),
+            what: "the certificate for other nodes".to_owned(),
             ends: Ok(self.identity.borrow().expires_at()),
             renewed: true,
         }];

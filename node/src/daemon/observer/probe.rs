@@ -71,7 +71,9 @@ fn judge(others: usize, acceptance: &Acceptance, failures: &Failures, unknown_no
         return vec![Finding::unknown(Check::Other, "there is no other node").about(TOPIC)];
     }
     if failures.is_empty() {
-        return vec![Finding::well(Check::Other, format!("no connection to {others} others fails")).about(TOPIC)];
+        return vec![
+            Finding::well(Check::Other, format!("no connection errors with {others} other nodes")).about(TOPIC),
+        ];
     }
     let failed = failures.values().map(|error| {
         Finding::warning(
@@ -106,6 +108,6 @@ mod tests {
         let unknown_nodes = UnknownNodes::from([(NodeId::from_random(4), unknown_node)]);
         let seen = |acceptance| judge(2, &acceptance, &Failures::new(), &unknown_nodes)[0].seen.clone();
         assert!(seen(Acceptance::Unanswered).contains("10.0.0.4:7443"));
-        assert_eq!(seen(Acceptance::Connected), "no connection to 2 others fails");
+        assert_eq!(seen(Acceptance::Connected), "no connection errors with 2 other nodes");
     }
 }

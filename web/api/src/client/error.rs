@@ -100,7 +100,7 @@ impl fmt::Display for Listed<'_> {
 }
 
 /// The reason in a [`Refusal`] if an endpoint's CA is unknown.
-pub const UNTRUSTED: &str = "its certificate is of a CA that is not known here";
+pub const UNTRUSTED: &str = "its certificate is signed by an unknown CA";
 
 /// The innermost cause of an HTTP error. The outer layers only repeat that a request was made.
 pub(super) fn plain(error: &reqwest::Error) -> String {
