@@ -143,4 +143,11 @@
     <panic model="isa"/>
     {%- endif %}
   </devices>
+  {%- if let Some(uuid) = spec.system_uuid %}
+  {#- libvirt refuses a UUID in sysinfo that differs from the domain's. QEMU takes the last one on its command line. #}
+  <qemu:commandline xmlns:qemu="http://libvirt.org/schemas/domain/qemu/1.0">
+    <qemu:arg value="-smbios"/>
+    <qemu:arg value="type=1,uuid={{ uuid }}"/>
+  </qemu:commandline>
+  {%- endif %}
 </domain>

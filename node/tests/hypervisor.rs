@@ -69,6 +69,7 @@ fn spec(stage: &dyn Stage, seed: u8, generation: u64) -> DomainSpec {
         arch: Arch::X86_64,
         machine: Machine::Q35,
         agent: true,
+        system_uuid: None,
         smbios: Smbios {
             manufacturer: "waifud".to_owned(),
             product: "waifud VM".to_owned(),

@@ -23,6 +23,8 @@ if [ "${1:-}" = --13 ]; then
 	shift
 	release=trixie
 	hooks=(--customize-hook="$here/debian/mirror.sh")
+	# This version reports a degraded guest if its report lacks one of the usual host keys.
+	hooks+=(--customize-hook='echo "ssh_genkeytypes: [rsa, ecdsa, ed25519]" > "$1/etc/cloud/cloud.cfg.d/91_keys.cfg"')
 	# cloud-init needs a DHCP client of its own for EC2 and OpenStack.
 	packages+=(dhcpcd-base)
 else

@@ -36,13 +36,19 @@ crate::vm_struct! {
             pub cd: Option<ImageRef>,
             /// The host bridges it has a network card on, in order, in addition to its card on the cluster's network.
             pub bridges: Vec<BridgeName>,
+            /// Whether the guest sees [`VmId::neutral_uuid`](crate::ids::VmId::neutral_uuid) instead of the id. True for
+            /// VMs created since feature level 2. Older ones keep their UUID, because licences may be bound to it.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub neutral_uuid: bool,
         }
     }
 }
 
 impl Default for Hardware {
     fn default() -> Self {
-        crate::vm_value! { Self { memory_max: None, disks: Vec::new(), cd: None, bridges: Vec::new(), } default hardware }
+        crate::vm_value! {
+            Self { memory_max: None, disks: Vec::new(), cd: None, bridges: Vec::new(), neutral_uuid: false, } default hardware
+        }
     }
 }
 

@@ -91,8 +91,7 @@ id!(
 );
 id!(
     /// A VM. The id is also the name and the UUID of its libvirt domain. Its text always begins with `ec2`, because
-    /// cloud-init detects EC2 by such a system UUID, and libvirt refuses an SMBIOS UUID that differs from the
-    /// domain's.
+    /// cloud-init detects EC2 by such a system UUID.
     VmId(Uuid), "a VM id (a UUID that begins with ec2)", VmId::from_text, |u, f| write!(f, "{u}")
 );
 id!(
@@ -149,6 +148,16 @@ impl VmId {
     pub fn from_bytes(bytes: [u8; 16]) -> Option<Self> {
         let id = Self::from_random(bytes);
         (*id.as_bytes() == bytes).then_some(id)
+    }
+
+    /// A system UUID for guests that must not detect EC2. cloud-init 25.1 does that by the UUID alone, in either byte
+    /// order, and prefers EC2 to a NoCloud on the network (`identify_aws` in `DataSourceEc2.py`).
+    #[must_use]
+    pub fn neutral_uuid(self) -> Uuid {
+        let mut bytes = *self.as_bytes();
+        bytes[0] &= 0x7f;
+        bytes[3] &= 0x7f;
+        Uuid::from_bytes(bytes)
     }
 
     /// Makes an id from random bytes: a version 4 UUID (RFC 9562) whose first twelve bits are `ec2`.

@@ -36,7 +36,7 @@ impl Command {
             } => SECOND,
             Self::AddTemplateVersion(version) if version.sha512.is_some() || !version.system.is_unknown() => SECOND,
             Self::CreateApiToken(token) if token.limits.is_some() => SECOND,
-            Self::CreateVm(create) if create.past.is_some() => SECOND,
+            Self::CreateVm(create) if create.past.is_some() || create.spec.hardware.neutral_uuid => SECOND,
             Self::CreateVm(create) => settings::level_of(&create.spec),
             Self::ChangeVm { change, .. } => change.level(),
             Self::InitCluster(_)

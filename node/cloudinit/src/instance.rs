@@ -97,7 +97,7 @@ impl Instance {
 
     /// The instance-id for OpenStack, which is a UUID: the VM's id with `instance` in its first 32 bits.
     ///
-    /// It must differ from the system's UUID, which is the VM's id. If they are equal, cloud-init uses its stored
+    /// It must differ from the system's UUID, which may be the VM's id. If they are equal, cloud-init uses its stored
     /// data without asking again, and would never see the next instance-id (22.4
     /// `DataSourceOpenStack.check_instance_id`, `cloudinit/stages.py` `_restore_from_checked_cache`).
     #[must_use]

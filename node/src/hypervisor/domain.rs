@@ -46,6 +46,8 @@ pub struct DomainSpec {
     pub agent: bool,
     /// The SMBIOS data that the firmware reports to the guest.
     pub smbios: Smbios,
+    /// The system UUID that the guest sees, if it is not the VM's id.
+    pub system_uuid: Option<uuid::Uuid>,
     /// A small read-only disk with the data that cloud-init needs before the network is up; an absolute path.
     pub seed: Option<PathBuf>,
     /// The firmware. On Arm it is always UEFI, whatever this field says.

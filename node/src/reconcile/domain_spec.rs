@@ -62,6 +62,10 @@ pub(super) fn smbios(vm: &Vm) -> Smbios {
     Smbios { manufacturer: manufacturer.to_owned(), product: product.to_owned(), serial }
 }
 
+fn system_uuid(vm: &Vm) -> Option<uuid::Uuid> {
+    (vm.spec.hardware.neutral_uuid && vm.spec.cloud_init.datasource != Datasource::Ec2).then(|| vm.id.neutral_uuid())
+}
+
 /// Whether a guest with these SMBIOS values uses the data source of `vm`.
 pub(super) fn is_same_source(smbios: &Smbios, vm: &Vm) -> bool {
     let wanted = self::smbios(vm);
@@ -105,6 +109,7 @@ impl DomainDefaults {
             },
             agent: true,
             smbios: smbios(vm),
+            system_uuid: system_uuid(vm),
             seed: files.seed,
             firmware: vm.spec.hardware.firmware,
             cpu_model: vm.spec.hardware.cpu_model.clone(),
@@ -149,6 +154,16 @@ mod tests {
         assert_eq!(shown(&vm), format!("waifud VM: {}", vm.id));
         vm.spec.cloud_init.datasource = Datasource::OpenStack;
         assert_eq!(shown(&vm), "OpenStack Nova: ");
+    }
+
+    #[test]
+    fn older_vms_and_those_for_ec2_see_their_id() {
+        let mut vm = samples::vm(2);
+        assert_eq!(system_uuid(&vm), None);
+        vm.spec.hardware.neutral_uuid = true;
+        assert!(system_uuid(&vm).is_some_and(|uuid| !uuid.to_string().starts_with("ec2")));
+        vm.spec.cloud_init.datasource = Datasource::Ec2;
+        assert_eq!(system_uuid(&vm), None);
     }
 
     #[test]

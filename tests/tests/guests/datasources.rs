@@ -204,6 +204,8 @@ fn documents_were_applied(cluster: &Cluster, key: &SshKey, case: &Case, guest: &
     assert_eq!(on("tester", "hostname")?, *name);
     assert_eq!(on("debian", "whoami")?, "debian", "the default user accepts the key too");
     assert_eq!(on("tester", "cloud-id")?, *cloud);
+    let uuid = on("tester", "sudo cat /sys/class/dmi/id/product_uuid")?;
+    assert_eq!(uuid.starts_with("ec2"), *cloud == "aws", "newer versions of cloud-init detect EC2 by this alone");
     assert_eq!(on("tester", "cat /etc/told")?, format!("first {name}"));
     assert_eq!(on("tester", "cat /var/lib/ran")?, format!("first {name}"));
     let routes = on("tester", "ip -4 -o link show up")?;

@@ -181,6 +181,7 @@ fn complete(plan: &mut Plan, request: &VmCreate, chosen: &Candidate, common: &Pl
         return;
     }
     let spec = &mut plan.spec;
+    spec.hardware.neutral_uuid = true;
     // Installers and Windows often lack the balloon driver, so they would keep all of the maximum.
     if spec.hardware.memory_max.is_none() && spec.hardware.cd.is_none() {
         spec.hardware.memory_max = placement::default_memory_max(spec.memory, &chosen.capacity, &chosen.reserved);
@@ -213,6 +214,7 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
             disks: Vec::new(),
             cd: cd.map(image_of),
             bridges: request.bridges.clone(),
+            neutral_uuid: false,
         } copied hardware from request
     };
     if hardware.cpu_model.is_unspecified() {

@@ -99,6 +99,7 @@ fn spec() -> DomainSpec {
         arch: Arch::X86_64,
         machine: Machine::Q35,
         agent: false,
+        system_uuid: None,
         smbios: Smbios { manufacturer: String::new(), product: String::new(), serial: String::new() },
         seed: None,
         firmware: Firmware::Bios,

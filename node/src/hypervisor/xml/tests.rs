@@ -32,6 +32,7 @@ fn spec() -> DomainSpec {
         arch: Arch::X86_64,
         machine: Machine::Q35,
         agent: true,
+        system_uuid: None,
         smbios: Smbios {
             manufacturer: "waifud".to_owned(),
             product: "waifud VM".to_owned(),
