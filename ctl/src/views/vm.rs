@@ -173,7 +173,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with_some("protected", vm.protected.then_some("yes: it cannot be deleted or recreated"))
         .with("node", &vm.node)
         .with("ip", address(vm))
-        .with_some("cloud-init", vm.status.cloud_init_done.then_some("done, as its guest has told"))
+        .with_some("cloud-init", vm.status.cloud_init_done.then_some("done, as reported by its guest"))
         .with_some("agent", vm.status.agent.as_ref().map(agent))
         .with("cpus", vm.cpus)
         .with_some("cpu use", vm.status.cpu_percent.map(|_| busy(vm, style)))

@@ -2,7 +2,7 @@
 
 use crate::{context::Context, exit::Failure};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use waifud_api::{
     agent::{ExecOutput, ExecRequest},
     client::ClientError,
@@ -15,9 +15,6 @@ use waifud_api::{
 const START_WITHIN: Duration = Duration::from_secs(15);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long cloud-init may take to end after the guest has reported. The report is one of its last steps, but
-/// a busy emulated guest needs a minute just to run the command.
-const END_WITHIN: Duration = Duration::from_mins(2);
 
 /// The exit codes of `cloud-init status` (its documentation). Other codes come from something else, such as a shell
 /// without this command, or the note in cloud images that root cannot log in.
@@ -55,17 +52,6 @@ pub(super) async fn finished(context: &Context, vm: &Vm) -> Option<Result<(), Fa
             Err(_) => return None,
         }
     }
-}
-
-/// Whether cloud-init has succeeded, after the guest has reported its end. Without an agent, only the end is known.
-pub(super) async fn succeeded(context: &Context, vm: &Vm) -> Result<(), Failure> {
-    timeout(END_WITHIN, finished(context, vm)).await.ok().flatten().unwrap_or_else(|| {
-        context.hint(&format!(
-            "warning: cloud-init of {} has ended, but no guest agent reports whether it succeeded",
-            vm.name
-        ));
-        Ok(())
-    })
 }
 
 async fn run(context: &Context, vm: &Vm) -> Result<i32, ClientError> {

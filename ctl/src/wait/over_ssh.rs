@@ -18,6 +18,9 @@ use waifud_model::cloud_init::{Datasource, Imds};
 
 /// The pause between two connection attempts to the guest's SSH server.
 const PAUSE: Duration = Duration::from_millis(500);
+/// How long cloud-init may take to end after the guest has reported. The report is one of its last steps, but
+/// a busy emulated guest needs a minute just to run the command.
+const END_WITHIN: Duration = Duration::from_mins(2);
 
 /// Why a check inside the guest failed.
 enum CheckError {
@@ -88,7 +91,7 @@ pub(crate) async fn cloud_init_done(
         biased;
         reported = &mut reported => {
             reported?;
-            return cloud_init::succeeded(context, vm).await;
+            return result_after_report(context, vm, options).await;
         }
         checked = checked => checked,
     };
@@ -97,7 +100,7 @@ pub(crate) async fn cloud_init_done(
             context.hint(&format!("{failure}; waiting for the guest to report"));
             phase.doing(&format!("waiting for {}: its cloud-init", vm.name));
             reported.await?;
-            cloud_init::succeeded(context, vm).await
+            result_after_report(context, vm, options).await
         }
         // cloud-init may have installed the agent in the meantime.
         Err(CheckError::NoLogin(failure)) => {
@@ -105,6 +108,29 @@ pub(crate) async fn cloud_init_done(
         }
         ended => Ok(ended?),
     }
+}
+
+/// Whether cloud-init has succeeded. The guest's report only shows that it has ended, so this asks the agent, or else
+/// uses SSH if the user has said how.
+async fn result_after_report(context: &Context, vm: &Vm, options: &SshOptions) -> Result<(), Failure> {
+    let asked = async {
+        let result = cloud_init::finished(context, vm).await;
+        if result.is_some() || !options.are_given() {
+            return result;
+        }
+        let target = shell::find(context, vm, options).await.ok()?;
+        answers(&target).await.ok()?;
+        match cloud_init_over_ssh(context, vm, &target).await {
+            Err(CheckError::NoLogin(_)) => None,
+            ended => Some(ended.map_err(Failure::from)),
+        }
+    };
+    tokio::time::timeout(END_WITHIN, asked).await.ok().flatten().unwrap_or_else(|| {
+        let name = &vm.name;
+        context
+            .hint(&format!("warning: cloud-init of {name} has ended, but without a guest agent its result is unknown"));
+        Ok(())
+    })
 }
 
 /// Whether the guest may have been configured to report. The cluster's own vendor-data can also prevent it, but is not

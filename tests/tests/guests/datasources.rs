@@ -98,7 +98,8 @@ async fn debian_13_gets_the_agent_if_a_mirror_answers() -> Result<()> {
     let resized = cluster.waifuctl(2, &["resize", "web-1", "-c", "2"])?;
     assert!(String::from_utf8_lossy(&resized.stderr).contains("may stay offline"), "{resized:?}");
 
-    let waited = cluster.waifuctl(OBSERVER, &["wait", "mirrored", "--for", "cloud-init", "--timeout", "20m"])?;
+    finished(cluster, &Guest::of(cluster, &until(&cluster.client(1), "mirrored", VmState::Running).await?)?, 1)?;
+    let waited = cluster.waifuctl(OBSERVER, &["wait", "mirrored", "--for", "cloud-init"])?;
     assert!(String::from_utf8_lossy(&waited.stderr).contains("cloud-init of mirrored failed"), "{waited:?}");
     assert_eq!(ctl(cluster, OBSERVER, &["exec", "mirrored", "-n", "--", "hello"])?, "Hello, world!\n");
     Ok(())

@@ -163,7 +163,7 @@ async fn cloud_init_completion_is_recorded_per_guest(
     }
     // This must rely on the report: these guests run no SSH server that could be asked instead.
     ctl(cluster, 1, &["wait", "alice", "--for", "cloud-init"])?;
-    assert!(ctl(cluster, 3, &["show", "alice"])?.contains("done, as its guest has told"));
+    assert!(ctl(cluster, 3, &["show", "alice"])?.contains("done, as reported by its guest"));
     assert_eq!(cloud_init_done(&cluster.client(2), "bob").await, None);
     Ok(())
 }

@@ -102,7 +102,7 @@ impl Drop for Guest {
 
 #[test]
 fn guest_agent_is_installed_only_if_missing_and_possible() {
-    let install = "--download-only update --download-only --no-download ";
+    let install = "--download-only update --download-only --no-install-recommends ";
     assert_eq!(Guest::new("missing", &["apt-get"]).boot("yes"), install);
     assert_eq!(Guest::new("offline", &["apt-get"]).boot(""), "--download-only update ");
     assert_eq!(Guest::new("there", &["apt-get", "qemu-ga"]).boot("yes"), "");
