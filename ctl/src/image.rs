@@ -38,12 +38,12 @@ impl Image {
         let (answer, phase) = match self.source {
             Source::File(path) => {
                 private_key::refuse_file(&path)?;
-                let phase = context.progress.transfer(&format!("template {name}: sending {}", path.display()));
+                let phase = context.progress.transfer(&format!("sending {}", path.display()));
                 let query = VersionUpload { sha256, sha512, user, arch, least_cpu };
                 (wait::accepted(context.client.upload_version(name, &query, &path, phase.meter())).await?, phase)
             }
             Source::Url { url, sums } => {
-                let phase = context.progress.phase(&format!("template {name}: a node downloads {url}"));
+                let phase = context.progress.phase(&format!("a node downloads {url}"));
                 let request = VersionDownload { url, sha256, sha512, sums, user, arch, least_cpu };
                 (wait::accepted(context.client.download_version(name, &request)).await?, phase)
             }

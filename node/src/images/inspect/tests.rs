@@ -196,7 +196,7 @@ async fn other_files_are_called_what_they_are() {
     refused!(images.file("gz", b"\x1f\x8b\x08 and so on"), Refusal::Packed { .. }, "gzip-compressed; unpack it");
     refused!(images.file("xz", b"\xfd7zXZ\0 and so on"), Refusal::Packed { .. }, "xz");
     refused!(images.file("page", b"\n<!DOCTYPE html><html>"), Refusal::WebPage, "a web page");
-    refused!(images.file("page2", b"<HTML>"), Refusal::NotAnImage { .. }, "a web page");
+    refused!(images.file("page2", b"<HTML>"), Refusal::WebPage, "a web page");
     refused!(images.file("text", b"hello"), Refusal::NotAnImage { .. }, "no partition table");
     refused!(images.mbr(1 << 20, 0), Refusal::NotAnImage { .. }, "its partition table is empty");
     let boot = images.mbr(1 << 20, 1024);
