@@ -64,7 +64,8 @@ index() { # ARCH
 	local deb
 	cd "$dir"
 	for deb in pool/*_"$1".deb; do
-		dpkg-deb --field "$deb"
+		# cargo-deb ends the control file with an empty line, which would end the package's entry here.
+		dpkg-deb --field "$deb" | sed '/^$/d'
 		printf 'Filename: %s\nSize: %s\nSHA256: %s\n\n' "$deb" "$(stat --format %s "$deb")" "$(sha256sum "$deb" | cut -d ' ' -f 1)"
 	done
 }

@@ -95,7 +95,7 @@ mmdebstrap --quiet --variant=apt --skip=check/empty "${made[@]}" --include="$(IF
 	--customize-hook='cp "$1/srv/waifud/waifud.sources" "$1/etc/apt/sources.list.d/"' \
 	--customize-hook='rm "$1/usr/sbin/policy-rc.d"' \
 	"$release" "$machine" "$work/sources.list" > "$work/log" 2>&1 ||
-	{ tail -n 40 "$work/log" "$machine/root/installed" >&2 && die "the packages cannot be installed"; }
+	{ tail -n 40 "$work/log" "$machine/root/installed" >&2 || true; die "the packages cannot be installed"; }
 
 # The last unit of each boot runs the scripts and then powers the machine off.
 cat > "$machine/etc/systemd/system/asked.service" <<'END'
