@@ -96,6 +96,8 @@ fn cpu(model: &CpuModel) -> (Option<&str>, Vec<CpuFeature>) {
     // libvirt's model has AMD's virtualisation, which Intel's CPUs lack.
     let mut features = vec![CpuFeature { policy: "disable", name: "svm" }];
     features.extend(baseline.features().map(all("require")));
+    // Without this, QEMU's emulator does not let a guest enable xsave, and Linux hangs (target/i386, cr4_reserved_bits).
+    features.extend(baseline.features().any(|name| name == "xsave").then_some("xsaveopt").map(all("optional")));
     // A node that lacks a mitigation can still start the guest.
     features.extend(model.mitigations().map(all("optional")));
     (Some("qemu64"), features)
