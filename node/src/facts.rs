@@ -8,7 +8,6 @@ mod platform;
 use crate::{
     config::{self, Config, NodeConfig},
     hypervisor::Accel,
-    room::Room,
 };
 use std::{
     fs, io,
@@ -19,6 +18,7 @@ use waifud_model::{
     node::{Arch, Capacity, Platform},
     size::ByteSize,
 };
+use waifud_storage::room::Room;
 
 /// The minimum memory reserved for the host: its kernel, libvirt and waifud.
 const HOST_MEMORY: ByteSize = ByteSize::gib(1);

@@ -37,6 +37,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
     ("node/cloudinit", "waifud-cloudinit", &["waifud-common", "waifud-model"]),
     ("node/mesh", "waifud-mesh", &["waifud-common"]),
     ("node/metadata", "waifud-metadata", &["waifud-cloudinit", "waifud-common", "waifud-model"]),
+    ("node/storage", "waifud-storage", &["waifud-common", "waifud-model"]),
     ("web", "waifud-web", &["waifud-api", "waifud-cloudinit", "waifud-common", "waifud-consensus", "waifud-model"]),
     (
         "node",
@@ -50,13 +51,22 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-mesh",
             "waifud-metadata",
             "waifud-model",
+            "waifud-storage",
             "waifud-web",
         ],
     ),
     (
         "tests",
         "waifud-tests",
-        &["waifud-api", "waifud-consensus", "waifud-gossip", "waifud-model", "waifud-node", "waifud-web"],
+        &[
+            "waifud-api",
+            "waifud-consensus",
+            "waifud-gossip",
+            "waifud-model",
+            "waifud-node",
+            "waifud-storage",
+            "waifud-web",
+        ],
     ),
 ];
 

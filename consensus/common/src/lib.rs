@@ -5,6 +5,7 @@
 pub mod causes;
 pub mod clock;
 pub mod files;
+pub mod mutex;
 pub mod nearest;
 pub mod rate;
 pub mod text;

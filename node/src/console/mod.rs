@@ -28,10 +28,7 @@ mod viewer;
 
 pub use logs::SerialLogs;
 
-use crate::{
-    faults::lock,
-    hypervisor::{Hypervisor, switch_off_hanging},
-};
+use crate::hypervisor::{Hypervisor, switch_off_hanging};
 use hub::{Hub, HubContext, Join, refused};
 use std::{
     collections::BTreeMap,
@@ -44,6 +41,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use waifud_api::console::LogsQuery;
+use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, name::NodeName};
 use waifud_web::console::{Attached, ConsoleError, Line, Log, Viewer};
 

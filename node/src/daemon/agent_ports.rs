@@ -1,12 +1,9 @@
 //! Gives the web crate access to the agents in this node's guests, once this node can run guests.
 
 use super::random;
-use crate::{
-    faults::lock,
-    hypervisor::{
-        AgentError, Hypervisor,
-        agent::{self, Agent, AgentInfo},
-    },
+use crate::hypervisor::{
+    AgentError, Hypervisor,
+    agent::{self, Agent, AgentInfo},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,6 +16,7 @@ use std::{
 };
 use tokio::sync::mpsc;
 use waifud_api::agent::{ExecOutput, ExecRequest, GuestAgent};
+use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 use waifud_web::console::{AgentError as PortError, GuestAgents, NewFile};
 

@@ -9,7 +9,6 @@
 
 use super::instance;
 use crate::{
-    faults::lock,
     hypervisor::{Domain, Hypervisor, HypervisorError},
     reconcile::Reconciler,
 };
@@ -23,6 +22,7 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 use waifud_cloudinit::Documents;
+use waifud_common::mutex::lock;
 use waifud_consensus::{Applied, Handle, ReadError};
 use waifud_metadata::{
     cache::Cache,

@@ -4,10 +4,6 @@
 //! delete it, or some time after a request to delete its VM.
 
 use super::reconcile_ports::UnusedDisks;
-use crate::{
-    room::Room,
-    volumes::{DataVolume, Deleted, DeletedVm, VolumeError, unused},
-};
 use async_trait::async_trait;
 use std::{
     path::{Path, PathBuf},
@@ -17,6 +13,10 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use waifud_api::disk::HostDisk;
 use waifud_model::{hardware::DataDisk, ids::VmId, name::NodeName, size::ByteSize, vm::Vm};
+use waifud_storage::{
+    room::Room,
+    volumes::{DataVolume, Deleted, DeletedVm, VolumeError, unused},
+};
 use waifud_web::ports::{Disks, DisksError};
 
 /// How often to check for deleted VMs whose disks are due.

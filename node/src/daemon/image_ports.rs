@@ -30,12 +30,9 @@ use waifud_model::{
 };
 use waifud_web::ports::{Copying, ImageCopies, ImageSource, Images, ImportError, Imported};
 
-use crate::{
-    faults::lock,
-    images::{
-        DownloadError, Expected, ImageError, ImagePeers, ImageStore, ImportedImage, PeerReader, PeerWriter, Progress,
-        Store,
-    },
+use waifud_common::mutex::lock;
+use waifud_storage::images::{
+    DownloadError, Expected, ImageError, ImagePeers, ImageStore, ImportedImage, PeerReader, PeerWriter, Progress, Store,
 };
 
 /// Finds images on other nodes by gossip.

@@ -14,12 +14,12 @@
 //!   <data>/volumes.made       which disks were created; outside of `volumes`, which may be a mount point
 //! ```
 
-use crate::mounts::{self, NotMounted};
 use std::{
     io,
     path::{Path, PathBuf},
 };
 use waifud_common::files;
+use waifud_storage::mounts::{self, NotMounted};
 
 /// The paths of one data directory.
 #[derive(Debug, Clone)]

@@ -9,7 +9,7 @@
 //!                                                             └───> a later decision wins ──> dropped, with an event
 //! ```
 
-use crate::{faults::lock, reconcile::DesiredVm};
+use crate::reconcile::DesiredVm;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -20,6 +20,7 @@ use std::{
 };
 use tokio::sync::watch;
 use waifud_common::files;
+use waifud_common::mutex::lock;
 use waifud_consensus::Storage;
 use waifud_model::{
     ids::{Generation, VmId},

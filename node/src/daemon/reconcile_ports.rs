@@ -10,12 +10,8 @@ use super::{
     observer::CopyCheck,
     overrides::{Override, Overrides},
 };
-use crate::{
-    faults::lock,
-    reconcile::{
-        DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, Reconciler, VmLocation, VmStatus,
-    },
-    volumes::DataVolume,
+use crate::reconcile::{
+    DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, Reconciler, VmLocation, VmStatus,
 };
 use async_trait::async_trait;
 use std::{
@@ -30,6 +26,7 @@ use waifud_api::{
     vm::{LastError, PendingChange},
 };
 use waifud_cloudinit::{Documents, seed};
+use waifud_common::mutex::lock;
 use waifud_consensus::{
     Applied, Handle, LinearizeError, Proposal, ProposeError,
     state::{ReadError, View},
@@ -42,6 +39,7 @@ use waifud_model::{
     observed::VmObservation,
     vm::{Desired, ImageRef, Vm},
 };
+use waifud_storage::volumes::DataVolume;
 use waifud_web::ports::{OwnerDetails, PowerError, Tasks};
 
 /// Time limit for checking whether a VM was really deleted. Only a clean-up waits for the answer.

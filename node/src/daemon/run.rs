@@ -35,7 +35,6 @@ use crate::{
     config::Config,
     console::{Consoles, SerialLogs},
     facts::{self, Facts},
-    images::{AddressPolicy, DownloadSettings, Limits, Store, StoreSettings},
 };
 use axum::{Extension, middleware::from_fn_with_state};
 use std::{path::Path, sync::Arc};
@@ -50,6 +49,7 @@ use waifud_gossip::{
     peers::{Peers, Protocol},
 };
 use waifud_model::{ids::NodeId, name::NodeName, node::Node, size::ByteSize, state::ClusterInfo};
+use waifud_storage::images::{AddressPolicy, DownloadSettings, Limits, Store, StoreSettings};
 use waifud_web::{App, DigestCache, Finder, Metrics, bearer};
 
 /// The version that `waifud --version` prints.

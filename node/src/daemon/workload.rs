@@ -24,10 +24,8 @@ use crate::{
         Hypervisor, HypervisorError,
         libvirt::{Libvirt, LibvirtConfig},
     },
-    images::{ImageError, Store},
     net::{Access, LibvirtNetwork, NetworkLayout},
     reconcile::{DomainDefaults, Reconciler, Services, Settings},
-    volumes::{DirVolumes, VolumeError},
 };
 use disk_cache::cache_for;
 use network_probe::NetworkProbe;
@@ -38,6 +36,10 @@ use waifud_common::clock::SystemClock;
 use waifud_consensus::{Handle, Storage};
 use waifud_gossip::membership::Gossip;
 use waifud_model::{node::Node, state::ClusterInfo};
+use waifud_storage::{
+    images::{ImageError, Store},
+    volumes::{DirVolumes, VolumeError},
+};
 
 /// Delay before setting up the guests' network is retried.
 const NETWORK_AGAIN: Duration = Duration::from_secs(5);

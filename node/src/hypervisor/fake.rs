@@ -14,10 +14,6 @@ use super::{
     Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, Health, Hypervisor,
     HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
 };
-use crate::{
-    faults::{Faults, lock},
-    volumes::fake::FakeVolumes,
-};
 use agent::Agents;
 use async_trait::async_trait;
 use guest::Guest;
@@ -30,10 +26,12 @@ use std::{
 };
 use tokio::sync::{broadcast, watch};
 use waifud_common::clock::Clock;
+use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{Generation, VmId},
     size::ByteSize,
 };
+use waifud_storage::{faults::Faults, volumes::fake::FakeVolumes};
 
 /// The same deadline as the real libvirt implementation.
 const DEADLINE: Duration = Duration::from_secs(25);

@@ -6,10 +6,10 @@ use crate::{
         Accel, Boot, Card, Cpus, Disk, DiskCache, DomainSpec, Drive, ExtraDisk, Machine, Memory, Nic, Smbios,
     },
     net::Attachment,
-    volumes::Volume,
 };
 use std::path::PathBuf;
 use waifud_model::{cloud_init::Datasource, hardware::bridge_mac, node::Arch, vm::Vm};
+use waifud_storage::volumes::Volume;
 
 /// The properties that all domains of a node share.
 #[derive(Debug, Clone, PartialEq, Eq)]

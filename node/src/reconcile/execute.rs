@@ -6,11 +6,8 @@ use super::{
     ports::{DesiredVm, Intent},
 };
 use crate::{
-    faults::lock,
     hypervisor::{Adjustment, Cause, Drive, ExtraDisk, Hypervisor, HypervisorError, StartMode},
-    images::{ImageError, ImageStore},
     net::{GuestNetwork, NetworkError, Reservation},
-    volumes::{DataVolume, Disks, VolumeError, Volumes},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,12 +17,17 @@ use std::{
     time::Duration,
 };
 use tokio::time::Instant;
+use waifud_common::mutex::lock;
 use waifud_model::{
     hardware::DataDisk,
     ids::VmId,
     name::DiskName,
     template::{ImageFormat, TemplateVersion},
     vm::{Desired, ImageRef, Mac, Phase, Vm},
+};
+use waifud_storage::{
+    images::{ImageError, ImageStore},
+    volumes::{DataVolume, Disks, VolumeError, Volumes},
 };
 
 /// How long a list of reservations may be reused. Each listing returns all of them, and many tasks need it.

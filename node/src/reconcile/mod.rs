@@ -43,7 +43,7 @@ pub use settings::Settings;
 pub use status::{StepFailure, VmStatus};
 pub use waifud_common::clock::{Clock, SystemClock};
 
-use crate::{hypervisor::Hypervisor, images::ImageStore, net::GuestNetwork, volumes::Volumes};
+use crate::{hypervisor::Hypervisor, net::GuestNetwork};
 use execute::{Executor, Reserved};
 use reports::Reports;
 use status::Statuses;
@@ -54,6 +54,7 @@ use task::Shared;
 use tokio::{sync::Mutex, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 use waifud_model::{ids::VmId, observed::Sighting};
+use waifud_storage::{images::ImageStore, volumes::Volumes};
 
 /// The services that reconcile depends on.
 #[derive(Debug, Clone)]

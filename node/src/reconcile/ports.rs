@@ -1,7 +1,6 @@
 //! The traits through which reconcile uses the rest of the node: the desired state, reports and observations. The node
 //! implements them with consensus and gossip, simulations with plain maps.
 
-use crate::volumes::DataVolume;
 use async_trait::async_trait;
 use std::{fmt::Debug, sync::Arc};
 use tokio::sync::watch;
@@ -9,6 +8,7 @@ use waifud_model::{
     command::Command, ids::VmId, observed::VmObservation, reject::Reject, template::TemplateVersion, time::Timestamp,
     vm::Vm,
 };
+use waifud_storage::volumes::DataVolume;
 
 /// A VM of this node, with the images that it uses.
 #[derive(Debug, Clone, PartialEq, Eq)]

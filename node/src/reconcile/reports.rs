@@ -6,13 +6,13 @@ use super::{
     backoff::Backoff,
     ports::{ProposeFailure, Proposer},
 };
-use crate::faults::lock;
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::sync::Notify;
+use waifud_common::mutex::lock;
 use waifud_model::{
     command::{Command, VmReport},
     ids::{Generation, VmId},

@@ -5,13 +5,13 @@ use super::{
     plan::{Hold, Pending, Plan, Step},
     ports::Observations,
 };
-use crate::faults::lock;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use waifud_common::clock::Clock;
+use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{Generation, VmId},
     observed::{Sighting, Sightings, VmObservation, VmState, Waits},

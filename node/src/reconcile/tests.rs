@@ -11,11 +11,7 @@ mod verbs;
 mod world;
 
 use super::{GuestTimeouts, Hold, Step, VmLocation};
-use crate::{
-    hypervisor::{DomainState, Hypervisor as _, OffReason, fake::HypervisorOp},
-    images::{ImageStore, fake::ImageOp},
-    volumes::Volumes,
-};
+use crate::hypervisor::{DomainState, Hypervisor as _, OffReason, fake::HypervisorOp};
 use std::time::Duration;
 use tokio::time::Instant;
 use waifud_model::{
@@ -23,6 +19,10 @@ use waifud_model::{
     ids::Generation,
     observed::VmState,
     vm::{Desired, Phase, RestartPolicy},
+};
+use waifud_storage::{
+    images::{ImageStore, fake::ImageOp},
+    volumes::Volumes,
 };
 use world::World;
 

@@ -7,10 +7,9 @@ use std::time::Duration;
 use waifud_model::ids::NodeId;
 use waifud_node::{
     hypervisor::{PauseReason, fake::HypervisorOp},
-    images::fake::ImageOp,
     net::fake::NetworkOp,
-    volumes::fake::VolumeOp,
 };
+use waifud_storage::{images::fake::ImageOp, volumes::fake::VolumeOp};
 
 /// Large clock errors in milliseconds. A leader must step down if its clock is more than five minutes off. An empty battery can
 /// cause an error of years.

@@ -10,9 +10,8 @@ use waifud_model::{
     node::{Arch, Capacity},
     size::ByteSize,
 };
-use waifud_node::{
-    hypervisor::fake::FakeHypervisor, images::fake::FakeImages, net::fake::FakeNetwork, volumes::fake::FakeVolumes,
-};
+use waifud_node::{hypervisor::fake::FakeHypervisor, net::fake::FakeNetwork};
+use waifud_storage::{images::fake::FakeImages, volumes::fake::FakeVolumes};
 
 /// One machine.
 #[derive(Debug, Clone)]

@@ -20,8 +20,8 @@ use waifud_node::{
         Adjustment, Domain, DomainEvent, DomainSpec, Health, Hypervisor, HypervisorError, Line, Nic, StartMode, Usage,
     },
     reconcile::{DesiredVm, Intent, IntentError, VmLocation},
-    volumes::{DataVolume, Disks, Volume, VolumeError, Volumes},
 };
+use waifud_storage::volumes::{DataVolume, Disks, Volume, VolumeError, Volumes};
 
 /// The node's desired state; a planted bug adds the VMs of other owners or hides reboots.
 pub(crate) fn intent(real: Arc<dyn Intent>, consensus: Handle, planted: Option<Planted>) -> Arc<dyn Intent> {

@@ -13,10 +13,8 @@ use waifud_model::{
     size::ByteSize,
     vm::{Desired, Phase, RestartPolicy, Vm},
 };
-use waifud_node::{
-    hypervisor::{Boot, Domain, DomainSpec, DomainState, Hypervisor as _, Live, OffReason},
-    volumes::{DataVolume, Disks, Volumes as _},
-};
+use waifud_node::hypervisor::{Boot, Domain, DomainSpec, DomainState, Hypervisor as _, Live, OffReason};
+use waifud_storage::volumes::{DataVolume, Disks, Volumes as _};
 
 /// The first difference between the host and the record. Without a record, nothing of the VM may be left. `reported` has the
 /// pending changes that the owner reports.

@@ -3,7 +3,6 @@
 use super::*;
 use crate::{
     console::Consoles,
-    faults::lock,
     hypervisor::{
         Accel, Boot, Cpus, Disk, DiskCache, DomainSpec, Drive, Machine, Memory, Nic, Smbios, StartMode,
         fake::{FakeHypervisor, HypervisorOp},
@@ -12,6 +11,7 @@ use crate::{
 use std::{fs::OpenOptions, io::Write as _, net::Ipv4Addr, path::PathBuf};
 use tokio::{io::DuplexStream, time::timeout};
 use waifud_api::console::{Replay, Size};
+use waifud_common::mutex::lock;
 use waifud_model::{
     hardware::{CpuModel, Firmware},
     ids::Generation,

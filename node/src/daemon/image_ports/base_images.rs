@@ -4,11 +4,7 @@
 //! Checking all images costs a few system calls each. Only changed files are read, and one unchanged file each day.
 
 use super::{announce, findings};
-use crate::{
-    daemon::{clock, doctor::Probe, observer::IMAGE_ROOM},
-    faults::lock,
-    images::{Dependents, ImageError, ImageStore as _, Store, check_confinement},
-};
+use crate::daemon::{clock, doctor::Probe, observer::IMAGE_ROOM};
 use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,9 +16,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
+use waifud_common::mutex::lock;
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_model::{digest::Blake3, ids::NodeId, observed::image_key, template::TemplateVersion};
+use waifud_storage::images::{Dependents, ImageError, ImageStore as _, Store, check_confinement};
 
 /// How often to check the image files for changes. After an accidental deletion, the guests that need the file may stop soon.
 const GLANCE: Duration = Duration::from_secs(5);

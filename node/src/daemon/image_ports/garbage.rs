@@ -2,10 +2,7 @@
 //! [`Store`]. An image must only be deleted if an up-to-date replica does not list it, nothing here depends on it, and its template was
 //! deleted or never added: a state that was restored from a backup does not contain the newest templates.
 
-use crate::{
-    hypervisor::Libvirt,
-    images::{Dependents, Store},
-};
+use crate::hypervisor::Libvirt;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -18,6 +15,7 @@ use waifud_common::causes::chain;
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_model::{digest::Blake3, observed::image_key};
+use waifud_storage::images::{Dependents, Store};
 
 /// An import is in the store before its template is in the state, so younger images are kept.
 const GRACE: Duration = Duration::from_secs(300);

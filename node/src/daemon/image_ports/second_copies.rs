@@ -4,15 +4,9 @@
 //! chooses the node that copies. Nothing is deleted here.
 
 use super::announce;
-use crate::{
-    daemon::{
-        clock,
-        observer::{IMAGE_ROOM, VERSION},
-    },
-    images::{
-        ImageError, ImageStore as _, Store,
-        second_copy::{Decision, Image, NodeView, Obstacle, decide, turn},
-    },
+use crate::daemon::{
+    clock,
+    observer::{IMAGE_ROOM, VERSION},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -22,6 +16,10 @@ use waifud_consensus::{Handle, ReadError};
 use waifud_gossip::membership::{Gossip, NodeObservations};
 use waifud_model::{
     digest::Blake3, ids::NodeId, node::Node, observed::image_key, size::ByteSize, template::TemplateVersion,
+};
+use waifud_storage::images::{
+    ImageError, ImageStore as _, Store,
+    second_copy::{Decision, Image, NodeView, Obstacle, decide, turn},
 };
 use waifud_web::ports::ImageCopies;
 

@@ -1,10 +1,7 @@
 //! Lists for the doctor the disks on this node that none of its VMs uses. They are kept until a user asks for their deletion, because they
 //! may be the only copy of some data.
 
-use crate::{
-    daemon::doctor::Probe,
-    volumes::{self, DiskFile},
-};
+use crate::daemon::doctor::Probe;
 use async_trait::async_trait;
 use std::{error::Error, path::PathBuf};
 use waifud_api::doctor::{Check, Finding};
@@ -17,6 +14,7 @@ use waifud_model::{
     ids::{NodeId, VmId},
     size::ByteSize,
 };
+use waifud_storage::volumes::{self, DiskFile};
 
 /// Maximum number of disks to list; the rest is only counted.
 const SHOWN: usize = 10;

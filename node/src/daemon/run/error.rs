@@ -3,11 +3,11 @@
 use crate::{
     daemon::{guest_services::GuestServicesError, https::HttpsError, listen::ListenError, workload::WorkloadError},
     facts::FactsError,
-    images::ImageError,
 };
 use std::{io, path::PathBuf};
 use waifud_consensus::StartError;
 use waifud_gossip::{identity::DirError, membership::GossipError, peers::BindError};
+use waifud_storage::images::ImageError;
 
 /// Why the daemon could not start, or had to stop.
 #[derive(Debug, thiserror::Error)]

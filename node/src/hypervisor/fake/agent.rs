@@ -2,10 +2,7 @@
 //! scripts for guests meet a real shell.
 
 use super::FakeHypervisor;
-use crate::{
-    faults::lock,
-    hypervisor::{AgentError, HypervisorError},
-};
+use crate::hypervisor::{AgentError, HypervisorError};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,6 +15,7 @@ use std::{
     thread::JoinHandle,
 };
 use waifud_api::agent::Base64;
+use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 /// The agents of all guests that have one.

@@ -1,11 +1,8 @@
 //! An in-memory domain: its definition, what its guest was started with, and the live changes since.
 
-use crate::{
-    hypervisor::{
-        Adjustment, Boot, Card, Cause, Disk, Domain, DomainSpec, DomainState, ExtraDisk, HypervisorError, Live,
-        LiveCard, LiveDisk, Machine, OffReason,
-    },
-    volumes::fake::FakeVolumes,
+use crate::hypervisor::{
+    Adjustment, Boot, Card, Cause, Disk, Domain, DomainSpec, DomainState, ExtraDisk, HypervisorError, Live, LiveCard,
+    LiveDisk, Machine, OffReason,
 };
 use std::net::Ipv4Addr;
 use tokio::time::Instant;
@@ -15,6 +12,7 @@ use waifud_model::{
     size::ByteSize,
     time::Timestamp,
 };
+use waifud_storage::volumes::fake::FakeVolumes;
 
 #[derive(Debug, Clone)]
 pub(super) struct Guest {

@@ -1,12 +1,10 @@
 //! The guests' ends of their serial ports and screens.
 
 use super::{FakeHypervisor, World};
-use crate::{
-    faults::lock,
-    hypervisor::{HypervisorError, Line},
-};
+use crate::hypervisor::{HypervisorError, Line};
 use std::collections::BTreeMap;
 use tokio::io::DuplexStream;
+use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 /// The buffer size of a line, the same as that of a pseudo terminal.

@@ -2,14 +2,14 @@
 //! of the hypervisor.
 
 use super::{FakeHypervisor, Guest, HypervisorOp};
-use crate::{
-    faults::lock,
-    hypervisor::{Adjustment, Cause, DomainEventKind, DomainState, Health, HypervisorError, OffReason, PauseReason},
-    volumes::fake::FakeVolumes,
+use crate::hypervisor::{
+    Adjustment, Cause, DomainEventKind, DomainState, Health, HypervisorError, OffReason, PauseReason,
 };
 use std::{sync::Arc, time::Duration};
 use waifud_common::clock::Clock;
+use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
+use waifud_storage::volumes::fake::FakeVolumes;
 
 impl FakeHypervisor {
     /// Connects the guests to the disks of these volumes, with their sizes; without this, all disks are empty.

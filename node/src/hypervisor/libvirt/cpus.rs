@@ -4,15 +4,13 @@
 //! would look complete.
 
 use super::Libvirt;
-use crate::{
-    faults::lock,
-    hypervisor::{
-        Cause, Domain, HypervisorError,
-        agent::{Agent, IdleCpus},
-    },
+use crate::hypervisor::{
+    Cause, Domain, HypervisorError,
+    agent::{Agent, IdleCpus},
 };
 use std::time::Duration;
 use tokio::time::timeout;
+use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 /// How long a query about a guest may wait for its agent.

@@ -11,10 +11,7 @@
 //! ```
 
 use super::session::Session;
-use crate::{
-    faults::lock,
-    hypervisor::{Cause, Health, HypervisorError},
-};
+use crate::hypervisor::{Cause, Health, HypervisorError};
 use std::{
     fmt,
     sync::{
@@ -27,6 +24,7 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
+use waifud_common::mutex::lock;
 
 /// How many calls may wait for the thread. More would only wait longer: a start takes a third of a second.
 const QUEUE: usize = 64;

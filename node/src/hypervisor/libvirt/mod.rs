@@ -31,7 +31,6 @@ use super::{
     Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, Health, Hypervisor,
     HypervisorError, Line, StartMode, Usage, pty::Pty,
 };
-use crate::faults::lock;
 use adjust::{Awaited, Progress};
 use async_trait::async_trait;
 use lane::{Lane, Opener, Report};
@@ -47,6 +46,7 @@ use tokio::{
     sync::{OnceCell, broadcast, watch},
     time::{Instant, sleep},
 };
+use waifud_common::mutex::lock;
 use waifud_model::ids::{ClusterId, Generation, VmId};
 
 /// How often to poll a guest while it completes a change.

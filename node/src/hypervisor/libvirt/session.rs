@@ -11,12 +11,9 @@ use super::{
     live::{Description, digest},
     state::domain_state,
 };
-use crate::{
-    faults::lock,
-    hypervisor::{
-        Cause, Domain, DomainSpec, DomainState, DomainType, HypervisorError, Live, LiveDisk, Mark, domain_xml,
-        mark::{NAMESPACE, PREFIX},
-    },
+use crate::hypervisor::{
+    Cause, Domain, DomainSpec, DomainState, DomainType, HypervisorError, Live, LiveDisk, Mark, domain_xml,
+    mark::{NAMESPACE, PREFIX},
 };
 use quick_xml::events::Event;
 use std::{
@@ -32,6 +29,7 @@ use virt::{
     error::{Error, ErrorDomain, ErrorNumber},
     sys,
 };
+use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{ClusterId, VmId},
     size::ByteSize,

@@ -25,10 +25,7 @@ pub use differences::{Difference, Pending, Way, differences};
 pub(in crate::reconcile) use step::missing_disk;
 pub use step::{Adjust, Hold, Step};
 
-use crate::{
-    hypervisor::{Domain, DomainState, OffReason},
-    volumes::{DataVolume, Disks},
-};
+use crate::hypervisor::{Domain, DomainState, OffReason};
 use remove::remove;
 use run::keep_running;
 use std::{
@@ -44,6 +41,7 @@ use waifud_model::{
     time::Timestamp,
     vm::{Desired, Phase, Vm},
 };
+use waifud_storage::volumes::{DataVolume, Disks};
 
 /// What exists of a VM on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

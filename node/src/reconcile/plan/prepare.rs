@@ -1,9 +1,9 @@
 //! Plans everything that a guest needs before it can start: image, disks, address and definition.
 
 use super::{Hold, Observed, Plan, Step};
-use crate::volumes::DataVolume;
 use std::path::{Path, PathBuf};
 use waifud_model::{hardware::DataDisk, observed::VmState, vm::Vm};
+use waifud_storage::volumes::DataVolume;
 
 /// Prepares and starts a guest that is off.
 pub(super) fn bring_up(vm: &Vm, seen: &Observed) -> Plan {

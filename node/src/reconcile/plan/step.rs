@@ -1,12 +1,12 @@
 //! The steps of a plan and the reasons to wait, each with a description for users.
 
-use crate::volumes::DataVolume;
 use std::{
     fmt,
     path::{Path, PathBuf},
     time::Duration,
 };
 use waifud_model::{ids::Generation, name::DiskName, size::ByteSize, vm::Mac};
+use waifud_storage::volumes::DataVolume;
 
 /// One action on a VM.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,7 +3,6 @@
 use crate::reconcile::{
     Clock, DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, VmLocation, samples,
 };
-use crate::volumes::DataVolume;
 use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +20,7 @@ use waifud_model::{
     time::Timestamp,
     vm::{Desired, Phase, Vm},
 };
+use waifud_storage::volumes::DataVolume;
 
 /// The cluster's contents and condition.
 #[derive(Debug)]

@@ -13,7 +13,6 @@ use super::{
 use crate::{
     hypervisor::{DomainState, PauseReason},
     reconcile::{Step, VmLocation, samples},
-    volumes::Disks,
 };
 use expect_test::expect;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -24,6 +23,7 @@ use waifud_model::{
     size::ByteSize,
     vm::{Desired, ImageRef, Phase},
 };
+use waifud_storage::volumes::Disks;
 
 /// How long a fault lasts: long enough for every deadline to pass.
 const LASTS: Duration = Duration::from_secs(150);

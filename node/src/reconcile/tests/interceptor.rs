@@ -2,13 +2,10 @@
 //! found by running a scenario, so new steps are covered automatically.
 
 use crate::{
-    faults::lock,
     hypervisor::{
         Adjustment, Cause, Domain, DomainEvent, DomainSpec, Health, Hypervisor, HypervisorError, Line, StartMode, Usage,
     },
-    images::{ImageError, ImageStore},
     net::{Attachment, GuestNetwork, NetworkError, Reservation, SeenGuest},
-    volumes::{DataVolume, Disks, Volume, VolumeError, Volumes},
 };
 use async_trait::async_trait;
 use std::{
@@ -20,12 +17,17 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{broadcast, watch};
+use waifud_common::mutex::lock;
 use waifud_model::{
     digest::Blake3,
     ids::{Generation, VmId},
     size::ByteSize,
     template::{ImageFormat, TemplateVersion},
     vm::{Mac, Vm},
+};
+use waifud_storage::{
+    images::{ImageError, ImageStore},
+    volumes::{DataVolume, Disks, Volume, VolumeError, Volumes},
 };
 
 /// The faults that can be injected.

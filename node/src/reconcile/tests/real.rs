@@ -17,7 +17,6 @@ use super::{
 use crate::{
     hypervisor::{Accel, DiskCache, Hypervisor as _, Live},
     reconcile::{Backoff, DomainDefaults, Reconciler, Services, Settings, VmStatus, samples},
-    volumes::{Disks, Volumes as _},
 };
 use environment::{Environment, OneImage};
 use std::{
@@ -34,6 +33,7 @@ use waifud_model::{
     size::ByteSize,
     vm::{Desired, Phase, Vm},
 };
+use waifud_storage::volumes::{Disks, Volumes as _};
 
 /// The deadline for conditions that normally take a second or two, on a busy machine.
 const SOON: Duration = Duration::from_secs(120);

@@ -7,7 +7,6 @@ use super::{MINUTE, World};
 use crate::{
     hypervisor::{Adjustment, DomainState, LiveCard, OffReason, PauseReason, fake::HypervisorOp},
     reconcile::{Hold, samples},
-    volumes::{DataVolume, VolumeError, Volumes},
 };
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,6 +19,7 @@ use waifud_model::{
     size::ByteSize,
     vm::{Desired, ImageRef, RestartPolicy, Vm},
 };
+use waifud_storage::volumes::{DataVolume, VolumeError, Volumes};
 
 const CHANGES: [HypervisorOp; 5] =
     [HypervisorOp::Start, HypervisorOp::Shutdown, HypervisorOp::ForceStop, HypervisorOp::Suspend, HypervisorOp::Resume];
@@ -238,7 +238,7 @@ async fn recreated_vm_gets_a_new_root_disk_and_keeps_its_data() {
     world.change(vm, |vm| vm.spec.hardware.disks = vec![data("a", 0, 1)]);
     world.seen(vm, VmState::Running, 2).await;
     // Creating the new disk fails, and then waifud restarts.
-    world.volumes.faults.fail(crate::volumes::fake::VolumeOp::Ensure, 1);
+    world.volumes.faults.fail(waifud_storage::volumes::fake::VolumeOp::Ensure, 1);
     world.change(vm, |vm| (vm.disk_life, vm.instance) = (2, 2));
     world.until("the new disk fails", || world.reconciler().status(vm).is_some_and(|s| s.failure.is_some())).await;
     world.stop().await;
@@ -420,11 +420,11 @@ async fn rename_does_not_restart_the_guest() {
 #[tokio::test(start_paused = true)]
 async fn hung_disk_operation_is_reported() {
     let world = World::start();
-    world.volumes.faults.hang(crate::volumes::fake::VolumeOp::Ensure);
+    world.volumes.faults.hang(waifud_storage::volumes::fake::VolumeOp::Ensure);
     let vm = world.add(1);
     world.seen(vm, VmState::Failed, 1).await;
     let failure = world.reconciler().status(vm).unwrap().failure.unwrap();
     assert_eq!(failure.error, "it was not done within 120 s, and is given up for now; does the node's disk answer?");
-    world.volumes.faults.release(crate::volumes::fake::VolumeOp::Ensure);
+    world.volumes.faults.release(waifud_storage::volumes::fake::VolumeOp::Ensure);
     world.seen(vm, VmState::Running, 1).await;
 }

@@ -6,10 +6,8 @@ use crate::{
         Accel, DiskCache, Hypervisor as _, Live,
         fake::{FakeHypervisor, HypervisorOp},
     },
-    images::fake::FakeImages,
     net::{GuestNetwork, fake::FakeNetwork},
     reconcile::{DomainDefaults, Reconciler, Services, Settings, VmLocation, samples},
-    volumes::{Disks, Volumes as _, fake::FakeVolumes},
 };
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use waifud_model::{
@@ -19,6 +17,10 @@ use waifud_model::{
     node::Arch,
     observed::{VmObservation, VmState},
     vm::{Desired, Vm},
+};
+use waifud_storage::{
+    images::fake::FakeImages,
+    volumes::{Disks, Volumes as _, fake::FakeVolumes},
 };
 
 pub(super) struct World {

@@ -6,9 +6,7 @@ use crate::{
         Hypervisor as _,
         libvirt::{Libvirt, LibvirtConfig},
     },
-    images::{ImageError, ImageStore},
     net::{GuestNetwork as _, LibvirtNetwork, NetworkLayout},
-    volumes::DirVolumes,
 };
 use async_trait::async_trait;
 use nix::sys::signal::{Signal, kill};
@@ -23,6 +21,10 @@ use std::{
 };
 use tempfile::TempDir;
 use waifud_model::{digest::Blake3, ids::ClusterId, template::TemplateVersion};
+use waifud_storage::{
+    images::{ImageError, ImageStore},
+    volumes::DirVolumes,
+};
 
 /// The timeout for a libvirtd that does not answer. On an idle machine it starts a guest faster than that; if not, the next
 /// observation finds the started guest.

@@ -4,13 +4,13 @@
 use super::*;
 use crate::{
     hypervisor::Hypervisor as _,
-    images::fake::ImageOp,
     reconcile::{Step, VmLocation},
 };
 use std::net::Ipv4Addr;
+use waifud_storage::images::fake::ImageOp;
 
 /// Simulates a host reboot after which libvirt has lost its definitions and the disks' file system is not mounted.
-async fn reinstalled(world: &mut World, vm: VmId) -> crate::volumes::fake::LostDisks {
+async fn reinstalled(world: &mut World, vm: VmId) -> waifud_storage::volumes::fake::LostDisks {
     world.stop().await;
     world.hypervisor.reboot_host();
     world.hypervisor.undefine(vm).await.unwrap();
@@ -32,7 +32,7 @@ async fn missing_disks_are_never_replaced_by_empty_ones() {
         }
         world.seen(vm, VmState::Failed, 2).await;
         tokio::time::sleep(10 * MINUTE).await;
-        assert_eq!(world.disks(vm).await, crate::volumes::Disks::default());
+        assert_eq!(world.disks(vm).await, waifud_storage::volumes::Disks::default());
         let status = world.reconciler().status(vm).unwrap();
         let shown = status.hold.map(|hold| hold.to_string()).or(status.failure.map(|failure| failure.error)).unwrap();
         let (mount, reinit) = (shown.find("mount"), shown.find("reinit"));

@@ -150,7 +150,7 @@ async fn a_deletion_that_was_interrupted_goes_on_either_way() {
     let data = DataVolume { slot: 0, name: "db".parse().unwrap(), born: Generation(1) };
     let root = volumes.ensure(vm(1), 1, None, mib(1)).await.unwrap().path;
     let disk = volumes.ensure_data(vm(1), &data, mib(1)).await.unwrap().path;
-    let was = crate::reconcile::samples::vm(1);
+    let was = record(1);
     let deleted = Deleted::beside(&dir.path().join("volumes"));
     // Only the data disk was moved.
     deleted.begin(vm(1), Some(&was)).unwrap();
@@ -341,4 +341,18 @@ fn a_full_disk_is_named_and_left_clean() {
         assert!(matches!(&error, VolumeError::NoSpace { .. }), "{error}");
         assert_eq!(volumes.dir.names().unwrap(), Vec::<String>::new());
     });
+}
+
+fn record(seed: u8) -> waifud_model::vm::Vm {
+    use waifud_model::{
+        command::CreateVm,
+        digest::Blake3,
+        ids::NodeId,
+        vm::{Desired, ImageRef, VmSpec},
+    };
+    let spec =
+        VmSpec::new(1, mib(64), mib(1), ImageRef { template: "tiny".parse().unwrap(), version: Blake3::of(b"") });
+    let (name, node) = ("web".parse().unwrap(), NodeId::from_random(1));
+    let create = CreateVm { id: vm(seed), name, node, spec, desired: Desired::Running, past: None };
+    create.record([10, 77, 1, seed].into(), Default::default())
 }

@@ -19,31 +19,35 @@ const SLOWEST: u64 = 4 << 20;
 
 /// An image, and how long it has needed a copy.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Image {
-    pub(crate) version: Blake3,
-    pub(crate) size: ByteSize,
+pub struct Image {
+    /// Its digest.
+    pub version: Blake3,
+    /// Its size.
+    pub size: ByteSize,
     /// The time since it was added.
-    pub(crate) age: Duration,
+    pub age: Duration,
     /// For how long a copy has been missing that some node could make.
-    pub(crate) missing_for: Duration,
+    pub missing_for: Duration,
 }
 
 /// A node, as another one sees it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct NodeView {
-    pub(crate) id: NodeId,
+pub struct NodeView {
+    /// The node.
+    pub id: NodeId,
     /// How long it has been silent. `None` if it is alive.
-    pub(crate) silent: Option<Duration>,
-    pub(crate) cordoned: bool,
+    pub silent: Option<Duration>,
+    /// Whether it takes no new VMs.
+    pub cordoned: bool,
     /// How many bytes of images it can still store, if it reports this.
-    pub(crate) room: Option<ByteSize>,
+    pub room: Option<ByteSize>,
     /// Unknown if it was not heard since the other one started.
-    pub(crate) has_image: Option<bool>,
+    pub has_image: Option<bool>,
 }
 
 /// What happens with an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Decision {
+pub enum Decision {
     /// Enough nodes have it.
     Enough,
     /// A copy may only seem to be missing.
@@ -56,7 +60,7 @@ pub(crate) enum Decision {
 
 /// Why no node can copy an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     /// The cluster has no other node.
     OnlyNode,
     /// No live node has the image.
@@ -69,7 +73,7 @@ pub(crate) enum Obstacle {
 
 impl Obstacle {
     /// The reason for people.
-    pub(crate) const fn why(self) -> &'static str {
+    pub const fn why(self) -> &'static str {
         match self {
             Self::OnlyNode => "the cluster has no other node",
             Self::NoSource => "no live node has it",
@@ -81,7 +85,7 @@ impl Obstacle {
 
 /// Decides who copies `image`, if anyone. The candidates take turns in an order that depends on the image (rendezvous hashing), so that
 /// one node starts at a time, and the next one takes over if it does not succeed.
-pub(crate) fn decide(image: &Image, nodes: &[NodeView]) -> Decision {
+pub fn decide(image: &Image, nodes: &[NodeView]) -> Decision {
     let was_new = image.age.saturating_sub(image.missing_for) < NEW;
     // After a power failure, a node that starts late may have an old image.
     let may_have = |node: &NodeView| node.has_image.unwrap_or(!was_new);
@@ -113,7 +117,7 @@ pub(crate) fn decide(image: &Image, nodes: &[NodeView]) -> Decision {
 }
 
 /// How long a node may take to copy an image of this size before another one tries too.
-pub(crate) fn turn(size: ByteSize) -> Duration {
+pub fn turn(size: ByteSize) -> Duration {
     TURN + Duration::from_secs(size.as_bytes() / SLOWEST)
 }
 

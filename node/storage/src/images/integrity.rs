@@ -4,7 +4,6 @@
 //! verified, so no restart forgets it, and images of earlier releases are verified once.
 
 use super::{ImageError, layout::Layout, tree::Tree};
-use crate::faults::lock;
 use nix::errno::Errno;
 use std::{
     fs::{self, File, FileTimes, Permissions},
@@ -13,6 +12,7 @@ use std::{
     path::{Path, PathBuf},
     time::SystemTime,
 };
+use waifud_common::mutex::lock;
 use waifud_model::{digest::Blake3, size::ByteSize, template::ImageFormat};
 
 /// What reading an image showed.

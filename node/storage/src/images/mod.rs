@@ -29,15 +29,16 @@ pub(crate) mod qcow2;
 pub mod qemu_img;
 mod refusal;
 mod rescue;
-pub(crate) mod second_copy;
+pub mod second_copy;
 mod serve;
 mod store;
 mod tree;
 mod wire;
 
 pub use address::AddressPolicy;
+pub use confine::{Unconfined, check_confinement};
 pub use dependents::Dependents;
-pub use download::{DownloadError, DownloadSettings};
+pub use download::{DownloadError, DownloadSettings, Downloader};
 pub use error::ImageError;
 pub use fetch::{FetchError, Patience, PeerFault, PeerFaults};
 pub use import::{Expected, ImportedImage, Limits};
@@ -46,7 +47,6 @@ pub use progress::Progress;
 pub use refusal::Refusal;
 pub use store::{Store, StoreSettings};
 
-pub(crate) use confine::check_confinement;
 pub(crate) use refusal::LookError;
 
 use async_trait::async_trait;

@@ -2,13 +2,14 @@
 //! the real ones; [`Faults`] says when it does not.
 
 use super::{DataVolume, Disks, Volume, VolumeError, Volumes, names::Which};
-use crate::faults::{Faults, lock};
+use crate::faults::Faults;
 use async_trait::async_trait;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Mutex,
 };
+use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, size::ByteSize, template::ImageFormat, vm::Vm};
 
 /// The operations that can be made to fail.
@@ -106,13 +107,13 @@ impl FakeVolumes {
     }
 
     /// The size of the disk in that place, if one is there.
-    pub(crate) fn size_at(&self, path: &Path) -> Option<ByteSize> {
+    pub fn size_at(&self, path: &Path) -> Option<ByteSize> {
         let disks = lock(&self.disks);
         disks.iter().find(|((vm, which), _)| volume(*vm, which).path == path).map(|(_, (_, size))| *size)
     }
 
     /// A guest's disk grew while the guest had it open.
-    pub(crate) fn grow(&self, path: &Path, size: ByteSize) {
+    pub fn grow(&self, path: &Path, size: ByteSize) {
         for ((vm, which), (_, have)) in lock(&self.disks).iter_mut() {
             if volume(*vm, which).path == path {
                 *have = size.max(*have);

@@ -66,7 +66,7 @@ pub struct Files<'a> {
 
 /// Why a process has more rights than it needs.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unconfined {
+pub enum Unconfined {
     /// There is no Landlock.
     #[error("this kernel has no Landlock, or it is switched off")]
     NoLandlock,
@@ -85,7 +85,7 @@ pub(crate) enum Unconfined {
 }
 
 /// Checks whether processes can be confined on this machine.
-pub(crate) async fn check_confinement() -> Result<(), Unconfined> {
+pub async fn check_confinement() -> Result<(), Unconfined> {
     let ((), restricted) = confined(Path::new(""), Files::default(), || ()).await.map_err(Unconfined::Thread)?;
     restricted
 }

@@ -30,31 +30,33 @@ const KEPT: &str = ".kept";
 
 /// The directory of deleted VMs.
 #[derive(Debug, Clone)]
-pub(crate) struct Deleted(PathBuf);
+pub struct Deleted(PathBuf);
 
 /// What is said of a deleted VM in its directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub struct Record {
     /// By this node's clock.
-    pub(crate) deleted_at: Timestamp,
+    pub deleted_at: Timestamp,
     /// How long this node had run by then, in seconds.
-    pub(crate) run_time: u64,
+    pub run_time: u64,
     /// What it was. None if the cluster had forgotten it before its disks were found.
-    pub(crate) vm: Option<Vm>,
+    pub vm: Option<Vm>,
 }
 
 /// A deleted VM.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DeletedVm {
-    pub(crate) id: VmId,
-    pub(crate) record: Record,
+pub struct DeletedVm {
+    /// The VM.
+    pub id: VmId,
+    /// What is known of its deletion.
+    pub record: Record,
     /// Its disks, with the space that they take.
-    pub(crate) disks: Vec<(PathBuf, ByteSize)>,
+    pub disks: Vec<(PathBuf, ByteSize)>,
 }
 
 impl Deleted {
     /// Of the disks in `volumes`.
-    pub(crate) fn beside(volumes: &Path) -> Self {
+    pub fn beside(volumes: &Path) -> Self {
         Self(volumes.join("deleted"))
     }
 
@@ -81,7 +83,7 @@ impl Deleted {
     }
 
     /// All deleted VMs that have disks here, the oldest first.
-    pub(crate) fn list(&self) -> Result<Vec<DeletedVm>, VolumeError> {
+    pub fn list(&self) -> Result<Vec<DeletedVm>, VolumeError> {
         let mut found = Vec::new();
         for name in names(&self.0)? {
             if let Ok(id) = name.parse()
@@ -110,14 +112,14 @@ impl Deleted {
     }
 
     /// Gives a deleted VM its full time again, and says what it was.
-    pub(crate) fn renew(&self, id: VmId) -> Result<Option<Vm>, VolumeError> {
+    pub fn renew(&self, id: VmId) -> Result<Option<Vm>, VolumeError> {
         let Some(DeletedVm { record, .. }) = self.find(id)? else { return Ok(None) };
         self.write(id, &Record { run_time: self.run_time(), ..record.clone() })?;
         Ok(record.vm)
     }
 
     /// Away with the disks of a deleted VM, the record last.
-    pub(crate) fn purge(&self, id: VmId) -> Result<(), VolumeError> {
+    pub fn purge(&self, id: VmId) -> Result<(), VolumeError> {
         let dir = self.of(id);
         for name in names(&dir)?.iter().filter(|name| *name != RECORD) {
             remove(&dir.join(name))?;
@@ -126,7 +128,7 @@ impl Deleted {
     }
 
     /// Away with one disk of a deleted VM; with its last one goes what is said of it.
-    pub(crate) fn remove_disk(&self, file: &str) -> Result<(), VolumeError> {
+    pub fn remove_disk(&self, file: &str) -> Result<(), VolumeError> {
         let Some((vm, which)) = Which::of_file(file) else { return Ok(()) };
         remove(&self.of(vm).join(file))?;
         self.mark_kept(vm, &which, false)?;
@@ -157,12 +159,12 @@ impl Deleted {
     }
 
     /// How long this node has run, in seconds, as it was noted last.
-    pub(crate) fn run_time(&self) -> u64 {
+    pub fn run_time(&self) -> u64 {
         fs::read_to_string(self.0.join(RUN_TIME)).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
     }
 
     /// It has run for so much longer. If that cannot be written, disks are kept longer.
-    pub(crate) fn add_run_time(&self, more: Duration) -> Result<(), VolumeError> {
+    pub fn add_run_time(&self, more: Duration) -> Result<(), VolumeError> {
         let path = self.0.join(RUN_TIME);
         let all = self.run_time().saturating_add(more.as_secs());
         // Without the directory, nothing was ever deleted here.

@@ -1,9 +1,10 @@
 //! Images that exist only by name, for simulations and the tests of whoever uses [`ImageStore`].
 
 use super::{ImageError, ImageStore};
-use crate::faults::{Faults, lock};
+use crate::faults::Faults;
 use async_trait::async_trait;
 use std::{collections::BTreeSet, path::PathBuf, sync::Mutex};
+use waifud_common::mutex::lock;
 use waifud_model::{digest::Blake3, template::TemplateVersion};
 
 /// The operations that can be made to fail.

@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 use tokio::{io::AsyncWriteExt, sync::watch};
+use waifud_common::mutex::lock;
 use waifud_model::{digest::Blake3, ids::NodeId};
 
 /// Nodes that are asked at once: more would not make a disk faster, and would load the whole cluster for one VM.
@@ -274,9 +275,4 @@ impl Fetch<'_> {
             Err(_) => Err(Fault::Peer(PeerFault::Lied)),
         }
     }
-}
-
-/// The values under these locks are never left half changed, so a panic elsewhere is no reason to stop.
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

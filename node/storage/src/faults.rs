@@ -2,14 +2,9 @@
 //! In: a script from a test or a simulation. Out: the effect on the next call of an operation. It uses no randomness and only tokio's
 //! clock, so that the same script always gives the same run. Only fakes may use it.
 
-use std::{
-    collections::BTreeMap,
-    fmt::Debug,
-    io,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt::Debug, io, sync::Mutex, time::Duration};
 use tokio::sync::watch;
+use waifud_common::mutex::lock;
 
 /// The script of one fake. `O` names its operations.
 #[derive(Debug)]
@@ -72,12 +67,6 @@ impl<O: Ord + Copy + Debug> Faults<O> {
             _ => Ok(()),
         }
     }
-}
-
-/// Locks a mutex even if it is poisoned. Fakes hold plain maps under these locks, and no code in between can leave them half changed, so a
-/// panic elsewhere is no reason to fail here.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

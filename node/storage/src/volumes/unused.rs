@@ -17,7 +17,7 @@ struct Info {
 ///
 /// # Errors
 /// If a guest has, or if it is no disk.
-pub(crate) async fn size(path: &Path) -> Result<ByteSize, VolumeError> {
+pub async fn size(path: &Path) -> Result<ByteSize, VolumeError> {
     let text = path.to_str().unwrap_or_default();
     let files = Files { read: Some(path), write: None };
     let output = QemuImg::default().run("info", &["--output=json", "-f", "qcow2", text], files).await?;
@@ -38,7 +38,7 @@ pub(crate) async fn size(path: &Path) -> Result<ByteSize, VolumeError> {
 ///
 /// # Errors
 /// If it still has the old one, as where there is a disk of the new name.
-pub(crate) fn rename(dir: &Path, file: &str, vm: VmId, disk: &DataVolume) -> Result<String, VolumeError> {
+pub fn rename(dir: &Path, file: &str, vm: VmId, disk: &DataVolume) -> Result<String, VolumeError> {
     let name = Which::Data(disk.clone()).file(vm);
     move_file(dir, file, &name)?;
     Ok(name)
@@ -48,7 +48,7 @@ pub(crate) fn rename(dir: &Path, file: &str, vm: VmId, disk: &DataVolume) -> Res
 ///
 /// # Errors
 /// As [`rename`].
-pub(crate) fn move_file(dir: &Path, from: &str, to: &str) -> Result<(), VolumeError> {
+pub fn move_file(dir: &Path, from: &str, to: &str) -> Result<(), VolumeError> {
     let (old, new) = (dir.join(from), dir.join(to));
     let failed = |source| VolumeError::Io { doing: "rename", path: old.clone(), source };
     // Never over another disk.
@@ -62,7 +62,7 @@ pub(crate) fn move_file(dir: &Path, from: &str, to: &str) -> Result<(), VolumeEr
 ///
 /// # Errors
 /// If it may still be there.
-pub(crate) fn delete(dir: &Path, file: &str) -> Result<(), VolumeError> {
+pub fn delete(dir: &Path, file: &str) -> Result<(), VolumeError> {
     let path = dir.join(file);
     files::remove(&path).map_err(|source| VolumeError::Io { doing: "remove", path, source })?;
     forget(dir, file)

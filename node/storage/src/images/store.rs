@@ -63,7 +63,8 @@ pub struct StoreSettings {
 pub struct Store {
     layout: Layout,
     limits: Limits,
-    pub(crate) downloader: Downloader,
+    /// Asks web servers.
+    pub downloader: Downloader,
     patience: Patience,
     peers: Arc<dyn ImagePeers>,
     tool: QemuImg,

@@ -144,7 +144,7 @@ pub(super) struct Body {
 
 /// Downloads.
 #[derive(Debug)]
-pub(crate) struct Downloader {
+pub struct Downloader {
     settings: DownloadSettings,
 }
 
@@ -177,7 +177,7 @@ impl Downloader {
     }
 
     /// Downloads a file of checksums. Nothing verifies it, so a redirect from https to http is refused.
-    pub(crate) async fn text(&self, url: &str) -> Result<String, ImageError> {
+    pub async fn text(&self, url: &str) -> Result<String, ImageError> {
         let mut stream = self.get(url, false).await?.stream;
         let mut bytes = Vec::new();
         while let Some(block) = stream.next().await {

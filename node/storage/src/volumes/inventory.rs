@@ -13,17 +13,17 @@ const BLOCK: u64 = 512;
 
 /// The file of a disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DiskFile {
+pub struct DiskFile {
     /// Whose disk it is or was.
-    pub(crate) vm: VmId,
+    pub vm: VmId,
     /// Where it is.
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
     /// The space it takes.
-    pub(crate) size: ByteSize,
+    pub size: ByteSize,
     /// When it was written to last.
-    pub(crate) changed_at: Timestamp,
+    pub changed_at: Timestamp,
     /// True if its VM does not use it any more, but nobody asked for its deletion.
-    pub(crate) is_kept: bool,
+    pub is_kept: bool,
 }
 
 /// What a file takes. Not its length: disks have holes.
@@ -35,7 +35,7 @@ pub(super) fn space(meta: &fs::Metadata) -> ByteSize {
 ///
 /// # Errors
 /// If the directory or a file in it cannot be looked at.
-pub(crate) fn inventory(dir: &Path) -> Result<Vec<DiskFile>, VolumeError> {
+pub fn inventory(dir: &Path) -> Result<Vec<DiskFile>, VolumeError> {
     let failed = |path: &Path| {
         let path = path.to_owned();
         move |source| VolumeError::Io { doing: "look at", path, source }

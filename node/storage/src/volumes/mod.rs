@@ -2,7 +2,7 @@
 //! starts from, a size; out: a path that a hypervisor can open. Every operation may be repeated at any time with the same
 //! result.
 //!
-//! This room never decides whether a disk may be used: that a VM's disk is open on one node only is the affair of the
+//! This module never decides whether a disk may be used: that a VM's disk is open on one node only is the affair of the
 //! replicated state and of reconcile.
 //!
 //! ```text
@@ -16,11 +16,11 @@ mod inventory;
 mod names;
 mod records;
 mod tables;
-pub(crate) mod unused;
+pub mod unused;
 
-pub(crate) use deleted::{Deleted, DeletedVm};
+pub use deleted::{Deleted, DeletedVm, Record};
 pub use dir::DirVolumes;
-pub(crate) use inventory::{DiskFile, inventory};
+pub use inventory::{DiskFile, inventory};
 
 use crate::mounts::NotMounted;
 use async_trait::async_trait;

@@ -13,16 +13,16 @@ const RESERVE_SHARE: u64 = 20;
 
 /// The space on a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Room {
+pub struct Room {
     /// Available space.
-    pub(crate) free: ByteSize,
+    pub free: ByteSize,
     /// Total size.
-    pub(crate) all: ByteSize,
+    pub all: ByteSize,
 }
 
 impl Room {
     /// The space on the file system that contains `path`.
-    pub(crate) fn of(path: &Path) -> io::Result<Self> {
+    pub fn of(path: &Path) -> io::Result<Self> {
         let stat = statvfs(path)?;
         // These types come from the C library and differ between architectures.
         #[allow(clippy::useless_conversion, clippy::unnecessary_cast)]
@@ -31,7 +31,7 @@ impl Room {
     }
 
     /// The space that the node keeps for itself.
-    pub(crate) fn reserve(self, configured: Option<ByteSize>) -> ByteSize {
+    pub fn reserve(self, configured: Option<ByteSize>) -> ByteSize {
         configured.unwrap_or_else(|| RESERVE_MAX.min(ByteSize::bytes(self.all.as_bytes() / RESERVE_SHARE)))
     }
 }
