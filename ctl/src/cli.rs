@@ -3,8 +3,8 @@
 use crate::{
     commands::{
         self, apply, change, cluster, config, console, context, create, delete, doctor, edit, events, exec, export,
-        file, history, list, login, logs, net, node, panel, power, shell, show, ssh, template, token, undelete, vnc,
-        wait,
+        file, history, list, login, logs, net, node, panel, power, shell, show, ssh, task, template, token, undelete,
+        vnc, wait,
     },
     complete,
     options::Global,
@@ -131,6 +131,9 @@ pub(crate) enum Command {
     /// Manage templates, the images that VMs are created from
     #[command(subcommand)]
     Template(template::Command),
+    /// Show and cancel long jobs, such as downloads
+    #[command(subcommand)]
+    Task(task::Command),
     /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(node::Command),
@@ -353,7 +356,10 @@ mod tests {
             "console web-1 --escape x",
             "vnc web-1 --listen 5901",
             "logs web-1 --follow --previous",
-            "template add tiny",
+            "template add tiny --sums SHA256SUMS",
+            "template add tiny --catalog a --file z",
+            "template delete",
+            "template set tiny --keep 0",
             "template add tiny --file z --sums https://x/SHA256SUMS",
             "template set tiny",
             "template add tiny --url https://x/y --file z --sha256 0",

@@ -4,8 +4,8 @@ use crate::{
     cli::{Cli, Command},
     commands::{
         apply, change, cluster, config, console, context, create, delete, doctor, edit, events, exec, export, file,
-        history, list, local, login, logs, net, node, panel, power, shell, show, ssh, template, token, undelete, vnc,
-        wait,
+        history, list, local, login, logs, net, node, panel, power, shell, show, ssh, task, template, token, undelete,
+        vnc, wait,
     },
     context::{Context, Ui},
     exit::Failure,
@@ -53,6 +53,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Logs(args) => logs::run(&context()?, args).await,
         Command::Wait(args) => wait::run(&context()?, &args).await,
         Command::Template(command) => template::run(&context()?, command).await,
+        Command::Task(command) => task::run(&context()?, command).await,
         Command::Net(command) => net::run(&context()?, command).await,
         Command::Node(command) => node::run(&context()?, command).await,
         Command::Cluster(command) => cluster::run(&context()?, command).await,

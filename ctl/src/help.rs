@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Change a VM", &["edit", "resize", "set", "label", "rename", "protect", "unprotect", "disk", "cd"]),
     ("Access a VM", &["ssh", "shell", "exec", "file", "console", "vnc", "logs"]),
     ("Configuration as files", &["apply", "export"]),
-    ("Cluster", &["template", "node", "net", "cluster", "token", "panel"]),
+    ("Cluster", &["template", "task", "node", "net", "cluster", "token", "panel"]),
     ("Events and diagnosis", &["events", "history", "audit", "doctor"]),
     ("waifuctl", &["help", "login", "context", "config", "completions", "manpage", "version"]),
 ];

@@ -8,9 +8,10 @@ use crate::{
     console::{Consoles, GuestAgents},
     digest::DigestCache,
     metrics::Metrics,
+    ops::upstream::refresh::Upstreams,
     ports::{
-        CaGenerator, Clock, Disks, Doctor, ForwardError, Forwarder, Images, JoinTokens, Observed, Observer, Random,
-        Tasks,
+        CaGenerator, Clock, Disks, Doctor, Downloads, ForwardError, Forwarder, Images, JoinTokens, Observed, Observer,
+        Random, Tasks,
     },
     rates::Rates,
     request_id,
@@ -38,6 +39,10 @@ pub struct App {
     pub forwarder: Arc<dyn Forwarder>,
     /// This node's image store.
     pub images: Arc<dyn Images>,
+    /// This node's downloads.
+    pub downloads: Arc<dyn Downloads>,
+    /// This node's settings for the catalog and for refreshes, and what it remembers of them.
+    pub upstreams: Arc<Upstreams>,
     /// The files of this node's disks.
     pub disks: Arc<dyn Disks>,
     /// This node's reconciler.

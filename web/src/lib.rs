@@ -16,6 +16,7 @@ mod app;
 pub mod bearer;
 mod ca_generator;
 pub mod caller;
+mod catalog;
 mod cluster_metrics;
 mod conditional;
 pub mod console;
@@ -51,6 +52,7 @@ pub use digest::DigestCache;
 pub use finder::{FindError, Finder};
 pub use metrics::Metrics;
 pub use ops::level_raise::keep as keep_feature_level;
+pub use ops::upstream::{keep as keep_templates, refresh::Upstreams};
 pub use rates::Rates;
 
 use std::time::Duration;

@@ -68,8 +68,10 @@ pub(crate) async fn complete(app: &App, caller: &Caller, headers: &HeaderMap, vm
             (status.last_error, status.changes, status.doing) = (last_error, changes, doing);
             (status.held, status.restarts) = (held, restarts);
         }
-        if shown.status.state == VmState::Fetching {
-            shown.status.fetching = app.images.fetching(vm.spec.image.version);
+        if shown.status.state == VmState::Fetching
+            && let Ok(image) = crate::view::stored_image(&app.consensus, shown.template.clone()).await
+        {
+            shown.status.fetching = app.images.fetching(image);
         }
         if shown.status.state == VmState::Running {
             let agent = tokio::time::timeout(AGENT_WITHIN, app.agents.info(vm.id)).await;

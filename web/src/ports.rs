@@ -4,6 +4,7 @@
 //! local reconciler ([`Tasks`]), the encoder of join tokens ([`JoinTokens`]), the wall clock and the source of
 //! randomness. No trait here may refer to QUIC, gossip or libvirt, so that tests can use small fakes.
 
+mod downloads;
 mod images;
 
 pub use crate::ca_generator::{CaGenerator, GenerateCaError};
@@ -11,7 +12,8 @@ use crate::caller::Caller;
 pub use crate::host_readings::{DiskSpace, HostReadings};
 use async_trait::async_trait;
 use axum::body::Body;
-pub use images::{Copying, ImageCopies, ImageSource, Images, ImportError, Imported};
+pub use downloads::Downloads;
+pub use images::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -89,7 +91,7 @@ pub struct NodeSeen {
     pub vms: BTreeMap<VmId, VmObservation>,
     /// The last measured resource usage of its running VMs. A change of usage alone is not published immediately.
     pub usage: BTreeMap<VmId, VmUsage>,
-    /// The template versions whose images it has.
+    /// The digests of the images that it has.
     pub images: BTreeSet<Blake3>,
 }
 
@@ -143,6 +145,11 @@ impl Observed {
     #[must_use]
     pub fn alive(&self, node: NodeId) -> Option<&NodeSeen> {
         self.seen(node).filter(|seen| seen.alive)
+    }
+
+    /// True if a live node has the image with this digest.
+    pub(crate) fn has_image(&self, image: Blake3) -> bool {
+        self.nodes.values().any(|seen| seen.alive && seen.images.contains(&image))
     }
 
     /// True if the node is alive and takes part in the consensus.

@@ -1,7 +1,6 @@
 //! Removes secrets from the URLs of templates, which every viewer can see.
 
-/// A URL without its secrets: the user and password before the host, and the query, which may be a signature. Nobody
-/// downloads from it again, because nodes copy images from each other.
+/// A URL without its secrets: the user and password before the host, and the query, which may be a signature.
 pub(crate) fn public_url(url: &str) -> String {
     let url = url.split(['?', '#']).next().unwrap_or_default();
     let Some((scheme, rest)) = url.split_once(':') else { return url.to_owned() };

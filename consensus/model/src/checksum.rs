@@ -8,10 +8,11 @@
 //! ```
 
 use crate::digest::{DigestError, Sha256, Sha512};
+use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
 /// A checksum that an image must have. The stronger algorithm is the greater value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Checksum {
     /// A SHA-256.
     Sha256(Sha256),
@@ -82,6 +83,12 @@ impl Checksum {
     #[must_use]
     pub const fn sha512(self) -> Option<Sha512> {
         if let Self::Sha512(sum) = self { Some(sum) } else { None }
+    }
+
+    /// True if it equals one of these.
+    #[must_use]
+    pub fn is_one_of(self, sha256: Sha256, sha512: Option<Sha512>) -> bool {
+        self == Self::Sha256(sha256) || Some(self) == sha512.map(Self::Sha512)
     }
 
     /// Compares this checksum with those of some bytes. If it differs, returns theirs in the same algorithm.

@@ -15,7 +15,7 @@ use crate::{
     mesh::{MeshEnd, MeshKey, NetPeer},
     name::{NodeName, PeerName, TemplateName, VmName},
     node::{Capacity, Node, Platform},
-    template::{TemplateVersion, VersionChange},
+    template::{TemplateCommand, TemplateVersion, VersionChange},
     time::Timestamp,
     token::{ApiToken, JoinToken},
     vm::{Console, Desired, ImageRef, Vm},
@@ -301,6 +301,8 @@ pub enum Command {
     ReplaceNodeCa(CertificateAuthority),
     /// Changes what is recorded about a template version, or makes it the newest one.
     ChangeTemplateVersion(VersionChange),
+    /// Downloads, the settings of templates, and the catalog.
+    Template(TemplateCommand),
 }
 
 /// The first command of every cluster.

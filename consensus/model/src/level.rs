@@ -28,13 +28,18 @@ impl Command {
             | Self::AddHttpsCa(_)
             | Self::RetireHttpsCa
             | Self::ChangeTemplateVersion(_)
+            | Self::Template(_)
             | Self::ReplaceNodeCa(_)
             | Self::UpdateNode { platform: Some(_), .. } => SECOND,
             Self::OpenConsole {
                 console: Console::Command | Console::FileRead | Console::FileWrite | Console::Ssh,
                 ..
             } => SECOND,
-            Self::AddTemplateVersion(version) if version.sha512.is_some() || !version.system.is_unknown() => SECOND,
+            Self::AddTemplateVersion(version)
+                if version.sha512.is_some() || version.converted.is_some() || !version.system.is_unknown() =>
+            {
+                SECOND
+            }
             Self::CreateApiToken(token) if token.limits.is_some() => SECOND,
             Self::CreateVm(create) if create.past.is_some() || create.spec.hardware.neutral_uuid => SECOND,
             Self::CreateVm(create) => settings::level_of(&create.spec),

@@ -260,6 +260,15 @@ pub enum Reject {
     /// A constraint of the database refused the command. Apply should have checked this rule itself.
     #[error("the state refused it: {0}")]
     Constraint(String),
+    /// The claim on a download is not the one that the command names.
+    #[error("the download has ended, or another node has claimed it")]
+    ClaimChanged,
+    /// The template has no upstream.
+    #[error("template {0} has no source that it could be refreshed from")]
+    NoUpstream(TemplateName),
+    /// The cluster has no catalog entry of its own with this name.
+    #[error("no catalog entry {0} was added to the cluster")]
+    NoSuchEntry(TemplateName),
 }
 
 impl From<LabelError> for Reject {

@@ -91,6 +91,7 @@ impl Command {
             | Self::DeleteDisk { .. }
             | Self::AddTemplateVersion(_)
             | Self::ChangeTemplateVersion(_)
+            | Self::Template(_)
             | Self::DeleteTemplate { .. }
             | Self::ReportVmEvents(_)
             | Self::RaiseFeatureLevel(_)

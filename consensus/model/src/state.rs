@@ -8,7 +8,7 @@ use crate::{
     mesh::NetPeer,
     name::{PeerName, TemplateName},
     node::Node,
-    template::TemplateVersion,
+    template::{CatalogEntry, Claim, TemplateSettings, TemplateVersion},
     time::Timestamp,
     token::{ApiToken, JoinToken},
     vm::Vm,
@@ -30,6 +30,12 @@ pub struct ClusterState {
     pub vms: BTreeMap<VmId, Vm>,
     /// All template versions.
     pub templates: BTreeMap<(TemplateName, Blake3), TemplateVersion>,
+    /// The recorded settings of templates.
+    pub template_settings: BTreeMap<TemplateName, TemplateSettings>,
+    /// The claims on downloads.
+    pub claims: BTreeMap<TemplateName, Claim>,
+    /// The cluster's own catalog entries, by name and instruction set.
+    pub catalog: Vec<CatalogEntry>,
     /// The cloud-init data that all guests get.
     pub cloud_defaults: CloudDefaults,
     /// All machines outside the cluster that may reach the guests.

@@ -1,10 +1,19 @@
 //! Templates: named series of immutable image versions.
 
+mod command;
+mod download;
+mod settings;
 mod system;
+mod upstream;
 
+pub use command::{Publication, TemplateCommand};
+pub use download::{Claim, DownloadJob, Progress, RemoteFile, RemoteHead, Validator};
+pub use settings::{Followed, TemplateSettings};
 pub use system::{GuestSystem, UserName, UserNameError};
+pub use upstream::{CatalogEntry, Location, Upstream};
 
 use crate::{
+    checksum::Checksum,
     digest::{Blake3, Sha256, Sha512},
     ids::NodeId,
     name::TemplateName,
@@ -19,15 +28,15 @@ use serde::{Deserialize, Serialize};
 pub struct TemplateVersion {
     /// The template that it belongs to.
     pub template: TemplateName,
-    /// BLAKE3 of the stored bytes, which identifies the version.
+    /// BLAKE3 of the published file, which identifies the version.
     pub version: Blake3,
-    /// SHA-256 of the same bytes, which distributions publish.
+    /// SHA-256 of the published file.
     pub sha256: Sha256,
     /// Number of stored bytes.
     pub size: ByteSize,
     /// Size of the disk that a guest sees. No VM's disk may be smaller.
     pub virtual_size: ByteSize,
-    /// The image's format.
+    /// The format of the stored bytes.
     pub format: ImageFormat,
     /// Where the image came from.
     pub source: Source,
@@ -35,15 +44,33 @@ pub struct TemplateVersion {
     pub origin: NodeId,
     /// When it was added, in log time. A template's name without a version refers to its newest one.
     pub added_at: Timestamp,
-    /// SHA-512 of the stored bytes. Since feature level 2.
+    /// SHA-512 of the published file. Since feature level 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha512: Option<Sha512>,
     /// What is recorded about the system in the image. Since feature level 2; read it with [`Self::guest`].
     #[serde(default, skip_serializing_if = "GuestSystem::is_unknown")]
     pub system: GuestSystem,
+    /// BLAKE3 of the stored bytes, if the published file was unpacked or converted. Since feature level 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub converted: Option<Blake3>,
+    /// Until then it does not count as unused, because a deleted VM that used it may come back. Since feature level 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserved_until: Option<Timestamp>,
 }
 
 impl TemplateVersion {
+    /// BLAKE3 of the stored bytes, by which nodes name, announce and verify the image.
+    #[must_use]
+    pub fn image(&self) -> Blake3 {
+        self.converted.unwrap_or(self.version)
+    }
+
+    /// True if the published file is known to have this checksum.
+    #[must_use]
+    pub fn has(&self, checksum: Checksum) -> bool {
+        checksum.is_one_of(self.sha256, self.sha512)
+    }
+
     /// The smallest root disk of a VM that uses it. A disk image is copied whole; an installer is not copied at all.
     #[must_use]
     pub fn least_disk(&self) -> ByteSize {
@@ -119,6 +146,8 @@ mod tests {
             origin: NodeId::from_random(1),
             added_at: Timestamp(0),
             sha512: None,
+            converted: None,
+            reserved_until: None,
             system: Default::default(),
         }
     }

@@ -1,7 +1,7 @@
 //! The names of commands in the audit trail and in logs. They are part of the API and are stored in events, so a
 //! command that is renamed in the code keeps its name here.
 
-use crate::command::Command;
+use crate::{command::Command, template::TemplateCommand};
 
 impl Command {
     /// The command's name.
@@ -36,6 +36,13 @@ impl Command {
             Self::OpenConsole { .. } => "open_console",
             Self::AddTemplateVersion(_) => "add_template_version",
             Self::ChangeTemplateVersion(_) => "change_template_version",
+            Self::Template(TemplateCommand::Claim { .. }) => "claim_download",
+            Self::Template(TemplateCommand::Release(_)) => "release_download",
+            Self::Template(TemplateCommand::Publish(_)) => "add_template_version",
+            Self::Template(TemplateCommand::Configure { .. }) => "configure_template",
+            Self::Template(TemplateCommand::Expire(_)) => "expire_template_versions",
+            Self::Template(TemplateCommand::SetCatalogEntry(_)) => "set_catalog_entry",
+            Self::Template(TemplateCommand::DeleteCatalogEntry(_)) => "delete_catalog_entry",
             Self::DeleteTemplate { .. } => "delete_template",
             Self::ReportVmEvents(_) => "report_vm_events",
             Self::RaiseFeatureLevel(_) => "raise_feature_level",

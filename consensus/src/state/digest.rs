@@ -16,7 +16,7 @@ pub struct Table {
 }
 
 /// All replicated tables, referenced ones first. `raft` is not one of them, because it belongs to this node only.
-pub const TABLES: [Table; 12] = [
+pub const TABLES: [Table; 15] = [
     Table { name: "clock", key: "one", since: level::FIRST },
     Table { name: "cluster", key: "one", since: level::FIRST },
     Table { name: "nodes", key: "id", since: level::FIRST },
@@ -29,6 +29,9 @@ pub const TABLES: [Table; 12] = [
     Table { name: "events", key: "place", since: level::FIRST },
     Table { name: "requests", key: "origin, number", since: level::FIRST },
     Table { name: "https_cas", key: "number", since: level::SECOND },
+    Table { name: "template_settings", key: "name", since: level::SECOND },
+    Table { name: "claims", key: "name", since: level::SECOND },
+    Table { name: "catalog", key: "name", since: level::SECOND },
 ];
 
 /// BLAKE3 over all rows in key order. Everything of variable length is preceded by its length, so that different

@@ -7,3 +7,21 @@ CREATE TABLE https_cas (
     key         BLOB    NOT NULL,
     created_at  INTEGER NOT NULL CHECK (created_at >= 0)
 ) STRICT;
+
+-- The settings of templates, by template.
+CREATE TABLE template_settings (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;
+
+-- The claims on downloads, by template.
+CREATE TABLE claims (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;
+
+-- The cluster's own catalog entries, by name and instruction set.
+CREATE TABLE catalog (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;

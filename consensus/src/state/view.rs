@@ -1,15 +1,17 @@
 //! Reads the state. Every list is sorted, so that all nodes show the same.
 
+mod templates;
+
 use super::{
     brief::VmBrief,
     digest,
     events::{self, EventQuery, SubjectKey},
     read::ReadError,
     requests,
-    rows::{Cells, cloud_defaults, cluster, https_ca, net_peer, node, template, token, vm},
+    rows::{Cells, cloud_defaults, cluster, https_ca, net_peer, node, token, vm},
 };
 use ipnet::Ipv4Net;
-use rusqlite::{Connection, Params, Row, params};
+use rusqlite::{Connection, Params, Row};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
@@ -23,13 +25,12 @@ use waifud_model::{
     ids::{Generation, NodeId, TokenId, VmId},
     level,
     mesh::NetPeer,
-    name::{DiskName, NodeName, PeerName, TemplateName, VmName},
+    name::{DiskName, NodeName, PeerName, VmName},
     node::Node,
     placement::Reserved,
     reject::Reject,
     scope::Scope,
     state::{ClusterInfo, ClusterState},
-    template::TemplateVersion,
     time::Timestamp,
     token::{ApiToken, JoinToken},
     vm::Vm,
@@ -160,55 +161,6 @@ impl<'a> View<'a> {
         self.many(&sql, [node::key(id)], vm::read)
     }
 
-    /// All template versions, sorted by template, newest first.
-    pub fn templates(&self) -> Result<Vec<TemplateVersion>, ReadError> {
-        let sql = format!("SELECT {} FROM template_versions ORDER BY template, added_index DESC", template::COLUMNS);
-        self.many(&sql, [], template::read)
-    }
-
-    /// A template's versions, newest first; empty if there is no such template.
-    pub fn template_versions(&self, name: &TemplateName) -> Result<Vec<TemplateVersion>, ReadError> {
-        let sql = format!(
-            "SELECT {} FROM template_versions WHERE template = ?1 ORDER BY added_index DESC",
-            template::COLUMNS
-        );
-        self.many(&sql, [name.as_str()], template::read)
-    }
-
-    /// One version of a template.
-    pub fn template_version(&self, name: &TemplateName, version: Blake3) -> Result<Option<TemplateVersion>, ReadError> {
-        let sql = format!("SELECT {} FROM template_versions WHERE template = ?1 AND version = ?2", template::COLUMNS);
-        self.one(&sql, params![name.as_str(), version.0], template::read)
-    }
-
-    /// The newest version of a template, which its name refers to.
-    pub fn newest_version(&self, name: &TemplateName) -> Result<Option<TemplateVersion>, ReadError> {
-        let sql = format!(
-            "SELECT {} FROM template_versions WHERE template = ?1 ORDER BY added_index DESC LIMIT 1",
-            template::COLUMNS
-        );
-        self.one(&sql, [name.as_str()], template::read)
-    }
-
-    /// The number of VMs that use a template, or one version of it.
-    pub fn vms_from(&self, name: &TemplateName, version: Option<Blake3>) -> Result<u32, ReadError> {
-        let count = |row: &Row<'_>| Cells::of("vms", row).plain();
-        let found = match version {
-            None => self.one(
-                "SELECT count(*) FROM (SELECT id FROM vms WHERE template = ?1 UNION SELECT id FROM vms WHERE cd_template = ?1)",
-                [name.as_str()],
-                count,
-            ),
-            Some(version) => self.one(
-                "SELECT count(*) FROM (SELECT id FROM vms WHERE template = ?1 AND version = ?2
-                 UNION SELECT id FROM vms WHERE cd_template = ?1 AND cd_version = ?2)",
-                params![name.as_str(), version.0],
-                count,
-            ),
-        }?;
-        Ok(found.unwrap_or(0))
-    }
-
     /// All join tokens, including used up and expired ones, sorted by id.
     pub fn join_tokens(&self) -> Result<Vec<JoinToken>, ReadError> {
         let sql = format!("SELECT {} FROM join_tokens ORDER BY id", token::JOIN_COLUMNS);
@@ -320,6 +272,9 @@ impl<'a> View<'a> {
             nodes: self.nodes()?.into_iter().map(|node| (node.id, node)).collect(),
             vms: self.vms()?.into_iter().map(|vm| (vm.id, vm)).collect(),
             templates: self.templates()?.into_iter().map(|t| ((t.template.clone(), t.version), t)).collect(),
+            template_settings: self.all_template_settings()?.into_iter().map(|s| (s.template.clone(), s)).collect(),
+            claims: self.claims()?.into_iter().map(|claim| (claim.job.template.clone(), claim)).collect(),
+            catalog: self.catalog()?,
             cloud_defaults: self.cloud_defaults()?,
             net_peers: self.net_peers()?.into_iter().map(|peer| (peer.name.clone(), peer)).collect(),
             join_tokens: self.join_tokens()?.into_iter().map(|token| (token.id, token)).collect(),

@@ -146,6 +146,8 @@ pub(crate) fn template_version(t: u8, v: u8) -> TemplateVersion {
         origin: node_id(0),
         added_at: Timestamp(0),
         sha512: None,
+        converted: None,
+        reserved_until: None,
         system: Default::default(),
     }
 }

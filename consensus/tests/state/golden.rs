@@ -51,6 +51,7 @@ fn name(command: &Command) -> &'static str {
         Command::OpenConsole { .. } => "OpenConsole",
         Command::AddTemplateVersion(_) => "AddTemplateVersion",
         Command::ChangeTemplateVersion(_) => "ChangeTemplateVersion",
+        Command::Template(_) => "Template",
         Command::DeleteTemplate { .. } => "DeleteTemplate",
         Command::ReportVmEvents(_) => "ReportVmEvents",
         Command::RaiseFeatureLevel(_) => "RaiseFeatureLevel",
@@ -153,7 +154,9 @@ fn set_cloud_defaults() -> SetCloudDefaults {
 }
 
 fn envelopes() -> Vec<Envelope> {
-    let numbered = one_of_each().into_iter().enumerate();
+    // These are refused at the first feature level too.
+    let of_templates = crate::upstreams::one_of_each(0, 1, true).into_iter().map(|command| (local(), command));
+    let numbered = one_of_each().into_iter().chain(of_templates).enumerate();
     let mut envelopes: Vec<Envelope> = numbered
         .map(|(n, (actor, command))| envelope(actor, &format!("key-{n}"), Timestamp(START.0 + n as u64), command))
         .collect();
@@ -171,7 +174,7 @@ fn envelopes() -> Vec<Envelope> {
 fn log_entries_keep_their_bytes() {
     let envelopes = envelopes();
     let names: std::collections::BTreeSet<&str> = envelopes.iter().map(|e| name(&e.command)).collect();
-    assert_eq!(names.len(), 34, "a variant is missing: {names:?}");
+    assert_eq!(names.len(), 35, "a variant is missing: {names:?}");
     let mut lines = String::new();
     for envelope in &envelopes {
         let bytes = rmp_serde::to_vec_named(envelope).unwrap();
@@ -198,8 +201,8 @@ fn token_with_limits_keeps_its_bytes() {
 fn states_keep_their_digest() {
     let mut bench = Bench::empty();
     let outcomes: Vec<bool> = envelopes().iter().map(|envelope| bench.apply(envelope).unwrap().is_ok()).collect();
-    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 4, "{outcomes:?}");
-    expect!["027a6476f7dfda4534c2f3ca8a9ab33f211600b3d9ea6f6bff194dcb3867fe7e"]
+    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 12, "{outcomes:?}");
+    expect!["627769ad60dfd18d173d2f28b28371faa32e9d64033d178db1b0f5810336819f"]
         .assert_eq(&bench.view().digest().unwrap().to_string());
 }
 

@@ -16,3 +16,4 @@ mod reference;
 mod rules;
 mod scenario;
 mod scope;
+mod upstreams;

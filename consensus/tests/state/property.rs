@@ -72,8 +72,7 @@ fn compare(log: &[Envelope]) -> Result<(Vec<Outcome>, Blake3), TestCaseError> {
 /// Checks which disks were deleted on request. Disks of a node that is removed by force do not count.
 fn given_up(view: View<'_>, now: &ClusterState, disks: &mut BTreeMap<Disk, bool>) -> TestCaseResult {
     // Ids are reused in these logs.
-    let is_later = |vm: &VmId, born: &Generation| now.vms.get(vm).is_some_and(|vm| vm.generation < *born);
-    disks.retain(|(vm, disk), _| disk.as_ref().is_none_or(|(_, born)| !is_later(vm, born)));
+    disks.retain(|(vm, disk), _| disk.is_none() || now.vms.contains_key(vm));
     for vm in now.vms.values() {
         let data = vm.spec.hardware.disks.iter().map(|disk| Some((disk.name.clone(), disk.born)));
         for disk in data.chain([None]) {
@@ -233,6 +232,9 @@ fn random_logs_trigger_every_reject() {
         "VersionExists",
         "TemplateInUse",
         "BadFeatureLevel",
+        "ClaimChanged",
+        "NoUpstream",
+        "NoSuchEntry",
     ];
     let missed: Vec<&str> = expected.into_iter().filter(|name| !met.contains_key(*name)).collect();
     assert!(missed.is_empty(), "never met: {missed:?}; met: {met:?}");

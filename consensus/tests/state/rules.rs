@@ -365,6 +365,11 @@ fn digest_covers_every_table() {
         expect: None,
     })));
     bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(2)).unwrap();
+    let of_templates = crate::upstreams::one_of_each(0, 1, false);
+    let [claim, _, publish, .., entry, _] = &of_templates[..] else { panic!("too few commands") };
+    bench.by(Actor::Node(node_id(0)), claim.clone()).unwrap();
+    bench.done(publish.clone());
+    bench.done(entry.clone());
     let digest = || View::new(&bench.db).digest().unwrap();
     let before = digest();
     for table in waifud_consensus::state::TABLES {

@@ -21,7 +21,7 @@ use waifud_model::{
     node::{Capacity, Platform},
     scope::Target,
     size::ByteSize,
-    template::{ImageFormat, TemplateVersion},
+    template::{ImageFormat, TemplateCommand, TemplateVersion},
     time::Timestamp,
     token::{ApiToken, JoinToken, Role},
     vm::{Console, Desired, ImageRef, RestartPolicy, VmSpec},
@@ -43,6 +43,7 @@ fn actor_of(command: &Command, node: u8, chance: u8) -> Actor {
         (_, Command::ConfirmVmGone { .. } | Command::ReportVmEvents(_) | Command::RaiseFeatureLevel(_)) => {
             Actor::Node(node_id(node))
         }
+        (_, Command::Template(TemplateCommand::Claim { .. } | TemplateCommand::Expire(_))) => Actor::Node(node_id(0)),
         (20..28, command) if !matches!(command.target(), Target::Other) => Actor::Token(token_id(SCOPED)),
         (28..30, _) => Actor::Token(token_id(SCOPED)),
         (
@@ -270,6 +271,8 @@ fn commands() -> impl Strategy<Value = Command> {
             Command::ReplaceNodeCa(CertificateAuthority { certificate, key: vec![2] })
         }),
         1 => Just(init()),
+        2 => Just(Command::RaiseFeatureLevel(2)),
+        10 => crate::upstreams::commands(),
     ]
 }
 

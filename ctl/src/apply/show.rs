@@ -90,6 +90,7 @@ fn from(image: &Image) -> String {
     let checksum = image.checksum.map(|sum| format!(", {} {sum:.12}", sum.algorithm())).unwrap_or_default();
     match &image.source {
         Source::Url { url, .. } => format!("a version from {url}{checksum}"),
+        Source::Catalog(entry) => format!("a version from the catalog entry {entry}"),
         Source::File(path) => format!("a version from {}{checksum}", path.display()),
     }
 }

@@ -29,7 +29,6 @@ use waifud_api::{
 use waifud_model::{
     labels::Label,
     name::{TemplateName, VmName},
-    template::GuestSystem,
     vm::Phase,
 };
 
@@ -95,8 +94,8 @@ fn change_version(wanted: WantedTemplate, version: &TemplateVersion) -> Action {
     let values = version.system().fields().into_iter().zip(changed.fields()).filter(|(_, (_, new))| new.is_some());
     let fields =
         values.map(|((name, old), (_, new))| Field { field: name.to_owned(), old, new, takes: None }).collect();
-    let GuestSystem { user, arch, least_cpu } = changed;
-    let update = VersionUpdate { version: Some(version.version.into()), newest: false, user, arch, least_cpu };
+    let update =
+        VersionUpdate { version: Some(version.version.into()), ..VersionUpdate::default() }.with_system(changed);
     Action::ChangeVersion { template: wanted.name, fields, update }
 }
 

@@ -39,6 +39,7 @@ mod shared_args;
 pub(crate) mod shell;
 pub(crate) mod show;
 pub(crate) mod ssh;
+pub(crate) mod task;
 pub(crate) mod template;
 pub(crate) mod token;
 mod topics;

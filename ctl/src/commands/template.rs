@@ -1,5 +1,8 @@
 //! `template`: manages the images that VMs are created from.
 
+mod catalog;
+mod refresh;
+mod retention;
 mod version;
 
 use crate::{complete, confirm, context::Context, exit::Failure, output::Select, views::template::VersionRow, wait};
@@ -30,15 +33,32 @@ pub(crate) enum Command {
         #[arg(add = complete::templates())]
         name: TemplateName,
     },
-    /// Add a version from a file or a URL; creates the template if needed
+    /// Add a version from the catalog, a file or a URL; creates the template if needed
     #[command(before_help = "Examples:
+  waifuctl template add debian-13
   waifuctl template add tiny --file tiny.qcow2
-  waifuctl template add debian-12 --url https://…/debian-12-generic-amd64.qcow2 --sums https://…/SHA512SUMS
+  waifuctl template add nightly --url https://…/nightly.raw.xz --sums SHA512SUMS
   waifuctl template add golden --url https://…/golden.qcow2 --checksum sha256:… --user admin")]
     Add(Box<version::Add>),
-    /// Change the default user or the CPU of a version, or go back to an older version
+    /// List the images that can be added by name, and manage your own entries
+    #[command(alias = "catalogue")]
+    #[command(before_help = "Examples:
+  waifuctl template catalog
+  waifuctl template catalog --all --check")]
+    Catalog(Box<catalog::Args>),
+    /// Add a version where the published image has changed; VMs keep theirs
+    #[command(before_help = "Examples:
+  waifuctl template refresh
+  waifuctl template refresh debian-13")]
+    Refresh {
+        /// Templates; without any, all that came from the catalog or from a URL
+        #[arg(value_name = "NAME", add = complete::templates())]
+        names: Vec<TemplateName>,
+    },
+    /// Change a template or one of its versions, or go back to an older version
     #[command(before_help = "Examples:
   waifuctl template set golden --user admin
+  waifuctl template set debian-13 --keep 5 --auto-refresh no
   waifuctl template set debian-12@9f3c21 --newest")]
     Set(version::Set),
     /// Delete a template, or one of its versions (NAME@VERSION)
@@ -46,11 +66,15 @@ pub(crate) enum Command {
     #[command(before_help = "Examples:
   waifuctl template delete debian-12@9f3c21
   waifuctl template delete debian-12 --dry-run
+  waifuctl template delete --unused
   waifuctl template delete --yes --if-exists debian-12")]
     Delete {
         /// Template, or one of its versions
-        #[arg(value_name = "NAME[@VERSION]", add = complete::templates())]
-        template: TemplateSelector,
+        #[arg(value_name = "NAME[@VERSION]", add = complete::templates(), required_unless_present = "unused")]
+        template: Option<TemplateSelector>,
+        /// Delete the versions that no VM uses, except the newest; without NAME, of all templates
+        #[arg(long)]
+        unused: bool,
         /// Succeed if there is no such template or version
         #[arg(long)]
         if_exists: bool,
@@ -69,23 +93,36 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             context.out.list(&rows)
         }
         Command::Add(add) => version::add(context, *add).await,
+        Command::Catalog(args) => catalog::run(context, *args).await,
+        Command::Refresh { names } => refresh::run(context, names).await,
         Command::Set(set) => version::set(context, set).await,
-        Command::Delete { template, if_exists, dry_run } => match delete(context, &template, dry_run).await {
-            Err(failure) if if_exists && failure.exit() == Exit::NotFound => {
+        Command::Delete { template: None, dry_run, .. } => retention::delete_unused(context, None, dry_run).await,
+        Command::Delete { template: Some(template), unused, if_exists, dry_run } => {
+            let deleted = if unused {
+                retention::delete_unused(context, Some(&template), dry_run).await
+            } else {
+                delete(context, &template, dry_run).await
+            };
+            if if_exists && deleted.as_ref().is_err_and(|failure| failure.exit() == Exit::NotFound) {
                 context.hint(&format!("there is no template {template}"));
-                Ok(())
+                return Ok(());
             }
-            end => end,
-        },
+            deleted
+        }
     }
 }
 
 async fn list(context: &Context, select: &Select) -> Result<(), Failure> {
     let templates: Vec<Template> = context.value(context.client.templates().await?);
     if templates.is_empty() && context.terminal.out {
-        context.hint("There are no templates yet. To add one: waifuctl template add NAME --file IMAGE");
+        context.hint("There are no templates yet. To add one: waifuctl template add debian-13");
     }
-    context.out.list(&select.keep(templates)?)
+    let templates = select.keep(templates)?;
+    context.out.list(&templates)?;
+    if context.out.is_table_on_terminal() {
+        retention::remind(context, &templates);
+    }
+    Ok(())
 }
 
 async fn delete(context: &Context, template: &TemplateSelector, dry_run: bool) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! The API types as table rows and details: their columns, and the format of their values. Pure.
 
 pub(crate) mod address;
+pub(crate) mod catalog;
 pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod disk;
@@ -10,6 +11,7 @@ pub(crate) mod history;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod placement;
+pub(crate) mod task;
 pub(crate) mod template;
 pub(crate) mod token;
 pub(crate) mod vm;

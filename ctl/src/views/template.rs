@@ -2,8 +2,20 @@
 
 use crate::output::{Cell, Column, Details, Row, Style};
 use serde::Serialize;
-use waifud_api::template::{Template, TemplateVersion};
+use waifud_api::template::{Refreshed, Template, TemplateVersion};
 use waifud_model::template::ImageFormat;
+
+impl Row for Refreshed {
+    const COLUMNS: &'static [Column] = &[Column::text("NAME"), Column::text("VERSION"), Column::text("CHANGED")];
+
+    fn cells(&self, style: &Style) -> Vec<Cell> {
+        vec![self.name().into(), style.digest(self.newest.version).into(), self.changed.to_string().into()]
+    }
+
+    fn name(&self) -> String {
+        self.newest.template.to_string()
+    }
+}
 
 impl Row for Template {
     const COLUMNS: &'static [Column] = &[
@@ -16,6 +28,10 @@ impl Row for Template {
         Column::text("NODES"),
         Column::text("ADDED"),
         Column::wide("FORMAT"),
+        Column::wide("TOTAL"),
+        Column::wide("KEEP"),
+        Column::wide("REFRESH"),
+        Column::wide("UPSTREAM"),
     ];
 
     /// Version, sizes, age and format are those of the newest version, which the name alone refers to.
@@ -32,6 +48,10 @@ impl Row for Template {
             of(&|version| style.words(&version.nodes)).into(),
             of(&|version| style.since(Some(version.added_at))).into(),
             of(&|version| format(version).to_owned()).into(),
+            style.size(self.versions.iter().map(|version| version.size).sum()).into(),
+            self.keep.map_or_else(|| "all".to_owned(), |keep| keep.to_string()).into(),
+            self.upstream.as_ref().map_or("-", |_| if self.manual_refresh { "manual" } else { "auto" }).into(),
+            self.upstream.as_deref().unwrap_or("-").into(),
         ]
     }
 
@@ -59,6 +79,7 @@ impl Row for VersionRow {
         Column::wide("USER"),
         Column::wide("ARCH"),
         Column::wide("LEAST_CPU"),
+        Column::wide("FIRMWARE"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -131,17 +152,23 @@ mod tests {
     #[test]
     fn templates_and_versions_as_tables() {
         let out = |format| Out::of(format, style(true), Terminal { out: true, ..Terminal::default() });
-        let templates = [Template { name: "tiny".parse().unwrap(), versions: vec![version(), version()] }];
+        let templates = [Template {
+            name: "tiny".parse().unwrap(),
+            versions: vec![version(), version()],
+            upstream: None,
+            keep: None,
+            manual_refresh: false,
+        }];
         expect![[r#"
             NAME  VERSION       VERSIONS    SIZE    DISK  VMS  NODES  ADDED
             tiny  9f3c21ab01cd         2  12 MiB  64 MiB    4  n1,n3  1h
         "#]]
         .assert_eq(&out(None).list_text(&templates).unwrap());
         let wide = out(Some(Format::Wide)).list_text(&templates).unwrap();
-        assert!(wide.ends_with("  qcow2\n"), "the remedy for a CD that is no ISO names this column: {wide}");
+        assert!(wide.contains("  qcow2   24 MiB  all"), "the remedy for a CD that is no ISO names this column: {wide}");
         expect![[r#"
-            VERSION         SIZE    DISK  FORMAT  VMS  NODES  ADDED  SOURCE  SHA256                                                            USER  ARCH  LEAST_CPU
-            9f3c21ab01cd  12 MiB  64 MiB  qcow2     2  n1,n3  1h     upload  00000000000000000000000000000000000000000000000000000000000000ff  -     -     -
+            VERSION         SIZE    DISK  FORMAT  VMS  NODES  ADDED  SOURCE  SHA256                                                            USER  ARCH  LEAST_CPU  FIRMWARE
+            9f3c21ab01cd  12 MiB  64 MiB  qcow2     2  n1,n3  1h     upload  00000000000000000000000000000000000000000000000000000000000000ff  -     -     -          -
         "#]].assert_eq(&out(Some(Format::Wide)).list_text(&[VersionRow(version())]).unwrap());
     }
 }

@@ -36,6 +36,7 @@ use waifud_model::{
     name::{BridgeName, NodeName},
     size::ByteSize,
 };
+use waifud_storage::images::Proxy;
 
 /// The prefix length of each node's subnet: 253 guests a node, and 256 nodes in the default /16.
 pub const SUBNET_PREFIX: u8 = 24;
@@ -231,6 +232,14 @@ pub struct ImagesConfig {
     pub allowed_hosts: Vec<String>,
     /// A download is aborted if the server sends nothing for this long.
     pub download_timeout: Duration,
+    /// The proxy for downloads.
+    pub proxy: Option<Proxy>,
+    /// A file with more catalog entries.
+    pub catalog: Option<PathBuf>,
+    /// The time between two refreshes of a template.
+    pub refresh_every: Duration,
+    /// The most bytes in a second that this node copies from others.
+    pub copy_rate: Option<ByteSize>,
 }
 
 impl Default for ImagesConfig {
@@ -241,6 +250,10 @@ impl Default for ImagesConfig {
             allow_private_urls: false,
             allowed_hosts: Vec::new(),
             download_timeout: Duration::from_secs(30),
+            proxy: None,
+            catalog: None,
+            refresh_every: Duration::from_hours(24),
+            copy_rate: None,
         }
     }
 }

@@ -4,6 +4,7 @@
 //! this node. An image must not be announced before it is complete and verified.
 
 mod base_images;
+mod downloads;
 mod findings;
 mod garbage;
 mod second_copies;
@@ -26,13 +27,18 @@ use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_gossip::peers::{PeerStream, Peers, Protocol, Service};
 use waifud_model::{
-    checksum::Checksum, digest::Blake3, ids::NodeId, observed::image_key, size::ByteSize, template::TemplateVersion,
+    checksum::Checksum,
+    digest::Blake3,
+    ids::NodeId,
+    observed::image_key,
+    size::ByteSize,
+    template::{Progress, TemplateVersion},
 };
-use waifud_web::ports::{Copying, ImageCopies, ImageSource, Images, ImportError, Imported};
+use waifud_web::ports::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
 
 use waifud_common::mutex::lock;
 use waifud_storage::images::{
-    DownloadError, Expected, ImageError, ImagePeers, ImageStore, ImportedImage, PeerReader, PeerWriter, Progress, Store,
+    DownloadError, Expected, ImageError, ImagePeers, ImageStore, ImportedImage, PeerReader, PeerWriter, Store,
 };
 
 /// Finds images on other nodes by gossip.
@@ -104,25 +110,19 @@ impl WebImages {
     pub(super) fn new(store: Arc<Store>, gossip: Gossip, consensus: Handle) -> Self {
         Self { store, gossip, consensus, copies: Arc::default() }
     }
+
+    /// Announces an imported image, and converts the result for the web crate.
+    fn announced(&self, result: Result<ImportedImage, ImageError>) -> Result<Imported, ImportError> {
+        let ImportedImage { version, image, sha256, sha512, size, virtual_size, format } = result.map_err(explain)?;
+        announce(&self.gossip, image);
+        Ok(Imported { version, image, sha256, sha512, size, virtual_size, format })
+    }
 }
 
 #[async_trait]
 impl Images for WebImages {
-    async fn import(&self, source: ImageSource, checksum: Option<Checksum>) -> Result<Imported, ImportError> {
-        let progress = watch::Sender::new(Progress::default());
-        let imported = match source {
-            ImageSource::Upload(stream) => {
-                self.store.import(stream, Expected { checksum, size: None }, &progress).await
-            }
-            ImageSource::Url(url) => self.store.download(&url, checksum, &progress).await,
-        };
-        let ImportedImage { version, sha256, sha512, size, virtual_size, format } = imported.map_err(explain)?;
-        announce(&self.gossip, version);
-        Ok(Imported { version, sha256, sha512, size, virtual_size, format })
-    }
-
-    async fn download_text(&self, url: &str) -> Result<String, ImportError> {
-        self.store.downloader.text(url).await.map_err(explain)
+    async fn import(&self, source: Upload, checksum: Option<Checksum>) -> Result<Imported, ImportError> {
+        self.announced(self.store.import(source, Expected { checksum, size: None }, &watch::Sender::default()).await)
     }
 
     /// Deletes nothing, because another request may have imported the same bytes a moment ago and still wait for its commit, or this
@@ -140,7 +140,7 @@ impl Images for WebImages {
     }
 
     async fn copy_here(&self, wanted: &TemplateVersion) -> Copying {
-        let version = wanted.version;
+        let version = wanted.image();
         if self.store.present(version).await {
             lock(&self.copies).remove(&version);
             return Copying::Done;
@@ -205,7 +205,7 @@ impl AnnouncedStore {
 impl ImageStore for AnnouncedStore {
     async fn ensure(&self, version: &TemplateVersion) -> Result<std::path::PathBuf, ImageError> {
         let path = self.store.ensure(version).await?;
-        announce(&self.gossip, version.version);
+        announce(&self.gossip, version.image());
         Ok(path)
     }
 

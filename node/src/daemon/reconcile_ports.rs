@@ -145,12 +145,12 @@ impl Intent for ReplicaIntent {
             let vms = view.vms_on(me)?;
             let mut images = BTreeMap::new();
             for image in vms.iter().flat_map(|vm| iter::once(&vm.spec.image).chain(&vm.spec.hardware.cd)) {
-                if let Entry::Vacant(unread) = images.entry(image.version) {
+                if let Entry::Vacant(unread) = images.entry((image.template.clone(), image.version)) {
                     unread.insert(view.template_version(&image.template, image.version)?);
                 }
             }
             let desired = vms.into_iter().map(|vm| {
-                let of = |image: &ImageRef| images.get(&image.version).cloned().flatten();
+                let of = |image: &ImageRef| images.get(&(image.template.clone(), image.version)).cloned().flatten();
                 let (image, cd) = (of(&vm.spec.image), vm.spec.hardware.cd.as_ref().and_then(of));
                 DesiredVm { vm, image, cd, overridden_at: None }
             });

@@ -50,7 +50,7 @@ use waifud_gossip::{
 };
 use waifud_model::{ids::NodeId, name::NodeName, node::Node, size::ByteSize, state::ClusterInfo};
 use waifud_storage::images::{AddressPolicy, DownloadSettings, Limits, Store, StoreSettings};
-use waifud_web::{App, DigestCache, Finder, Metrics, bearer};
+use waifud_web::{App, DigestCache, Finder, Metrics, Upstreams, bearer};
 
 /// The version that `waifud --version` prints.
 pub(super) const BUILD: &str = env!("CARGO_PKG_VERSION");
@@ -200,6 +200,7 @@ impl LocalNode {
         let app = self.app(config, &store, &tasks, (&consoles, &agents), doctor.clone(), stop);
         let (level, until) = (waifud_web::keep_feature_level(app.clone()), stop.clone());
         tracker.spawn(async move { until.run_until_cancelled(level).await });
+        tracker.spawn(stop.clone().run_until_cancelled_owned(waifud_web::keep_templates(app.clone())));
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
         let router = waifud_web::router(app.clone()).layer(Extension(finder.clone()));
         self.peers.register(Protocol::Raft, Arc::new(RaftCalls(consensus.clone())));
@@ -290,6 +291,7 @@ impl LocalNode {
         doctor: Arc<NodeDoctor>,
         stop: &CancellationToken,
     ) -> App {
+        let images = Arc::new(WebImages::new(store.clone(), self.gossip.clone(), self.consensus.clone()));
         App {
             node: self.me,
             name: self.name.clone(),
@@ -297,7 +299,9 @@ impl LocalNode {
             consensus: self.consensus.clone(),
             observer: Arc::new(GossipObserver::start(&self.gossip, stop.clone())),
             forwarder: Arc::new(PeerForwarder::new(self.peers.clone())),
-            images: Arc::new(WebImages::new(store.clone(), self.gossip.clone(), self.consensus.clone())),
+            images: images.clone(),
+            downloads: images,
+            upstreams: Arc::new(Upstreams::new(config.images.catalog.clone(), config.images.refresh_every)),
             disks: Arc::new(self.disks(config)),
             tasks: Arc::new(tasks.clone()),
             consoles: Arc::new(consoles.clone()),
@@ -373,8 +377,10 @@ fn store_settings(config: &Config, layout: &Layout) -> StoreSettings {
             },
             timeout: config.images.download_timeout,
             slowest: SLOWEST_DOWNLOAD,
+            proxy: config.images.proxy.clone(),
         },
         patience: Default::default(),
+        copy_rate: config.images.copy_rate,
     }
 }
 

@@ -97,9 +97,10 @@ impl Executor {
         match (desired, &seen.domain) {
             (Some(DesiredVm { vm, image, cd, .. }), _) => {
                 let stands_on_nothing = image.as_ref().is_some_and(|image| image.format == ImageFormat::Iso);
-                seen.image = stands_on_nothing || self.images.present(vm.spec.image.version).await;
+                let stored = image.as_ref().map_or(vm.spec.image.version, |image| image.image());
+                seen.image = stands_on_nothing || self.images.present(stored).await;
                 if let Some(cd) = cd
-                    && self.images.present(cd.version).await
+                    && self.images.present(cd.image()).await
                 {
                     seen.cd = Some(self.images.ensure(cd).await?);
                 }

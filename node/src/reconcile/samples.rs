@@ -23,6 +23,8 @@ pub(crate) fn image() -> TemplateVersion {
         origin: NodeId::from_random(1),
         added_at: Timestamp(0),
         sha512: None,
+        converted: None,
+        reserved_until: None,
         system: Default::default(),
     }
 }

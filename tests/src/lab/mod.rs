@@ -23,6 +23,7 @@ mod process;
 mod redis;
 mod ssh;
 mod tmux;
+mod web_server;
 mod wire;
 
 use std::io::{BufRead, BufReader, Read};
@@ -42,6 +43,7 @@ pub use process::{Process, program};
 pub use redis::Redis;
 pub use ssh::SshKey;
 pub use tmux::Tmux;
+pub use web_server::WebServer;
 pub use wire::Wire;
 
 const HOSTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/lab/hosts.sh");

@@ -199,6 +199,8 @@ pub(crate) fn template(rng: &mut SimRng, nodes: &[(NodeId, NodeName)]) -> Result
         origin: rng.pick(nodes).map(|(node, _)| *node).unwrap_or_default(),
         added_at: Timestamp(0),
         sha512: None,
+        converted: None,
+        reserved_until: None,
         system: Default::default(),
     })))
 }

@@ -4,8 +4,10 @@
 #![expect(clippy::expect_used, reason = "these are tests, though not marked as such for the lint")]
 
 mod apply;
+mod catalog;
 mod creates;
 mod deleted;
+mod downloads;
 mod events;
 mod garbage;
 mod https_ca;
@@ -15,6 +17,7 @@ mod moved;
 mod node_ca;
 mod openapi;
 mod quorum;
+mod refresh;
 mod released;
 mod rolling;
 mod scope;
@@ -24,4 +27,3 @@ mod template_versions;
 mod templates;
 mod tls;
 mod unchecked;
-mod web_server;

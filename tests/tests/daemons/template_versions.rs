@@ -4,13 +4,13 @@ use super::{
     https_ca::admin,
     support::{disk_image, text, three},
     templates::refused,
-    web_server::{WebServer, url},
 };
 use anyhow::Result;
 use std::fs;
 use waifud_api::template::TemplateVersion;
 use waifud_model::node::Arch;
 use waifud_tests::cluster::Cluster;
+use waifud_tests::lab::WebServer;
 
 pub(crate) async fn versions(cluster: &Cluster, template: &str) -> Result<Vec<TemplateVersion>> {
     Ok(cluster.client(1).template(&template.parse()?).await?.value.versions)
@@ -19,10 +19,10 @@ pub(crate) async fn versions(cluster: &Cluster, template: &str) -> Result<Vec<Te
 #[tokio::test(flavor = "multi_thread")]
 async fn downloads_are_verified_described_and_can_be_taken_back() -> Result<()> {
     let mut cluster = three().await?;
-    let server = WebServer::start(&cluster)?;
+    let server = WebServer::start(cluster.host(1))?;
     disk_image(&server.root)?;
     let line = server.publish("mv disk.qcow2 debian-arm64.qcow2; sha512sum d* > SUMS; grep arm64 SUMS")?;
-    let [image, sums] = ["debian-arm64.qcow2", "SUMS"].map(url);
+    let [image, sums] = ["debian-arm64.qcow2", "SUMS"].map(|file| server.url(file));
     let add = ["template", "add", "base", "--url", &image, "--sums", &sums];
     admin(&cluster, &add)?;
     admin(&cluster, &[&add[..], &["--if-not-exists"]].concat())?;
@@ -38,11 +38,15 @@ async fn downloads_are_verified_described_and_can_be_taken_back() -> Result<()> 
     assert!(admin(&cluster, &["export", "template/base"])?.contains("user: admin"));
 
     server.publish("qemu-img resize -q debian-arm64.qcow2 8M; echo '<html>' > login; truncate -s 5M large")?;
-    refused(&cluster, &add, &["sha-512"])?;
+    refused(&cluster, &[&add[..2], &["other"], &add[3..]].concat(), &["sha-512"])?;
     refused(&cluster, &add[..5], &["only https"])?;
-    refused(&cluster, &[&add[..6], &[&url("login")]].concat(), &["no sha-256 or sha-512 for debian-arm64.qcow2"])?;
-    refused(&cluster, &[&add[..6], &[&url("large")]].concat(), &["no file of checksums"])?;
-    refused(&cluster, &[&add[..4], &[&url("login"), "--checksum", &line]].concat(), &["web page"])?;
+    refused(
+        &cluster,
+        &[&add[..6], &[&server.url("login")]].concat(),
+        &["no sha-256 or sha-512 for debian-arm64.qcow2"],
+    )?;
+    refused(&cluster, &[&add[..6], &[&server.url("large")]].concat(), &["no file of checksums"])?;
+    refused(&cluster, &[&add[..4], &[&server.url("login"), "--checksum", &line]].concat(), &["web page"])?;
     server.publish("sha256sum --tag d* > SUMS")?;
     admin(&cluster, &add)?;
     let second = versions(&cluster, "base").await?.remove(0);

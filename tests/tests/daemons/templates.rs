@@ -1,15 +1,13 @@
 //! Invalid templates are rejected with the cause, and leave no files behind. Also: how nodes fetch images.
 
-use super::{
-    support::{disk_image, run, text, three},
-    web_server::{WebServer, url},
-};
+use super::support::{disk_image, run, text, three};
 use anyhow::Result;
 use std::{fs, path::Path, process::Command, time::Duration};
 use waifud_tests::cluster::Cluster;
+use waifud_tests::lab::WebServer;
 
 /// The files in a host's image store, including incomplete ones.
-fn stored(cluster: &Cluster, index: usize) -> Vec<String> {
+pub(crate) fn stored(cluster: &Cluster, index: usize) -> Vec<String> {
     let Ok(entries) = fs::read_dir(cluster.host(index).path("/var/lib/waifud/images")) else { return Vec::new() };
     let mut names: Vec<_> = entries.flatten().map(|e| e.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
@@ -59,8 +57,8 @@ async fn invalid_images_and_requests_are_rejected() -> Result<()> {
     refused(&cluster, &["template", "add", "bad", "--file", text(&good), "--sha256", &wrong], &["sha-256"])?;
     refused(&cluster, &["template", "add", "../x", "--file", text(&good)], &["../x"])?;
 
-    let _server = WebServer::start(&cluster)?;
-    refused(&cluster, &["template", "add", "bad", "--url", &url("missing"), "--sha256", &wrong], &["404"])?;
+    let server = WebServer::start(cluster.host(1))?;
+    refused(&cluster, &["template", "add", "bad", "--url", &server.url("missing"), "--sha256", &wrong], &["404"])?;
     refused(&cluster, &["template", "add", "bad", "--url", "ftp://x/y", "--sha256", &wrong], &["ftp"])?;
 
     // None of these requests has created a template.

@@ -22,6 +22,7 @@ mod metadata;
 mod names;
 mod network;
 mod overrides;
+mod refresh;
 mod shell;
 mod support;
 mod survival;

@@ -10,6 +10,7 @@
 
 pub mod agent;
 pub mod ca;
+pub mod catalog;
 #[cfg(feature = "client")]
 pub mod client;
 pub mod cloud_init;
@@ -31,6 +32,7 @@ pub mod paths;
 pub mod problem;
 pub mod schema;
 pub mod select;
+pub mod task;
 pub mod template;
 mod text;
 pub mod time;

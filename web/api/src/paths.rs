@@ -5,7 +5,7 @@
 use crate::select::ObjectName;
 use std::fmt::Display;
 use waifud_model::{
-    ids::TokenId,
+    ids::{TaskId, TokenId},
     name::{NodeName, PeerName, TemplateName, VmName},
 };
 
@@ -66,6 +66,22 @@ pub const TEMPLATE: &str = "/api/v1/templates/{name}";
 /// `POST` takes bytes (`application/octet-stream`, query [`VersionUpload`](crate::template::VersionUpload)) or a
 /// [`VersionDownload`](crate::template::VersionDownload), and gives a [`TemplateVersion`](crate::template::TemplateVersion).
 pub const TEMPLATE_VERSIONS: &str = "/api/v1/templates/{name}/versions";
+/// `POST` takes a [`CatalogDownload`](crate::catalog::CatalogDownload), and gives the new version.
+pub const TEMPLATE_FROM_CATALOG: &str = "/api/v1/templates/{name}/from-catalog";
+/// `POST` gives [`Refreshed`](crate::template::Refreshed).
+pub const TEMPLATE_REFRESH: &str = "/api/v1/templates/{name}/refresh";
+/// `PUT` takes [`TemplateSettings`](crate::template::TemplateSettings), and gives the template.
+pub const TEMPLATE_SETTINGS: &str = "/api/v1/templates/{name}/settings";
+/// `GET` lists each [`CatalogEntry`](crate::catalog::CatalogEntry).
+pub const CATALOG: &str = "/api/v1/catalog";
+/// `PUT` takes a [`CatalogEntrySet`](crate::catalog::CatalogEntrySet), and gives the entry; `DELETE` (204).
+pub const CATALOG_ENTRY: &str = "/api/v1/catalog/{name}";
+/// `GET` gives a [`CatalogCheck`](crate::catalog::CatalogCheck).
+pub const CATALOG_CHECK: &str = "/api/v1/catalog/{name}/check";
+/// `GET` lists [`Task`](crate::task::Task)s.
+pub const TASKS: &str = "/api/v1/tasks";
+/// `GET` gives a [`Task`](crate::task::Task); `DELETE` (204) cancels it.
+pub const TASK: &str = "/api/v1/tasks/{id}";
 /// `GET` lists [`Node`](crate::node::Node)s.
 pub const NODES: &str = "/api/v1/nodes";
 /// `GET` gives a [`Node`](crate::node::Node); `PATCH` takes a [`NodeUpdate`](crate::node::NodeUpdate) and gives it too; `DELETE` (204) takes [`NodeRemoveQuery`](crate::node::NodeRemoveQuery).
@@ -146,7 +162,7 @@ pub fn vm(template: &'static str, name: &VmName) -> String {
     filled(template, name)
 }
 
-/// The path of one template or its versions: `template` is [`TEMPLATE`] or [`TEMPLATE_VERSIONS`].
+/// The path of one template or catalog entry, or of an operation on it, such as [`TEMPLATE_VERSIONS`].
 #[must_use]
 pub fn template(template: &'static str, name: &TemplateName) -> String {
     filled(template, name)
@@ -163,6 +179,12 @@ pub fn node(template: &'static str, name: &NodeName) -> String {
 #[must_use]
 pub fn net_peer(template: &'static str, name: &PeerName) -> String {
     filled(template, name)
+}
+
+/// The path of one task.
+#[must_use]
+pub fn task(id: TaskId) -> String {
+    filled(TASK, id)
 }
 
 /// The path of one token: `template` is [`TOKEN`] or [`JOIN_TOKEN`].

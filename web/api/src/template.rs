@@ -6,7 +6,7 @@ pub(crate) use fields::with_system;
 
 use crate::{schema, text::serde_by_text, time::Time};
 use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr};
+use std::{fmt, num::NonZeroU32, str::FromStr};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     checksum::Checksum,
@@ -24,6 +24,38 @@ pub struct Template {
     pub name: TemplateName,
     /// Its versions, the newest first. A template name without a version means the first one.
     pub versions: Vec<TemplateVersion>,
+    /// What it is refreshed from: a URL, or `catalog:` and the name of an entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upstream: Option<String>,
+    /// Unused versions that are older than the newest this many are deleted. Without it, all are kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u32>, minimum = 1)]
+    pub keep: Option<NonZeroU32>,
+    /// True if it is only refreshed on request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub manual_refresh: bool,
+}
+
+/// The settings of a template as a whole.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TemplateSettings {
+    /// Unused versions that are older than the newest this many are deleted. Without it, all are kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u32>, minimum = 1)]
+    pub keep: Option<NonZeroU32>,
+    /// True if it is only refreshed on request.
+    #[serde(default)]
+    pub manual_refresh: bool,
+}
+
+/// The result of a refresh.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Refreshed {
+    /// True if new VMs now get another version.
+    pub changed: bool,
+    /// The newest version.
+    pub newest: TemplateVersion,
 }
 
 with_system! {
@@ -33,13 +65,13 @@ with_system! {
         /// The template.
         #[schema(value_type = String)]
         pub template: TemplateName,
-        /// BLAKE3 of the stored bytes.
+        /// BLAKE3 of the published file, also if nodes store it unpacked or converted.
         #[schema(value_type = String)]
         pub version: Blake3,
-        /// SHA-256 of the same bytes.
+        /// SHA-256 of the published file.
         #[schema(value_type = String)]
         pub sha256: Sha256,
-        /// SHA-512 of the same bytes. Absent for versions from before feature level 2.
+        /// SHA-512 of the published file. Absent for versions from before feature level 2.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[schema(value_type = Option<String>)]
         pub sha512: Option<Sha512>,
@@ -49,7 +81,7 @@ with_system! {
         /// Size of the disk a guest sees, in bytes: no VM's disk may be smaller.
         #[schema(value_type = u64)]
         pub virtual_size: ByteSize,
-        /// The format of the image.
+        /// The format of the stored image.
         #[schema(value_type = schema::ImageFormat)]
         pub format: ImageFormat,
         /// The URL from which the image was downloaded. Absent if a client uploaded it.
@@ -59,6 +91,9 @@ with_system! {
         pub nodes: Vec<NodeName>,
         /// The number of VMs that use it.
         pub vms: u32,
+        /// Until then it does not count as unused, because a deleted VM that used it may come back.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub reserved_until: Option<Time>,
         /// When it was added.
         pub added_at: Time,
         /// Why only one node has the image, or that no checksum confirms it. Only in the answer that added it.
@@ -71,7 +106,7 @@ impl TemplateVersion {
     /// True if the image is known to have this checksum.
     #[must_use]
     pub fn has(&self, checksum: Checksum) -> bool {
-        checksum == Checksum::Sha256(self.sha256) || Some(checksum) == self.sha512.map(Checksum::Sha512)
+        checksum.is_one_of(self.sha256, self.sha512)
     }
 }
 

@@ -122,6 +122,8 @@ fn template_json_is_stable() {
         user: None,
         arch: None,
         least_cpu: None,
+        firmware: None,
+        reserved_until: None,
         template: debian(),
         version: Blake3([1; 32]),
         sha256: Sha256([2; 32]),
@@ -135,7 +137,7 @@ fn template_json_is_stable() {
         warnings: Vec::new(),
     };
     check(
-        &Template { name: debian(), versions: vec![version] },
+        &Template { name: debian(), versions: vec![version], upstream: None, keep: None, manual_refresh: false },
         expect![[r#"
         {
           "name": "debian-12",

@@ -5,8 +5,9 @@
 use crate::{app::App, problem::Failure};
 use waifud_model::{
     change::VmChange,
-    hardware::{Baseline, CpuModel, MachineType},
+    hardware::{Baseline, CpuModel, Firmware, MachineType},
     level,
+    node::Arch,
     placement::{NodeRejection, PlacementError, lacking_hardware},
     template::TemplateVersion,
     vm::Vm,
@@ -26,8 +27,17 @@ pub(super) fn check_model(app: &App, model: &CpuModel, version: &TemplateVersion
     Err(Failure::Field { field: "cpu_model", why })
 }
 
+/// True if the image does not start with the default firmware. On Arm, that is UEFI already.
+pub(super) fn needs_uefi(version: &TemplateVersion) -> bool {
+    version.system.firmware == Some(Firmware::Uefi) && version.guest().arch != Some(Arch::Aarch64)
+}
+
 /// Checks that a VM can start from another image.
 pub(super) async fn check_image(app: &App, vm: &Vm, version: &TemplateVersion) -> Result<(), Failure> {
+    if needs_uefi(version) && vm.spec.hardware.firmware != Firmware::Uefi {
+        let why = format!("{} needs UEFI; first run: waifuctl set {} --firmware uefi", version.template, vm.name);
+        return Err(Failure::Field { field: "firmware", why });
+    }
     check_on_owner(app, vm, &vm.spec.hardware.cpu_model, vm.spec.hardware.machine, version).await
 }
 

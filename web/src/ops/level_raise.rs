@@ -4,19 +4,13 @@
 //! relevant: when it returns, it halts at the new command, and continues after its upgrade.
 
 use super::propose::Author;
-use crate::{
-    app::App,
-    ports::{NodeSeen, draw},
-    problem::Failure,
-};
+use crate::{app::App, ports::NodeSeen, problem::Failure};
 use std::time::Duration;
 use tokio::time::sleep;
 use waifud_api::{cluster::ClusterUpgrade, problem::NodeEvidence};
 use waifud_model::{
-    command::{Actor, Command, Origin, RequestKey},
-    digest::Blake3,
+    command::{Actor, Command, RequestKey},
     level,
-    scope::Scope,
     time::Timestamp,
 };
 
@@ -35,10 +29,7 @@ pub async fn keep(app: App) {
         match blocking_nodes(&app, app.upgrade_after).await {
             Ok((level, None, _)) => tracing::debug!(level, "the feature level is the newest that this build knows"),
             Ok((_, Some(next), found)) if found.is_empty() => {
-                let key = Blake3::of(&draw::<16>(app.random.as_ref()));
-                let request = RequestKey { key: format!("level {next} {key}"), body: key, origin: Origin::Internal };
-                let author = Author { actor: Actor::Node(app.node), scope: Scope::default(), key: request };
-                match author.propose(&app.consensus, Command::RaiseFeatureLevel(next)).await {
+                match Author::node(&app).propose(&app.consensus, Command::RaiseFeatureLevel(next)).await {
                     Ok(_) => tracing::info!(
                         level = next,
                         "all nodes run a version that knows this feature level: it was raised"

@@ -2,7 +2,9 @@
 //! cluster rejects a command.
 
 use crate::{
+    app::App,
     caller::Caller,
+    ports::draw,
     problem::{Failure, Names},
     request_id,
 };
@@ -12,6 +14,7 @@ use waifud_consensus::{
 };
 use waifud_model::{
     command::{Actor, Command, Origin, Reply, RequestKey},
+    digest::Blake3,
     reject::Reject,
     scope::Scope,
 };
@@ -40,6 +43,11 @@ pub(crate) struct Done<T> {
 }
 
 impl<T> Done<T> {
+    /// The result of a request that needed no command.
+    pub(crate) fn unchanged(consensus: &Handle, value: T) -> Self {
+        Self { index: consensus.applied().borrow().index, replayed: false, value }
+    }
+
     /// The same result with another value.
     pub(crate) fn map<U>(self, f: impl FnOnce(T) -> U) -> Done<U> {
         Done { index: self.index, replayed: self.replayed, value: f(self.value) }
@@ -53,18 +61,28 @@ impl Author {
         Self { actor, scope, key }
     }
 
+    /// This node as the author of one command.
+    pub(crate) fn node(app: &App) -> Self {
+        let body = Blake3::of(&draw::<16>(app.random.as_ref()));
+        let key = RequestKey { key: body.to_string(), body, origin: Origin::Internal };
+        Self { actor: Actor::Node(app.node), scope: Scope::default(), key }
+    }
+
     /// The reply of an earlier request with the same key, for when this one can no longer be proposed: its VM is gone,
     /// or no node has capacity for a second one. Without an earlier request, the failure is returned.
     pub(crate) async fn replay_or(&self, consensus: &Handle, failure: Failure) -> Result<Committed, Failure> {
+        self.replay(consensus).await?.ok_or(failure)
+    }
+
+    /// The reply of an earlier request with the same key, if there was one.
+    pub(crate) async fn replay(&self, consensus: &Handle) -> Result<Option<Committed>, Failure> {
         if self.key.origin != Origin::Client {
-            return Err(failure);
+            return Ok(None);
         }
         let (actor, key) = (self.actor.clone(), self.key.clone());
-        match consensus.read(move |view| view.remembered(&actor, &key)).await? {
-            Some(Ok(reply)) => Ok(Committed { index: consensus.applied().borrow().index, reply, replayed: true }),
-            Some(Err(reject)) => Err(Failure::Rejected { reject, names: Box::default() }),
-            None => Err(failure),
-        }
+        let reply =
+            consensus.read(move |view| view.remembered(&actor, &key)).await?.transpose().map_err(Failure::rejected)?;
+        Ok(reply.map(|reply| Committed { index: consensus.applied().borrow().index, reply, replayed: true }))
     }
 
     /// Proposes `command`. A reject is returned unchanged, for operations that can handle it.

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     app::App,
-    ports::{ImageSource, Imported, Observed},
+    ports::{Imported, Observed, Upload},
     problem::Failure,
     view,
 };
@@ -23,7 +23,7 @@ use waifud_model::{
     level,
     name::TemplateName,
     reject::Reject,
-    template::{GuestSystem, Source, TemplateVersion},
+    template::{GuestSystem, Source, TemplateVersion, VersionChange},
 };
 
 /// An image that this node has stored, and what the request says about it.
@@ -40,7 +40,7 @@ pub(crate) async fn upload(
     app: &App,
     author: &Author,
     template: TemplateName,
-    body: ImageSource,
+    body: Upload,
     file_name: String,
     query: wire::VersionUpload,
 ) -> Result<Done<wire::TemplateVersion>, Failure> {
@@ -72,17 +72,12 @@ async fn system_of(app: &App, template: TemplateName, new: &NewImage) -> Result<
     Ok(new.system.clone().or(GuestSystem::cpu_in(&new.file_name)).or(previous).or(GuestSystem::of_file(&new.file_name)))
 }
 
-/// Records an image as a new version of `template`.
-pub(super) async fn record(
-    app: &App,
-    author: &Author,
-    template: TemplateName,
-    new: NewImage,
-) -> Result<Done<wire::TemplateVersion>, Failure> {
+/// The record for an image as a version of `template`.
+pub(super) async fn describe(app: &App, template: TemplateName, new: NewImage) -> Result<TemplateVersion, Failure> {
     let is_second_level = app.consensus.check_level(level::SECOND).is_ok();
     let system = if is_second_level { system_of(app, template.clone(), &new).await? } else { GuestSystem::default() };
     let NewImage { image, source, .. } = new;
-    let record = TemplateVersion {
+    Ok(TemplateVersion {
         template,
         version: image.version,
         sha256: image.sha256,
@@ -95,55 +90,87 @@ pub(super) async fn record(
         added_at: app.clock.now(),
         sha512: is_second_level.then_some(image.sha512),
         system,
+        converted: (image.image != image.version).then_some(image.image),
+        reserved_until: None,
+    })
+}
+
+/// Records an image as the newest version of `template`.
+pub(super) async fn record(
+    app: &App,
+    author: &Author,
+    template: TemplateName,
+    new: NewImage,
+) -> Result<Done<wire::TemplateVersion>, Failure> {
+    let change = VersionChange {
+        template: template.clone(),
+        version: new.image.version,
+        system: new.system.clone(),
+        newest: true,
     };
-    let committed = match author.propose(&app.consensus, Command::AddTemplateVersion(Box::new(record))).await {
-        Ok(committed) => committed,
+    let image = new.image.image;
+    let mut warning = upstream_warning(app, template.clone()).await?;
+    let command = Command::AddTemplateVersion(Box::new(describe(app, template, new).await?));
+    let done = match author.propose(&app.consensus, command).await {
+        Ok(committed) => {
+            app.images.recorded(image).await;
+            propose::expect(committed, version_of)?
+        }
+        Err(exists @ Failure::Rejected { reject: Reject::VersionExists { .. }, .. }) => {
+            warning = None;
+            added_again(app, author, change, image).await?.ok_or(exists)?
+        }
+        // The record may still appear, and then needs its image.
+        Err(unknown @ Failure::Propose(ProposeError::Unknown)) => return Err(unknown),
         Err(failure) => {
-            if let Failure::Rejected { reject: Reject::VersionExists { template, version }, .. } = &failure
-                && app.images.recorded(*version).await
-            {
-                return restored(app, template.clone(), *version).await;
-            }
-            if has_certainly_failed(&failure) {
-                app.images.release(image.version).await;
-            }
+            app.images.release(image).await;
             return Err(failure);
         }
     };
-    let done = propose::expect(committed, version_of)?;
-    app.images.recorded(done.value.version).await;
-    let shown = show(app, &done.value).await?;
+    let mut shown = show(app, &done.value).await?;
+    shown.warnings.extend(warning);
     Ok(done.map(|_| shown))
 }
 
-/// The version already existed, but this node had lost its image. The upload has restored it, so the request
-/// succeeded.
-async fn restored(app: &App, template: TemplateName, version: Blake3) -> Result<Done<wire::TemplateVersion>, Failure> {
-    let index = app.consensus.applied().borrow().index;
-    let record = app.consensus.read(move |view| view.template_version(&template, version)).await?;
-    let record = record.ok_or(Failure::Internal("a template version exists and is not in the state"))?;
-    Ok(Done { index, replayed: false, value: show(app, &record).await? })
+/// The warning for a new version that ends the refreshes of its template.
+pub(super) async fn upstream_warning(app: &App, template: TemplateName) -> Result<Option<String>, Failure> {
+    let follows = app.consensus.read(move |view| view.template_settings(&template)).await?.follows;
+    Ok(follows.map(|follows| format!("the template is no longer refreshed from {}", follows.upstream)))
+}
+
+/// Makes a version that the template has the newest one again, unless its image only replaces one that this node's VMs
+/// had lost. `None` if nothing has changed.
+async fn added_again(
+    app: &App,
+    author: &Author,
+    change: VersionChange,
+    image: Blake3,
+) -> Result<Option<Done<TemplateVersion>>, Failure> {
+    let (template, me) = (change.template.clone(), app.node);
+    let (versions, vms) =
+        app.consensus.read(move |view| Ok((view.template_versions(&template)?, view.vms_on(me)?))).await?;
+    let Some((place, known)) = versions.into_iter().enumerate().find(|(_, known)| known.version == change.version)
+    else {
+        return Ok(None);
+    };
+    let is_restored = app.images.recorded(image).await && known.image() == image;
+    let is_repair = is_restored && vms.iter().any(|vm| vm.spec.image.version == known.version);
+    if place > 0 && !is_repair && app.consensus.check_level(level::SECOND).is_ok() {
+        let committed = author.propose(&app.consensus, Command::ChangeTemplateVersion(change)).await?;
+        return propose::expect(committed, version_of).map(Some);
+    }
+    Ok(is_restored.then(|| Done::unchanged(&app.consensus, known)))
 }
 
 /// The version for the answer, once a second node has the image or none can copy it.
-async fn show(app: &App, version: &TemplateVersion) -> Result<wire::TemplateVersion, Failure> {
+pub(super) async fn show(app: &App, version: &TemplateVersion) -> Result<wire::TemplateVersion, Failure> {
     let copies = app.images.wait_for_copy(version).await;
     // The observations may not contain the new copies yet.
     let mut observed = Observed::clone(&app.observed());
     for node in copies.nodes.into_iter().chain([app.node]) {
-        Arc::make_mut(observed.nodes.entry(node).or_default()).images.insert(version.version);
+        Arc::make_mut(observed.nodes.entry(node).or_default()).images.insert(version.image());
     }
     let mut shown = view::template_version(&app.consensus, &observed, version).await?;
     shown.warnings.extend(copies.missing.map(|why| format!("only {} has the image so far: {why}", app.name)));
     Ok(shown)
-}
-
-/// True if the image can be deleted. If the outcome is unknown, the record may still appear and needs its image. If
-/// the template already has the version, the image belongs to that version.
-fn has_certainly_failed(failure: &Failure) -> bool {
-    match failure {
-        Failure::Rejected { reject, .. } => !matches!(reject, Reject::VersionExists { .. }),
-        Failure::Propose(error) => !matches!(error, ProposeError::Unknown),
-        _ => false,
-    }
 }

@@ -57,7 +57,7 @@ pub(crate) async fn before_removal(app: &App, leaving: NodeId, name: &NodeName, 
     loop {
         let total = only_there.iter().map(|version| version.size).fold(ByteSize::ZERO, |sum, size| sum + size);
         let (mut done, mut all_here) = (ByteSize::ZERO, true);
-        for version in only_there.iter().filter(|version| !given_up.contains(&version.version)).collect::<Vec<_>>() {
+        for version in only_there.iter().filter(|version| !given_up.contains(&version.image())).collect::<Vec<_>>() {
             match app.images.copy_here(version).await {
                 Copying::Done => done = done + version.size,
                 Copying::Running(fetched) => {
@@ -67,7 +67,7 @@ pub(crate) async fn before_removal(app: &App, leaving: NodeId, name: &NodeName, 
                 Copying::Failed(why) => {
                     let (node, here) = (name.clone(), app.name.clone());
                     accept(SpreadError::Failed { node, here, template: selector(version), why })?;
-                    given_up.insert(version.version);
+                    given_up.insert(version.image());
                 }
             }
         }
@@ -125,7 +125,7 @@ async fn only_on(app: &App, leaving: NodeId) -> Result<Vec<TemplateVersion>, Fai
         others.filter(|other| other.alive || is_silent).flat_map(|other| other.images.iter().copied()).collect();
     // The images of a node are unknown if it was not heard since this node started.
     let may_be_there = |version: &Blake3| there.is_none_or(|there| there.images.contains(version));
-    let is_stranded = |version: &TemplateVersion| may_be_there(&version.version) && !safe.contains(&version.version);
+    let is_stranded = |version: &TemplateVersion| may_be_there(&version.image()) && !safe.contains(&version.image());
     Ok(templates.into_iter().filter(is_stranded).collect())
 }
 

@@ -25,7 +25,6 @@ use waifud_api::{
 use waifud_model::{
     change::{Patch, VmChange},
     command::{Command, Reply},
-    digest::Blake3,
     ids::VmId,
     labels::Labels,
     level,
@@ -104,11 +103,6 @@ pub(crate) async fn preview_reinit(
 /// The warning of a dry run if no reachable node has the image.
 pub(crate) const NO_IMAGE: &str =
     "no node that answers has this template's image: the VM stays as it is until one does";
-
-/// True if a node that is alive has the image.
-pub(crate) fn is_available(app: &App, version: Blake3) -> bool {
-    app.observed().nodes.values().any(|seen| seen.alive && seen.images.contains(&version))
-}
 
 /// The VM, and the image for its new root disk.
 async fn fresh_image(

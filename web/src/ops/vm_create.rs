@@ -30,7 +30,7 @@ use waifud_model::{
     change,
     cloud_init::CloudInit,
     command::{Actor, Command, CreateVm},
-    hardware::{CpuModel, DISKS_MAX, DataDisk, Hardware},
+    hardware::{CpuModel, DISKS_MAX, DataDisk, Firmware, Hardware},
     ids::{Generation, NodeId, VmId},
     labels::Labels,
     level,
@@ -153,7 +153,7 @@ async fn decide(
     hardware::check_model(app, &request.cpu_model, &version)?;
     let mut plan = plan(request, &version, cd.as_ref())?;
     let level = app.consensus.applied().borrow().level;
-    let mut candidates = nodes.candidates(app.node, observed, version.version);
+    let mut candidates = nodes.candidates(app.node, observed, version.image());
     place::leave_out_full(&mut candidates, &*app.observer, &version);
     place::ignore_small_image(&mut candidates, &version);
     place::count_at_level(&mut candidates, level, request.start);
@@ -219,6 +219,9 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
     };
     if hardware.cpu_model.is_unspecified() {
         hardware.cpu_model = CpuModel::default();
+    }
+    if hardware::needs_uefi(version) {
+        hardware.firmware = Firmware::Uefi;
     }
     for (name, size) in &request.disks {
         let Some(slot) = hardware.free_slot() else {

@@ -1,6 +1,5 @@
 //! The port to this node's image store.
 
-use crate::public_url::public_url;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -17,18 +16,12 @@ use waifud_model::{
 /// This node's image store.
 #[async_trait]
 pub trait Images: Send + Sync + fmt::Debug {
-    /// Reads `source` to its end, verifies it, and stores it under the BLAKE3 of its bytes.
+    /// Reads `source` to its end, verifies it, converts it if necessary, and stores it.
     ///
     /// Nothing remains if this fails or if the future is dropped.
     ///
     /// If the data could not be read, has the wrong checksum, or is not a bootable image.
-    async fn import(&self, source: ImageSource, expected: Option<Checksum>) -> Result<Imported, ImportError>;
-
-    /// Downloads a small text, such as a file of checksums, under the rules for images.
-    ///
-    /// # Errors
-    /// If the download fails, or the file is too large.
-    async fn download_text(&self, url: &str) -> Result<String, ImportError>;
+    async fn import(&self, source: Upload, expected: Option<Checksum>) -> Result<Imported, ImportError>;
 
     /// Call this if the cluster refused the version that was just imported. Its image may be deleted, unless another
     /// template uses it or another import of it is running.
@@ -65,31 +58,19 @@ pub enum Copying {
     Failed(String),
 }
 
-/// Where an image's bytes come from.
-pub enum ImageSource {
-    /// A request body.
-    Upload(BoxStream<'static, io::Result<Bytes>>),
-    /// A URL from which to download the image.
-    Url(String),
-}
-
-impl fmt::Debug for ImageSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Upload(_) => f.write_str("Upload"),
-            Self::Url(url) => f.debug_tuple("Url").field(&public_url(url)).finish(),
-        }
-    }
-}
+/// The bytes of an image in a request body.
+pub type Upload = BoxStream<'static, io::Result<Bytes>>;
 
 /// An image that is in the store now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Imported {
-    /// BLAKE3 of the stored bytes.
+    /// BLAKE3 of the published file.
     pub version: Blake3,
-    /// SHA-256 of the same bytes.
+    /// BLAKE3 of the stored bytes, by which the store knows them.
+    pub image: Blake3,
+    /// SHA-256 of the published file.
     pub sha256: Sha256,
-    /// SHA-512 of the same bytes.
+    /// SHA-512 of the published file.
     pub sha512: Sha512,
     /// Bytes stored.
     pub size: ByteSize,
@@ -130,6 +111,9 @@ pub enum ImportError {
     /// The download failed: the server's answer, a timeout, a broken connection.
     #[error("the download failed: {0}")]
     Download(String),
+    /// The download was cancelled, or its template was deleted.
+    #[error("the download was cancelled")]
+    Cancelled,
     /// The client disconnected before the end.
     #[error("the upload broke off")]
     BrokenOff(#[source] io::Error),

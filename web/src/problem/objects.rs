@@ -6,7 +6,9 @@ use waifud_api::{
 };
 use waifud_model::{
     event::SubjectKind,
+    ids::TaskId,
     name::{NodeName, PeerName, TemplateName, VmName},
+    node::Arch,
 };
 
 /// An object that was not found, and the most similar one.
@@ -18,6 +20,10 @@ pub(crate) enum Missing {
     Node { name: NodeName, similar: Option<NodeName> },
     /// No template has this name.
     Template { name: TemplateName, similar: Option<TemplateName> },
+    /// The catalog has no such entry.
+    Entry { name: TemplateName, arch: Arch, similar: Option<TemplateName> },
+    /// No running task has this id.
+    Task(TaskId),
     /// No peer has this name.
     Peer { name: PeerName, similar: Option<PeerName> },
     /// The template has no such version.
@@ -42,6 +48,17 @@ pub(super) fn missing(missing: &Missing) -> Problem {
             Problem::new(ProblemCode::NoSuchTemplate, format!("no template \"{name}\"{}", meant(similar.as_ref())))
                 .with_remedy(format!("waifuctl template list, or add it: waifuctl template add {name} --file IMAGE"))
         }
+        Missing::Entry { name, arch, similar } => {
+            let detail = format!("the catalog has no \"{name}\" for {arch}{}", meant(similar.as_ref()));
+            Problem::new(ProblemCode::NoSuchTemplate, detail)
+                .with_remedy("waifuctl template catalog, or add an image with --file or --url")
+        }
+        // Released clients know no other code that fits, and take the exit status of this one from the HTTP status.
+        Missing::Task(id) => Problem {
+            status: 404,
+            title: "There is no such task".to_owned(),
+            ..Problem::new(ProblemCode::Other, format!("no task {id} is running")).with_remedy("waifuctl task list")
+        },
         Missing::Peer { name, similar } => {
             Problem::new(ProblemCode::NoSuchPeer, format!("no peer \"{name}\"{}", meant(similar.as_ref())))
                 .with_remedy("waifuctl net peer list")

@@ -221,6 +221,11 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
             "to give it to new VMs again: waifuctl template set {template}@{} --newest",
             version.short()
         )),
+        Reject::NoUpstream(template) => Problem::new(ProblemCode::Invalid, reject.to_string())
+            .with_remedy(format!("waifuctl template add {template} --catalog ENTRY, or with --url and --sums")),
+        Reject::NoSuchEntry(_) => {
+            Problem::new(ProblemCode::NoSuchTemplate, reject.to_string()).with_remedy("waifuctl template catalog")
+        }
         Reject::TemplateInUse { template, count } => {
             Problem::new(ProblemCode::InUse, format!("template {template} is in use by {}", vms(*count)))
                 .with_remedy(format!("waifuctl template delete {template} --dry-run names them"))

@@ -10,13 +10,27 @@ use serde_json::{Map, Value, json};
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 3] = ["/api/v1/nodes/{name}/doctor", "/api/v1/disks", "/api/v1/vms/{name}/exec"];
+const LIVE: [&str; 6] = [
+    "/api/v1/catalog/{name}/check",
+    "/api/v1/nodes/{name}/doctor",
+    "/api/v1/disks",
+    "/api/v1/tasks",
+    "/api/v1/tasks/{id}",
+    "/api/v1/vms/{name}/exec",
+];
 
 /// Routes that act in a guest. They change no object of the cluster, so none of the rules for writes applies.
 const IN_GUEST: [&str; 3] = ["/api/v1/vms/{name}/shell", "/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
 
-/// Routes that create an object, so there was no earlier version to match.
-const UNSEEN: [&str; 2] = ["/api/v1/templates/{name}/versions", "/api/v1/vms/{name}/undelete"];
+/// Routes without `If-Match`: they create an object, or change what no `ETag` covers.
+const UNSEEN: [&str; 6] = [
+    "/api/v1/catalog/{name}",
+    "/api/v1/templates/{name}/from-catalog",
+    "/api/v1/templates/{name}/refresh",
+    "/api/v1/templates/{name}/settings",
+    "/api/v1/templates/{name}/versions",
+    "/api/v1/vms/{name}/undelete",
+];
 
 /// The parameter that marks a list as paginated.
 const AFTER: &str = "after";
@@ -318,7 +332,9 @@ fn parameters(operation: &mut Map<String, Value>, rules: &Operation<'_>) {
 fn name_of(parameter: &mut Value, path: &str) {
     let pattern = match parameter["name"].as_str() {
         Some("id") => "^[0-9a-f]{15}[1-9a-f]$",
-        Some("name") if path.starts_with("/api/v1/templates") => r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$",
+        Some("name") if path.starts_with("/api/v1/templates") || path.starts_with("/api/v1/catalog") => {
+            r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$"
+        }
         Some("name") if path.starts_with("/api/v1/history") => "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$",
         Some("name") => "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$",
         _ => return,

@@ -1,7 +1,10 @@
 //! `/nodes/{name}/doctor`: the self-check of a node. Any node accepts the request and forwards it to the node in
 //! question.
 
-use crate::{app::App, caller::Viewer, extract::Path, lookup::look_up, owner::at_node, problem::Failure, view};
+use crate::{
+    app::App, caller::Viewer, extract::Path, lookup::look_up, ops::upstream::refresh, owner::at_node, problem::Failure,
+    view,
+};
 use axum::{
     Json,
     extract::State,
@@ -28,7 +31,8 @@ pub(super) async fn report(
 ) -> Result<Response, Failure> {
     let record = look_up(&app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
     if record.id == app.node {
-        let findings = app.doctor.examine().await;
+        let mut findings = app.doctor.examine().await;
+        findings.extend(refresh::findings(&app).await);
         let version = app.version.to_owned();
         return Ok(
             Json(NodeReport { node: record.name, at: app.clock.now().into(), version, findings }).into_response()

@@ -5,6 +5,7 @@
 
 mod agent;
 mod answer;
+mod catalog;
 mod cloud_init;
 mod cluster;
 mod console;
@@ -17,6 +18,7 @@ mod net;
 mod nodes;
 mod openapi;
 mod schema;
+mod tasks;
 mod templates;
 mod tokens;
 mod vm_verbs;
@@ -46,6 +48,9 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(cloud_init::show, cloud_init::replace))
         .routes(routes!(templates::list))
         .routes(routes!(templates::show, templates::update, templates::delete))
+        .routes(routes!(templates::configure))
+        .routes(routes!(catalog::list))
+        .routes(routes!(catalog::set, catalog::delete))
         .routes(routes!(nodes::list))
         .routes(routes!(nodes::show, nodes::update, nodes::remove))
         .routes(routes!(nodes::cordon))
@@ -69,12 +74,16 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(schema::apply))
         .routes(routes!(health::numbers))
         .layer(from_fn(conditional::layer))
+        .routes(routes!(tasks::list))
+        .routes(routes!(tasks::show, tasks::cancel))
         .layer(DefaultBodyLimit::max(crate::BODY_LIMIT_BYTES))
         .layer(from_fn_with_state(app.clone(), freshness::layer))
         .layer(from_fn(layers::deadline));
     // Transfers and streams have no deadline.
     let lasting = OpenApiRouter::default()
         .routes(routes!(cluster::backup))
+        .routes(routes!(templates::from_catalog))
+        .routes(routes!(templates::refresh))
         .layer(DefaultBodyLimit::max(crate::BODY_LIMIT_BYTES))
         .routes(routes!(events::events))
         .layer(from_fn(conditional::layer))
@@ -86,6 +95,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(agent::announce_shell))
         .routes(routes!(agent::read_file, agent::write_file))
         .routes(routes!(doctor::report))
+        .routes(routes!(catalog::check))
         .routes(routes!(disks::list))
         .routes(routes!(disks::delete))
         .routes(routes!(disks::attach))

@@ -7,8 +7,8 @@ use crate::{
     conditional::IfRevision,
     extract::{Path, Query},
     idempotency::{self, Keyed, KeyedJson},
-    ops::{Author, template_add, template_change, template_delete, template_download},
-    ports::ImageSource,
+    ops::{Author, template_add, template_change, template_delete, upstream},
+    ports::Upload,
     problem::Failure,
     view,
 };
@@ -22,10 +22,14 @@ use futures::{StreamExt, stream};
 use http::{HeaderMap, StatusCode, header};
 use std::{io, time::Duration};
 use waifud_api::{
+    catalog::CatalogDownload,
     headers::{FILE_NAME, OCTET_STREAM},
     page::{Page, PageQuery},
     problem::Problem,
-    template::{Template, TemplateQuery, TemplateVersion, VersionDownload, VersionUpdate, VersionUpload},
+    template::{
+        Refreshed, Template, TemplateQuery, TemplateSettings, TemplateVersion, VersionDownload, VersionUpdate,
+        VersionUpload,
+    },
 };
 use waifud_model::name::TemplateName;
 
@@ -119,7 +123,7 @@ pub(super) async fn add_version(
         if query != VersionUpload::default() && add.sha256.is_none() {
             return Err(Failure::Query("its parameters are for uploads; put them into the body".to_owned()));
         }
-        template_download::run(&app, &Author::new(caller, seal(&bytes)?), name, add).await?
+        upstream::add::from_url(&app, &Author::new(caller, seal(&bytes)?), name, add).await?
     } else if is_bytes(&parts.headers) {
         // The image is not hashed a second time for the key. Two uploads count as the same request if their target and
         // checksum are equal.
@@ -132,16 +136,59 @@ pub(super) async fn add_version(
     Ok(changed(StatusCode::CREATED, done))
 }
 
+/// Add the present image of a catalog entry to a template, which is refreshed from there afterwards.
+#[utoipa::path(post, path = "/api/v1/templates/{name}/from-catalog", tag = "templates", operation_id = "add_from_catalog",
+    params(("name" = String, Path)), request_body = CatalogDownload,
+    responses((status = 201, body = TemplateVersion),
+        (status = 507, description = "The node's disk is full", body = Problem, content_type = "application/problem+json"),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn from_catalog(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(name): Path<TemplateName>,
+    KeyedJson { key, body }: KeyedJson<CatalogDownload>,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::CREATED, upstream::add::from_catalog(&app, &Author::new(caller, key), name, body).await?))
+}
+
+/// Add a version if the template's upstream publishes another file than last time.
+#[utoipa::path(post, path = "/api/v1/templates/{name}/refresh", tag = "templates", operation_id = "refresh_template",
+    params(("name" = String, Path)),
+    responses((status = 200, body = Refreshed),
+        (status = 507, description = "The node's disk is full", body = Problem, content_type = "application/problem+json"),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn refresh(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(name): Path<TemplateName>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, upstream::refresh::run(&app, &Author::new(caller, key), name).await?))
+}
+
+/// Replace the settings of a template. Unused versions that it no longer keeps are deleted.
+#[utoipa::path(put, path = "/api/v1/templates/{name}/settings", tag = "templates", operation_id = "configure_template",
+    params(("name" = String, Path)), request_body = TemplateSettings,
+    responses((status = 200, body = Template), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn configure(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(name): Path<TemplateName>,
+    KeyedJson { key, body }: KeyedJson<TemplateSettings>,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, upstream::change::configure(&app, &Author::new(caller, key), name, body).await?))
+}
+
 fn is_bytes(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == OCTET_STREAM)
 }
 
-fn upload(body: Body) -> ImageSource {
+fn upload(body: Body) -> Upload {
     let chunks = stream::try_unfold(body.into_data_stream(), |mut body| async {
         match tokio::time::timeout(CHUNK_WITHIN, body.next()).await {
             Ok(chunk) => Ok(chunk.transpose().map_err(io::Error::other)?.map(|chunk| (chunk, body))),
             Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut)),
         }
     });
-    ImageSource::Upload(chunks.boxed())
+    chunks.boxed()
 }

@@ -216,7 +216,8 @@ pub(super) async fn reinit(
 ) -> Result<Response, Failure> {
     if query.dry_run {
         let vm = vm_change::preview_reinit(&app, &caller.scope, name, query.template, expect).await?;
-        let is_available = vm_change::is_available(&app, vm.template.version);
+        let image = crate::view::stored_image(&app.consensus, vm.template.clone()).await?;
+        let is_available = app.observed().has_image(image);
         let shown = tagged(vm.generation, Json(vm).into_response());
         return Ok(if is_available { shown } else { warned(vm_change::NO_IMAGE, shown) });
     }

@@ -16,6 +16,7 @@ mod history;
 mod list;
 mod net;
 mod node;
+pub(crate) mod task;
 mod template;
 mod token;
 mod vm;
@@ -31,7 +32,7 @@ pub(crate) use list::VmList;
 pub(crate) use net::{net, peer as net_peer, peers as net_peers, revision as net_peer_revision};
 pub(crate) use node::{find as find_node, list as nodes, one as node, revision as node_revision};
 pub(crate) use template::{
-    list as templates, one as template, resolve as resolve_template, revision as template_revision,
+    list as templates, one as template, resolve as resolve_template, revision as template_revision, stored_image,
     version as template_version,
 };
 pub(crate) use token::{api_token, api_tokens, join_token, join_tokens};

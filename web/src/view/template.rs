@@ -8,21 +8,24 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use waifud_api::template::{self as wire, TemplateSelector, VersionPrefix};
+use waifud_api::vm::TemplateRef;
 use waifud_common::nearest::nearest;
 use waifud_consensus::{
     Handle,
     state::{ReadError, View},
 };
 use waifud_model::{
+    digest::Blake3,
     ids::NodeId,
     name::{NodeName, TemplateName},
-    template::{GuestSystem, Source, TemplateVersion},
+    template::{GuestSystem, Source, TemplateSettings, TemplateVersion},
 };
 
 /// Template versions, each with the number of VMs created from it, and the node names needed to show them.
 struct Context {
     nodes: BTreeMap<NodeId, NodeName>,
     versions: Vec<(TemplateVersion, u32)>,
+    settings: BTreeMap<TemplateName, TemplateSettings>,
 }
 
 impl Context {
@@ -32,7 +35,14 @@ impl Context {
             Ok((version, vms))
         });
         let versions = counted.collect::<Result<_, ReadError>>()?;
-        Ok(Self { nodes: view.nodes()?.into_iter().map(|node| (node.id, node.name)).collect(), versions })
+        let settings = view.all_template_settings()?.into_iter().map(|of| (of.template.clone(), of)).collect();
+        Ok(Self { settings, nodes: view.nodes()?.into_iter().map(|node| (node.id, node.name)).collect(), versions })
+    }
+
+    fn template(&self, name: TemplateName, versions: Vec<wire::TemplateVersion>) -> wire::Template {
+        let settings = self.settings.get(&name).cloned().unwrap_or_else(|| TemplateSettings::default_of(name.clone()));
+        let upstream = settings.follows.map(|follows| follows.upstream.to_string());
+        wire::Template { name, versions, upstream, keep: settings.keep, manual_refresh: !settings.auto_refresh }
     }
 
     fn all(&self, observed: &Observed) -> impl Iterator<Item = wire::TemplateVersion> {
@@ -40,11 +50,11 @@ impl Context {
     }
 
     fn show(&self, version: &TemplateVersion, vms: u32, observed: &Observed) -> wire::TemplateVersion {
-        let holds = |id: &NodeId| observed.seen(*id).is_some_and(|seen| seen.images.contains(&version.version));
+        let holds = |id: &NodeId| observed.seen(*id).is_some_and(|seen| seen.images.contains(&version.image()));
         let mut nodes: Vec<NodeName> =
             self.nodes.iter().filter(|(id, _)| holds(id)).map(|(_, name)| name.clone()).collect();
         nodes.sort();
-        let GuestSystem { user, arch, least_cpu } = version.guest();
+        let GuestSystem { user, arch, least_cpu, firmware } = version.guest();
         wire::TemplateVersion {
             template: version.template.clone(),
             version: version.version,
@@ -64,6 +74,8 @@ impl Context {
             user,
             arch,
             least_cpu,
+            firmware,
+            reserved_until: version.reserved_until.map(Into::into),
         }
     }
 }
@@ -75,7 +87,7 @@ pub(crate) async fn list(consensus: &Handle, observed: &Observed) -> Result<Vec<
     for version in context.all(observed) {
         match shown.last_mut() {
             Some(template) if template.name == version.template => template.versions.push(version),
-            _ => shown.push(wire::Template { name: version.template.clone(), versions: vec![version] }),
+            _ => shown.push(context.template(version.template.clone(), vec![version])),
         }
     }
     Ok(shown)
@@ -109,7 +121,7 @@ pub(crate) async fn one(
     let context = found.map_err(Failure::Missing)?;
     let versions: Vec<_> = context.versions.iter().map(|(version, _)| version.clone()).collect();
     let revision = revision(&versions)?;
-    Ok((wire::Template { name, versions: context.all(observed).collect() }, revision))
+    Ok((context.template(name, context.all(observed).collect()), revision))
 }
 
 /// One version that was just added or changed.
@@ -121,6 +133,17 @@ pub(crate) async fn version(
     let added = vec![version.clone()];
     let context = consensus.read(move |view| Context::read(view, added)).await?;
     context.all(observed).next().ok_or(Failure::Internal("a template version was counted and is gone"))
+}
+
+/// The digest by which nodes know the image of a version.
+pub(crate) async fn stored_image(
+    consensus: &Handle,
+    TemplateRef { name, version }: TemplateRef,
+) -> Result<Blake3, Failure> {
+    Ok(consensus
+        .read(move |view| view.template_version(&name, version))
+        .await?
+        .map_or(version, |record| record.image()))
 }
 
 /// Finds the version that a selector means.

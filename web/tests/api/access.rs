@@ -9,7 +9,7 @@ use waifud_model::token::Role;
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Paths on which an operator may make changes; all other changes need an admin.
-const OPERATORS: [&str; 3] = ["/api/v1/vms", "/api/v1/templates", "/api/v1/vms/"];
+const OPERATORS: [&str; 4] = ["/api/v1/vms", "/api/v1/templates", "/api/v1/catalog", "/api/v1/tasks"];
 
 /// Every operation that the API's OpenAPI document lists.
 async fn operations(cluster: &Cluster) -> Vec<(Method, String)> {
@@ -51,10 +51,11 @@ async fn roles_limit_every_operation() {
         let documents = path.ends_with("cloud-init");
         // Viewers may not see a guest's output, and a console gives access to the guest.
         let consoles = ["/console", "/vnc", "/logs", "/file"].iter().any(|end| path.ends_with(end));
+        let downloads = path.ends_with("/check");
         let viewer = node.call_as(Role::Viewer, json(method.clone(), &path, "{}")).await.status;
         assert_eq!(
             viewer == StatusCode::FORBIDDEN,
-            !reads && !PUBLIC.contains(&path.as_str()) || secrets || documents || consoles,
+            !reads && !PUBLIC.contains(&path.as_str()) || secrets || documents || consoles || downloads,
             "viewer {method} {path}"
         );
         let operator = node.call_as(Role::Operator, json(method.clone(), &path, "{}")).await.status;

@@ -122,7 +122,17 @@ async fn all_json_endpoints_support_if_none_match() {
     let paths = document["paths"].as_object().unwrap().iter();
     let left: Vec<&String> =
         paths.filter(|(path, item)| json(item) && !taken.contains(path)).map(|(path, _)| path).collect();
-    assert_eq!(left, ["/api/v1/disks", "/api/v1/nodes/{name}/doctor"], "the result of a live inspection has no ETag");
+    assert_eq!(
+        left,
+        [
+            "/api/v1/catalog/{name}/check",
+            "/api/v1/disks",
+            "/api/v1/nodes/{name}/doctor",
+            "/api/v1/tasks",
+            "/api/v1/tasks/{id}"
+        ],
+        "the result of a live inspection has no ETag"
+    );
 }
 
 #[tokio::test]

@@ -32,7 +32,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 65] = [
+const OPERATIONS: [(&str, &str, Rule); 75] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -69,6 +69,16 @@ const OPERATIONS: [(&str, &str, Rule); 65] = [
     ("get", "/api/v1/net/peers", Rule::Readable),
     ("get", "/api/v1/net/peers/{name}", Rule::Readable),
     ("get", "/api/v1/schema/apply.json", Rule::Readable),
+("get", "/api/v1/catalog", Rule::Readable),
+("get", "/api/v1/tasks", Rule::Readable),
+("get", "/api/v1/tasks/{id}", Rule::Readable),
+("put", "/api/v1/catalog/{name}", Rule::Forbidden),
+("delete", "/api/v1/catalog/{name}", Rule::Forbidden),
+("get", "/api/v1/catalog/{name}/check", Rule::Forbidden),
+("delete", "/api/v1/tasks/{id}", Rule::Forbidden),
+("post", "/api/v1/templates/{name}/from-catalog", Rule::Forbidden),
+("post", "/api/v1/templates/{name}/refresh", Rule::Forbidden),
+("put", "/api/v1/templates/{name}/settings", Rule::Forbidden),
     ("patch", "/api/v1/templates/{name}", Rule::Forbidden),
     ("delete", "/api/v1/templates/{name}", Rule::Forbidden),
     ("post", "/api/v1/templates/{name}/versions", Rule::Forbidden),
@@ -212,8 +222,10 @@ async fn scoped_token_reads_but_never_changes_cluster_objects() {
         let status = bearer.ask(request(method, &path, "{}")).await.status;
         match rule {
             Rule::Forbidden => assert_eq!(status, StatusCode::FORBIDDEN, "{method} {path}"),
-            // There is no peer n1.
-            Rule::Readable if path.ends_with("peers/n1") => assert_eq!(status, StatusCode::NOT_FOUND),
+            // There is no such peer or task.
+            Rule::Readable if path.ends_with("peers/n1") || path.contains("tasks/") => {
+                assert_eq!(status, StatusCode::NOT_FOUND)
+            }
             Rule::Readable | Rule::Lists => assert_eq!(status, StatusCode::OK, "{method} {path}"),
             Rule::Vm(_) | Rule::Creates => {}
         }

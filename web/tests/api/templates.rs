@@ -108,7 +108,7 @@ async fn rejected_image_is_not_kept() {
         422 checksum_mismatch: the bytes have SHA-256 df19b1f105ff929191ce49d0bbfdc5b4edc2a71a40f502dc955359eb33649e24, not 0000000000000000000000000000000000000000000000000000000000000000
         → get the file and its published checksum again; nothing of this one was kept
         422 bad_image: not a usable image: it is empty or truncated
-        → give a raw or a plain qcow2 image; qemu-img convert makes one
+        → give one qcow2, raw, vmdk or vdi file, or an ISO; it may be compressed
         400 invalid: the query is not valid: sha256: "12" is not a SHA-256 digest (64 hex digits)
         → -
         415 unsupported_media: the body must be application/octet-stream or application/json, as Content-Type says it
@@ -204,4 +204,32 @@ async fn system_of_an_image_waits_for_the_feature_level() {
     for accepted in [add().await, change().await] {
         assert_eq!(accepted.json()["user"], "ops");
     }
+}
+
+#[tokio::test]
+async fn refresh_without_new_content_writes_nothing_to_the_log() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    crate::placement::raise_level(node).await;
+    let sum = Blake3::of(b"a").to_string();
+    *node.images.texts.lock().unwrap() = [&sum, &sum, "b-1", "b-1", "b-1 b-2"].map(str::to_owned).into();
+    let refresh = async || node.post("/api/v1/templates/a/refresh", "").await.json();
+    for body in [r#"{"url":"https://images.test/a","sums":"SUMS"}"#, r#"{"url":"https://images.test/b-*"}"#] {
+        node.post("/api/v1/templates/a/versions", body).await;
+        let before = node.consensus.applied().borrow().index;
+        assert_eq!(refresh().await["changed"], false, "{body}");
+        assert_eq!(node.consensus.applied().borrow().index, before, "{body}");
+    }
+    assert_eq!(refresh().await["newest"]["version"], Blake3::of(b"b-2").to_string());
+}
+
+#[tokio::test]
+async fn url_with_a_secret_is_not_kept_for_refreshes() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    crate::placement::raise_level(node).await;
+    let added = node.post("/api/v1/templates/a/versions", r#"{"url":"https://images.test/a?hunter2"}"#).await;
+    assert!(added.text().contains("cannot be refreshed"), "{}", added.text());
+    let state = node.consensus.read(|view| view.whole()).await.unwrap();
+    assert!(!format!("{state:?}").contains("hunter2"));
 }

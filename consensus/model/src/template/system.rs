@@ -1,7 +1,10 @@
-//! What is known about the system in an image: its default user, and the CPU that it needs. Users can state it;
-//! otherwise it is derived from the names of the image's file and of its template.
+//! What is known about the system in an image: its default user, and the CPU and firmware that it needs. Users can
+//! state it; otherwise it is derived from the names of the image's file and of its template.
 
-use crate::{hardware::Baseline, node::Arch};
+use crate::{
+    hardware::{Baseline, Firmware},
+    node::Arch,
+};
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
@@ -15,13 +18,15 @@ pub struct GuestSystem {
     pub arch: Option<Arch>,
     /// The least CPU on which it starts.
     pub least_cpu: Option<Baseline>,
+    /// `Uefi` if it does not start with a BIOS.
+    pub firmware: Option<Firmware>,
 }
 
 impl GuestSystem {
     /// What the name of a file, a directory or a template shows of the CPU.
     #[must_use]
     pub fn cpu_in(name: &str) -> Self {
-        Self { user: None, arch: arch_in(name), least_cpu: least_cpu_in(name) }
+        Self { user: None, arch: arch_in(name), least_cpu: least_cpu_in(name), firmware: None }
     }
 
     /// What the name of an image's file shows.
@@ -51,6 +56,7 @@ impl GuestSystem {
             user: self.user.or(other.user),
             arch: self.arch.or(other.arch),
             least_cpu: self.least_cpu.or(other.least_cpu),
+            firmware: self.firmware.or(other.firmware),
         }
     }
 
@@ -61,6 +67,7 @@ impl GuestSystem {
             user: self.user.filter(|user| other.user.as_ref() != Some(user)),
             arch: self.arch.filter(|arch| other.arch != Some(*arch)),
             least_cpu: self.least_cpu.filter(|cpu| other.least_cpu != Some(*cpu)),
+            firmware: self.firmware.filter(|firmware| other.firmware != Some(*firmware)),
         }
     }
 
@@ -72,11 +79,12 @@ impl GuestSystem {
 
     /// The names of the fields, and their values as texts.
     #[must_use]
-    pub fn fields(&self) -> [(&'static str, Option<String>); 3] {
+    pub fn fields(&self) -> [(&'static str, Option<String>); 4] {
         [
             ("user", self.user.as_ref().map(UserName::to_string)),
             ("arch", self.arch.map(|arch| arch.to_string())),
             ("least_cpu", self.least_cpu.map(|cpu| cpu.name().to_owned())),
+            ("firmware", self.firmware.map(|firmware| firmware.to_string())),
         ]
     }
 }

@@ -14,7 +14,6 @@ use waifud_model::{
 
 /// Creates the table of the CAs for HTTPS when the cluster reaches its feature level. Until then, the nodes' CA was also the one for HTTPS.
 pub(super) fn separate(work: &Work<'_>) -> Result<(), Stop> {
-    rows::https_ca::create_table(work.db)?;
     if let Some(info) = work.view.cluster()? {
         let ca = CertificateAuthority { certificate: info.ca_cert, key: info.ca_key };
         rows::https_ca::insert(work.db, &ca, work.now)?;

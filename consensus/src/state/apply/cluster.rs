@@ -51,6 +51,7 @@ pub(super) fn raise_level(work: &mut Work<'_>, wanted: u32) -> Result<Reply, Sto
     rows::cluster::set_feature_level(work.db, wanted)?;
     work.level = wanted;
     if wanted == level::SECOND {
+        work.db.execute_batch(include_str!("../schema_2.sql"))?;
         power::start_recording_times(work)?;
         cas::separate(work)?;
     }

@@ -14,6 +14,7 @@ mod power;
 mod reports;
 mod templates;
 mod tokens;
+mod upstreams;
 mod vms;
 
 use super::{
@@ -160,6 +161,7 @@ fn dispatch(work: &mut Work<'_>, command: &Command) -> Result<Reply, Stop> {
         Command::OpenConsole { vm, console } => vms::open_console(work, *vm, *console),
         Command::AddTemplateVersion(version) => templates::add(work, version),
         Command::ChangeTemplateVersion(change) => templates::change(work, change),
+        Command::Template(command) => upstreams::apply(work, command),
         Command::DeleteTemplate { template, version } => templates::delete(work, template, *version),
         Command::ReportVmEvents(reports) => reports::report(work, reports),
     }

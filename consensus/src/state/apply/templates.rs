@@ -9,17 +9,32 @@ use super::{
     },
     Work,
 };
+use std::{iter, time::Duration};
 use waifud_model::{
     command::Reply,
     digest::Blake3,
     event::{EventKind, Subject},
+    level,
     name::TemplateName,
-    template::{GuestSystem, Source, TemplateVersion, VersionChange},
+    template::{GuestSystem, Source, TemplateSettings, TemplateVersion, VersionChange},
     token::Role,
+    vm::Vm,
 };
+
+/// How long the versions of a deleted VM do not count as unused. Nodes keep its disks for a day by default, but only
+/// count the time in which they run.
+const RESERVED_FOR: Duration = Duration::from_hours(7 * 24);
 
 pub(super) fn add(work: &mut Work<'_>, version: &TemplateVersion) -> Result<Reply, Stop> {
     work.caller.at_least_or_owner(Role::Operator, version.origin)?;
+    let reply = insert(work, version)?;
+    // Otherwise the next refresh would replace the version that the operator has chosen.
+    let settings = TemplateSettings { follows: None, ..work.view.template_settings(&version.template)? };
+    store_settings(work, &settings)?;
+    Ok(reply)
+}
+
+pub(super) fn insert(work: &mut Work<'_>, version: &TemplateVersion) -> Result<Reply, Stop> {
     let newest = rules::templates::may_add(work.view, version)?;
     let version = TemplateVersion { added_at: work.now, ..version.clone() };
     rows::template::insert(work.db, &version, work.index)?;
@@ -42,6 +57,10 @@ pub(super) fn add(work: &mut Work<'_>, version: &TemplateVersion) -> Result<Repl
 
 pub(super) fn change(work: &mut Work<'_>, change: &VersionChange) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
+    update(work, change)
+}
+
+pub(super) fn update(work: &mut Work<'_>, change: &VersionChange) -> Result<Reply, Stop> {
     let (old, newest) = rules::templates::may_change(work.view, change)?;
     let version = TemplateVersion { system: change.system.clone().or(old.system.clone()), ..old.clone() };
     rows::template::update(work.db, &version, change.newest.then_some(work.index))?;
@@ -67,14 +86,75 @@ fn with_system(changes: Changes, old: &GuestSystem, new: &GuestSystem) -> Change
 pub(super) fn delete(work: &mut Work<'_>, template: &TemplateName, version: Option<Blake3>) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let Deletion { deleted, kept } = rules::templates::may_delete(work.view, template, version)?;
-    let mut changes = Changes::none();
-    for found in &deleted {
-        rows::template::delete(work.db, template, found.version)?;
-        changes = changes.unset("version", found.version);
+    let changes = delete_versions(work, &deleted)?;
+    if kept.is_empty() && work.level >= level::SECOND {
+        rows::named::delete(work.db, &work.view.template_settings(template)?)?;
+        if let Some(claim) = work.view.claim(template)? {
+            rows::named::delete(work.db, &claim)?;
+        }
     }
     let kind = if kept.is_empty() { EventKind::Deleted } else { EventKind::Changed };
     work.events.add(Subject::Template(template.clone()), kind, changes)?;
     Ok(Reply::Done)
+}
+
+/// Nodes delete only the images that the returned changes name.
+fn delete_versions(work: &Work<'_>, versions: &[TemplateVersion]) -> Result<Changes, Stop> {
+    let mut changes = Changes::none();
+    for found in versions {
+        rows::template::delete(work.db, &found.template, found.version)?;
+        changes = changes.unset("version", found.version);
+        if let Some(image) = found.converted {
+            changes = changes.unset("image", image);
+        }
+    }
+    Ok(changes)
+}
+
+/// Stores the settings of a template if they have changed, and deletes the versions that they do not keep.
+pub(super) fn store_settings(work: &mut Work<'_>, new: &TemplateSettings) -> Result<(), Stop> {
+    let subject = || Subject::Template(new.template.clone());
+    let old = work.view.template_settings(&new.template)?;
+    if old != *new {
+        rows::named::put(work.db, new)?;
+    }
+    if shown(&old) != shown(new) {
+        let fields = shown(&old).into_iter().zip(shown(new));
+        let changes = fields.fold(Changes::none(), |changes, ((field, old), (_, new))| changes.diff(field, &old, &new));
+        work.events.add(subject(), EventKind::Changed, changes)?;
+    }
+    let expired = work.view.expired_versions(&new.template, work.now)?;
+    if !expired.is_empty() {
+        let changes = delete_versions(work, &expired)?;
+        work.events.add(subject(), EventKind::Changed, changes)?;
+    }
+    Ok(())
+}
+
+/// The settings as events show them.
+fn shown(settings: &TemplateSettings) -> [(&'static str, String); 3] {
+    [
+        (
+            "upstream",
+            settings.follows.as_ref().map_or_else(|| "none".to_owned(), |follows| follows.upstream.to_string()),
+        ),
+        ("keep", settings.keep.map_or_else(|| "all".to_owned(), |keep| keep.to_string())),
+        ("auto_refresh", settings.auto_refresh.to_string()),
+    ]
+}
+
+/// Keeps the versions of a deleted VM from expiring while the deletion can be undone.
+pub(super) fn reserve_for(work: &Work<'_>, vm: &Vm) -> Result<(), Stop> {
+    if work.level < level::SECOND || vm.delete_now {
+        return Ok(());
+    }
+    for image in iter::once(&vm.spec.image).chain(&vm.spec.hardware.cd) {
+        if let Some(version) = work.view.template_version(&image.template, image.version)? {
+            let reserved_until = Some(work.now.plus(RESERVED_FOR));
+            rows::template::update(work.db, &TemplateVersion { reserved_until, ..version }, None)?;
+        }
+    }
+    Ok(())
 }
 
 /// A URL without its secrets: user and password before the host, and the signature after the question mark.

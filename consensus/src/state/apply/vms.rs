@@ -90,6 +90,7 @@ pub(super) fn confirm_gone(work: &mut Work<'_>, id: VmId) -> Result<Reply, Stop>
 /// Deletes the VM's record, which frees its name, address and MAC.
 pub(super) fn delete_record(work: &mut Work<'_>, vm: &Vm) -> Result<(), Stop> {
     rows::vm::delete(work.db, vm)?;
+    super::templates::reserve_for(work, vm)?;
     let changes = Changes::none().unset("node", vm.node).unset("ip", vm.ip).unset("mac", vm.mac);
     work.events.add(subject(vm), EventKind::Deleted, changes)
 }

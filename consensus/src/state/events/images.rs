@@ -13,6 +13,6 @@ pub(in crate::state) fn deleted_versions(view: View<'_>) -> Result<BTreeSet<Blak
     let subject = Some(BySubject::Kind(SubjectKind::Template));
     let events = view.events(&EventQuery { subject, ..EventQuery::first(u32::MAX) })?;
     let changes = events.iter().flat_map(|event| &event.changes);
-    let gone = changes.filter(|change| change.field == "version" && change.new.is_none());
+    let gone = changes.filter(|change| matches!(change.field.as_str(), "version" | "image") && change.new.is_none());
     Ok(gone.filter_map(|change| change.old.as_ref()?.parse().ok()).collect())
 }

@@ -11,12 +11,6 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<CertificateAuthority, Read
     Ok(CertificateAuthority { certificate: cells.plain()?, key: cells.plain()? })
 }
 
-/// Creates the table.
-pub(in super::super) fn create_table(db: &Connection) -> Result<(), Stop> {
-    db.execute_batch(include_str!("../schema_2.sql"))?;
-    Ok(())
-}
-
 /// Adds a CA after the existing ones.
 pub(in super::super) fn insert(db: &Connection, ca: &CertificateAuthority, now: Timestamp) -> Result<(), Stop> {
     db.prepare_cached(

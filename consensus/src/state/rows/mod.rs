@@ -7,6 +7,7 @@
 pub(super) mod cloud_defaults;
 pub(super) mod cluster;
 pub(super) mod https_ca;
+pub(super) mod named;
 pub(super) mod net_peer;
 pub(super) mod node;
 pub(super) mod template;

@@ -8,6 +8,7 @@ use waifud_model::{
     ids::NodeId,
     name::TemplateName,
     template::{GuestSystem, Source, TemplateVersion},
+    time::Timestamp,
 };
 
 pub(in super::super) const COLUMNS: &str =
@@ -21,10 +22,15 @@ struct More {
     sha512: Option<Sha512>,
     #[serde(default, skip_serializing_if = "GuestSystem::is_unknown")]
     system: GuestSystem,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    converted: Option<Blake3>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reserved_until: Option<Timestamp>,
 }
 
 fn more(version: &TemplateVersion) -> Result<Vec<u8>, Stop> {
-    let more = More { source: version.source.clone(), sha512: version.sha512, system: version.system.clone() };
+    let TemplateVersion { source, sha512, system, converted, reserved_until, .. } = version.clone();
+    let more = More { source, sha512, system, converted, reserved_until };
     Ok(rmp_serde::to_vec_named(&more)?)
 }
 
@@ -33,7 +39,7 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<TemplateVersion, ReadError
     let (template, version, sha256) = (cells.parsed()?, Blake3(cells.plain()?), Sha256(cells.plain()?));
     let (size, virtual_size, format) = (cells.size()?, cells.size()?, cells.word()?);
     let (origin, added_at) = (cells.id("origin", NodeId::new)?, cells.time()?);
-    let More { source, sha512, system } = cells.packed()?;
+    let More { source, sha512, system, converted, reserved_until } = cells.packed()?;
     Ok(TemplateVersion {
         template,
         version,
@@ -46,6 +52,8 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<TemplateVersion, ReadError
         added_at,
         sha512,
         system,
+        converted,
+        reserved_until,
     })
 }
 

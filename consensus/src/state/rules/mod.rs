@@ -19,6 +19,7 @@ pub(super) mod scope;
 mod specification;
 pub(super) mod templates;
 pub(super) mod tokens;
+pub(super) mod upstreams;
 pub(super) mod vms;
 
 use super::{read::ReadError, stop::Stop};

@@ -34,10 +34,12 @@ fn check_values(version: &TemplateVersion) -> Result<(), Reject> {
     if version.virtual_size == ByteSize::ZERO || !version.virtual_size.as_bytes().is_multiple_of(SECTOR) {
         return bad("virtual_size", format!("a multiple of {SECTOR} bytes is needed"));
     }
-    if let Source::Url(url) = &version.source
-        && (url.len() > URL_MAX || url.chars().any(char::is_control))
-    {
-        return bad("source", format!("an URL has at most {URL_MAX} bytes and no control characters"));
+    if let Source::Url(url) = &version.source { check_url("source", url) } else { Ok(()) }
+}
+
+pub(super) fn check_url(field: &str, url: &str) -> Result<(), Reject> {
+    if url.len() > URL_MAX || url.chars().any(char::is_control) {
+        return bad(field, format!("an URL has at most {URL_MAX} bytes and no control characters"));
     }
     Ok(())
 }

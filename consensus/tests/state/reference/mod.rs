@@ -6,6 +6,7 @@ mod changes;
 mod net_peers;
 mod nodes;
 mod scope;
+mod upstreams;
 mod vms;
 
 use std::{
@@ -293,7 +294,7 @@ impl Reference {
                 if vm.phase != Phase::Deleting {
                     return Err(Reject::NotDeleting(vm.id));
                 }
-                self.state.vms.remove(&vm.id);
+                self.remove_vm(&vm);
                 Ok(self.done(Subject::Vm(vm.id, vm.name), EventKind::Deleted))
             }
             Command::OpenConsole { vm, .. } => {
@@ -301,22 +302,11 @@ impl Reference {
                 Ok(self.put(vm, EventKind::Opened))
             }
             Command::AddTemplateVersion(version) => {
-                if !self.state.nodes.contains_key(&version.origin) {
-                    return Err(Reject::NoSuchNode(version.origin));
-                }
-                let key = (version.template.clone(), version.version);
-                if self.state.templates.contains_key(&key) {
-                    return Err(Reject::VersionExists { template: key.0, version: key.1 });
-                }
-                let first = self.versions(&version.template).is_empty();
-                let mut version = (**version).clone();
-                version.added_at = now;
-                self.state.templates.insert(key.clone(), version.clone());
-                self.added.insert(key, self.index);
-                let kind = if first { EventKind::Created } else { EventKind::Changed };
-                self.event(Subject::Template(version.template.clone()), kind);
-                Ok(Reply::Template(Box::new(version)))
+                let reply = self.add_version(version)?;
+                self.change_settings(&version.template, |settings| settings.follows = None);
+                Ok(reply)
             }
+            Command::Template(command) => self.template_command(&who, command),
             Command::ChangeTemplateVersion(change) => self.change_version(change),
             Command::DeleteTemplate { template, version } => self.delete_template(template, *version),
             Command::ReportVmEvents(reports) => self.reports(who, reports),
@@ -339,6 +329,8 @@ impl Reference {
     fn may(&self, who: &Who, command: &Command) -> Result<(), Reject> {
         let (role, owner) = match command {
             Command::InitCluster(_) => return Ok(()),
+            Command::Template(_) if !self.is_second_level() => return Err(bad("template")),
+            Command::Template(command) => upstreams::permission(who, command),
             Command::AddNode(_) => match who {
                 Who::Node(_) => return Ok(()),
                 Who::Person(..) => (Some(Role::Admin), None),

@@ -86,7 +86,7 @@ impl Reference {
         }
         vms.sort_by_key(|vm| vm.name.clone());
         for vm in vms {
-            self.state.vms.remove(&vm.id);
+            self.remove_vm(&vm);
             self.event(Subject::Vm(vm.id, vm.name), EventKind::Deleted);
         }
         self.state.nodes.remove(&id);

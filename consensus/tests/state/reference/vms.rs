@@ -150,6 +150,10 @@ impl Reference {
             return Err(Reject::TemplateInUse { template: template.clone(), count: count as u32 });
         }
         self.state.templates.retain(|(name, version), _| name != template || !doomed.contains(version));
+        if doomed == all {
+            self.state.template_settings.remove(template);
+            self.state.claims.remove(template);
+        }
         let kind = if doomed == all { EventKind::Deleted } else { EventKind::Changed };
         Ok(self.done(Subject::Template(template.clone()), kind))
     }

@@ -1,6 +1,8 @@
 //! `template add` and `template set`: add a version, and change what is recorded about it.
 
+use super::retention;
 use crate::{
+    commands::shared_args::FirmwareArg,
     complete,
     context::Context,
     edit,
@@ -26,15 +28,18 @@ use waifud_model::{
 #[derive(Debug, clap::Args)]
 // The derived group would contain every argument, but only some exclude each other.
 #[group(skip)]
-#[command(group = clap::ArgGroup::new("source").required(true).args(["file", "url"]))]
-#[command(group = clap::ArgGroup::new("verified").args(["checksum", "sha256", "sums"]))]
+#[command(group = clap::ArgGroup::new("source").args(["file", "url"]))]
+#[command(group = clap::ArgGroup::new("verified").args(["checksum", "sha256", "sums"]).requires("source"))]
 pub(crate) struct Add {
-    /// Template
+    /// Template; without --file and --url, also the name of the catalog entry
     name: TemplateName,
-    /// Image file on this machine, qcow2 or raw
+    /// Catalog entry, if the template has another name
+    #[arg(long, value_name = "ENTRY", conflicts_with_all = ["source", "verified"])]
+    catalog: Option<TemplateName>,
+    /// Image file on this machine: qcow2, raw, vmdk, vdi or ISO, also inside gz, xz, zst or bz2
     #[arg(long)]
     file: Option<PathBuf>,
-    /// URL of an image, qcow2 or raw; a node downloads it. Without a checksum, it must be https
+    /// URL of an image; a node downloads it. Without a checksum, it must be https
     #[arg(long)]
     url: Option<String>,
     /// SHA-256 or SHA-512 of the image: the digits, sha512:DIGITS, or its line from a file of checksums
@@ -43,7 +48,7 @@ pub(crate) struct Add {
     /// The same as --checksum
     #[arg(long, value_name = "HEX")]
     sha256: Option<Checksum>,
-    /// URL of a file with the image's checksum, such as SHA512SUMS
+    /// File with the image's checksum: its URL, or its name beside the image, such as SHA512SUMS
     #[arg(long, value_name = "URL", requires = "url", conflicts_with = "file")]
     sums: Option<String>,
     #[command(flatten)]
@@ -55,7 +60,7 @@ pub(crate) struct Add {
 
 /// The arguments of `template set`.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["user", "arch", "least_cpu", "newest"]))]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["user", "arch", "least_cpu", "firmware", "newest", "keep", "auto_refresh"]))]
 pub(crate) struct Set {
     /// A version; the template's name alone means the newest
     #[arg(value_name = "NAME[@VERSION]", add = complete::templates())]
@@ -65,11 +70,13 @@ pub(crate) struct Set {
     /// Make it the newest version, which new VMs get
     #[arg(long)]
     newest: bool,
+    #[command(flatten)]
+    settings: retention::Settings,
 }
 
 /// The options that describe the system in an image.
 #[derive(Debug, clap::Args)]
-struct System {
+pub(super) struct System {
     /// The image's default user, as whom waifuctl ssh logs in
     #[arg(long)]
     user: Option<UserName>,
@@ -79,6 +86,15 @@ struct System {
     /// The least CPU on which the image starts: x86-64-v2, x86-64-v2-AES or x86-64-v3
     #[arg(long, value_name = "MODEL", value_parser = baseline)]
     least_cpu: Option<Baseline>,
+    /// uefi if the image does not start with a BIOS; its VMs then get UEFI
+    #[arg(long, value_enum)]
+    firmware: Option<FirmwareArg>,
+}
+
+impl From<System> for GuestSystem {
+    fn from(System { user, arch, least_cpu, firmware }: System) -> Self {
+        Self { user, arch, least_cpu, firmware: firmware.map(Into::into) }
+    }
 }
 
 fn arch(text: &str) -> Result<Arch, &'static str> {
@@ -94,10 +110,9 @@ pub(super) async fn add(context: &Context, add: Add) -> Result<(), Failure> {
     let source = match (add.file, add.url) {
         (Some(path), _) => Source::File(path),
         (None, Some(url)) => Source::Url { url, sums: add.sums },
-        (None, None) => return Err(Failure::Usage("use --file or --url".to_owned())),
+        (None, None) => Source::Catalog(add.catalog.unwrap_or_else(|| add.name.clone())),
     };
-    let System { user, arch, least_cpu } = add.system;
-    let image = Image { source, checksum: add.checksum.or(add.sha256), system: GuestSystem { user, arch, least_cpu } };
+    let image = Image { source, checksum: add.checksum.or(add.sha256), system: add.system.into() };
     if add.if_not_exists
         && let Some(version) = existing(context, &add.name, &image).await?
     {
@@ -125,11 +140,19 @@ async fn existing(context: &Context, name: &TemplateName, image: &Image) -> Resu
 }
 
 pub(super) async fn set(context: &Context, set: Set) -> Result<(), Failure> {
-    let Set { template: TemplateSelector { name, version }, system: System { user, arch, least_cpu }, newest } = set;
-    let update = VersionUpdate { version, newest, user, arch, least_cpu };
+    let Set { template: TemplateSelector { name, version }, system, newest, settings } = set;
+    let update = VersionUpdate { version, newest, ..Default::default() }.with_system(system.into());
+    if !newest && update.system().is_unknown() {
+        let template = retention::configure(context, &name, settings).await?;
+        return template.versions.into_iter().next().map_or(Ok(()), |newest| show(context, newest));
+    }
+    // The version comes first, because the newest one is always kept.
     let version = context.value(wait::accepted(context.client.update_version(&name, &update)).await?);
     let result = if newest { "is the newest version" } else { "is changed" };
     context.progress.done(&format!("{name}@{} {result}", version.version.short()), "");
+    if settings != retention::Settings::default() {
+        retention::configure(context, &name, settings).await?;
+    }
     show(context, version)
 }
 

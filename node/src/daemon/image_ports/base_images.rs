@@ -177,7 +177,7 @@ impl BaseImageMonitor {
 
     async fn templates(&self) -> Result<BTreeMap<Blake3, TemplateVersion>, String> {
         let read = self.consensus.read(|view| view.templates()).await.map_err(|e| chain(&e))?;
-        Ok(read.into_iter().map(|template| (template.version, template)).collect())
+        Ok(read.into_iter().map(|template| (template.image(), template)).collect())
     }
 
     /// The images that VMs need, and their state.
@@ -188,7 +188,7 @@ impl BaseImageMonitor {
             .read(move |view| Ok((view.templates()?, view.vms_on(me)?, view.nodes()?.len(), view.deleted_versions()?)));
         let (templates, vms, nodes, mut known) = read.await.map_err(|e| chain(&e))?;
         let dependents = self.dependents().await?;
-        known.extend(templates.iter().map(|template| template.version));
+        known.extend(templates.iter().map(|template| template.image()));
         known.extend(dependents.disks.keys());
         known.extend(self.store.unrecorded().await);
         let mut strays = Vec::new();
@@ -207,9 +207,10 @@ impl BaseImageMonitor {
         let failures = lock(&self.failures).clone();
         let mut images = Vec::new();
         for (version, disks) in dependents.disks {
+            let record = templates.iter().find(|template| template.image() == version);
             images.push(findings::Image {
-                version,
-                template: templates.iter().find(|template| template.version == version).map(|t| t.template.clone()),
+                version: record.map_or(version, |record| record.version),
+                template: record.map(|record| record.template.clone()),
                 disks: findings::owners(&disks, &vms),
                 is_here: self.store.present(version).await,
                 elsewhere: elsewhere(version),

@@ -19,6 +19,8 @@ use waifud_storage::images::{Dependents, Store};
 
 /// An import is in the store before its template is in the state, so younger images are kept.
 const GRACE: Duration = Duration::from_secs(300);
+/// How long the beginning of a failed download is kept.
+const CONTINUED_WITHIN: Duration = Duration::from_hours(24);
 /// Time limit for finding out whether the replica is up to date.
 const CURRENT_WITHIN: Duration = Duration::from_secs(5);
 /// State changes that are closer together than this are processed together.
@@ -61,6 +63,7 @@ impl Collector {
     }
 
     async fn collect(&self, unreferenced: &mut Unreferenced) -> Result<(), String> {
+        self.store.discard_older(CONTINUED_WITHIN).await.map_err(|e| chain(&e))?;
         let unused = self.unused(unreferenced).await?;
         if unused.is_empty() {
             return Ok(());
@@ -94,7 +97,7 @@ impl Collector {
             return Ok(Vec::new());
         }
         unreferenced.once_referenced.extend(self.store.take_recorded().await);
-        let mut unused = unreferenced.since_long(&held, named.into_iter().map(|t| t.version).collect(), Instant::now());
+        let mut unused = unreferenced.since_long(&held, named.into_iter().map(|t| t.image()).collect(), Instant::now());
         if !unused.is_empty() {
             // A replica that is behind or still being filled does not contain the newest templates.
             self.consensus.linearize(CURRENT_WITHIN).await.map_err(|e| chain(&e))?;
@@ -104,7 +107,7 @@ impl Collector {
             given_up.extend(&unreferenced.once_referenced);
             given_up.extend(deleted);
             given_up.extend(self.store.unrecorded().await);
-            let named: BTreeSet<Blake3> = named.into_iter().map(|template| template.version).collect();
+            let named: BTreeSet<Blake3> = named.into_iter().map(|template| template.image()).collect();
             unused.retain(|version| !named.contains(version));
             unused = unreferenced.spare(unused, &given_up, Instant::now());
         }

@@ -62,7 +62,7 @@ impl ImageCopier {
             match self.next(&mut missing).await {
                 Ok(Some(wanted)) => {
                     let result = self.copy(&wanted).await;
-                    if let (Err(error), Some(missing)) = (result, missing.get_mut(&wanted.version)) {
+                    if let (Err(error), Some(missing)) = (result, missing.get_mut(&wanted.image())) {
                         missing.failed(&wanted, &error);
                     }
                     continue;
@@ -87,10 +87,10 @@ impl ImageCopier {
         let (templates, nodes) = self.consensus.read(|view| Ok((view.templates()?, view.nodes()?))).await?;
         let nodes = Nodes::observe(&nodes, &self.gossip);
         let (now, time) = (Instant::now(), clock::now());
-        missing.retain(|version, _| templates.iter().any(|template| template.version == *version));
+        missing.retain(|version, _| templates.iter().any(|template| template.image() == *version));
         let mut own = Vec::new();
         for template in templates {
-            let (version, size) = (template.version, template.size);
+            let (version, size) = (template.image(), template.size);
             let missing_for = missing.get(&version).map_or(Duration::ZERO, |missing| now - missing.since);
             let image = Image { version, size, age: time.since(template.added_at), missing_for };
             let decision = decide(&image, &nodes.with(version));
@@ -112,7 +112,7 @@ impl ImageCopier {
         own.sort_by_key(|template| std::cmp::Reverse(template.added_at));
         for template in own {
             // Gossip reports a new copy a moment later.
-            if !self.store.present(template.version).await {
+            if !self.store.present(template.image()).await {
                 return Ok(Some(template));
             }
         }
@@ -121,8 +121,8 @@ impl ImageCopier {
 
     async fn copy(&self, wanted: &TemplateVersion) -> Result<(), ImageError> {
         self.store.ensure(wanted).await?;
-        announce(&self.gossip, wanted.version);
-        tracing::info!(template = %wanted.template, version = %wanted.version, "copied an image that only one node had");
+        announce(&self.gossip, wanted.image());
+        tracing::info!(template = %wanted.template, version = %wanted.image(), "copied an image that only one node had");
         Ok(())
     }
 }
@@ -130,7 +130,7 @@ impl ImageCopier {
 impl Missing {
     /// Schedules the next attempt. Only the first failure is a warning.
     fn failed(&mut self, wanted: &TemplateVersion, error: &ImageError) {
-        let (template, version, error) = (&wanted.template, wanted.version, chain(error));
+        let (template, version, error) = (&wanted.template, wanted.image(), chain(error));
         if self.pause.is_none() {
             tracing::warn!(%template, %version, error, "could not copy an image that only one node has; trying again");
         } else {
@@ -145,7 +145,7 @@ impl Missing {
 /// can copy it.
 pub(super) async fn wait_for_copy(gossip: &Gossip, consensus: &Handle, wanted: &TemplateVersion) -> ImageCopies {
     let me = gossip.peers().me();
-    let (version, size) = (wanted.version, wanted.size);
+    let (version, size) = (wanted.image(), wanted.size);
     let image = Image { version, size, age: Duration::ZERO, missing_for: Duration::ZERO };
     let limit = turn(size);
     let end = Instant::now() + limit;

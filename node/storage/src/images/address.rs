@@ -15,26 +15,32 @@ pub struct AddressPolicy {
 }
 
 impl AddressPolicy {
-    /// Is every address of this name allowed?
+    /// True if every address of this name is allowed.
     pub(super) fn allows_name(&self, name: &str) -> bool {
-        let name = name.trim_end_matches('.').to_ascii_lowercase();
-        self.allow_private
-            || self
-                .allowed_hosts
-                .iter()
-                .map(|allowed| allowed.to_ascii_lowercase())
-                .any(|allowed| name == allowed || (allowed.starts_with('.') && name.ends_with(&allowed)))
+        self.allow_private || self.lists(name)
     }
 
-    /// Is this address allowed, whatever name it was found by? `own` are the host's own addresses.
+    /// True if this address is allowed under any name. `own` are the host's own addresses.
     pub(super) fn allows_address(&self, address: IpAddr, own: &[IpAddr]) -> bool {
-        let listed = |allowed: &String| {
-            allowed.parse::<IpAddr>().is_ok_and(|a| a == address)
-                || allowed.parse::<IpNet>().is_ok_and(|net| net.contains(&address))
-        };
         self.allow_private
-            || self.allowed_hosts.iter().any(listed)
+            || self.lists_address(address)
             || (is_public(address) && !own.contains(&address.to_canonical()))
+    }
+
+    /// True if `allowed_hosts` has the host of a URL: a name or an address.
+    pub(super) fn lists(&self, host: &str) -> bool {
+        if let Ok(address) = host.trim_matches(['[', ']']).parse() {
+            return self.lists_address(address);
+        }
+        let name = host.trim_end_matches('.').to_ascii_lowercase();
+        let mut listed = self.allowed_hosts.iter().map(|allowed| allowed.to_ascii_lowercase());
+        listed.any(|allowed| name == allowed || (allowed.starts_with('.') && name.ends_with(&allowed)))
+    }
+
+    fn lists_address(&self, address: IpAddr) -> bool {
+        self.allowed_hosts.iter().any(|allowed| {
+            allowed.parse() == Ok(address) || allowed.parse::<IpNet>().is_ok_and(|net| net.contains(&address))
+        })
     }
 }
 

@@ -2,64 +2,83 @@
 //! [`Refusal`] that says what it is instead.
 
 use super::{
-    qcow2,
+    ImageError, qcow2,
     refusal::{LookError, Refusal},
 };
-use std::{fs::File, os::unix::fs::FileExt};
+use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 use waifud_model::template::ImageFormat;
 
 /// Sizes of sectors that GPT disks are made with.
 const SECTORS: [u64; 2] = [512, 4096];
 
-/// Beginnings of files that people bring by mistake.
-const PACKED: [(&[u8], &str); 6] = [
-    (b"\x1f\x8b", "gzip-compressed"),
-    (b"\xfd7zXZ\0", "xz-compressed"),
-    (b"\x28\xb5\x2f\xfd", "zstd-compressed"),
-    (b"BZh", "bzip2-compressed"),
-    (b"PK\x03\x04", "a zip archive"),
-    (b"7z\xbc\xaf\x27\x1c", "a 7z archive"),
+/// How many bytes at the beginning show what a file is.
+pub(super) const HEAD: usize = 2 * SECTORS[1] as usize;
+
+/// What must be removed before a file can be stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wrapping {
+    /// The compression of this program.
+    Compressed(&'static str),
+    /// Another hypervisor's format, as `qemu-img` calls it.
+    Foreign(&'static str),
+}
+
+/// The marks of files that are not stored as they are: place, bytes, and what follows from them.
+static MARKS: [(usize, &[u8], Result<Wrapping, Refusal>); 14] = [
+    (0, b"\x1f\x8b", Ok(Wrapping::Compressed("gzip"))),
+    (0, b"\xfd7zXZ\0", Ok(Wrapping::Compressed("xz"))),
+    (0, b"\x28\xb5\x2f\xfd", Ok(Wrapping::Compressed("zstd"))),
+    // pzstd begins with a skippable frame (RFC 8878, 3.1.2).
+    (0, b"\x50\x2a\x4d\x18", Ok(Wrapping::Compressed("zstd"))),
+    (0, b"BZh", Ok(Wrapping::Compressed("bzip2"))),
+    (0, b"KDMV", Ok(Wrapping::Foreign("vmdk"))),
+    (0, b"# Disk DescriptorFile", Err(Refusal::ExternalData(None))),
+    (0, b"PK\x03\x04", Err(Refusal::Packed { kind: "a zip archive" })),
+    (0, b"7z\xbc\xaf\x27\x1c", Err(Refusal::Packed { kind: "a 7z archive" })),
+    (0, b"vhdxfile", Err(Refusal::OtherFormat { format: "VHDX" })),
+    (0, b"conectix", Err(Refusal::OtherFormat { format: "VHD" })),
+    (0, b"QED\0", Err(Refusal::OtherFormat { format: "QED" })),
+    (0x40, b"\x7f\x10\xda\xbe", Ok(Wrapping::Foreign("vdi"))),
+    (257, b"ustar", Err(Refusal::Packed { kind: "a tar archive" })),
 ];
 
-/// Beginnings of other hypervisors' images.
-const FORMATS: [(&[u8], &str); 5] = [
-    (b"KDMV", "VMDK"),
-    (b"# Disk DescriptorFile", "VMDK"),
-    (b"vhdxfile", "VHDX"),
-    (b"conectix", "VHD"),
-    (b"QED\0", "QED"),
-];
+/// The wrapping of a file that begins with `head`. Refuses what cannot be an image, whatever follows.
+pub(super) fn wrapping(head: &[u8]) -> Result<Option<Wrapping>, Refusal> {
+    if head.starts_with(&qcow2::MAGIC) {
+        return Ok(None);
+    }
+    let text = head.trim_ascii_start();
+    let begins = |tag: &str| text.get(..tag.len()).is_some_and(|start| start.eq_ignore_ascii_case(tag.as_bytes()));
+    if begins("<!doctype html") || begins("<html") {
+        return Err(Refusal::WebPage);
+    }
+    let found = MARKS.iter().find(|(at, mark, _)| head.get(*at..).is_some_and(|rest| rest.starts_with(mark)));
+    found.map(|(.., result)| result.clone()).transpose()
+}
 
-/// Tells what `file` is.
+/// The [`wrapping`] of a file.
+pub(super) fn wrapping_of(path: &Path) -> Result<Option<Wrapping>, ImageError> {
+    Ok(wrapping(&File::open(path).and_then(|file| head(&file)).map_err(ImageError::io("read", path))?)?)
+}
+
+fn head(file: &File) -> io::Result<Vec<u8>> {
+    let mut head = vec![0; file.metadata()?.len().min(HEAD as u64) as usize];
+    file.read_exact_at(&mut head, 0)?;
+    Ok(head)
+}
+
+/// The format of a file that has no wrapping.
 pub(crate) fn detect(file: &File) -> Result<ImageFormat, LookError> {
     let len = file.metadata()?.len();
-    let mut head = vec![0; len.min(2 * SECTORS[1]) as usize];
-    file.read_exact_at(&mut head, 0)?;
+    let head = head(file)?;
     if head.is_empty() {
         return Err(Refusal::Empty.into());
     }
     if head.starts_with(&qcow2::MAGIC) {
         return Ok(ImageFormat::Qcow2);
     }
-    if let Some((_, kind)) = PACKED.iter().find(|(magic, _)| head.starts_with(magic)) {
-        return Err(Refusal::Packed { kind }.into());
-    }
-    if let Some((_, format)) = FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
-        return Err(Refusal::OtherFormat { format }.into());
-    }
-    // VirtualBox's begin with a text that differs by program.
-    if head.get(0x40..0x44) == Some(&[0x7f, 0x10, 0xda, 0xbe]) {
-        return Err(Refusal::OtherFormat { format: "VDI" }.into());
-    }
-    // A tar archive has its magic behind the first member's name.
-    if head.get(257..262) == Some(b"ustar") {
-        return Err(Refusal::Packed { kind: "a tar archive" }.into());
-    }
-    let start = head.iter().position(|b| !b.is_ascii_whitespace()).unwrap_or(0);
-    if head[start..].iter().take(14).map(u8::to_ascii_lowercase).collect::<Vec<_>>().starts_with(b"<!doctype html")
-        || head[start..].to_ascii_lowercase().starts_with(b"<html")
-    {
-        return Err(Refusal::WebPage.into());
+    if wrapping(&head)?.is_some() {
+        return Err(Refusal::Packed { kind: "packed more than once" }.into());
     }
     // Before the partition table: installers' CDs have one too, so that they can be written to a USB stick.
     if iso(file, len)? {

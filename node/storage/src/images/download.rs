@@ -2,14 +2,22 @@
 //! it may be silent and how slow it may be. Judges addresses where the connection is made, so that neither a redirect nor a
 //! name that changes its meaning between two look-ups gets around [`AddressPolicy`]. Knows nothing of images.
 
+mod condition;
+mod error;
+mod proxy;
+
+pub use error::DownloadError;
+pub use proxy::Proxy;
+
 use super::{
     ImageError,
     address::{AddressPolicy, own_addresses},
 };
 use bytes::Bytes;
+use condition::Condition;
 use futures::{Stream, StreamExt, stream::BoxStream};
 use reqwest::{
-    StatusCode, Url,
+    Response, StatusCode, Url,
     dns::{Addrs, Name, Resolve, Resolving},
     redirect,
 };
@@ -22,7 +30,10 @@ use std::{
 };
 use tokio::time::Instant;
 use waifud_common::text::decode;
-use waifud_model::size::ByteSize;
+use waifud_model::{
+    size::ByteSize,
+    template::{RemoteHead, Validator},
+};
 
 /// Mirror networks send a client on twice or three times.
 const REDIRECTS_MAX: usize = 5;
@@ -39,107 +50,31 @@ pub struct DownloadSettings {
     pub timeout: Duration,
     /// How many bytes a second have to come at least, on average since the beginning, once `timeout` has passed.
     pub slowest: ByteSize,
-}
-
-/// Why an image could not be downloaded. Addresses are shown without user, password and query.
-#[derive(Debug, thiserror::Error)]
-pub enum DownloadError {
-    /// Not an address to download from.
-    #[error("{url:?} is not an address to download from: {why}")]
-    Url {
-        /// What was given.
-        url: String,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// It leads into a network that only this host is in.
-    #[error(
-        "{host} is {address}, inside this host's own networks; to allow it, add it to [images] allowed_hosts or set allow_private_urls"
-    )]
-    Private {
-        /// The host's name.
-        host: String,
-        /// What it resolves to.
-        address: IpAddr,
-    },
-    /// The server has no such file.
-    #[error("{url} does not exist on the server (404)")]
-    NotFound {
-        /// What was asked for.
-        url: String,
-    },
-    /// The server does not give the file.
-    #[error("the server refuses {url} ({status})")]
-    Status {
-        /// What was asked for.
-        url: String,
-        /// What it answered.
-        status: StatusCode,
-    },
-    /// A file of checksums is too large to be one.
-    #[error("{url} has more than {TEXT_MAX}, so it is no file of checksums")]
-    NotText {
-        /// What was asked for.
-        url: String,
-    },
-    /// The server hangs.
-    #[error("{url}: the server did not go on within {after:?}")]
-    Timeout {
-        /// What was asked for.
-        url: String,
-        /// How long it was given.
-        after: Duration,
-    },
-    /// The server drips.
-    #[error("{url}: the server sends less than {slowest} in a second")]
-    TooSlow {
-        /// What was asked for.
-        url: String,
-        /// What it should at least send.
-        slowest: ByteSize,
-    },
-    /// The server sends on and on to other addresses.
-    #[error("{url}: more than {REDIRECTS_MAX} redirects")]
-    Redirects {
-        /// What was asked for.
-        url: String,
-    },
-    /// The connection is no longer protected, and nothing else is.
-    #[error("{url}: the server leads from https to http; give the file's checksum to allow that")]
-    Downgrade {
-        /// What was asked for.
-        url: String,
-    },
-    /// The server cannot be reached.
-    #[error("cannot connect to the server of {url}")]
-    Connect {
-        /// What was asked for.
-        url: String,
-        /// Why not.
-        source: reqwest::Error,
-    },
-    /// The connection broke, or the server spoke something else.
-    #[error("{url}: the download broke off")]
-    Broken {
-        /// What was asked for.
-        url: String,
-        /// Why.
-        source: reqwest::Error,
-    },
-    /// Certificates cannot be checked on this host.
-    #[error("the host's trusted certificates cannot be used")]
-    Trust {
-        /// Why not.
-        source: rustls::Error,
-    },
+    /// The proxy. It resolves names, so only hosts that are written as addresses can be judged here.
+    pub proxy: Option<Proxy>,
 }
 
 /// An answer that has begun.
 pub(super) struct Body {
-    /// How long it will be, if the server says so.
-    pub(super) size: Option<ByteSize>,
+    /// What the server says about the whole file.
+    pub(super) head: RemoteHead,
+    /// The place in the file of the first byte.
+    pub(super) start: u64,
     /// Its bytes.
     pub(super) stream: BoxStream<'static, Result<Bytes, ImageError>>,
+}
+
+impl Body {
+    /// Reads at least `len` bytes, or all if there are fewer.
+    pub(super) async fn beginning(&mut self, len: usize) -> Result<Vec<u8>, ImageError> {
+        let mut bytes = Vec::new();
+        while bytes.len() < len
+            && let Some(block) = self.stream.next().await
+        {
+            bytes.extend_from_slice(&block?);
+        }
+        Ok(bytes)
+    }
 }
 
 /// Downloads.
@@ -155,39 +90,84 @@ impl Downloader {
 
     /// Asks for `url` and returns when the answer has begun. `checked` says that the bytes will be compared with a digest.
     pub(super) async fn get(&self, url: &str, checked: bool) -> Result<Body, DownloadError> {
+        self.whole(url, self.send(url, checked, Condition::Changed(None)).await?)
+    }
+
+    /// As [`Self::get`]; none if the file still has the `known` validator.
+    pub(super) async fn get_changed(
+        &self,
+        url: &str,
+        checked: bool,
+        known: Option<&Validator>,
+    ) -> Result<Option<Body>, DownloadError> {
+        let answer = self.send(url, checked, Condition::Changed(known)).await?;
+        if known.is_some() && answer.status() == StatusCode::NOT_MODIFIED {
+            return Ok(None);
+        }
+        self.whole(url, answer).map(Some)
+    }
+
+    /// Asks for a file from `start` on. The answer begins there or at zero. Without the `known` validator, the caller
+    /// must compare the bytes with a digest.
+    pub(super) async fn get_from(
+        &self,
+        url: &str,
+        start: u64,
+        known: Option<&Validator>,
+    ) -> Result<Body, DownloadError> {
+        let checked = known.is_none();
+        if start == 0 {
+            return self.get(url, checked).await;
+        }
+        let answer = self.send(url, checked, Condition::From(start, known)).await?;
+        let is_same = checked || condition::validator(answer.headers()).as_ref() == known;
+        match (answer.status(), condition::rest(answer.headers())) {
+            (StatusCode::PARTIAL_CONTENT, Some((first, size))) if first == start && is_same => {
+                self.begin(url, answer, start, Some(size))
+            }
+            (StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE, _) => self.get(url, checked).await,
+            _ => self.whole(url, answer),
+        }
+    }
+
+    /// Downloads a file of checksums or the listing of a directory; none if it still has the `known` validator. Nothing
+    /// verifies it, so a redirect from https to http is refused.
+    pub async fn text(&self, url: &str, known: Option<&Validator>) -> Result<Option<(RemoteHead, String)>, ImageError> {
+        let Some(mut body) = self.get_changed(url, false, known).await? else { return Ok(None) };
+        let bytes = body.beginning(TEXT_MAX.as_bytes() as usize + 1).await?;
+        if bytes.len() as u64 > TEXT_MAX.as_bytes() {
+            return Err(DownloadError::NotText { url: shown(&parse(url)?) }.into());
+        }
+        // The names of other files may have any encoding.
+        Ok(Some((body.head, decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())))
+    }
+
+    async fn send(&self, url: &str, checked: bool, condition: Condition<'_>) -> Result<Response, DownloadError> {
         let url = parse(url)?;
         let shown = shown(&url);
         let addresses = Arc::new(self.settings.addresses.clone());
         literal(&url, &addresses)?;
-        let client = self.client(addresses, url.scheme() == "https", checked)?;
-        let classify = |error| self.classify(&shown, error);
+        let request = condition.add_to(self.client(addresses, url.scheme() == "https", checked)?.get(url));
         // The client bounds connecting and each read; waiting for the answer to begin is bounded here.
-        let answer =
-            tokio::time::timeout(self.settings.timeout * (REDIRECTS_MAX as u32 + 1), client.get(url).send()).await;
-        let answer = answer
+        tokio::time::timeout(self.settings.timeout * (REDIRECTS_MAX as u32 + 1), request.send())
+            .await
             .map_err(|_| DownloadError::Timeout { url: shown.clone(), after: self.settings.timeout })?
-            .map_err(classify)?;
-        match answer.status() {
-            StatusCode::OK => {}
-            StatusCode::NOT_FOUND => return Err(DownloadError::NotFound { url: shown }),
-            status => return Err(DownloadError::Status { url: shown, status }),
-        }
-        let size = answer.content_length().map(ByteSize::bytes);
-        Ok(Body { size, stream: self.body(shown, answer.bytes_stream()) })
+            .map_err(|error| self.classify(&shown, error))
     }
 
-    /// Downloads a file of checksums. Nothing verifies it, so a redirect from https to http is refused.
-    pub async fn text(&self, url: &str) -> Result<String, ImageError> {
-        let mut stream = self.get(url, false).await?.stream;
-        let mut bytes = Vec::new();
-        while let Some(block) = stream.next().await {
-            bytes.extend_from_slice(&block?);
-            if bytes.len() as u64 > TEXT_MAX.as_bytes() {
-                return Err(DownloadError::NotText { url: shown(&parse(url)?) }.into());
-            }
+    fn whole(&self, url: &str, answer: Response) -> Result<Body, DownloadError> {
+        let size = answer.content_length();
+        match answer.status() {
+            StatusCode::OK => self.begin(url, answer, 0, size),
+            StatusCode::NOT_FOUND => Err(DownloadError::NotFound { url: shown(&parse(url)?) }),
+            status => Err(DownloadError::Status { url: shown(&parse(url)?), status }),
         }
-        // The names of other files may have any encoding.
-        Ok(decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())
+    }
+
+    fn begin(&self, url: &str, answer: Response, start: u64, size: Option<u64>) -> Result<Body, DownloadError> {
+        let validator = condition::validator(answer.headers());
+        let head = RemoteHead { url: shown(answer.url()), size: size.map(ByteSize::bytes), validator };
+        Ok(Body { head, start, stream: self.body(shown(&parse(url)?), answer.bytes_stream()) })
     }
 
     fn client(
@@ -203,13 +183,16 @@ impl Downloader {
             Ok(()) => attempt.follow(),
             Err(refusal) => attempt.error(refusal),
         });
-        reqwest::Client::builder()
+        // Proxies in the environment are ignored: they would resolve names without the administrator knowing it.
+        let builder = reqwest::Client::builder().no_proxy();
+        let builder = match &self.settings.proxy {
+            Some(proxy) => builder.proxy(proxy.except(self.settings.addresses.clone())),
+            None => builder.dns_resolver(Guarded { addresses }),
+        };
+        builder
             .tls_backend_preconfigured(tls)
             .user_agent(concat!("waifud/", env!("CARGO_PKG_VERSION")))
             .redirect(redirects)
-            .dns_resolver(Guarded { addresses })
-            // A proxy would resolve names in our place, where we cannot judge what they lead to.
-            .no_proxy()
             .connect_timeout(self.settings.timeout)
             .read_timeout(self.settings.timeout)
             .build()

@@ -37,7 +37,7 @@ impl FakeImages {
 #[async_trait]
 impl ImageStore for FakeImages {
     async fn ensure(&self, version: &TemplateVersion) -> Result<PathBuf, ImageError> {
-        let name = version.version;
+        let name = version.image();
         let path = PathBuf::from(format!("/fake/images/{name}"));
         if !self.present(name).await {
             let refuse = |source| ImageError::Io { doing: "fetch", path: path.clone(), source };

@@ -4,6 +4,7 @@
 //! others gave stay, and so does what an earlier attempt brought.
 
 use super::{
+    pace::Pace,
     peers::{ImagePeers, PeerReader, PeerWriter},
     tree::{GROUP_BYTES, Tree},
     wire::{self, Answer, PART_MAX, Request},
@@ -110,6 +111,7 @@ struct Fetch<'a> {
     version: Blake3,
     peers: &'a dyn ImagePeers,
     patience: Patience,
+    pace: &'a Pace,
     tree: Arc<Mutex<Tree>>,
     work: watch::Sender<Work>,
     spare: Mutex<VecDeque<NodeId>>,
@@ -133,6 +135,7 @@ pub(super) async fn fetch(
     missing: Vec<Range<u64>>,
     peers: &dyn ImagePeers,
     patience: Patience,
+    pace: &Pace,
     arrived: &(dyn Fn(u64) -> io::Result<()> + Sync),
 ) -> Result<PeerFaults, FetchError> {
     let missing: VecDeque<_> = missing.into_iter().flat_map(parts).collect();
@@ -148,6 +151,7 @@ pub(super) async fn fetch(
         version,
         peers,
         patience,
+        pace,
         tree: Arc::new(Mutex::new(tree)),
         work: watch::Sender::new(Work { missing, asked: 0 }),
         spare: Mutex::new(holders),
@@ -247,23 +251,16 @@ impl Fetch<'_> {
     /// Asks for one part, checks it and writes it.
     async fn part(&self, part: Range<u64>, reader: &mut PeerReader, writer: &mut PeerWriter) -> Result<(), Fault> {
         let request = Request { version: self.version, start: part.start, end: part.end };
-        let exchange = async {
-            wire::send(writer, &request).await?;
-            writer.flush().await?;
-            match wire::receive::<Answer>(reader).await? {
-                Some(Answer::Part(len)) => {
-                    wire::receive_part(reader, len, part.end - part.start).await.map(|bytes| (Answer::Part(len), bytes))
-                }
-                Some(other) => Ok((other, Vec::new())),
-                None => Err(io::ErrorKind::UnexpectedEof.into()),
-            }
-        };
+        self.pace.wait(part.end - part.start).await;
+        let exchange = wire::ask(reader, writer, request);
         let answer = tokio::time::timeout(self.patience.part, exchange).await;
         let bytes = match answer {
             Ok(Ok((Answer::Part(_), bytes))) => bytes,
             Ok(Ok((Answer::Unreadable, _))) => return Err(Fault::Peer(PeerFault::Unreadable)),
             // Refused means that its image of this name has another length than ours should have.
-            Ok(Ok((Answer::NotHere | Answer::Refused, _))) => return Err(Fault::Peer(PeerFault::NotHere)),
+            Ok(Ok((Answer::NotHere | Answer::Refused | Answer::Unverified(_), _))) => {
+                return Err(Fault::Peer(PeerFault::NotHere));
+            }
             Ok(Err(error)) => return Err(Fault::Peer(PeerFault::Connection(error))),
             Err(_) => return Err(Fault::Peer(PeerFault::Silent(self.patience.part))),
         };

@@ -1,22 +1,27 @@
-//! Takes an image in from a stream of bytes: written and hashed on the way, compared, looked at, and only then given its
+//! Takes an image in from a stream of bytes: written and hashed on the way, compared, converted, and only then given its
 //! name. In: bytes from a client or from a download; out: what the replicated state records of a version. Whatever goes
 //! wrong, and when the caller gives up, nothing is left behind.
 
 use super::{
-    ImageError, LookError, Refusal, detect::detect, inspect::inspect, integrity::Held, layout::Layout,
-    progress::Progress, qemu_img::QemuImg, tree::Tree,
+    ImageError, convert::convert, detect, inspect::inspect, integrity::Held, layout::Layout, qemu_img::QemuImg,
+    tree::Tree,
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use sha2::{Digest, Sha256 as Sha256Hasher, Sha512 as Sha512Hasher};
-use std::{io::Write, pin::pin};
-use tempfile::NamedTempFile;
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::Path,
+    pin::pin,
+};
+use tempfile::TempPath;
 use tokio::sync::{mpsc, watch};
 use waifud_model::{
     checksum::Checksum,
     digest::{Blake3, Sha256, Sha512},
     size::ByteSize,
-    template::ImageFormat,
+    template::{ImageFormat, Progress},
 };
 
 /// Blocks between the network and the disk: enough to keep both busy, few enough that a slow disk is felt by the sender.
@@ -25,13 +30,15 @@ const QUEUE: usize = 16;
 /// An image that was taken in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImportedImage {
-    /// BLAKE3 of its bytes: its name.
+    /// BLAKE3 of the published file.
     pub version: Blake3,
-    /// SHA-256 of its bytes.
+    /// BLAKE3 of the stored bytes: their name in the store.
+    pub image: Blake3,
+    /// SHA-256 of the published file.
     pub sha256: Sha256,
-    /// SHA-512 of its bytes.
+    /// SHA-512 of the published file.
     pub sha512: Sha512,
-    /// How many bytes it has.
+    /// How many bytes are stored.
     pub size: ByteSize,
     /// Size of the disk a guest sees.
     pub virtual_size: ByteSize,
@@ -57,13 +64,55 @@ pub struct Limits {
     pub max_virtual_size: ByteSize,
 }
 
+impl Limits {
+    /// Refuses a file that is too large.
+    pub(super) fn check(self, size: ByteSize) -> Result<(), ImageError> {
+        if size > self.max_size { Err(ImageError::TooLarge { max: self.max_size }) } else { Ok(()) }
+    }
+}
+
 /// The bytes, written, and what they hash to.
 struct Written {
-    file: NamedTempFile,
+    file: TempPath,
     version: Blake3,
     sha256: Sha256,
     sha512: Sha512,
-    size: ByteSize,
+}
+
+/// Computes all digests of a published file.
+#[derive(Default)]
+struct Hashers {
+    blake3: blake3::Hasher,
+    sha256: Sha256Hasher,
+    sha512: Sha512Hasher,
+}
+
+impl Hashers {
+    fn update(&mut self, block: &[u8]) {
+        self.blake3.update(block);
+        self.sha256.update(block);
+        self.sha512.update(block);
+    }
+
+    fn finish(self, file: TempPath) -> Written {
+        Written {
+            file,
+            version: Blake3(*self.blake3.finalize().as_bytes()),
+            sha256: Sha256(self.sha256.finalize().into()),
+            sha512: Sha512(self.sha512.finalize().into()),
+        }
+    }
+}
+
+impl Write for Hashers {
+    fn write(&mut self, block: &[u8]) -> io::Result<usize> {
+        self.update(block);
+        Ok(block.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// What the writing thread is told.
@@ -87,34 +136,63 @@ where
     E: Into<ImageError>,
 {
     if let Some(size) = expected.size {
-        if size > limits.max_size {
-            return Err(ImageError::TooLarge { max: limits.max_size });
-        }
+        limits.check(size)?;
         layout.require(size)?;
     }
     progress.send_replace(Progress { done: ByteSize::ZERO, total: expected.size });
     let written = receive(layout, limits, stream, expected.size, progress).await?;
-    if let Some(expected) = expected.checksum
-        && let Some(found) = expected.mismatch(written.sha256, written.sha512)
+    store(layout, tool, limits, written, expected.checksum).await
+}
+
+/// As [`import`], for a file in the directory of images. The file is gone afterwards.
+pub(super) async fn import_file(
+    layout: &Layout,
+    tool: &QemuImg,
+    limits: Limits,
+    path: &Path,
+    checksum: Option<Checksum>,
+) -> Result<(ImportedImage, bool), ImageError> {
+    let file = layout.temporary()?.into_temp_path();
+    fs::rename(path, &file).map_err(ImageError::io("rename", path))?;
+    let written = blocking(move || {
+        let mut hashers = Hashers::default();
+        File::open(&file)
+            .and_then(|mut bytes| io::copy(&mut bytes, &mut hashers))
+            .map_err(ImageError::io("read", &*file))?;
+        Ok(hashers.finish(file))
+    });
+    store(layout, tool, limits, written.await?, checksum).await
+}
+
+/// Verifies, converts and inspects a file, and gives it its name.
+async fn store(
+    layout: &Layout,
+    tool: &QemuImg,
+    limits: Limits,
+    written: Written,
+    checksum: Option<Checksum>,
+) -> Result<(ImportedImage, bool), ImageError> {
+    let Written { file, version, sha256, sha512 } = written;
+    // A login page has a wrong checksum too, but that is not the cause.
+    let wrapping = detect::wrapping_of(&file)?;
+    if let Some(expected) = checksum
+        && let Some(found) = expected.mismatch(sha256, sha512)
     {
-        // A login page has a wrong checksum too, but that is not the cause.
-        if let Err(LookError::Refused(Refusal::WebPage)) = detect(written.file.as_file()) {
-            return Err(Refusal::WebPage.into());
-        }
         return Err(ImageError::Checksum { expected: expected.into(), found: found.into() });
     }
-    let seen = inspect(tool, written.file.path(), limits.max_virtual_size).await?;
-    let imported = ImportedImage {
-        version: written.version,
-        sha256: written.sha256,
-        sha512: written.sha512,
-        size: written.size,
-        virtual_size: seen.virtual_size,
-        format: seen.format,
+    let file = match wrapping {
+        Some(wrapping) => convert(layout, tool, limits, file, wrapping).await?,
+        None => file,
     };
+    let seen = inspect(tool, &file, limits.max_virtual_size).await?;
+    let size = ByteSize::bytes(file.metadata().map_err(ImageError::io("read", &*file))?.len());
     let layout = layout.clone();
-    let is_new = blocking(move || settle(&layout, &written, seen.format)).await?;
-    Ok((imported, is_new))
+    let known = wrapping.is_none().then_some(version);
+    let (image, is_new) = blocking(move || settle(&layout, &file, size, known, seen.format)).await?;
+    Ok((
+        ImportedImage { version, image, sha256, sha512, size, virtual_size: seen.virtual_size, format: seen.format },
+        is_new,
+    ))
 }
 
 /// Passes the stream on to the writing thread.
@@ -139,10 +217,11 @@ where
         let mut done = ByteSize::ZERO;
         while let Some(block) = stream.next().await {
             let block = block.map_err(Into::into)?;
-            done = done + ByteSize::bytes(block.len() as u64);
-            if done > limits.max_size {
-                return Err(ImageError::TooLarge { max: limits.max_size });
+            if done == ByteSize::ZERO {
+                detect::wrapping(&block)?;
             }
+            done = done + ByteSize::bytes(block.len() as u64);
+            limits.check(done)?;
             progress.send_modify(|p| p.done = done);
             if blocks.send(Block::More(block)).await.is_err() {
                 // The writer has ended, and its own result says why.
@@ -150,7 +229,7 @@ where
             }
         }
         blocks.send(Block::End).await.ok();
-        Ok(())
+        Ok::<_, ImageError>(())
     };
     let (fed, written) = tokio::join!(feed, writer);
     fed?;
@@ -165,8 +244,8 @@ fn write(
     expected: Option<ByteSize>,
 ) -> Result<Option<Written>, ImageError> {
     let mut file = layout.temporary()?;
-    let (mut version, mut sha256, mut size) = (blake3::Hasher::new(), Sha256Hasher::new(), ByteSize::ZERO);
-    let mut sha512 = Sha512Hasher::new();
+    let mut hashers = Hashers::default();
+    let mut size = ByteSize::ZERO;
     loop {
         match queue.blocking_recv() {
             Some(Block::More(block)) => {
@@ -175,34 +254,36 @@ fn write(
                 // Others fill the disk too, and a client need not say how much it will send.
                 layout.require(ByteSize::bytes(block.len() as u64))?;
                 file.write_all(&block).map_err(|e| layout.write_error(file.path(), needed, e))?;
-                version.update(&block);
-                sha256.update(&block);
-                sha512.update(&block);
+                hashers.update(&block);
             }
             Some(Block::End) => break,
             None => return Ok(None),
         }
     }
     file.as_file().sync_all().map_err(|e| layout.write_error(file.path(), size, e))?;
-    let version = Blake3(*version.finalize().as_bytes());
-    let sha512 = Sha512(sha512.finalize().into());
-    Ok(Some(Written { file, version, sha256: Sha256(sha256.finalize().into()), sha512, size }))
+    Ok(Some(hashers.finish(file.into_temp_path())))
 }
 
-/// Makes the tree, which reads everything back from the disk, and gives both their names. False if the same bytes were here.
-fn settle(layout: &Layout, written: &Written, format: ImageFormat) -> Result<bool, ImageError> {
-    if let Held::Verified(_) = layout.held(written.version) {
-        // They may be in use.
-        return Ok(false);
-    }
+/// Makes the tree, which reads everything back from the disk, and gives both their names. Returns the digest, which must
+/// be the `known` one, and false if the same bytes were here.
+fn settle(
+    layout: &Layout,
+    file: &Path,
+    size: ByteSize,
+    known: Option<Blake3>,
+    format: ImageFormat,
+) -> Result<(Blake3, bool), ImageError> {
     let tree = layout.temporary()?;
-    let root = Tree::build(written.file.path(), tree.path());
-    let root = root.map_err(|e| layout.write_error(tree.path(), written.size, e))?;
-    if root != written.version {
-        return Err(ImageError::Misread { path: written.file.path().to_owned(), expected: written.version });
+    let root = Tree::build(file, tree.path()).map_err(|e| layout.write_error(tree.path(), size, e))?;
+    if let Some(expected) = known.filter(|known| *known != root) {
+        return Err(ImageError::Misread { path: file.to_owned(), expected });
     }
-    layout.publish(written.version, format, written.file.path(), tree.path())?;
-    Ok(true)
+    if let Held::Verified(_) = layout.held(root) {
+        // They may be in use.
+        return Ok((root, false));
+    }
+    layout.publish(root, format, file, tree.path())?;
+    Ok((root, true))
 }
 
 /// Runs `work` on a thread that may block.

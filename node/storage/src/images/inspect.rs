@@ -32,14 +32,18 @@ pub(super) struct Inspected {
 pub(super) async fn inspect(tool: &QemuImg, path: &Path, max_virtual: ByteSize) -> Result<Inspected, ImageError> {
     let seen = look(path.to_owned(), max_virtual).await?;
     if seen.format == ImageFormat::Qcow2 {
-        let path = path.to_str().ok_or(Refusal::NotAnImage { why: "its path is not UTF-8" })?;
-        second_look(tool, path, seen).await?;
+        second_look(tool, argument(path)?, seen).await?;
     }
     Ok(seen)
 }
 
+/// A path as an argument of a program.
+pub(super) fn argument(path: &Path) -> Result<&str, Refusal> {
+    path.to_str().ok_or(Refusal::NotAnImage { why: "its path is not UTF-8" })
+}
+
 /// Our own look, on a thread that may block.
-async fn look(path: PathBuf, max_virtual: ByteSize) -> Result<Inspected, ImageError> {
+pub(super) async fn look(path: PathBuf, max_virtual: ByteSize) -> Result<Inspected, ImageError> {
     let task = {
         let path = path.clone();
         tokio::task::spawn_blocking(move || look_at(&File::open(path)?, max_virtual))
@@ -126,7 +130,7 @@ async fn run(tool: &QemuImg, command: &str, path: &str) -> Result<Output, ImageE
 }
 
 /// QEMU's words without the temporary path, which means nothing to whoever brought the image.
-fn said(text: &str, path: &str) -> String {
+pub(super) fn said(text: &str, path: &str) -> String {
     text.replace(path, "FILE").replace("qemu-img: ", "").chars().take(300).collect()
 }
 

@@ -6,6 +6,7 @@
 //!                                                  modification time is the image's when that was verified
 //!   images/.<blake3>.part   .<blake3>.part.obao    being fetched: what is in it is verified again before it is gone on with
 //!   images/.import-*                               being imported: of no use after a crash, removed at the next start
+//!   images/.download-<key>                         the beginning of a download that a checksum will verify
 //! ```
 
 use super::{
@@ -20,7 +21,7 @@ use std::{
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 use tempfile::NamedTempFile;
 use waifud_common::files;
@@ -28,6 +29,8 @@ use waifud_model::{digest::Blake3, size::ByteSize, template::ImageFormat};
 
 /// How temporary names of imports begin.
 const IMPORT: &str = ".import-";
+/// How the names of partial downloads begin that survive a restart.
+const DOWNLOAD: &str = ".download-";
 /// How temporary names of fetches end.
 const PART: &str = ".part";
 /// Suffix of a BLAKE3 tree.
@@ -111,6 +114,22 @@ impl Layout {
         (self.dir.join(format!(".{version}{PART}")), self.dir.join(format!(".{version}{PART}{TREE}")))
     }
 
+    /// Where the beginning of a download is. A power cut may damage it, so it survives a restart only if a checksum
+    /// will verify it.
+    pub(super) fn partial(&self, key: Blake3, has_checksum: bool) -> PathBuf {
+        self.dir.join(format!("{}{key}", if has_checksum { DOWNLOAD } else { IMPORT }))
+    }
+
+    /// The partial downloads that were not written to for `age`, with their keys.
+    pub(super) fn old_partials(&self, age: Duration) -> Result<Vec<(Blake3, PathBuf)>, ImageError> {
+        let old = |name: &String| {
+            let key = name.strip_prefix(DOWNLOAD).or(name.strip_prefix(IMPORT))?.parse().ok()?;
+            let path = self.dir.join(name);
+            (path.metadata().ok()?.modified().ok()?.elapsed().ok()? >= age).then_some((key, path))
+        };
+        Ok(self.names()?.iter().filter_map(old).collect())
+    }
+
     /// A new temporary file. It is gone when it is dropped, or at the next start.
     pub(super) fn temporary(&self) -> Result<NamedTempFile, ImageError> {
         self.make()?;
@@ -186,7 +205,7 @@ impl Layout {
         Ok(entries.iter().filter_map(|entry| entry.file_name().into_string().ok()).collect())
     }
 
-    fn unlink(&self, path: &Path) -> Result<(), ImageError> {
+    pub(super) fn unlink(&self, path: &Path) -> Result<(), ImageError> {
         files::remove(path).map(drop).map_err(ImageError::io("remove", path))
     }
 }

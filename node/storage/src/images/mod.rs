@@ -6,13 +6,14 @@
 //!
 //! ```text
 //!   upload ───┐
-//!   download ─┴─> import (hash, inspect) ─┐
+//!   download ─┴─> import (hash, convert) ─┐
 //!                                         ├─> store: <blake3>.qcow2|raw|iso + outboard ──> Volumes
 //!   peers ──────> fetch (verify) ─────────┘            └──> serve_blocks ──> peers
 //! ```
 
 mod address;
 mod confine;
+mod convert;
 mod dependents;
 mod detect;
 mod download;
@@ -23,8 +24,9 @@ mod import;
 mod inspect;
 mod integrity;
 mod layout;
+mod pace;
+mod partial;
 mod peers;
-mod progress;
 pub(crate) mod qcow2;
 pub mod qemu_img;
 mod refusal;
@@ -33,17 +35,17 @@ pub mod second_copy;
 mod serve;
 mod store;
 mod tree;
+mod unpack;
 mod wire;
 
 pub use address::AddressPolicy;
 pub use confine::{Unconfined, check_confinement};
 pub use dependents::Dependents;
-pub use download::{DownloadError, DownloadSettings, Downloader};
+pub use download::{DownloadError, DownloadSettings, Downloader, Proxy};
 pub use error::ImageError;
 pub use fetch::{FetchError, Patience, PeerFault, PeerFaults};
 pub use import::{Expected, ImportedImage, Limits};
 pub use peers::{ImagePeers, NoPeers, PeerReader, PeerWriter};
-pub use progress::Progress;
 pub use refusal::Refusal;
 pub use store::{Store, StoreSettings};
 

@@ -7,23 +7,36 @@ pub use super::confine::Files;
 use super::confine::confined;
 use std::{
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::Duration,
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
-    process::Command,
+    process::{Child, Command},
 };
 
 /// Most bytes of output that are read; a longer report is cut. `info` and `check` of honest images stay below 10 KiB.
 const OUTPUT_MAX: u64 = 1 << 20;
 /// Address space of the process. `check` of a full 2 TiB image needs about 100 MiB of reference counts.
 const MEMORY: u64 = 2 << 30;
-/// CPU seconds of the process; `check` of a full 2 TiB image takes a few.
-const CPU_SECONDS: u32 = 120;
-/// How long it may take in all: reading metadata of a large image from a slow disk takes minutes, never longer.
-const PATIENCE: Duration = Duration::from_secs(600);
+
+/// What a process may use besides memory.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Budget {
+    cpu_seconds: u32,
+    /// How long it may take in all.
+    pub(super) patience: Duration,
+    /// The largest file that it may write.
+    pub(super) file_size: Option<u64>,
+}
+
+impl Budget {
+    /// For reading and writing metadata. `check` of a full 2 TiB image takes a few CPU seconds, and minutes on a slow disk.
+    const METADATA: Self = Self { cpu_seconds: 120, patience: Duration::from_mins(10), file_size: None };
+    /// For unpacking or converting all data. bzip2, the slowest, needs about an hour for the largest usual image.
+    pub(super) const DATA: Self = Self { cpu_seconds: 3600, patience: Duration::from_hours(2), file_size: None };
+}
 
 /// Why a call gave no result.
 #[derive(Debug, thiserror::Error)]
@@ -85,12 +98,12 @@ pub struct Output {
 #[derive(Debug, Clone)]
 pub struct QemuImg {
     program: PathBuf,
-    patience: Duration,
+    budget: Budget,
 }
 
 impl Default for QemuImg {
     fn default() -> Self {
-        Self { program: PathBuf::from("qemu-img"), patience: PATIENCE }
+        Self { program: PathBuf::from("qemu-img"), budget: Budget::METADATA }
     }
 }
 
@@ -100,7 +113,12 @@ impl QemuImg {
     /// Another program in its place, with less patience: for tests of what happens when it misbehaves.
     #[cfg(test)]
     pub(crate) fn replaced(program: impl Into<PathBuf>, patience: Duration) -> Self {
-        Self { program: program.into(), patience }
+        Self { program: program.into(), budget: Budget { patience, ..Budget::METADATA } }
+    }
+
+    /// The same program with another budget.
+    pub(super) fn with(&self, budget: Budget) -> Self {
+        Self { budget, ..self.clone() }
     }
 
     /// Runs a sub-command, which can open only `files`, and gives its output, however it ended.
@@ -109,37 +127,14 @@ impl QemuImg {
     /// If it could not be started, or did not end in time; then it is killed.
     pub async fn run(&self, command: &str, arguments: &[&str], files: Files<'_>) -> Result<Output, ToolError> {
         let start = |source| ToolError::Start { program: NAME, source };
-        // prlimit sets the limits between fork and exec for us; the alternative is unsafe code of our own.
-        let mut call = Command::new("prlimit");
-        call.args([format!("--as={MEMORY}"), format!("--cpu={CPU_SECONDS}"), "--core=0".to_owned()])
-            .arg(&self.program)
-            .arg(command)
-            .args(arguments)
-            .env_clear()
-            .envs(std::env::vars_os().filter(|(name, _)| name == "PATH"))
-            .env("LC_ALL", "C")
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true);
-        let (child, restricted) = confined(&self.program, files, move || call.spawn()).await.map_err(start)?;
-        if let Err(error) = restricted {
-            // The doctor reports this with its consequences.
-            tracing::debug!(error = &error as &dyn std::error::Error, "{NAME} is not confined");
-        }
-        let mut child = child.map_err(start)?;
+        let arguments = [&[command], arguments].concat();
+        let mut child = spawn(&self.program, &arguments, files, self.budget).await.map_err(start)?;
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         let whole = async { tokio::join!(child.wait(), drain(stdout), drain(stderr)) };
-        let (status, stdout, stderr) = tokio::time::timeout(self.patience, whole)
-            .await
-            .map_err(|_| ToolError::Timeout { program: NAME, command: command.to_owned(), after: self.patience })?;
-        let said = String::from_utf8_lossy(&stderr.map_err(start)?).split_whitespace().collect::<Vec<_>>().join(" ");
-        let status = status.map_err(start)?;
-        if matches!(status.code(), Some(126 | 127)) {
-            // prlimit's word that it could not execute the program; qemu-img itself ends with at most 63.
-            return Err(start(io::Error::new(io::ErrorKind::NotFound, said)));
-        }
-        Ok(Output { status, stdout: stdout.map_err(start)?, said })
+        let (status, stdout, stderr) = tokio::time::timeout(self.budget.patience, whole).await.map_err(|_| {
+            ToolError::Timeout { program: NAME, command: command.to_owned(), after: self.budget.patience }
+        })?;
+        status.and_then(|status| Output::new(status, stdout?, &stderr?)).map_err(start)
     }
 
     /// Runs a sub-command that has to succeed.
@@ -152,7 +147,40 @@ impl QemuImg {
     }
 }
 
+/// Starts a confined program with its output in pipes. It is killed when the result is dropped.
+pub(super) async fn spawn(program: &Path, arguments: &[&str], files: Files<'_>, budget: Budget) -> io::Result<Child> {
+    // prlimit sets the limits between fork and exec for us; the alternative is unsafe code of our own.
+    let mut call = Command::new("prlimit");
+    call.args([format!("--as={MEMORY}"), format!("--cpu={}", budget.cpu_seconds), "--core=0".to_owned()])
+        .args(budget.file_size.map(|size| format!("--fsize={size}")))
+        .arg(program)
+        .args(arguments)
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| name == "PATH"))
+        .env("LC_ALL", "C")
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true);
+    let (child, restricted) = confined(program, files, move || call.spawn()).await?;
+    if let Err(error) = restricted {
+        // The doctor reports this with its consequences.
+        tracing::debug!(error = &error as &dyn std::error::Error, ?program, "a program is not confined");
+    }
+    child
+}
+
 impl Output {
+    /// The output of a process from [`spawn`]; an error if its program could not be run.
+    pub(super) fn new(status: ExitStatus, stdout: Vec<u8>, stderr: &[u8]) -> io::Result<Self> {
+        let said = String::from_utf8_lossy(stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        if matches!(status.code(), Some(126 | 127)) {
+            // These codes are those of prlimit. The programs themselves use lower ones.
+            return Err(io::Error::new(io::ErrorKind::NotFound, said));
+        }
+        Ok(Self { status, stdout, said })
+    }
+
     /// This output as an error.
     #[must_use]
     pub fn failed(self, command: &str) -> ToolError {
@@ -173,7 +201,7 @@ impl Output {
 }
 
 /// Reads a pipe to its end, so that the process never blocks on it, and keeps the beginning.
-async fn drain(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
+pub(super) async fn drain(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     let mut kept = Vec::new();
     if let Some(mut pipe) = pipe {
         (&mut pipe).take(OUTPUT_MAX).read_to_end(&mut kept).await?;
@@ -185,7 +213,9 @@ async fn drain(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::{fs, path::Path};
+    use std::fs;
+
+    const PATIENCE: Duration = Budget::METADATA.patience;
 
     #[tokio::test]
     async fn a_failure_carries_what_was_said() {
@@ -211,7 +241,7 @@ mod tests {
     async fn the_limits_are_in_force() {
         let script = "ulimit -v; ulimit -t; ulimit -c";
         let output = QemuImg::replaced("sh", PATIENCE).run("-c", &[script], Files::default()).await.unwrap();
-        assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{}\n{CPU_SECONDS}\n0\n", MEMORY >> 10));
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{}\n120\n0\n", MEMORY >> 10));
     }
 
     #[tokio::test]

@@ -1,8 +1,9 @@
 //! Gives peers parts of the images that are here. In: a pair of byte streams from an authenticated node; out: parts with
-//! their proofs. Reads only whole images that have their names; nothing half-fetched is handed on.
+//! their proofs. Partial downloads are sent only to a node that asks for them by their key, and marked as unverified.
 
 use super::{
     layout::Layout,
+    partial,
     tree::Tree,
     wire::{self, Answer, PART_MAX, Request},
 };
@@ -47,7 +48,7 @@ async fn answer(
         Some((_, tree)) => tree,
         None => match open_tree(layout.clone(), version).await? {
             Some(tree) => Arc::new(tree),
-            None => return Ok((Answer::NotHere, Vec::new())),
+            None => return of_download(layout.clone(), request).await,
         },
     };
     *open = Some((version, tree.clone()));
@@ -64,6 +65,12 @@ async fn answer(
             Ok((Answer::Unreadable, Vec::new()))
         }
     }
+}
+
+async fn of_download(layout: Layout, Request { version, start, end }: Request) -> io::Result<(Answer, Vec<u8>)> {
+    let len = end.saturating_sub(start).min(PART_MAX);
+    let bytes = tokio::task::spawn_blocking(move || partial::read(&layout, version, start, len)).await??;
+    Ok(bytes.map_or((Answer::NotHere, Vec::new()), |bytes| (Answer::Unverified(bytes.len() as u64), bytes)))
 }
 
 async fn open_tree(layout: Layout, version: Blake3) -> io::Result<Option<Tree>> {

@@ -1,5 +1,7 @@
 //! The images of this node: [`ImageStore`] on a directory, and the doors by which images come in and go out. In: uploads,
-//! addresses, peers; out: read-only files. Puts the parts of this room together; each of them is a file of its own.
+//! addresses, peers; out: read-only files. Puts the parts of this module together; each of them is a file of its own.
+
+mod downloads;
 
 use super::{
     ImageError, ImageStore,
@@ -9,8 +11,8 @@ use super::{
     inspect::inspect,
     integrity::{Health, Held},
     layout::Layout,
+    pace::Pace,
     peers::ImagePeers,
-    progress::Progress,
     qemu_img::QemuImg,
     refusal::Refusal,
     rescue::rescue,
@@ -34,10 +36,9 @@ use tokio::{
     time::Instant,
 };
 use waifud_model::{
-    checksum::Checksum,
     digest::Blake3,
     size::ByteSize,
-    template::{ImageFormat, TemplateVersion},
+    template::{ImageFormat, Progress, TemplateVersion},
 };
 
 /// The unit of a file's `st_blocks` (stat(2)).
@@ -56,6 +57,8 @@ pub struct StoreSettings {
     pub download: DownloadSettings,
     /// How long peers may take.
     pub patience: Patience,
+    /// The most bytes in a second that are copied from peers.
+    pub copy_rate: Option<ByteSize>,
 }
 
 /// The images of this node.
@@ -66,6 +69,7 @@ pub struct Store {
     /// Asks web servers.
     pub downloader: Downloader,
     patience: Patience,
+    pace: Pace,
     peers: Arc<dyn ImagePeers>,
     tool: QemuImg,
     /// One lock for each version that is being fetched now: who comes second waits, and then finds it.
@@ -86,6 +90,7 @@ impl Store {
             limits: settings.limits,
             downloader: Downloader::new(settings.download),
             patience: settings.patience,
+            pace: Pace::new(settings.copy_rate),
             peers,
             tool: QemuImg::default(),
             fetching: Mutex::default(),
@@ -114,30 +119,14 @@ impl Store {
         self.taken_in(imported).await
     }
 
-    /// Takes in an image from an address.
-    ///
-    /// # Errors
-    /// As [`Self::import`]; and if the address is not one to download from, or the server does not serve.
-    pub async fn download(
-        &self,
-        url: &str,
-        expected: Option<Checksum>,
-        progress: &watch::Sender<Progress>,
-    ) -> Result<ImportedImage, ImageError> {
-        let body = self.downloader.get(url, expected.is_some()).await?;
-        let expected = Expected { checksum: expected, size: body.size };
-        let imported = import::import(&self.layout, &self.tool, self.limits, body.stream, expected, progress).await?;
-        self.taken_in(imported).await
-    }
-
     /// Notes that a version was taken in. It may have been here already, and removed as unwanted since it was found.
     async fn taken_in(&self, (imported, is_new): (ImportedImage, bool)) -> Result<ImportedImage, ImageError> {
         let mut imports = self.imports.lock().await;
-        if self.find(imported.version).await?.is_none() {
-            let path = self.layout.image(imported.version, imported.format);
+        if self.find(imported.image).await?.is_none() {
+            let path = self.layout.image(imported.image, imported.format);
             return Err(ImageError::Io { doing: "keep", path, source: io::ErrorKind::NotFound.into() });
         }
-        imports.pending.push(TakenIn { version: imported.version, at: Instant::now(), is_new });
+        imports.pending.push(TakenIn { version: imported.image, at: Instant::now(), is_new });
         Ok(imported)
     }
 
@@ -309,11 +298,11 @@ impl Store {
         let Damage { path, format, health } = damage;
         tracing::warn!(path = %path.display(), ?health, "an image is damaged and is fetched again");
         let repair = async {
-            if self.peers.holders(wanted.version).await.is_empty() {
-                return Err(FetchError::NoHolder(wanted.version).into());
+            if self.peers.holders(wanted.image()).await.is_empty() {
+                return Err(FetchError::NoHolder(wanted.image()).into());
             }
             let _aside = match health {
-                Health::Damaged => Some(self.layout.set_aside(wanted.version, format)?),
+                Health::Damaged => Some(self.layout.set_aside(wanted.image(), format)?),
                 _ => None,
             };
             self.fetch(wanted).await
@@ -322,7 +311,7 @@ impl Store {
     }
 
     async fn fetch(&self, wanted: &TemplateVersion) -> Result<PathBuf, ImageError> {
-        let (version, len) = (wanted.version, wanted.size.as_bytes());
+        let (version, len) = (wanted.image(), wanted.size.as_bytes());
         let (part, part_tree) = self.layout.part(version);
         let (tree, missing, grows) = {
             let (layout, part, part_tree) = (self.layout.clone(), part.clone(), part_tree.clone());
@@ -358,7 +347,7 @@ impl Store {
                 Err(_) => Err(io::ErrorKind::StorageFull.into()),
             }
         };
-        match fetch::fetch(version, tree, missing, &*self.peers, self.patience, &arrived).await {
+        match fetch::fetch(version, tree, missing, &*self.peers, self.patience, &self.pace, &arrived).await {
             Ok(_) => {}
             Err(FetchError::Store { source, .. }) => return Err(self.layout.write_error(&part, wanted.size, source)),
             Err(other) => return Err(other.into()),
@@ -426,12 +415,12 @@ struct Damage {
 #[async_trait]
 impl ImageStore for Store {
     async fn ensure(&self, wanted: &TemplateVersion) -> Result<PathBuf, ImageError> {
-        if let Held::Verified(path) = self.held(wanted.version).await? {
+        if let Held::Verified(path) = self.held(wanted.image()).await? {
             return Ok(path);
         }
-        let turn = self.turn(wanted.version);
+        let turn = self.turn(wanted.image());
         let _turn = turn.lock().await;
-        match self.recover_in_turn(wanted.version).await? {
+        match self.recover_in_turn(wanted.image()).await? {
             Ok(path) => Ok(path),
             Err(Some(damage)) => self.repair(wanted, damage).await,
             Err(None) => self.fetch(wanted).await,

@@ -43,6 +43,21 @@ pub(super) enum Answer {
     Unreadable,
     /// The question makes no sense.
     Refused,
+    /// The question named a partial download by its key. So many of its bytes follow, without a proof.
+    Unverified(u64),
+}
+
+/// Sends a question, and returns the answer with the bytes that follow it.
+pub(super) async fn ask(
+    from: &mut (impl AsyncRead + Unpin),
+    to: &mut (impl AsyncWrite + Unpin),
+    request: Request,
+) -> io::Result<(Answer, Vec<u8>)> {
+    send(to, &request).await?;
+    to.flush().await?;
+    let answer = receive(from).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+    let (Answer::Part(len) | Answer::Unverified(len)) = answer else { return Ok((answer, Vec::new())) };
+    Ok((answer, receive_part(from, len, request.end - request.start).await?))
 }
 
 /// Sends a frame.

@@ -210,8 +210,7 @@ impl Client {
     ) -> Result<Answer<TemplateVersion>, ClientError> {
         let path = paths::template(paths::TEMPLATE_VERSIONS, name);
         let request = self.write(Method::POST, path, self.json(add)?, &IdempotencyKey::random());
-        let (endpoint, response) = self.send(&Request { answer_timeout: None, ..request }).await?;
-        answer::json(&endpoint, response).await
+        self.without_timeout(request).await
     }
 
     /// Changes what is recorded about a template version, or makes it the newest one.

@@ -36,6 +36,7 @@ mod request;
 mod sse;
 mod tls;
 mod upload;
+mod upstreams;
 mod vm_change;
 
 pub use agent::Exec;

@@ -19,14 +19,25 @@ macro_rules! with_system {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[$described(value_type = Option<String>)]
             pub least_cpu: Option<waifud_model::hardware::Baseline>,
+            /// `uefi` if the image does not start with a BIOS; otherwise `bios`.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[$described(value_type = Option<String>)]
+            pub firmware: Option<waifud_model::hardware::Firmware>,
         }
 
         impl $name {
             /// The system in the image.
             #[must_use]
             pub fn system(&self) -> waifud_model::template::GuestSystem {
-                let Self { user, arch, least_cpu, .. } = self;
-                waifud_model::template::GuestSystem { user: user.clone(), arch: *arch, least_cpu: *least_cpu }
+                let Self { user, arch, least_cpu, firmware, .. } = self.clone();
+                waifud_model::template::GuestSystem { user, arch, least_cpu, firmware }
+            }
+
+            /// The same with another system.
+            #[must_use]
+            pub fn with_system(self, system: waifud_model::template::GuestSystem) -> Self {
+                let waifud_model::template::GuestSystem { user, arch, least_cpu, firmware } = system;
+                Self { user, arch, least_cpu, firmware, ..self }
             }
         }
     };

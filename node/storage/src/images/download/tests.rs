@@ -2,12 +2,10 @@
 //! networks.
 
 use super::*;
-use crate::images::{Limits, NoPeers, Patience, Progress, Store, StoreSettings};
 use futures::TryStreamExt;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
-    sync::watch,
 };
 
 /// Answers every request with the same bytes, and holds every connection open.
@@ -39,6 +37,7 @@ fn settings(allowed: &[&str]) -> DownloadSettings {
         addresses: AddressPolicy { allow_private: false, allowed_hosts },
         timeout: Duration::from_millis(300),
         slowest: ByteSize::ZERO,
+        proxy: None,
     }
 }
 
@@ -64,7 +63,7 @@ async fn a_file_is_downloaded() {
     let at = server("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhello").await;
     assert_eq!(get(&["127.0.0.1"], &format!("http://{at}/x")).await.unwrap(), b"hello");
     let body = Downloader::new(settings(&["127.0.0.0/8"])).get(&format!("http://{at}/x"), true).await.unwrap();
-    assert_eq!(body.size, Some(ByteSize::bytes(5)));
+    assert_eq!(body.head.size, Some(ByteSize::bytes(5)));
     assert_eq!(get(&["localhost"], &format!("http://localhost:{}/x", at.port())).await.unwrap(), b"hello");
 }
 
@@ -218,22 +217,14 @@ async fn a_server_that_drips_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_download_ends_in_the_store_or_leaves_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let settings = StoreSettings {
-        reserve: None,
-        dir: dir.path().join("images"),
-        limits: Limits { max_size: ByteSize::mib(1), max_virtual_size: ByteSize::gib(1) },
-        download: settings(&["127.0.0.1"]),
-        patience: Patience::default(),
-    };
-    let store = Store::open(settings, std::sync::Arc::new(NoPeers)).unwrap();
-    let progress = watch::Sender::<Progress>::default();
-    let page = server("HTTP/1.1 200 OK\r\ncontent-length: 13\r\n\r\n<html></html>").await;
-    let error = store.download(&format!("http://{page}/x.qcow2"), None, &progress).await.unwrap_err();
-    assert!(error.to_string().contains("a web page"), "{error}");
-    let large = server("HTTP/1.1 200 OK\r\ncontent-length: 99999999\r\n\r\n").await;
-    let error = store.download(&format!("http://{large}/x.qcow2"), None, &progress).await.unwrap_err();
-    assert!(matches!(error, ImageError::TooLarge { .. }), "{error}");
-    assert_eq!(std::fs::read_dir(dir.path().join("images")).unwrap().count(), 0);
+async fn proxy_is_used_for_all_but_listed_hosts() {
+    let proxy = server("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nproxy").await;
+    let direct = server_on("127.0.0.5", "HTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\ndirect").await;
+    let proxy = format!("http://me:hunter2@localhost:{}", proxy.port()).parse().ok();
+    let downloader = Downloader::new(DownloadSettings { proxy, ..settings(&["127.0.0.5"]) });
+    assert!(!format!("{downloader:?}").contains("hunter2"));
+    let text = async |url: &str| downloader.text(url, None).await.map(|answer| answer.unwrap().1);
+    assert_eq!(text("http://images.invalid/x").await.unwrap(), "proxy");
+    assert_eq!(text(&format!("http://{direct}/x")).await.unwrap(), "direct");
+    assert!(matches!(text("http://127.0.0.6/x").await, Err(ImageError::Download(DownloadError::Private { .. }))));
 }

@@ -193,8 +193,7 @@ async fn what_is_cut_off_is_refused_wherever_it_is_cut() {
 async fn other_files_are_called_what_they_are() {
     let images = Images::new();
     refused!(images.file("empty", b""), Refusal::Empty, "empty");
-    refused!(images.file("gz", b"\x1f\x8b\x08 and so on"), Refusal::Packed { .. }, "gzip-compressed; unpack it");
-    refused!(images.file("xz", b"\xfd7zXZ\0 and so on"), Refusal::Packed { .. }, "xz");
+    refused!(images.file("zip", b"PK\x03\x04 and so on"), Refusal::Packed { .. }, "a zip archive; unpack it");
     refused!(images.file("page", b"\n<!DOCTYPE html><html>"), Refusal::WebPage, "a web page");
     refused!(images.file("page2", b"<HTML>"), Refusal::WebPage, "a web page");
     refused!(images.file("text", b"hello"), Refusal::NotAnImage { .. }, "no partition table");
@@ -202,7 +201,7 @@ async fn other_files_are_called_what_they_are() {
     let boot = images.mbr(1 << 20, 1024);
     patch(&boot, 446, &[0x31; 16]);
     refused!(boot, Refusal::NotAnImage { .. }, "a boot sector but no partition table");
-    for (format, name) in [("vmdk", "VMDK"), ("vdi", "VDI"), ("vhdx", "VHDX"), ("vpc", "VHD"), ("qed", "QED")] {
+    for (format, name) in [("vhdx", "VHDX"), ("vpc", "VHD"), ("qed", "QED")] {
         images.run("qemu-img", &["create", "-q", "-f", format, format, "8M"]);
         let refusal = refusal(&images.path(format)).await;
         assert_eq!(refusal, Refusal::OtherFormat { format: name });

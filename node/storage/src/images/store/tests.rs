@@ -1,5 +1,7 @@
 //! The store with real images: what comes in, what is left behind, and what peers get.
 
+mod downloads;
+mod formats;
 mod integrity;
 
 use super::*;
@@ -23,6 +25,7 @@ use std::{
 };
 use tempfile::TempDir;
 use waifud_model::{
+    checksum::Checksum,
     ids::NodeId,
     name::TemplateName,
     template::{ImageFormat, Source},
@@ -35,10 +38,15 @@ fn settings(dir: &Path) -> StoreSettings {
         dir: dir.join("images"),
         limits: Limits { max_size: ByteSize::mib(64), max_virtual_size: ByteSize::gib(2048) },
         download: DownloadSettings {
-            addresses: crate::images::AddressPolicy::default(),
+            addresses: crate::images::AddressPolicy {
+                allow_private: false,
+                allowed_hosts: vec!["127.0.0.1".to_owned()],
+            },
             timeout: Duration::from_secs(5),
             slowest: ByteSize::ZERO,
+            proxy: None,
         },
+        copy_rate: None,
         patience: Patience { open: Duration::from_secs(5), part: Duration::from_secs(5) },
     }
 }
@@ -92,6 +100,8 @@ fn record(image: &ImportedImage) -> TemplateVersion {
         origin: NodeId::from_random(1),
         added_at: Timestamp(0),
         sha512: None,
+        converted: Some(image.image),
+        reserved_until: None,
         system: Default::default(),
     }
 }

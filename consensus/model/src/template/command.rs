@@ -1,0 +1,50 @@
+//! The commands for downloads, the settings of templates, and the catalog. All need feature level 2.
+
+use super::{CatalogEntry, Claim, DownloadJob, TemplateVersion};
+use crate::{ids::TaskId, name::TemplateName};
+use serde::{Deserialize, Serialize};
+use std::num::NonZeroU32;
+
+/// See the module.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TemplateCommand {
+    /// Claims a download. The proposing node has judged that the holder of the replaced claim is dead.
+    Claim {
+        /// The new claim.
+        claim: Box<Claim>,
+        /// The template's present claim. The command is refused if it has another one.
+        replaces: Option<TaskId>,
+    },
+    /// Ends a claim without a version: its download failed or is cancelled.
+    Release(TaskId),
+    /// Records a downloaded version, or makes it the newest one again.
+    Publish(Box<Publication>),
+    /// Replaces the settings that operators choose.
+    Configure {
+        /// The template.
+        template: TemplateName,
+        /// See [`TemplateSettings::keep`](super::TemplateSettings::keep).
+        keep: Option<NonZeroU32>,
+        /// Whether it is refreshed without a request.
+        auto_refresh: bool,
+    },
+    /// Deletes the unused versions that the template does not keep.
+    Expire(TemplateName),
+    /// Adds or replaces an entry of the cluster's catalog.
+    SetCatalogEntry(Box<CatalogEntry>),
+    /// Deletes the cluster's entries with this name.
+    DeleteCatalogEntry(TemplateName),
+}
+
+/// The result of a download.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Publication {
+    /// The download.
+    pub job: DownloadJob,
+    /// Its claim, which ends. The command is refused if it has ended before.
+    pub claim: Option<TaskId>,
+    /// The version.
+    pub version: TemplateVersion,
+    /// How many versions the template keeps, if this is its first.
+    pub keep: Option<NonZeroU32>,
+}

@@ -1,0 +1,46 @@
+//! The settings of a template as a whole: what it is refreshed from, and how many versions it keeps.
+
+use super::{Upstream, Validator};
+use crate::{
+    digest::{Sha256, Sha512},
+    name::TemplateName,
+};
+use serde::{Deserialize, Serialize};
+use std::num::NonZeroU32;
+
+/// The settings of a template. Since feature level 2.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TemplateSettings {
+    /// The template.
+    pub template: TemplateName,
+    /// Unused versions that are older than the newest this many are deleted. None keeps all.
+    pub keep: Option<NonZeroU32>,
+    /// Whether it is refreshed without a request.
+    pub auto_refresh: bool,
+    /// What it is refreshed from.
+    pub follows: Option<Followed>,
+}
+
+impl TemplateSettings {
+    /// The settings of a template for which none are recorded.
+    #[must_use]
+    pub const fn default_of(template: TemplateName) -> Self {
+        Self { template, keep: None, auto_refresh: true, follows: None }
+    }
+}
+
+/// An upstream, and the file that it published last. A refresh compares with that file and not with the newest
+/// version, so that it does not bring back a version that an operator has left or deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Followed {
+    /// The upstream.
+    pub upstream: Upstream,
+    /// The file's SHA-256.
+    pub sha256: Sha256,
+    /// The file's SHA-512.
+    pub sha512: Option<Sha512>,
+    /// The file's URL.
+    pub url: String,
+    /// See [`RemoteFile::validator`](super::RemoteFile::validator).
+    pub validator: Option<Validator>,
+}

@@ -1,0 +1,71 @@
+//! Records that are stored whole under a name, because no query looks into them. Their tables exist since feature
+//! level 2; before it, there are no such records.
+
+use super::{
+    super::{stop::Stop, view::View},
+    Cells, ReadError,
+};
+use rusqlite::{Connection, params};
+use serde::{Serialize, de::DeserializeOwned};
+use waifud_model::{
+    level,
+    template::{CatalogEntry, Claim, TemplateSettings},
+};
+
+/// Such a record.
+pub(in crate::state) trait Named: Serialize + DeserializeOwned {
+    const TABLE: &'static str;
+
+    fn name(&self) -> String;
+}
+
+impl Named for TemplateSettings {
+    const TABLE: &'static str = "template_settings";
+
+    fn name(&self) -> String {
+        self.template.to_string()
+    }
+}
+
+impl Named for Claim {
+    const TABLE: &'static str = "claims";
+
+    fn name(&self) -> String {
+        self.job.template.to_string()
+    }
+}
+
+impl Named for CatalogEntry {
+    const TABLE: &'static str = "catalog";
+
+    fn name(&self) -> String {
+        format!("{} {}", self.name, self.arch)
+    }
+}
+
+pub(in crate::state) fn all<T: Named>(view: View<'_>) -> Result<Vec<T>, ReadError> {
+    if view.level()? < level::SECOND {
+        return Ok(Vec::new());
+    }
+    view.many(&format!("SELECT record FROM {} ORDER BY name", T::TABLE), [], |row| Cells::of(T::TABLE, row).packed())
+}
+
+pub(in crate::state) fn one<T: Named>(view: View<'_>, name: &str) -> Result<Option<T>, ReadError> {
+    if view.level()? < level::SECOND {
+        return Ok(None);
+    }
+    view.one(&format!("SELECT record FROM {} WHERE name = ?1", T::TABLE), [name], |row| {
+        Cells::of(T::TABLE, row).packed()
+    })
+}
+
+pub(in crate::state) fn put<T: Named>(db: &Connection, record: &T) -> Result<(), Stop> {
+    db.prepare_cached(&format!("INSERT OR REPLACE INTO {} (name, record) VALUES (?1, ?2)", T::TABLE))?
+        .execute(params![record.name(), rmp_serde::to_vec_named(record)?])?;
+    Ok(())
+}
+
+pub(in crate::state) fn delete<T: Named>(db: &Connection, record: &T) -> Result<(), Stop> {
+    db.prepare_cached(&format!("DELETE FROM {} WHERE name = ?1", T::TABLE))?.execute([record.name()])?;
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! Reads templates: their versions, settings and downloads, and the catalog.
+
+use super::View;
+use crate::state::{
+    read::ReadError,
+    rows::{Cells, named, template},
+};
+use rusqlite::{Row, params};
+use waifud_model::{
+    digest::Blake3,
+    name::TemplateName,
+    template::{CatalogEntry, Claim, TemplateSettings, TemplateVersion},
+    time::Timestamp,
+};
+
+impl View<'_> {
+    /// All template versions, sorted by template, newest first.
+    pub fn templates(&self) -> Result<Vec<TemplateVersion>, ReadError> {
+        let sql = format!("SELECT {} FROM template_versions ORDER BY template, added_index DESC", template::COLUMNS);
+        self.many(&sql, [], template::read)
+    }
+
+    /// A template's versions, newest first; empty if there is no such template.
+    pub fn template_versions(&self, name: &TemplateName) -> Result<Vec<TemplateVersion>, ReadError> {
+        let sql = format!(
+            "SELECT {} FROM template_versions WHERE template = ?1 ORDER BY added_index DESC",
+            template::COLUMNS
+        );
+        self.many(&sql, [name.as_str()], template::read)
+    }
+
+    /// One version of a template.
+    pub fn template_version(&self, name: &TemplateName, version: Blake3) -> Result<Option<TemplateVersion>, ReadError> {
+        let sql = format!("SELECT {} FROM template_versions WHERE template = ?1 AND version = ?2", template::COLUMNS);
+        self.one(&sql, params![name.as_str(), version.0], template::read)
+    }
+
+    /// The newest version of a template, which its name refers to.
+    pub fn newest_version(&self, name: &TemplateName) -> Result<Option<TemplateVersion>, ReadError> {
+        let sql = format!(
+            "SELECT {} FROM template_versions WHERE template = ?1 ORDER BY added_index DESC LIMIT 1",
+            template::COLUMNS
+        );
+        self.one(&sql, [name.as_str()], template::read)
+    }
+
+    /// The number of VMs that use a template, or one version of it.
+    pub fn vms_from(&self, name: &TemplateName, version: Option<Blake3>) -> Result<u32, ReadError> {
+        let count = |row: &Row<'_>| Cells::of("vms", row).plain();
+        let found = match version {
+            None => self.one(
+                "SELECT count(*) FROM (SELECT id FROM vms WHERE template = ?1 UNION SELECT id FROM vms WHERE cd_template = ?1)",
+                [name.as_str()],
+                count,
+            ),
+            Some(version) => self.one(
+                "SELECT count(*) FROM (SELECT id FROM vms WHERE template = ?1 AND version = ?2
+                 UNION SELECT id FROM vms WHERE cd_template = ?1 AND cd_version = ?2)",
+                params![name.as_str(), version.0],
+                count,
+            ),
+        }?;
+        Ok(found.unwrap_or(0))
+    }
+
+    /// The settings of a template; the defaults if none are recorded.
+    pub fn template_settings(&self, name: &TemplateName) -> Result<TemplateSettings, ReadError> {
+        Ok(named::one(*self, name.as_str())?.unwrap_or_else(|| TemplateSettings::default_of(name.clone())))
+    }
+
+    /// All recorded settings, by template.
+    pub fn all_template_settings(&self) -> Result<Vec<TemplateSettings>, ReadError> {
+        named::all(*self)
+    }
+
+    /// The unused versions that a template does not keep.
+    pub fn expired_versions(&self, name: &TemplateName, now: Timestamp) -> Result<Vec<TemplateVersion>, ReadError> {
+        let Some(keep) = self.template_settings(name)?.keep else { return Ok(Vec::new()) };
+        let mut expired = Vec::new();
+        for old in self.template_versions(name)?.into_iter().skip(keep.get() as usize) {
+            if old.reserved_until.is_none_or(|end| end <= now) && self.vms_from(name, Some(old.version))? == 0 {
+                expired.push(old);
+            }
+        }
+        Ok(expired)
+    }
+
+    /// The claim on the download for a template.
+    pub fn claim(&self, name: &TemplateName) -> Result<Option<Claim>, ReadError> {
+        named::one(*self, name.as_str())
+    }
+
+    /// All claims on downloads, by template.
+    pub fn claims(&self) -> Result<Vec<Claim>, ReadError> {
+        named::all(*self)
+    }
+
+    /// The cluster's own catalog entries, by name and instruction set.
+    pub fn catalog(&self) -> Result<Vec<CatalogEntry>, ReadError> {
+        named::all(*self)
+    }
+}

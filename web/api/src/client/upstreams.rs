@@ -1,0 +1,135 @@
+//! The calls for the catalog, refreshes of templates, and tasks.
+
+use super::{
+    Answer, Client, ClientError, IdempotencyKey, answer,
+    calls::with_query,
+    request::{Body, Request},
+};
+use crate::{
+    catalog::{CatalogCheck, CatalogDownload, CatalogEntry, CatalogEntrySet},
+    paths,
+    task::Task,
+    template::{Refreshed, Template, TemplateSettings, TemplateVersion},
+};
+use reqwest::Method;
+use serde::{Serialize, de::DeserializeOwned};
+use waifud_model::{ids::TaskId, name::TemplateName, node::Arch};
+
+impl Client {
+    /// Lists the catalog.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn catalog(&self) -> Result<Answer<Vec<CatalogEntry>>, ClientError> {
+        self.get(paths::CATALOG).await
+    }
+
+    /// Adds or replaces an entry of the cluster's own catalog.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn set_catalog_entry(
+        &self,
+        name: &TemplateName,
+        entry: &CatalogEntrySet,
+    ) -> Result<Answer<CatalogEntry>, ClientError> {
+        self.put_json(paths::template(paths::CATALOG_ENTRY, name), entry).await
+    }
+
+    /// Deletes the cluster's own entries with this name.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn delete_catalog_entry(&self, name: &TemplateName) -> Result<Answer<()>, ClientError> {
+        self.remove(paths::template(paths::CATALOG_ENTRY, name)).await
+    }
+
+    /// Lets a node ask the server of an entry for its checksum and the beginning of its image.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn check_catalog_entry(
+        &self,
+        name: &TemplateName,
+        arch: Option<Arch>,
+    ) -> Result<Answer<CatalogCheck>, ClientError> {
+        let query = Vec::from_iter(arch.map(|arch| ("arch", arch.to_string())));
+        self.without_timeout(Request::get(with_query(&paths::template(paths::CATALOG_CHECK, name), &query))).await
+    }
+
+    /// Adds the present image of a catalog entry to a template, however long the download takes.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn add_from_catalog(
+        &self,
+        name: &TemplateName,
+        add: &CatalogDownload,
+    ) -> Result<Answer<TemplateVersion>, ClientError> {
+        let path = paths::template(paths::TEMPLATE_FROM_CATALOG, name);
+        self.without_timeout(self.write(Method::POST, path, self.json(add)?, &IdempotencyKey::random())).await
+    }
+
+    /// Adds a version if the published image has changed, however long the download takes.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn refresh_template(&self, name: &TemplateName) -> Result<Answer<Refreshed>, ClientError> {
+        let path = paths::template(paths::TEMPLATE_REFRESH, name);
+        self.without_timeout(self.write(Method::POST, path, Body::Empty, &IdempotencyKey::random())).await
+    }
+
+    /// Replaces the settings of a template. Unused versions that it no longer keeps are deleted.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn configure_template(
+        &self,
+        name: &TemplateName,
+        settings: &TemplateSettings,
+    ) -> Result<Answer<Template>, ClientError> {
+        self.put_json(paths::template(paths::TEMPLATE_SETTINGS, name), settings).await
+    }
+
+    /// Lists the running tasks.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn tasks(&self) -> Result<Answer<Vec<Task>>, ClientError> {
+        self.get(paths::TASKS).await
+    }
+
+    /// Gets a running task.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn task(&self, id: TaskId) -> Result<Answer<Task>, ClientError> {
+        self.get(paths::task(id)).await
+    }
+
+    /// Cancels a task.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn cancel_task(&self, id: TaskId) -> Result<Answer<()>, ClientError> {
+        self.remove(paths::task(id)).await
+    }
+
+    async fn put_json<T: DeserializeOwned>(
+        &self,
+        path: String,
+        body: &impl Serialize,
+    ) -> Result<Answer<T>, ClientError> {
+        let (endpoint, response) =
+            self.send(&self.write(Method::PUT, path, self.json(body)?, &IdempotencyKey::random())).await?;
+        answer::json(&endpoint, response).await
+    }
+
+    pub(super) async fn without_timeout<T: DeserializeOwned>(
+        &self,
+        request: Request,
+    ) -> Result<Answer<T>, ClientError> {
+        let (endpoint, response) = self.send(&Request { answer_timeout: None, ..request }).await?;
+        answer::json(&endpoint, response).await
+    }
+}

@@ -1,0 +1,51 @@
+//! Judges from gossip whether the holder of a claim still downloads. A wrong judgement costs a second download, but
+//! nothing else: only the present claim can record a version.
+
+use crate::{app::App, problem::Failure, view};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waifud_model::{ids::NodeId, name::TemplateName, template::Claim};
+
+/// How often claims and progress are looked at while a download runs.
+pub(super) const POLL: Duration = Duration::from_millis(250);
+/// How long a live holder may report nothing. Its first report needs a few rounds of gossip.
+const REPORT_WITHIN: Duration = Duration::from_secs(10);
+/// How long a holder may be silent. A node that has just started has not heard the others yet.
+const SILENT_FOR: Duration = Duration::from_secs(3);
+/// How much longer other nodes wait than the successor, which has the bytes so far.
+const HEAD_START: Duration = Duration::from_secs(8);
+
+/// The present claim for a template.
+pub(super) async fn claim_for(app: &App, template: &TemplateName) -> Result<Option<Claim>, Failure> {
+    let template = template.clone();
+    Ok(app.consensus.read(move |view| view.claim(&template)).await?)
+}
+
+/// True until the claim ends or is replaced.
+pub(super) async fn is_present(app: &App, claim: &Claim) -> Result<bool, Failure> {
+    Ok(claim_for(app, &claim.job.template).await?.is_some_and(|present| present.id == claim.id))
+}
+
+/// True if this node is the next live one after `holder`, in the order of their ids.
+pub(super) fn is_successor(app: &App, holder: NodeId) -> bool {
+    let observed = app.observed();
+    let live = observed.nodes.keys().filter(|node| observed.takes_part(**node));
+    live.min_by_key(|node| (**node <= holder, **node)) == Some(&app.node)
+}
+
+/// Waits until this node may replace the claim (true), or until it is no longer the present one (false).
+pub(super) async fn is_abandoned(app: &App, claim: &Claim) -> Result<bool, Failure> {
+    let mut active_at = Instant::now();
+    while is_present(app, claim).await? {
+        if view::task::progress(app, claim).is_some() {
+            active_at = Instant::now();
+        }
+        let patience = if app.observed().takes_part(claim.node) { REPORT_WITHIN } else { SILENT_FOR };
+        let delay = if is_successor(app, claim.node) { Duration::ZERO } else { HEAD_START };
+        if active_at.elapsed() > patience + delay {
+            return Ok(true);
+        }
+        sleep(POLL).await;
+    }
+    Ok(false)
+}

@@ -1,0 +1,77 @@
+//! `/catalog`.
+
+use super::answer::{changed, gone};
+use crate::{
+    app::App,
+    caller::{Operator, Viewer},
+    catalog,
+    extract::{Path, Query},
+    idempotency::{Keyed, KeyedJson},
+    ops::{
+        Author,
+        upstream::{change, locate},
+    },
+    problem::Failure,
+};
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use http::StatusCode;
+use waifud_api::{
+    catalog::{CatalogCheck, CatalogEntry, CatalogEntrySet, CheckQuery},
+    problem::Problem,
+};
+use waifud_model::name::TemplateName;
+
+/// List the images that can be added by their name.
+#[utoipa::path(get, path = "/api/v1/catalog", tag = "templates", operation_id = "list_catalog",
+    responses((status = 200, body = Vec<CatalogEntry>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn list(_: Viewer, State(app): State<App>) -> Result<Response, Failure> {
+    let nodes = app.consensus.read(|view| view.nodes()).await?;
+    let entries = catalog::entries(&app).await?.into_iter().map(|(entry, origin)| catalog::show(entry, origin, &nodes));
+    Ok(Json(entries.collect::<Vec<_>>()).into_response())
+}
+
+/// Add or replace an entry of the cluster's own catalog.
+#[utoipa::path(put, path = "/api/v1/catalog/{name}", tag = "templates", operation_id = "set_catalog_entry",
+    params(("name" = String, Path)), request_body = CatalogEntrySet,
+    responses((status = 200, body = CatalogEntry), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn set(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(name): Path<TemplateName>,
+    KeyedJson { key, body }: KeyedJson<CatalogEntrySet>,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, change::set_entry(&app, &Author::new(caller, key), name, body).await?))
+}
+
+/// Delete the cluster's own entries with this name. Templates stay.
+#[utoipa::path(delete, path = "/api/v1/catalog/{name}", tag = "templates", operation_id = "delete_catalog_entry",
+    params(("name" = String, Path)),
+    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn delete(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(name): Path<TemplateName>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    change::delete_entry(&app, &Author::new(caller, key), name).await.map(gone)
+}
+
+/// Ask the server of an entry for its checksum and the beginning of its image.
+#[utoipa::path(get, path = "/api/v1/catalog/{name}/check", tag = "templates", operation_id = "check_catalog_entry",
+    params(("name" = String, Path), CheckQuery),
+    responses((status = 200, body = CatalogCheck),
+        (status = 502, description = "The server failed", body = Problem, content_type = "application/problem+json"),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn check(
+    _: Operator,
+    State(app): State<App>,
+    Path(name): Path<TemplateName>,
+    Query(query): Query<CheckQuery>,
+) -> Result<Response, Failure> {
+    let (entry, _) = catalog::find(&app, &name, query.arch).await?;
+    Ok(Json(locate::check(&app, &entry.location).await?).into_response())
+}
