@@ -23,7 +23,7 @@ test=(chromium mmdebstrap e2fsprogs ovmf python3-venv redis-server shellcheck wi
 # suite's version of systemd.
 containers=(systemd-container gpg gpg-agent)
 # The programs that waifud is compared with.
-bench=(etcd-server iperf3 nginx-light redis-server wireguard-go wireguard-tools)
+bench=(aria2 etcd-server iperf3 mktorrent nginx-light redis-server wireguard-go wireguard-tools)
 # Downloaded when the guest image is built, so apt must have a source for it.
 guest_kernel=linux-image-cloud-amd64
 backports_list=/etc/apt/sources.list.d/waifud-lab-backports.sources

@@ -88,7 +88,7 @@ pub(super) struct ImageBlocks(pub Arc<Store>);
 #[async_trait]
 impl Service for ImageBlocks {
     async fn serve(&self, from: NodeId, PeerStream { send, recv }: PeerStream) {
-        if let Err(error) = self.0.serve_blocks(recv, send).await {
+        if let Err(error) = self.0.serve_blocks(from, recv, send).await {
             tracing::debug!(%from, %error, "a peer stopped fetching an image");
         }
     }

@@ -15,6 +15,7 @@
 //!   records  many VMs that are not started: create, list, idle
 //!   many     ten times as many VMs, on nodes that are simulated by one process (crowd)
 //!   guests   a real guest, started by waifud and by virsh
+//!   images   one image to four nodes, by waifud and by BitTorrent
 //!   names    from a VM's creation to its name on another node
 //!   mesh     throughput between guests, with waifud's mesh and with other programs (stock)
 //!   stand_in replaces guests in metadata, names and mesh
@@ -29,6 +30,7 @@ mod grpc;
 mod guests;
 mod http;
 mod idle;
+mod images;
 mod load;
 mod many;
 mod mesh;
@@ -62,6 +64,7 @@ pub async fn run(scale: &Scale, parts: &BTreeSet<Part>, table: &mut Table, progr
             Part::Records => records::measure(scale, table, progress).await?,
             Part::Crowd => many::measure(scale, table, progress).await?,
             Part::Guests => guests::measure(scale, table, progress).await?,
+            Part::Images => images::measure(scale, table, progress).await?,
             Part::Metadata => metadata::measure(scale, table, progress).await?,
             Part::Names => names::measure(scale, table, progress).await?,
             Part::Mesh => mesh::measure(scale, table, progress).await?,

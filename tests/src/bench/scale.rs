@@ -14,6 +14,8 @@ pub enum Part {
     Crowd,
     /// Booting a guest
     Guests,
+    /// Copying an image to four nodes
+    Images,
     /// The metadata service on 169.254.169.254
     Metadata,
     /// Resolving the names of new VMs
@@ -47,6 +49,8 @@ pub struct Scale {
     pub(super) crowd: usize,
     /// How often a guest boots.
     pub(super) boots: usize,
+    /// The size of the image that is copied.
+    pub(super) image_mib: u32,
     /// Guests that request metadata.
     pub(super) askers: usize,
     /// The number of measured names.
@@ -73,6 +77,7 @@ impl Scale {
             silent: 300,
             crowd: 10_000,
             boots: 5,
+            image_mib: 400,
             // Each guest may send 100 requests a second, and a subnet has at most 253 guests.
             askers: 250,
             names: 100,
@@ -96,6 +101,7 @@ impl Scale {
             silent: 5,
             crowd: 50,
             boots: 1,
+            image_mib: 2,
             askers: 60,
             names: 3,
             bulk: Duration::from_secs(1),

@@ -5,38 +5,49 @@
 
 use super::{
     pace::Pace,
-    peers::{ImagePeers, PeerReader, PeerWriter},
-    tree::{GROUP_BYTES, Tree},
-    wire::{self, Answer, PART_MAX, Request},
+    peers::ImagePeers,
+    relay::{Arriving, RELAY_WITHIN},
+    tree::GROUP_BYTES,
+    wire::{self, Answer, Request},
 };
 use bao_tree::io::DecodeError;
 use futures::future::join_all;
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     fmt, io,
     ops::Range,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
-use tokio::{io::AsyncWriteExt, sync::watch};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit, watch},
+    time::timeout,
+};
 use waifud_common::mutex::lock;
 use waifud_model::{digest::Blake3, ids::NodeId};
 
 /// Nodes that are asked at once: more would not make a disk faster, and would load the whole cluster for one VM.
 const SOURCES: usize = 4;
+/// The size of a part. A node passes a part on only when it has all of it, so parts are small.
+pub(super) const PART: u64 = 512 << 10;
+/// How many parts one holder is asked for at once, to hide the round trip.
+const DIRECT: usize = 3;
+/// How many parts are on their way at once. It is much more than [`DIRECT`], so that this node overtakes a slow one to
+/// which it is referred, and less than the window of a connection, which consensus shares.
+const WINDOW: usize = 24;
 
 /// How patient a fetch is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     /// For a connection to a node.
     pub open: Duration,
-    /// For one part of at most 4 MiB.
+    /// For one part.
     pub part: Duration,
 }
 
 impl Default for Patience {
     fn default() -> Self {
-        // A part in 30 s is 1 Mbit/s: slower than any link that a cluster is built on.
+        // 4 MiB in 30 s are 1 Mbit/s: slower than any link that a cluster is built on.
         Self { open: Duration::from_secs(10), part: Duration::from_secs(30) }
     }
 }
@@ -112,7 +123,9 @@ struct Fetch<'a> {
     peers: &'a dyn ImagePeers,
     patience: Patience,
     pace: &'a Pace,
-    tree: Arc<Mutex<Tree>>,
+    image: Arc<Arriving>,
+    /// Nodes that did not pass a part on.
+    failed_relays: Mutex<BTreeSet<NodeId>>,
     work: watch::Sender<Work>,
     spare: Mutex<VecDeque<NodeId>>,
     faults: Mutex<PeerFaults>,
@@ -128,10 +141,10 @@ enum Fault {
     Local(io::Error),
 }
 
-/// Fetches `missing` into `tree`. Gives the nodes that failed on the way, although others made up for them.
+/// Fetches `missing` into `image`. Gives the nodes that failed on the way, although others made up for them.
 pub(super) async fn fetch(
     version: Blake3,
-    tree: Tree,
+    image: Arc<Arriving>,
     missing: Vec<Range<u64>>,
     peers: &dyn ImagePeers,
     patience: Patience,
@@ -152,7 +165,8 @@ pub(super) async fn fetch(
         peers,
         patience,
         pace,
-        tree: Arc::new(Mutex::new(tree)),
+        image,
+        failed_relays: Mutex::default(),
         work: watch::Sender::new(Work { missing, asked: 0 }),
         spare: Mutex::new(holders),
         faults: Mutex::default(),
@@ -170,7 +184,7 @@ pub(super) async fn fetch(
 /// Cuts a range into parts that may be asked for; parts begin with a group, so that none travels twice.
 fn parts(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let first = range.start / GROUP_BYTES * GROUP_BYTES;
-    (first..range.end).step_by(PART_MAX as usize).map(move |start| start..(start + PART_MAX).min(range.end))
+    (first..range.end).step_by(PART as usize).map(move |start| start..(start + PART).min(range.end))
 }
 
 impl Fetch<'_> {
@@ -196,30 +210,31 @@ impl Fetch<'_> {
         work.missing.is_empty() && work.asked == 0
     }
 
-    /// Asks one node for part after part.
+    /// Asks one holder for parts until none is missing or it fails.
     async fn node(&self, node: NodeId) -> Result<(), Fault> {
-        let Some(mut part) = self.take().await else { return Ok(()) };
-        let opened = tokio::time::timeout(self.patience.open, self.peers.open(node)).await;
-        let (mut reader, mut writer) = match opened {
-            Ok(Ok(pipe)) => pipe,
-            Ok(Err(error)) => return self.give_back(part, Fault::Peer(PeerFault::Connection(error))),
-            Err(_) => return self.give_back(part, Fault::Peer(PeerFault::Silent(self.patience.open))),
-        };
-        loop {
-            if let Err(fault) = self.part(part.clone(), &mut reader, &mut writer).await {
-                return self.give_back(part, fault);
+        let direct = Semaphore::new(DIRECT);
+        let lanes = join_all((0..WINDOW).map(|_| self.lane(node, &direct))).await;
+        let faults = lanes.into_iter().filter_map(Result::err);
+        faults.min_by_key(|fault| matches!(fault, Fault::Peer(_))).map_or(Ok(()), Err)
+    }
+
+    /// Gets one part after the other. A failure closes `direct`, which ends the holder's other lanes.
+    async fn lane(&self, node: NodeId, direct: &Semaphore) -> Result<(), Fault> {
+        while let Ok(turn) = direct.acquire().await
+            && let Some(part) = self.take().await
+        {
+            if direct.is_closed() {
+                self.give_back(part);
+                break;
+            }
+            if let Err(fault) = self.part(node, part.clone(), turn).await {
+                direct.close();
+                self.give_back(part);
+                return Err(fault);
             }
             self.work.send_modify(|work| work.asked -= 1);
-            (self.arrived)(part.end - part.start).map_err(Fault::Local)?;
-            match self.take().await {
-                Some(next) => part = next,
-                None => {
-                    // All is here; whether the other side hears the end of the stream no longer matters.
-                    writer.shutdown().await.ok();
-                    return Ok(());
-                }
-            }
         }
+        Ok(())
     }
 
     /// The next part, waiting while others may still give theirs back. `None` when all is here.
@@ -228,7 +243,7 @@ impl Fetch<'_> {
         loop {
             let mut taken = None;
             self.work.send_if_modified(|work| {
-                taken = work.missing.pop_front();
+                taken = if work.asked < WINDOW { work.missing.pop_front() } else { None };
                 work.asked += usize::from(taken.is_some());
                 taken.is_some()
             });
@@ -240,36 +255,62 @@ impl Fetch<'_> {
         }
     }
 
-    fn give_back(&self, part: Range<u64>, fault: Fault) -> Result<(), Fault> {
+    fn give_back(&self, part: Range<u64>) {
         self.work.send_modify(|work| {
             work.missing.push_front(part);
             work.asked -= 1;
         });
-        Err(fault)
     }
 
-    /// Asks for one part, checks it and writes it.
-    async fn part(&self, part: Range<u64>, reader: &mut PeerReader, writer: &mut PeerWriter) -> Result<(), Fault> {
-        let request = Request { version: self.version, start: part.start, end: part.end };
+    /// Gets a part from its holder, or from the node to which the holder refers.
+    async fn part(&self, holder: NodeId, part: Range<u64>, turn: SemaphorePermit<'_>) -> Result<(), Fault> {
         self.pace.wait(part.end - part.start).await;
-        let exchange = wire::ask(reader, writer, request);
-        let answer = tokio::time::timeout(self.patience.part, exchange).await;
-        let bytes = match answer {
-            Ok(Ok((Answer::Part(_), bytes))) => bytes,
-            Ok(Ok((Answer::Unreadable, _))) => return Err(Fault::Peer(PeerFault::Unreadable)),
+        let answer = self.ask(holder, &part, true).await?;
+        let (Answer::Referral(relay), _) = answer else { return self.store(part, answer).await };
+        if !lock(&self.failed_relays).contains(&relay) {
+            drop(turn);
+            if let Ok(Ok(answer)) = timeout(RELAY_WITHIN, self.ask(relay, &part, false)).await {
+                match self.store(part.clone(), answer).await {
+                    Err(Fault::Peer(_)) => {}
+                    stored => return stored,
+                }
+            }
+            tracing::debug!(%relay, "a node did not pass on a part of an image; its holder is asked instead");
+            lock(&self.failed_relays).insert(relay);
+        }
+        self.store(part.clone(), self.ask(holder, &part, false).await?).await
+    }
+
+    async fn ask(&self, node: NodeId, part: &Range<u64>, accepts_referral: bool) -> Result<(Answer, Vec<u8>), Fault> {
+        let request = Request { version: self.version, start: part.start, end: part.end };
+        let (mut reader, mut writer) = within(self.patience.open, self.peers.open(node)).await?;
+        within(self.patience.part, wire::ask(&mut reader, &mut writer, request, accepts_referral)).await
+    }
+
+    /// Verifies and writes the answer for a part.
+    async fn store(&self, part: Range<u64>, (answer, bytes): (Answer, Vec<u8>)) -> Result<(), Fault> {
+        match answer {
+            Answer::Part(_) => {}
+            Answer::Unreadable => return Err(Fault::Peer(PeerFault::Unreadable)),
             // Refused means that its image of this name has another length than ours should have.
-            Ok(Ok((Answer::NotHere | Answer::Refused | Answer::Unverified(_), _))) => {
+            Answer::NotHere | Answer::Refused | Answer::Unverified(_) | Answer::Referral(_) => {
                 return Err(Fault::Peer(PeerFault::NotHere));
             }
-            Ok(Err(error)) => return Err(Fault::Peer(PeerFault::Connection(error))),
-            Err(_) => return Err(Fault::Peer(PeerFault::Silent(self.patience.part))),
-        };
-        let tree = self.tree.clone();
-        let decoded = tokio::task::spawn_blocking(move || lock(&tree).decode(part, &bytes)).await;
-        match decoded.map_err(|e| Fault::Local(e.into()))? {
-            Ok(()) => Ok(()),
+        }
+        let len = part.end - part.start;
+        let image = self.image.clone();
+        match tokio::task::spawn_blocking(move || image.store(part, &bytes))
+            .await
+            .map_err(|e| Fault::Local(e.into()))?
+        {
+            Ok(()) => (self.arrived)(len).map_err(Fault::Local),
             Err(DecodeError::Io(error)) if error.kind() != io::ErrorKind::UnexpectedEof => Err(Fault::Local(error)),
             Err(_) => Err(Fault::Peer(PeerFault::Lied)),
         }
     }
+}
+
+async fn within<T>(time: Duration, exchange: impl Future<Output = io::Result<T>>) -> Result<T, Fault> {
+    let result = timeout(time, exchange).await.map_err(|_| Fault::Peer(PeerFault::Silent(time)))?;
+    result.map_err(|error| Fault::Peer(PeerFault::Connection(error)))
 }

@@ -30,6 +30,7 @@ mod peers;
 pub(crate) mod qcow2;
 pub mod qemu_img;
 mod refusal;
+mod relay;
 mod rescue;
 pub mod second_copy;
 mod serve;

@@ -4,12 +4,13 @@
 use super::{
     layout::Layout,
     partial,
+    relay::Relays,
     tree::Tree,
     wire::{self, Answer, PART_MAX, Request},
 };
 use std::{io, sync::Arc, time::Duration};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use waifud_model::digest::Blake3;
+use waifud_model::{digest::Blake3, ids::NodeId};
 
 /// A peer that asks nothing for so long, or takes nothing of what it asked for, has lost interest.
 const IDLE: Duration = Duration::from_secs(60);
@@ -17,12 +18,21 @@ const IDLE: Duration = Duration::from_secs(60);
 /// Answers questions until the peer ends the stream.
 pub(super) async fn serve(
     layout: &Layout,
+    relays: &Relays,
+    from: NodeId,
     reader: &mut (impl AsyncRead + Unpin),
     writer: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
     let mut open: Option<(Blake3, Arc<Tree>)> = None;
-    while let Some(request) = within_idle(wire::receive::<Request>(reader)).await? {
-        let (answer, part) = answer(layout, &mut open, request).await?;
+    while let Some((request, accepts_referral)) = within_idle(wire::receive_flagged::<Request>(reader)).await? {
+        let (answer, part) = if accepts_referral && let Some(node) = relays.refer(request, from) {
+            (Answer::Referral(node), Vec::new())
+        } else if let Some(image) = relays.arriving(request.version) {
+            let part = image.part(request.start..request.end).await?;
+            part.map_or((Answer::NotHere, Vec::new()), |part| (Answer::Part(part.len() as u64), part))
+        } else {
+            answer(layout, &mut open, request).await?
+        };
         let reply = async {
             wire::send(writer, &answer).await?;
             writer.write_all(&part).await?;

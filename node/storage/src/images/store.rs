@@ -15,6 +15,7 @@ use super::{
     peers::ImagePeers,
     qemu_img::QemuImg,
     refusal::Refusal,
+    relay::Relays,
     rescue::rescue,
     serve,
     tree::Tree,
@@ -37,6 +38,7 @@ use tokio::{
 };
 use waifud_model::{
     digest::Blake3,
+    ids::NodeId,
     size::ByteSize,
     template::{ImageFormat, Progress, TemplateVersion},
 };
@@ -70,6 +72,7 @@ pub struct Store {
     pub downloader: Downloader,
     patience: Patience,
     pace: Pace,
+    relays: Relays,
     peers: Arc<dyn ImagePeers>,
     tool: QemuImg,
     /// One lock for each version that is being fetched now: who comes second waits, and then finds it.
@@ -91,6 +94,7 @@ impl Store {
             downloader: Downloader::new(settings.download),
             patience: settings.patience,
             pace: Pace::new(settings.copy_rate),
+            relays: Relays::default(),
             peers,
             tool: QemuImg::default(),
             fetching: Mutex::default(),
@@ -156,10 +160,11 @@ impl Store {
     /// If the stream breaks, or the peer speaks something else.
     pub async fn serve_blocks(
         &self,
+        from: NodeId,
         mut reader: impl AsyncRead + Unpin + Send,
         mut writer: impl AsyncWrite + Unpin + Send,
     ) -> io::Result<()> {
-        serve::serve(&self.layout, &mut reader, &mut writer).await
+        serve::serve(&self.layout, &self.relays, from, &mut reader, &mut writer).await
     }
 
     /// How far the versions are that are being fetched now.
@@ -347,7 +352,9 @@ impl Store {
                 Err(_) => Err(io::ErrorKind::StorageFull.into()),
             }
         };
-        match fetch::fetch(version, tree, missing, &*self.peers, self.patience, &self.pace, &arrived).await {
+        // Other nodes get its parts from here until it has its name.
+        let image = self.relays.offer(version, tree);
+        match fetch::fetch(version, image.clone(), missing, &*self.peers, self.patience, &self.pace, &arrived).await {
             Ok(_) => {}
             Err(FetchError::Store { source, .. }) => return Err(self.layout.write_error(&part, wanted.size, source)),
             Err(other) => return Err(other.into()),

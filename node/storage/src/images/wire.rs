@@ -2,17 +2,18 @@
 //! In and out: frames on a pair of byte streams that someone else has authenticated.
 //!
 //! ```text
-//!   asks:     u32 length, postcard Request
+//!   asks:     u32 length, postcard Request, then 1 if the node accepts Answer::Referral
 //!   answers:  u32 length, postcard Answer, then as many bytes as Answer::Part says
 //! ```
 //!
+//! The first release neither sends the last byte of a question nor reads it: postcard ignores bytes after a value.
 //! Nothing here trusts the other side: lengths are checked before memory is taken.
 
 use super::tree::encoded_max;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use waifud_model::digest::Blake3;
+use waifud_model::{digest::Blake3, ids::NodeId};
 
 /// The largest part that is asked for at once: large enough that the round trip does not matter, small enough to hold in
 /// memory for each of several peers.
@@ -45,6 +46,8 @@ pub(super) enum Answer {
     Refused,
     /// The question named a partial download by its key. So many of its bytes follow, without a proof.
     Unverified(u64),
+    /// That node is getting this part too, and passes it on.
+    Referral(NodeId),
 }
 
 /// Sends a question, and returns the answer with the bytes that follow it.
@@ -52,8 +55,9 @@ pub(super) async fn ask(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
     request: Request,
+    accepts_referral: bool,
 ) -> io::Result<(Answer, Vec<u8>)> {
-    send(to, &request).await?;
+    send(to, &(request, accepts_referral)).await?;
     to.flush().await?;
     let answer = receive(from).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
     let (Answer::Part(len) | Answer::Unverified(len)) = answer else { return Ok((answer, Vec::new())) };
@@ -70,6 +74,13 @@ pub(super) async fn send<T: Serialize + Sync>(to: &mut (impl AsyncWrite + Unpin)
 
 /// Receives a frame; `None` where the stream ends before one begins.
 pub(super) async fn receive<T: DeserializeOwned>(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<T>> {
+    Ok(receive_flagged(from).await?.map(|(frame, _)| frame))
+}
+
+/// Receives a frame, and whether the flag after its value is set.
+pub(super) async fn receive_flagged<T: DeserializeOwned>(
+    from: &mut (impl AsyncRead + Unpin),
+) -> io::Result<Option<(T, bool)>> {
     let mut len = [0; 4];
     match from.read(&mut len[..1]).await? {
         0 => return Ok(None),
@@ -81,7 +92,8 @@ pub(super) async fn receive<T: DeserializeOwned>(from: &mut (impl AsyncRead + Un
     }
     let mut bytes = vec![0; len as usize];
     from.read_exact(&mut bytes).await?;
-    postcard::from_bytes(&bytes).map(Some).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+    let (frame, rest) = postcard::take_from_bytes(&bytes).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))?;
+    Ok(Some((frame, rest.first() == Some(&1))))
 }
 
 /// Receives the bytes that follow [`Answer::Part`] of a question for `asked` bytes.
@@ -92,4 +104,19 @@ pub(super) async fn receive_part(from: &mut (impl AsyncRead + Unpin), len: u64, 
     let mut part = vec![0; len as usize];
     from.read_exact(&mut part).await?;
     Ok(part)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn questions_are_compatible_with_the_first_release() {
+        let request = Request { version: Blake3::of(b""), start: 1, end: 2 };
+        let (mut old, mut new) = (Vec::new(), Vec::new());
+        send(&mut old, &request).await.unwrap();
+        ask(&mut tokio::io::empty(), &mut new, request, true).await.unwrap_err();
+        assert_eq!(receive_flagged(&mut &old[..]).await.unwrap(), Some((request, false)));
+        assert_eq!(postcard::from_bytes(&new[4..]), Ok(request));
+    }
 }

@@ -67,7 +67,7 @@ impl Store {
         loop {
             let start = partial.len();
             let request = Request { version: key, start, end: start + PART_MAX };
-            let answer = timeout(self.patience.part, wire::ask(&mut reader, &mut writer, request)).await??;
+            let answer = timeout(self.patience.part, wire::ask(&mut reader, &mut writer, request, false)).await??;
             let (Answer::Unverified(len @ 1..), bytes) = answer else { return Ok(()) };
             partial.append(bytes.into()).await.map_err(io::Error::other)?;
             self.pace.wait(len).await;

@@ -3,6 +3,7 @@
 mod downloads;
 mod formats;
 mod integrity;
+mod relays;
 
 use super::*;
 use crate::{
@@ -251,7 +252,7 @@ impl ImagePeers for Cluster {
     }
 
     async fn open(&self, node: NodeId) -> io::Result<(PeerReader, PeerWriter)> {
-        self.opened.fetch_add(1, Ordering::Relaxed);
+        let before = self.opened.fetch_add(1, Ordering::Relaxed) as u64 * fetch::PART;
         let (_, behaviour) = self.nodes.iter().find(|(id, _)| *id == node).unwrap().clone();
         let (near, far) = tokio::io::duplex(64 << 10);
         let (reader, writer) = tokio::io::split(near);
@@ -268,11 +269,11 @@ impl ImagePeers for Cluster {
                 tokio::spawn(lie(tree, far_reader, far_writer));
             }
             Behaviour::Serve(store) | Behaviour::Break(store, _) => {
-                tokio::spawn(async move { store.serve_blocks(far_reader, far_writer).await });
+                tokio::spawn(async move { store.serve_blocks(self::node(99), far_reader, far_writer).await });
             }
         }
         let reader: PeerReader = match behaviour {
-            Behaviour::Break(_, after) => Box::new(tokio::io::AsyncReadExt::take(reader, after)),
+            Behaviour::Break(_, after) => Box::new(tokio::io::AsyncReadExt::take(reader, after.saturating_sub(before))),
             _ => Box::new(reader),
         };
         Ok((reader, Box::new(writer)))
@@ -298,7 +299,7 @@ fn cluster(behaviours: impl IntoIterator<Item = Behaviour>) -> Cluster {
     Cluster { nodes, opened: AtomicUsize::default() }
 }
 
-/// A store with an image, and what the cluster records of it. 9 MiB are three parts.
+/// A store with an image, and what the cluster records of it.
 async fn holder() -> (TempDir, Arc<Store>, TemplateVersion) {
     let (dir, store) = store(Arc::new(NoPeers));
     let imported = import(&store, &image(9)).await.unwrap();
@@ -326,7 +327,7 @@ async fn who_comes_second_waits_for_the_first() {
     let (_dir, store) = store(peers.clone());
     let (first, second) = tokio::join!(store.ensure(&wanted), store.ensure(&wanted));
     assert_eq!(first.unwrap(), second.unwrap());
-    assert_eq!(peers.opened.load(Ordering::Relaxed), 1);
+    assert_eq!(peers.opened.load(Ordering::Relaxed) as u64, wanted.size.as_bytes().div_ceil(fetch::PART));
     assert_eq!(*store.fetching().borrow(), BTreeMap::new());
 }
 
@@ -382,7 +383,7 @@ async fn what_was_fetched_before_is_kept_and_gone_on_from() {
     assert_eq!(first.unfinished().await.unwrap(), [wanted.version]);
     let (part, part_tree) = first.layout.part(wanted.version);
     let missing = Tree::part(wanted.version, wanted.size.as_bytes(), &part, &part_tree).unwrap().missing().unwrap();
-    assert_eq!(missing, vec![4 << 20..wanted.size.as_bytes()]);
+    assert_eq!(missing, vec![(5 << 20) - fetch::PART..wanted.size.as_bytes()]);
     // A byte that the disk lost in between is noticed, and fetched again.
     let mut bytes = fs::read(&part).unwrap();
     bytes[1 << 20] ^= 1;
@@ -401,7 +402,7 @@ async fn nodes_that_fail_in_any_way_are_passed_over() {
         [Behaviour::Down, Behaviour::Serve(Arc::new(empty)), Behaviour::Break(holder.clone(), 100), Behaviour::Hang];
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let impatient = |dir: &Path| StoreSettings {
-        patience: Patience { open: Duration::from_secs(1), part: Duration::from_secs(1) },
+        patience: Patience { open: Duration::from_secs(1), part: Duration::from_secs(3) },
         ..settings(dir)
     };
     let alone = Store::open(impatient(dir.path()), Arc::new(cluster(failing.clone()))).unwrap();
@@ -438,7 +439,7 @@ async fn a_server_answers_nonsense_with_a_refusal() {
     let (_a, holder, wanted) = holder().await;
     let (near, far) = tokio::io::duplex(64 << 10);
     let (far_reader, far_writer) = tokio::io::split(far);
-    let server = tokio::spawn(async move { holder.serve_blocks(far_reader, far_writer).await });
+    let server = tokio::spawn(async move { holder.serve_blocks(self::node(99), far_reader, far_writer).await });
     let (mut reader, mut writer) = tokio::io::split(near);
     for (start, end) in [(5, 5), (9, 3), (0, u64::MAX), (wanted.size.as_bytes(), wanted.size.as_bytes() + 1)] {
         wire::send(&mut writer, &Request { version: wanted.version, start, end }).await.unwrap();
