@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, WITH_GUESTS, wait},
-    lab::{Host, Lab, eventually, tiny_image},
+    lab::{Host, Lab, promptly, tiny_image},
 };
 use anyhow::{Context, Result};
 use std::{
@@ -95,9 +95,9 @@ impl Guest {
     /// Measures a start that was requested at `begun`, after the guest had booted `before` times.
     fn follow(&self, host: &Host, begun: Instant, before: usize) -> Result<Start> {
         let process = self.process(host);
-        eventually("the guest's process", BOOT, || process.exists().then_some(()))?;
+        promptly("the guest's process", BOOT, || process.exists().then_some(()))?;
         let runs = begun.elapsed();
-        eventually("the guest's lease", BOOT, || (self.boots(host) > before).then_some(()))?;
+        promptly("the guest's lease", BOOT, || (self.boots(host) > before).then_some(()))?;
         Ok(Start { runs, ready: begun.elapsed() })
     }
 }
@@ -149,7 +149,7 @@ impl Plain {
         let virsh = |command: String| host.exec("virsh", ["--quiet", &command]);
         virsh(format!("destroy {id}; undefine {id}", id = guest.id))?;
         let process = guest.process(host);
-        eventually("the end of a guest", BOOT, || (!process.exists()).then_some(()))?;
+        promptly("the end of a guest", BOOT, || (!process.exists()).then_some(()))?;
         host.exec("qemu-img", ["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b", &self.base, &self.disk, "32M"])?;
         let before = guest.boots(host);
         let begun = Instant::now();

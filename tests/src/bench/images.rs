@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS},
-    lab::{Lab, WebServer, eventually},
+    lab::{Lab, WebServer, eventually, promptly},
 };
 use anyhow::{Result, ensure};
 use std::{
@@ -108,13 +108,7 @@ fn by_aria2(cluster: &Cluster) -> Result<Duration> {
 }
 
 fn until_all_have(cluster: &Cluster, file: &str) -> Result<()> {
-    // `eventually` polls too rarely for a measurement.
-    let begun = Instant::now();
-    while !RECEIVERS.into_iter().all(|node| cluster.host(node).path(file).exists()) {
-        ensure!(begun.elapsed() < SOON, "not all nodes have got {file}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    Ok(())
+    promptly(file, SOON, || RECEIVERS.into_iter().all(|node| cluster.host(node).path(file).exists()).then_some(()))
 }
 
 fn shell(cluster: &Cluster, script: &str) -> Result<String> {

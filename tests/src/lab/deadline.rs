@@ -13,7 +13,21 @@ pub(crate) fn pause(began: Instant) -> Duration {
 ///
 /// # Errors
 /// When there is no value within `limit`; the message contains `what`.
-pub fn eventually<T>(what: &str, limit: Duration, mut ask: impl FnMut() -> Option<T>) -> Result<T> {
+pub fn eventually<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> Result<T> {
+    poll(what, limit, pause, ask)
+}
+
+/// As [`eventually`], with polls that are frequent enough to measure the time.
+pub(crate) fn promptly<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> Result<T> {
+    poll(what, limit, |_| Duration::from_millis(10), ask)
+}
+
+fn poll<T>(
+    what: &str,
+    limit: Duration,
+    pause: fn(Instant) -> Duration,
+    mut ask: impl FnMut() -> Option<T>,
+) -> Result<T> {
     let began = Instant::now();
     loop {
         if let Some(answer) = ask() {

@@ -35,7 +35,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 
 pub use deadline::eventually;
-pub(crate) use deadline::pause;
+pub(crate) use deadline::{pause, promptly};
 pub use host::Host;
 pub use image::{debian_13_image, debian_image, tiny_image};
 pub use latency::AddedLatency;
