@@ -263,8 +263,8 @@ pub enum Reject {
     /// The claim on a download is not the one that the command names.
     #[error("the download has ended, or another node has claimed it")]
     ClaimChanged,
-    /// The template has no upstream.
-    #[error("template {0} has no source that it could be refreshed from")]
+    /// The template has no upstream, or another one than when its refresh began.
+    #[error("template {0} has no source for this refresh")]
     NoUpstream(TemplateName),
     /// The cluster has no catalog entry of its own with this name.
     #[error("no catalog entry {0} was added to the cluster")]

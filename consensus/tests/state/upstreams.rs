@@ -128,3 +128,22 @@ fn versions_expire_a_week_after_their_last_vm() {
     bench.at.0 += HOUR;
     assert_eq!(left(bench), [version(1)]);
 }
+
+#[test]
+fn late_refresh_does_not_replace_another_source() {
+    let bench = &mut second_level();
+    let TemplateCommand::Publish(mut other) = publish(1, 0, None, false) else { panic!("another command") };
+    other.job.upstream = Some(Upstream { entry: None, location: location() });
+    by_node(bench, TemplateCommand::Publish(other)).unwrap();
+    assert_eq!(by_node(bench, publish(1, 1, None, true)), Err(Reject::NoUpstream(template(1))));
+}
+
+#[test]
+fn uploads_do_not_expire_under_the_rule_for_refreshes() {
+    let bench = &mut second_level();
+    by_node(bench, publish(1, 0, None, false)).unwrap();
+    for v in 1..=3 {
+        bench.done(Command::AddTemplateVersion(Box::new(template_version(1, v))));
+    }
+    assert_eq!(bench.view().template_versions(&template(1)).unwrap().len(), 4);
+}

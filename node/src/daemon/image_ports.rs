@@ -136,7 +136,8 @@ impl Images for WebImages {
     }
 
     async fn wait_for_copy(&self, wanted: &TemplateVersion) -> ImageCopies {
-        second_copies::wait_for_copy(&self.gossip, &self.consensus, wanted).await
+        second_copies::wait_for_copy(&self.gossip, &self.consensus, wanted, self.store.present(wanted.image()).await)
+            .await
     }
 
     async fn copy_here(&self, wanted: &TemplateVersion) -> Copying {

@@ -54,6 +54,7 @@ async fn every_stock_layout_is_checked_and_can_be_added() -> Result<()> {
     assert!(versions(cluster, "alpine-3.22").await?[0].url.as_ref().is_some_and(|url| url.contains("3.22.10-")));
     admin(cluster, &["create", "-t", "alpine-3.22", "-n", "a", "--no-start", "--no-wait"])?;
     assert_eq!(cluster.client(1).vm(&"a".parse()?).await?.value.hardware.firmware, Firmware::Uefi);
+    refused(cluster, &["set", "a", "--firmware", "bios"], &["does not start with a bios"])?;
     admin(cluster, &["template", "add", "arm", "--catalog", "opensuse-leap-16.0", "--arch", "arm64"])?;
     let arm = versions(cluster, "arm").await?.remove(0);
     assert!(arm.user == "sles".parse().ok() && arm.url.is_some_and(|url| url.contains("aarch64")));

@@ -41,7 +41,8 @@ fn partials(cluster: &Cluster) -> Vec<u64> {
 async fn half_way(cluster: &Cluster, half: u64) -> Result<Task> {
     wait("half of the download", async || {
         let task = cluster.client(1).tasks().await.ok()?.value.pop()?;
-        (task.done == Some(ByteSize::bytes(half)) && partials(cluster) == [half, half]).then_some(task)
+        let copies = partials(cluster).into_iter().filter(|len| *len == half).count();
+        (task.done == Some(ByteSize::bytes(half)) && copies >= 2).then_some(task)
     })
     .await
 }
@@ -55,16 +56,20 @@ async fn download_is_shared_cancelled_and_taken_over() -> Result<()> {
     server.publish("rm ./*.hold")?;
     for request in requests {
         assert_eq!(request.await??, first);
+        let holders = (1..=3).filter(|node| stored(&cluster, *node).iter().any(|name| name.ends_with(".qcow2")));
+        assert!(holders.count() >= 2);
     }
     assert_eq!(server.answers(IMAGE), ["200"]);
 
     let (second, half) = held(&server, 2)?;
-    let request = add(&cluster, 3);
+    let requests = [add(&cluster, 2), add(&cluster, 3)];
     let id = half_way(&cluster, half).await?.id.to_string();
     assert!(admin(&cluster, &["task", "list"])?.contains("template/base"));
     assert!(admin(&cluster, &["task", "show", &id])?.contains(IMAGE));
     admin(&cluster, &["task", "cancel", &id])?;
-    assert!(request.await?.is_err_and(|error| error.to_string().contains("cancelled")));
+    for request in requests {
+        assert!(request.await?.is_err_and(|error| error.to_string().contains("cancelled")));
+    }
     assert_eq!(cluster.waifuctl(1, &["task", "cancel", &id])?.status.code(), Some(Exit::NotFound.code().into()));
     wait("no partial downloads", async || partials(&cluster).is_empty().then_some(())).await?;
 

@@ -43,13 +43,22 @@ pub(super) async fn check_image(app: &App, vm: &Vm, version: &TemplateVersion) -
 
 /// Checks that a VM can start after a change.
 pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Result<(), Failure> {
-    if change.cpu_model.is_none() && change.machine.is_none() {
+    if change.cpu_model.is_none() && change.machine.is_none() && change.firmware.is_none() {
         return Ok(());
     }
     let image = vm.spec.image.clone();
     let version = app.consensus.read(move |view| view.template_version(&image.template, image.version)).await?;
     // The VM was deleted or recreated just now.
     let Some(version) = version else { return Ok(()) };
+    if change.firmware == Some(Firmware::Bios) && needs_uefi(&version) {
+        return Err(Failure::Field {
+            field: "firmware",
+            why: format!("{} does not start with a BIOS", version.template),
+        });
+    }
+    if change.cpu_model.is_none() && change.machine.is_none() {
+        return Ok(());
+    }
     let model = change.cpu_model.as_ref().unwrap_or(&vm.spec.hardware.cpu_model);
     check_on_owner(app, vm, model, change.machine.unwrap_or(vm.spec.hardware.machine), &version).await
 }

@@ -72,8 +72,21 @@ async fn system_of(app: &App, template: TemplateName, new: &NewImage) -> Result<
     Ok(new.system.clone().or(GuestSystem::cpu_in(&new.file_name)).or(previous).or(GuestSystem::of_file(&new.file_name)))
 }
 
+/// Refuses a file that should replace a lost image, but was converted to other bytes, as by another version of QEMU.
+async fn check_conversion(app: &App, template: TemplateName, new: &Imported) -> Result<(), Failure> {
+    let version = new.version;
+    let known = app.consensus.read(move |view| view.template_version(&template, version)).await?;
+    if known.is_some_and(|known| known.image() != new.image && !app.observed().has_image(known.image())) {
+        let why = "no live node has this version's image, and this node converts its file to other bytes; start a node \
+                   that has the image, or add the file to another template";
+        return Err(Failure::Field { field: "version", why: why.to_owned() });
+    }
+    Ok(())
+}
+
 /// The record for an image as a version of `template`.
 pub(super) async fn describe(app: &App, template: TemplateName, new: NewImage) -> Result<TemplateVersion, Failure> {
+    check_conversion(app, template.clone(), &new.image).await?;
     let is_second_level = app.consensus.check_level(level::SECOND).is_ok();
     let system = if is_second_level { system_of(app, template.clone(), &new).await? } else { GuestSystem::default() };
     let NewImage { image, source, .. } = new;
@@ -135,7 +148,9 @@ pub(super) async fn record(
 /// The warning for a new version that ends the refreshes of its template.
 pub(super) async fn upstream_warning(app: &App, template: TemplateName) -> Result<Option<String>, Failure> {
     let follows = app.consensus.read(move |view| view.template_settings(&template)).await?.follows;
-    Ok(follows.map(|follows| format!("the template is no longer refreshed from {}", follows.upstream)))
+    Ok(follows.map(|follows| {
+        format!("the template is no longer refreshed from {}, and keeps all versions", follows.upstream)
+    }))
 }
 
 /// Makes a version that the template has the newest one again, unless its image only replaces one that this node's VMs
@@ -167,10 +182,11 @@ pub(super) async fn show(app: &App, version: &TemplateVersion) -> Result<wire::T
     let copies = app.images.wait_for_copy(version).await;
     // The observations may not contain the new copies yet.
     let mut observed = Observed::clone(&app.observed());
-    for node in copies.nodes.into_iter().chain([app.node]) {
+    for node in copies.nodes {
         Arc::make_mut(observed.nodes.entry(node).or_default()).images.insert(version.image());
     }
     let mut shown = view::template_version(&app.consensus, &observed, version).await?;
-    shown.warnings.extend(copies.missing.map(|why| format!("only {} has the image so far: {why}", app.name)));
+    let holder = shown.nodes.first().map_or_else(|| "no node".to_owned(), |node| format!("only {node}"));
+    shown.warnings.extend(copies.missing.map(|why| format!("{holder} has the image so far: {why}")));
     Ok(shown)
 }

@@ -33,7 +33,7 @@ pub trait Images: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Waits until a second node has the image of `version`, which was just added here. Ends early if that is impossible.
+    /// Waits until a second node has the image of `version`, which was just added. Ends early if that is impossible.
     async fn wait_for_copy(&self, _version: &TemplateVersion) -> ImageCopies {
         ImageCopies::default()
     }

@@ -75,7 +75,7 @@ async fn answer_names_the_copies_of_a_new_image() {
     assert_eq!((&added["nodes"], added.get("warnings")), (&serde_json::json!(["n1", "n2"]), None));
 
     let missing = Some("no other node is alive".to_owned());
-    *node.images.copies.lock().unwrap() = ImageCopies { missing, ..ImageCopies::default() };
+    *node.images.copies.lock().unwrap() = ImageCopies { missing, nodes: [node_id(1)].into() };
     let added = node.upload("debian-12", b"second").await.json();
     assert_eq!(added["nodes"], serde_json::json!(["n1"]));
     assert_eq!(added["warnings"], serde_json::json!(["only n1 has the image so far: no other node is alive"]));
@@ -174,6 +174,7 @@ async fn secrets_in_template_urls_are_neither_stored_nor_shown() {
 async fn checksums_are_read_again_if_the_image_was_just_replaced() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
+    crate::placement::raise_level(node).await;
     let list = |bytes: &[u8]| format!("{}  a+b.raw", Blake3::of(bytes));
     *node.images.texts.lock().unwrap() = vec![list(b"older"), list(b"a%2Bb.raw")];
     let body = r#"{"url":"https://images.test/a%2Bb.raw","sums":"https://images.test/SUMS"}"#;

@@ -34,7 +34,7 @@ pub struct DownloadJob {
     pub lacks_secret: bool,
     /// What the template is refreshed from afterwards.
     pub upstream: Option<Upstream>,
-    /// True if the template must still have an upstream when the version is recorded.
+    /// True if the template must still have that upstream when the version is recorded.
     pub is_refresh: bool,
     /// What is known about the system in the image.
     pub system: GuestSystem,

@@ -27,6 +27,14 @@ impl TemplateSettings {
     pub const fn default_of(template: TemplateName) -> Self {
         Self { template, keep: None, auto_refresh: true, follows: None }
     }
+
+    /// The settings with another upstream. A template that loses its upstream keeps all versions again, because
+    /// those that people add may exist nowhere else.
+    #[must_use]
+    pub fn following(self, follows: Option<Followed>) -> Self {
+        let is_lost = self.follows.is_some() && follows.is_none();
+        Self { keep: self.keep.filter(|_| !is_lost), follows, ..self }
+    }
 }
 
 /// An upstream, and the file that it published last. A refresh compares with that file and not with the newest

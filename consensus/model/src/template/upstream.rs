@@ -25,6 +25,14 @@ pub struct Upstream {
     pub location: Location,
 }
 
+impl Upstream {
+    /// True if both are the same catalog entry, wherever that leads now, or the same location.
+    #[must_use]
+    pub fn is_same_source(&self, other: &Self) -> bool {
+        self.entry == other.entry && (self.entry.is_some() || self.location == other.location)
+    }
+}
+
 impl fmt::Display for Upstream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.entry {

@@ -29,7 +29,7 @@ pub(super) fn add(work: &mut Work<'_>, version: &TemplateVersion) -> Result<Repl
     work.caller.at_least_or_owner(Role::Operator, version.origin)?;
     let reply = insert(work, version)?;
     // Otherwise the next refresh would replace the version that the operator has chosen.
-    let settings = TemplateSettings { follows: None, ..work.view.template_settings(&version.template)? };
+    let settings = work.view.template_settings(&version.template)?.following(None);
     store_settings(work, &settings)?;
     Ok(reply)
 }

@@ -29,11 +29,8 @@ pub(super) fn apply(work: &mut Work<'_>, command: &TemplateCommand) -> Result<Re
             let claim = rules::find_claim(work.view, *id)?;
             named::delete(work.db, &claim)?;
             if by_node.is_none() {
-                work.events.add(
-                    Subject::Cluster,
-                    EventKind::Changed,
-                    Changes::none().unset("download", claim.job.template),
-                )?;
+                let changes = Changes::none().unset("download", claim.job.template).unset("task", id);
+                work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
             }
         }
         TemplateCommand::Publish(publication) => return publish(work, publication),
@@ -87,13 +84,13 @@ fn publish(work: &mut Work<'_>, publication: &Publication) -> Result<Reply, Stop
         }
         None => templates::insert(work, version)?,
     };
-    settings.follows = job.upstream.clone().map(|upstream| Followed {
+    let follows = job.upstream.clone().map(|upstream| Followed {
         upstream,
         sha256: version.sha256,
         sha512: version.sha512,
         url: job.file.url.clone(),
         validator: job.file.validator.clone(),
     });
-    templates::store_settings(work, &settings)?;
+    templates::store_settings(work, &settings.following(follows))?;
     Ok(reply)
 }

@@ -19,7 +19,7 @@ pub(in crate::state) fn check_level(level: u32) -> Result<(), Reject> {
 
 /// Whether a download may be claimed.
 pub(in crate::state) fn may_claim(view: View<'_>, claim: &Claim, replaces: Option<TaskId>) -> Result<(), RuleError> {
-    check_job(&claim.job)?;
+    check_job(view, &claim.job)?;
     let present = view.claim(&claim.job.template)?.map(|present| present.id);
     if present == replaces { Ok(()) } else { Err(Reject::ClaimChanged.into()) }
 }
@@ -32,10 +32,7 @@ pub(in crate::state) fn find_claim(view: View<'_>, id: TaskId) -> Result<Claim, 
 /// Whether the result of a download may be recorded. Returns the claim that ends.
 pub(in crate::state) fn may_publish(view: View<'_>, publication: &Publication) -> Result<Option<Claim>, RuleError> {
     let Publication { job, claim, .. } = publication;
-    check_job(job)?;
-    if job.is_refresh && view.template_settings(&job.template)?.follows.is_none() {
-        return Err(Reject::NoUpstream(job.template.clone()).into());
-    }
+    check_job(view, job)?;
     claim.map(|id| find_claim(view, id)).transpose()
 }
 
@@ -58,9 +55,14 @@ pub(in crate::state) fn find_entries(view: View<'_>, name: &TemplateName) -> Res
     if entries.is_empty() { Err(Reject::NoSuchEntry(name.clone()).into()) } else { Ok(entries) }
 }
 
-fn check_job(job: &DownloadJob) -> Result<(), Reject> {
+fn check_job(view: View<'_>, job: &DownloadJob) -> Result<(), RuleError> {
     check_url("source", &job.file.url)?;
-    job.upstream.as_ref().map_or(Ok(()), |upstream| check_location(&upstream.location))
+    let Some(upstream) = &job.upstream else { return Ok(()) };
+    let follows = view.template_settings(&job.template)?.follows;
+    if job.is_refresh && !follows.is_some_and(|follows| follows.upstream.is_same_source(upstream)) {
+        return Err(Reject::NoUpstream(job.template.clone()).into());
+    }
+    Ok(check_location(&upstream.location)?)
 }
 
 fn check_location(location: &Location) -> Result<(), Reject> {

@@ -2,12 +2,15 @@
 
 use super::View;
 use crate::state::{
+    BySubject, EventQuery,
     read::ReadError,
     rows::{Cells, named, template},
 };
 use rusqlite::{Row, params};
 use waifud_model::{
     digest::Blake3,
+    event::SubjectKind,
+    ids::TaskId,
     name::TemplateName,
     template::{CatalogEntry, Claim, TemplateSettings, TemplateVersion},
     time::Timestamp,
@@ -88,6 +91,14 @@ impl View<'_> {
     /// The claim on the download for a template.
     pub fn claim(&self, name: &TemplateName) -> Result<Option<Claim>, ReadError> {
         named::one(*self, name.as_str())
+    }
+
+    /// True if a user has cancelled the task.
+    pub fn was_cancelled(&self, task: TaskId) -> Result<bool, ReadError> {
+        let subject = Some(BySubject::Kind(SubjectKind::Cluster));
+        let events = self.events(&EventQuery { subject, ..EventQuery::first(u32::MAX) })?;
+        let mut changes = events.iter().flat_map(|event| &event.changes);
+        Ok(changes.any(|change| change.field == "task" && change.old == Some(task.to_string())))
     }
 
     /// All claims on downloads, by template.

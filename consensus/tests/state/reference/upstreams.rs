@@ -133,6 +133,9 @@ impl Reference {
         let old = self.state.template_settings.get(name).cloned().unwrap_or(TemplateSettings::default_of(name.clone()));
         let mut new = old.clone();
         change(&mut new);
+        if old.follows.is_some() && new.follows.is_none() {
+            new.keep = None;
+        }
         let shown =
             |of: &TemplateSettings| (of.keep, of.auto_refresh, of.follows.clone().map(|follows| follows.upstream));
         if shown(&old) != shown(&new) {

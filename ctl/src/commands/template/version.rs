@@ -53,7 +53,7 @@ pub(crate) struct Add {
     sums: Option<String>,
     #[command(flatten)]
     system: System,
-    /// Succeed if the template has this version already
+    /// Change nothing if the template has this version or source; for the catalog, if the template exists
     #[arg(long)]
     if_not_exists: bool,
 }
@@ -129,14 +129,20 @@ pub(super) async fn add(context: &Context, add: Add) -> Result<(), Failure> {
     }
 }
 
-/// The version with these bytes, if the template has it already.
+/// The version with these bytes, if the template has it already. For a source whose content changes, it is the newest
+/// version of a template from that source: an operator may have gone back from the present content.
 async fn existing(context: &Context, name: &TemplateName, image: &Image) -> Result<Option<TemplateVersion>, Failure> {
-    let Some(checksum) = image.find_checksum(context)? else { return Ok(None) };
-    match context.client.template(name).await {
-        Ok(answer) => Ok(context.value(answer).versions.into_iter().find(|version| version.has(checksum))),
-        Err(error) if wait::is_missing(&error) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    let checksum = image.find_checksum(context)?;
+    let template = match context.client.template(name).await {
+        Ok(answer) => context.value(answer),
+        Err(error) if wait::is_missing(&error) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    Ok(template.versions.into_iter().find(|version| match (checksum, &image.source) {
+        (Some(checksum), _) => version.has(checksum),
+        (None, Source::Url { url, .. }) => template.upstream.as_ref() == Some(url),
+        (None, Source::Catalog(_) | Source::File(_)) => true,
+    }))
 }
 
 pub(super) async fn set(context: &Context, set: Set) -> Result<(), Failure> {

@@ -141,9 +141,14 @@ impl Missing {
     }
 }
 
-/// Waits until a second node has an image that was just added here, but not longer than one copy may take. Returns at once if no node
+/// Waits until a second node has an image that was just added, but not longer than one copy may take. Returns at once if no node
 /// can copy it.
-pub(super) async fn wait_for_copy(gossip: &Gossip, consensus: &Handle, wanted: &TemplateVersion) -> ImageCopies {
+pub(super) async fn wait_for_copy(
+    gossip: &Gossip,
+    consensus: &Handle,
+    wanted: &TemplateVersion,
+    is_here: bool,
+) -> ImageCopies {
     let me = gossip.peers().me();
     let (version, size) = (wanted.image(), wanted.size);
     let image = Image { version, size, age: Duration::ZERO, missing_for: Duration::ZERO };
@@ -154,13 +159,15 @@ pub(super) async fn wait_for_copy(gossip: &Gossip, consensus: &Handle, wanted: &
         let Ok(nodes) = consensus.read(|view| view.nodes()).await else { return ImageCopies::default() };
         let mut nodes = Nodes::observe(&nodes, gossip).with(version);
         // Gossip may not have reported this node's new image yet.
-        nodes.iter_mut().filter(|node| node.id == me).for_each(|node| node.has_image = Some(true));
+        nodes.iter_mut().filter(|node| is_here && node.id == me).for_each(|node| node.has_image = Some(true));
         let decision = decide(&image, &nodes);
         let holders = nodes.iter().filter(|node| node.has_image == Some(true)).map(|node| node.id).collect();
         match decision {
             Decision::Enough | Decision::Impossible(Obstacle::OnlyNode) => {
                 return ImageCopies { nodes: holders, missing: None };
             }
+            // Another node has added it, and its announcement is on the way.
+            Decision::Impossible(Obstacle::NoSource) if !is_here => {}
             Decision::Impossible(obstacle) => {
                 return ImageCopies { nodes: holders, missing: Some(obstacle.why().to_owned()) };
             }

@@ -104,7 +104,7 @@ impl Downloader {
         if known.is_some() && answer.status() == StatusCode::NOT_MODIFIED {
             return Ok(None);
         }
-        self.whole(url, answer).map(Some)
+        Ok(Some(self.whole(url, answer)?).filter(|body| known.is_none() || body.head.validator.as_ref() != known))
     }
 
     /// Asks for a file from `start` on. The answer begins there or at zero. Without the `known` validator, the caller
@@ -124,6 +124,9 @@ impl Downloader {
         match (answer.status(), condition::rest(answer.headers())) {
             (StatusCode::PARTIAL_CONTENT, Some((first, size))) if first == start && is_same => {
                 self.begin(url, answer, start, Some(size))
+            }
+            (StatusCode::RANGE_NOT_SATISFIABLE, _) if is_same && condition::ends_at(answer.headers(), start) => {
+                Ok(Body { stream: futures::stream::empty().boxed(), ..self.begin(url, answer, start, Some(start))? })
             }
             (StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE, _) => self.get(url, checked).await,
             _ => self.whole(url, answer),

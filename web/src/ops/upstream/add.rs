@@ -87,6 +87,9 @@ async fn from_upstream(
     warnings.extend(
         is_secret.then(|| "passwords and queries in URLs are not stored, so it cannot be refreshed".to_owned()),
     );
+    if app.consensus.check_level(level::SECOND).is_err() {
+        warnings.push("it is not refreshed; for that, add it again after waifuctl cluster upgrade".to_owned());
+    }
     Ok(done)
 }
 

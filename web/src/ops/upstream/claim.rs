@@ -43,6 +43,10 @@ pub(super) async fn run(app: &App, author: &Author, job: &DownloadJob) -> Result
         if let Some(claim) = &present
             && !holder::is_abandoned(app, claim).await?
         {
+            let id = claim.id;
+            if claim.job.file == public(job).file && app.consensus.read(move |view| view.was_cancelled(id)).await? {
+                return Err(ImportError::Cancelled.into());
+            }
             continue;
         }
         if let Some(done) = attempt(app, author, job, present.map(|claim| claim.id)).await? {
@@ -81,7 +85,7 @@ pub(super) async fn attempt(
         None => None,
     };
     guard.has_ended = true;
-    if done.is_some() || holder::claim_for(app, &job.template).await?.is_some() || known(app, job).await?.is_some() {
+    if done.is_some() || was_taken_over(app, &claim).await? {
         return Ok(done);
     }
     app.downloads.discard(&job.file).await;
@@ -118,6 +122,15 @@ pub(super) async fn publish(
 /// Ends a claim, unless it has ended.
 pub(super) async fn release(app: &App, id: TaskId) -> Result<(), Failure> {
     Author::node(app).try_propose(&app.consensus, Command::Template(TemplateCommand::Release(id))).await.map(drop)
+}
+
+/// True if a claim that has ended was neither cancelled nor deleted with its template.
+async fn was_taken_over(app: &App, claim: &Claim) -> Result<bool, Failure> {
+    let (id, name) = (claim.id, claim.job.template.clone());
+    let read = app.consensus.read(move |view| {
+        Ok(!view.was_cancelled(id)? && (view.claim(&name)?.is_some() || view.newest_version(&name)?.is_some()))
+    });
+    Ok(read.await?)
 }
 
 /// The job as it may be stored.

@@ -35,7 +35,7 @@ pub(super) async fn changed(
             let Some((head, text)) = answer else { return Ok(None) };
             let unusable = |why| ImportError::Download(format!("{}: {why}", public_url(&sums)));
             file.checksum = Some(Checksum::find(&text, &file_name(&file.url)).map_err(unusable)?);
-            // A date would hide that a publisher has gone back to an older file, and this one is small.
+            // A date can stay the same while the content changes, and this file is small.
             file.validator = head.validator.filter(|validator| matches!(validator, Validator::Tag(_)));
         }
         (None, None) => {

@@ -21,9 +21,9 @@ pub(super) enum Condition<'a> {
 impl Condition<'_> {
     pub(super) fn add_to(self, request: RequestBuilder) -> RequestBuilder {
         match self {
-            Self::Changed(None) => request,
+            // If-Modified-Since would hide that a publisher has gone back to an older file, so the caller compares dates.
+            Self::Changed(None | Some(Validator::Date(_))) => request,
             Self::Changed(Some(Validator::Tag(tag))) => request.header(header::IF_NONE_MATCH, tag),
-            Self::Changed(Some(Validator::Date(date))) => request.header(header::IF_MODIFIED_SINCE, date),
             Self::From(start, None) => request.header(header::RANGE, format!("bytes={start}-")),
             Self::From(start, Some(Validator::Tag(value) | Validator::Date(value))) => {
                 Self::From(start, None).add_to(request).header(header::IF_RANGE, value)
@@ -44,4 +44,9 @@ pub(super) fn rest(headers: &HeaderMap) -> Option<(u64, u64)> {
     let (first, last) = range.split_once('-')?;
     let size: u64 = size.parse().ok()?;
     (last.parse().ok() == size.checked_sub(1)).then_some((first.parse().ok()?, size))
+}
+
+/// True if the refusal of a range says that the file has exactly `len` bytes.
+pub(super) fn ends_at(headers: &HeaderMap, len: u64) -> bool {
+    headers.get(header::CONTENT_RANGE).is_some_and(|range| *range == format!("bytes */{len}"))
 }

@@ -127,11 +127,20 @@ async fn refused_and_abandoned_downloads_leave_nothing() {
 #[tokio::test]
 async fn unchanged_file_is_recognised_by_its_date() {
     let (_dir, store) = store(Arc::new(NoPeers));
-    let date = "Fri, 18 Dec 2026 10:00:00 GMT";
-    let (url, requests) =
-        server(vec![answer(&format!("200 OK\r\nlast-modified: {date}"), 1, b"x"), answer("304 Same", 0, b"")]).await;
+    let dated = |day| answer(&format!("200 OK\r\nlast-modified: Fri, {day} Dec 2026 10:00:00 GMT"), 1, b"x");
+    let (url, requests) = server([18, 18, 11].map(dated).into()).await;
     let file = RemoteFile { url, ..RemoteFile::default() };
-    let head = store.probe(&file, None).await.unwrap().unwrap();
-    assert_eq!(store.probe(&file, head.validator.as_ref()).await.unwrap(), None);
-    assert!(requests.await.unwrap()[1].contains(&format!("if-modified-since: {date}")));
+    let known = store.probe(&file, None).await.unwrap().unwrap().validator;
+    assert_eq!(store.probe(&file, known.as_ref()).await.unwrap(), None);
+    assert!(store.probe(&file, known.as_ref()).await.unwrap().is_some(), "an older file has returned");
+    assert!(!requests.await.unwrap().concat().contains("if-modified-since"));
+}
+
+#[tokio::test]
+async fn file_that_is_shorter_than_announced_counts_by_its_checksum() {
+    let (_dir, store) = store(Arc::new(NoPeers));
+    let bytes = &image(1);
+    let end = answer(&format!("416 No\r\ncontent-range: bytes */{}", bytes.len()), 1, b"x");
+    let answers = vec![answer("200 OK", bytes.len() + 9, bytes), end];
+    assert_eq!(download(&store, Some(sha256(bytes)), answers).await.0.unwrap(), Blake3::of(bytes));
 }

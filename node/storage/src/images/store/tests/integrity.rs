@@ -18,11 +18,12 @@ async fn damaged_image_is_repaired_in_the_file_that_guests_have_open() {
     let path = store.ensure(&wanted).await.unwrap();
     let original = fs::read(&path).unwrap();
     let mut open = File::open(&path).unwrap();
-    assert_eq!(peers.opened.load(Ordering::Relaxed), 1);
+    peers.opened.store(0, Ordering::Relaxed);
 
     overwrite(&path, 5 << 20, b"damage");
     assert!(!store.present(wanted.version).await);
     assert_eq!(store.ensure(&wanted).await.unwrap(), path);
+    assert_eq!(peers.opened.load(Ordering::Relaxed), 1, "only the damaged part is fetched");
     assert!(store.present(wanted.version).await && fs::read(&path).unwrap() == original);
     let mut seen = Vec::new();
     open.read_to_end(&mut seen).unwrap();
