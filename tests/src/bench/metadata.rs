@@ -64,7 +64,7 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     let lab = Lab::new(3)?;
     let mut redis = Redis::start(lab.host(3))?;
     let cache = format!("[cache]\nredis_url = \"redis://{}:{}\"\n", lab.host(3).address(), Redis::PORT);
-    let mut cluster = Cluster::start(lab, &format!("cpus = 400\n{WITH_GUESTS}{cache}")).await?;
+    let mut cluster = Cluster::start(lab.with_much_memory()?, &format!("cpus = 400\n{WITH_GUESTS}{cache}")).await?;
     add_tiny(&cluster).await?;
     progress("metadata: VMs");
     let body = body();

@@ -36,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     // Built before the lab starts, so that the lab does not wait for it.
     tiny_image()?;
-    let cluster = Cluster::start(Lab::new(3)?, &format!("cpus = 400\n{WITH_GUESTS}")).await?;
+    let cluster = Cluster::start(Lab::new(3)?.with_much_memory()?, &format!("cpus = 400\n{WITH_GUESTS}")).await?;
     add_tiny(&cluster).await?;
     let vm = create_vms(&cluster, 2, 1, b"#!/bin/sh\n").await?;
     let asker = StandIn::plug(cluster.host(2), vm, &["sleep", "infinity"])?;

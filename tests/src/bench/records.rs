@@ -28,7 +28,7 @@ pub(super) const CLIENTS: usize = 64;
 /// Measures and adds to the table.
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     let nodes = scale.vms.div_ceil(VMS_A_NODE).max(3);
-    let mut cluster = Cluster::start(Lab::plain(nodes)?, WITHOUT_GUESTS).await?;
+    let mut cluster = Cluster::start(Lab::plain(nodes)?.with_much_memory()?, WITHOUT_GUESTS).await?;
     add_tiny(&cluster).await?;
     let follower = 1 + cluster.leader(1).await? % nodes;
 

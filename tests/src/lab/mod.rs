@@ -119,6 +119,16 @@ impl Lab {
         &self.hosts[index - 1]
     }
 
+    /// Lets each host report 128 GiB of memory, so that its node accepts hundreds of VMs. They must not be started.
+    pub(crate) fn with_much_memory(self) -> Result<Self> {
+        let script = "mkdir -p /run/waifud; cd /run/waifud
+            sed 's/^MemTotal:.*/MemTotal: 134217728 kB/' /proc/meminfo > meminfo; mount --bind meminfo /proc/meminfo";
+        for host in self.hosts() {
+            host.exec("sh", ["-ec", script])?;
+        }
+        Ok(self)
+    }
+
     /// All hosts, n1 first.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
