@@ -14,6 +14,8 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine},
 };
 use std::{io, sync::Arc};
+use tokio::time::{Duration, Instant};
+use waifud_model::digest::Blake3;
 
 /// The most entries to apply in one transaction, so that callers waiting for the first need not wait for thousands.
 const BATCH: usize = 256;
@@ -23,11 +25,26 @@ const BATCH: usize = 256;
 pub(crate) struct StateMachine {
     state: AppliedState,
     snapshots: Snapshots,
+    /// The snapshot that was last found intact, and when.
+    verified: Option<(Blake3, Instant)>,
 }
+
+/// How long a verified snapshot counts as intact. openraft asks for it at every attempt to reach a node that is far
+/// behind, and applies no entries meanwhile. The receiving node verifies it too.
+const INTACT_FOR: Duration = Duration::from_secs(30);
 
 impl StateMachine {
     pub(crate) const fn new(state: AppliedState, snapshots: Snapshots) -> Self {
-        Self { state, snapshots }
+        Self { state, snapshots, verified: None }
+    }
+
+    async fn verify(&mut self, snapshot: &SnapshotFile) -> Result<(), DatabaseError> {
+        if self.verified.is_none_or(|(digest, at)| digest != snapshot.digest() || at.elapsed() >= INTACT_FOR) {
+            let checked = snapshot.clone();
+            self.state.readers().run(move |_| checked.verify()).await?;
+            self.verified = Some((snapshot.digest(), Instant::now()));
+        }
+        Ok(())
     }
 }
 
@@ -79,8 +96,7 @@ impl RaftStateMachine<Types> for StateMachine {
     /// openraft calls this when it starts, and before it sends a snapshot.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<LeaderOf, NodeOf, (), SnapshotFile>>> {
         let Some(snapshot) = self.snapshots.current() else { return Ok(None) };
-        let checked = snapshot.clone();
-        match self.state.readers().run(move |_| checked.verify()).await {
+        match self.verify(&snapshot).await {
             Ok(()) => Ok(Some(Snapshot { meta: snapshot.meta().clone(), snapshot })),
             Err(error) if self.state.progress().last >= snapshot.meta().last_log_id => {
                 tracing::warn!(error = chain(&error), "replacing a damaged snapshot");

@@ -66,3 +66,18 @@ async fn unknown_command_halts_the_node() {
         assert_eq!(state.progress(), before, "nor after a restart");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_is_not_read_again_for_each_silent_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_log, mut machine) = open(dir.path(), Storage::Inline { durable: false });
+    machine.state.apply(vec![entry(0, EntryPayload::Blank)]).await.unwrap();
+    let file = machine.build_snapshot().await.unwrap().snapshot;
+    machine.get_current_snapshot().await.unwrap();
+    std::fs::write(file.path(), "damaged").unwrap();
+    for built in [1, 2] {
+        machine.get_current_snapshot().await.unwrap();
+        assert_eq!(machine.snapshots.counts().0, built);
+        tokio::time::advance(INTACT_FOR).await;
+    }
+}
