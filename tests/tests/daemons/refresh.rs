@@ -77,7 +77,6 @@ async fn template_follows_the_content_behind_its_url() -> Result<()> {
     assert_eq!(admin(cluster, &["template", "delete", "--unused", "--dry-run", "-o", "name"])?.lines().count(), 2);
     admin(cluster, &["template", "delete", "--unused", "--yes"])?;
     assert_eq!(listed(cluster).await?, [newest, first]);
-    wait("two images with their trees", async || (stored(cluster, 1).len() == 4).then_some(())).await?;
 
     admin(cluster, &["template", "add", "base", "--file", text(&server.root.join("2.gz"))])?;
     refused(cluster, &REFRESH, &["no source"])

@@ -37,5 +37,9 @@ async fn guest_keeps_its_converted_version_until_it_is_recreated() -> Result<()>
     ctl(cluster, 1, &["reinit", "web-1", "--yes", "--no-wait"])?;
     wait("the next boot", async || (guest.boots(cluster) == 2).then_some(())).await?;
     assert_eq!(version().await?, second);
+
+    ctl(cluster, 1, &["template", "delete", "--unused", "--yes"])?;
+    let files = |node| Some(fs::read_dir(cluster.host(node).path("/var/lib/waifud/images")).ok()?.count());
+    wait("one image with its tree on each node", async || ([1, 2].map(files) == [Some(2); 2]).then_some(())).await?;
     guest.serves(cluster).await
 }
