@@ -73,8 +73,10 @@ fn dial_continues_after_caller_gives_up() {
     let nodes = members(&cluster, 1..=2);
     let one = &nodes[&1];
     // The caller gives up before a handshake can finish, but the next caller can use the connection.
-    let hasty = one.block(async { timeout(Duration::ZERO, one.peers.open(id(2), Protocol::Api)).await.map(drop) });
-    assert!(hasty.is_err());
+    // It runs on the node's only worker thread, so the handshake cannot advance while it polls.
+    let peers = one.peers.clone();
+    let hasty = async move { futures::FutureExt::now_or_never(peers.open(id(2), Protocol::Api)).is_none() };
+    assert!(one.block(async { tokio::spawn(hasty).await }).unwrap());
     let next = one.peers.call(id(2), Protocol::Api, Bytes::from_static(b"ping"), Duration::from_secs(5), 100);
     assert_eq!(one.block(next), echo_of(id(1)));
 }

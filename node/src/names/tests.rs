@@ -429,8 +429,14 @@ async fn new_vm_resolves_at_once_over_udp_and_tcp() {
     }
     let address = server.address();
     server.stop().await;
-    // The port must be free again at once, for both protocols.
-    NameServer::start(address, zone(), book).await.unwrap().stop().await;
+    // The port is free again for both protocols. A process that another test is starting holds copies of the sockets
+    // until its exec.
+    let restart = async {
+        while NameServer::start(address, zone(), book.clone()).await.is_err() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, restart).await.unwrap();
 }
 
 #[tokio::test]
