@@ -56,7 +56,8 @@ build_disk() { # KERNEL INITRD OUT
 	printf 'label: dos\nstart=%d, type=e, bootable\n' "$start" | sfdisk --quiet "$disk"
 	mkfs.vfat -F 16 --offset="$start" "$disk" $((size_kib - start / 2)) > /dev/null
 	# Kernel messages would mix with the shell's output, so only panics are printed; lockup reports on a busy machine are off.
-	printf 'DEFAULT tiny\nLABEL tiny\n  LINUX /vmlinuz\n  INITRD /initrd\n  APPEND console=ttyS0 loglevel=1 nowatchdog %s\n' \
+	# Further CPUs stay offline at boot: no test needs them then, and emulated CPUs that run in parallel are less reliable.
+	printf 'DEFAULT tiny\nLABEL tiny\n  LINUX /vmlinuz\n  INITRD /initrd\n  APPEND console=ttyS0 loglevel=1 nowatchdog maxcpus=1 %s\n' \
 		"$(grep -v '^#' "$here/kernel-options" | xargs)" > "$work/syslinux.cfg"
 	mcopy -i "$disk@@$((start * 512))" "$1" ::vmlinuz
 	mcopy -i "$disk@@$((start * 512))" "$2" ::initrd

@@ -55,7 +55,11 @@ impl Guest {
     /// port, which it does a moment later.
     pub(crate) async fn serves(&self, cluster: &Cluster) -> Result<()> {
         let page = wait(&format!("the page of {}", self.name), async || self.page(cluster)).await;
-        let page = page.with_context(|| format!("serial output: {}", self.serial(cluster)))?;
+        let page = page.with_context(|| {
+            let state = self.virsh(cluster, &["domstate", "--reason", &self.id]);
+            let cpu = self.virsh(cluster, &["qemu-monitor-command", "--hmp", &self.id, "info registers"]);
+            format!("domain: {state:?}\nregisters: {cpu:?}\nserial output: {}", self.serial(cluster))
+        })?;
         assert_eq!(page, format!("Hello from {} at {}\n", self.name, self.ip));
         let up = wait("READY on the serial port", async || {
             let serial = self.serial(cluster);
