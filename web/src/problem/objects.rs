@@ -46,7 +46,7 @@ pub(super) fn missing(missing: &Missing) -> Problem {
         }
         Missing::Template { name, similar } => {
             Problem::new(ProblemCode::NoSuchTemplate, format!("no template \"{name}\"{}", meant(similar.as_ref())))
-                .with_remedy(format!("waifuctl template list, or add it: waifuctl template add {name} --file IMAGE"))
+                .with_remedy(format!("waifuctl template list, or add it: waifuctl template add {name} [--file IMAGE]"))
         }
         Missing::Entry { name, arch, similar } => {
             let detail = format!("the catalog has no \"{name}\" for {arch}{}", meant(similar.as_ref()));

@@ -221,7 +221,7 @@ async fn misspelled_names_get_suggestions() {
         400 invalid: "Web_1" is not a VM name: only lower-case letters, digits and '-' are allowed
         → -
         404 no_such_template: no template "tinny"; did you mean "tiny"?
-        → waifuctl template list, or add it: waifuctl template add tinny --file IMAGE
+        → waifuctl template list, or add it: waifuctl template add tinny [--file IMAGE]
         404 no_such_version: template tiny has no version abcdef
         → waifuctl template show tiny
         404 no_such_node: no node "m1"; did you mean "n1"?
