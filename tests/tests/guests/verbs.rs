@@ -101,9 +101,13 @@ async fn cpu_and_memory_usage_are_reported(cluster: &Cluster, guest: &Guest) -> 
             && status.memory_used.is_some_and(|used| used > fuller)
     })
     .await?;
-    let line = ctl(cluster, 1, &["list", "-o", "csv", "--columns", "name,cpu,used"])?;
-    let mut cells = line.lines().last().context("no row")?.split(',').skip(1).map(str::parse::<u64>);
-    assert!(matches!((cells.next(), cells.next()), (Some(Ok(_)), Some(Ok(_)))), "{line}");
+    // A list has only what gossip has brought, while a single VM is read from its owner.
+    wait("both numbers in the list", async || {
+        let list = ctl(cluster, 1, &["list", "-o", "csv", "--columns", "cpu,used"]).ok()?;
+        let (cpu, used) = list.lines().last()?.split_once(',')?;
+        cpu.parse::<u8>().and(used.parse::<u64>()).ok()
+    })
+    .await?;
     assert!(shell.run("kill $(cat /busy) && rm /busy /ballast")?.succeeded());
     Ok(())
 }
