@@ -2,9 +2,9 @@
 
 use crate::{
     commands::{
-        self, apply, change, cluster, config, console, context, create, delete, doctor, edit, events, exec, export,
-        file, history, list, login, logs, net, node, panel, power, shell, show, ssh, task, template, token, undelete,
-        vnc, wait,
+        self, apply, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec,
+        export, file, history, list, login, logs, net, node, panel, power, shell, show, snapshot, ssh, task, template,
+        token, undelete, vnc, wait,
     },
     complete,
     options::Global,
@@ -54,6 +54,11 @@ pub(crate) enum Command {
     Delete(delete::Args),
     /// Bring back deleted VMs, as long as their disks are kept
     Undelete(undelete::Args),
+    /// Take, restore and schedule snapshots of VMs
+    #[command(subcommand)]
+    Snapshot(snapshot::Command),
+    /// Create a VM with copies of another one's disks
+    Copy(copy::Args),
     /// Create and update VMs, templates and node labels from files
     Apply(apply::Args),
     /// Print VMs, templates and node labels as files for apply
@@ -131,7 +136,7 @@ pub(crate) enum Command {
     /// Manage templates, the images that VMs are created from
     #[command(subcommand)]
     Template(template::Command),
-    /// Show and cancel long jobs, such as downloads
+    /// Show and cancel long jobs, such as downloads and moves of disks
     #[command(subcommand)]
     Task(task::Command),
     /// Manage the nodes of the cluster

@@ -3,9 +3,9 @@
 use crate::{
     cli::{Cli, Command},
     commands::{
-        apply, change, cluster, config, console, context, create, delete, doctor, edit, events, exec, export, file,
-        history, list, local, login, logs, net, node, panel, power, shell, show, ssh, task, template, token, undelete,
-        vnc, wait,
+        apply, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec, export,
+        file, history, list, local, login, logs, net, node, panel, power, shell, show, snapshot, ssh, task, template,
+        token, undelete, vnc, wait,
     },
     context::{Context, Ui},
     exit::Failure,
@@ -26,6 +26,8 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Ip(args) => show::ip(&context()?, &args).await,
         Command::Edit(args) => edit::run(&context()?.unchecked(args.unchecked), &args).await,
         Command::Delete(args) => delete::run(&context()?, &args).await,
+        Command::Snapshot(command) => snapshot::run(&context()?, command).await,
+        Command::Copy(args) => copy::run(&context()?, args).await,
         Command::Undelete(args) => undelete::run(&context()?, &args).await,
         Command::Start(args) => power::start(&context()?, &args).await,
         Command::Stop(args) => power::stop(&context()?, &args).await,

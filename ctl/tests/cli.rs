@@ -151,7 +151,7 @@ async fn delete_without_terminal_needs_yes() {
     expect![[r#"
         error: Delete web-1 on n2 (10 GiB) with its disk? waifuctl undelete can bring them back for a while. There is no terminal to ask on: use --yes to confirm
     "#]].assert_eq(&ended.err);
-    assert_eq!(fake.asked(), ["GET /api/v1/vms/web-1"]);
+    assert_eq!(fake.asked(), ["GET /api/v1/vms/web-1", "GET /api/v1/vms/web-1/snapshots"]);
 }
 
 #[tokio::test]

@@ -1,6 +1,9 @@
 <interface type="bridge">
       <mac address="{{ card.mac }}"/>
       <source bridge="{{ card.bridge }}"/>
+      {%- if let Some(tap) = tap %}
+      <target dev="{{ tap }}"/>
+      {%- endif %}
       <model type="virtio"/>
       <filterref filter="{{ filter }}"/>
     </interface>

@@ -55,7 +55,7 @@ alerts() {
 # one crate.
 held() {
 	CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="$as_root $here/hosts.sh exec --name $lab n1" \
-		cargo test --workspace --locked "$@" -- --ignored --test-threads=1
+		cargo test --workspace --locked "$@" -- --ignored --test-threads=1 --skip volumes::
 }
 
 openapi

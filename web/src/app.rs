@@ -11,7 +11,7 @@ use crate::{
     ops::upstream::refresh::Upstreams,
     ports::{
         CaGenerator, Clock, Disks, Doctor, Downloads, ForwardError, Forwarder, Images, JoinTokens, Observed, Observer,
-        Random, Tasks,
+        Random, Storage, Tasks,
     },
     rates::Rates,
     request_id,
@@ -45,6 +45,8 @@ pub struct App {
     pub upstreams: Arc<Upstreams>,
     /// The files of this node's disks.
     pub disks: Arc<dyn Disks>,
+    /// The snapshots and jobs of this node's VMs.
+    pub storage: Arc<dyn Storage>,
     /// This node's reconciler.
     pub tasks: Arc<dyn Tasks>,
     /// The consoles of this node's guests.

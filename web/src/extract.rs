@@ -6,10 +6,7 @@ use http::{Uri, request::Parts, uri::InvalidUri};
 use serde::de::DeserializeOwned;
 use std::{fmt::Display, str::FromStr};
 use waifud_api::{headers, problem::FieldError, select::ObjectName};
-use waifud_model::{
-    event::SubjectKindError,
-    name::{NameError, NodeName},
-};
+use waifud_model::event::SubjectKindError;
 
 /// The one variable part of the path.
 #[derive(Debug)]
@@ -22,24 +19,27 @@ impl<T: FromStr<Err: Display>, S: Send + Sync> FromRequestParts<S> for Path<T> {
         let AxumPath(text) = AxumPath::<String>::from_request_parts(parts, state)
             .await
             .map_err(|error| Failure::Path(error.body_text()))?;
-        text.parse().map(Self).map_err(|error: T::Err| Failure::Path(error.to_string()))
+        segment(&text).map(Self)
     }
 }
 
-/// The two variable parts of a path that name the file of a disk: its node and its name.
+/// The two variable parts of a path.
 #[derive(Debug)]
-pub(crate) struct DiskPath(pub(crate) (NodeName, String));
+pub(crate) struct Pair<A, B>(pub(crate) (A, B));
 
-impl<S: Send + Sync> FromRequestParts<S> for DiskPath {
+impl<A: FromStr<Err: Display>, B: FromStr<Err: Display>, S: Send + Sync> FromRequestParts<S> for Pair<A, B> {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
-        let AxumPath((node, file)) = AxumPath::<(String, String)>::from_request_parts(parts, state)
+        let AxumPath((first, second)) = AxumPath::<(String, String)>::from_request_parts(parts, state)
             .await
             .map_err(|error| Failure::Path(error.body_text()))?;
-        let node = node.parse().map_err(|error: NameError| Failure::Path(format!("the node: {error}")))?;
-        Ok(Self((node, file)))
+        Ok(Self((segment(&first)?, segment(&second)?)))
     }
+}
+
+fn segment<T: FromStr<Err: Display>>(text: &str) -> Result<T, Failure> {
+    text.parse().map_err(|error: T::Err| Failure::Path(error.to_string()))
 }
 
 /// The two variable parts of a path that name any object: its kind and its name.

@@ -41,7 +41,7 @@ impl MergePatch for VmUpdate {
         match field {
             "labels" => Removal::Labels,
             "bridges" => Removal::Default(json!([])),
-            "cpus" | "memory" | "disk" => Removal::Refused("every VM has it, so it cannot be removed"),
+            "cpus" | "memory" | "disk" | "disk_pools" => Removal::Refused("every VM has it, so it cannot be removed"),
             // Deleting all data with one word would be too easy.
             "disks" => Removal::Refused("name each disk to delete, for example {\"data\": null}"),
             _ => default_setting(field).map_or(Removal::Parsed, Removal::Default),

@@ -151,6 +151,17 @@ fn register_host(now: &mut Registry, host: &HostReadings) {
     }
     now.register("disk_free_bytes", "Free space on each file system that waifud uses", free);
     now.register("disk_size_bytes", "Size of each file system that waifud uses", size);
+    let [free, size, health] = std::array::from_fn(|_| Family::<Vec<(&str, String)>, Gauge>::default());
+    for (name, pool) in &host.pools {
+        let mut labels = vec![("pool", name.to_string())];
+        free.get_or_create(&labels).set(gauge_value(pool.free.as_bytes()));
+        size.get_or_create(&labels).set(gauge_value(pool.size.as_bytes()));
+        labels.push(("health", pool.health.to_string()));
+        health.get_or_create(&labels).set(1);
+    }
+    now.register("pool_free_bytes", "Free space in each pool", free);
+    now.register("pool_size_bytes", "Size of each pool", size);
+    now.register("pool_health", "1 for the present health of each pool", health);
     let expiry = Family::<OfCertificate, Gauge>::default();
     for (certificate, at) in &host.certificates {
         expiry.get_or_create(&OfCertificate { certificate: (*certificate).to_owned() }).set(gauge_value(at.0 / 1000));

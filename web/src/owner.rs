@@ -10,12 +10,18 @@ use crate::{
     caller::Caller,
     ports::{ForwardError, OwnerDetails},
     problem::Failure,
+    request_id, view,
 };
-use axum::body::{Body, to_bytes};
-use http::{HeaderMap, Method, Request, Response};
-use std::time::Duration;
+use axum::{
+    body::{Body, to_bytes},
+    extract::FromRequestParts,
+};
+use http::{HeaderMap, Method, Request, Response, request::Parts};
+use serde::de::DeserializeOwned;
+use std::{convert::Infallible, time::Duration};
+use tokio::sync::oneshot;
 use waifud_api::{headers::IDEMPOTENCY_KEY, paths, vm as wire};
-use waifud_model::{node::Node, observed::VmState, vm::Vm};
+use waifud_model::{ids::NodeId, level, name::VmName, node::Node, observed::VmState, vm::Vm};
 
 /// The header of a forwarded request.
 pub(crate) const HOPS: &str = "waifu-hops";
@@ -33,6 +39,76 @@ const ANSWER_MAX: usize = 1 << 20;
 /// How long another node may take to change something about its disks.
 pub(crate) const WORK_WITHIN: Duration = Duration::from_secs(20);
 
+/// The time limit for work that takes as long as it takes: the wait ends when the node is silent.
+pub(crate) const WHILE_ALIVE: Duration = Duration::MAX;
+
+/// A request that only the owner of its VM can answer.
+pub(crate) struct OwnerRequest {
+    pub(crate) app: App,
+    method: Method,
+    path: String,
+    headers: HeaderMap,
+}
+
+impl FromRequestParts<App> for OwnerRequest {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Infallible> {
+        let path = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
+        Ok(Self { app: app.clone(), method: parts.method.clone(), path, headers: parts.headers.clone() })
+    }
+}
+
+impl OwnerRequest {
+    /// Whether another node has forwarded it.
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.headers.contains_key(HOPS)
+    }
+
+    /// Forwards the request, or does the `work` if this node is the owner. The work goes on if the client leaves.
+    pub(crate) async fn answer<F>(
+        self,
+        caller: &Caller,
+        name: VmName,
+        work: impl FnOnce(App, Vm) -> F,
+    ) -> Result<Response<Body>, Failure>
+    where
+        F: Future<Output = Result<Response<Body>, Failure>> + Send + 'static,
+    {
+        let Self { app, method, path, headers } = self;
+        // A client may have changed the VM through another node just now. Without a quorum, this node's copy counts.
+        app.consensus.linearize(TIMEOUT).await.ok();
+        let scope = caller.scope.clone();
+        let (vm, owner) =
+            app.consensus.read(move |view| view::find_vm(view, &scope, &name)).await?.map_err(Failure::Missing)?;
+        app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+        if vm.node != app.node {
+            let owner =
+                app.consensus.read(move |view| view::find_node(view, &owner)).await?.map_err(Failure::Missing)?;
+            return at_node(&app, caller, &owner, method, path, &headers, WHILE_ALIVE).await;
+        }
+        let (sender, answer) = oneshot::channel();
+        let work = work(app, vm);
+        request_id::spawn(async move { drop(sender.send(work.await)) });
+        answer.await.map_err(|_| Failure::Panicked)?
+    }
+}
+
+/// Reads a list that each node has only for itself. None if the node does not answer, or is too old to have it.
+pub(crate) async fn list_of<T: DeserializeOwned>(app: &App, caller: &Caller, node: NodeId, path: &str) -> Option<T> {
+    /// Ten thousand disks need less.
+    const LIST_MAX: usize = 16 << 20;
+    const LIST_WITHIN: Duration = Duration::from_secs(4);
+    app.observed().alive(node)?;
+    let ask = async {
+        let request = Request::get(path).header(HOPS, "1").body(Body::empty()).ok()?;
+        let response =
+            app.forward(node, caller, request).await.ok().filter(|response| response.status().is_success())?;
+        serde_json::from_slice(&to_bytes(response.into_body(), LIST_MAX).await.ok()?).ok()
+    };
+    tokio::time::timeout(LIST_WITHIN, ask).await.ok()?
+}
+
 /// Forwards a request to the only node that can answer it, and waits `within` this time. Refuses a request that was
 /// already forwarded.
 pub(crate) async fn at_node(
@@ -49,11 +125,20 @@ pub(crate) async fn at_node(
         return Err(silent("two nodes disagree about which of them is responsible".to_owned()));
     }
     let mut request = Request::builder().method(method).uri(path).header(HOPS, "1");
-    if let Some(key) = headers.get(IDEMPOTENCY_KEY) {
-        request = request.header(IDEMPOTENCY_KEY, key);
+    for name in [IDEMPOTENCY_KEY, "if-match"] {
+        if let Some(value) = headers.get(name) {
+            request = request.header(name, value);
+        }
     }
     let request = request.body(Body::empty()).map_err(|_| Failure::Internal("a path is invalid"))?;
-    match tokio::time::timeout(within, app.forward(node.id, caller, request)).await {
+    let mut observed = app.observer.observed();
+    let goes_silent =
+        async { observed.wait_for(|now| now.seen(node.id).is_some_and(|seen| !seen.alive)).await.is_ok() };
+    let answer = tokio::select! {
+        answer = tokio::time::timeout(within, app.forward(node.id, caller, request)) => answer,
+        true = goes_silent, if within == WHILE_ALIVE => return Err(silent("it is silent".to_owned())),
+    };
+    match answer {
         Ok(Ok(response)) => Ok(response),
         Ok(Err(error)) => Err(silent(error.source.to_string())),
         Err(_) => Err(silent(format!("no answer within {} s", within.as_secs()))),

@@ -6,6 +6,7 @@
 
 mod downloads;
 mod images;
+mod storage;
 
 pub use crate::ca_generator::{CaGenerator, GenerateCaError};
 use crate::caller::Caller;
@@ -21,6 +22,7 @@ use std::{
     str::FromStr,
     sync::Arc,
 };
+pub use storage::{OwnSnapshot, OwnTask, PoolReadings, Storage, StorageError};
 use tokio::sync::watch;
 use waifud_api::{
     cluster::StateDigest,
@@ -46,6 +48,11 @@ pub trait Observer: Send + Sync + fmt::Debug {
     /// The newest observations, with a notification whenever they change. This must be cheap, because every list calls
     /// it.
     fn observed(&self) -> watch::Receiver<Arc<Observed>>;
+
+    /// What the node last reported of its pools.
+    fn pools(&self, _node: NodeId) -> PoolReadings {
+        PoolReadings::new()
+    }
 
     /// How many bytes of images the node can still store. `None` if it does not report this, as in the first release.
     fn image_room(&self, _node: NodeId) -> Option<ByteSize> {

@@ -5,7 +5,7 @@ use crate::{
     hardware::{BRIDGES_MAX, DISKS_MAX, DataDisk},
     labels::LabelPatch,
     level,
-    name::{BridgeName, DiskName},
+    name::{BridgeName, DiskName, PoolName},
     reject::Reject,
     settings,
     size::ByteSize,
@@ -79,6 +79,9 @@ crate::vm_struct! {
             pub cd: Patch<ImageRef>,
             /// The complete list of host bridges that the VM has a network card on.
             pub bridges: Option<Vec<BridgeName>>,
+            /// The pools of data disks that are added or moved. Since feature level 2.
+            #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+            pub disk_pools: BTreeMap<DiskName, PoolName>,
         }
     }
 }
@@ -124,11 +127,15 @@ impl VmChange {
         hardware.memory_max = self.memory_max.applied(hardware.memory_max);
         hardware.cd = self.cd.applied(hardware.cd.take());
         if let Some(bridges) = &self.bridges {
+            if self.macs.is_none() {
+                hardware.macs = hardware.macs.following(&hardware.bridges, bridges);
+            }
             hardware.bridges.clone_from(bridges);
         }
         for (name, size) in &self.disks {
             self.disk(&mut spec, vm, name, *size)?;
         }
+        assign_pools(&mut spec, &self.disk_pools)?;
         check(&spec)?;
         Ok(spec)
     }
@@ -146,7 +153,14 @@ impl VmChange {
     #[must_use]
     pub fn level(&self) -> u32 {
         let names = crate::vm_setting_names! { (plain_names) { self } all };
-        names.into_iter().flatten().filter_map(settings::find).map(|setting| setting.since).fold(level::FIRST, u32::max)
+        let pools = (!self.disk_pools.is_empty()).then_some("disk_pools");
+        names
+            .into_iter()
+            .chain([pools])
+            .flatten()
+            .filter_map(settings::find)
+            .map(|setting| setting.since)
+            .fold(level::FIRST, u32::max)
     }
 
     fn disk(&self, spec: &mut VmSpec, vm: &Vm, name: &DiskName, size: Option<ByteSize>) -> Result<(), Reject> {
@@ -155,7 +169,10 @@ impl VmChange {
         let there = disks.iter().position(|disk| disk.name == *name);
         match (there, size) {
             (Some(_), None) if spec.protected => return Err(Reject::Protected(vm.id)),
-            (Some(at), None) => drop(disks.remove(at)),
+            (Some(at), None) => {
+                disks.remove(at);
+                spec.hardware.disk_pools.remove(name);
+            }
             (Some(at), Some(size)) => {
                 grown(&field(), disks[at].size, size)?;
                 disks[at].size = size;
@@ -167,6 +184,7 @@ impl VmChange {
                 let born = vm.generation.next();
                 spec.hardware.disks.push(DataDisk { name: name.clone(), slot, size, born });
                 spec.hardware.disks.sort_by_key(|disk| disk.slot);
+                spec.hardware.disk_pools.insert(name.clone(), spec.hardware.pool.clone());
             }
             (None, None) => {
                 let names: Vec<_> = disks.iter().map(|disk| disk.name.as_str()).collect();
@@ -176,6 +194,19 @@ impl VmChange {
         }
         Ok(())
     }
+}
+
+/// Puts data disks into pools.
+///
+/// # Errors
+/// If the VM has no such disk.
+pub fn assign_pools(spec: &mut VmSpec, pools: &BTreeMap<DiskName, PoolName>) -> Result<(), Reject> {
+    if let Some(name) = pools.keys().find(|name| spec.hardware.disk(name).is_none()) {
+        return bad(format!("disk_pools.{name}"), "there is no such disk");
+    }
+    spec.hardware.disk_pools.extend(pools.clone());
+    spec.hardware.disk_pools.retain(|_, pool| !pool.is_default());
+    Ok(())
 }
 
 fn grown(field: &str, have: ByteSize, wanted: ByteSize) -> Result<(), Reject> {
@@ -218,7 +249,7 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
     if hardware.bridges.len() > BRIDGES_MAX {
         return bad("bridges", format!("{} given; at most {BRIDGES_MAX}", hardware.bridges.len()));
     }
-    Ok(())
+    hardware.macs.flaw(hardware.bridges.len()).map_or(Ok(()), |why| bad("macs", why))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use crate::{
     mesh::{MeshEnd, MeshKey, NetPeer},
     name::{NodeName, PeerName, TemplateName, VmName},
     node::{Capacity, Node, Platform},
+    storage::StorageCommand,
     template::{TemplateCommand, TemplateVersion, VersionChange},
     time::Timestamp,
     token::{ApiToken, JoinToken},
@@ -303,6 +304,8 @@ pub enum Command {
     ChangeTemplateVersion(VersionChange),
     /// Downloads, the settings of templates, and the catalog.
     Template(TemplateCommand),
+    /// Pools and snapshots.
+    Storage(StorageCommand),
 }
 
 /// The first command of every cluster.

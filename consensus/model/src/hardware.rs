@@ -3,18 +3,20 @@
 
 mod cpu;
 mod machine;
+mod macs;
 
 pub use cpu::{Baseline, CpuModel, CpuModelError};
 pub use machine::{MachineType, MachineTypeError, Q35};
+pub use macs::{CardMacs, is_bridge_mac};
 
 use crate::{
     ids::Generation,
-    name::{BridgeName, DiskName},
+    name::{BridgeName, DiskName, PoolName},
     size::ByteSize,
     vm::{ImageRef, Mac},
 };
 use serde::{Deserialize, Serialize};
-use std::{fmt, net::Ipv4Addr};
+use std::{collections::BTreeMap, fmt, net::Ipv4Addr, sync::LazyLock};
 
 /// Most data disks of one VM: as many as there are names from `vdb` to `vdq`.
 pub const DISKS_MAX: usize = 16;
@@ -40,6 +42,12 @@ crate::vm_struct! {
             /// VMs created since feature level 2. Older ones keep their UUID, because licences may be bound to it.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub neutral_uuid: bool,
+            /// The pools of the data disks that are not in the default one. Since feature level 2.
+            #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+            pub disk_pools: BTreeMap<DiskName, PoolName>,
+            /// Whether a VM without a template was installed from a CD. It keeps that type of CD drive.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub installed: bool,
         }
     }
 }
@@ -47,7 +55,10 @@ crate::vm_struct! {
 impl Default for Hardware {
     fn default() -> Self {
         crate::vm_value! {
-            Self { memory_max: None, disks: Vec::new(), cd: None, bridges: Vec::new(), neutral_uuid: false, } default hardware
+            Self {
+                memory_max: None, disks: Vec::new(), cd: None, bridges: Vec::new(), neutral_uuid: false,
+                disk_pools: BTreeMap::new(), installed: false,
+            } default hardware
         }
     }
 }
@@ -57,6 +68,13 @@ impl Hardware {
     #[must_use]
     pub fn disk(&self, name: &DiskName) -> Option<&DataDisk> {
         self.disks.iter().find(|disk| disk.name == *name)
+    }
+
+    /// The pool of a data disk.
+    #[must_use]
+    pub fn pool_of(&self, disk: &DiskName) -> &PoolName {
+        static DEFAULT: LazyLock<PoolName> = LazyLock::new(PoolName::default);
+        self.disk_pools.get(disk).unwrap_or(&DEFAULT)
     }
 
     /// The lowest free slot.

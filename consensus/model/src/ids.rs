@@ -94,6 +94,10 @@ id!(
     TaskId(u64), "a task id (16 hex digits)", |t| parse_hex16(t).map(TaskId), |n, f| write!(f, "{n:016x}")
 );
 id!(
+    /// A snapshot of a VM. Unlike its name, the id is never used again.
+    SnapshotId(u64), "a snapshot id (16 hex digits)", |t| parse_hex16(t).map(SnapshotId), |n, f| write!(f, "{n:016x}")
+);
+id!(
     /// A VM. The id is also the name and the UUID of its libvirt domain. Its text always begins with `ec2`, because
     /// cloud-init detects EC2 by such a system UUID.
     VmId(Uuid), "a VM id (a UUID that begins with ec2)", VmId::from_text, |u, f| write!(f, "{u}")
@@ -129,6 +133,14 @@ impl NodeId {
 impl From<u64> for NodeId {
     fn from(number: u64) -> Self {
         Self::from_random(number)
+    }
+}
+
+impl SnapshotId {
+    /// Makes an id from random bits.
+    #[must_use]
+    pub const fn from_random(random: u64) -> Self {
+        Self(positive(random))
     }
 }
 

@@ -151,7 +151,7 @@ pub fn overbooked(state: &ClusterState) -> Vec<Violation> {
     let mut promised: BTreeMap<NodeId, Reserved> = BTreeMap::new();
     for vm in state.vms.values() {
         let sum = promised.entry(vm.node).or_default();
-        *sum = sum.and(vm.spec.cpus, vm.spec.memory_promised(), vm.spec.disk_promised());
+        *sum = sum.and(vm.spec.cpus, vm.spec.memory_promised(), vm.allocation().disk);
     }
     // Since feature level 2, a stopped VM can always be started, even if no CPUs are unallocated.
     let limits_cpus = state.cluster.as_ref().is_none_or(|cluster| cluster.feature_level < level::SECOND);
@@ -294,6 +294,7 @@ fn vms(state: &ClusterState, found: &mut Vec<Violation>) {
             });
         }
         match version(image) {
+            None if image.is_none() => {}
             None => found.push(Violation::NoVersion {
                 vm: vm.id,
                 template: image.template.to_string(),

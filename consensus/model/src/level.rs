@@ -29,6 +29,7 @@ impl Command {
             | Self::RetireHttpsCa
             | Self::ChangeTemplateVersion(_)
             | Self::Template(_)
+            | Self::Storage(_)
             | Self::ReplaceNodeCa(_)
             | Self::UpdateNode { platform: Some(_), .. } => SECOND,
             Self::OpenConsole {
@@ -41,7 +42,11 @@ impl Command {
                 SECOND
             }
             Self::CreateApiToken(token) if token.limits.is_some() => SECOND,
-            Self::CreateVm(create) if create.past.is_some() || create.spec.hardware.neutral_uuid => SECOND,
+            Self::CreateVm(create)
+                if create.past.is_some() || create.spec.image.is_none() || create.spec.hardware.neutral_uuid =>
+            {
+                SECOND
+            }
             Self::CreateVm(create) => settings::level_of(&create.spec),
             Self::ChangeVm { change, .. } => change.level(),
             Self::InitCluster(_)

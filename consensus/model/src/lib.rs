@@ -44,8 +44,29 @@ pub mod scope;
 pub mod settings;
 pub mod size;
 pub mod state;
+pub mod storage;
 pub mod template;
 pub mod time;
 pub mod token;
 mod verb;
 pub mod vm;
+
+/// The conversions that serde needs to store a type as its text.
+macro_rules! stored_as_text {
+    ($type:ty) => {
+        impl TryFrom<String> for $type {
+            type Error = <Self as std::str::FromStr>::Err;
+
+            fn try_from(text: String) -> Result<Self, Self::Error> {
+                text.parse()
+            }
+        }
+
+        impl From<$type> for String {
+            fn from(value: $type) -> Self {
+                value.to_string()
+            }
+        }
+    };
+}
+use stored_as_text;

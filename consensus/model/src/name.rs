@@ -150,6 +150,39 @@ name!(
     TemplateName, "template", dots = true
 );
 
+name!(
+    /// The name of a pool: one DNS label, unique on its node.
+    PoolName, "pool", dots = false
+);
+name!(
+    /// The name of a snapshot: like a DNS label, dots allowed; unique in the VM.
+    SnapshotName, "snapshot", dots = true
+);
+
+impl PoolName {
+    const DEFAULT: &str = "default";
+
+    /// True for the pool in the data directory, which every node has.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        self.0 == Self::DEFAULT
+    }
+}
+
+impl Default for PoolName {
+    fn default() -> Self {
+        Self(Self::DEFAULT.to_owned())
+    }
+}
+
+impl TemplateName {
+    /// The name that VMs without a template show.
+    #[must_use]
+    pub fn none() -> Self {
+        Self("no-template".to_owned())
+    }
+}
+
 /// The name of a host's bridge. Linux allows at most 15 bytes (`IFNAMSIZ`), no slash and no white space.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(transparent)]

@@ -8,6 +8,7 @@ use crate::{
     mesh::MeshEnd,
     name::{BridgeName, NodeName},
     size::ByteSize,
+    storage::NodePools,
     time::Timestamp,
 };
 use ipnet::Ipv4Net;
@@ -40,6 +41,9 @@ pub struct Node {
     /// What its guests can be given; none until the node has reported it. Since feature level 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
+    /// Its pools, as it last reported them. Since feature level 2.
+    #[serde(default, skip_serializing_if = "NodePools::is_empty")]
+    pub pools: NodePools,
 }
 
 /// The CPU model and machine type that a node can give to guests. VMs get what all nodes have, so that they can move.
@@ -76,7 +80,7 @@ pub struct Capacity {
     pub threads: u32,
     /// Memory that can be allocated in total.
     pub memory: ByteSize,
-    /// Disk space that can be allocated in total.
+    /// Space in the default pool that can be allocated in total.
     pub disk: ByteSize,
     /// Instruction set.
     pub arch: Arch,

@@ -130,6 +130,8 @@ pub struct Candidate {
     pub has_template: bool,
     /// Number of its VMs that belong to the request's group.
     pub group_count: u32,
+    /// Why its pools cannot hold the VM's disks.
+    pub pool_misfit: Option<String>,
 }
 
 /// The chosen node.
@@ -215,6 +217,8 @@ pub enum NodeRejection {
     },
     /// It does not have enough unallocated capacity.
     Short(Vec<Shortage>),
+    /// Its pools cannot hold the VM's disks, for this reason.
+    Pool(String),
 }
 
 /// A resource of which a node does not have enough unallocated capacity.
@@ -246,6 +250,7 @@ impl fmt::Display for NodeRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotAsked => f.write_str("is not the node that was asked for"),
+            Self::Pool(why) => f.write_str(why),
             Self::Dead => f.write_str("is not reachable"),
             Self::Cordoned => f.write_str("is cordoned"),
             Self::Arch { has, wanted } => write!(f, "is {has}, the image is for {wanted}"),
@@ -358,7 +363,9 @@ fn obstacle(request: &Request, candidate: &Candidate) -> Option<NodeRejection> {
         return Some(NodeRejection::Group { count: candidate.group_count });
     }
     let short = shortages(capacity, &candidate.reserved, request.cpus, request.memory, request.disk);
-    (!short.is_empty()).then_some(NodeRejection::Short(short))
+    (!short.is_empty())
+        .then_some(NodeRejection::Short(short))
+        .or(candidate.pool_misfit.clone().map(NodeRejection::Pool))
 }
 
 /// The scores of one node, comparable with those of other nodes.

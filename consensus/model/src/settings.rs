@@ -89,6 +89,19 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::machine",
                     omitted: "waifud_model::hardware::MachineType::is_newest", since: $crate::level::SECOND,
                 }
+                /// The pool of the root disk, and of new data disks. A change moves the root disk.
+                pool {
+                    type: $crate::name::PoolName, json: String, default: $crate::name::PoolName::default(),
+                    takes: AtOnce, missing: "waifud_model::settings::default::pool",
+                    omitted: "waifud_model::name::PoolName::is_default", since: $crate::level::SECOND,
+                }
+                /// The MAC addresses of the network cards on bridges, in their order and separated by commas. `auto`
+                /// stands for an address that waifud assigns.
+                macs {
+                    type: $crate::hardware::CardMacs, json: String, default: $crate::hardware::CardMacs::default(),
+                    takes: LiveOrNextStart, missing: "waifud_model::settings::default::macs",
+                    omitted: "waifud_model::hardware::CardMacs::is_empty", since: $crate::level::SECOND,
+                }
             }
         }
     };
@@ -185,6 +198,10 @@ fn disks(spec: &VmSpec) -> Vec<(String, DisplayValue)> {
     spec.hardware.disks.iter().map(|disk| (disk.name.to_string(), DisplayValue::size(disk.size))).collect()
 }
 
+fn disk_pools(spec: &VmSpec) -> Vec<(String, DisplayValue)> {
+    spec.hardware.disk_pools.iter().map(|(disk, pool)| (disk.to_string(), DisplayValue::text(pool))).collect()
+}
+
 fn bridges(spec: &VmSpec) -> DisplayValue {
     let names: Vec<_> = spec.hardware.bridges.iter().map(BridgeName::as_str).collect();
     DisplayValue::text(names.join(" "))
@@ -226,6 +243,7 @@ macro_rules! lists {
             one("cd", TakesEffect::LiveOrNextStart, |spec| DisplayValue::optional(spec.hardware.cd.as_ref().map(image))),
             one("bridges", TakesEffect::LiveOrNextStart, bridges),
             named("disks", TakesEffect::LiveOrNextStart, disks),
+            Setting { since: level::SECOND, ..named("disk_pools", TakesEffect::AtOnce, disk_pools) },
             cloud_init("ssh_keys"),
             cloud_init("user_data"),
             cloud_init("network_config"),

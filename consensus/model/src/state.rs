@@ -8,6 +8,7 @@ use crate::{
     mesh::NetPeer,
     name::{PeerName, TemplateName},
     node::Node,
+    storage::Schedule,
     template::{CatalogEntry, Claim, TemplateSettings, TemplateVersion},
     time::Timestamp,
     token::{ApiToken, JoinToken},
@@ -36,6 +37,8 @@ pub struct ClusterState {
     pub claims: BTreeMap<TemplateName, Claim>,
     /// The cluster's own catalog entries, by name and instruction set.
     pub catalog: Vec<CatalogEntry>,
+    /// The schedules of snapshots, by target.
+    pub schedules: Vec<Schedule>,
     /// The cloud-init data that all guests get.
     pub cloud_defaults: CloudDefaults,
     /// All machines outside the cluster that may reach the guests.

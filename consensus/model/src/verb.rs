@@ -1,7 +1,11 @@
 //! The names of commands in the audit trail and in logs. They are part of the API and are stored in events, so a
 //! command that is renamed in the code keeps its name here.
 
-use crate::{command::Command, template::TemplateCommand};
+use crate::{
+    command::Command,
+    storage::{StorageCommand, StorageEvent},
+    template::TemplateCommand,
+};
 
 impl Command {
     /// The command's name.
@@ -43,6 +47,13 @@ impl Command {
             Self::Template(TemplateCommand::Expire(_)) => "expire_template_versions",
             Self::Template(TemplateCommand::SetCatalogEntry(_)) => "set_catalog_entry",
             Self::Template(TemplateCommand::DeleteCatalogEntry(_)) => "delete_catalog_entry",
+            Self::Storage(StorageCommand::SetPools { .. }) => "set_pools",
+            Self::Storage(StorageCommand::Restore { .. }) => "restore_snapshot",
+            Self::Storage(StorageCommand::SetSchedule(_)) => "set_schedule",
+            Self::Storage(StorageCommand::DeleteSchedule(_)) => "delete_schedule",
+            Self::Storage(StorageCommand::Record { event: StorageEvent::SnapshotCreated(_), .. }) => "create_snapshot",
+            Self::Storage(StorageCommand::Record { event: StorageEvent::SnapshotDeleted(_), .. }) => "delete_snapshot",
+            Self::Storage(StorageCommand::Record { event: StorageEvent::Notice(_), .. }) => "report_storage",
             Self::DeleteTemplate { .. } => "delete_template",
             Self::ReportVmEvents(_) => "report_vm_events",
             Self::RaiseFeatureLevel(_) => "raise_feature_level",

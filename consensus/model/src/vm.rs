@@ -7,8 +7,9 @@ use crate::{
     ids::{Generation, NodeId, VmId},
     labels::Labels,
     level,
-    name::{TemplateName, VmName},
+    name::{PoolName, TemplateName, VmName},
     size::ByteSize,
+    storage::DiskHistory,
     time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
@@ -51,6 +52,9 @@ pub struct Vm {
     /// While the VM is being deleted: delete its disks immediately instead of keeping them for a while.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub delete_now: bool,
+    /// Its restores and recreations. Since feature level 2.
+    #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
+    pub history: DiskHistory,
     /// When it was created, in log time.
     pub created_at: Timestamp,
 }
@@ -60,6 +64,12 @@ impl Vm {
     #[must_use]
     pub fn instance_id(&self) -> String {
         cloud_init::instance_id(self.id, self.instance)
+    }
+
+    /// The highest number that a life of its guest has had.
+    #[must_use]
+    pub fn highest_instance(&self) -> u32 {
+        self.instance.max(self.history.highest_instance)
     }
 
     /// What it takes of its node's capacity.
@@ -78,7 +88,7 @@ pub struct Allocation {
     pub cpus: u32,
     /// Memory, without what QEMU itself needs.
     pub memory: ByteSize,
-    /// Disk space.
+    /// Space in the default pool.
     pub disk: ByteSize,
 }
 
@@ -132,7 +142,7 @@ impl VmSpec {
         Allocation {
             cpus: if takes_cpus { self.cpus } else { 0 },
             memory: self.memory_promised(),
-            disk: self.disk_promised(),
+            disk: self.allocated_in(&PoolName::default()),
         }
     }
 
@@ -141,6 +151,18 @@ impl VmSpec {
     #[must_use]
     pub fn memory_promised(&self) -> ByteSize {
         self.hardware.memory_max.unwrap_or(self.memory).max(self.memory)
+    }
+
+    /// The pool and the size of each disk, the root disk first.
+    pub fn disks(&self) -> impl Iterator<Item = (&PoolName, ByteSize)> {
+        let data = self.hardware.disks.iter().map(|disk| (self.hardware.pool_of(&disk.name), disk.size));
+        std::iter::once((&self.hardware.pool, self.disk)).chain(data)
+    }
+
+    /// The space that is allocated to it in a pool.
+    #[must_use]
+    pub fn allocated_in(&self, pool: &PoolName) -> ByteSize {
+        self.disks().filter(|(name, _)| *name == pool).map(|(_, size)| size).sum()
     }
 
     /// The disk space that is allocated to it: the total of all its disks.
@@ -157,6 +179,22 @@ pub struct ImageRef {
     pub template: TemplateName,
     /// BLAKE3 of the version's bytes. The VM keeps this version until it is recreated.
     pub version: Blake3,
+}
+
+impl ImageRef {
+    const NO_VERSION: Blake3 = Blake3([0; 32]);
+
+    /// What a VM without a template has, such as a copy. Since feature level 2.
+    #[must_use]
+    pub fn none() -> Self {
+        Self { template: TemplateName::none(), version: Self::NO_VERSION }
+    }
+
+    /// See [`Self::none`].
+    #[must_use]
+    pub fn is_none(&self) -> bool {
+        self.version == Self::NO_VERSION && self.template == TemplateName::none()
+    }
 }
 
 /// The desired power state of a VM.
@@ -259,6 +297,13 @@ impl Mac {
         let [a, b, c, d] = ip.octets();
         Self([0x52, 0x54, a, b, c, d])
     }
+
+    /// The last four octets, which [`Self::of`] takes from an address.
+    #[must_use]
+    pub const fn last_octets(self) -> Ipv4Addr {
+        let [_, _, a, b, c, d] = self.0;
+        Ipv4Addr::new(a, b, c, d)
+    }
 }
 
 impl fmt::Display for Mac {
@@ -283,19 +328,7 @@ impl FromStr for Mac {
     }
 }
 
-impl TryFrom<String> for Mac {
-    type Error = MacError;
-
-    fn try_from(text: String) -> Result<Self, MacError> {
-        text.parse()
-    }
-}
-
-impl From<Mac> for String {
-    fn from(mac: Mac) -> Self {
-        mac.to_string()
-    }
-}
+crate::stored_as_text!(Mac);
 
 #[cfg(test)]
 pub(crate) mod samples {

@@ -15,6 +15,7 @@ use waifud_model::{
     ids::{Generation, NodeId, VmId},
     name::TemplateName,
     reject::Reject,
+    storage::DiskSet,
     token::ApiToken,
     vm::{ImageRef, Vm, VmSpec},
 };
@@ -89,6 +90,19 @@ impl View<'_> {
         expect: Option<Generation>,
     ) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::vms::may_recreate(*self, id, image, expect).map(drop))
+    }
+
+    /// A VM as it would be after a snapshot of `disks` is restored, or why that is refused.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn try_restore(
+        &self,
+        id: VmId,
+        disks: &DiskSet,
+        expect: Option<Generation>,
+    ) -> Result<Result<Vm, Reject>, ReadError> {
+        answer(rules::storage::may_restore(*self, id, Default::default(), disks, expect).map(|edit| edit.after))
     }
 
     /// Whether a VM could be deleted now.

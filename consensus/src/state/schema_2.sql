@@ -25,3 +25,12 @@ CREATE TABLE catalog (
     name   TEXT NOT NULL PRIMARY KEY,
     record BLOB NOT NULL
 ) STRICT;
+
+-- The schedules of snapshots, by target.
+CREATE TABLE schedules (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;
+
+-- What VMs without a template refer to. No template has an empty name.
+INSERT INTO template_versions VALUES ('', zeroblob(32), zeroblob(32), 1, 1, 'raw', 1, 0, 0, x'');

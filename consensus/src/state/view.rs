@@ -1,5 +1,6 @@
 //! Reads the state. Every list is sorted, so that all nodes show the same.
 
+mod storage;
 mod templates;
 
 use super::{
@@ -275,6 +276,7 @@ impl<'a> View<'a> {
             template_settings: self.all_template_settings()?.into_iter().map(|s| (s.template.clone(), s)).collect(),
             claims: self.claims()?.into_iter().map(|claim| (claim.job.template.clone(), claim)).collect(),
             catalog: self.catalog()?,
+            schedules: self.schedules()?,
             cloud_defaults: self.cloud_defaults()?,
             net_peers: self.net_peers()?.into_iter().map(|peer| (peer.name.clone(), peer)).collect(),
             join_tokens: self.join_tokens()?.into_iter().map(|token| (token.id, token)).collect(),

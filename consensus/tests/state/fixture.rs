@@ -180,6 +180,9 @@ pub(crate) fn spec() -> VmSpec {
 /// Changes everything that can be changed without another object.
 pub(crate) fn vm_change() -> VmChange {
     VmChange {
+        disk_pools: Default::default(),
+        macs: Default::default(),
+        pool: Default::default(),
         cpus: Some(3),
         memory: Some(ByteSize::gib(2)),
         memory_max: Patch::Set(ByteSize::gib(4)),
@@ -251,6 +254,13 @@ impl Bench {
         for command in founding(nodes) {
             bench.done(command);
         }
+        bench
+    }
+
+    /// A cluster of one node at feature level 2.
+    pub(crate) fn second_level() -> Self {
+        let mut bench = Self::cluster(1);
+        bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(2)).unwrap();
         bench
     }
 

@@ -52,6 +52,7 @@ fn name(command: &Command) -> &'static str {
         Command::AddTemplateVersion(_) => "AddTemplateVersion",
         Command::ChangeTemplateVersion(_) => "ChangeTemplateVersion",
         Command::Template(_) => "Template",
+        Command::Storage(_) => "Storage",
         Command::DeleteTemplate { .. } => "DeleteTemplate",
         Command::ReportVmEvents(_) => "ReportVmEvents",
         Command::RaiseFeatureLevel(_) => "RaiseFeatureLevel",
@@ -155,8 +156,9 @@ fn set_cloud_defaults() -> SetCloudDefaults {
 
 fn envelopes() -> Vec<Envelope> {
     // These are refused at the first feature level too.
-    let of_templates = crate::upstreams::one_of_each(0, 1, true).into_iter().map(|command| (local(), command));
-    let numbered = one_of_each().into_iter().chain(of_templates).enumerate();
+    let later = [crate::upstreams::one_of_each(0, 1, true), crate::storage::one_of_each(0, true)].concat();
+    let later = later.into_iter().map(|command| (local(), command));
+    let numbered = one_of_each().into_iter().chain(later).enumerate();
     let mut envelopes: Vec<Envelope> = numbered
         .map(|(n, (actor, command))| envelope(actor, &format!("key-{n}"), Timestamp(START.0 + n as u64), command))
         .collect();
@@ -174,7 +176,7 @@ fn envelopes() -> Vec<Envelope> {
 fn log_entries_keep_their_bytes() {
     let envelopes = envelopes();
     let names: std::collections::BTreeSet<&str> = envelopes.iter().map(|e| name(&e.command)).collect();
-    assert_eq!(names.len(), 35, "a variant is missing: {names:?}");
+    assert_eq!(names.len(), 36, "a variant is missing: {names:?}");
     let mut lines = String::new();
     for envelope in &envelopes {
         let bytes = rmp_serde::to_vec_named(envelope).unwrap();

@@ -16,4 +16,5 @@ mod reference;
 mod rules;
 mod scenario;
 mod scope;
+mod storage;
 mod upstreams;

@@ -14,7 +14,7 @@ use proptest::{
 use std::{collections::BTreeMap, path::Path};
 use waifud_consensus::state::{self, Accepted, ApplyCache, EventQuery, View, VmBrief};
 use waifud_model::{
-    command::Envelope,
+    command::{Command, Envelope},
     digest::Blake3,
     ids::{Generation, VmId},
     invariant::{self, Violation},
@@ -53,7 +53,7 @@ fn compare(log: &[Envelope]) -> Result<(Vec<Outcome>, Blake3), TestCaseError> {
         let names = bench.view().vm_names().map_err(|e| TestCaseError::fail(e.to_string()))?;
         prop_assert_eq!(names, brief.into_iter().map(|b| (b.vm.name, b.vm.node)).collect::<Vec<_>>());
         prop_assert_eq!(invariant::check(&whole), []);
-        given_up(bench.view(), &whole, &mut disks)?;
+        given_up(bench.view(), &whole, &mut disks, matches!(envelope.command, Command::Storage(_)))?;
         let overbooked = invariant::overbooked(&whole);
         // Stopped VMs can always be started, so that too many CPUs may be allocated once their CPUs do not count.
         let blameless = |v: &Violation| match v {
@@ -69,8 +69,14 @@ fn compare(log: &[Envelope]) -> Result<(Vec<Outcome>, Blake3), TestCaseError> {
     Ok((outcomes, digest))
 }
 
-/// Checks which disks were deleted on request. Disks of a node that is removed by force do not count.
-fn given_up(view: View<'_>, now: &ClusterState, disks: &mut BTreeMap<Disk, bool>) -> TestCaseResult {
+/// Checks which disks were deleted on request. Those of a node that is removed by force do not count, nor those that a
+/// restore replaces. `disks` has `None` for a data disk that its VM still has.
+fn given_up(
+    view: View<'_>,
+    now: &ClusterState,
+    disks: &mut BTreeMap<Disk, Option<bool>>,
+    is_restore: bool,
+) -> TestCaseResult {
     // Ids are reused in these logs.
     disks.retain(|(vm, disk), _| disk.is_none() || now.vms.contains_key(vm));
     for vm in now.vms.values() {
@@ -82,12 +88,13 @@ fn given_up(view: View<'_>, now: &ClusterState, disks: &mut BTreeMap<Disk, bool>
     for ((id, disk), given_up) in disks {
         match (disk, now.vms.get(id)) {
             (None, record) => {
-                *given_up = record.map_or(*given_up, |vm| vm.phase == Phase::Deleting);
-                prop_assert_eq!(view.was_deleted(*id).unwrap(), *given_up, "{:?}", id);
+                *given_up = record.map(|vm| vm.phase == Phase::Deleting).or(*given_up);
+                prop_assert_eq!(Some(view.was_deleted(*id).unwrap()), *given_up, "{:?}", id);
             }
             (Some((name, born)), Some(vm)) => {
-                *given_up = vm.spec.hardware.disk(name).is_none_or(|disk| disk.born != *born);
-                prop_assert_eq!(view.was_disk_removed(*id, name, *born).unwrap(), *given_up, "{:?} {}", id, name);
+                let is_gone = vm.spec.hardware.disk(name).is_none_or(|disk| disk.born != *born);
+                let is_removed = is_gone && *given_up.get_or_insert(!is_restore);
+                prop_assert_eq!(view.was_disk_removed(*id, name, *born).unwrap(), is_removed, "{:?} {}", id, name);
             }
             (Some(_), None) => {}
         }

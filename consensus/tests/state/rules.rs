@@ -370,6 +370,7 @@ fn digest_covers_every_table() {
     bench.by(Actor::Node(node_id(0)), claim.clone()).unwrap();
     bench.done(publish.clone());
     bench.done(entry.clone());
+    bench.done(crate::storage::one_of_each(1, true).remove(0));
     let digest = || View::new(&bench.db).digest().unwrap();
     let before = digest();
     for table in waifud_consensus::state::TABLES {

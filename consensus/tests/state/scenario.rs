@@ -21,6 +21,7 @@ use waifud_model::{
     node::{Capacity, Platform},
     scope::Target,
     size::ByteSize,
+    storage::StorageCommand,
     template::{ImageFormat, TemplateCommand, TemplateVersion},
     time::Timestamp,
     token::{ApiToken, JoinToken, Role},
@@ -43,6 +44,7 @@ fn actor_of(command: &Command, node: u8, chance: u8) -> Actor {
         (_, Command::ConfirmVmGone { .. } | Command::ReportVmEvents(_) | Command::RaiseFeatureLevel(_)) => {
             Actor::Node(node_id(node))
         }
+        (_, Command::Storage(StorageCommand::SetPools { node, .. })) => Actor::Node(*node),
         (_, Command::Template(TemplateCommand::Claim { .. } | TemplateCommand::Expire(_))) => Actor::Node(node_id(0)),
         (20..28, command) if !matches!(command.target(), Target::Other) => Actor::Token(token_id(SCOPED)),
         (28..30, _) => Actor::Token(token_id(SCOPED)),
@@ -152,6 +154,7 @@ fn generations() -> impl Strategy<Value = Option<Generation>> {
 fn pasts() -> impl Strategy<Value = Option<PreservedState>> {
     let past =
         (0..80_u8, 1..4_u64, 1..3_u32, 1..3_u32).prop_map(|(host, generation, instance, disk_life)| PreservedState {
+            history: Default::default(),
             ip: [10, 77, 0, host].into(),
             generation: Generation(generation),
             instance,
@@ -273,6 +276,7 @@ fn commands() -> impl Strategy<Value = Command> {
         1 => Just(init()),
         2 => Just(Command::RaiseFeatureLevel(2)),
         10 => crate::upstreams::commands(),
+        10 => crate::storage::commands(),
     ]
 }
 

@@ -142,6 +142,17 @@ impl Finder {
         let disk = document.disk.map(|size| size.0).filter(|wanted| self.grows("disk", vm.disk, *wanted));
         self.difference.update.disk = self.differs("disk", disk.as_ref(), &vm.disk);
         self.disks(document.disks.as_ref(), vm);
+        for (name, pool) in document.disk_pools.iter().flatten() {
+            let old = vm
+                .hardware
+                .disks
+                .contains_key(name)
+                .then(|| vm.hardware.disk_pools.get(name).cloned().unwrap_or_default());
+            if old.as_ref() != Some(pool) {
+                self.field(format!("disk_pools.{name}"), old.map(|old| old.to_string()), Some(pool.to_string()));
+                self.difference.update.disk_pools.insert(name.clone(), pool.clone());
+            }
+        }
     }
 
     fn disks(&mut self, wanted: Option<&BTreeMap<DiskName, Size>>, vm: &Vm) {
@@ -334,6 +345,7 @@ pub(crate) fn create(document: &VmDocument) -> VmCreate {
         labels: document.labels.unwrap_or_default(),
         // Without a maximum, the cluster would choose one.
         memory_max: document.memory_max.map(|most| most.map_or(memory, |size| size.0)),
+        disk_pools: document.disk_pools.unwrap_or_default(),
         disks: document.disks.unwrap_or_default().into_iter().map(|(name, size)| (name, size.0)).collect(),
         cd: document.cd.flatten(),
         bridges: document.bridges.unwrap_or_default(),

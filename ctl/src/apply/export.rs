@@ -44,6 +44,7 @@ pub(crate) fn vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template])
     document.disk = Some(Size(vm.disk));
     let disks: BTreeMap<_, _> = hardware.disks.iter().map(|(name, size)| (name.clone(), Size(*size))).collect();
     document.disks = other(disks, &BTreeMap::new());
+    document.disk_pools = other(hardware.disk_pools.clone(), &BTreeMap::new());
     document.cd = hardware.cd.as_ref().map(|cd| Some(selector(cd, templates)));
     document.bridges = other(hardware.bridges.clone(), &Vec::new());
     vm_setting_names! { (export_plain) { document, hardware } hardware }

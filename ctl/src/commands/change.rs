@@ -98,6 +98,7 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         restart: args.restart.map(Into::into),
         firmware: args.firmware.map(Into::into),
         cpu_model: args.cpu_model,
+        macs: args.macs,
         bridges: (args.no_bridge || !args.bridge.is_empty()).then_some(args.bridge),
         ..VmUpdate::default()
     };
@@ -151,11 +152,14 @@ async fn each(context: &Context, selection: &Selection, update: &VmUpdate, done:
 pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), Failure> {
     let mut expect = None;
     let mut dry = false;
+    let mut disk_pools = BTreeMap::new();
     let (name, disk, size, done) = match command {
         DiskCommand::List { unclaimed, select } => return host_disks::list(context, unclaimed, &select).await,
         DiskCommand::Attach { name, disk, file } => return host_disks::attach(context, name, disk, &file).await,
         DiskCommand::Delete { files } => return host_disks::delete(context, &files).await,
-        DiskCommand::Add { name, disk, size } => {
+        DiskCommand::Move(args) => return super::disk_move::run(context, args).await,
+        DiskCommand::Add { name, disk, size, pool } => {
+            disk_pools.extend(pool.map(|pool| (disk.clone(), pool)));
             let there = context.value(context.client.vm(&name).await?);
             if there.hardware.disks.contains_key(&disk) {
                 let hint = format!("waifuctl disk grow {name} {disk} {}", word(size));
@@ -191,7 +195,7 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
         confirm::agree(context, &format!("Remove disk {disk} of {name} and all data on it? This cannot be undone."))
             .await?;
     }
-    let update = VmUpdate { disks: BTreeMap::from([(disk, size)]), ..VmUpdate::default() };
+    let update = VmUpdate { disks: BTreeMap::from([(disk, size)]), disk_pools, ..VmUpdate::default() };
     let change = Change { update, expect, dry_run: dry };
     make(context, &name, &change, "changing the disks of", (&done.0, &done.1)).await
 }
@@ -271,5 +275,9 @@ pub(crate) async fn reinit(context: &Context, args: &ReinitArgs) -> Result<(), F
     let clock = context.progress.phase(&format!("recreating {name}"));
     let vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
     clock.done(&format!("{name} is recreated"), &vm.ip.to_string());
+    let snapshots = context.client.snapshots(name).await.map(|answer| answer.value).unwrap_or_default();
+    if let Some(kept) = snapshots.last().filter(|snapshot| snapshot.expires_at.is_some()) {
+        context.hint(&format!("to undo it within seven days:  waifuctl snapshot restore {name} {}", kept.name));
+    }
     Ok(())
 }

@@ -11,9 +11,9 @@ use crate::{
 };
 use waifud_api::template::TemplateSelector;
 use waifud_model::{
-    hardware::CpuModel,
+    hardware::{CardMacs, CpuModel},
     labels::Label,
-    name::{BridgeName, DiskName, VmName},
+    name::{BridgeName, DiskName, PoolName, VmName},
     size::ByteSize,
 };
 
@@ -79,6 +79,9 @@ pub(crate) struct SetArgs {
     /// Remove all network cards except the cluster's own
     #[arg(long, group = "what", conflicts_with = "bridge")]
     pub(super) no_bridge: bool,
+    /// MAC addresses of the cards on bridges, in their order; auto lets waifud assign one
+    #[arg(long, value_name = "MAC,…", group = "what")]
+    pub(super) macs: Option<CardMacs>,
     /// Only show what would change
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -161,7 +164,15 @@ pub(crate) enum DiskCommand {
         /// Size
         #[arg(value_parser = size)]
         size: ByteSize,
+        /// Pool [default: that of the root disk]
+        #[arg(long)]
+        pool: Option<PoolName>,
     },
+    /// Move a disk to another pool, also while the VM runs
+    #[command(before_help = "Examples:
+  waifuctl disk move web-1 --pool fast
+  waifuctl disk move db-1 data --pool big")]
+    Move(super::disk_move::Args),
     /// Enlarge a disk
     #[command(before_help = "Examples:
   waifuctl disk grow db-1 data 200G

@@ -12,9 +12,9 @@ use crate::{
 use std::{collections::BTreeMap, path::PathBuf};
 use waifud_api::{exit::Exit, template::TemplateSelector, vm::VmCreate};
 use waifud_model::{
-    hardware::CpuModel,
+    hardware::{CardMacs, CpuModel},
     labels::{Label, Labels},
-    name::{BridgeName, DiskName, NameError, NodeName, VmName},
+    name::{BridgeName, DiskName, NameError, NodeName, PoolName, VmName},
     size::ByteSize,
 };
 
@@ -102,12 +102,18 @@ pub(crate) struct Args {
     /// Additional empty disk; may be given several times
     #[arg(long, value_name = "DISK=SIZE")]
     add_disk: Vec<NewDisk>,
+    /// Pool for its disks; only nodes with this pool are considered [default: default]
+    #[arg(long)]
+    pool: Option<PoolName>,
     /// ISO image for the CD drive: a template that is an ISO
     #[arg(long, value_name = "TEMPLATE", add = complete::templates())]
     cd: Option<TemplateSelector>,
     /// Bridge on its node to connect an additional network card to; may be given several times
     #[arg(long, value_name = "BRIDGE")]
     bridge: Vec<BridgeName>,
+    /// MAC addresses of the cards on bridges, in their order; auto lets waifud assign one
+    #[arg(long, value_name = "MAC,…", requires = "bridge")]
+    macs: Option<CardMacs>,
     /// Create the VM, but do not start it
     #[arg(long)]
     no_start: bool,
@@ -183,6 +189,8 @@ impl Args {
             memory_max: self.memory_max,
             disks,
             cd: self.cd,
+            pool: self.pool.unwrap_or_default(),
+            macs: self.macs.unwrap_or_default(),
             bridges: self.bridge,
             start: !self.no_start,
             ..VmCreate::from_template(self.template)

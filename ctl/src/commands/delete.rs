@@ -7,10 +7,14 @@ use crate::{
     exit::{self, Failure},
     wait::{self, Goal},
 };
+use futures::{StreamExt as _, stream};
+use std::time::Duration;
 use waifud_api::{exit::Exit, vm::Vm};
 
 /// More VMs than this are listed one a line.
 const IN_LINE: usize = 4;
+const ASKED_AT_ONCE: usize = 8;
+const SNAPSHOTS_WITHIN: Duration = Duration::from_secs(5);
 
 /// See the module.
 #[derive(Debug, clap::Args)]
@@ -51,6 +55,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
             Err(failure) => ends.push(exit::report(&failure, context.terminal)),
         }
     }
+    list_snapshots(context, &vms).await;
     if args.dry_run {
         return dry(context, vms, ends).await;
     }
@@ -78,6 +83,23 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         });
     }
     wait::ended(&ends)
+}
+
+/// Names the snapshots that go with the VMs. A node that cannot list them in time does not hold up the deletion.
+async fn list_snapshots(context: &Context, vms: &[Vm]) {
+    let list = stream::iter(vms.iter().filter(|vm| vm.status.silent.is_none())).for_each_concurrent(
+        ASKED_AT_ONCE,
+        async |vm| {
+            let snapshots = context.client.snapshots(&vm.name).await.map(|answer| answer.value).unwrap_or_default();
+            let names: Vec<_> = snapshots.iter().map(|snapshot| snapshot.name.as_str()).collect();
+            if !names.is_empty() {
+                context.hint(&format!("these snapshots go with {}: {}", vm.name, names.join(", ")));
+            }
+        },
+    );
+    if tokio::time::timeout(SNAPSHOTS_WITHIN, list).await.is_err() {
+        context.hint("not all nodes have listed their snapshots; those go with their VMs too");
+    }
 }
 
 /// Asks the cluster about each VM, and shows those that would be deleted.

@@ -18,7 +18,7 @@ pub(crate) enum Command {
         /// Task
         id: TaskId,
     },
-    /// Cancel a task, even if its node is off
+    /// Cancel a task; a download even if its node is off
     #[command(before_help = "Examples:
   waifuctl task cancel 5f0c21ab01cd9f3c")]
     Cancel {

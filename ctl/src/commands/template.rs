@@ -33,10 +33,11 @@ pub(crate) enum Command {
         #[arg(add = complete::templates())]
         name: TemplateName,
     },
-    /// Add a version from the catalog, a file or a URL; creates the template if needed
+    /// Add a version from the catalog, a file, a URL or a VM; creates the template if needed
     #[command(before_help = "Examples:
   waifuctl template add debian-13
   waifuctl template add tiny --file tiny.qcow2
+  waifuctl template add shop --from-vm web-1@release-4
   waifuctl template add nightly --url https://…/nightly.raw.xz --sums SHA512SUMS
   waifuctl template add golden --url https://…/golden.qcow2 --checksum sha256:… --user admin")]
     Add(Box<version::Add>),

@@ -13,6 +13,7 @@ impl Row for HostDisk {
         Column::text("VM"),
         Column::text("STATE"),
         Column::wide("ID"),
+        Column::wide("POOL"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -30,6 +31,7 @@ impl Row for HostDisk {
             self.vm.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string).into(),
             state.into(),
             self.vm_id.to_string().into(),
+            self.pool.to_string().into(),
         ]
     }
 

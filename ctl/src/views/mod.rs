@@ -11,6 +11,7 @@ pub(crate) mod history;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod placement;
+pub(crate) mod snapshot;
 pub(crate) mod task;
 pub(crate) mod template;
 pub(crate) mod token;

@@ -1,7 +1,10 @@
 //! Nodes as table rows and details.
 
 use crate::output::{Cell, Column, Details, Row, Style, Tone, short_span};
-use waifud_api::{node::Node, time::Time};
+use waifud_api::{
+    node::{Node, Pool},
+    time::Time,
+};
 
 impl Row for Node {
     const COLUMNS: &'static [Column] = &[
@@ -70,6 +73,14 @@ pub(crate) fn status(alive: bool, since: Option<Time>, cordoned: bool, style: &S
     Cell { text: if cordoned { format!("{heard},cordoned") } else { heard }, tone }
 }
 
+fn pool(Pool { name, kind, health, capacity, allocated, size, free }: &Pool, style: &Style) -> String {
+    let space = free
+        .zip(*size)
+        .map(|(free, size)| format!("; {} of {} free", style.size(free), style.size(size)))
+        .unwrap_or_default();
+    format!("{name} ({kind}): {health}; {} of {} allocated{space}", style.size(*allocated), style.size(*capacity))
+}
+
 /// The details of a node.
 pub(crate) fn details(node: &Node, style: &Style) -> Details {
     let ago = |text: String| if style.human { format!("{text} ago") } else { text };
@@ -85,6 +96,7 @@ pub(crate) fn details(node: &Node, style: &Style) -> Details {
             format!("{} of {} allocated", style.size(node.reserved.memory), style.size(node.capacity.memory)),
         )
         .with("disk", format!("{} of {} allocated", style.size(node.reserved.disk), style.size(node.capacity.disk)))
+        .with_each("pools", node.pools.iter().map(|one| pool(one, style)))
         .with("guests", if node.kvm { "on the CPU (KVM)" } else { "emulated (TCG)" })
         .with("arch", node.arch)
         .with("subnet", node.subnet)

@@ -182,12 +182,15 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with_some("memory max", vm.hardware.memory_max.map(|size| style.size(size)))
         .with("disk", style.size(vm.disk))
         .with_each("disks", vm.hardware.disks.iter().map(|(name, size)| format!("{name}: {}", style.size(*size))))
+        .with_some("pool", Some(&vm.hardware.pool).filter(|pool| !pool.is_default()))
+        .with_each("disk pools", vm.hardware.disk_pools.iter().map(|(name, pool)| format!("{name}: {pool}")))
         .with_some("cd", vm.hardware.cd.as_ref().map(|cd| format!("{}@{}", cd.name, style.digest(cd.version))))
         .with("firmware", vm.hardware.firmware)
         .with("cpu model", &vm.hardware.cpu_model)
         .with_some("machine", Some(vm.hardware.machine).filter(|machine| !machine.is_newest()))
         .with_each("bridges", &vm.hardware.bridges)
-        .with("template", format!("{}@{}", vm.template.name, style.digest(vm.template.version)))
+        .with_some("bridge macs", Some(&vm.hardware.macs).filter(|macs| !macs.is_empty()))
+        .with("template", template(vm, style))
         .with_each("labels", labels)
         .with("restart", restart(vm))
         .with_all(others(vm))
@@ -201,6 +204,11 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with("created", ago(style.since(Some(vm.created_at))))
         .with("generation", vm.generation)
         .with("id", vm.id)
+}
+
+fn template(vm: &Vm, style: &Style) -> String {
+    let image = waifud_model::vm::ImageRef { template: vm.template.name.clone(), version: vm.template.version };
+    if image.is_none() { "none".to_owned() } else { format!("{}@{}", image.template, style.digest(image.version)) }
 }
 
 /// Whether the guest agent answers, and which of its commands the guest blocks.

@@ -71,6 +71,19 @@ pub(crate) async fn accepted<T>(
     }
 }
 
+/// Waits for the answer to a job of a VM, without a time limit unless `--timeout` is given.
+pub(crate) async fn job<T>(
+    context: &Context,
+    job: impl Future<Output = Result<Answer<T>, ClientError>>,
+) -> Result<T, Failure> {
+    tokio::select! {
+        answer = job => Ok(context.value(answer?)),
+        _ = tokio::time::timeout(context.timeout.unwrap_or(Duration::MAX), interrupt()) => {
+            Err(Failure::ended(Exit::TimedOut, "stopped waiting; the task continues", "waifuctl task list"))
+        }
+    }
+}
+
 /// Waits until `vm` reaches `goal`, and returns its state then (for [`Goal::Gone`], its last state). Calls `seen` at
 /// every check.
 pub(crate) async fn until(context: &Context, vm: Vm, goal: Goal, seen: impl FnMut(&Vm)) -> Result<Vm, Failure> {

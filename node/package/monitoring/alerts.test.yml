@@ -14,6 +14,7 @@ tests:
       - { series: 'waifud_vms{instance="n1:7443",state="running"}', values: 5x120 }
       - { series: 'waifud_disk_free_bytes{instance="n1:7443",directory="/var/lib/waifud"}', values: 50x120 }
       - { series: 'waifud_disk_size_bytes{instance="n1:7443",directory="/var/lib/waifud"}', values: 100x120 }
+      - { series: 'waifud_pool_health{instance="n1:7443",pool="fast",health="ok"}', values: 1x120 }
       - { series: 'waifud_certificate_expiry_timestamp_seconds{instance="n1:7443",certificate="peers"}', values: 2592000x120 }
       - { series: 'waifud_http_requests_total{instance="n1:7443",status="500",route="/a",method="GET"}', values: 2x120 }
     promql_expr_test:
@@ -30,6 +31,7 @@ tests:
       - { series: 'waifud_vms{instance="n1:7443",node="n1",state="unknown"}', values: 2x120 }
       - { series: 'waifud_disk_free_bytes{instance="n1:7443",node="n1",directory="/var/lib/waifud"}', values: 5x120 }
       - { series: 'waifud_disk_size_bytes{instance="n1:7443",node="n1",directory="/var/lib/waifud"}', values: 100x120 }
+      - { series: 'waifud_pool_health{instance="n1:7443",node="n1",pool="fast",health="full"}', values: 1x120 }
       - { series: 'waifud_certificate_expiry_timestamp_seconds{instance="n1:7443",node="n1",certificate="https"}', values: 864000x120 }
       - { series: 'waifud_http_requests_total{instance="n1:7443",node="n1",status="500",route="/a",method="GET"}', values: 0+1x120 }
     promql_expr_test:
@@ -41,6 +43,7 @@ tests:
           - { labels: '{alertname="WaifudInternalErrors"}', value: 1 }
           - { labels: '{alertname="WaifudNoQuorum"}', value: 1 }
           - { labels: '{alertname="WaifudNodeDown"}', value: 1 }
+          - { labels: '{alertname="WaifudPoolUnhealthy"}', value: 1 }
           - { labels: '{alertname="WaifudQuorumAtRisk"}', value: 1 }
           - { labels: '{alertname="WaifudVmDown"}', value: 1 }
           - { labels: '{alertname="WaifudVmsUnknown"}', value: 1 }

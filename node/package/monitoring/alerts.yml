@@ -69,6 +69,15 @@ groups:
           description: >-
             When it is full, guests that write are paused. Delete VMs or templates, or enlarge the file system.
 
+      - alert: WaifudPoolUnhealthy
+        expr: waifud_pool_health{health!="ok"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Pool {{ $labels.pool }} on {{ or $labels.node $labels.instance }} is {{ $labels.health }}
+          description: waifuctl doctor shows what that means for its VMs, and what to do.
+
       - alert: WaifudCertificateExpires
         expr: waifud_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h

@@ -147,7 +147,7 @@ pub const KEYS: &[Key] = &[
         help: "maximum disk space to allocate to VMs (default: the file system of data_dir without disk_reserve)",
         set: |c, v| size(v).map(|x| c.node.disk = Some(x)) },
     Key { section: "node", name: "disk_reserve", form: "SIZE", list: false,
-        help: "what images and VMs leave of the disk to the node itself (default: a twentieth, 512 MiB at most)",
+        help: "what images and VMs leave of the disk to the node itself (default: 5 %, at least 10 GiB, at most 20 %)",
         set: |c, v| size(v).map(|x| c.node.disk_reserve = Some(x)) },
     Key { section: "node", name: "keep_deleted", form: "TIME", list: false,
         help: "how long the disks of a deleted VM are kept, so that it can be undone (default 1d)",

@@ -16,6 +16,7 @@ mod error;
 mod keys;
 mod load;
 mod parse;
+mod pools;
 mod values;
 
 pub use advertise::Advertise;
@@ -36,7 +37,7 @@ use waifud_model::{
     name::{BridgeName, NodeName},
     size::ByteSize,
 };
-use waifud_storage::images::Proxy;
+use waifud_storage::{images::Proxy, volumes::PoolSettings};
 
 /// The prefix length of each node's subnet: 253 guests a node, and 256 nodes in the default /16.
 pub const SUBNET_PREFIX: u8 = 24;
@@ -58,6 +59,8 @@ pub struct Config {
     pub images: ImagesConfig,
     /// Timing between nodes.
     pub cluster: ClusterConfig,
+    /// The pools besides the default one.
+    pub pools: Vec<PoolSettings>,
 }
 
 /// `[node]`.

@@ -1,6 +1,6 @@
 //! Converts text to a [`Config`]. Pure. Must report all errors, not only the first.
 
-use super::{Advertise, Config, ConfigError, KEYS, Key, Place};
+use super::{Advertise, Config, ConfigError, KEYS, Key, Place, pools};
 use std::path::Path;
 use toml::de::{DeTable, DeValue};
 use waifud_common::nearest::nearest;
@@ -86,9 +86,13 @@ impl File<'_> {
         for (section, content) in table {
             let at = section.span().start;
             let name = section.get_ref().as_ref();
+            if name == pools::SECTION {
+                config.pools = pools::parse(at, content.get_ref(), &mut wrong);
+                continue;
+            }
             let known = KEYS.iter().any(|key| key.section == name);
             let Some(content) = content.get_ref().as_table().filter(|_| known) else {
-                let sections = KEYS.iter().map(|key| key.section);
+                let sections = KEYS.iter().map(|key| key.section).chain([pools::SECTION]);
                 wrong(at, unknown(&format!("there is no section [{name}]"), name, sections));
                 continue;
             };
@@ -128,7 +132,7 @@ fn values(key: &Key, value: &DeValue<'_>) -> Result<Vec<String>, String> {
 }
 
 /// Suggests the most similar name, or else lists all names.
-fn unknown<'a>(what: &str, given: &str, known: impl Iterator<Item = &'a str>) -> String {
+pub(super) fn unknown<'a>(what: &str, given: &str, known: impl Iterator<Item = &'a str>) -> String {
     let mut names: Vec<&str> = known.collect();
     names.sort_unstable();
     names.dedup();
@@ -140,7 +144,7 @@ fn unknown<'a>(what: &str, given: &str, known: impl Iterator<Item = &'a str>) ->
 
 /// Errors in the combination of values that are valid by themselves.
 fn contradictions(config: &Config) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut found = pools::overlaps(config);
     if config.api.tls_cert.is_some() != config.api.tls_key.is_some() {
         found.push("[api] tls_cert and tls_key must be given together".to_owned());
     }

@@ -5,18 +5,12 @@
 
 use super::reconcile_ports::UnusedDisks;
 use async_trait::async_trait;
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use waifud_api::disk::HostDisk;
 use waifud_model::{hardware::DataDisk, ids::VmId, name::NodeName, size::ByteSize, vm::Vm};
-use waifud_storage::{
-    room::Room,
-    volumes::{DataVolume, Deleted, DeletedVm, VolumeError, unused},
-};
+use waifud_storage::volumes::{Deleted, DiskFile, PoolStatus, Pools, VolumeError, Which};
 use waifud_web::ports::{Disks, DisksError};
 
 /// How often to check for deleted VMs whose disks are due.
@@ -34,16 +28,16 @@ pub(super) struct NodeDisks {
 }
 
 impl NodeDisks {
-    fn deleted(&self) -> Deleted {
-        Deleted::beside(&self.unused_disks.dir)
+    async fn pools(&self) -> Result<&Arc<Pools>, DisksError> {
+        Ok(&self.unused_disks.storage.jobs().await?.pools)
     }
 
-    async fn on_thread<T: Send + 'static>(
+    async fn with_deleted<T: Send + 'static>(
         &self,
-        work: impl FnOnce(Self) -> Result<T, VolumeError> + Send + 'static,
+        work: impl FnOnce(Deleted) -> Result<T, VolumeError> + Send + 'static,
     ) -> Result<T, DisksError> {
-        let this = self.clone();
-        Ok(tokio::task::spawn_blocking(move || work(this)).await??)
+        let deleted = self.pools().await?.deleted();
+        Ok(tokio::task::spawn_blocking(move || work(deleted)).await??)
     }
 
     /// Deletes the disks of deleted VMs when their retention time ends, or when the file system fills up. Ends with `stop`.
@@ -64,35 +58,37 @@ impl NodeDisks {
     }
 
     async fn sweep(&self, run: Duration) -> Result<(), DisksError> {
-        let (run_time, all) = self
-            .on_thread(move |this| {
-                this.deleted().add_run_time(run)?;
-                Ok((this.deleted().run_time(), this.deleted().list()?))
-            })
-            .await?;
-        // Sorted by age, oldest first: if one is not due, no later one is.
-        for DeletedVm { id, record, .. } in all {
-            let is_due = self.left(record.run_time, run_time).is_zero();
-            if !is_due && !self.on_thread(|this| Ok(is_full(&this.unused_disks.dir))).await? {
-                break;
+        let pools = self.pools().await?;
+        let counted = self.with_deleted(move |deleted| deleted.add_run_time(run)).await;
+        let (run_time, all) = self.with_deleted(|deleted| Ok((deleted.run_time(), deleted.list()?))).await?;
+        let disks = if pools.statuses().await.iter().any(is_full) { pools.deleted_disks().await? } else { Vec::new() };
+        for (id, record) in all {
+            let mut is_due = self.left(record.run_time, run_time).is_zero();
+            for disk in disks.iter().filter(|disk| disk.vm == id) {
+                is_due |= is_full(&pools.status(&disk.pool).await?);
             }
             // If the deletion was just undone, the VM gets its disks back.
-            if self.unused_disks.consensus.read(move |view| view.vm(id)).await?.is_some() {
+            if !is_due || self.unused_disks.consensus.read(move |view| view.vm(id)).await?.is_some() {
                 continue;
             }
-            self.on_thread(move |this| this.deleted().purge(id)).await?;
+            pools.purge(id).await?;
             let name = record.vm.map(|vm| vm.name.to_string());
             tracing::info!(vm = %id, name, "permanently deleted the disks of a deleted VM");
         }
-        Ok(())
+        counted
     }
 
-    /// The path of a disk, if it is on this node and no VM uses it.
-    async fn unused(&self, file: &str) -> Result<Option<PathBuf>, DisksError> {
-        let all = self.unused_disks.examine().await?;
-        let found = all.into_iter().find(|(disk, _)| file_name(&disk.path) == file);
-        let found = found.filter(|(disk, owner)| owner.why_unused(disk.is_kept).is_some());
-        Ok(found.map(|(disk, _)| disk.path))
+    /// A disk that no VM uses.
+    async fn unused(&self, file: &str) -> Result<DiskFile, DisksError> {
+        let all = self.unused_disks.examine().await?.into_iter();
+        let unclaimed =
+            all.filter(|(disk, owner)| owner.why_unused(disk.is_kept).is_some()).map(|(disk, _)| disk).collect();
+        let unused: [Vec<_>; 2] = [unclaimed, self.pools().await?.deleted_disks().await?];
+        Ok(unused
+            .into_iter()
+            .flatten()
+            .find(|disk| disk.name() == file)
+            .ok_or_else(|| format!("there is no disk {file} that no VM uses"))?)
     }
 
     /// How much longer to keep disks that were deleted when this node had run for `deleted` seconds, if it has now run for `run_time`.
@@ -108,8 +104,8 @@ impl NodeDisks {
 }
 
 /// Whether disks of deleted VMs must be deleted early to free space. False if the free space is unknown.
-fn is_full(dir: &Path) -> bool {
-    Room::of(dir).is_ok_and(|room| room.free.as_bytes() < room.all.as_bytes() / FREE_SHARE)
+fn is_full(pool: &PoolStatus) -> bool {
+    pool.room.free.as_bytes() < pool.room.all.as_bytes() / FREE_SHARE
 }
 
 #[async_trait]
@@ -119,9 +115,14 @@ impl Disks for NodeDisks {
         let mut found = Vec::new();
         for (disk, owner) in self.unused_disks.examine().await? {
             let why = owner.why_unused(disk.is_kept);
+            // The snapshots of a VM have a list of their own.
+            if disk.which.is_none() && why.is_none() {
+                continue;
+            }
             found.push(HostDisk {
                 node: node.clone(),
-                file: file_name(&disk.path),
+                file: disk.name(),
+                pool: disk.pool,
                 size: disk.size,
                 changed_at: disk.changed_at.into(),
                 standing: if why.is_some() { HostDisk::UNCLAIMED } else { HostDisk::USED }.to_owned(),
@@ -132,59 +133,50 @@ impl Disks for NodeDisks {
                 kept_seconds: None,
             });
         }
-        let deleted = self
-            .on_thread(|this| {
-                let (run_time, all) = (this.deleted().run_time(), this.deleted().list()?.into_iter());
-                Ok(all.map(|vm| (this.left(vm.record.run_time, run_time), vm)).collect::<Vec<_>>())
-            })
-            .await?;
-        for (left, DeletedVm { id, record, disks }) in deleted {
-            found.extend(disks.into_iter().map(|(path, size)| HostDisk {
+        let (run_time, records) =
+            self.with_deleted(|deleted| Ok((deleted.run_time(), BTreeMap::from_iter(deleted.list()?)))).await?;
+        for disk in self.pools().await?.deleted_disks().await? {
+            let record = records.get(&disk.vm);
+            found.push(HostDisk {
                 node: node.clone(),
-                file: file_name(&path),
-                size,
-                changed_at: record.deleted_at.into(),
+                file: disk.name(),
+                pool: disk.pool,
+                size: disk.size,
+                changed_at: record.map_or(disk.changed_at, |record| record.deleted_at).into(),
                 standing: HostDisk::DELETED.to_owned(),
-                vm_id: id,
-                vm: record.vm.as_ref().map(|vm| vm.name.clone()),
+                vm_id: disk.vm,
+                vm: record.and_then(|record| Some(record.vm.as_ref()?.name.clone())),
                 why: Some("its VM was deleted".to_owned()),
-                deleted_at: Some(record.deleted_at.into()),
-                kept_seconds: Some(left.as_secs()),
-            }));
+                deleted_at: record.map(|record| record.deleted_at.into()),
+                kept_seconds: record.map(|record| self.left(record.run_time, run_time).as_secs()),
+            });
         }
         Ok(found)
     }
 
     async fn renew(&self, vm: VmId) -> Result<Option<Vm>, DisksError> {
-        self.on_thread(move |this| this.deleted().renew(vm)).await
+        self.with_deleted(move |deleted| deleted.renew(vm)).await
     }
 
     async fn delete(&self, file: &str) -> Result<(), DisksError> {
-        if let Some(path) = self.unused(file).await? {
-            unused::size(&path).await?;
-            let file = file.to_owned();
-            return self.on_thread(move |this| unused::delete(&this.unused_disks.dir, &file)).await;
-        }
-        let file = file.to_owned();
-        self.on_thread(move |this| this.deleted().remove_disk(&file)).await
+        let disk = self.unused(file).await?;
+        let _exclusive = self.unused_disks.storage.jobs().await?.exclusive(disk.vm).await;
+        Ok(self.pools().await?.delete_unused(&disk).await?)
     }
 
     async fn room(&self, file: &str) -> Result<ByteSize, DisksError> {
-        let path = self.unused(file).await?.ok_or_else(|| format!("there is no disk {file} that no VM uses"))?;
-        Ok(unused::size(&path).await?)
+        Ok(self.pools().await?.unused_size(&self.unused(file).await?).await?)
     }
 
     async fn rename(&self, file: &str, vm: VmId, disk: &DataDisk) -> Result<String, DisksError> {
-        let (file, disk) = (file.to_owned(), DataVolume::from(disk));
-        self.on_thread(move |this| unused::rename(&this.unused_disks.dir, &file, vm, &disk)).await
+        let name = Which::Data(disk.into()).file(vm);
+        self.rename_back(file, &name).await?;
+        Ok(name)
     }
 
     async fn rename_back(&self, renamed: &str, file: &str) -> Result<(), DisksError> {
-        let (renamed, file) = (renamed.to_owned(), file.to_owned());
-        self.on_thread(move |this| unused::move_file(&this.unused_disks.dir, &renamed, &file)).await
+        let disk = self.unused(renamed).await?;
+        let _exclusive = self.unused_disks.storage.jobs().await?.exclusive(disk.vm).await;
+        Ok(self.pools().await?.rename(&disk, file).await?)
     }
-}
-
-fn file_name(path: &Path) -> String {
-    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }

@@ -95,6 +95,11 @@ impl Layout {
         self.data.join("volumes")
     }
 
+    /// The notes on guests whose file systems may be frozen.
+    pub(super) fn frozen(&self) -> PathBuf {
+        self.data().join("frozen")
+    }
+
     /// VMs' serial logs.
     #[must_use]
     pub(super) fn serial(&self) -> PathBuf {

@@ -10,6 +10,7 @@ mod probe;
 pub(super) use copy_check::CopyCheck;
 pub(super) use probe::Connections;
 
+use super::pool_monitor::POOLS;
 use super::{
     clock,
     copies::{self, COPY},
@@ -33,6 +34,7 @@ use waifud_model::{
     size::ByteSize,
     time::Timestamp,
 };
+use waifud_web::ports::PoolReadings;
 use waifud_web::ports::{NodeSeen, Observed, Observer};
 
 /// The gossip key for the time when a node started, in milliseconds since the epoch.
@@ -61,6 +63,11 @@ pub(super) struct GossipObserver {
 impl Observer for GossipObserver {
     fn observed(&self) -> watch::Receiver<Arc<Observed>> {
         self.observed.clone()
+    }
+
+    fn pools(&self, node: NodeId) -> PoolReadings {
+        let observations = self.gossip.observations().borrow().clone();
+        observations.get(&node).and_then(|values| serde_json::from_str(values.get(POOLS)?).ok()).unwrap_or_default()
     }
 
     fn image_room(&self, node: NodeId) -> Option<ByteSize> {

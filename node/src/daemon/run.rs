@@ -25,10 +25,13 @@ use super::{
     nearby,
     observer::{GossipObserver, LEVEL, STARTED, VERSION},
     peer_http::{PeerForwarder, PeerHttp},
+    pool_monitor::PoolMonitor,
     raft_link::{RaftCalls, RaftLink, RaftSnapshots},
     random::SystemRandom,
     reconcile_ports::{ReconcileTasks, UnusedDisks},
-    recover, skew, upkeep, watchdog,
+    recover, skew,
+    storage_ports::NodeStorage,
+    upkeep, watchdog,
     workload::Workload,
 };
 use crate::{
@@ -98,6 +101,7 @@ struct LocalNode {
     peers: Peers,
     gossip: Gossip,
     consensus: Handle,
+    storage: NodeStorage,
 }
 
 impl LocalNode {
@@ -146,7 +150,18 @@ impl LocalNode {
         let mut gossip_config = GossipConfig::new(cluster.gossip_generation());
         gossip_config.timing.interval = config.cluster.gossip_interval;
         let gossip = Gossip::start(peers.clone(), gossip_config).await?;
-        Ok(Self { me, name, identity, identity_dir, table, liveness, peers, gossip, consensus })
+        Ok(Self {
+            me,
+            name,
+            identity,
+            identity_dir,
+            table,
+            liveness,
+            peers,
+            gossip,
+            consensus,
+            storage: NodeStorage::default(),
+        })
     }
 
     /// Starts all background tasks, serves clients, and returns on `stop`.
@@ -248,7 +263,13 @@ impl LocalNode {
 
         let workload =
             Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, stop).await?;
+        self.storage.attach(workload.jobs.clone());
+        let pools = Arc::new(PoolMonitor::new(self.me, workload.jobs.clone(), consensus.clone(), gossip.clone()));
+        tracker.spawn(stop.clone().run_until_cancelled_owned(pools.clone().run()));
+        tracker.spawn(stop.clone().run_until_cancelled_owned(workload.jobs.clone().keep(self.me)));
         tracker.spawn(self.disks(config).keep(stop.clone()));
+        doctor.add_probe(Arc::new(self.disks(config).unused_disks));
+        doctor.add_probe(pools);
         tasks.attach(workload.reconciler(), workload.overrides());
         let logs = SerialLogs::new(layout.serial());
         agents.attach(workload.hypervisor());
@@ -277,8 +298,8 @@ impl LocalNode {
     }
 
     fn disks(&self, config: &Config) -> NodeDisks {
-        let dir = Layout::new(&config.node.data_dir).volumes();
-        let unused_disks = UnusedDisks { me: self.me, dir, consensus: self.consensus.clone() };
+        let unused_disks =
+            UnusedDisks { me: self.me, storage: self.storage.clone(), consensus: self.consensus.clone() };
         NodeDisks { unused_disks, keep: config.node.keep_deleted }
     }
 
@@ -303,6 +324,7 @@ impl LocalNode {
             downloads: images,
             upstreams: Arc::new(Upstreams::new(config.images.catalog.clone(), config.images.refresh_every)),
             disks: Arc::new(self.disks(config)),
+            storage: Arc::new(self.storage.clone()),
             tasks: Arc::new(tasks.clone()),
             consoles: Arc::new(consoles.clone()),
             agents: Arc::new(agents.clone()),

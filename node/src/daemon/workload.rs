@@ -3,7 +3,6 @@
 //! In: the node's record and facts. Out: a running [`Reconciler`]. If libvirtd is not available yet, this waits for it, and the VMs'
 //! status shows that.
 
-mod disk_cache;
 mod network_probe;
 mod node_addresses;
 
@@ -24,10 +23,10 @@ use crate::{
         Hypervisor, HypervisorError,
         libvirt::{Libvirt, LibvirtConfig},
     },
+    jobs::Jobs,
     net::{Access, LibvirtNetwork, NetworkLayout},
     reconcile::{DomainDefaults, Reconciler, Services, Settings},
 };
-use disk_cache::cache_for;
 use network_probe::NetworkProbe;
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
@@ -38,7 +37,7 @@ use waifud_gossip::membership::Gossip;
 use waifud_model::{node::Node, state::ClusterInfo};
 use waifud_storage::{
     images::{ImageError, Store},
-    volumes::{DirVolumes, VolumeError},
+    volumes::{Pools, VolumeError},
 };
 
 /// Delay before setting up the guests' network is retried.
@@ -84,6 +83,7 @@ pub(super) struct Workload {
     override_replay: JoinHandle<()>,
     meter: JoinHandle<()>,
     overrides: Arc<Overrides>,
+    pub(super) jobs: Arc<Jobs>,
 }
 
 impl Workload {
@@ -106,7 +106,11 @@ impl Workload {
         let consoles = layout.serial();
         std::fs::create_dir_all(&consoles)
             .map_err(|source| WorkloadError::Directory { path: consoles.clone(), source })?;
-        let volumes = DirVolumes::open(layout.volumes())?;
+        let pools = Arc::new(Pools::open(&layout.volumes(), config.node.disk_reserve)?.with(
+            &config.pools,
+            cluster.id,
+            &record.pools,
+        )?);
         let hypervisor = Arc::new(Libvirt::start(LibvirtConfig {
             uri: config.hypervisor.uri.clone(),
             ..LibvirtConfig::system(cluster.id)
@@ -121,7 +125,7 @@ impl Workload {
             accel: facts.accel,
             arch: facts.capacity.arch,
             threads: facts.capacity.threads,
-            cache: cache_for(&layout.volumes()),
+
             console_dir: consoles,
         };
         let mut settings = Settings::new(u64::from_be_bytes(random::bytes()));
@@ -129,9 +133,17 @@ impl Workload {
         let overrides = Overrides::open(layout.cluster().overrides(), Storage::Threads)?;
         let proposer = Arc::new(NodeProposer::new(record.id, consensus.clone()));
         let intent = ReplicaIntent::new(record.id, consensus.clone(), config.network.mtu, Arc::clone(&overrides));
+        let jobs = Arc::new(Jobs::new(
+            pools.clone(),
+            hypervisor.clone(),
+            consensus.clone(),
+            proposer.clone(),
+            layout.frozen(),
+        ));
         let services = Services {
             hypervisor: hypervisor.clone(),
-            volumes: Arc::new(volumes),
+            volumes: pools.clone(),
+            jobs: jobs.clone(),
             images: Arc::new(AnnouncedStore::new(store.clone(), gossip.clone()).await?),
             network,
             intent: Arc::new(intent.with_copy_check(gossip.clone())),
@@ -139,13 +151,8 @@ impl Workload {
             observations: Arc::new(GossipObservations(gossip.clone())),
             clock: Arc::new(SystemClock),
         };
-        let base_images = Arc::new(BaseImageMonitor::new(
-            record.id,
-            store.clone(),
-            gossip.clone(),
-            consensus.clone(),
-            layout.volumes(),
-        ));
+        let base_images =
+            Arc::new(BaseImageMonitor::new(record.id, store.clone(), gossip.clone(), consensus.clone(), pools.clone()));
         let image_copier =
             ImageCopier { me: record.id, store: store.clone(), gossip: gossip.clone(), consensus: consensus.clone() };
         let garbage = Collector {
@@ -153,7 +160,7 @@ impl Workload {
             gossip: gossip.clone(),
             consensus: consensus.clone(),
             hypervisor: hypervisor.clone(),
-            volumes: layout.volumes(),
+            pools,
         };
         let reconciler = Arc::new(Reconciler::start(services, domain_defaults, settings));
         let replay =
@@ -171,6 +178,7 @@ impl Workload {
             garbage: tokio::spawn(garbage.run(stop.clone())),
             override_replay: tokio::spawn(replay.run(stop.clone())),
             meter: tokio::spawn(meter),
+            jobs,
             overrides,
         })
     }

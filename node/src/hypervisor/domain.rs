@@ -16,6 +16,7 @@ use waifud_model::{
     time::Timestamp,
     vm::Mac,
 };
+use waifud_storage::volumes::Volume;
 
 /// Everything needed to define a domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,6 +115,12 @@ pub struct Disk {
     pub format: ImageFormat,
     /// Whether the host's page cache is used.
     pub cache: DiskCache,
+}
+
+impl From<Volume> for Disk {
+    fn from(Volume { path, format, cached }: Volume) -> Self {
+        Self { path, format, cache: if cached { DiskCache::Writeback } else { DiskCache::None } }
+    }
 }
 
 /// A disk other than the root disk.

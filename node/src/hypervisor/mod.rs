@@ -30,9 +30,10 @@ pub use domain::{
 };
 pub use error::{Cause, HypervisorError};
 pub use hanging::switch_off_hanging;
-pub use libvirt::{Libvirt, LibvirtConfig};
+pub use libvirt::{BlockJob, Libvirt, LibvirtConfig};
 pub use live::{Adjustment, Boot, Live, LiveCard, LiveDisk, StartMode};
 pub use mark::Mark;
+pub(crate) use xml::CARD_TAP;
 pub use xml::{DomainType, domain_xml};
 
 use async_trait::async_trait;

@@ -3,7 +3,8 @@
 
 mod devices;
 
-pub(super) use devices::{ROOT, SEED, card_xml, cd_xml, data_disk_xml, data_slot};
+pub(crate) use devices::CARD_TAP;
+pub(super) use devices::{ROOT, SEED, card_xml, cd_xml, data_disk_xml, data_slot, mirror_xml};
 
 use super::{
     domain::{Accel, DomainSpec, Machine},

@@ -170,6 +170,7 @@ table bridge waifud {
 	chain prerouting {
 		type filter hook prerouting priority filter; policy accept;
 		iifname "vnet*" ether saddr @cards goto guest_to_lan
+		iifname "{{ crate::hypervisor::CARD_TAP }}*" goto guest_to_lan
 	}
 	chain guest_to_lan {
 		udp dport { 68, 546 } drop

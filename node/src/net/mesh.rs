@@ -122,6 +122,7 @@ mod tests {
     fn node(n: u8, key: Option<u8>) -> Node {
         let (memory, disk) = (ByteSize::gib(1), ByteSize::gib(1));
         Node {
+            pools: Default::default(),
             id: NodeId::from_random(u64::from(n)),
             name: format!("n{n}").parse().unwrap(),
             advertise: ([192, 0, 2, n], 7443).into(),

@@ -2,9 +2,7 @@
 
 use crate::{
     console::SerialLogs,
-    hypervisor::{
-        Accel, Boot, Card, Cpus, Disk, DiskCache, DomainSpec, Drive, ExtraDisk, Machine, Memory, Nic, Smbios,
-    },
+    hypervisor::{Accel, Boot, Card, Cpus, DomainSpec, Drive, ExtraDisk, Machine, Memory, Nic, Smbios},
     net::Attachment,
 };
 use std::path::PathBuf;
@@ -20,8 +18,6 @@ pub struct DomainDefaults {
     pub arch: Arch,
     /// The node's hardware threads, which limit how many CPUs a running guest can get.
     pub threads: u32,
-    /// The disks' cache mode, which depends on whether their file system supports `O_DIRECT`.
-    pub cache: DiskCache,
     /// The directory of the console logs, with one file per VM. It must exist.
     pub console_dir: PathBuf,
 }
@@ -76,7 +72,8 @@ pub(super) fn is_same_source(smbios: &Smbios, vm: &Vm) -> bool {
 /// The network cards of a VM on its host's bridges, in order.
 pub(super) fn cards(vm: &Vm) -> Vec<Card> {
     let bridges = (0..).zip(&vm.spec.hardware.bridges);
-    bridges.map(|(number, bridge)| Card { mac: bridge_mac(vm.ip, number), bridge: bridge.clone() }).collect()
+    let mac = |number: u8| vm.spec.hardware.macs.of(number.into()).unwrap_or(bridge_mac(vm.ip, number));
+    bridges.map(|(number, bridge)| Card { mac: mac(number), bridge: bridge.clone() }).collect()
 }
 
 impl DomainDefaults {
@@ -92,7 +89,7 @@ impl DomainDefaults {
             cpus: Cpus { current, most: self.threads.min(current.saturating_mul(4)).max(current) },
             // Until its balloon driver runs, a guest can use all memory it boots with, so that amount is allocated to it.
             memory: Memory { current: vm.spec.memory, most: vm.spec.memory_promised() },
-            disk: self.disk(files.root),
+            disk: files.root.into(),
             nic: Nic {
                 mac: vm.mac,
                 ip: vm.ip,
@@ -119,12 +116,6 @@ impl DomainDefaults {
             cards: cards(vm),
             boot: Boot { reboots: vm.reboots, disk_life: vm.disk_life },
         }
-    }
-
-    /// The disk of a domain, with this node's cache mode.
-    #[must_use]
-    pub fn disk(&self, volume: Volume) -> Disk {
-        Disk { path: volume.path, format: volume.format, cache: self.cache }
     }
 
     /// The logs of the guests' consoles.

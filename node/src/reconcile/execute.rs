@@ -1,23 +1,17 @@
 //! Observes a VM and executes single steps of its plan. All decisions are made by the planner, not here.
 
 use super::{
+    disk_jobs::{DiskJobError, DiskJobs},
     domain_spec::{self, DomainDefaults, Files},
     plan::{Adjust, Observed, Step, missing_disk},
     ports::{DesiredVm, Intent},
+    reserved::Reserved,
 };
 use crate::{
     hypervisor::{Adjustment, Cause, Drive, ExtraDisk, Hypervisor, HypervisorError, StartMode},
-    net::{GuestNetwork, NetworkError, Reservation},
+    net::{GuestNetwork, NetworkError},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
-use tokio::time::Instant;
-use waifud_common::mutex::lock;
+use std::{net::Ipv4Addr, path::PathBuf, sync::Arc, time::Duration};
 use waifud_model::{
     hardware::DataDisk,
     ids::VmId,
@@ -27,11 +21,8 @@ use waifud_model::{
 };
 use waifud_storage::{
     images::{ImageError, ImageStore},
-    volumes::{DataVolume, Disks, VolumeError, Volumes},
+    volumes::{DataVolume, Disks, NewDisk, VolumeError, Volumes, Which},
 };
-
-/// How long a list of reservations may be reused. Each listing returns all of them, and many tasks need it.
-const LISTING: Duration = Duration::from_secs(5);
 
 /// Why a VM could not be observed, or a step failed.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +31,8 @@ pub(super) enum StepError {
     Hypervisor(#[from] HypervisorError),
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Job(#[from] DiskJobError),
     #[error(transparent)]
     Image(#[from] ImageError),
     #[error("the console's log cannot be removed")]
@@ -74,6 +67,7 @@ impl StepError {
 pub(super) struct Executor {
     pub(super) hypervisor: Arc<dyn Hypervisor>,
     pub(super) volumes: Arc<dyn Volumes>,
+    pub(super) jobs: Arc<dyn DiskJobs>,
     pub(super) images: Arc<dyn ImageStore>,
     pub(super) network: Arc<dyn GuestNetwork>,
     pub(super) domain_defaults: DomainDefaults,
@@ -83,11 +77,16 @@ pub(super) struct Executor {
 impl Executor {
     /// Observes what exists of a VM on this node.
     pub(super) async fn observe(&self, id: VmId, desired: Option<&DesiredVm>) -> Result<Observed, StepError> {
-        let domain = self.hypervisor.find(id).await?;
+        let mut domain = self.hypervisor.find(id).await?;
         if desired.is_some_and(|desired| desired.vm.phase == Phase::Live) {
             self.volumes.take_back(id).await?;
         }
         let Disks { roots, data: disks } = self.volumes.disks(id).await?;
+        // Snapshots and moves change the files of disks. Nothing must start the guest from the earlier ones.
+        if let (Some(DesiredVm { vm, .. }), Some(domain)) = (desired, &mut domain) {
+            let data = vm.spec.hardware.disks.iter().filter_map(|disk| disks.get(&disk.into()));
+            domain.edited |= data.chain(roots.get(&vm.disk_life)).any(|path| !domain.disks.contains(path));
+        }
         let mut named = self.volumes.missing(id).await?;
         let Disks { roots: defined, data } = Disks::named(id, domain.iter().flat_map(|domain| &domain.disks));
         // For a running guest, the definition's paths take precedence: those are the files that it has open.
@@ -96,7 +95,8 @@ impl Executor {
         let mut seen = Observed { domain, roots: roots.into_keys().collect(), disks, named, ..Observed::default() };
         match (desired, &seen.domain) {
             (Some(DesiredVm { vm, image, cd, .. }), _) => {
-                let stands_on_nothing = image.as_ref().is_some_and(|image| image.format == ImageFormat::Iso);
+                let stands_on_nothing =
+                    vm.spec.image.is_none() || image.as_ref().is_some_and(|image| image.format == ImageFormat::Iso);
                 let stored = image.as_ref().map_or(vm.spec.image.version, |image| image.image());
                 seen.image = stands_on_nothing || self.images.present(stored).await;
                 if let Some(cd) = cd
@@ -135,6 +135,9 @@ impl Executor {
                     _ => self.volumes.set_aside(id, desired.map(|desired| &desired.vm)).await?,
                 }
             }
+            (Step::SaveReplaced, Some(desired)) => self.jobs.save_replaced(&desired.vm).await?,
+            // That step has deleted the disks that a restore replaces.
+            (Step::RemoveDisk(disk), _) if self.volumes.find_data(id, disk).await?.is_none() => {}
             (Step::RemoveDisk(disk), _) if intent.was_removed(id, disk).await? => {
                 self.volumes.remove_data(id, disk).await?;
             }
@@ -167,7 +170,9 @@ impl Executor {
                     if !is_here && seen.domain.is_none() && intent.was_used(id, Some(&volume)).await? {
                         return Err(StepError::Missing(Some(volume.name)));
                     }
-                    self.volumes.ensure_data(id, &volume, disk.size).await?;
+                    self.volumes
+                        .ensure_data(id, &volume, disk.size, &NewDisk::of(vm, &Which::Data(volume.clone())))
+                        .await?;
                 }
             }
             (Step::RemoveOldRoots, Some(DesiredVm { vm, .. })) => {
@@ -177,7 +182,12 @@ impl Executor {
                 self.network.reserve(id, vm.ip, vm.mac).await?;
                 self.reserved.add(vm);
             }
-            (Step::DefineDomain, Some(desired)) => self.define(desired, intent).await?,
+            (Step::DefineDomain, Some(desired)) => {
+                self.define(desired, intent).await?;
+                if !seen.domain.as_ref().is_some_and(|domain| domain.state.is_active()) {
+                    self.jobs.install_variables(&desired.vm).await?;
+                }
+            }
             (Step::Start, Some(DesiredVm { vm, .. })) => {
                 if !seen.domain.as_ref().is_some_and(|domain| domain.state.is_active()) {
                     self.refuse_shared_address(vm).await?;
@@ -213,15 +223,36 @@ impl Executor {
         if is_on { Err(StepError::SharedAddress(vm.ip, other)) } else { Ok(()) }
     }
 
+    /// The image that the root disk starts from. A VM that is installed from a CD starts with an empty disk.
+    async fn base(&self, desired: &DesiredVm) -> Result<Option<(PathBuf, ImageFormat)>, StepError> {
+        if desired.vm.spec.image.is_none() {
+            return Ok(None);
+        }
+        let image = image(desired)?;
+        Ok(if image.format == ImageFormat::Iso { None } else { Some((self.images.ensure(image).await?, image.format)) })
+    }
+
+    /// The part of [`Step::EnsureRoot`] that may take long: a named pool may need its own copy of the image.
+    pub(super) async fn import(&self, desired: &DesiredVm, seen: &Observed) -> Result<(), StepError> {
+        let vm = &desired.vm;
+        let NewDisk { pool, snapshot } = NewDisk::of(vm, &Which::Root(vm.disk_life));
+        if !pool.is_default()
+            && snapshot.is_none()
+            && !seen.roots.contains(&vm.disk_life)
+            && let Some((path, format)) = self.base(desired).await?
+        {
+            self.volumes.import(&pool, vm.id, (&path, format)).await?;
+        }
+        Ok(())
+    }
+
     async fn ensure_root(&self, desired: &DesiredVm) -> Result<(), StepError> {
-        let (vm, image) = (&desired.vm, image(desired)?);
-        // A VM that is installed from a CD starts with an empty disk.
-        let base = match image.format {
-            ImageFormat::Iso => None,
-            format => Some((self.images.ensure(image).await?, format)),
-        };
+        let vm = &desired.vm;
+        let base = self.base(desired).await?;
         let base = base.as_ref().map(|(path, format)| (path.as_path(), *format));
-        self.volumes.ensure(vm.id, vm.disk_life, base, vm.spec.disk).await?;
+        self.volumes
+            .ensure(vm.id, vm.disk_life, base, vm.spec.disk, &NewDisk::of(vm, &Which::Root(vm.disk_life)))
+            .await?;
         Ok(())
     }
 
@@ -238,7 +269,11 @@ impl Executor {
         };
         // An installation from CD needs a drive type that every installer supports; disks created from an image boot from virtio.
         let installs = desired.image.as_ref().is_some_and(|image| image.format == ImageFormat::Iso);
-        let drive = if installs { Drive::Plain } else { Drive::Virtio };
+        let drive = if installs || (vm.spec.image.is_none() && vm.spec.hardware.installed) {
+            Drive::Plain
+        } else {
+            Drive::Virtio
+        };
         let files = Files { root, disks, cd: self.cd(desired).await?, drive, seed };
         self.hypervisor.define(&self.domain_defaults.domain(vm, files, self.network.attachment())).await?;
         Ok(())
@@ -250,7 +285,13 @@ impl Executor {
         Ok(Some(match adjust {
             Adjust::Cpus(cpus) => Adjustment::Cpus(cpus),
             Adjust::Memory(memory) => Adjustment::Memory(memory),
-            Adjust::Grow(slot, size) => Adjustment::Grow { slot, size },
+            Adjust::Grow(slot, size) => {
+                let which =
+                    slot.map_or(Some(Which::Root(vm.disk_life)), |slot| Some(Which::Data(disk_in(vm, slot)?.into())));
+                let Some(which) = which else { return Ok(None) };
+                self.volumes.extend(vm.id, &which, size).await?;
+                Adjustment::Grow { slot, size }
+            }
             Adjust::Attach(slot) => {
                 let Some(disk) = disk_in(vm, slot) else { return Ok(None) };
                 Adjustment::Attach(self.extra_disk(vm.id, disk).await?)
@@ -269,7 +310,7 @@ impl Executor {
 
     async fn extra_disk(&self, vm: VmId, disk: &DataDisk) -> Result<ExtraDisk, StepError> {
         let volume = self.volumes.find_data(vm, &disk.into()).await?.ok_or(StepError::NoVolume)?;
-        Ok(ExtraDisk { slot: disk.slot, serial: disk.name.clone(), disk: self.domain_defaults.disk(volume) })
+        Ok(ExtraDisk { slot: disk.slot, serial: disk.name.clone(), disk: volume.into() })
     }
 
     /// The path of the image for the CD drive, if the VM has one. Fetches the image if necessary.
@@ -286,10 +327,9 @@ impl Executor {
 async fn may_detach(vm: VmId, slot: u8, seen: &Observed, intent: &dyn Intent) -> Result<bool, StepError> {
     let live = seen.domain.iter().filter_map(|domain| domain.live.as_ref()).flat_map(|live| &live.disks);
     let there = live.filter(|disk| disk.slot == Some(slot)).map(|disk| &disk.path);
-    for disk in Disks::named(vm, there).data.keys() {
-        if !intent.was_removed(vm, disk).await? {
-            return Ok(false);
-        }
+    let known = seen.disks.iter().find(|(_, path)| there.clone().any(|there| there == *path)).map(|(disk, _)| disk);
+    if let Some(disk) = known.or(Disks::named(vm, there).data.keys().next()) {
+        return Ok(intent.was_removed(vm, disk).await?);
     }
     Ok(true)
 }
@@ -300,85 +340,4 @@ fn disk_in(vm: &Vm, slot: u8) -> Option<&DataDisk> {
 
 fn image(desired: &DesiredVm) -> Result<&TemplateVersion, StepError> {
     desired.image.as_ref().ok_or_else(|| StepError::NoTemplate(desired.vm.spec.image.clone()))
-}
-
-/// A cache of the listed reservations, updated with our own changes.
-#[derive(Debug, Default)]
-pub(super) struct Reserved {
-    listed: Mutex<Option<(Instant, BTreeSet<Reservation>)>>,
-    /// Allows one listing at a time; other tasks wait for it and share the result.
-    listing: tokio::sync::Mutex<()>,
-    /// The addresses of this node's VMs.
-    vm_addresses: Mutex<BTreeMap<Ipv4Addr, VmId>>,
-    /// The addresses of the guests that were on in the last listing, including guests that the cluster does not know.
-    running: Mutex<BTreeMap<VmId, Ipv4Addr>>,
-}
-
-impl Reserved {
-    /// Sets the addresses of this node's VMs.
-    pub(super) fn set_vm_addresses(&self, addresses: BTreeMap<Ipv4Addr, VmId>) {
-        *lock(&self.vm_addresses) = addresses;
-    }
-
-    /// Sets the addresses of the guests that are on.
-    pub(super) fn set_running(&self, addresses: BTreeMap<VmId, Ipv4Addr>) {
-        *lock(&self.running) = addresses;
-    }
-
-    fn other_guest_at(&self, vm: &Vm) -> Option<VmId> {
-        lock(&self.running).iter().find(|(id, ip)| **ip == vm.ip && **id != vm.id).map(|(id, _)| *id)
-    }
-
-    /// The VM of this node that has the address.
-    pub(super) fn vm_at(&self, ip: Ipv4Addr) -> Option<VmId> {
-        lock(&self.vm_addresses).get(&ip).copied()
-    }
-
-    /// The address of a VM of this node.
-    pub(super) fn address(&self, vm: VmId) -> Option<Ipv4Addr> {
-        lock(&self.vm_addresses).iter().find(|(_, whose)| **whose == vm).map(|(ip, _)| *ip)
-    }
-
-    async fn has(&self, network: &dyn GuestNetwork, vm: &Vm) -> Result<bool, NetworkError> {
-        let desired = reservation(vm);
-        self.any(network, |listed| *listed == desired).await
-    }
-
-    /// True if the address is reserved, but not for a VM in this node's records.
-    async fn has_only(&self, network: &dyn GuestNetwork, ip: Ipv4Addr) -> Result<bool, NetworkError> {
-        let taken = lock(&self.vm_addresses).contains_key(&ip);
-        Ok(!taken && self.any(network, |listed| listed.ip == ip).await?)
-    }
-
-    async fn any(
-        &self,
-        network: &dyn GuestNetwork,
-        is_it: impl Fn(&Reservation) -> bool,
-    ) -> Result<bool, NetworkError> {
-        let _turn = self.listing.lock().await;
-        let fresh = lock(&self.listed).as_ref().is_some_and(|(at, _)| at.elapsed() < LISTING);
-        if !fresh {
-            let all = network.reserved().await?.into_iter().collect();
-            *lock(&self.listed) = Some((Instant::now(), all));
-        }
-        Ok(lock(&self.listed).as_ref().is_some_and(|(_, all)| all.iter().any(is_it)))
-    }
-
-    fn add(&self, vm: &Vm) {
-        let new = reservation(vm);
-        if let Some((_, all)) = lock(&self.listed).as_mut() {
-            all.retain(|old| !old.collides(&new));
-            all.insert(new);
-        }
-    }
-
-    fn forget(&self, ip: Ipv4Addr) {
-        if let Some((_, all)) = lock(&self.listed).as_mut() {
-            all.retain(|old| old.ip != ip);
-        }
-    }
-}
-
-fn reservation(vm: &Vm) -> Reservation {
-    Reservation { ip: vm.ip, mac: vm.mac }
 }

@@ -16,6 +16,7 @@
 //! ```
 
 mod backoff;
+mod disk_jobs;
 mod domain_spec;
 mod execute;
 mod guest_probe;
@@ -23,6 +24,7 @@ mod history;
 mod plan;
 mod ports;
 mod reports;
+mod reserved;
 #[cfg(test)]
 pub(crate) mod samples;
 mod settings;
@@ -34,9 +36,11 @@ mod task;
 mod tests;
 
 pub use backoff::Backoff;
+pub use disk_jobs::{DiskAccess, DiskJobError, DiskJobs, NoDiskJobs};
 pub use domain_spec::{DomainDefaults, Files};
 pub use plan::{
-    Adjust, Attempt, Difference, GuestTimeouts, Hold, Observed, Pending, Plan, Recent, Step, Way, differences, plan,
+    Adjust, Attempt, Difference, GuestTimeouts, Hold, Observed, Obstacle, Pending, Plan, Recent, Step, Way,
+    differences, plan,
 };
 pub use ports::{DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, VmLocation};
 pub use settings::Settings;
@@ -44,8 +48,9 @@ pub use status::{StepFailure, VmStatus};
 pub use waifud_common::clock::{Clock, SystemClock};
 
 use crate::{hypervisor::Hypervisor, net::GuestNetwork};
-use execute::{Executor, Reserved};
+use execute::Executor;
 use reports::Reports;
+use reserved::Reserved;
 use status::Statuses;
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 use step_limits::StepLimits;
@@ -63,6 +68,8 @@ pub struct Services {
     pub hypervisor: Arc<dyn Hypervisor>,
     /// Stores their disks.
     pub volumes: Arc<dyn Volumes>,
+    /// Takes snapshots of them, and moves them.
+    pub jobs: Arc<dyn DiskJobs>,
     /// Stores the images that disks are created from.
     pub images: Arc<dyn ImageStore>,
     /// Assigns addresses to guests.
@@ -89,9 +96,17 @@ impl Reconciler {
     /// Starts reconciling. Must be called within a tokio runtime.
     #[must_use]
     pub fn start(services: Services, domain_defaults: DomainDefaults, settings: Settings) -> Self {
-        let Services { hypervisor, volumes, images, network, intent, proposer, observations, clock } = services;
+        let Services { hypervisor, volumes, jobs, images, network, intent, proposer, observations, clock } = services;
         let shared = Arc::new(Shared {
-            executor: Executor { hypervisor, volumes, images, network, domain_defaults, reserved: Reserved::default() },
+            executor: Executor {
+                hypervisor,
+                volumes,
+                jobs,
+                images,
+                network,
+                domain_defaults,
+                reserved: Reserved::default(),
+            },
             intent,
             reports: Reports::new(settings.boot),
             statuses: Statuses::new(observations, clock),

@@ -82,6 +82,7 @@ impl Supervisor {
     async fn watch(&mut self) {
         let hypervisor = Arc::clone(&self.shared.executor.hypervisor);
         let mut changed = self.shared.intent.changed();
+        let jobs = Arc::clone(&self.shared.executor.jobs);
         let mut events = hypervisor.events();
         let mut health = hypervisor.health();
         let mut sweep = tokio::time::interval(self.shared.settings.sweep);
@@ -106,6 +107,7 @@ impl Supervisor {
                     Err(RecvError::Lagged(_)) => sweep.reset_immediately(),
                     Err(RecvError::Closed) => future::pending().await,
                 },
+                vm = jobs.changed() => self.wake(vm),
                 Some(ended) = self.running.join_next() => self.ended(ended),
                 Some(listing) = self.listings.join_next() => match listing {
                     Ok(listing) => self.compare(&listing),

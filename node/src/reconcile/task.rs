@@ -2,6 +2,7 @@
 //! VM is no longer assigned to this node and nothing is left of it here.
 
 use super::{
+    disk_jobs::DiskAccess,
     execute::{Executor, StepError},
     history::VmHistory,
     plan::{Observed, Plan, Recent, Step, needs_restart, plan},
@@ -131,8 +132,10 @@ impl Task {
             // This shows the other nodes that the owner knows the VM.
             self.shared.statuses.record_state(self.id, VmState::Pending, Some(desired.vm.generation));
         }
+        let DiskAccess { guard: _guard, obstacle, job_ran } =
+            self.shared.executor.jobs.access(self.id, desired.map(|desired| &desired.vm)).await;
         let seen = match self.in_time(self.shared.executor.observe(self.id, desired)).await {
-            Ok(seen) => seen,
+            Ok(seen) => Observed { obstacle, ..seen },
             Err(error) => return self.failed(None, &error, desired),
         };
         match desired {
@@ -162,6 +165,13 @@ impl Task {
             self.succeeded();
             return self.rest_until(plan.hold.as_ref().and_then(super::plan::Hold::look_again));
         }
+        if plan.steps.iter().any(Step::needs_disks) && self.shared.executor.jobs.interrupt(self.id).await {
+            return ControlFlow::Continue(Wait::No);
+        }
+        // A job may have run since the last pass, and may need the same steps again.
+        if job_ran {
+            self.taken = None;
+        }
         if self.taken.as_ref().is_some_and(|(before, steps)| *before == target && *steps == plan.steps) {
             return self.failed(plan.steps.first().cloned(), &StepError::NoEffect, desired);
         }
@@ -185,8 +195,12 @@ impl Task {
         }
         let shared = Arc::clone(&self.shared);
         shared.statuses.doing(self.id, Some(step.clone()));
-        if matches!(step, Step::EnsureRoot) {
+        if let (Step::EnsureRoot, Some(desired)) = (step, desired) {
             shared.statuses.fetched(self.id);
+            let Some(imported) = self.unless_changed(shared.executor.import(desired, seen)).await else {
+                return Ok(false);
+            };
+            imported?;
         }
         match step {
             Step::ReportShutDown => self.report(desired, EventKind::Stopped, None, true),
@@ -196,25 +210,15 @@ impl Task {
                 shared.reports.gone(self.id, generation);
             }
             // A download may take long, but does not count towards the limit: it needs nothing that the other steps compete for.
-            Step::EnsureImage | Step::EnsureCd => tokio::select! {
-                biased;
-                _ = self.target.changed() => {
-                    self.target.mark_changed();
-                    return Ok(false);
-                }
-                taken = shared.executor.execute(step, self.id, desired, seen, &*shared.intent) => taken?,
-            },
+            Step::EnsureImage | Step::EnsureCd => {
+                let fetch = shared.executor.execute(step, self.id, desired, seen, &*shared.intent);
+                let Some(fetched) = self.unless_changed(fetch).await else { return Ok(false) };
+                fetched?;
+            }
             _ => {
-                let vm = desired.map(|desired| &desired.vm);
-                let _turn = tokio::select! {
-                    biased;
-                    // A waiting step is abandoned, so that a guest that must now be off is not started first.
-                    _ = self.target.changed() => {
-                        self.target.mark_changed();
-                        return Ok(false);
-                    }
-                    turn = shared.step_limits.acquire(step, vm, seen) => turn,
-                };
+                let turn = shared.step_limits.acquire(step, desired.map(|desired| &desired.vm), seen);
+                // A waiting step is abandoned, so that a guest that must now be off is not started first.
+                let Some(_turn) = self.unless_changed(turn).await else { return Ok(false) };
                 let taken = self.in_time(shared.executor.execute(step, self.id, desired, seen, &*shared.intent)).await;
                 if let (Step::Adjust(adjust), Err(StepError::Hypervisor(HypervisorError::NotLive { why, .. }))) =
                     (step, &taken)
@@ -228,6 +232,18 @@ impl Task {
         }
         self.history.record_step(step, desired.map(|desired| &desired.vm), Instant::now());
         Ok(true)
+    }
+
+    /// Waits for `work`, but gives it up when the target changes.
+    async fn unless_changed<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            _ = self.target.changed() => {
+                self.target.mark_changed();
+                None
+            }
+            done = work => Some(done),
+        }
     }
 
     /// Applies the timeout of a step. Every step can be interrupted at any moment: the next pass observes how far it got.
@@ -257,9 +273,9 @@ impl Task {
         let guest = Guest { started: domain.and_then(|domain| domain.since), cloud_init_done, waits: plan.waits() };
         let needs_restart =
             |desired: &DesiredVm| domain.is_some_and(|seen| seen.state.is_active() && needs_restart(&desired.vm, seen));
-        let generation = if plan.hold.is_some() && plan.state == VmState::Running && desired.is_some_and(needs_restart)
-        {
-            // The guest runs, but its reboot is still outstanding, so it does not satisfy the record's generation.
+        let is_behind = seen.obstacle.is_some() || desired.is_some_and(needs_restart);
+        let generation = if plan.hold.is_some() && plan.state == VmState::Running && is_behind {
+            // The guest runs, but a change is still outstanding, so it does not satisfy the record's generation.
             domain.and_then(|domain| domain.started)
         } else {
             generation_of(desired, plan)

@@ -7,9 +7,11 @@ use nix::sys::statvfs::statvfs;
 use std::{io, path::Path};
 use waifud_model::size::ByteSize;
 
-/// The default reserve: a twentieth of the file system, but at most this much.
-const RESERVE_MAX: ByteSize = ByteSize::mib(512);
+/// The default reserve is a twentieth of the size, and at least this much.
+const RESERVE_LEAST: u64 = 10 << 30;
 const RESERVE_SHARE: u64 = 20;
+/// It is at most a fifth, because a small file system would otherwise have no room for anything.
+const RESERVE_MOST_SHARE: u64 = 5;
 
 /// The space on a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +34,8 @@ impl Room {
 
     /// The space that the node keeps for itself.
     pub fn reserve(self, configured: Option<ByteSize>) -> ByteSize {
-        configured.unwrap_or_else(|| RESERVE_MAX.min(ByteSize::bytes(self.all.as_bytes() / RESERVE_SHARE)))
+        let all = self.all.as_bytes();
+        configured.unwrap_or(ByteSize::bytes(RESERVE_LEAST.clamp(all / RESERVE_SHARE, all / RESERVE_MOST_SHARE)))
     }
 }
 
@@ -41,12 +44,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_disks_keep_a_fixed_reserve_and_small_ones_a_share() {
+    fn reserve_grows_with_the_file_system() {
         let of = |all| Room { free: ByteSize::ZERO, all }.reserve(None);
-        assert_eq!(
-            [of(ByteSize::gib(400)), of(ByteSize::gib(1))],
-            [ByteSize::mib(512), ByteSize::bytes((1 << 30) / 20)]
-        );
+        assert_eq!([400, 100, 10].map(ByteSize::gib).map(of), [20, 10, 2].map(ByteSize::gib));
         assert_eq!(
             Room { free: ByteSize::ZERO, all: ByteSize::gib(1) }.reserve(Some(ByteSize::gib(2))),
             ByteSize::gib(2)

@@ -1,4 +1,5 @@
-//! Measures the time from the request for a VM until its guest has an address, compared with libvirt alone.
+//! Measures the time from the request for a VM until its guest has an address, and that of a snapshot, compared with
+//! libvirt alone.
 //!
 //! The comparison favours libvirt: it uses the domain and network that waifud defined, its disk is created before the measurement, and
 //! no daemon runs.
@@ -13,7 +14,7 @@ use crate::{
     cluster::{Cluster, WITH_GUESTS, wait},
     lab::{Host, Lab, promptly, tiny_image},
 };
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::{
     fs,
     path::PathBuf,
@@ -52,11 +53,14 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
         ours.push(start);
         last = Some(guest);
     }
-    progress("libvirt alone: the same guest");
-    cluster.daemon(1).terminate(Duration::from_secs(30))?;
     let guest = last.context("no guest was created")?;
     let plain = Plain::take_over(cluster.host(1), &guest)?;
+    let (snapshots, pauses) = snapshots(&mut cluster, &guest, scale.boots).await?;
+    progress("libvirt alone: the same guest");
+    cluster.daemon(1).terminate(Duration::from_secs(30))?;
     let plain = (0..scale.boots).map(|_| plain.start(cluster.host(1), &guest)).collect::<Result<Vec<_>>>()?;
+    let plain_snapshots = (0..scale.boots).map(|number| plain_snapshot(cluster.host(1), &guest, number));
+    let plain_snapshots = plain_snapshots.collect::<Result<Vec<_>>>()?;
 
     table.part(format!("A guest without KVM, median of {}", scale.boots), "virsh");
     let median = |starts: &[Start], moment: fn(&Start) -> Duration| {
@@ -70,7 +74,38 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     );
     table.row("create, to QEMU running", median(&ours, |s| s.runs), median(&plain, |s| s.runs), "<= 0.2 s more");
     table.row("create, to the guest's lease", median(&ours, |s| s.ready), median(&plain, |s| s.ready), "<= 1.1");
+    let median_ms = |times: &[Duration]| Figure::ms(Measured::of(times.to_vec()).quantile(0.5));
+    table.row("snapshot, the whole request", median_ms(&snapshots), median_ms(&plain_snapshots), "");
+    table.row("snapshot, longest possible pause of writes", median_ms(&pauses), median_ms(&plain_snapshots), "");
     Ok(())
+}
+
+/// Takes snapshots. Returns the times of the requests, and those from before the freeze to after the thaw, which the daemon
+/// logs.
+async fn snapshots(cluster: &mut Cluster, guest: &Guest, count: usize) -> Result<(Vec<Duration>, Vec<Duration>)> {
+    let client = cluster.client(1);
+    let mut requests = Vec::new();
+    for _ in 0..count {
+        let begun = Instant::now();
+        client.create_snapshot(&guest.name.parse()?, None).await?;
+        requests.push(begun.elapsed());
+    }
+    let log = cluster.daemon(1).log();
+    let pauses = log.split_whitespace().filter_map(|word| word.strip_prefix("pause_ms=")?.parse().ok());
+    let pauses: Vec<_> = pauses.map(Duration::from_millis).collect();
+    ensure!(pauses.len() == count, "the daemon has logged {} of {count} snapshots", pauses.len());
+    Ok((requests, pauses))
+}
+
+/// The time of a snapshot by virsh, without the time that virsh takes to start and connect.
+fn plain_snapshot(host: &Host, guest: &Guest, number: usize) -> Result<Duration> {
+    let time = |command: String| {
+        let begun = Instant::now();
+        host.exec("virsh", ["--quiet", &command]).map(|_| begun.elapsed())
+    };
+    let nothing = time(format!("domid {}", guest.id))?;
+    let taken = time(format!("snapshot-create-as {} plain-{number} --disk-only --atomic --no-metadata", guest.id))?;
+    Ok(taken.saturating_sub(nothing))
 }
 
 /// The names of a guest on its host.

@@ -256,6 +256,7 @@ async fn placed(wanted: Spec, access: &NodeAccess) -> Option<(NodeId, VmSpec)> {
         spread: Spread::Prefer,
     };
     let candidate = |node: &waifud_model::node::Node| Candidate {
+        pool_misfit: None,
         id: node.id,
         name: node.name.clone(),
         alive: access.alive_nodes.contains(&node.id),

@@ -8,7 +8,7 @@ use waifud_consensus::{Config, Handle, SnapshotRule, Storage};
 use waifud_model::node::Arch;
 use waifud_node::{
     daemon::{NodeProposer, OverrideReplay, Overrides, ReplicaIntent},
-    hypervisor::{Accel, DiskCache},
+    hypervisor::Accel,
     reconcile::{DomainDefaults, Reconciler, Services, Settings},
 };
 
@@ -52,6 +52,7 @@ impl Node {
         let intent = Arc::new(ReplicaIntent::new(host.id, handle.clone(), 1420, Arc::clone(&overrides)));
         let proposer = Arc::new(NodeProposer::new(host.id, handle.clone()));
         let services = Services {
+            jobs: Arc::new(waifud_node::reconcile::NoDiskJobs),
             hypervisor: ports::hypervisor(Arc::new(host.hypervisor.clone()), planted),
             volumes: ports::volumes(host.volumes.clone(), planted),
             images: host.images.clone(),
@@ -65,7 +66,7 @@ impl Node {
             accel: Accel::Tcg,
             arch: Arch::X86_64,
             threads: 4,
-            cache: DiskCache::None,
+
             console_dir: PathBuf::from("/sim/consoles"),
         };
         let reconciler = Arc::new(Reconciler::start(services, domain_defaults, Settings::new(boot)));

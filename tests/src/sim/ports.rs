@@ -21,7 +21,7 @@ use waifud_node::{
     },
     reconcile::{DesiredVm, Intent, IntentError, VmLocation},
 };
-use waifud_storage::volumes::{DataVolume, Disks, Volume, VolumeError, Volumes};
+use waifud_storage::volumes::{DataVolume, Disks, NewDisk, Volume, VolumeError, Volumes};
 
 /// The node's desired state; a planted bug adds the VMs of other owners or hides reboots.
 pub(crate) fn intent(real: Arc<dyn Intent>, consensus: Handle, planted: Option<Planted>) -> Arc<dyn Intent> {
@@ -223,8 +223,9 @@ impl Volumes for KeepsDisks {
         disk_life: u32,
         base: Option<(&Path, ImageFormat)>,
         size: ByteSize,
+        new: &NewDisk,
     ) -> Result<Volume, VolumeError> {
-        self.real.ensure(vm, disk_life, base, size).await
+        self.real.ensure(vm, disk_life, base, size, new).await
     }
 
     async fn find(&self, vm: VmId, disk_life: u32) -> Result<Option<Volume>, VolumeError> {
@@ -245,8 +246,14 @@ impl Volumes for KeepsDisks {
         self.real.remove_old_lives(vm, keep).await
     }
 
-    async fn ensure_data(&self, vm: VmId, disk: &DataVolume, size: ByteSize) -> Result<Volume, VolumeError> {
-        self.real.ensure_data(vm, disk, size).await
+    async fn ensure_data(
+        &self,
+        vm: VmId,
+        disk: &DataVolume,
+        size: ByteSize,
+        new: &NewDisk,
+    ) -> Result<Volume, VolumeError> {
+        self.real.ensure_data(vm, disk, size, new).await
     }
 
     async fn find_data(&self, vm: VmId, disk: &DataVolume) -> Result<Option<Volume>, VolumeError> {

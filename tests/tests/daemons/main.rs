@@ -22,6 +22,7 @@ mod released;
 mod rolling;
 mod scope;
 mod secrets;
+mod snapshots;
 mod support;
 mod template_versions;
 mod templates;

@@ -1,4 +1,5 @@
-//! Commands and files in a real Debian through its guest agent, also without a network, and CPUs that it brings online.
+//! Commands and files in a real Debian through its guest agent, also without a network; CPUs that it brings online, and
+//! file systems that it freezes.
 //! All requests go through a node that does not run the guest. A boot takes minutes, so the guest is that of
 //! `datasources`.
 
@@ -26,6 +27,7 @@ pub(super) fn check(cluster: &Cluster, guest: &Guest) -> Result<()> {
     files_are_copied_unchanged(cluster)?;
     agent_is_shown(cluster)?;
     new_cpu_is_online(cluster)?;
+    snapshot_freezes_and_thaws(cluster)?;
     commands_are_in_the_audit_trail(cluster)?;
     commands_run_without_a_network(cluster, guest)
 }
@@ -100,6 +102,17 @@ fn new_cpu_is_online(cluster: &Cluster) -> Result<()> {
     ctl(cluster, 1, &["resize", "web-1", "-c", "2"])?;
     assert_eq!(said(cluster, &["nproc"])?, "2");
     Ok(())
+}
+
+fn snapshot_freezes_and_thaws(cluster: &Cluster) -> Result<()> {
+    // A snapshot does not count as frozen if that takes more than ten seconds, which happens on a busy machine.
+    eventually("a frozen snapshot", SOON, || {
+        ctl(cluster, 1, &["snapshot", "create", "web-1", "-o", "json"])
+            .ok()
+            .filter(|taken| taken.contains("\"frozen\": true"))
+    })?;
+    // A frozen guest's agent runs no commands.
+    said(cluster, &["sh", "-c", "touch /srv/thawed && sync"]).map(drop)
 }
 
 fn commands_are_in_the_audit_trail(cluster: &Cluster) -> Result<()> {

@@ -67,6 +67,34 @@ async fn debian_applies_documents_from_each_datasource() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+async fn copy_gets_a_new_identity_and_a_restore_does_not() -> Result<()> {
+    let bench = Bench::start(&debian_image()?).await?;
+    let cluster = &bench.cluster;
+    let original = bench.check(&[PLAIN]).await?.remove(0);
+    let on = |guest: &Guest, command: &str| bench.key.run(cluster.host(OBSERVER), "tester", &guest.ip, command);
+    let identity =
+        "cat /etc/hostname /etc/machine-id /etc/ssh/ssh_host_ed25519_key.pub /var/lib/cloud/data/instance-id";
+    let before = on(&original, identity)?;
+    // Only the freeze brings this file to the disk in time.
+    on(&original, "sudo rm /var/lib/ran; echo kept > unsynced")?;
+    ctl(cluster, 1, &["snapshot", "create", "web-1", "one"])?;
+    on(&original, "rm unsynced")?;
+    ctl(cluster, 1, &["copy", "web-1@one", "twin", "--timeout", "20m"])?;
+    ctl(cluster, 1, &["snapshot", "restore", "web-1", "one", "--yes", "--timeout", "20m"])?;
+
+    let twin = Guest::of(cluster, &until(&cluster.client(1), "twin", VmState::Running).await?)?;
+    finished(cluster, &twin, 1)?;
+    finished(cluster, &original, 2)?;
+    let copied = on(&twin, identity)?;
+    assert!(copied.lines().count() == 4 && copied.lines().all(|line| !before.contains(line)), "{before}{copied}");
+    assert_eq!(on(&twin, "cat unsynced")?, "kept\n");
+    assert_eq!(on(&original, identity)?, before);
+    assert_eq!(on(&original, "[ ! -e /var/lib/ran ] && cat unsynced")?, "kept\n", "cloud-init did not run again");
+    Ok(())
+}
+
 /// A user's own packages from the image's repository, and a command that fails.
 const WITH_MIRROR: &str = "#cloud-config\n\
     apt: {preserve_sources_list: true}\n\

@@ -110,10 +110,11 @@ fn nic_on_a_host_bridge_is_added_live(cluster: &Cluster, guest: &Guest) -> Resul
     assert!(!elsewhere.status.success(), "n1 has no such bridge");
 
     guest.host(cluster).exec("ip", ["address", "add", "198.51.100.1/24", "dev", "br0"])?;
-    ctl(cluster, 3, &["set", "web-1", "--bridge", "br0"])?;
+    ctl(cluster, 3, &["set", "web-1", "--bridge", "br0", "--macs", "00-15-5D-01-02-03"])?;
     let mut shell = Shell::open(cluster, guest)?;
     let up = "until ip link set eth1 up; do sleep 1; done; ip address add 198.51.100.2/24 dev eth1";
     assert!(shell.run(up)?.succeeded());
+    assert_eq!(shell.run("cat /sys/class/net/eth1/address")?.output, "00:15:5d:01:02:03");
     assert!(shell.run("ping -c 1 -w 20 198.51.100.1 > /dev/null")?.succeeded());
     ctl(cluster, 1, &["set", "web-1", "--no-bridge"])?;
     assert!(shell.run("while ip link show eth1 > /dev/null 2>&1; do sleep 1; done")?.succeeded());

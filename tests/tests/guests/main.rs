@@ -5,6 +5,7 @@
 
 mod agent;
 mod cache;
+mod cells;
 mod console;
 mod console_lost;
 mod datasources;
@@ -22,8 +23,10 @@ mod metadata;
 mod names;
 mod network;
 mod overrides;
+mod pools;
 mod refresh;
 mod shell;
+mod snapshots;
 mod support;
 mod survival;
 mod upgrade;

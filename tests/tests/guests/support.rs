@@ -71,3 +71,13 @@ pub(crate) async fn guest_events(client: &Client, name: &str) -> Result<Vec<Even
     let kinds = events.into_iter().filter(|event| about(&event.subject)).map(|event| event.kind);
     Ok(kinds.filter(|kind| of_guest.contains(kind)).collect())
 }
+
+/// Checks that `waifuctl` fails, with these words in its message.
+pub(crate) fn refused(cluster: &Cluster, node: usize, arguments: &[&str], words: &str) -> Result<()> {
+    let result = ctl(cluster, node, arguments);
+    ensure!(
+        result.as_ref().is_err_and(|error| error.to_string().contains(words)),
+        "{arguments:?} should fail with {words:?}: {result:?}"
+    );
+    Ok(())
+}

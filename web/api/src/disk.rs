@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     ids::VmId,
-    name::{DiskName, NodeName, VmName},
+    name::{DiskName, NodeName, PoolName, VmName},
     size::ByteSize,
 };
 
@@ -27,6 +27,10 @@ pub struct HostDisk {
     pub node: NodeName,
     /// The name of the file on the node.
     pub file: String,
+    /// Its pool.
+    #[serde(default)]
+    #[schema(value_type = String)]
+    pub pool: PoolName,
     /// The space that the file takes, in bytes.
     #[schema(value_type = u64)]
     pub size: ByteSize,

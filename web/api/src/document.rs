@@ -22,7 +22,7 @@ use waifud_model::{
     cloud_init::{Datasource, Imds},
     digest::{Sha256, Sha512},
     labels::Labels,
-    name::{BridgeName, DiskName, NodeName, TemplateName, VmName},
+    name::{BridgeName, DiskName, NodeName, PoolName, TemplateName, VmName},
     size::ByteSize,
     vm_struct, vm_value,
 };
@@ -79,6 +79,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<BTreeMap<String, Size>>)]
             pub disks: Option<BTreeMap<DiskName, Size>>,
+            /// The pools of such disks. An existing disk is moved there.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[schema(value_type = Option<BTreeMap<String, String>>)]
+            pub disk_pools: Option<BTreeMap<DiskName, PoolName>>,
             /// The image in its CD drive: a template in ISO format, or `null` for none.
             #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
             #[schema(value_type = Option<String>)]
@@ -146,6 +150,7 @@ impl VmDocument {
                 memory_max: None,
                 disk: None,
                 disks: None,
+                disk_pools: None,
                 cd: None,
                 bridges: None,
                 labels: None,

@@ -32,6 +32,7 @@ pub mod paths;
 pub mod problem;
 pub mod schema;
 pub mod select;
+pub mod snapshot;
 pub mod task;
 pub mod template;
 mod text;

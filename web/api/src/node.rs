@@ -10,7 +10,7 @@ use waifud_model::{
     hardware::{CpuModel, MachineType},
     ids::NodeId,
     labels::{LabelPatch, Labels},
-    name::{BridgeName, NodeName},
+    name::{BridgeName, NodeName, PoolName},
     node::Arch,
     size::ByteSize,
 };
@@ -68,6 +68,9 @@ pub struct Node {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub bridges: Vec<BridgeName>,
+    /// Its pools.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pools: Vec<Pool>,
     /// Labels, for filters.
     #[schema(value_type = std::collections::BTreeMap<String, String>)]
     pub labels: Labels,
@@ -79,6 +82,32 @@ pub struct Node {
     pub needs_version: Option<String>,
     /// When it joined.
     pub joined_at: Time,
+}
+
+/// A pool of a node. Sizes are in bytes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Pool {
+    /// Its name.
+    #[schema(value_type = String)]
+    pub name: PoolName,
+    /// `dir` or `zfs`. Newer servers may add values.
+    pub kind: String,
+    /// `ok`, `degraded`, `low`, `full` or `unavailable`; `unknown` while its node is silent. Newer servers may add values.
+    pub health: String,
+    /// What can be allocated to disks.
+    #[schema(value_type = u64)]
+    pub capacity: ByteSize,
+    /// What is allocated.
+    #[schema(value_type = u64)]
+    pub allocated: ByteSize,
+    /// Its size, if it is available.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub size: Option<ByteSize>,
+    /// What can still be written, if it is available.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub free: Option<ByteSize>,
 }
 
 /// CPUs, memory and disk.

@@ -78,6 +78,20 @@ pub const CATALOG: &str = "/api/v1/catalog";
 pub const CATALOG_ENTRY: &str = "/api/v1/catalog/{name}";
 /// `GET` gives a [`CatalogCheck`](crate::catalog::CatalogCheck).
 pub const CATALOG_CHECK: &str = "/api/v1/catalog/{name}/check";
+/// `GET` gives [`VmDisks`](crate::snapshot::VmDisks).
+pub const VM_DISKS: &str = "/api/v1/vms/{name}/disks";
+/// `GET` lists [`Snapshot`](crate::snapshot::Snapshot)s; `POST` takes one.
+pub const VM_SNAPSHOTS: &str = "/api/v1/vms/{name}/snapshots";
+/// `DELETE` deletes a snapshot.
+pub const VM_SNAPSHOT: &str = "/api/v1/vms/{name}/snapshots/{snapshot}";
+/// `POST` restores a snapshot.
+pub const VM_RESTORE: &str = "/api/v1/vms/{name}/snapshots/{snapshot}/restore";
+/// `POST` creates a VM with copies of the disks.
+pub const VM_COPY: &str = "/api/v1/vms/{name}/copy";
+/// `POST` adds the root disk of a VM as a version.
+pub const TEMPLATE_FROM_VM: &str = "/api/v1/templates/{name}/from-vm";
+/// `GET` lists [`Schedule`](crate::snapshot::Schedule)s; `PUT` sets or ends one.
+pub const SCHEDULES: &str = "/api/v1/snapshot-schedules";
 /// `GET` lists [`Task`](crate::task::Task)s.
 pub const TASKS: &str = "/api/v1/tasks";
 /// `GET` gives a [`Task`](crate::task::Task); `DELETE` (204) cancels it.

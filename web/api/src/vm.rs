@@ -20,7 +20,7 @@ use waifud_model::{
     digest::Blake3,
     ids::{Generation, VmId},
     labels::Labels,
-    name::{BridgeName, DiskName, NodeName, TemplateName, VmName},
+    name::{BridgeName, DiskName, NodeName, PoolName, TemplateName, VmName},
     size::ByteSize,
     vm::{Desired, Mac, Phase},
     vm_setting_names, vm_struct, vm_value,
@@ -127,6 +127,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
             #[schema(value_type = BTreeMap<String, u64>)]
             pub disks: BTreeMap<DiskName, ByteSize>,
+            /// The pools of those disks, unless all disks of the VM are in the default pool.
+            #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+            #[schema(value_type = BTreeMap<String, String>)]
+            pub disk_pools: BTreeMap<DiskName, PoolName>,
             /// The image in its CD drive.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub cd: Option<TemplateRef>,
@@ -141,7 +145,7 @@ vm_struct! {
 impl Default for Hardware {
     fn default() -> Self {
         vm_value! {
-            Self { memory_max: None, disks: BTreeMap::new(), cd: None, bridges: Vec::new(), } default hardware
+            Self { memory_max: None, disks: BTreeMap::new(), disk_pools: BTreeMap::new(), cd: None, bridges: Vec::new(), } default hardware
         }
     }
 }
@@ -287,6 +291,7 @@ pub(crate) mod tests {
               "autostart": true,
               "firmware": "bios",
               "cpu_model": "host",
+              "pool": "default",
               "ssh_keys": [
                 "ssh-ed25519 AAAA me"
               ],

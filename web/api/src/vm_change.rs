@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     labels::LabelPatch,
-    name::{BridgeName, DiskName, VmName},
+    name::{BridgeName, DiskName, PoolName, VmName},
     size::ByteSize,
     vm_struct,
 };
@@ -53,6 +53,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
             #[schema(value_type = BTreeMap<String, Option<u64>>)]
             pub disks: BTreeMap<DiskName, Option<ByteSize>>,
+            /// The pools of such disks. An existing disk is moved there.
+            #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+            #[schema(value_type = BTreeMap<String, String>)]
+            pub disk_pools: BTreeMap<DiskName, PoolName>,
             /// The image in its CD drive: a template in ISO format. `null` removes it.
             #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
             #[schema(value_type = Option<String>)]

@@ -55,6 +55,7 @@ fn debian() -> TemplateName {
 #[test]
 fn node_json_is_stable() {
     let node = Node {
+        pools: Default::default(),
         name: node_name("n1"),
         id: NodeId::from_random(1),
         address: "192.168.1.11:7443".parse().unwrap(),

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     app::App,
-    owner::{WORK_WITHIN, at_node},
+    owner::{WHILE_ALIVE, at_node},
     problem::Failure,
     routes::vm_changed,
     view,
@@ -33,7 +33,7 @@ pub(crate) async fn run(
     let record =
         crate::lookup::look_up(app, move |view| view::find_node(view, &found)).await?.map_err(Failure::Missing)?;
     if record.id != app.node {
-        return at_node(app, caller, &record, Method::POST, path.to_owned(), headers, WORK_WITHIN).await;
+        return at_node(app, caller, &record, Method::POST, path.to_owned(), headers, WHILE_ALIVE).await;
     }
     let (vm, owner) = find(app, &author.scope, vm).await?.map_err(Failure::Missing)?;
     let refuse = |why: String| Err(Failure::Field { field: "file", why });
@@ -41,13 +41,15 @@ pub(crate) async fn run(
         return refuse(format!("it is on {node}, and {} on {owner}: a VM's disks are on its node", vm.name));
     }
     let disks = view::own_disks(app).await?;
-    if disks.iter().find(|known| known.file == file).is_none_or(|known| known.standing != HostDisk::UNCLAIMED) {
+    let Some(found) = disks.into_iter().find(|known| known.file == file && known.standing == HostDisk::UNCLAIMED)
+    else {
         return refuse(format!(
             "{node} has no such disk that no VM uses; disks of deleted VMs come back with waifuctl undelete"
         ));
-    }
+    };
     let size = app.disks.room(&file).await.map_err(Failure::Disks)?;
-    let change = VmChange { disks: BTreeMap::from([(disk.clone(), Some(size))]), ..VmChange::default() };
+    let disk_pools = (found.pool != vm.spec.hardware.pool).then(|| (disk.clone(), found.pool)).into_iter().collect();
+    let change = VmChange { disk_pools, disks: BTreeMap::from([(disk.clone(), Some(size))]), ..VmChange::default() };
     let spec = change.applied(&vm).map_err(|reject| about(&vm, reject))?;
     let Some(added) = spec.hardware.disks.iter().find(|known| known.name == disk && known.born == vm.generation.next())
     else {

@@ -2,7 +2,8 @@
 //!
 //! The proposing node checks this and not `apply`, because some of it is derived from names by rules that may change.
 
-use crate::{app::App, problem::Failure};
+use super::place;
+use crate::{app::App, ports::StorageError, problem::Failure};
 use waifud_model::{
     change::VmChange,
     hardware::{Baseline, CpuModel, Firmware, MachineType},
@@ -38,19 +39,30 @@ pub(super) async fn check_image(app: &App, vm: &Vm, version: &TemplateVersion) -
         let why = format!("{} needs UEFI; first run: waifuctl set {} --firmware uefi", version.template, vm.name);
         return Err(Failure::Field { field: "firmware", why });
     }
-    check_on_owner(app, vm, &vm.spec.hardware.cpu_model, vm.spec.hardware.machine, version).await
+    check_on_owner(app, vm, &vm.spec.hardware.cpu_model, vm.spec.hardware.machine, Some(version)).await
 }
 
 /// Checks that a VM can start after a change.
 pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Result<(), Failure> {
+    let has = &vm.spec.hardware;
+    let root = change.pool.as_ref().unwrap_or(&has.pool);
+    let added = change.disks.iter().filter(|(name, size)| size.is_some() && has.disk(name).is_none());
+    let added = added.map(|(name, _)| change.disk_pools.get(name).unwrap_or(root));
+    let moved = change.disk_pools.iter().filter(|(name, pool)| has.pool_of(name) != *pool).map(|(_, pool)| pool);
+    if let Some(why) =
+        place::unhealthy_pool(app, vm.node, added.chain(moved).chain((*root != has.pool).then_some(root)))
+    {
+        return Err(Failure::Storage(vm.name.clone(), StorageError::NotNow(format!("its node {why}"))));
+    }
     if change.cpu_model.is_none() && change.machine.is_none() && change.firmware.is_none() {
         return Ok(());
     }
     let image = vm.spec.image.clone();
     let version = app.consensus.read(move |view| view.template_version(&image.template, image.version)).await?;
-    // The VM was deleted or recreated just now.
-    let Some(version) = version else { return Ok(()) };
-    if change.firmware == Some(Firmware::Bios) && needs_uefi(&version) {
+    if let Some(version) = &version
+        && change.firmware == Some(Firmware::Bios)
+        && needs_uefi(version)
+    {
         return Err(Failure::Field {
             field: "firmware",
             why: format!("{} does not start with a BIOS", version.template),
@@ -60,7 +72,7 @@ pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Resul
         return Ok(());
     }
     let model = change.cpu_model.as_ref().unwrap_or(&vm.spec.hardware.cpu_model);
-    check_on_owner(app, vm, model, change.machine.unwrap_or(vm.spec.hardware.machine), &version).await
+    check_on_owner(app, vm, model, change.machine.unwrap_or(vm.spec.hardware.machine), version.as_ref()).await
 }
 
 async fn check_on_owner(
@@ -68,14 +80,20 @@ async fn check_on_owner(
     vm: &Vm,
     model: &CpuModel,
     machine: MachineType,
-    version: &TemplateVersion,
+    version: Option<&TemplateVersion>,
 ) -> Result<(), Failure> {
-    check_model(app, model, version)?;
+    version.into_iter().try_for_each(|version| check_model(app, model, version))?;
     let owner = vm.node;
     let Some(owner) = app.consensus.read(move |view| view.node(owner)).await? else { return Ok(()) };
     let has = owner.capacity.arch;
-    let other_arch =
-        version.guest().arch.filter(|wanted| *wanted != has).map(|wanted| NodeRejection::Arch { has, wanted });
-    let why = other_arch.or(lacking_hardware(&owner.platform.unwrap_or_default(), least_cpu(model, version), machine));
+    let other_arch = version
+        .and_then(|version| version.guest().arch)
+        .filter(|wanted| *wanted != has)
+        .map(|wanted| NodeRejection::Arch { has, wanted });
+    let why = other_arch.or(lacking_hardware(
+        &owner.platform.unwrap_or_default(),
+        version.map_or(model.baseline(), |version| least_cpu(model, version)),
+        machine,
+    ));
     why.map_or(Ok(()), |why| Err(Failure::Refused(PlacementError::NoneFits(vec![(owner.name, why)]))))
 }

@@ -41,7 +41,7 @@ pub(crate) async fn cordon(
         Err(failure) => author.replay_or(&app.consensus, failure).await?,
     };
     let done = propose::expect(committed, |reply| matches!(reply, Reply::Node(_)).then_some(()))?;
-    let shown = view::node(&app.consensus, &app.observed(), name).await?;
+    let shown = view::node(app, name).await?;
     Ok(done.map(|()| shown))
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn update(
         Err(failure) => author.replay_or(&app.consensus, failure).await?,
     };
     let done = propose::expect(committed, |reply| matches!(reply, Reply::Node(_)).then_some(()))?;
-    let shown = view::node(&app.consensus, &app.observed(), name).await?;
+    let shown = view::node(app, name).await?;
     Ok(done.map(|()| shown))
 }
 

@@ -4,6 +4,7 @@ use crate::{
     app::App,
     caller::Caller,
     ports::{Observed, Observer},
+    problem::Failure,
 };
 use axum::body::Body;
 use http::Request;
@@ -15,12 +16,15 @@ use waifud_model::{
     digest::Blake3,
     ids::NodeId,
     level,
+    name::PoolName,
     node::{Node, Platform},
     placement::{self, Candidate, Decision, NodeRejection, PlacementError, QEMU_MEMORY, Reserved, place},
     scope::Scope,
     size::ByteSize,
+    storage::{self, PoolHealth, PoolReading},
     template::TemplateVersion,
     token::Role,
+    vm::VmSpec,
 };
 
 /// Images up to this size are fetched from another node within about a second, so it does not matter which nodes have
@@ -61,9 +65,47 @@ impl ClusterNodes {
             labels: node.labels.clone(),
             has_template: observed.seen(node.id).is_some_and(|seen| seen.images.contains(&version)),
             group_count: 0,
+            pool_misfit: None,
         };
         self.nodes.iter().map(candidate).collect()
     }
+
+    /// Marks the candidates whose pools cannot hold the disks of a new VM.
+    pub(crate) async fn check_pools(
+        &self,
+        app: &App,
+        candidates: &mut [Candidate],
+        spec: &VmSpec,
+    ) -> Result<(), Failure> {
+        for (node, candidate) in self.nodes.iter().zip(candidates) {
+            let id = node.id;
+            let is_counted = spec.disks().any(|(pool, _)| !pool.is_default() && node.pools.contains_key(pool));
+            let allocated = if is_counted {
+                app.consensus.read(move |view| view.allocated_by_pool(id)).await?
+            } else {
+                BTreeMap::new()
+            };
+            candidate.pool_misfit = storage::misfit(&node.pools, &allocated, None, spec)
+                .or_else(|| unhealthy_pool(app, id, spec.disks().map(|(pool, _)| pool)));
+        }
+        Ok(())
+    }
+}
+
+/// Why one of these pools takes no new disks, as the continuation of a sentence that begins with the node's name.
+pub(super) fn unhealthy_pool<'a>(
+    app: &App,
+    node: NodeId,
+    mut pools: impl Iterator<Item = &'a PoolName>,
+) -> Option<String> {
+    let readings = app.observer.pools(node);
+    pools.find_map(|pool| match readings.get(pool)? {
+        PoolReading { health: PoolHealth::Ok | PoolHealth::Degraded, .. } => None,
+        PoolReading { health: PoolHealth::Unavailable, .. } => {
+            Some(format!("cannot use pool {pool}; see waifuctl doctor"))
+        }
+        PoolReading { free, .. } => Some(format!("has {free} free in pool {pool}, which is less than its reserve")),
+    })
 }
 
 /// Excludes nodes whose disk is full of other data than VM disks. An image could not be fetched to them, and the VM's
@@ -178,6 +220,7 @@ mod tests {
 
     fn candidate(id: NodeId, has_template: bool) -> Candidate {
         Candidate {
+            pool_misfit: None,
             id,
             name: NodeName::new("n").unwrap(),
             alive: true,

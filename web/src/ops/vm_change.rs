@@ -112,6 +112,12 @@ async fn fresh_image(
     template: Option<TemplateSelector>,
 ) -> Result<(Vm, NodeName, ImageRef), Failure> {
     let (vm, node) = find(app, scope, name.clone()).await?.map_err(Failure::Missing)?;
+    if template.is_none() && vm.spec.image.is_none() {
+        return Err(Failure::Field {
+            field: "template",
+            why: format!("{name} has none, so name one to recreate it from"),
+        });
+    }
     let selector = template.unwrap_or_else(|| vm.spec.image.template.clone().into());
     let version = look_up(app, move |view| view::resolve_template(view, &selector)).await??;
     hardware::check_image(app, &vm, &version).await?;
@@ -217,6 +223,7 @@ async fn resolved(app: &App, update: VmUpdate) -> Result<VmChange, Failure> {
             disk: update.disk,
             labels: update.labels,
             disks: update.disks,
+            disk_pools: update.disk_pools,
             cd,
             bridges: update.bridges,
         } copied all from update

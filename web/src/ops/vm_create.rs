@@ -34,7 +34,7 @@ use waifud_model::{
     ids::{Generation, NodeId, VmId},
     labels::Labels,
     level,
-    name::VmName,
+    name::{PoolName, VmName},
     node::{Arch, Platform},
     placement::{self, Candidate, Decision, Spread},
     reject::Reject,
@@ -152,9 +152,11 @@ async fn decide(
     let common = nodes.common_platform();
     hardware::check_model(app, &request.cpu_model, &version)?;
     let mut plan = plan(request, &version, cd.as_ref())?;
+    app.consensus.check_level(settings::level_of(&plan.spec)).map_err(Failure::Propose)?;
     let level = app.consensus.applied().borrow().level;
     let mut candidates = nodes.candidates(app.node, observed, version.image());
     place::leave_out_full(&mut candidates, &*app.observer, &version);
+    nodes.check_pools(app, &mut candidates, &plan.spec).await?;
     place::ignore_small_image(&mut candidates, &version);
     place::count_at_level(&mut candidates, level, request.start);
     let placed = place::on_answering_node(app, &plan.placement, &mut candidates).await;
@@ -215,6 +217,8 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
             cd: cd.map(image_of),
             bridges: request.bridges.clone(),
             neutral_uuid: false,
+            disk_pools: request.disks.keys().map(|name| (name.clone(), request.pool.clone())).collect(),
+            installed: false,
         } copied hardware from request
     };
     if hardware.cpu_model.is_unspecified() {
@@ -230,7 +234,7 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
         };
         hardware.disks.push(DataDisk { name: name.clone(), slot, size: *size, born: Generation::FIRST });
     }
-    let spec = vm_value! {
+    let mut spec = vm_value! {
         VmSpec {
             cpus: request.cpus,
             memory: request.memory,
@@ -241,11 +245,13 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
             hardware,
         } copied general from request
     };
-    change::check(&spec).map_err(Failure::rejected)?;
+    change::assign_pools(&mut spec, &request.disk_pools)
+        .and_then(|()| change::check(&spec))
+        .map_err(Failure::rejected)?;
     let placement = placement::Request {
         cpus: spec.cpus,
         memory: spec.memory_promised(),
-        disk: spec.disk_promised(),
+        disk: spec.allocated_in(&PoolName::default()),
         arch: version.guest().arch,
         cpu: least_cpu(&spec.hardware.cpu_model, version),
         machine: spec.hardware.machine,

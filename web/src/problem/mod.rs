@@ -11,13 +11,14 @@ mod refusal;
 mod reject;
 mod removal;
 mod request;
+mod storage;
 mod template_spread;
 
 use crate::{
     conditional::Revision,
     console::{AgentError, ConsoleError, agent_problem},
     ops::template_spread::SpreadError,
-    ports::{DisksError, ImportError, MintError},
+    ports::{DisksError, ImportError, MintError, StorageError},
 };
 use axum::{
     Json,
@@ -138,6 +139,9 @@ pub(crate) enum Failure {
     /// The disks on this node cannot be read or changed.
     #[error("the disks of this node cannot be used")]
     Disks(#[source] DisksError),
+    /// A snapshot or another job of a VM was not done.
+    #[error("{0}: {1}")]
+    Storage(VmName, StorageError),
     /// The cluster's state could not be backed up.
     #[error("the cluster's state could not be backed up")]
     Backup(#[source] BackupError),
@@ -253,6 +257,7 @@ impl Failure {
             Self::Propose(error) => propose(error),
             Self::Removal { node, silent, error } => removal::words(node, error, silent),
             Self::Linearize(error) => linearize(error),
+            Self::Storage(vm, error) => storage::words(vm, error),
             Self::Import(error) => import::words(error),
             Self::TemplateSpread(why) => template_spread::words(why),
             Self::Silent { node, why } => {

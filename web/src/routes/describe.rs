@@ -4,13 +4,18 @@
 //! Rules over method and path add these parts, so a new handler annotates only what is specific to it. An annotation
 //! takes precedence over a rule. `tests/lab/schemathesis.sh` tests the server against the document.
 
+mod patterns;
+
+use patterns::{after_of, name_of};
 use serde_json::{Map, Value, json};
 
 /// Routes that need no authentication, and so never answer 401 or 403.
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 6] = [
+const LIVE: [&str; 8] = [
+    "/api/v1/vms/{name}/disks",
+    "/api/v1/vms/{name}/snapshots",
     "/api/v1/catalog/{name}/check",
     "/api/v1/nodes/{name}/doctor",
     "/api/v1/disks",
@@ -23,7 +28,11 @@ const LIVE: [&str; 6] = [
 const IN_GUEST: [&str; 3] = ["/api/v1/vms/{name}/shell", "/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
 
 /// Routes without `If-Match`: they create an object, or change what no `ETag` covers.
-const UNSEEN: [&str; 6] = [
+const UNSEEN: [&str; 10] = [
+    "/api/v1/templates/{name}/from-vm",
+    "/api/v1/vms/{name}/copy",
+    "/api/v1/vms/{name}/snapshots",
+    "/api/v1/vms/{name}/snapshots/{snapshot}",
     "/api/v1/catalog/{name}",
     "/api/v1/templates/{name}/from-catalog",
     "/api/v1/templates/{name}/refresh",
@@ -84,7 +93,7 @@ impl Operation<'_> {
             401 | 403 | 429 => !self.is_public(),
             400 => !self.is_public(),
             404 => self.writes || self.path.contains('{'),
-            409 | 502 => self.writes,
+            409 | 502 => self.writes || self.path.ends_with("/snapshots"),
             412 => self.changes_one(),
             408 | 413 | 415 => self.has_body,
             422 => self.writes || self.has_body,
@@ -326,33 +335,6 @@ fn parameters(operation: &mut Map<String, Value>, rules: &Operation<'_>) {
              effect",
         );
     }
-}
-
-/// Sets the pattern of a name in a path.
-fn name_of(parameter: &mut Value, path: &str) {
-    let pattern = match parameter["name"].as_str() {
-        Some("id") => "^[0-9a-f]{15}[1-9a-f]$",
-        Some("name") if path.starts_with("/api/v1/templates") || path.starts_with("/api/v1/catalog") => {
-            r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$"
-        }
-        Some("name") if path.starts_with("/api/v1/history") => "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$",
-        Some("name") => "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$",
-        _ => return,
-    };
-    parameter["schema"] = json!({ "type": "string", "pattern": pattern });
-}
-
-/// Sets the pattern of `after`. It is exact, because the value need not be the name of an existing item.
-fn after_of(parameter: &mut Value, path: &str) {
-    parameter["schema"] = match path {
-        "/api/v1/tokens" | "/api/v1/cluster/join-tokens" => {
-            json!({ "type": "string", "pattern": "^[0-9a-f]{15}[1-9a-f]$" })
-        }
-        "/api/v1/templates" => {
-            json!({ "type": "string", "maxLength": 63, "pattern": r"^[a-z0-9](([.]?[a-z0-9-])*[.]?[a-z0-9])?$" })
-        }
-        _ => json!({ "type": "string", "pattern": "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$" }),
-    };
 }
 
 fn answers(operation: &mut Map<String, Value>, rules: &Operation<'_>) {

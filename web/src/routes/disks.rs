@@ -3,7 +3,7 @@
 use crate::{
     app::App,
     caller::{Admin, Operator, Viewer},
-    extract::{DiskPath, Path, Query},
+    extract::{Pair, Path, Query},
     idempotency::Keyed,
     ops::{Author, disk_attach, disk_delete, vm_undelete},
     owner::HOPS,
@@ -17,7 +17,10 @@ use waifud_api::{
     problem::Problem,
     vm::Vm,
 };
-use waifud_model::{name::VmName, reject::Reject};
+use waifud_model::{
+    name::{NodeName, VmName},
+    reject::Reject,
+};
 
 /// List all disks, including those of deleted VMs and those that no VM uses.
 #[utoipa::path(get, path = "/api/v1/disks", tag = "disks", operation_id = "list_disks",
@@ -45,7 +48,7 @@ pub(super) async fn list(
 pub(super) async fn delete(
     Admin(caller): Admin,
     State(app): State<App>,
-    DiskPath(disk): DiskPath,
+    Pair(disk): Pair<NodeName, String>,
     uri: Uri,
     headers: HeaderMap,
     Keyed(key): Keyed,
@@ -60,7 +63,7 @@ pub(super) async fn delete(
 pub(super) async fn attach(
     Admin(caller): Admin,
     State(app): State<App>,
-    DiskPath(disk): DiskPath,
+    Pair(disk): Pair<NodeName, String>,
     Query(query): Query<AttachQuery>,
     uri: Uri,
     headers: HeaderMap,

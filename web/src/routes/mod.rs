@@ -18,6 +18,7 @@ mod net;
 mod nodes;
 mod openapi;
 mod schema;
+mod snapshots;
 mod tasks;
 mod templates;
 mod tokens;
@@ -46,6 +47,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(vm_verbs::rename))
         .routes(routes!(vm_verbs::reinit))
         .routes(routes!(cloud_init::show, cloud_init::replace))
+        .routes(routes!(snapshots::list_schedules, snapshots::set_schedule))
         .routes(routes!(templates::list))
         .routes(routes!(templates::show, templates::update, templates::delete))
         .routes(routes!(templates::configure))
@@ -100,6 +102,12 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(disks::delete))
         .routes(routes!(disks::attach))
         .routes(routes!(disks::undelete))
+        .routes(routes!(snapshots::disks))
+        .routes(routes!(snapshots::list, snapshots::create))
+        .routes(routes!(snapshots::delete))
+        .routes(routes!(snapshots::restore))
+        .routes(routes!(snapshots::copy))
+        .routes(routes!(snapshots::to_template))
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn_with_state(app.clone(), freshness::layer));
     let public = OpenApiRouter::default().routes(routes!(health::healthz)).routes(routes!(health::readyz));

@@ -34,7 +34,7 @@ pub(super) async fn list(
     State(app): State<App>,
     Query(query): Query<PageQuery<NodeName>>,
 ) -> Result<Response, Failure> {
-    Ok(part(Page::of(view::nodes(&app.consensus, &app.observed()).await?, &query)))
+    Ok(part(Page::of(view::nodes(&app).await?, &query)))
 }
 
 /// Show one node.
@@ -42,7 +42,7 @@ pub(super) async fn list(
     params(("name" = String, Path)),
     responses((status = 200, body = Node), (status = 404, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn show(_: Viewer, State(app): State<App>, Path(name): Path<NodeName>) -> Result<Response, Failure> {
-    let (node, revision) = view::node(&app.consensus, &app.observed(), name).await?;
+    let (node, revision) = view::node(&app, name).await?;
     Ok(shown(revision, Json(node).into_response()))
 }
 

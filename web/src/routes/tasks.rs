@@ -2,17 +2,16 @@
 
 use super::answer::gone;
 use crate::{
-    app::App,
-    caller::{Operator, Viewer},
+    caller::{Caller, Operator, Viewer},
     extract::Path,
     idempotency::Keyed,
-    ops::{Author, upstream::change},
+    ops::{Author, snapshots, upstream::change},
+    owner::OwnerRequest,
     problem::{Failure, Missing},
     view,
 };
 use axum::{
     Json,
-    extract::State,
     response::{IntoResponse as _, Response},
 };
 use waifud_api::{problem::Problem, task::Task};
@@ -21,17 +20,24 @@ use waifud_model::ids::TaskId;
 /// List the running tasks.
 #[utoipa::path(get, path = "/api/v1/tasks", tag = "cluster", operation_id = "list_tasks",
     responses((status = 200, body = Vec<Task>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn list(_: Viewer, State(app): State<App>) -> Result<Response, Failure> {
-    Ok(Json(view::task::list(&app).await?).into_response())
+pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest) -> Result<Response, Failure> {
+    Ok(Json(view::task::list(&request.app, &caller, request.is_forwarded()).await?).into_response())
 }
 
 /// Show a running task.
 #[utoipa::path(get, path = "/api/v1/tasks/{id}", tag = "cluster", operation_id = "show_task",
     params(("id" = String, Path)),
     responses((status = 200, body = Task), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn show(_: Viewer, State(app): State<App>, Path(id): Path<TaskId>) -> Result<Response, Failure> {
-    let task = view::task::list(&app).await?.into_iter().find(|task| task.id == id);
-    Ok(Json(task.ok_or(Failure::Missing(Missing::Task(id)))?).into_response())
+pub(super) async fn show(
+    Viewer(caller): Viewer,
+    request: OwnerRequest,
+    Path(id): Path<TaskId>,
+) -> Result<Response, Failure> {
+    Ok(Json(find(&request, &caller, id).await?.ok_or(Failure::Missing(Missing::Task(id)))?).into_response())
+}
+
+async fn find(request: &OwnerRequest, caller: &Caller, id: TaskId) -> Result<Option<Task>, Failure> {
+    Ok(view::task::list(&request.app, caller, request.is_forwarded()).await?.into_iter().find(|task| task.id == id))
 }
 
 /// Cancel a task.
@@ -40,9 +46,16 @@ pub(super) async fn show(_: Viewer, State(app): State<App>, Path(id): Path<TaskI
     responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn cancel(
     Operator(caller): Operator,
-    State(app): State<App>,
+    request: OwnerRequest,
     Path(id): Path<TaskId>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    change::cancel(&app, &Author::new(caller, key), id).await.map(gone)
+    let author = Author::new(caller.clone(), key);
+    match find(&request, &caller, id).await?.and_then(|task| task.object.strip_prefix(view::task::OF_VM)?.parse().ok())
+    {
+        Some(vm) => {
+            request.answer(&caller, vm, async move |app, _| snapshots::cancel(&app, &author, id).await.map(gone)).await
+        }
+        None => change::cancel(&request.app, &author, id).await.map(gone),
+    }
 }

@@ -202,7 +202,7 @@ pub(super) async fn rename(
 
 /// Recreate a VM with a new root disk from its template.
 ///
-/// The data on the old root disk is lost, and cloud-init runs as in a new VM. Name, address and additional disks are
+/// The previous state is kept as a snapshot for seven days, and cloud-init runs as in a new VM. Name, address and additional disks are
 /// kept.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/reinit", tag = "vms", params(("name" = String, Path), ReinitQuery),
     responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]

@@ -35,7 +35,7 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
             ("alive", quorum_status.alive.into()),
             ("silent", (quorum_status.voters - quorum_status.alive).into()),
         ]),
-        host: app.doctor.readings(),
+        host: crate::ports::HostReadings { pools: app.observer.pools(app.node), ..app.doctor.readings() },
         ..Gauges::default()
     };
     for vm in records.vms() {

@@ -1,50 +1,36 @@
 //! Nodes: the record, the capacity allocated to VMs, and the observed state.
 
 use crate::{
+    app::App,
     conditional::Revision,
-    ports::Observed,
     problem::{Failure, Missing},
     quorum_status,
 };
 use waifud_api::node::{self as wire, Resources};
 use waifud_common::nearest::nearest;
-use waifud_consensus::{
-    Handle, Status,
-    state::{ReadError, View},
-};
+use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
     name::NodeName,
     node::{Node, Platform},
     placement::Reserved,
+    storage::PoolHealth,
 };
 
 /// All nodes, by name.
-pub(crate) async fn list(consensus: &Handle, observed: &Observed) -> Result<Vec<wire::Node>, Failure> {
-    let (nodes, reserved) = consensus.read(|view| Ok((view.nodes()?, view.reserved_by_node()?))).await?;
-    let status = consensus.status().borrow().clone();
-    let level = consensus.applied().borrow().level;
-    let shown = nodes.iter().map(|node| {
-        let reserved = reserved.get(&node.id).copied().unwrap_or_default();
-        show(node, &reserved, &status, observed, level)
-    });
-    Ok(shown.collect())
+pub(crate) async fn list(app: &App) -> Result<Vec<wire::Node>, Failure> {
+    let owned = app.clone();
+    Ok(app.consensus.read(move |view| view.nodes()?.iter().map(|node| show(&owned, view, node)).collect()).await?)
 }
 
 /// One node, with its revision.
-pub(crate) async fn one(
-    consensus: &Handle,
-    observed: &Observed,
-    name: NodeName,
-) -> Result<(wire::Node, Revision), Failure> {
-    let (node, reserved) = consensus
-        .read(move |view| match find(view, &name)? {
-            Ok(node) => view.reserved(node.id).map(|reserved| Ok((node, reserved))),
-            Err(missing) => Ok(Err(missing)),
-        })
-        .await?
-        .map_err(Failure::Missing)?;
-    let (status, level) = (consensus.status().borrow().clone(), consensus.applied().borrow().level);
-    Ok((show(&node, &reserved, &status, observed, level), revision(&node)?))
+pub(crate) async fn one(app: &App, name: NodeName) -> Result<(wire::Node, Revision), Failure> {
+    let owned = app.clone();
+    let read = app.consensus.read(move |view| match find(view, &name)? {
+        Ok(node) => Ok(Ok((show(&owned, view, &node)?, node))),
+        Err(missing) => Ok(Err(missing)),
+    });
+    let (shown, node) = read.await?.map_err(Failure::Missing)?;
+    Ok((shown, revision(&node)?))
 }
 
 /// The revision of a node. It covers only desired state, not what the node reports about itself at every start.
@@ -61,11 +47,44 @@ pub(crate) fn find(view: &View<'_>, name: &NodeName) -> Result<Result<Node, Miss
     Ok(Err(Missing::Node { name: name.clone(), similar }))
 }
 
-fn show(node: &Node, reserved: &Reserved, status: &Status, observed: &Observed, level: u32) -> wire::Node {
+fn pools(app: &App, view: &View<'_>, node: &Node, reserved: &Reserved) -> Result<Vec<wire::Pool>, ReadError> {
+    let allocated = if node.pools.keys().all(|pool| pool.is_default()) {
+        Default::default()
+    } else {
+        view.allocated_by_pool(node.id)?
+    };
+    let readings = app.observed().alive(node.id).map(|_| app.observer.pools(node.id)).unwrap_or_default();
+    let shown = node.pools.iter().map(|(name, pool)| {
+        let reading = readings.get(name);
+        let space = reading.filter(|reading| reading.health != PoolHealth::Unavailable);
+        let (capacity, allocated) = if name.is_default() {
+            (node.capacity.disk, reserved.disk)
+        } else {
+            (pool.capacity, allocated.get(name).copied().unwrap_or_default())
+        };
+        wire::Pool {
+            name: name.clone(),
+            kind: pool.kind.to_string(),
+            health: reading.map_or_else(|| "unknown".to_owned(), |reading| reading.health.to_string()),
+            capacity,
+            allocated,
+            size: space.map(|space| space.size),
+            free: space.map(|space| space.free),
+        }
+    });
+    Ok(shown.collect())
+}
+
+fn show(app: &App, view: &View<'_>, node: &Node) -> Result<wire::Node, ReadError> {
+    let reserved = view.reserved(node.id)?;
+    let status = &app.consensus.status().borrow().clone();
+    let level = app.consensus.applied().borrow().level;
+    let observed = app.observed();
     let seen = observed.seen(node.id);
     let capacity = &node.capacity;
     let Platform { cpu_model, machine } = node.platform.clone().unwrap_or_default();
-    wire::Node {
+    Ok(wire::Node {
+        pools: pools(app, view, node, &reserved)?,
         name: node.name.clone(),
         id: node.id,
         address: node.advertise,
@@ -92,5 +111,5 @@ fn show(node: &Node, reserved: &Reserved, status: &Status, observed: &Observed, 
         version: seen.and_then(|seen| seen.version.clone()),
         needs_version: observed.needed_version(status.node, node.id, level).map(str::to_owned),
         joined_at: node.joined_at.into(),
-    }
+    })
 }

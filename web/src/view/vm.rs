@@ -108,10 +108,12 @@ fn image(image: &ImageRef) -> TemplateRef {
 }
 
 fn hardware(hardware: &Hardware) -> WireHardware {
+    let pooled = hardware.disks.iter().filter(|_| !hardware.pool.is_default() || !hardware.disk_pools.is_empty());
     vm_value! {
         WireHardware {
             memory_max: hardware.memory_max,
             disks: hardware.disks.iter().map(|disk| (disk.name.clone(), disk.size)).collect(),
+            disk_pools: pooled.map(|disk| (disk.name.clone(), hardware.pool_of(&disk.name).clone())).collect(),
             cd: hardware.cd.as_ref().map(image),
             bridges: hardware.bridges.clone(),
         } copied hardware from hardware

@@ -42,7 +42,7 @@ fn filled(path: &str) -> String {
         Some("net") => "laptop",
         _ => "",
     };
-    let filled = path.replace("{name}", name).replace("{kind}", "vm");
+    let filled = path.replace("{name}", name).replace("{kind}", "vm").replace("{snapshot}", "good");
     assert!(!filled.contains('{') && !filled.contains("//"), "this test has no object for {path}");
     filled
 }
@@ -129,7 +129,9 @@ async fn all_json_endpoints_support_if_none_match() {
             "/api/v1/disks",
             "/api/v1/nodes/{name}/doctor",
             "/api/v1/tasks",
-            "/api/v1/tasks/{id}"
+            "/api/v1/tasks/{id}",
+            "/api/v1/vms/{name}/disks",
+            "/api/v1/vms/{name}/snapshots"
         ],
         "the result of a live inspection has no ETag"
     );

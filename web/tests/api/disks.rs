@@ -13,6 +13,7 @@ use waifud_model::{
 
 fn disk(node: &str, vm: &Vm, standing: &str) -> HostDisk {
     HostDisk {
+        pool: Default::default(),
         node: node.parse().unwrap(),
         file: format!("{}.qcow2", vm.id),
         size: vm.spec.disk,

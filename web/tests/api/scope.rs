@@ -22,8 +22,8 @@ enum Rule {
     Vm(&'static str),
     /// Lists only what is in the scope. Separate tests check the content.
     Lists,
-    /// Creates a VM, which must be in the scope.
-    Creates,
+    /// The body describes or names a VM, which must be in the scope.
+    InBody,
     /// Returns data that every caller may read.
     Readable,
     /// Forbidden for tokens with a scope.
@@ -32,7 +32,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 75] = [
+const OPERATIONS: [(&str, &str, Rule); 84] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -51,11 +51,20 @@ const OPERATIONS: [(&str, &str, Rule); 75] = [
     ("post", "/api/v1/vms/{name}/exec", Rule::Vm(r#"{"command":["true"]}"#)),
     ("get", "/api/v1/vms/{name}/file", Rule::Vm("")),
     ("put", "/api/v1/vms/{name}/file", Rule::Vm("")),
+    ("get", "/api/v1/vms/{name}/disks", Rule::Vm("")),
+    ("get", "/api/v1/vms/{name}/snapshots", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/snapshots", Rule::Vm("")),
+    ("delete", "/api/v1/vms/{name}/snapshots/{snapshot}", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/snapshots/{snapshot}/restore", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/copy", Rule::Vm("")),
     ("get", "/api/v1/history/{kind}/{name}", Rule::Vm("")),
     ("delete", "/api/v1/vms/{name}", Rule::Vm("")),
     ("get", "/api/v1/vms", Rule::Lists),
     ("get", "/api/v1/events", Rule::Lists),
-    ("post", "/api/v1/vms", Rule::Creates),
+    ("get", "/api/v1/snapshot-schedules", Rule::Lists),
+    ("put", "/api/v1/snapshot-schedules", Rule::InBody),
+    ("post", "/api/v1/vms", Rule::InBody),
+    ("post", "/api/v1/templates/{name}/from-vm", Rule::Forbidden),
     ("get", "/healthz", Rule::Readable),
     ("get", "/readyz", Rule::Readable),
     ("get", "/metrics", Rule::Readable),
@@ -69,16 +78,16 @@ const OPERATIONS: [(&str, &str, Rule); 75] = [
     ("get", "/api/v1/net/peers", Rule::Readable),
     ("get", "/api/v1/net/peers/{name}", Rule::Readable),
     ("get", "/api/v1/schema/apply.json", Rule::Readable),
-("get", "/api/v1/catalog", Rule::Readable),
-("get", "/api/v1/tasks", Rule::Readable),
-("get", "/api/v1/tasks/{id}", Rule::Readable),
-("put", "/api/v1/catalog/{name}", Rule::Forbidden),
-("delete", "/api/v1/catalog/{name}", Rule::Forbidden),
-("get", "/api/v1/catalog/{name}/check", Rule::Forbidden),
-("delete", "/api/v1/tasks/{id}", Rule::Forbidden),
-("post", "/api/v1/templates/{name}/from-catalog", Rule::Forbidden),
-("post", "/api/v1/templates/{name}/refresh", Rule::Forbidden),
-("put", "/api/v1/templates/{name}/settings", Rule::Forbidden),
+    ("get", "/api/v1/catalog", Rule::Readable),
+    ("get", "/api/v1/tasks", Rule::Readable),
+    ("get", "/api/v1/tasks/{id}", Rule::Readable),
+    ("put", "/api/v1/catalog/{name}", Rule::Forbidden),
+    ("delete", "/api/v1/catalog/{name}", Rule::Forbidden),
+    ("get", "/api/v1/catalog/{name}/check", Rule::Forbidden),
+    ("delete", "/api/v1/tasks/{id}", Rule::Forbidden),
+    ("post", "/api/v1/templates/{name}/from-catalog", Rule::Forbidden),
+    ("post", "/api/v1/templates/{name}/refresh", Rule::Forbidden),
+    ("put", "/api/v1/templates/{name}/settings", Rule::Forbidden),
     ("patch", "/api/v1/templates/{name}", Rule::Forbidden),
     ("delete", "/api/v1/templates/{name}", Rule::Forbidden),
     ("post", "/api/v1/templates/{name}/versions", Rule::Forbidden),
@@ -190,9 +199,15 @@ async fn vm_outside_the_scope_is_not_found() {
     for (method, template, rule) in OPERATIONS {
         let Rule::Vm(body) = rule else { continue };
         let parameters = document["paths"][template][method]["parameters"].as_array().unwrap();
-        let trials = if parameters.iter().any(|p| p["name"] == "dry_run") { &["?dry_run=true", ""][..] } else { &[""] };
+        let trials =
+            if parameters.iter().any(|p| p["name"] == "dry_run") { &["?dry_run=true", "?"][..] } else { &["?"] };
+        let required = if template.ends_with("/copy") { "&to=web-2" } else { "" };
         for query in trials {
-            let path = |name: &str| template.replace("{kind}", "vm").replace("{name}", name) + query;
+            let path = |name: &str| {
+                template.replace("{kind}", "vm").replace("{snapshot}", "good").replace("{name}", name)
+                    + query
+                    + required
+            };
             let (outside, nowhere) = (
                 bearer.ask(request(method, &path("db-1"), body)).await,
                 bearer.ask(request(method, &path("qq-1"), body)).await,
@@ -227,7 +242,7 @@ async fn scoped_token_reads_but_never_changes_cluster_objects() {
                 assert_eq!(status, StatusCode::NOT_FOUND)
             }
             Rule::Readable | Rule::Lists => assert_eq!(status, StatusCode::OK, "{method} {path}"),
-            Rule::Vm(_) | Rule::Creates => {}
+            Rule::Vm(_) | Rule::InBody => {}
         }
     }
     expect![[r#"
@@ -271,6 +286,22 @@ async fn lists_show_only_vms_in_the_scope() {
     let token = node.get("/api/v1/tokens").await.json()[0]["id"].as_str().unwrap().to_owned();
     assert_eq!(bearer.get(&format!("/api/v1/history/token/{token}")).await.status, StatusCode::NOT_FOUND);
     assert_eq!(bearer.get("/api/v1/history/vm/web-1").await.json()["objects"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn schedules_stay_within_the_scope() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let bearer = Bearer::of(node, "operator").await;
+    make(node, "web-1", "web").await;
+    make(node, "db-1", "db").await;
+    let path = "/api/v1/snapshot-schedules";
+    let set = |target: &str| json(Method::PUT, path, &format!(r#"{{{target},"every":"1d","keep":"7d"}}"#));
+    assert_eq!(node.call(set(r#""vm":"db-1""#)).await.status, 200);
+    for (target, status) in [(r#""vm":"web-1""#, 200), (r#""vm":"db-1""#, 404), (r#""labels":{"team":"db"}"#, 403)] {
+        assert_eq!(bearer.ask(set(target)).await.status, status, "{target}");
+    }
+    assert_eq!(bearer.get(path).await.json(), json!([{"vm": "web-1", "every": "1d", "keep": "7d"}]));
 }
 
 #[tokio::test]

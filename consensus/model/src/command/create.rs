@@ -3,6 +3,7 @@
 use crate::{
     ids::{Generation, NodeId, VmId},
     name::VmName,
+    storage::DiskHistory,
     time::Timestamp,
     vm::{Desired, Mac, Phase, Vm, VmSpec},
 };
@@ -28,7 +29,7 @@ pub struct CreateVm {
 }
 
 /// What a restored VM keeps from before its deletion.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreservedState {
     /// Its address, if that is still free.
     pub ip: Ipv4Addr,
@@ -40,12 +41,15 @@ pub struct PreservedState {
     pub disk_life: u32,
     /// See [`Vm::reboots`].
     pub reboots: u32,
+    /// See [`Vm::history`].
+    #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
+    pub history: DiskHistory,
 }
 
 impl From<&Vm> for PreservedState {
     fn from(vm: &Vm) -> Self {
         let Vm { ip, generation, instance, disk_life, reboots, .. } = *vm;
-        Self { ip, generation, instance, disk_life, reboots }
+        Self { ip, generation, instance, disk_life, reboots, history: vm.history.clone() }
     }
 }
 
@@ -53,6 +57,7 @@ impl CreateVm {
     /// The VM in its first generation, with the address `ip`.
     #[must_use]
     pub fn record(&self, ip: Ipv4Addr, created_at: Timestamp) -> Vm {
+        let past = self.past.as_ref();
         Vm {
             id: self.id,
             name: self.name.clone(),
@@ -62,13 +67,14 @@ impl CreateVm {
             phase: Phase::Live,
             ip,
             mac: Mac::of(ip),
-            generation: self.past.map_or(Generation::FIRST, |past| past.generation.next()),
-            instance: self.past.map_or(1, |past| past.instance),
-            disk_life: self.past.map_or(1, |past| past.disk_life),
-            reboots: self.past.map_or(0, |past| past.reboots),
+            generation: past.map_or(Generation::FIRST, |past| past.generation.next()),
+            instance: past.map_or(1, |past| past.instance),
+            disk_life: past.map_or(1, |past| past.disk_life),
+            reboots: past.map_or(0, |past| past.reboots),
             grace: None,
             power_at: None,
             delete_now: false,
+            history: past.map(|past| past.history.clone()).unwrap_or_default(),
             created_at,
         }
     }

@@ -12,6 +12,7 @@ mod net_peers;
 mod nodes;
 mod power;
 mod reports;
+mod storage;
 mod templates;
 mod tokens;
 mod upstreams;
@@ -161,6 +162,7 @@ fn dispatch(work: &mut Work<'_>, command: &Command) -> Result<Reply, Stop> {
         Command::OpenConsole { vm, console } => vms::open_console(work, *vm, *console),
         Command::AddTemplateVersion(version) => templates::add(work, version),
         Command::ChangeTemplateVersion(change) => templates::change(work, change),
+        Command::Storage(command) => storage::apply(work, command),
         Command::Template(command) => upstreams::apply(work, command),
         Command::DeleteTemplate { template, version } => templates::delete(work, template, *version),
         Command::ReportVmEvents(reports) => reports::report(work, reports),

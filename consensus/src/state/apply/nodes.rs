@@ -58,6 +58,7 @@ pub(super) fn insert(work: &mut Work<'_>, new: &NewNode, subnet: Ipv4Net) -> Res
         mesh: None,
         joined_at: work.now,
         platform: None,
+        pools: Default::default(),
     };
     rows::node::insert(work.db, &node)?;
     let capacity = &node.capacity;

@@ -18,7 +18,7 @@ use waifud_model::{
     name::TemplateName,
     template::{GuestSystem, Source, TemplateSettings, TemplateVersion, VersionChange},
     token::Role,
-    vm::Vm,
+    vm::{ImageRef, Vm},
 };
 
 /// How long the versions of a deleted VM do not count as unused. Nodes keep its disks for a day by default, but only
@@ -86,6 +86,12 @@ fn with_system(changes: Changes, old: &GuestSystem, new: &GuestSystem) -> Change
 pub(super) fn delete(work: &mut Work<'_>, template: &TemplateName, version: Option<Blake3>) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let Deletion { deleted, kept } = rules::templates::may_delete(work.view, template, version)?;
+    for before in rules::templates::installed_from(work.view, template, version)? {
+        let mut after = before.clone();
+        after.spec.image = ImageRef::none();
+        after.spec.hardware.installed = true;
+        super::changes::write(work, rules::vms::Edit { before, after }, Changes::none().unset("image", template))?;
+    }
     let changes = delete_versions(work, &deleted)?;
     if kept.is_empty() && work.level >= level::SECOND {
         rows::named::delete(work.db, &work.view.template_settings(template)?)?;

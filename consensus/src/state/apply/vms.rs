@@ -9,6 +9,7 @@ use waifud_model::{
     event::{EventKind, Subject},
     ids::{Generation, VmId},
     level,
+    storage::Schedule,
     token::Role,
     vm::{Console, Phase, Vm, VmSpec},
 };
@@ -91,6 +92,9 @@ pub(super) fn confirm_gone(work: &mut Work<'_>, id: VmId) -> Result<Reply, Stop>
 pub(super) fn delete_record(work: &mut Work<'_>, vm: &Vm) -> Result<(), Stop> {
     rows::vm::delete(work.db, vm)?;
     super::templates::reserve_for(work, vm)?;
+    if let Some(schedule) = rows::named::one::<Schedule>(work.view, &vm.id.to_string())? {
+        rows::named::delete(work.db, &schedule)?;
+    }
     let changes = Changes::none().unset("node", vm.node).unset("ip", vm.ip).unset("mac", vm.mac);
     work.events.add(subject(vm), EventKind::Deleted, changes)
 }

@@ -18,6 +18,9 @@ use waifud_model::{
 /// records of its VMs by another command.
 const DELETIONS: [&str; 2] = ["delete_vm", "confirm_vm_gone"];
 
+/// The fields in events of a VM that are not part of its record.
+const BESIDE_THE_RECORD: [&str; 3] = ["snapshot", "schedule", "storage"];
+
 /// The events of a VM since it was created.
 fn events(view: View<'_>, vm: VmId) -> Result<Vec<Event>, ReadError> {
     let subject = Some(BySubject::Keys(vec![SubjectKey::Vm(vm)]));
@@ -82,7 +85,7 @@ fn about<'a>(event: &'a Event, disk: &DiskName) -> impl Iterator<Item = &'a Chan
 /// unless they changed the desired state.
 fn moves_generation(event: &Event) -> bool {
     match event.kind {
-        EventKind::Changed => !event.changes.is_empty(),
+        EventKind::Changed => event.changes.iter().any(|change| !BESIDE_THE_RECORD.contains(&change.field.as_str())),
         EventKind::Stopped => event.changes.iter().any(|change| change.field == "desired"),
         _ => false,
     }

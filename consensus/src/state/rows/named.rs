@@ -9,6 +9,7 @@ use rusqlite::{Connection, params};
 use serde::{Serialize, de::DeserializeOwned};
 use waifud_model::{
     level,
+    storage::Schedule,
     template::{CatalogEntry, Claim, TemplateSettings},
 };
 
@@ -40,6 +41,14 @@ impl Named for CatalogEntry {
 
     fn name(&self) -> String {
         format!("{} {}", self.name, self.arch)
+    }
+}
+
+impl Named for Schedule {
+    const TABLE: &'static str = "schedules";
+
+    fn name(&self) -> String {
+        self.target.to_string()
     }
 }
 

@@ -12,6 +12,7 @@ use waifud_model::{
     name::BridgeName,
     node::{Arch, Capacity, Node, Platform},
     placement::Reserved,
+    storage::NodePools,
     vm::Allocation,
 };
 
@@ -26,6 +27,8 @@ struct More {
     bridges: Vec<BridgeName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     platform: Option<Platform>,
+    #[serde(default, skip_serializing_if = "NodePools::is_empty")]
+    pools: NodePools,
 }
 
 /// The stored number of a node's id. Apply accepts only ids for which it is positive.
@@ -45,9 +48,9 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<Node, ReadError> {
     let (key, port): (Option<[u8; 32]>, Option<u16>) = (cells.plain()?, cells.plain()?);
     let mesh = key.zip(port).map(|(key, port)| MeshEnd { key: MeshKey(key), port });
     let joined_at = cells.time()?;
-    let More { labels, arch, kvm, bridges, platform } = cells.packed()?;
+    let More { labels, arch, kvm, bridges, platform, pools } = cells.packed()?;
     let capacity = Capacity { cpus, threads, memory, disk, arch, kvm, bridges };
-    Ok(Node { id, name, advertise, fingerprint, labels, cordoned, capacity, subnet, mesh, joined_at, platform })
+    Ok(Node { id, name, advertise, fingerprint, labels, cordoned, capacity, subnet, mesh, joined_at, platform, pools })
 }
 
 /// Writes a new row. It does not use `REPLACE`, which would delete other rows with the same unique values.
@@ -71,7 +74,14 @@ pub(in super::super) fn update(db: &Connection, node: &Node) -> Result<(), Stop>
 
 fn write(db: &Connection, node: &Node, sql: &str) -> Result<(), Stop> {
     let Capacity { cpus, threads, memory, disk, arch, kvm, bridges } = node.capacity.clone();
-    let more = More { labels: node.labels.clone(), arch, kvm, bridges, platform: node.platform.clone() };
+    let more = More {
+        labels: node.labels.clone(),
+        arch,
+        kvm,
+        bridges,
+        platform: node.platform.clone(),
+        pools: node.pools.clone(),
+    };
     db.prepare_cached(sql)?.execute(params![
         key(node.id),
         node.name.as_str(),

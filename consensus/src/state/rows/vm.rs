@@ -16,7 +16,8 @@ use waifud_model::{
     hardware::Hardware,
     ids::{Generation, NodeId, VmId},
     labels::Labels,
-    name::VmName,
+    name::{TemplateName, VmName},
+    storage::DiskHistory,
     time::Timestamp,
     vm::{Allocation, ImageRef, Mac, Vm, VmSpec},
     vm_value,
@@ -51,6 +52,8 @@ waifud_model::vm_struct! {
             power_at: Option<Timestamp>,
             #[serde(default, skip_serializing_if = "Not::not")]
             delete_now: bool,
+            #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
+            history: DiskHistory,
             /// The documents' digests and sizes. They are stored in addition, so that lists need not read and hash
             /// every document.
             user_data: Option<DocumentBrief>,
@@ -82,7 +85,10 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
     let name = cells.parsed()?;
     let node = cells.id("node", NodeId::new)?;
     let (cpus, memory, disk) = (cells.plain()?, cells.size()?, cells.size()?);
-    let image = ImageRef { template: cells.parsed()?, version: Blake3(cells.plain()?) };
+    let template: String = cells.plain()?;
+    let template =
+        if template.is_empty() { TemplateName::none() } else { cells.known("template", template.parse().ok())? };
+    let image = ImageRef { template, version: Blake3(cells.plain()?) };
     let (desired, phase) = (cells.word()?, cells.word()?);
     let ip = Ipv4Addr::from_bits(cells.plain()?);
     let mac = Mac(cells.plain()?);
@@ -102,7 +108,7 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
     let spec = vm_value! {
         VmSpec { cpus, memory, disk, image, cloud_init, labels, hardware, } copied general from more
     };
-    let More { disk_life, reboots, grace, power_at, delete_now, .. } = more;
+    let More { disk_life, reboots, grace, power_at, delete_now, history, .. } = more;
     let vm = Vm {
         id,
         name,
@@ -119,6 +125,7 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
         grace,
         power_at,
         delete_now,
+        history,
         created_at,
     };
     Ok(VmBrief { vm, user_data: more.user_data, network_config: more.network_config })
@@ -162,7 +169,7 @@ fn write(db: &Connection, vm: &Vm, sql: &str) -> Result<(), Stop> {
         spec.cpus,
         number("memory", spec.memory.as_bytes())?,
         number("disk", spec.disk.as_bytes())?,
-        spec.image.template.as_str(),
+        if spec.image.is_none() { "" } else { spec.image.template.as_str() },
         spec.image.version.0,
         vm.desired.word(),
         vm.phase.word(),
@@ -194,6 +201,7 @@ fn more(vm: &Vm) -> Result<Vec<u8>, Stop> {
             grace: vm.grace,
             power_at: vm.power_at,
             delete_now: vm.delete_now,
+            history: vm.history.clone(),
             user_data, network_config,
         } copied general from spec
     })?)

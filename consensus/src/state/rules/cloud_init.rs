@@ -14,7 +14,7 @@ pub(in crate::state) fn may_set(view: View<'_>, set: &SetCloudInit) -> Result<vm
     let mut after = before.clone();
     after.spec.cloud_init = set.cloud_init.clone();
     if set.rerun {
-        after.instance = next(before.instance, "rerun", "this guest has had too many lives")?;
+        after.instance = next(before.highest_instance(), "rerun", "this guest has had too many lives")?;
     }
     Ok(vms::Edit { before, after })
 }

@@ -24,6 +24,15 @@ pub(in crate::state) fn allow(
         let allowed = limits.bridges.iter().cloned().collect();
         return Err(Reject::BridgeNotAllowed { bridge: bridge.clone(), allowed }.into());
     }
+    // With a chosen address, a guest could receive the traffic of another machine on the bridge.
+    if after
+        .hardware
+        .macs
+        .chosen()
+        .any(|mac| before.is_none_or(|spec| spec.hardware.macs.chosen().all(|old| old != mac)))
+    {
+        return Ok(super::bad("macs", "a token with a scope cannot choose MAC addresses")?);
+    }
     // A VM that comes into the scope counts like a new one.
     let before = before.filter(|spec| scope.has(&spec.labels)).map(Usage::of).unwrap_or_default();
     let after = Usage::of(after);

@@ -17,6 +17,7 @@ pub(super) mod power;
 pub(super) mod reports;
 pub(super) mod scope;
 mod specification;
+pub(super) mod storage;
 pub(super) mod templates;
 pub(super) mod tokens;
 pub(super) mod upstreams;

@@ -6,12 +6,14 @@ use waifud_model::{
     cloud_init::{CloudInit, Contradiction},
     ids::VmId,
     level,
+    name::PoolName,
     node::Node,
     placement::{self, QEMU_MEMORY},
     reject::{Reject, Resource},
     size::ByteSize,
+    storage,
     template::{ImageFormat, TemplateVersion},
-    vm::{Desired, ImageRef, VmSpec},
+    vm::{Desired, ImageRef, Mac, VmSpec},
 };
 
 /// Linux kernels with a distribution's initrd do not boot with less; small unikernels do.
@@ -35,7 +37,30 @@ pub(super) fn fits(
 ) -> Result<(), RuleError> {
     check_values(id, spec, node)?;
     images_exist(view, spec)?;
+    if before.is_none_or(|before| before.hardware.macs != spec.hardware.macs) {
+        macs_are_free(view, id, spec)?;
+    }
+    if spec.disks().any(|(pool, _)| !pool.is_default())
+        && let Some(why) = storage::misfit(&node.pools, &view.allocated_by_pool(node.id)?, before, spec)
+    {
+        return Ok(bad("pool", format!("{} {why}", node.name))?);
+    }
     has_capacity(view, node, spec, desired, before)
+}
+
+fn macs_are_free(view: View<'_>, id: VmId, spec: &VmSpec) -> Result<(), RuleError> {
+    if spec.hardware.macs.is_empty() {
+        return Ok(());
+    }
+    let cluster = view.cluster()?.ok_or(Reject::NotInitialised)?;
+    let others = view.vms_brief()?;
+    let taken =
+        || others.iter().filter(|other| other.vm.id != id).flat_map(|other| other.vm.spec.hardware.macs.chosen());
+    let is_reserved = |mac: Mac| mac == Mac::of(mac.last_octets()) && cluster.cidr.contains(&mac.last_octets());
+    match spec.hardware.macs.chosen().find(|mac| is_reserved(*mac) || taken().any(|other| other == *mac)) {
+        Some(mac) => Ok(bad("macs", format!("{mac} belongs to another network card of the cluster"))?),
+        None => Ok(()),
+    }
 }
 
 fn check_values(id: VmId, spec: &VmSpec, node: &Node) -> Result<(), Reject> {
@@ -78,7 +103,11 @@ pub(super) fn check_cloud_init(cloud_init: &CloudInit) -> Result<(), Reject> {
 
 /// Whether the images for the root disk and the CD drive exist and have the right format.
 pub(super) fn images_exist(view: View<'_>, spec: &VmSpec) -> Result<(), RuleError> {
-    let least = image(view, &spec.image)?.least_disk();
+    let least = if spec.image.is_none() && view.level()? >= level::SECOND {
+        ByteSize::ZERO
+    } else {
+        image(view, &spec.image)?.least_disk()
+    };
     if spec.disk < least {
         return Err(Reject::DiskTooSmall { wanted: spec.disk, least }.into());
     }
@@ -127,7 +156,7 @@ fn has_capacity(
     let short = shortages.iter().find(|short| match short.resource {
         Resource::Cpus => grows(|spec| spec.cpus.into()),
         Resource::Memory => grows(|spec| spec.memory_promised().as_bytes()),
-        Resource::Disk => grows(|spec| spec.disk_promised().as_bytes()),
+        Resource::Disk => grows(|spec| spec.allocated_in(&PoolName::default()).as_bytes()),
     });
     match short {
         None => Ok(()),

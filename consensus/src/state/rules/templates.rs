@@ -3,10 +3,12 @@
 use super::{super::view::View, RuleError, SECTOR, bad};
 use waifud_model::{
     digest::Blake3,
+    level,
     name::TemplateName,
     reject::Reject,
     size::ByteSize,
-    template::{Source, TemplateVersion, VersionChange},
+    template::{ImageFormat, Source, TemplateVersion, VersionChange},
+    vm::{ImageRef, Vm},
 };
 
 /// The longest URL that browsers and proxies accept.
@@ -87,8 +89,25 @@ pub(in crate::state) fn is_unused(
     template: &TemplateName,
     version: Option<Blake3>,
 ) -> Result<(), RuleError> {
-    match view.vms_from(template, version)? {
+    let installed = u32::try_from(installed_from(view, template, version)?.len()).unwrap_or(u32::MAX);
+    match view.vms_from(template, version)?.saturating_sub(installed) {
         0 => Ok(()),
         count => Err(Reject::TemplateInUse { template: template.clone(), count }.into()),
     }
+}
+
+/// The VMs that were installed from a template's CD and no longer have it in their drive. Their disks do not depend on it,
+/// so since feature level 2 they do not prevent its deletion.
+pub(in crate::state) fn installed_from(
+    view: View<'_>,
+    template: &TemplateName,
+    version: Option<Blake3>,
+) -> Result<Vec<Vm>, RuleError> {
+    let mut cds = view.template_versions(template)?;
+    cds.retain(|cd| cd.format == ImageFormat::Iso && version.is_none_or(|version| cd.version == version));
+    if cds.is_empty() || view.level()? < level::SECOND {
+        return Ok(Vec::new());
+    }
+    let is_one = |image: &ImageRef| image.template == *template && cds.iter().any(|cd| cd.version == image.version);
+    Ok(view.vms()?.into_iter().filter(|vm| is_one(&vm.spec.image) && !vm.spec.hardware.cd.iter().any(is_one)).collect())
 }

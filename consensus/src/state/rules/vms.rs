@@ -6,10 +6,12 @@ use waifud_model::{
     change::{self, VmChange},
     command::CreateVm,
     ids::{Generation, NodeId, VmId},
+    level,
     name::VmName,
     network,
     node::Node,
     reject::Reject,
+    storage::DiskSet,
     vm::{ImageRef, Phase, Vm},
 };
 
@@ -41,7 +43,7 @@ pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm) -> Result<
     // For changes, this check is part of applying the change.
     change::check(&create.spec)?;
     specification::fits(view, &node, create.id, &create.spec, create.desired, None)?;
-    free_address(view, &node, create.past.map(|past| past.ip))
+    free_address(view, &node, create.past.as_ref().map(|past| past.ip))
 }
 
 /// The `former` address if it is free, otherwise the next free one.
@@ -107,8 +109,11 @@ pub(in crate::state) fn may_recreate(
     after.spec.image = image.clone();
     specification::images_exist(view, &after.spec)?;
     let too_many = "this VM has been made anew too often";
-    after.instance = next(before.instance, "image", too_many)?;
+    after.instance = next(before.highest_instance(), "image", too_many)?;
     after.disk_life = next(before.disk_life, "image", too_many)?;
+    if view.level()? >= level::SECOND {
+        after.history.remember(DiskSet::of(&before));
+    }
     Ok(Edit { before, after })
 }
 

@@ -19,7 +19,10 @@ use waifud_model::{
 impl View<'_> {
     /// All template versions, sorted by template, newest first.
     pub fn templates(&self) -> Result<Vec<TemplateVersion>, ReadError> {
-        let sql = format!("SELECT {} FROM template_versions ORDER BY template, added_index DESC", template::COLUMNS);
+        let sql = format!(
+            "SELECT {} FROM template_versions WHERE template > '' ORDER BY template, added_index DESC",
+            template::COLUMNS
+        );
         self.many(&sql, [], template::read)
     }
 

@@ -11,6 +11,7 @@ use waifud_model::{
     name::VmName,
     reject::{Reject, Resource},
     size::ByteSize,
+    storage::DiskSet,
     template::ImageFormat,
     time::Timestamp,
     vm::{Desired, ImageRef, Phase, Vm, VmSpec},
@@ -28,7 +29,7 @@ pub(super) fn amounts(spec: &VmSpec, takes_cpus: bool) -> [(Resource, u64); 3] {
 }
 
 impl Reference {
-    fn live(&self, id: VmId, expect: Option<Generation>) -> Result<Vm, Reject> {
+    pub(super) fn live(&self, id: VmId, expect: Option<Generation>) -> Result<Vm, Reject> {
         let vm = self.vm(id)?;
         if vm.phase == Phase::Deleting {
             return Err(Reject::VmDeleting(id));
@@ -37,7 +38,7 @@ impl Reference {
         Ok(vm)
     }
 
-    fn changed_vm(&mut self, before: &Vm, mut vm: Vm) -> Reply {
+    pub(super) fn changed_vm(&mut self, before: &Vm, mut vm: Vm) -> Reply {
         if vm != *before {
             vm.generation = Generation(before.generation.0 + 1);
         }
@@ -97,7 +98,10 @@ impl Reference {
         }
         let mut vm = before.clone();
         vm.spec.image = image.clone();
-        (vm.instance, vm.disk_life) = (vm.instance + 1, vm.disk_life + 1);
+        (vm.instance, vm.disk_life) = (vm.instance.max(vm.history.highest_instance) + 1, vm.disk_life + 1);
+        if self.is_second_level() {
+            vm.history.remember(DiskSet::of(&before));
+        }
         self.images(&vm.spec)?;
         Ok(self.changed_vm(&before, vm))
     }
@@ -160,7 +164,7 @@ impl Reference {
     }
 
     /// The limits for a VM's hardware are checked first, then those for its sizes.
-    fn sizes(&self, vm: &Vm, spec: &VmSpec) -> Result<(), Reject> {
+    pub(super) fn sizes(&self, vm: &Vm, spec: &VmSpec) -> Result<(), Reject> {
         if spec.hardware.memory_max.is_some_and(|most| most < spec.memory) {
             return Err(bad("memory_max"));
         }
@@ -181,8 +185,9 @@ impl Reference {
                 None => Err(Reject::NoSuchVersion { template: key.0, version: key.1 }),
             }
         };
-        let image = find(&spec.image)?;
-        let least = if image.format == ImageFormat::Iso { ByteSize::ZERO } else { image.virtual_size };
+        let image = if spec.image.is_none() { None } else { Some(find(&spec.image)?) };
+        let least =
+            image.filter(|image| image.format != ImageFormat::Iso).map_or(ByteSize::ZERO, |image| image.virtual_size);
         if spec.disk < least {
             return Err(Reject::DiskTooSmall { wanted: spec.disk, least });
         }

@@ -6,6 +6,7 @@ mod changes;
 mod net_peers;
 mod nodes;
 mod scope;
+mod storage;
 mod upstreams;
 mod vms;
 
@@ -248,7 +249,9 @@ impl Reference {
                 }
                 generation(&vm, set.expect)?;
                 let before = vm.clone();
-                vm.instance += u32::from(set.rerun);
+                if set.rerun {
+                    vm.instance = vm.instance.max(vm.history.highest_instance) + 1;
+                }
                 vm.spec.cloud_init = set.cloud_init.clone();
                 if vm != before {
                     vm.generation = Generation(vm.generation.0 + 1);
@@ -307,6 +310,7 @@ impl Reference {
                 Ok(reply)
             }
             Command::Template(command) => self.template_command(&who, command),
+            Command::Storage(command) => self.storage_command(command),
             Command::ChangeTemplateVersion(change) => self.change_version(change),
             Command::DeleteTemplate { template, version } => self.delete_template(template, *version),
             Command::ReportVmEvents(reports) => self.reports(who, reports),
@@ -331,6 +335,7 @@ impl Reference {
             Command::InitCluster(_) => return Ok(()),
             Command::Template(_) if !self.is_second_level() => return Err(bad("template")),
             Command::Template(command) => upstreams::permission(who, command),
+            Command::Storage(command) => self.storage_permission(who, command)?,
             Command::AddNode(_) => match who {
                 Who::Node(_) => return Ok(()),
                 Who::Person(..) => (Some(Role::Admin), None),

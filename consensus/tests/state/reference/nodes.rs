@@ -58,6 +58,7 @@ impl Reference {
         // Addresses that were allocated to a former member with the same id are forgotten with it.
         self.last_host.remove(&new.id);
         let node = Node {
+            pools: Default::default(),
             id: new.id,
             name: new.name.clone(),
             advertise: new.advertise,

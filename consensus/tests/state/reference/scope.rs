@@ -70,6 +70,7 @@ impl Reference {
             | Command::ConfirmVmGone { vm }
             | Command::OpenConsole { vm, .. } => known(vm),
             Command::SetCloudInit(set) => known(&set.vm),
+            Command::Storage(command) => known(&command.vm().ok_or(Reject::VmsOnly)?),
             _ => Err(Reject::VmsOnly),
         }
     }

@@ -9,6 +9,7 @@ use waifud_model::{
     ids::{NodeId, TaskId},
     name::TemplateName,
     reject::Reject,
+    storage::ScheduleTarget,
     template::{Claim, Followed, Publication, TemplateCommand, TemplateSettings, TemplateVersion, VersionChange},
     token::Role,
     vm::Vm,
@@ -49,9 +50,12 @@ impl Reference {
 
     pub(super) fn remove_vm(&mut self, vm: &Vm) {
         self.state.vms.remove(&vm.id);
+        self.state.schedules.retain(|schedule| schedule.target != ScheduleTarget::Vm(vm.id));
         if self.is_second_level() && !vm.delete_now {
             let end = self.state.log_time.plus(Duration::from_hours(168));
-            images(vm).for_each(|key| self.state.templates.get_mut(&key).unwrap().reserved_until = Some(end));
+            images(vm)
+                .filter(|key| key.0 != TemplateName::none())
+                .for_each(|key| self.state.templates.get_mut(&key).unwrap().reserved_until = Some(end));
         }
     }
 

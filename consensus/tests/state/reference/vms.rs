@@ -49,7 +49,8 @@ impl Reference {
         let base = node.subnet.network().to_bits();
         let taken: BTreeSet<u32> = there.iter().map(|vm| vm.ip.to_bits() - base).collect();
         let last = self.last_host.get(&node.id).copied().unwrap_or(14);
-        let former = create.past.and_then(|past| past.ip.to_bits().checked_sub(base));
+        let past = create.past.as_ref();
+        let former = past.and_then(|past| past.ip.to_bits().checked_sub(base));
         let former = former.filter(|host| (2..=14).contains(host));
         let next = (1..=13).map(|step| (last - 2 + step) % 13 + 2);
         let free = former.into_iter().chain(next).find(|host| !taken.contains(host));
@@ -58,6 +59,7 @@ impl Reference {
         let ip = Ipv4Addr::from_bits(base + host);
         let [a, b, c, d] = ip.octets();
         let vm = Vm {
+            history: past.map(|past| past.history.clone()).unwrap_or_default(),
             id: create.id,
             name: create.name.clone(),
             node: create.node,
@@ -66,10 +68,10 @@ impl Reference {
             phase: Phase::Live,
             ip,
             mac: Mac([0x52, 0x54, a, b, c, d]),
-            generation: Generation(create.past.map_or(0, |past| past.generation.0) + 1),
-            instance: create.past.map_or(1, |past| past.instance),
-            disk_life: create.past.map_or(1, |past| past.disk_life),
-            reboots: create.past.map_or(0, |past| past.reboots),
+            generation: Generation(past.map_or(0, |past| past.generation.0) + 1),
+            instance: past.map_or(1, |past| past.instance),
+            disk_life: past.map_or(1, |past| past.disk_life),
+            reboots: past.map_or(0, |past| past.reboots),
             grace: None,
             power_at: self.is_second_level().then_some(self.state.log_time),
             delete_now: false,
@@ -144,6 +146,7 @@ impl Reference {
             return Err(Reject::NoSuchVersion { template: template.clone(), version });
         }
         let stands = |image: &ImageRef| image.template == *template && doomed.contains(&image.version);
+        self.forget_installers(&stands);
         let vms = self.state.vms.values();
         let count = vms.filter(|vm| stands(&vm.spec.image) || vm.spec.hardware.cd.as_ref().is_some_and(stands)).count();
         if count > 0 {

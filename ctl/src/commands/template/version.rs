@@ -2,7 +2,7 @@
 
 use super::retention;
 use crate::{
-    commands::shared_args::FirmwareArg,
+    commands::{copy, shared_args::FirmwareArg},
     complete,
     context::Context,
     edit,
@@ -14,6 +14,7 @@ use crate::{
 use std::path::PathBuf;
 use waifud_api::{
     problem::ProblemCode,
+    snapshot::FromVmQuery,
     template::{TemplateSelector, TemplateVersion, VersionUpdate},
 };
 use waifud_model::{
@@ -42,6 +43,10 @@ pub(crate) struct Add {
     /// URL of an image; a node downloads it. Without a checksum, it must be https
     #[arg(long)]
     url: Option<String>,
+    /// The root disk of a VM, or of one of its snapshots
+    #[arg(long, value_name = "VM[@SNAPSHOT]", value_parser = copy::original, add = complete::vms())]
+    #[arg(conflicts_with_all = ["source", "verified", "catalog", "if_not_exists"])]
+    from_vm: Option<FromVmQuery>,
     /// SHA-256 or SHA-512 of the image: the digits, sha512:DIGITS, or its line from a file of checksums
     #[arg(long)]
     checksum: Option<Checksum>,
@@ -107,6 +112,9 @@ fn baseline(text: &str) -> Result<Baseline, String> {
 }
 
 pub(super) async fn add(context: &Context, add: Add) -> Result<(), Failure> {
+    if let Some(from) = &add.from_vm {
+        return add_from_vm(context, &add.name, from, add.system.into()).await;
+    }
     let source = match (add.file, add.url) {
         (Some(path), _) => Source::File(path),
         (None, Some(url)) => Source::Url { url, sums: add.sums },
@@ -127,6 +135,24 @@ pub(super) async fn add(context: &Context, add: Add) -> Result<(), Failure> {
         }
         added => show(context, added?),
     }
+}
+
+async fn add_from_vm(
+    context: &Context,
+    name: &TemplateName,
+    from: &FromVmQuery,
+    system: GuestSystem,
+) -> Result<(), Failure> {
+    let clock = context.progress.phase(&format!("copying the root disk of {}", from.vm));
+    let mut version = wait::job(context, context.client.add_from_vm(name, from)).await?;
+    clock.done(&format!("{name}@{} is added", version.version.short()), &version.size.to_string());
+    version.warnings.iter().for_each(|warning| context.hint(&format!("warning: {warning}")));
+    if !system.is_unknown() {
+        let update = VersionUpdate { version: version.version.to_string().parse().ok(), ..Default::default() }
+            .with_system(system);
+        version = context.value(wait::accepted(context.client.update_version(name, &update)).await?);
+    }
+    show(context, version)
 }
 
 /// The version with these bytes, if the template has it already. For a source whose content changes, it is the newest

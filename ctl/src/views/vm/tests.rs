@@ -213,6 +213,7 @@ fn vm_details_and_yaml() {
           autostart: true
           firmware: bios
           cpu_model: host
+          pool: default
           ssh_keys:
           - ssh-ed25519 AAAA me
           - ssh-rsa BBBB you

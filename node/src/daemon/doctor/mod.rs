@@ -7,7 +7,7 @@ mod consensus_probe;
 mod judge;
 mod probes;
 
-use super::{clock, layout::Layout, reconcile_ports::UnusedDisks};
+use super::{clock, layout::Layout};
 use crate::{
     config::Config,
     facts::Facts,
@@ -80,9 +80,9 @@ impl NodeDoctor {
         identity: watch::Receiver<Arc<Identity>>,
     ) -> Self {
         let probes = Probes::default();
-        let dir = Layout::new(&config.node.data_dir).volumes();
+
         probes.add(Arc::new(ConsensusProbe(consensus.clone())));
-        probes.add(Arc::new(UnusedDisks { me, dir, consensus: consensus.clone() }));
+
         Self {
             me,
             data_dir: config.node.data_dir.clone(),
@@ -228,7 +228,7 @@ impl Doctor for NodeDoctor {
         if let Some(end) = self.tls_cert.as_ref().and_then(|path| judge::end_of(path).ok()) {
             certificates.insert("https", timestamp(end));
         }
-        HostReadings { disks, certificates }
+        HostReadings { disks, certificates, ..HostReadings::default() }
     }
 }
 

@@ -8,7 +8,6 @@ use crate::daemon::{clock, doctor::Probe, observer::IMAGE_ROOM};
 use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -21,6 +20,7 @@ use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_model::{digest::Blake3, ids::NodeId, observed::image_key, template::TemplateVersion};
 use waifud_storage::images::{Dependents, ImageError, ImageStore as _, Store, check_confinement};
+use waifud_storage::volumes::Pools;
 
 /// How often to check the image files for changes. After an accidental deletion, the guests that need the file may stop soon.
 const GLANCE: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ pub(in crate::daemon) struct BaseImageMonitor {
     store: Arc<Store>,
     gossip: Gossip,
     consensus: Handle,
-    volumes: PathBuf,
+    pools: Arc<Pools>,
     /// Why images could not be restored at the last check.
     failures: Mutex<BTreeMap<Blake3, String>>,
 }
@@ -55,9 +55,9 @@ impl BaseImageMonitor {
         store: Arc<Store>,
         gossip: Gossip,
         consensus: Handle,
-        volumes: PathBuf,
+        pools: Arc<Pools>,
     ) -> Self {
-        Self { me, store, gossip, consensus, volumes, failures: Mutex::default() }
+        Self { me, store, gossip, consensus, pools, failures: Mutex::default() }
     }
 
     /// Works until `stop`.
@@ -171,8 +171,7 @@ impl BaseImageMonitor {
     }
 
     async fn dependents(&self) -> Result<Dependents, String> {
-        let volumes = self.volumes.clone();
-        tokio::task::spawn_blocking(move || Dependents::find(&volumes, [])).await.map_err(|e| chain(&e))
+        self.pools.dependents(Default::default()).await.map_err(|e| chain(&e))
     }
 
     async fn templates(&self) -> Result<BTreeMap<Blake3, TemplateVersion>, String> {

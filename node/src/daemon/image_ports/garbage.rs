@@ -5,7 +5,6 @@
 use crate::hypervisor::Libvirt;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
@@ -16,6 +15,7 @@ use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_model::{digest::Blake3, observed::image_key};
 use waifud_storage::images::{Dependents, Store};
+use waifud_storage::volumes::Pools;
 
 /// An import is in the store before its template is in the state, so younger images are kept.
 const GRACE: Duration = Duration::from_secs(300);
@@ -37,8 +37,8 @@ pub(in crate::daemon) struct Collector {
     pub(in crate::daemon) consensus: Handle,
     /// The domains.
     pub(in crate::daemon) hypervisor: Arc<Libvirt>,
-    /// The directory of disks.
-    pub(in crate::daemon) volumes: PathBuf,
+    /// The disks.
+    pub(in crate::daemon) pools: Arc<Pools>,
 }
 
 impl Collector {
@@ -116,9 +116,7 @@ impl Collector {
 
     async fn dependents(&self) -> Result<Dependents, String> {
         let named = self.hypervisor.disk_files().await.map_err(|e| chain(&e))?;
-        let volumes = self.volumes.clone();
-        let found = tokio::task::spawn_blocking(move || Dependents::find(&volumes, named));
-        found.await.map_err(|e| chain(&e))
+        self.pools.dependents(named).await.map_err(|e| chain(&e))
     }
 
     async fn remove(&self, version: Blake3) {

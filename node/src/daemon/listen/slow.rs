@@ -93,6 +93,7 @@ async fn https_with(dir: &Path, limits: Limits) -> (SocketAddr, RootCertStore) {
     }
     let size = ByteSize::gib(1);
     let node = Node {
+        pools: Default::default(),
         id: NodeId::from_random(1),
         name: "n1".parse().unwrap(),
         advertise: SocketAddr::from(([192, 0, 2, 1], 7443)),

@@ -1,9 +1,9 @@
 //! Lists for the doctor the disks on this node that none of its VMs uses. They are kept until a user asks for their deletion, because they
 //! may be the only copy of some data.
 
-use crate::daemon::doctor::Probe;
+use crate::daemon::{doctor::Probe, storage_ports::NodeStorage};
 use async_trait::async_trait;
-use std::{error::Error, path::PathBuf};
+use std::error::Error;
 use waifud_api::doctor::{Check, Finding};
 use waifud_consensus::{
     Handle,
@@ -14,7 +14,7 @@ use waifud_model::{
     ids::{NodeId, VmId},
     size::ByteSize,
 };
-use waifud_storage::volumes::{self, DiskFile};
+use waifud_storage::volumes::DiskFile;
 
 /// Maximum number of disks to list; the rest is only counted.
 const SHOWN: usize = 10;
@@ -23,8 +23,7 @@ const SHOWN: usize = 10;
 #[derive(Debug, Clone)]
 pub(in crate::daemon) struct UnusedDisks {
     pub(in crate::daemon) me: NodeId,
-    /// The directory of disks.
-    pub(in crate::daemon) dir: PathBuf,
+    pub(in crate::daemon) storage: NodeStorage,
     pub(in crate::daemon) consensus: Handle,
 }
 
@@ -85,8 +84,7 @@ fn unused(disks: &[(DiskFile, Owner)]) -> Vec<(String, ByteSize)> {
 impl UnusedDisks {
     /// All disks here, except those of deleted VMs, and their owners.
     pub(in crate::daemon) async fn examine(&self) -> Result<Vec<(DiskFile, Owner)>, Box<dyn Error + Send + Sync>> {
-        let dir = self.dir.clone();
-        let disks = tokio::task::spawn_blocking(move || volumes::inventory(&dir)).await??;
+        let disks = self.storage.jobs().await?.pools.inventory().await?;
         let me = self.me;
         let owned = self.consensus.read(move |view| {
             disks.into_iter().map(|disk| Owner::of(view, me, disk.vm).map(|owner| (disk, owner))).collect()
@@ -140,8 +138,11 @@ mod tests {
     fn disks_without_a_vm_are_listed_with_their_last_owner() {
         let vm = |n: u8| VmId::from_random([n; 16]);
         let disk = |n: u8, is_kept| DiskFile {
+            is_deleted: false,
+            pool: Default::default(),
+            which: None,
             vm: vm(n),
-            path: PathBuf::from(format!("/volumes/{n}.qcow2")),
+            path: format!("/volumes/{n}.qcow2").into(),
             size: ByteSize::gib(1),
             changed_at: Timestamp(0),
             is_kept,

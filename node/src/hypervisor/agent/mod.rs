@@ -123,6 +123,22 @@ impl<'a> Agent<'a> {
         Ok(AgentInfo { version, blocks: blocked.map(|command| command.name).collect() })
     }
 
+    /// Makes the guest's file systems consistent, and blocks writes to them. Returns their number.
+    ///
+    /// # Errors
+    /// See [`AgentError`].
+    pub async fn freeze(self) -> Result<u32, AgentError> {
+        self.ask("guest-fsfreeze-freeze", json!({})).await
+    }
+
+    /// Lets the guest write again.
+    ///
+    /// # Errors
+    /// See [`AgentError`].
+    pub async fn thaw(self) -> Result<u32, AgentError> {
+        self.ask("guest-fsfreeze-thaw", json!({})).await
+    }
+
     async fn ask<T: DeserializeOwned>(self, command: &str, arguments: Value) -> Result<T, AgentError> {
         let request = json!({ "execute": command, "arguments": arguments }).to_string();
         let until = Instant::now() + self.patience;

@@ -137,7 +137,8 @@ impl Subject<'_> {
             // The hypervisor would shrink the disk, and the data at its end would be lost.
             return Err(self.refuse("disks never shrink"));
         }
-        if size == have {
+        // A device has been enlarged already, but the guest learns of it only by this call.
+        if size == have && !disk.path().is_some_and(|path| path.starts_with("/dev")) {
             return Ok(());
         }
         let grown = self.handle.block_resize(target, size, sys::VIR_DOMAIN_BLOCK_RESIZE_BYTES);

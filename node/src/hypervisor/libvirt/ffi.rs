@@ -1,6 +1,6 @@
 //! The libvirt calls for which the `virt` crate has no usable wrapper: lifecycle events, lost connections, bulk
 //! statistics (its wrapper leaks every record), a domain's state (its wrapper drops the error), a screen (its wrapper
-//! returns a bare number), unplugging without waiting (it has none), and closing (its `Drop` panics). All `unsafe`
+//! returns a bare number), block jobs and unplugging (it has none), and closing (its `Drop` panics). All `unsafe`
 //! code for libvirt is in this file, and it makes no decisions.
 
 #![allow(unsafe_code, reason = "libvirt is a C library")]
@@ -216,6 +216,56 @@ impl Handle {
         };
         Ok(disks.filter_map(read).collect())
     }
+}
+
+impl Handle {
+    /// Begins to merge `top` into `base`. Without `top`, it is the file that the guest writes to.
+    pub(super) fn commit(&self, disk: &str, top: Option<&str>, base: &str) -> Result<(), Error> {
+        let disk = CString::new(disk)?;
+        let base = CString::new(base)?;
+        let top = top.map(CString::new).transpose()?;
+        let (top, flags) =
+            top.as_ref().map_or((ptr::null(), sys::VIR_DOMAIN_BLOCK_COMMIT_ACTIVE), |top| (top.as_ptr(), 0));
+        // SAFETY: the handle and the texts are valid for the call, and `top` may be null.
+        checked(unsafe { sys::virDomainBlockCommit(self.0.as_ptr(), disk.as_ptr(), base.as_ptr(), top, 0, flags) })
+            .map(drop)
+    }
+
+    /// Begins to copy a disk into an existing one. The job ends with the guest.
+    pub(super) fn mirror(&self, disk: &str, target_xml: &str) -> Result<(), Error> {
+        let disk = CString::new(disk)?;
+        let target = CString::new(target_xml)?;
+        // With synchronous writes, the job also ends if the guest writes faster than the target can.
+        let flags = sys::VIR_DOMAIN_BLOCK_COPY_REUSE_EXT
+            | sys::VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
+            | sys::VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES;
+        // SAFETY: the handle and the texts are valid for the call, and there are no parameters.
+        checked(unsafe {
+            sys::virDomainBlockCopy(self.0.as_ptr(), disk.as_ptr(), target.as_ptr(), ptr::null_mut(), 0, flags)
+        })
+        .map(drop)
+    }
+
+    /// The bytes that the job of a disk has done, and all bytes; none if it has no job.
+    pub(super) fn block_job(&self, disk: &str) -> Result<Option<(u64, u64)>, Error> {
+        let disk = CString::new(disk)?;
+        let mut info = sys::virDomainBlockJobInfo { type_: 0, bandwidth: 0, cur: 0, end: 0 };
+        // SAFETY: the handle, the text and `info` are valid for the call.
+        let found = checked(unsafe { sys::virDomainGetBlockJobInfo(self.0.as_ptr(), disk.as_ptr(), &mut info, 0) })?;
+        Ok((found > 0).then_some((info.cur, info.end)))
+    }
+
+    /// Ends the job of a disk and waits for that. With `pivot`, the guest continues on the job's target.
+    pub(super) fn end_block_job(&self, disk: &str, pivot: bool) -> Result<(), Error> {
+        let disk = CString::new(disk)?;
+        let flags = if pivot { sys::VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT } else { 0 };
+        // SAFETY: the handle and the text are valid for the call.
+        checked(unsafe { sys::virDomainBlockJobAbort(self.0.as_ptr(), disk.as_ptr(), flags) }).map(drop)
+    }
+}
+
+fn checked(result: c_int) -> Result<c_int, Error> {
+    if result < 0 { Err(Error::last_error()) } else { Ok(result) }
 }
 
 /// One domain's statistics, with a handle for further requests.

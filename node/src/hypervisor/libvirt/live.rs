@@ -60,6 +60,13 @@ struct Vcpu {
 struct Os {
     #[serde(rename = "type")]
     kind: OsType,
+    nvram: Nvram,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct Nvram {
+    #[serde(rename = "$text")]
+    path: Option<PathBuf>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -121,9 +128,9 @@ pub(super) struct DiskDevice {
 }
 
 #[derive(Debug, Deserialize)]
-struct Source {
-    #[serde(rename = "@file")]
-    file: Option<PathBuf>,
+pub(super) struct Source {
+    #[serde(rename = "@file", alias = "@dev")]
+    pub(super) file: Option<PathBuf>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -197,6 +204,11 @@ impl Description {
     /// The machine type. While the guest is on, libvirt gives the version for which `q35` stands.
     pub(super) fn machine(&self) -> MachineType {
         MachineType(Q35::parse(&self.os.kind.machine))
+    }
+
+    /// The file with the UEFI variables.
+    pub(super) fn variables(&self) -> Option<&Path> {
+        self.os.nvram.path.as_deref()
     }
 
     pub(super) fn smbios(&self) -> Smbios {

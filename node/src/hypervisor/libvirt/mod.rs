@@ -8,12 +8,14 @@
 //!             ├── lane "change"  define, start, resume, adjust         │
 //!             ├── lane "stop"    suspend, shut down, stop, undefine    ├──> libvirtd
 //!             ├── lane "agent"   calls of the agents in guests         │
+//!             ├── lane "disks"   snapshots, merges and moves           │
 //!             ├── lane "console" serial ports and screens ─────────────┤
 //!   event_loop (one a process): events, keep-alive, lost connections ──┘
 //! ```
 
 mod adjust;
 mod agent;
+mod block_jobs;
 mod cpus;
 mod crash_reason;
 pub mod event_loop;
@@ -26,6 +28,8 @@ mod measure;
 mod power;
 mod session;
 mod state;
+
+pub use block_jobs::BlockJob;
 
 use super::{
     Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, Health, Hypervisor,
@@ -103,6 +107,8 @@ pub struct Libvirt {
     agent: Arc<Lane>,
     /// Its health is not reported either: it uses the same libvirtd as the others, but more rarely.
     console: OnceCell<Lane>,
+    /// For snapshots, merges and moves, which a frozen or paused guest may be waiting for.
+    disks: OnceCell<Lane>,
     marks: Marks,
     /// How many CPUs those guests use that do not use all they have.
     used_cpus: Mutex<BTreeMap<VmId, u32>>,
@@ -140,7 +146,19 @@ impl Libvirt {
         let stop = Lane::start("stop", opener(&config, &marks, None), report(STOP))?;
         let agent = Arc::new(Lane::start("agent", opener(&config, &marks, None), Arc::new(|_| ()))?);
         let (console, used_cpus) = (OnceCell::new(), Mutex::default());
-        Ok(Self { look, change, stop, agent, console, marks, used_cpus, config, events, health })
+        Ok(Self {
+            look,
+            change,
+            stop,
+            agent,
+            console,
+            marks,
+            disks: OnceCell::new(),
+            used_cpus,
+            config,
+            events,
+            health,
+        })
     }
 
     /// The disk files of all domains on this host, including foreign ones.
@@ -151,9 +169,9 @@ impl Libvirt {
         self.look.call("list the disks of all domains", self.config.look, Session::disk_files).await
     }
 
-    async fn console_lane(&self) -> Result<&Lane, HypervisorError> {
-        let start = async || Lane::start("console", opener(&self.config, &self.marks, None), Arc::new(|_| ()));
-        self.console.get_or_try_init(start).await
+    async fn rare_lane<'a>(&self, name: &'static str, lane: &'a OnceCell<Lane>) -> Result<&'a Lane, HypervisorError> {
+        let start = async || Lane::start(name, opener(&self.config, &self.marks, None), Arc::new(|_| ()));
+        lane.get_or_try_init(start).await
     }
 
     /// Waits for a guest to release a device. This does not occupy a lane, because other calls need those meanwhile.
@@ -362,7 +380,7 @@ impl Hypervisor for Libvirt {
     }
 
     async fn console(&self, vm: VmId) -> Result<Option<Box<dyn Line>>, HypervisorError> {
-        let lane = self.console_lane().await?;
+        let lane = self.rare_lane("console", &self.console).await?;
         let find = || lane.call("find a serial port", self.config.look, move |session| session.serial_port(vm));
         let Some(path) = find().await? else { return Ok(None) };
         let pty = Pty::open(&path).map_err(|error| HypervisorError::Refused {
@@ -376,7 +394,7 @@ impl Hypervisor for Libvirt {
     }
 
     async fn screen(&self, vm: VmId) -> Result<Option<Box<dyn Line>>, HypervisorError> {
-        let lane = self.console_lane().await?;
+        let lane = self.rare_lane("console", &self.console).await?;
         let opened = lane.call("open a screen", self.config.look, move |session| session.screen(vm)).await?;
         let Some(fd) = opened else { return Ok(None) };
         let stream = std::os::unix::net::UnixStream::from(fd);

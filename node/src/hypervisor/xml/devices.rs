@@ -5,7 +5,12 @@ use super::{NOT_ABSOLUTE, absolute};
 use crate::hypervisor::{Card, Cause, Disk, DiskCache, DomainSpec, Drive, ExtraDisk, HypervisorError, Machine};
 use askama::Template;
 use std::path::Path;
-use waifud_model::{hardware::DISKS_MAX, ids::VmId, name::DiskName, template::ImageFormat};
+use waifud_model::{
+    hardware::{DISKS_MAX, is_bridge_mac},
+    ids::VmId,
+    name::DiskName,
+    template::ImageFormat,
+};
 
 /// libvirt's name for the root disk.
 pub(crate) const ROOT: &str = "vda";
@@ -16,6 +21,18 @@ pub(super) const SCSI: &str = "scsi";
 /// libvirt's predefined filter that lets a guest send only from its card's own MAC address. IP addresses are not
 /// filtered, because waifud does not assign them in networks outside the cluster.
 const LAN_FILTER: &str = "no-mac-spoofing";
+
+/// How the host's name for a card with a chosen MAC address begins.
+pub(crate) const CARD_TAP: &str = "wfc";
+
+fn is_device(path: &Path, format: ImageFormat) -> bool {
+    format == ImageFormat::Raw && path.starts_with("/dev")
+}
+
+/// The XML of a disk that a running guest copies another one to.
+pub(crate) fn mirror_xml(vm: VmId, disk: &Disk, target: &str) -> Result<String, HypervisorError> {
+    render(vm, &DiskXml::new(vm, "the target of a move", disk, target.to_owned(), None)?)
+}
 
 /// libvirt's name for the data disk in a slot; none if there is no such slot.
 #[must_use]
@@ -43,6 +60,8 @@ pub(super) const fn drive(spec: &DomainSpec) -> (&'static str, &'static str) {
 #[derive(Debug, Template)]
 #[template(path = "disk.xml")]
 pub(super) struct DiskXml<'a> {
+    /// The type of the disk, and the attribute for its path.
+    kind: (&'static str, &'static str),
     path: &'a str,
     format: &'static str,
     cache: &'static str,
@@ -73,6 +92,7 @@ impl<'a> DiskXml<'a> {
     ) -> Result<Self, HypervisorError> {
         Ok(Self {
             path: path(vm, field, &disk.path)?,
+            kind: if is_device(&disk.path, disk.format) { ("block", "dev") } else { ("file", "file") },
             format: match disk.format {
                 ImageFormat::Qcow2 => "qcow2",
                 ImageFormat::Raw | ImageFormat::Iso => "raw",
@@ -113,11 +133,14 @@ impl<'a> CdXml<'a> {
 pub(super) struct CardXml<'a> {
     card: &'a Card,
     filter: &'static str,
+    /// The name of the host's end, if the firewall cannot recognise the card by its address.
+    tap: Option<String>,
 }
 
 impl<'a> CardXml<'a> {
-    pub(super) const fn new(card: &'a Card) -> Self {
-        Self { card, filter: LAN_FILTER }
+    pub(super) fn new(card: &'a Card) -> Self {
+        let tap = (!is_bridge_mac(card.mac)).then(|| format!("{CARD_TAP}{}", card.mac.to_string().replace(':', "")));
+        Self { card, filter: LAN_FILTER, tap }
     }
 }
 

@@ -6,7 +6,7 @@
 //!   desired: running   EnsureImage ─ EnsureRoot ─ EnsureDisk… ─ ReserveAddress ─ DefineDomain ─ Start ──► running
 //!                      running with differences: Adjust…, or they wait for the next start
 //!            reboot    what the next start needs ─ Shutdown ─ (grace) ─ ForceStop ─ as above
-//!            recreate  the same with a new root disk ─ ForceStop ─ as above ─ RemoveOldRoots
+//!            recreate  the same with a new root disk ─ ForceStop ─ SaveReplaced ─ as above ─ RemoveOldRoots
 //!            paused    as running, but started paused, or Suspend ────────────────────────────────────► paused
 //!            stopped   Shutdown ─ (grace) ─ ForceStop ────────────────────────────────────────────────► stopped
 //!            deleting  ForceStop ─ RemoveVolumes ─ ReleaseAddress ─ Undefine ─ ConfirmGone ───────────► gone
@@ -15,6 +15,7 @@
 //! A domain is redefined before every start, which undoes changes by other tools before they take effect.
 
 mod differences;
+mod obstacle;
 mod prepare;
 mod remove;
 mod run;
@@ -22,6 +23,7 @@ mod step;
 mod stop;
 
 pub use differences::{Difference, Pending, Way, differences};
+pub use obstacle::Obstacle;
 pub(in crate::reconcile) use step::missing_disk;
 pub use step::{Adjust, Hold, Step};
 
@@ -61,6 +63,8 @@ pub struct Observed {
     pub cd: Option<PathBuf>,
     /// Whether its address is reserved for it.
     pub reserved: bool,
+    /// Why its storage does not let it run.
+    pub obstacle: Option<Obstacle>,
 }
 
 impl Observed {
@@ -196,10 +200,11 @@ pub fn plan(desired: Option<&Vm>, seen: &Observed, recent: &Recent, timeouts: &G
         // A stale record never overwrites a newer decision.
         return Plan::hold(word(state), Hold::Behind { domain });
     }
-    match vm.desired {
+    let plan = match vm.desired {
         Desired::Running | Desired::Paused => keep_running(vm, seen, recent, timeouts),
         Desired::Stopped => keep_stopped(vm, seen, recent, &timeouts.with(vm)),
-    }
+    };
+    obstacle::restrict(plan, seen, vm.desired == Desired::Stopped)
 }
 
 /// True if the guest has to be stopped and started again, for a reboot or for a new root disk. A paused guest is rebooted only

@@ -30,6 +30,9 @@ pub(super) fn prepare(vm: &Vm, seen: &Observed) -> Result<Vec<Step>, Hold> {
     if vm.spec.hardware.cd.is_some() && seen.cd.is_none() {
         steps.push(Step::EnsureCd);
     }
+    if vm.history.replaced.iter().any(|replaced| seen.roots.contains(&replaced.disk_life)) {
+        steps.push(Step::SaveReplaced);
+    }
     steps.push(Step::EnsureRoot);
     steps.extend(unwanted_disks(vm, seen).map(|(disk, _)| Step::RemoveDisk(disk.clone())));
     steps.extend(vm.spec.hardware.disks.iter().map(|disk| Step::EnsureDisk(disk.slot)));

@@ -72,7 +72,7 @@ fn keep_off_or_start(vm: &Vm, seen: &Observed, domain: &Domain, reason: OffReaso
     }
 }
 
-/// Stops a guest to start it again. One that gets a new root disk is forced off, because the old disk's data is lost anyway, unless
+/// Stops a guest to start it again. One that gets a new root disk is forced off, because the old disk is given up, unless
 /// it has data disks, which are kept.
 fn stop_for_restart(vm: &Vm, domain: &Domain, recent: &Recent, timeouts: &GuestTimeouts) -> Plan {
     let is_recreated = domain.booted.disk_life < vm.disk_life;

@@ -21,6 +21,8 @@ pub enum Step {
     EnsureDisk(u8),
     /// Remove a data disk that the record does not name.
     RemoveDisk(DataVolume),
+    /// Keep the disks from before a restore or recreation as a snapshot.
+    SaveReplaced,
     /// Remove the root disks of earlier lives.
     RemoveOldRoots,
     /// Reserve the address.
@@ -51,6 +53,22 @@ pub enum Step {
     ReleaseAddress,
     /// Report that nothing of the VM is left.
     ConfirmGone,
+}
+
+impl Step {
+    /// True if it cannot run beside a merge or move. Each start of a guest is preceded by such a step.
+    #[must_use]
+    pub const fn needs_disks(&self) -> bool {
+        matches!(
+            self,
+            Self::EnsureRoot
+                | Self::EnsureDisk(_)
+                | Self::RemoveDisk(_)
+                | Self::RemoveOldRoots
+                | Self::RemoveVolumes
+                | Self::Adjust(Adjust::Grow(..) | Adjust::Attach(_) | Adjust::Detach(_))
+        )
+    }
 }
 
 /// A change that can be applied to a running guest.
@@ -105,6 +123,8 @@ pub enum Hold {
     RootMissing(Option<PathBuf>),
     /// The same for a data disk.
     DiskMissing(DiskName, PathBuf),
+    /// A pool is unavailable or full, as this text explains.
+    Storage(String),
 }
 
 /// How often to look for a missing disk: no event reports that its file system was mounted.
@@ -120,7 +140,7 @@ impl Hold {
             | Self::Restart(after)
             | Self::Adjusting(after)
             | Self::DiskError(after) => Some(*after),
-            Self::RootMissing(_) | Self::DiskMissing(..) => Some(MOUNTED_AGAIN),
+            Self::RootMissing(_) | Self::DiskMissing(..) | Self::Storage(_) => Some(MOUNTED_AGAIN),
             Self::Busy | Self::Reported | Self::Behind { .. } | Self::MovedAway => None,
         }
     }
@@ -140,6 +160,7 @@ impl fmt::Display for Step {
             Self::EnsureRoot => "making the root disk",
             Self::EnsureDisk(_) => "making a disk",
             Self::RemoveDisk(_) => "removing a disk",
+            Self::SaveReplaced => "keeping the previous disks as a snapshot",
             Self::RemoveOldRoots => "removing the previous root disk",
             Self::ReserveAddress => "reserving the address",
             Self::DefineDomain => "defining the domain",
@@ -213,6 +234,7 @@ impl fmt::Display for Hold {
             Self::MovedAway => f.write_str(
                 "the guest was moved to another host by another tool and may run there; move it back, or delete the VM",
             ),
+            Self::Storage(why) => f.write_str(why),
             Self::RootMissing(path) => f.write_str(&missing_disk(None, path.as_deref())),
             Self::DiskMissing(name, path) => f.write_str(&missing_disk(Some(name), Some(path))),
         }

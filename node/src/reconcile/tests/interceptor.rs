@@ -27,7 +27,7 @@ use waifud_model::{
 };
 use waifud_storage::{
     images::{ImageError, ImageStore},
-    volumes::{DataVolume, Disks, Volume, VolumeError, Volumes},
+    volumes::{DataVolume, Disks, NewDisk, Volume, VolumeError, Volumes},
 };
 
 /// The faults that can be injected.
@@ -309,8 +309,9 @@ impl Volumes for Intercepted<dyn Volumes> {
         disk_life: u32,
         base: Option<(&Path, ImageFormat)>,
         size: ByteSize,
+        new: &NewDisk,
     ) -> Result<Volume, VolumeError> {
-        self.of("make a root disk", Some(vm), self.real.ensure(vm, disk_life, base, size)).await
+        self.of("make a root disk", Some(vm), self.real.ensure(vm, disk_life, base, size, new)).await
     }
 
     async fn find(&self, vm: VmId, disk_life: u32) -> Result<Option<Volume>, VolumeError> {
@@ -329,8 +330,14 @@ impl Volumes for Intercepted<dyn Volumes> {
         self.of("remove old root disks", Some(vm), self.real.remove_old_lives(vm, keep)).await
     }
 
-    async fn ensure_data(&self, vm: VmId, disk: &DataVolume, size: ByteSize) -> Result<Volume, VolumeError> {
-        self.of("make a disk", Some(vm), self.real.ensure_data(vm, disk, size)).await
+    async fn ensure_data(
+        &self,
+        vm: VmId,
+        disk: &DataVolume,
+        size: ByteSize,
+        new: &NewDisk,
+    ) -> Result<Volume, VolumeError> {
+        self.of("make a disk", Some(vm), self.real.ensure_data(vm, disk, size, new)).await
     }
 
     async fn find_data(&self, vm: VmId, disk: &DataVolume) -> Result<Option<Volume>, VolumeError> {

@@ -15,7 +15,7 @@ use super::{
     interceptor::{self, Interceptor, Place},
 };
 use crate::{
-    hypervisor::{Accel, DiskCache, Hypervisor as _, Live},
+    hypervisor::{Accel, Hypervisor as _, Live},
     reconcile::{Backoff, DomainDefaults, Reconciler, Services, Settings, VmStatus, samples},
 };
 use environment::{Environment, OneImage};
@@ -187,6 +187,7 @@ impl<'a> Run<'a> {
     fn begin(&mut self) {
         let (interceptor, environment) = (&self.interceptor, self.environment);
         let services = Services {
+            jobs: Arc::new(crate::reconcile::NoDiskJobs),
             hypervisor: interceptor.hypervisor(Arc::new(environment.hypervisor())),
             volumes: interceptor.volumes(Arc::new(environment.open_volumes())),
             images: interceptor.images(Arc::new(OneImage(environment.image.clone()))),
@@ -196,13 +197,8 @@ impl<'a> Run<'a> {
             observations: self.ports.clone(),
             clock: self.ports.clone(),
         };
-        let domain_defaults = DomainDefaults {
-            accel: Accel::Tcg,
-            arch: Arch::X86_64,
-            threads: 4,
-            cache: DiskCache::Writeback,
-            console_dir: environment.consoles(),
-        };
+        let domain_defaults =
+            DomainDefaults { accel: Accel::Tcg, arch: Arch::X86_64, threads: 4, console_dir: environment.consoles() };
         // The defaults, with shorter waiting times.
         let settings = Settings {
             retry: Backoff::new(Duration::from_millis(200), Duration::from_secs(1)),

@@ -326,7 +326,7 @@ async fn missing_data_disk_is_reported_and_not_recreated() -> Result<(), VolumeE
     world.seen(vm, VmState::Failed, 5).await;
     assert!(is_missing() && world.disks(vm).await.data.is_empty());
     // The disk is put back.
-    world.volumes.ensure_data(vm, &disk, ByteSize::gib(2)).await?;
+    world.volumes.ensure_data(vm, &disk, ByteSize::gib(2), &Default::default()).await?;
     world.seen(vm, VmState::Running, 5).await;
     // The disk is lost again, and this time it is replaced.
     world.volumes.remove_data(vm, &disk).await?;

@@ -3,7 +3,7 @@
 use super::{cluster::Ports, interceptor::Interceptor};
 use crate::{
     hypervisor::{
-        Accel, DiskCache, Hypervisor as _, Live,
+        Accel, Hypervisor as _, Live,
         fake::{FakeHypervisor, HypervisorOp},
     },
     net::{GuestNetwork, fake::FakeNetwork},
@@ -63,6 +63,7 @@ impl World {
     pub(super) fn begin(&mut self) {
         let interceptor = self.interceptor.as_ref();
         let services = Services {
+            jobs: Arc::new(crate::reconcile::NoDiskJobs),
             hypervisor: interceptor
                 .map_or(self.hypervisor.clone() as _, |interceptor| interceptor.hypervisor(self.hypervisor.clone())),
             volumes: interceptor
@@ -79,7 +80,7 @@ impl World {
             accel: Accel::Tcg,
             arch: Arch::X86_64,
             threads: 4,
-            cache: DiskCache::None,
+
             console_dir: PathBuf::from("/fake/console"),
         };
         let boot = self.ports.epoch.elapsed().as_millis().try_into().unwrap();

@@ -58,10 +58,10 @@ const REFUSED_OLD: &[libc::c_long] = &[];
 /// The files that a process may open, besides programs and libraries.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Files<'a> {
-    /// A file that it may read.
-    pub read: Option<&'a Path>,
-    /// A file that it may read and write. It must exist.
-    pub write: Option<&'a Path>,
+    /// The files that it may read.
+    pub read: &'a [&'a Path],
+    /// The files that it may read and write. They must exist.
+    pub write: &'a [&'a Path],
 }
 
 /// Why a process has more rights than it needs.
@@ -118,8 +118,8 @@ fn rules(program: &Path, files: Files<'_>) -> Vec<(PathBuf, BitFlags<AccessFs>)>
     rules.extend(program.is_absolute().then(|| (program.to_owned(), run)));
     // QEMU tests on the first whether the kernel supports its file locks, and seeds its random numbers from the second.
     rules.extend([(PathBuf::from("/dev/null"), write), (PathBuf::from("/dev/urandom"), read)]);
-    rules.extend(files.read.map(|path| (path.to_owned(), read)));
-    rules.extend(files.write.map(|path| (path.to_owned(), write)));
+    rules.extend(files.read.iter().map(|path| (path.to_path_buf(), read)));
+    rules.extend(files.write.iter().map(|path| (path.to_path_buf(), write)));
     rules
 }
 

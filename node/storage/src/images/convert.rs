@@ -95,8 +95,7 @@ async fn to_qcow2(
     budget.file_size = Some(layout.free()?.min(limits.max_size).as_bytes());
     // One request at a time, so that the same file gives the same bytes and can replace a lost image.
     let arguments = [&formats[..], &["-m", "1", argument(file)?, argument(&converted)?]].concat();
-    let output =
-        tool.with(budget).run("convert", &arguments, Files { read: Some(file), write: Some(&converted) }).await?;
+    let output = tool.with(budget).run("convert", &arguments, Files { read: &[file], write: &[&converted] }).await?;
     if !output.status.success() {
         // Other programs may have filled the disk.
         layout.require(ByteSize::mib(1))?;
@@ -111,7 +110,7 @@ async fn report(tool: &QemuImg, file: &Path, command: &str, options: &[&str]) ->
 
 async fn run(tool: &QemuImg, file: &Path, command: &str, options: &[&str]) -> Result<Output, ImageError> {
     let arguments = [options, &["--output=json", argument(file)?]].concat();
-    let output = tool.run(command, &arguments, Files { read: Some(file), write: None }).await?;
+    let output = tool.run(command, &arguments, Files { read: &[file], write: &[] }).await?;
     Ok(succeeded(output, file)?)
 }
 

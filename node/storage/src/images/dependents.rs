@@ -54,6 +54,14 @@ impl Dependents {
         found
     }
 
+    /// Adds what was found in another directory.
+    pub(crate) fn add(&mut self, other: Self) {
+        for (version, disks) in other.disks {
+            self.disks.entry(version).or_default().extend(disks);
+        }
+        self.unread.extend(other.unread);
+    }
+
     /// Does a disk stand on `version`, or could it?
     #[must_use]
     pub fn may_need(&self, version: Blake3) -> bool {
@@ -150,7 +158,10 @@ fn named(overlay: &Path, name: &str) -> Result<Base, String> {
         // A network protocol: no file of this machine.
         return Ok(Base::Nothing);
     }
-    Ok(Base::File(overlay.parent().unwrap_or(Path::new("/")).join(name)))
+    let path = overlay.parent().unwrap_or(Path::new("/")).join(name);
+    // The files of a VM move together, for example when it is deleted.
+    let beside = overlay.with_file_name(path.file_name().unwrap_or_default());
+    Ok(Base::File(if !path.exists() && beside.is_file() { beside } else { path }))
 }
 
 /// The version whose digest is part of a name: images are found wherever the data directory was when the disk was made.

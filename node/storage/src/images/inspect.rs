@@ -120,7 +120,7 @@ async fn second_look(tool: &QemuImg, path: &str, seen: Inspected) -> Result<(), 
 }
 
 async fn run(tool: &QemuImg, command: &str, path: &str) -> Result<Output, ImageError> {
-    let files = Files { read: Some(Path::new(path)), write: None };
+    let files = Files { read: &[Path::new(path)], write: &[] };
     let output = tool.run(command, &["-f", "qcow2", "--output=json", path], files).await?;
     match output.status.signal() {
         // Out of memory or of CPU time, or crashed on what it read.

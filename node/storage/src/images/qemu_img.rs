@@ -116,6 +116,16 @@ impl QemuImg {
         Self { program: program.into(), budget: Budget { patience, ..Budget::METADATA } }
     }
 
+    /// The program for copying or merging all data of a VM's disk, which may have terabytes.
+    pub(crate) fn for_whole_disks() -> Self {
+        const WEEK_S: u32 = 7 * 24 * 3600;
+        Self::default().with(Budget {
+            cpu_seconds: WEEK_S,
+            patience: Duration::from_secs(WEEK_S.into()),
+            file_size: None,
+        })
+    }
+
     /// The same program with another budget.
     pub(super) fn with(&self, budget: Budget) -> Self {
         Self { budget, ..self.clone() }
@@ -246,7 +256,7 @@ mod tests {
 
     #[tokio::test]
     async fn endless_output_is_cut() {
-        let zeros = Files { read: Some(Path::new("/dev/zero")), write: None };
+        let zeros = Files { read: &[Path::new("/dev/zero")], write: &[] };
         let output = QemuImg::replaced("head", PATIENCE).run("-c", &["3000000", "/dev/zero"], zeros).await.unwrap();
         assert_eq!(output.stdout.len() as u64, OUTPUT_MAX);
     }
@@ -261,9 +271,9 @@ mod tests {
         assert!(std::process::Command::new("qemu-img").args(create).status().unwrap().success());
 
         let (tool, chain) = (QemuImg::default(), ["-f", "qcow2", "--backing-chain", name]);
-        let both = Files { read: Some(&secret), write: Some(&image) };
+        let both = Files { read: &[&secret], write: &[&image] };
         tool.succeed("info", &chain, both).await.unwrap();
-        let error = tool.succeed("info", &chain, Files { read: Some(&image), write: None }).await.unwrap_err();
+        let error = tool.succeed("info", &chain, Files { read: &[&image], write: &[] }).await.unwrap_err();
         assert!(error.to_string().contains("Permission denied"), "{error}");
     }
 
@@ -274,15 +284,15 @@ mod tests {
         fs::write(&path, "old").unwrap();
         let shell = QemuImg::replaced("sh", PATIENCE);
         let write = ["printf new > \"$0\"", path.to_str().unwrap()];
-        shell.succeed("-c", &write, Files { read: Some(&path), write: None }).await.unwrap_err();
+        shell.succeed("-c", &write, Files { read: &[&path], write: &[] }).await.unwrap_err();
         assert_eq!(fs::read_to_string(&path).unwrap(), "old");
-        shell.succeed("-c", &write, Files { read: None, write: Some(&path) }).await.unwrap();
+        shell.succeed("-c", &write, Files { read: &[], write: &[&path] }).await.unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "new");
     }
 
     #[tokio::test]
     async fn process_has_no_capabilities() {
-        let proc = Files { read: Some(Path::new("/proc")), write: None };
+        let proc = Files { read: &[Path::new("/proc")], write: &[] };
         let status = QemuImg::replaced("grep", PATIENCE).succeed("CapPrm", &["/proc/self/status"], proc).await.unwrap();
         assert_eq!(String::from_utf8_lossy(&status), "CapPrm:\t0000000000000000\n");
     }

@@ -29,7 +29,7 @@ pub(super) async fn unpack(
 ) -> Result<TempPath, ImageError> {
     let failed = |source| ImageError::from(ToolError::Start { program, source });
     let name = argument(packed)?;
-    let files = Files { read: Some(packed), write: None };
+    let files = Files { read: &[packed], write: &[] };
     let mut child = qemu_img::spawn(Path::new(program), &["-dc", name], files, Budget::DATA).await.map_err(failed)?;
     let pipe = child
         .stdout

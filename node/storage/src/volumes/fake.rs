@@ -1,7 +1,7 @@
 //! Disks that exist only in memory, for simulations and the tests of whoever uses [`Volumes`]. Follows the same rules as
 //! the real ones; [`Faults`] says when it does not.
 
-use super::{DataVolume, Disks, Volume, VolumeError, Volumes, names::Which};
+use super::{DataVolume, Disks, NewDisk, Volume, VolumeError, Volumes, names::Which};
 use crate::faults::Faults;
 use async_trait::async_trait;
 use std::{
@@ -65,7 +65,7 @@ pub struct FakeVolumes {
 pub struct LostDisks(BTreeMap<(VmId, Which), Made>);
 
 fn volume(vm: VmId, which: &Which) -> Volume {
-    Volume { path: PathBuf::from("/fake/volumes").join(which.file(vm)), format: ImageFormat::Qcow2 }
+    Volume { path: PathBuf::from("/fake/volumes").join(which.file(vm)), format: ImageFormat::Qcow2, cached: false }
 }
 
 impl FakeVolumes {
@@ -133,7 +133,7 @@ impl FakeVolumes {
         }
         records.insert((vm, which.clone()), false);
         let (have_base, have) = disks.entry((vm, which)).or_insert_with(|| (base.map(Path::to_owned), size));
-        if have_base.as_deref() != base {
+        if have_base.as_deref().zip(base).is_some_and(|(have, wanted)| have != wanted) {
             let (have, wanted) = (have_base.clone(), base.map(Path::to_owned));
             return Err(VolumeError::OtherBase { vm, have, wanted });
         }
@@ -162,6 +162,7 @@ impl Volumes for FakeVolumes {
         life: u32,
         base: Option<(&Path, ImageFormat)>,
         size: ByteSize,
+        _: &NewDisk,
     ) -> Result<Volume, VolumeError> {
         self.meet(VolumeOp::Ensure).await?;
         if let Some((base, ImageFormat::Iso)) = base {
@@ -200,7 +201,13 @@ impl Volumes for FakeVolumes {
         Ok(())
     }
 
-    async fn ensure_data(&self, vm: VmId, disk: &DataVolume, size: ByteSize) -> Result<Volume, VolumeError> {
+    async fn ensure_data(
+        &self,
+        vm: VmId,
+        disk: &DataVolume,
+        size: ByteSize,
+        _: &NewDisk,
+    ) -> Result<Volume, VolumeError> {
         self.meet(VolumeOp::EnsureData).await?;
         self.ensure_one(vm, Which::Data(disk.clone()), None, size)
     }

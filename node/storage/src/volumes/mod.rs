@@ -1,52 +1,83 @@
-//! The disks of VMs: a root disk for each life of a VM, and data disks, which outlast lives. In: a VM, the read-only base it
-//! starts from, a size; out: a path that a hypervisor can open. Every operation may be repeated at any time with the same
-//! result.
+//! The disks of VMs and their snapshots, in the pools of one node. A VM has a root disk for each life, and data disks, which
+//! outlast lives. Every operation may be interrupted and repeated. The caller runs one at a time for each VM.
 //!
-//! This module never decides whether a disk may be used: that a VM's disk is open on one node only is the affair of the
-//! replicated state and of reconcile.
+//! This module never decides whether a disk may be used or deleted. It does not change files that a guest has open: for those
+//! it returns a [`GuestStep`], which the hypervisor carries out.
 //!
 //! ```text
-//!   ImageStore (base, read-only) ──> Volumes::ensure ──> Volume { path, format } ──> Hypervisor
+//!   Pools (which disk is where; ids, reserve, deleted VMs) ──> Pool ──┬── dir: trees of qcow2 files
+//!                                                                     └── zfs: volumes and their clones
 //! ```
 
+mod base;
 mod deleted;
 mod dir;
+mod error;
 pub mod fake;
-mod inventory;
 mod names;
+mod pool;
+mod pools;
 mod records;
-mod tables;
-pub mod unused;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+mod work;
+mod zfs;
 
-pub use deleted::{Deleted, DeletedVm, Record};
-pub use dir::DirVolumes;
-pub use inventory::{DiskFile, inventory};
+pub use deleted::{Deleted, Record};
+pub use error::VolumeError;
+pub use names::Which;
+pub use pools::{DiskFile, Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot};
+pub use snapshot::{CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 
-use crate::mounts::NotMounted;
 use async_trait::async_trait;
-use names::Which;
 use std::{
     collections::BTreeMap,
     fmt::Debug,
-    io,
     path::{Path, PathBuf},
 };
 use waifud_model::{
     hardware::DataDisk,
-    ids::{Generation, VmId},
-    name::DiskName,
+    ids::{Generation, SnapshotId, VmId},
+    name::{DiskName, PoolName},
     size::ByteSize,
     template::ImageFormat,
     vm::Vm,
 };
 
-/// A VM's disk, as a hypervisor has to be told of it.
+/// What a hypervisor needs to open a disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
-    /// Where it is; absolute.
+    /// The absolute path of its file, or of its device below `/dev`.
     pub path: PathBuf,
-    /// How its bytes are to be read. Never left to a hypervisor's guess: a guest could write another header.
+    /// Its format. The hypervisor must not guess it, because a guest could write another header.
     pub format: ImageFormat,
+    /// Whether it must go through the host's page cache.
+    pub cached: bool,
+}
+
+/// How a disk is created if it does not exist.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct NewDisk {
+    /// Its pool.
+    pub pool: PoolName,
+    /// The snapshot that it starts from. It is then created in the snapshot's pool.
+    pub snapshot: Option<SnapshotId>,
+}
+
+impl NewDisk {
+    /// What the record of a VM says about one of its disks.
+    #[must_use]
+    pub fn of(vm: &Vm, which: &Which) -> Self {
+        let hardware = &vm.spec.hardware;
+        let (pool, restore) = match which {
+            Which::Root(life) => (&hardware.pool, vm.history.restore.filter(|restore| restore.disk_life == *life)),
+            Which::Data(data) => {
+                (hardware.pool_of(&data.name), vm.history.restore.filter(|restore| restore.born == data.born))
+            }
+        };
+        Self { pool: pool.clone(), snapshot: restore.map(|restore| restore.snapshot) }
+    }
 }
 
 /// A data disk that is here.
@@ -112,18 +143,35 @@ pub trait Volumes: Send + Sync + Debug {
         life: u32,
         base: Option<(&Path, ImageFormat)>,
         size: ByteSize,
+        new: &NewDisk,
     ) -> Result<Volume, VolumeError>;
+
+    /// Prepares a pool for disks that start from `base`. [`Self::ensure`] does this too, but it may take minutes.
+    ///
+    /// # Errors
+    /// If the pool is unavailable or has no room for the image.
+    async fn import(&self, _pool: &PoolName, _vm: VmId, _base: (&Path, ImageFormat)) -> Result<(), VolumeError> {
+        Ok(())
+    }
+
+    /// Enlarges the device of a disk that a guest has open, so that the hypervisor can grow the disk.
+    ///
+    /// # Errors
+    /// If the device may still be smaller.
+    async fn extend(&self, _vm: VmId, _which: &Which, _size: ByteSize) -> Result<(), VolumeError> {
+        Ok(())
+    }
 
     /// The root disk of a life of `vm`, if there is one.
     ///
     /// # Errors
-    /// If it cannot be told.
+    /// If the pools cannot be read.
     async fn find(&self, vm: VmId, life: u32) -> Result<Option<Volume>, VolumeError>;
 
     /// All disks of `vm` that are here, seen in one look, without those that are [kept](Self::keep_data).
     ///
     /// # Errors
-    /// If it cannot be told.
+    /// If the pools cannot be read.
     async fn disks(&self, vm: VmId) -> Result<Disks, VolumeError>;
 
     /// The disks of `vm` that were made here, were not removed, and are not here now.
@@ -143,15 +191,21 @@ pub trait Volumes: Send + Sync + Debug {
     ///
     /// # Errors
     /// As [`Self::ensure`].
-    async fn ensure_data(&self, vm: VmId, disk: &DataVolume, size: ByteSize) -> Result<Volume, VolumeError>;
+    async fn ensure_data(
+        &self,
+        vm: VmId,
+        disk: &DataVolume,
+        size: ByteSize,
+        new: &NewDisk,
+    ) -> Result<Volume, VolumeError>;
 
     /// A data disk of `vm`, if it is here.
     ///
     /// # Errors
-    /// If it cannot be told.
+    /// If the pools cannot be read.
     async fn find_data(&self, vm: VmId, disk: &DataVolume) -> Result<Option<Volume>, VolumeError>;
 
-    /// Away with a data disk of `vm`; nothing happens if there is none.
+    /// Deletes a data disk of `vm`; nothing happens if there is none.
     ///
     /// # Errors
     /// If it may still be there.
@@ -183,7 +237,7 @@ pub trait Volumes: Send + Sync + Debug {
     /// If one may still be aside.
     async fn take_back(&self, vm: VmId) -> Result<(), VolumeError>;
 
-    /// Away with every disk of `vm` and its seed; nothing happens if there is none.
+    /// Deletes every disk of `vm` and its seed; nothing happens if there is none.
     ///
     /// # Errors
     /// If one may still be there.
@@ -192,109 +246,6 @@ pub trait Volumes: Send + Sync + Debug {
     /// All VMs that have a disk of any kind here that is in use, in the order of their ids.
     ///
     /// # Errors
-    /// If it cannot be told.
+    /// If the pools cannot be read.
     async fn list(&self) -> Result<Vec<VmId>, VolumeError>;
-}
-
-/// Why a disk could not be made, found or removed.
-#[derive(Debug, thiserror::Error)]
-pub enum VolumeError {
-    /// Disks never shrink: what a guest wrote at the end would be lost.
-    #[error("the disk of VM {vm} has {have} already; it cannot become {wanted}")]
-    Shrink {
-        /// Whose disk.
-        vm: VmId,
-        /// Its size, or that of its base.
-        have: ByteSize,
-        /// The size that was asked for.
-        wanted: ByteSize,
-    },
-    /// The base is larger than the disk that was asked for.
-    #[error("the image {base} makes a disk of {have}; VM {vm} cannot have one of {wanted}", base = base.display())]
-    BelowBase {
-        /// Whose disk.
-        vm: VmId,
-        /// The base.
-        base: PathBuf,
-        /// Its virtual size.
-        have: ByteSize,
-        /// The size that was asked for.
-        wanted: ByteSize,
-    },
-    /// The base cannot be stood on.
-    #[error("{base} is a CD image; VM {vm} needs an empty disk and the CD in its drive", base = base.display())]
-    NotABase {
-        /// Whose disk.
-        vm: VmId,
-        /// The base.
-        base: PathBuf,
-    },
-    /// There is a disk, but it was made from something else.
-    #[error("the disk of VM {vm} stands on {}, not on {}", base_name(have.as_deref()), base_name(wanted.as_deref()))]
-    OtherBase {
-        /// Whose disk.
-        vm: VmId,
-        /// What it stands on, if on anything.
-        have: Option<PathBuf>,
-        /// What was asked for.
-        wanted: Option<PathBuf>,
-    },
-    /// Nothing is left to write on.
-    #[error("no space is left in {dir} for the disk of VM {vm}; free some, or move the data directory", dir = dir.display())]
-    NoSpace {
-        /// Whose disk.
-        vm: VmId,
-        /// Where it should have been.
-        dir: PathBuf,
-    },
-    /// The disk is open elsewhere on this machine, most likely by its running guest.
-    #[error("the disk of VM {vm} is in use")]
-    InUse {
-        /// Whose disk.
-        vm: VmId,
-    },
-    /// The file is there but is not a disk of ours.
-    #[error("{path} is not a disk of this node: {why}", path = path.display())]
-    Foreign {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with it.
-        why: String,
-    },
-    /// The file ends before its tables do. QEMU would read zeros there, and the guest would write over what is left.
-    #[error(
-        "the disk {path} is cut off: it has {have} bytes, and {what} would end at byte {end}. An interrupted copy leaves this: \
-         copy the disk again, or put a backup of it in its place",
-        path = path.display()
-    )]
-    Truncated {
-        /// The disk.
-        path: PathBuf,
-        /// What lies beyond the end.
-        what: &'static str,
-        /// Where that would end.
-        end: u64,
-        /// How long the file is.
-        have: u64,
-    },
-    /// The disks' file system is not mounted.
-    #[error(transparent)]
-    NotMounted(#[from] NotMounted),
-    /// `qemu-img` could not do it.
-    #[error(transparent)]
-    Tool(#[from] crate::images::qemu_img::ToolError),
-    /// The file system refused.
-    #[error("cannot {doing} {path}", path = path.display())]
-    Io {
-        /// What was tried: "create", "rename", "read".
-        doing: &'static str,
-        /// On what.
-        path: PathBuf,
-        /// Why not.
-        source: io::Error,
-    },
-}
-
-fn base_name(base: Option<&Path>) -> String {
-    base.map_or_else(|| "nothing".to_owned(), |base| base.display().to_string())
 }

@@ -11,6 +11,9 @@ use super::DataVolume;
 use waifud_model::{
     hardware::DISKS_MAX,
     ids::{Generation, VmId},
+    name::{DiskName, PoolName},
+    size::ByteSize,
+    storage::DiskSet,
 };
 
 /// How names of disks end.
@@ -20,7 +23,7 @@ const DATA: &str = "data";
 
 /// Which disk of a VM.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Which {
+pub enum Which {
     /// The root disk of a life.
     Root(u32),
     /// A data disk.
@@ -28,8 +31,26 @@ pub(super) enum Which {
 }
 
 impl Which {
-    /// The name of its file.
-    pub(super) fn file(&self, vm: VmId) -> String {
+    /// All disks of a set with their pools and sizes, the root disk first.
+    #[must_use]
+    pub fn all(set: &DiskSet) -> Vec<(Self, PoolName, ByteSize)> {
+        let pool = |name| set.data_pools.get(name).cloned().unwrap_or_default();
+        let data = set.data.iter().map(|disk| (Self::Data(disk.into()), pool(&disk.name), disk.size));
+        std::iter::once((Self::Root(set.disk_life), set.pool.clone(), set.root)).chain(data).collect()
+    }
+
+    /// The name of a data disk.
+    #[must_use]
+    pub const fn name(&self) -> Option<&DiskName> {
+        match self {
+            Self::Root(_) => None,
+            Self::Data(data) => Some(&data.name),
+        }
+    }
+
+    /// The name of its first file, which identifies the disk in all kinds of pool.
+    #[must_use]
+    pub fn file(&self, vm: VmId) -> String {
         match self {
             Self::Root(1) => format!("{vm}{SUFFIX}"),
             Self::Root(life) => format!("{vm}.{life}{SUFFIX}"),

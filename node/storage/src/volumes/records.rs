@@ -1,97 +1,147 @@
-//! Which disks were made on this node, recorded apart from the disks themselves. So a missing disk is told from one that never
-//! existed, even if the disks' file system is not mounted and libvirt has lost its definitions.
-//!
-//! Each record is an empty file in a directory beside the disks' directory, so none can be half written:
+//! What a node notes about its disks outside their pools. So it can tell a missing disk from one that never existed, even if
+//! the pool is not mounted and libvirt has lost its definitions.
 //!
 //! ```text
-//!   <disk's file>        the disk was made, and was not removed since
-//!   <disk's file>.kept   no VM uses the disk, and nobody asked for its deletion: it is neither used nor deleted
+//!   <disk>                 the disk was created and not deleted; contains its pool, or nothing for the default one
+//!   <disk>.kept            no VM uses the disk, and nobody asked for its deletion
+//!   <disk>.moving          two pools; the copy in the one that <disk> does not name is incomplete or outdated
+//!   <pool>.pool            the id of a pool
+//!   <vm>.<snapshot>.uefi   the UEFI variables of a snapshot
+//!   <disk>.uefi            those for a root disk that has not been started yet
 //! ```
 
-use super::{VolumeError, names::Which};
+use super::{
+    Which,
+    error::at,
+    work::{Result, crash_point, names_in, unlink},
+};
 use std::{
-    fs::{self, File},
-    io,
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
     path::{Path, PathBuf},
 };
 use waifud_common::files;
-use waifud_model::ids::VmId;
+use waifud_model::{ids::VmId, name::PoolName};
 
-/// How names of records of kept disks end.
 const KEPT: &str = ".kept";
+const MOVING: &str = ".moving";
+const POOL: &str = ".pool";
+const UEFI: &str = ".uefi";
 
 /// The directory of records.
 #[derive(Debug, Clone)]
 pub(super) struct Records(PathBuf);
 
+/// The records of one VM.
+#[derive(Debug, Default)]
+pub(super) struct VmRecords {
+    pub(super) made: BTreeMap<Which, PoolName>,
+    pub(super) kept: BTreeSet<Which>,
+    pub(super) moving: BTreeMap<Which, Vec<PoolName>>,
+}
+
 impl Records {
-    /// Those of the disks in `disks`, which may be a mount point or a link: the records lie beside it, not in it.
-    pub(super) fn beside(disks: &Path) -> Self {
-        let mut name = disks.as_os_str().to_owned();
-        name.push(".made");
-        Self(name.into())
+    /// The directory is beside the default pool, which may be a mount point or a link.
+    pub(super) fn open(default_pool: &Path) -> Result<Self> {
+        let dir = default_pool.with_added_extension("made");
+        std::fs::create_dir_all(&dir).map_err(at("create", &dir))?;
+        Ok(Self(dir))
     }
 
-    /// Makes the directory if it is not there.
-    pub(super) fn open(&self) -> Result<(), VolumeError> {
-        fs::create_dir_all(&self.0).map_err(self.failed("create"))
-    }
-
-    /// The disk is here, and in use. Durable on return.
-    pub(super) fn add(&self, vm: VmId, which: &Which) -> Result<(), VolumeError> {
-        let was_kept = self.drop_file(&self.kept(vm, which))?;
-        let record = self.made(vm, which);
-        if record.exists() && !was_kept {
-            return Ok(());
+    pub(super) fn of(&self, vm: VmId) -> Result<VmRecords> {
+        let mut found = VmRecords::default();
+        for name in self.names(vm)? {
+            let disk = |end| Some(Which::of_file(name.strip_suffix(end)?)?.1);
+            found.kept.extend(disk(KEPT));
+            if let Some(which) = disk("") {
+                found.made.extend(self.pool(vm, &which)?.map(|pool| (which, pool)));
+            } else if let Some(which) = disk(MOVING) {
+                found.moving.extend(self.pools(&name)?.map(|pools| (which, pools)));
+            }
         }
-        File::create(record).and_then(|file| file.sync_all()).map_err(self.failed("write"))?;
-        self.sync()
+        found.made.retain(|which, _| !found.kept.contains(which));
+        Ok(found)
     }
 
-    /// The disk is no VM's any more, and stays.
-    pub(super) fn keep(&self, vm: VmId, which: &Which) -> Result<(), VolumeError> {
-        File::create(self.kept(vm, which)).map_err(self.failed("write"))?;
-        self.drop_file(&self.made(vm, which))?;
-        self.sync()
-    }
-
-    /// The disk was deleted.
-    pub(super) fn forget(&self, vm: VmId, which: &Which) -> Result<(), VolumeError> {
-        let had = [self.drop_file(&self.made(vm, which))?, self.drop_file(&self.kept(vm, which))?];
-        if had.contains(&true) { self.sync() } else { Ok(()) }
-    }
-
-    /// The disks of `vm` that were made and not removed since, whether they are here or not.
-    pub(super) fn of(&self, vm: VmId) -> Result<Vec<Which>, VolumeError> {
-        let entries = fs::read_dir(&self.0).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        let entries = files::if_exists(entries).map_err(self.failed("list"))?.unwrap_or_default();
-        let of_entry = |entry: &fs::DirEntry| Which::of_file(entry.file_name().to_str()?);
-        Ok(entries.iter().filter_map(of_entry).filter(|(whose, _)| *whose == vm).map(|(_, which)| which).collect())
+    /// The pool of a disk that is in use.
+    pub(super) fn pool(&self, vm: VmId, which: &Which) -> Result<Option<PoolName>> {
+        Ok(self.pools(&which.file(vm))?.map(|mut pools| pools.pop().unwrap_or_default()))
     }
 
     pub(super) fn is_kept(&self, vm: VmId, which: &Which) -> bool {
-        self.kept(vm, which).exists()
+        self.0.join(which.file(vm) + KEPT).exists()
     }
 
-    fn made(&self, vm: VmId, which: &Which) -> PathBuf {
-        self.0.join(which.file(vm))
+    /// Notes that a disk is in use, in this pool.
+    pub(super) fn add(&self, vm: VmId, which: &Which, pool: &PoolName) -> Result<()> {
+        if self.pool(vm, which)?.as_ref() != Some(pool) {
+            crash_point(vm)?;
+            // An empty file needs no space.
+            self.write(&which.file(vm), if pool.is_default() { b"" } else { pool.as_str().as_bytes() })?;
+        }
+        unlink(&self.0, &(which.file(vm) + KEPT))
     }
 
-    fn kept(&self, vm: VmId, which: &Which) -> PathBuf {
-        self.0.join(which.file(vm) + KEPT)
+    /// The same, unless there is a record of the disk.
+    pub(super) fn add_unknown(&self, vm: VmId, which: &Which, pool: &PoolName) -> Result<()> {
+        if self.is_kept(vm, which) || self.pool(vm, which)?.is_some() { Ok(()) } else { self.add(vm, which, pool) }
     }
 
-    /// True if it was there.
-    fn drop_file(&self, path: &Path) -> Result<bool, VolumeError> {
-        files::remove(path).map_err(self.failed("remove"))
+    pub(super) fn keep(&self, vm: VmId, which: &Which) -> Result<()> {
+        self.write(&(which.file(vm) + KEPT), b"")?;
+        unlink(&self.0, &which.file(vm))
     }
 
-    fn sync(&self) -> Result<(), VolumeError> {
-        files::sync(&self.0).map_err(self.failed("write"))
+    pub(super) fn forget(&self, vm: VmId, which: &Which) -> Result<()> {
+        crash_point(vm)?;
+        [MOVING, "", KEPT].into_iter().try_for_each(|end| unlink(&self.0, &(which.file(vm) + end)))
     }
 
-    fn failed(&self, doing: &'static str) -> impl FnOnce(io::Error) -> VolumeError + use<> {
-        let path = self.0.clone();
-        move |source| VolumeError::Io { doing, path, source }
+    pub(super) fn forget_all(&self, vm: VmId) -> Result<()> {
+        self.names(vm)?.iter().try_for_each(|name| unlink(&self.0, name))
+    }
+
+    pub(super) fn set_moving(&self, vm: VmId, which: &Which, pools: Option<[PoolName; 2]>) -> Result<()> {
+        crash_point(vm)?;
+        self.set(&(which.file(vm) + MOVING), pools.map(|[from, to]| format!("{from} {to}").into_bytes()))
+    }
+
+    pub(super) fn pool_id(&self, pool: &PoolName) -> Result<Option<String>> {
+        Ok(self.read(&format!("{pool}{POOL}"))?.map(|id| String::from_utf8_lossy(&id).into_owned()))
+    }
+
+    pub(super) fn set_pool_id(&self, pool: &PoolName, id: &str) -> Result<()> {
+        self.write(&format!("{pool}{POOL}"), id.as_bytes())
+    }
+
+    pub(super) fn variables(&self, owner: impl Display) -> Result<Option<Vec<u8>>> {
+        self.read(&format!("{owner}{UEFI}"))
+    }
+
+    pub(super) fn set_variables(&self, owner: impl Display, variables: Option<Vec<u8>>) -> Result<()> {
+        self.set(&format!("{owner}{UEFI}"), variables)
+    }
+
+    fn names(&self, vm: VmId) -> Result<Vec<String>> {
+        let vm = vm.to_string();
+        Ok(names_in(&self.0)?.into_iter().filter(|name| name.starts_with(&vm)).collect())
+    }
+
+    fn pools(&self, name: &str) -> Result<Option<Vec<PoolName>>> {
+        let parse = |text: Vec<u8>| String::from_utf8_lossy(&text).split_whitespace().map(str::parse).collect();
+        let pools: Option<std::result::Result<_, _>> = self.read(name)?.map(parse);
+        pools.transpose().map_err(|error| at("read", &self.0.join(name))(std::io::Error::other(error)))
+    }
+
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>> {
+        files::read(&self.0.join(name)).map_err(at("read", &self.0))
+    }
+
+    fn write(&self, name: &str, content: &[u8]) -> Result<()> {
+        files::replace(&self.0.join(name), content).map_err(at("write", &self.0))
+    }
+
+    fn set(&self, name: &str, content: Option<Vec<u8>>) -> Result<()> {
+        content.map_or_else(|| unlink(&self.0, name), |content| self.write(name, &content))
     }
 }

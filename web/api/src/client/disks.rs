@@ -33,7 +33,7 @@ impl Client {
     pub async fn attach_disk(&self, node: &NodeName, file: &str, to: &AttachQuery) -> Result<Answer<Vm>, ClientError> {
         let query = [("vm", to.vm.to_string()), ("disk", to.disk.to_string())];
         let path = with_query(&escaped(paths::DISK_ATTACH, node, file), &query);
-        self.post(path, Body::Empty, &IdempotencyKey::random()).await
+        self.post_job(path).await
     }
 
     /// Restores a deleted VM while its disks are still kept.

@@ -33,6 +33,7 @@ mod page;
 mod pin;
 mod relay;
 mod request;
+mod snapshots;
 mod sse;
 mod tls;
 mod upload;

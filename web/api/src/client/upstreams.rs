@@ -115,7 +115,7 @@ impl Client {
         self.remove(paths::task(id)).await
     }
 
-    async fn put_json<T: DeserializeOwned>(
+    pub(super) async fn put_json<T: DeserializeOwned>(
         &self,
         path: String,
         body: &impl Serialize,

@@ -14,7 +14,7 @@ use waifud_model::{
     cloud_init::{Datasource, Imds},
     hardware::CpuModel,
     labels::Labels,
-    name::{BridgeName, DiskName, NodeName, VmName},
+    name::{BridgeName, DiskName, NodeName, PoolName, VmName},
     size::ByteSize,
     vm_struct, vm_value,
 };
@@ -83,6 +83,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
             #[schema(value_type = BTreeMap<String, u64>)]
             pub disks: BTreeMap<DiskName, ByteSize>,
+            /// The pools of those disks. By default they are in that of the root disk.
+            #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+            #[schema(value_type = BTreeMap<String, String>)]
+            pub disk_pools: BTreeMap<DiskName, PoolName>,
             /// An ISO image for its CD drive, such as an installer: a template in that format.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
@@ -118,6 +122,7 @@ impl VmCreate {
                 labels: Labels::default(),
                 memory_max: None,
                 disks: BTreeMap::new(),
+                disk_pools: BTreeMap::new(),
                 cd: None,
                 bridges: Vec::new(),
                 start: Self::default_start(),
@@ -216,6 +221,6 @@ mod tests {
     #[test]
     fn unknown_field_is_rejected_by_name() {
         let error = serde_json::from_str::<VmCreate>(r#"{"template":"debian-12","memroy":"4G"}"#).unwrap_err();
-        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `firmware`, `cpu_model`, `machine`, `memory_max`, `disks`, `cd`, `bridges`, `start` at line 1 column 32"].assert_eq(&error.to_string());
+        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `memory_max`, `disks`, `disk_pools`, `cd`, `bridges`, `start` at line 1 column 32"].assert_eq(&error.to_string());
     }
 }

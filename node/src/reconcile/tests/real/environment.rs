@@ -23,7 +23,7 @@ use tempfile::TempDir;
 use waifud_model::{digest::Blake3, ids::ClusterId, template::TemplateVersion};
 use waifud_storage::{
     images::{ImageError, ImageStore},
-    volumes::DirVolumes,
+    volumes::Pools,
 };
 
 /// The timeout for a libvirtd that does not answer. On an idle machine it starts a guest faster than that; if not, the next
@@ -102,7 +102,7 @@ pub(super) struct Environment {
     pub(super) libvirtd: Libvirtd,
     /// An untapped connection for the test's own checks.
     pub(super) look: Libvirt,
-    pub(super) volumes: DirVolumes,
+    pub(super) volumes: Pools,
     pub(super) image: PathBuf,
     uri: String,
     dir: TempDir,
@@ -120,7 +120,7 @@ impl Environment {
         let mut environment = Self {
             libvirtd: Libvirtd { pid_file: env("WAIFUD_TEST_LIBVIRTD_PID_FILE") },
             look: Libvirt::start(config).unwrap(),
-            volumes: DirVolumes::open(dir.path().join("disks")).unwrap(),
+            volumes: Pools::open(&dir.path().join("disks"), Some(Default::default())).unwrap(),
             image: env("WAIFUD_TEST_TINY").into(),
             uri,
             dir,
@@ -153,8 +153,8 @@ impl Environment {
     }
 
     /// Opens the volumes as a starting daemon does, which removes unfinished work of the previous one.
-    pub(super) fn open_volumes(&self) -> DirVolumes {
-        DirVolumes::open(self.disks()).unwrap()
+    pub(super) fn open_volumes(&self) -> Pools {
+        Pools::open(&self.disks(), Some(Default::default())).unwrap()
     }
 
     pub(super) fn network(&self) -> LibvirtNetwork {

@@ -4,7 +4,7 @@
 //! Only the tables are looked at, which QEMU syncs before it refers to them. Data of the guest may lie beyond the end after a power
 //! cut, if the guest had not flushed it: such a disk is well. Layout: `docs/interop/qcow2.rst` in QEMU's sources.
 
-use super::VolumeError;
+use crate::volumes::VolumeError;
 use std::{fs::File, io, os::unix::fs::FileExt as _, path::Path};
 
 /// Bits of an L1 entry that are an offset in the file.

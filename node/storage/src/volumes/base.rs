@@ -1,6 +1,6 @@
-//! What a disk stands on, and what its file says of it.
+//! The image that a disk starts from, and the header of a disk.
 
-use super::at;
+use super::error::at;
 use crate::{
     images::{LookError, Refusal, qcow2::Header},
     volumes::VolumeError,
@@ -12,19 +12,19 @@ use std::{
 use waifud_model::{ids::VmId, template::ImageFormat};
 
 /// What a disk stands on.
+#[derive(Debug)]
 pub(super) struct Base {
     pub(super) path: PathBuf,
-    /// What QEMU calls it.
-    pub(super) format: &'static str,
+    pub(super) format: ImageFormat,
     /// Of the disk it makes, in bytes.
     pub(super) size: u64,
 }
 
 impl Base {
     pub(super) fn open(vm: VmId, path: PathBuf, format: ImageFormat) -> Result<Self, VolumeError> {
-        let (format, size) = match format {
-            ImageFormat::Qcow2 => ("qcow2", header(&path)?.virtual_size),
-            ImageFormat::Raw => ("raw", fs::metadata(&path).map_err(at("open", &path))?.len()),
+        let size = match format {
+            ImageFormat::Qcow2 => header(&path)?.virtual_size,
+            ImageFormat::Raw => fs::metadata(&path).map_err(at("open", &path))?.len(),
             ImageFormat::Iso => return Err(VolumeError::NotABase { vm, base: path }),
         };
         Ok(Self { path, format, size })

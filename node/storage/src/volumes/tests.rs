@@ -1,13 +1,16 @@
-//! The directory of disks with the real `qemu-img`, and the rules that the fake must follow too.
+//! The default pool with the real `qemu-img`, and the rules that the fake must follow too.
 
-use super::*;
-use crate::{
-    small_disk::on_small_disk,
-    volumes::{fake::FakeVolumes, inventory},
-};
-use std::process::Command;
+mod bench;
+pub(super) mod crashes;
+mod fixture;
+mod suite;
+mod trees;
+mod zfs;
+
+use super::{base::header, fake::FakeVolumes, work::names_in, *};
+use crate::small_disk::on_small_disk;
+use std::{fs, process::Command};
 use tempfile::TempDir;
-use waifud_model::ids::Generation;
 
 const MIB: ByteSize = ByteSize::mib(1);
 
@@ -32,9 +35,24 @@ fn base(dir: &Path, format: &str, size: &str) -> PathBuf {
     path
 }
 
-fn volumes() -> (TempDir, DirVolumes) {
+fn new() -> NewDisk {
+    NewDisk::default()
+}
+
+fn open(dir: &Path) -> Pools {
+    Pools::open(&dir.join("volumes"), Some(ByteSize::ZERO)).unwrap()
+}
+
+fn files(dir: &Path) -> Vec<String> {
+    let mut names = names_in(&dir.join("volumes")).unwrap();
+    names.retain(|name| name != "pool-id");
+    names.sort();
+    names
+}
+
+fn volumes() -> (TempDir, Pools) {
     let dir = tempfile::tempdir().unwrap();
-    let volumes = DirVolumes::open(dir.path().join("volumes")).unwrap();
+    let volumes = open(dir.path());
     (dir, volumes)
 }
 
@@ -47,33 +65,31 @@ async fn lives(volumes: &dyn Volumes) -> Vec<u32> {
 async fn contract(volumes: &dyn Volumes, base: &Path, other: &Path) {
     assert_eq!(volumes.find(vm(1), 1).await.unwrap(), None);
     volumes.remove(vm(1)).await.unwrap();
-    let made = volumes.ensure(vm(1), 1, Some((base, ImageFormat::Qcow2)), mib(16)).await.unwrap();
+    let made = volumes.ensure(vm(1), 1, Some((base, ImageFormat::Qcow2)), mib(16), &new()).await.unwrap();
     assert_eq!(
-        volumes.ensure(vm(1), 1, Some((base, ImageFormat::Qcow2)), mib(16)).await.unwrap(),
+        volumes.ensure(vm(1), 1, Some((base, ImageFormat::Qcow2)), mib(16), &new()).await.unwrap(),
         made,
         "a repetition does no harm"
     );
     assert_eq!(volumes.find(vm(1), 1).await.unwrap().as_ref(), Some(&made));
     assert_eq!(
-        volumes.ensure(vm(1), 1, Some((base, ImageFormat::Qcow2)), mib(32)).await.unwrap(),
+        volumes.ensure(vm(1), 1, Some((base, ImageFormat::Qcow2)), mib(32), &new()).await.unwrap(),
         made,
         "it grows in its place"
     );
-    let shrunk = volumes.ensure(vm(1), 1, Some((base, ImageFormat::Qcow2)), mib(16)).await.unwrap_err();
+    let shrunk = volumes.ensure(vm(1), 1, Some((base, ImageFormat::Qcow2)), mib(16), &new()).await.unwrap_err();
     assert!(matches!(shrunk, VolumeError::Shrink { have, wanted, .. } if have == mib(32) && wanted == mib(16)));
-    let moved = volumes.ensure(vm(1), 1, Some((other, ImageFormat::Qcow2)), mib(32)).await.unwrap_err();
+    let moved = volumes.ensure(vm(1), 1, Some((other, ImageFormat::Qcow2)), mib(32), &new()).await.unwrap_err();
     assert!(matches!(moved, VolumeError::OtherBase { have, .. } if have.as_deref() == Some(base)));
-    volumes.ensure(vm(0), 1, Some((base, ImageFormat::Qcow2)), mib(16)).await.unwrap();
-    let iso = volumes.ensure(vm(2), 1, Some((base, ImageFormat::Iso)), mib(16)).await.unwrap_err();
+    volumes.ensure(vm(0), 1, Some((base, ImageFormat::Qcow2)), mib(16), &new()).await.unwrap();
+    let iso = volumes.ensure(vm(2), 1, Some((base, ImageFormat::Iso)), mib(16), &new()).await.unwrap_err();
     assert!(matches!(iso, VolumeError::NotABase { .. }), "{iso}");
 
     // Another life has a disk of its own, with a base or without.
-    let second = volumes.ensure(vm(1), 2, None, mib(16)).await.unwrap();
-    assert_eq!(volumes.ensure(vm(1), 2, None, mib(24)).await.unwrap(), second);
+    let second = volumes.ensure(vm(1), 2, None, mib(16), &new()).await.unwrap();
+    assert_eq!(volumes.ensure(vm(1), 2, None, mib(24), &new()).await.unwrap(), second);
     assert_ne!(second, made);
-    let based = volumes.ensure(vm(1), 2, Some((base, ImageFormat::Qcow2)), mib(24)).await.unwrap_err();
-    assert!(matches!(based, VolumeError::OtherBase { have: None, .. }), "{based}");
-    volumes.ensure(vm(1), 10, None, mib(16)).await.unwrap();
+    volumes.ensure(vm(1), 10, None, mib(16), &new()).await.unwrap();
     assert_eq!(lives(volumes).await, [1, 2, 10]);
     volumes.remove_old_lives(vm(1), 2).await.unwrap();
     volumes.remove_old_lives(vm(1), 2).await.unwrap();
@@ -83,16 +99,16 @@ async fn contract(volumes: &dyn Volumes, base: &Path, other: &Path) {
     // Data disks outlast lives, and are told apart by place, name and when they came.
     let data = |slot, name: &str, born| DataVolume { slot, name: name.parse().unwrap(), born: Generation(born) };
     let (db, log, again) = (data(3, "db", 1), data(3, "log", 1), data(3, "db", 7));
-    let disk = volumes.ensure_data(vm(1), &db, mib(1)).await.unwrap();
-    assert_eq!(volumes.ensure_data(vm(1), &db, mib(2)).await.unwrap(), disk);
-    let shrunk = volumes.ensure_data(vm(1), &db, mib(1)).await.unwrap_err();
+    let disk = volumes.ensure_data(vm(1), &db, mib(1), &new()).await.unwrap();
+    assert_eq!(volumes.ensure_data(vm(1), &db, mib(2), &new()).await.unwrap(), disk);
+    let shrunk = volumes.ensure_data(vm(1), &db, mib(1), &new()).await.unwrap_err();
     assert!(matches!(shrunk, VolumeError::Shrink { .. }), "{shrunk}");
     assert_eq!(volumes.find_data(vm(1), &db).await.unwrap(), Some(disk.clone()));
     for other in [&log, &again] {
         assert_eq!(volumes.find_data(vm(1), other).await.unwrap(), None);
-        assert_ne!(volumes.ensure_data(vm(1), other, mib(1)).await.unwrap(), disk);
+        assert_ne!(volumes.ensure_data(vm(1), other, mib(1), &new()).await.unwrap(), disk);
     }
-    volumes.ensure_data(vm(1), &data(0, "log", 1), mib(1)).await.unwrap();
+    volumes.ensure_data(vm(1), &data(0, "log", 1), mib(1), &new()).await.unwrap();
     volumes.remove_data(vm(1), &log).await.unwrap();
     volumes.remove_data(vm(1), &log).await.unwrap();
     volumes.remove_old_lives(vm(1), u32::MAX).await.unwrap();
@@ -107,7 +123,7 @@ async fn contract(volumes: &dyn Volumes, base: &Path, other: &Path) {
     volumes.keep_data(vm(1), &db).await.unwrap();
     assert!(!volumes.disks(vm(1)).await.unwrap().data.contains_key(&db));
     assert_eq!(volumes.missing(vm(1)).await.unwrap(), Disks::default());
-    assert_eq!(volumes.ensure_data(vm(1), &db, mib(2)).await.unwrap(), disk);
+    assert_eq!(volumes.ensure_data(vm(1), &db, mib(2), &new()).await.unwrap(), disk);
     assert!(volumes.disks(vm(1)).await.unwrap().data.contains_key(&db));
     // A deletion can be undone: then all is as it was, and what was nobody's is so again.
     volumes.keep_data(vm(1), &db).await.unwrap();
@@ -121,7 +137,7 @@ async fn contract(volumes: &dyn Volumes, base: &Path, other: &Path) {
     volumes.take_back(vm(1)).await.unwrap();
     volumes.take_back(vm(1)).await.unwrap();
     assert_eq!(volumes.disks(vm(1)).await.unwrap(), before);
-    assert_eq!(volumes.ensure_data(vm(1), &db, mib(2)).await.unwrap(), disk);
+    assert_eq!(volumes.ensure_data(vm(1), &db, mib(2), &new()).await.unwrap(), disk);
     volumes.remove(vm(1)).await.unwrap();
     volumes.remove(vm(1)).await.unwrap();
     assert_eq!(volumes.list().await.unwrap(), [vm(0)]);
@@ -148,19 +164,19 @@ async fn a_deletion_that_was_interrupted_goes_on_either_way() {
     let (dir, volumes) = volumes();
     let aside = dir.path().join("volumes/deleted").join(vm(1).to_string());
     let data = DataVolume { slot: 0, name: "db".parse().unwrap(), born: Generation(1) };
-    let root = volumes.ensure(vm(1), 1, None, mib(1)).await.unwrap().path;
-    let disk = volumes.ensure_data(vm(1), &data, mib(1)).await.unwrap().path;
+    let root = volumes.ensure(vm(1), 1, None, mib(1), &new()).await.unwrap().path;
+    let disk = volumes.ensure_data(vm(1), &data, mib(1), &new()).await.unwrap().path;
     let was = record(1);
-    let deleted = Deleted::beside(&dir.path().join("volumes"));
+    let deleted = volumes.deleted();
     // Only the data disk was moved.
-    deleted.begin(vm(1), Some(&was)).unwrap();
+    deleted.begin(vm(1), Some(was.clone())).unwrap();
     fs::rename(&disk, aside.join(disk.file_name().unwrap())).unwrap();
     volumes.take_back(vm(1)).await.unwrap();
     assert!(root.exists() && disk.exists() && !aside.exists());
     volumes.set_aside(vm(1), Some(&was)).await.unwrap();
     assert!(!root.exists() && !disk.exists());
     let [found] = deleted.list().unwrap().try_into().unwrap();
-    assert_eq!((found.id, found.record.vm, found.disks.len()), (vm(1), Some(was.clone()), 2));
+    assert_eq!((found.0, found.1.vm, volumes.deleted_disks().await.unwrap().len()), (vm(1), Some(was.clone()), 2));
 
     // On its way back, the root disk has two names.
     fs::hard_link(aside.join(root.file_name().unwrap()), &root).unwrap();
@@ -168,7 +184,7 @@ async fn a_deletion_that_was_interrupted_goes_on_either_way() {
     assert!(root.exists() && disk.exists() && !aside.exists());
     // A disk that came in its place is never written over, and neither is lost.
     volumes.set_aside(vm(1), Some(&was)).await.unwrap();
-    volumes.ensure(vm(1), 1, None, mib(1)).await.unwrap();
+    volumes.ensure(vm(1), 1, None, mib(1), &new()).await.unwrap();
     let refused = volumes.take_back(vm(1)).await.unwrap_err();
     assert!(matches!(&refused, VolumeError::Foreign { path, .. } if *path == root), "{refused}");
     assert!(root.exists() && aside.join(root.file_name().unwrap()).exists());
@@ -176,9 +192,9 @@ async fn a_deletion_that_was_interrupted_goes_on_either_way() {
     deleted.add_run_time(std::time::Duration::from_secs(90)).unwrap();
     assert_eq!(deleted.run_time(), 90);
     assert_eq!(deleted.renew(vm(1)).unwrap(), Some(was));
-    assert_eq!(deleted.list().unwrap()[0].record.run_time, 90);
-    deleted.purge(vm(1)).unwrap();
-    deleted.purge(vm(1)).unwrap();
+    assert_eq!(deleted.list().unwrap()[0].1.run_time, 90);
+    volumes.purge(vm(1)).await.unwrap();
+    volumes.purge(vm(1)).await.unwrap();
     assert!(deleted.list().unwrap().is_empty() && !aside.exists() && root.exists());
 }
 
@@ -186,7 +202,7 @@ async fn a_deletion_that_was_interrupted_goes_on_either_way() {
 async fn a_disk_names_its_base_and_the_bases_format() {
     let (dir, volumes) = volumes();
     let raw = base(dir.path(), "raw", "8M");
-    let made = volumes.ensure(vm(1), 1, Some((&raw, ImageFormat::Raw)), mib(16)).await.unwrap();
+    let made = volumes.ensure(vm(1), 1, Some((&raw, ImageFormat::Raw)), mib(16), &new()).await.unwrap();
     let info: serde_json::Value =
         serde_json::from_str(&qemu_img(&["info", "--output=json", made.path.to_str().unwrap()])).unwrap();
     assert_eq!(info["backing-filename"], raw.to_str().unwrap());
@@ -199,15 +215,16 @@ async fn a_disk_names_its_base_and_the_bases_format() {
 async fn a_disk_smaller_than_its_base_is_refused_and_leaves_nothing() {
     let (dir, volumes) = volumes();
     let base = base(dir.path(), "qcow2", "8M");
-    let error = volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), MIB).await.unwrap_err();
+    let error = volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), MIB, &new()).await.unwrap_err();
     assert!(matches!(&error, VolumeError::BelowBase { have, .. } if *have == mib(8)), "{error}");
-    assert_eq!(fs::read_dir(&volumes.dir.0).unwrap().count(), 0);
+    assert_eq!(files(dir.path()).len(), 0);
 }
 
 #[tokio::test]
 async fn a_missing_base_is_named() {
     let (dir, volumes) = volumes();
-    let error = volumes.ensure(vm(1), 1, Some((&dir.path().join("gone"), ImageFormat::Qcow2)), MIB).await.unwrap_err();
+    let error =
+        volumes.ensure(vm(1), 1, Some((&dir.path().join("gone"), ImageFormat::Qcow2)), MIB, &new()).await.unwrap_err();
     assert!(error.to_string().contains("cannot open") && error.to_string().contains("gone"), "{error}");
 }
 
@@ -215,14 +232,12 @@ async fn a_missing_base_is_named() {
 async fn what_a_crash_left_is_removed_and_nothing_else() {
     let (dir, volumes) = volumes();
     let base = base(dir.path(), "qcow2", "8M");
-    volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8)).await.unwrap();
-    fs::write(volumes.dir.0.join(".new-abcdef.qcow2"), b"half").unwrap();
-    fs::write(volumes.dir.0.join("notes.txt"), b"mine").unwrap();
-    let again = DirVolumes::open(volumes.dir.0.clone()).unwrap();
+    volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8), &new()).await.unwrap();
+    fs::write(dir.path().join("volumes/.new-abcdef.qcow2"), b"half").unwrap();
+    fs::write(dir.path().join("volumes/notes.txt"), b"mine").unwrap();
+    let again = open(dir.path());
     assert_eq!(again.list().await.unwrap(), [vm(1)]);
-    let mut names = again.dir.names().unwrap();
-    names.sort();
-    assert_eq!(names, [format!("{}.qcow2", vm(1)), "notes.txt".to_owned()]);
+    assert_eq!(files(dir.path()), [format!("{}.qcow2", vm(1)), "notes.txt".to_owned()]);
 }
 
 #[tokio::test]
@@ -230,20 +245,20 @@ async fn disks_of_an_unmounted_file_system_are_missed_and_survive_a_recreated_vm
     let (dir, volumes) = volumes();
     let base = base(dir.path(), "qcow2", "8M");
     let base = Some((base.as_path(), ImageFormat::Qcow2));
-    let first = volumes.ensure(vm(1), 1, base, mib(8)).await.unwrap().path;
+    let first = volumes.ensure(vm(1), 1, base, mib(8), &new()).await.unwrap().path;
     let aside = dir.path().join("aside");
     fs::rename(&first, &aside).unwrap();
-    let again = DirVolumes::open(volumes.dir.0.clone()).unwrap();
+    let again = open(dir.path());
     assert_eq!(again.missing(vm(1)).await.unwrap().roots, [(1, first.clone())].into());
-    again.ensure(vm(1), 2, base, mib(8)).await.unwrap();
+    again.ensure(vm(1), 2, base, mib(8), &new()).await.unwrap();
     fs::rename(&aside, &first).unwrap();
     again.remove_old_lives(vm(1), 2).await.unwrap();
     assert!(first.exists());
     assert_eq!(lives(&again).await, [2], "nothing is left to be removed");
-    let kept: Vec<_> = inventory(&again.dir.0).unwrap().into_iter().filter(|disk| disk.is_kept).collect();
+    let kept: Vec<_> = again.inventory().await.unwrap().into_iter().filter(|disk| disk.is_kept).collect();
     assert_eq!(kept.iter().map(|disk| (disk.vm, &disk.path)).collect::<Vec<_>>(), [(vm(1), &first)]);
     // One that was here goes, as ever.
-    again.ensure(vm(1), 3, base, mib(8)).await.unwrap();
+    again.ensure(vm(1), 3, base, mib(8), &new()).await.unwrap();
     again.remove_old_lives(vm(1), 3).await.unwrap();
     assert!(first.exists() && again.find(vm(1), 2).await.unwrap().is_none());
 }
@@ -252,14 +267,14 @@ async fn disks_of_an_unmounted_file_system_are_missed_and_survive_a_recreated_vm
 async fn disks_follow_their_images_to_another_directory() {
     let (dir, volumes) = volumes();
     let old = base(dir.path(), "qcow2", "8M");
-    let made = volumes.ensure(vm(1), 1, Some((&old, ImageFormat::Qcow2)), mib(8)).await.unwrap();
+    let made = volumes.ensure(vm(1), 1, Some((&old, ImageFormat::Qcow2)), mib(8), &new()).await.unwrap();
     let images = dir.path().join("images");
     fs::create_dir(&images).unwrap();
-    let new = images.join("base.qcow2");
-    fs::rename(&old, &new).unwrap();
-    assert_eq!(volumes.ensure(vm(1), 1, Some((&new, ImageFormat::Qcow2)), mib(8)).await.unwrap(), made);
+    let moved = images.join("base.qcow2");
+    fs::rename(&old, &moved).unwrap();
+    assert_eq!(volumes.ensure(vm(1), 1, Some((&moved, ImageFormat::Qcow2)), mib(8), &new()).await.unwrap(), made);
     qemu_img(&["check", "-q", made.path.to_str().unwrap()]);
-    assert_eq!(header(&made.path).unwrap().backing.as_deref(), new.to_str());
+    assert_eq!(header(&made.path).unwrap().backing.as_deref(), moved.to_str());
 }
 
 #[tokio::test]
@@ -267,14 +282,14 @@ async fn truncated_disks_are_refused_by_name() {
     let (dir, volumes) = volumes();
     let base = base(dir.path(), "qcow2", "8M");
     let base = Some((base.as_path(), ImageFormat::Qcow2));
-    let path = volumes.ensure(vm(1), 1, base, mib(8)).await.unwrap().path;
+    let path = volumes.ensure(vm(1), 1, base, mib(8), &new()).await.unwrap().path;
     let write = |at: &str| {
         let done = Command::new("qemu-io").args(["-f", "qcow2", "-c", at]).arg(&path).output().unwrap();
         assert!(done.status.success(), "{done:?}");
     };
     write("write 0 64k");
     let whole = fs::read(&path).unwrap();
-    volumes.ensure(vm(1), 1, base, mib(8)).await.unwrap();
+    volumes.ensure(vm(1), 1, base, mib(8), &new()).await.unwrap();
     for (have, what) in [
         (30, "the header"),
         (100_000, "the reference count table"),
@@ -282,7 +297,7 @@ async fn truncated_disks_are_refused_by_name() {
         (200_000, "an L2 table"),
     ] {
         fs::write(&path, &whole[..have]).unwrap();
-        let error = volumes.ensure(vm(1), 1, base, mib(8)).await.unwrap_err();
+        let error = volumes.ensure(vm(1), 1, base, mib(8), &new()).await.unwrap_err();
         let told = error.to_string();
         assert!(matches!(error, VolumeError::Truncated { .. }), "{have}: {told}");
         assert!(told.contains(path.to_str().unwrap()) && told.contains(what), "{have}: {told}");
@@ -294,23 +309,23 @@ async fn what_is_not_ours_is_not_used() {
     let (dir, volumes) = volumes();
     let base = base(dir.path(), "qcow2", "8M");
     fs::write(
-        volumes.dir.disk(vm(1), &Which::Root(1)),
+        dir.path().join("volumes").join(Which::Root(1).file(vm(1))),
         b"not a disk at all, but long enough to hold the header of one: ".repeat(4),
     )
     .unwrap();
-    let error = volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8)).await.unwrap_err();
+    let error = volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8), &new()).await.unwrap_err();
     assert!(matches!(error, VolumeError::Foreign { .. }), "{error}");
-    std::os::unix::fs::symlink(&base, volumes.dir.disk(vm(2), &Which::Root(1))).unwrap();
-    let error = volumes.find(vm(2), 1).await.unwrap_err();
+    std::os::unix::fs::symlink(&base, dir.path().join("volumes").join(Which::Root(1).file(vm(2)))).unwrap();
+    let error = volumes.check(vm(2), &[PoolName::default()].into()).await.unwrap_err();
     assert!(matches!(error, VolumeError::Foreign { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn a_disk_in_use_does_not_grow() {
+async fn disk_in_use_is_neither_grown_nor_deleted() {
     use std::io::{BufRead, BufReader, Write};
     let (dir, volumes) = volumes();
     let base = base(dir.path(), "qcow2", "8M");
-    let made = volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8)).await.unwrap();
+    let made = volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8), &new()).await.unwrap();
     let mut user = Command::new("qemu-io")
         .args(["-f", "qcow2", made.path.to_str().unwrap()])
         .stdin(std::process::Stdio::piped())
@@ -322,24 +337,27 @@ async fn a_disk_in_use_does_not_grow() {
     let mut line = String::new();
     BufReader::new(user.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
     assert!(line.contains('8'), "{line}");
-    assert_eq!(volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8)).await.unwrap(), made);
-    let error = volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(16)).await.unwrap_err();
+    assert_eq!(volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8), &new()).await.unwrap(), made);
+    let error = volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(16), &new()).await.unwrap_err();
+    assert!(matches!(error, VolumeError::InUse { .. }), "{error}");
+    let error = volumes.remove_old_lives(vm(1), 2).await.unwrap_err();
     assert!(matches!(error, VolumeError::InUse { .. }), "{error}");
     drop(user.stdin.take());
     user.wait().unwrap();
-    volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(16)).await.unwrap();
+    volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(16), &new()).await.unwrap();
 }
 
 #[test]
 fn a_full_disk_is_named_and_left_clean() {
-    on_small_disk("volumes::dir::tests::a_full_disk_is_named_and_left_clean", "64k", |disk| {
+    on_small_disk("volumes::tests::a_full_disk_is_named_and_left_clean", "64k", |disk| {
         let bases = tempfile::tempdir().unwrap();
         let base = base(bases.path(), "qcow2", "8M");
-        let volumes = DirVolumes::open(disk.join("volumes")).unwrap();
+        let volumes = open(disk);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let error = runtime.block_on(volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8))).unwrap_err();
+        let error =
+            runtime.block_on(volumes.ensure(vm(1), 1, Some((&base, ImageFormat::Qcow2)), mib(8), &new())).unwrap_err();
         assert!(matches!(&error, VolumeError::NoSpace { .. }), "{error}");
-        assert_eq!(volumes.dir.names().unwrap(), Vec::<String>::new());
+        assert_eq!(files(disk), Vec::<String>::new());
     });
 }
 

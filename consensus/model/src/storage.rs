@@ -1,0 +1,191 @@
+//! What the replicated state knows of pools and snapshots. All of it needs feature level 2.
+//!
+//! The snapshots themselves are known only to a VM's owner. The state has the schedules and the requests to restore.
+
+mod history;
+mod schedule;
+
+pub use history::{DiskHistory, DiskSet, Restore};
+pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget};
+
+use crate::{
+    ids::{Generation, NodeId, SnapshotId, VmId},
+    name::{PoolName, SnapshotName},
+    size::ByteSize,
+    vm::VmSpec,
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, fmt};
+
+/// How many snapshots a VM can have where each adds a file to the chains of its disks.
+pub const CHAINED_SNAPSHOTS_MAX: usize = 14;
+/// The block size of ZFS volumes. Their size is a multiple of it.
+pub const ZFS_BLOCK: u64 = 16 << 10;
+
+/// How a pool stores disks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PoolKind {
+    /// As qcow2 files in a directory.
+    Dir,
+    /// As ZFS volumes.
+    Zfs,
+}
+
+impl fmt::Display for PoolKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Dir => "dir",
+            Self::Zfs => "zfs",
+        })
+    }
+}
+
+/// A pool in its node's record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolRecord {
+    /// How it stores disks.
+    pub kind: PoolKind,
+    /// The id that was written into it at first use.
+    pub id: String,
+    /// What can be allocated to disks. For the default pool, the node's capacity applies instead.
+    pub capacity: ByteSize,
+    /// Whether [`CHAINED_SNAPSHOTS_MAX`] applies.
+    pub chains_snapshots: bool,
+}
+
+/// The pools of a node.
+pub type NodePools = BTreeMap<PoolName, PoolRecord>;
+
+/// What a node observes of a pool. It travels by gossip.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolReading {
+    /// Whether it can be used.
+    pub health: PoolHealth,
+    /// Its size.
+    pub size: ByteSize,
+    /// What can still be written.
+    pub free: ByteSize,
+}
+
+/// Whether a pool can be used, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PoolHealth {
+    /// It works.
+    Ok,
+    /// It works, but has lost a device.
+    Degraded,
+    /// Less than the reserve is free, so it takes no new disks.
+    Low,
+    /// Less than half of the reserve was free, so its VMs are paused.
+    Full,
+    /// It is not mounted or imported, or has another id.
+    #[serde(other)]
+    Unavailable,
+}
+
+impl fmt::Display for PoolHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Ok => "ok",
+            Self::Degraded => "degraded",
+            Self::Low => "low",
+            Self::Full => "full",
+            Self::Unavailable => "unavailable",
+        })
+    }
+}
+
+/// Why a node's pools cannot hold the disks of a VM, as the continuation of a sentence that begins with the node's name.
+/// `allocated` is what its VMs have of each pool, including `before`. The default pool is checked with the node's capacity.
+#[must_use]
+pub fn misfit(
+    pools: &NodePools,
+    allocated: &BTreeMap<PoolName, ByteSize>,
+    before: Option<&VmSpec>,
+    spec: &VmSpec,
+) -> Option<String> {
+    spec.disks().filter(|(name, _)| !name.is_default()).find_map(|(name, size)| {
+        let more =
+            spec.allocated_in(name).saturating_sub(before.map_or(ByteSize::ZERO, |spec| spec.allocated_in(name)));
+        // A VM keeps what it has, even if the pool has shrunk or is gone.
+        if more == ByteSize::ZERO {
+            return None;
+        }
+        let Some(pool) = pools.get(name) else {
+            let others: String =
+                pools.keys().filter(|name| !name.is_default()).map(|name| format!(", {name}")).collect();
+            return Some(format!("has no pool {name}, only default{others}"));
+        };
+        if pool.kind == PoolKind::Zfs && !size.as_bytes().is_multiple_of(ZFS_BLOCK) {
+            return Some(format!(
+                "needs a multiple of 16 KiB for a disk in pool {name}, not {} bytes",
+                size.as_bytes()
+            ));
+        }
+        let free = pool.capacity.saturating_sub(allocated.get(name).copied().unwrap_or_default());
+        (more > free).then(|| format!("has {free} of pool {name} unallocated, {more} are needed"))
+    })
+}
+
+/// The commands for pools and snapshots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StorageCommand {
+    /// Replaces the pools in a node's record.
+    SetPools {
+        /// The node.
+        node: NodeId,
+        /// Its pools.
+        pools: NodePools,
+    },
+    /// Gives a VM new disks that start from a snapshot.
+    Restore {
+        /// The VM.
+        vm: VmId,
+        /// The snapshot.
+        snapshot: SnapshotId,
+        /// Its name, for the event.
+        name: SnapshotName,
+        /// What the VM had when the snapshot was taken.
+        disks: Box<DiskSet>,
+        /// Refuse unless the VM has this generation.
+        expect: Option<Generation>,
+    },
+    /// Adds a schedule, or replaces that of the same target.
+    SetSchedule(Schedule),
+    /// Ends a schedule. Its snapshots stay.
+    DeleteSchedule(ScheduleTarget),
+    /// Records an event about a VM's storage; changes nothing else.
+    Record {
+        /// The VM.
+        vm: VmId,
+        /// What happened.
+        event: StorageEvent,
+    },
+}
+
+/// Something that a VM's owner does without a change of the record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StorageEvent {
+    /// A snapshot was taken on request.
+    SnapshotCreated(SnapshotName),
+    /// The deletion of a snapshot was requested.
+    SnapshotDeleted(SnapshotName),
+    /// A message, such as why the guest was paused.
+    Notice(String),
+}
+
+impl StorageCommand {
+    /// The VM that the command is about.
+    #[must_use]
+    pub const fn vm(&self) -> Option<VmId> {
+        match self {
+            Self::Restore { vm, .. }
+            | Self::Record { vm, .. }
+            | Self::SetSchedule(Schedule { target: ScheduleTarget::Vm(vm), .. })
+            | Self::DeleteSchedule(ScheduleTarget::Vm(vm)) => Some(*vm),
+            Self::SetPools { .. } | Self::SetSchedule(_) | Self::DeleteSchedule(_) => None,
+        }
+    }
+}

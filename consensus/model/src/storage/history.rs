@@ -1,0 +1,107 @@
+//! What a VM's record remembers of earlier disks.
+
+use crate::{
+    hardware::{DataDisk, Firmware},
+    ids::{Generation, SnapshotId},
+    name::{DiskName, PoolName},
+    size::ByteSize,
+    vm::{ImageRef, Vm, VmSpec},
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// How many replacements of its disks a VM remembers for an owner that has not carried them out yet.
+const REPLACED_MAX: usize = 8;
+
+/// The disks of a VM at one moment, and the settings that belong to their content. A snapshot brings all of it back.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskSet {
+    /// See [`Vm::instance`].
+    pub instance: u32,
+    /// See [`Vm::disk_life`].
+    pub disk_life: u32,
+    /// The template version of the root disk.
+    pub image: ImageRef,
+    /// The firmware.
+    pub firmware: Firmware,
+    /// The size of the root disk.
+    pub root: ByteSize,
+    /// Its pool.
+    pub pool: PoolName,
+    /// The data disks.
+    pub data: Vec<DataDisk>,
+    /// The pools of those that are not in the default one.
+    pub data_pools: BTreeMap<DiskName, PoolName>,
+    /// The generation of the data disks that a restore has created. All others were added by a user.
+    pub restored: Option<Generation>,
+}
+
+impl DiskSet {
+    /// What the VM has now.
+    #[must_use]
+    pub fn of(vm: &Vm) -> Self {
+        let hardware = &vm.spec.hardware;
+        Self {
+            instance: vm.instance,
+            disk_life: vm.disk_life,
+            image: vm.spec.image.clone(),
+            firmware: hardware.firmware,
+            root: vm.spec.disk,
+            pool: hardware.pool.clone(),
+            data: hardware.disks.clone(),
+            data_pools: hardware.disk_pools.clone(),
+            restored: vm.history.restore.map(|restore| restore.born),
+        }
+    }
+
+    /// `spec` with new disks like these, which are added in the generation `born`.
+    #[must_use]
+    pub fn applied(&self, mut spec: VmSpec, born: Generation) -> VmSpec {
+        let Self { image, firmware, root, pool, data, data_pools, .. } = self.clone();
+        spec.image = image;
+        spec.disk = root;
+        spec.hardware.firmware = firmware;
+        spec.hardware.pool = pool;
+        spec.hardware.disks = data.into_iter().map(|disk| DataDisk { born, ..disk }).collect();
+        spec.hardware.disk_pools = data_pools;
+        spec
+    }
+}
+
+/// A request to restore a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    /// The snapshot.
+    pub snapshot: SnapshotId,
+    /// The root disk that starts from it.
+    pub disk_life: u32,
+    /// The generation of the data disks that start from it.
+    pub born: Generation,
+}
+
+/// See the module.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct DiskHistory {
+    /// The highest [`Vm::instance`] before the last restore, which may have gone back to a lower one.
+    pub highest_instance: u32,
+    /// The last request to restore.
+    pub restore: Option<Restore>,
+    /// What the VM had before its last restores and recreations, oldest first. The owner keeps it as snapshots.
+    pub replaced: Vec<DiskSet>,
+}
+
+impl DiskHistory {
+    /// True if the VM was not restored or recreated since feature level 2.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Remembers disks that are being replaced.
+    pub fn remember(&mut self, disks: DiskSet) {
+        if self.replaced.len() == REPLACED_MAX {
+            self.replaced.remove(0);
+        }
+        self.replaced.push(disks);
+    }
+}

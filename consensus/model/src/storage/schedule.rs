@@ -1,0 +1,234 @@
+//! Schedules: how often snapshots are taken, and which are kept. All periods are in UTC, and weeks begin on Monday.
+
+use crate::{ids::VmId, labels::Labels, scope::Scope, time::Timestamp, vm::Vm};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeSet, fmt, str::FromStr};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+/// The largest number before a unit.
+const COUNT_MAX: u16 = 1000;
+/// Hours, days, weeks and months.
+const UNITS: [&str; 4] = ["h", "d", "w", "mo"];
+/// The shortest length of each in hours.
+const UNIT_HOURS: [u32; 4] = [1, 24, 7 * 24, 28 * 24];
+
+/// A schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// Its VMs. Each target has at most one schedule.
+    pub target: ScheduleTarget,
+    /// How often a snapshot is taken.
+    pub every: Interval,
+    /// Which ones are kept.
+    pub keep: Keep,
+}
+
+impl Schedule {
+    /// What all schedules of a VM come to: the shortest interval, and everything that one of them keeps.
+    #[must_use]
+    pub fn combined(all: &[Self], vm: &Vm) -> Option<(Interval, Keep)> {
+        let own = || all.iter().filter(|schedule| schedule.target.includes(vm));
+        let every = own().map(|schedule| schedule.every).min_by_key(|every| every.hours())?;
+        Some((every, Keep(std::array::from_fn(|unit| own().map(|schedule| schedule.keep.0[unit]).max().unwrap_or(0)))))
+    }
+}
+
+/// The VMs of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScheduleTarget {
+    /// One VM.
+    Vm(VmId),
+    /// All VMs that have these labels, now or later.
+    Labels(Labels),
+}
+
+impl ScheduleTarget {
+    /// Whether the VM is one of them.
+    #[must_use]
+    pub fn includes(&self, vm: &Vm) -> bool {
+        match self {
+            Self::Vm(id) => *id == vm.id,
+            Self::Labels(labels) => vm.spec.labels.contains_all(labels),
+        }
+    }
+}
+
+impl fmt::Display for ScheduleTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Vm(id) => id.fmt(f),
+            Self::Labels(labels) => Scope::new(labels.clone()).fmt(f),
+        }
+    }
+}
+
+/// Why a text is not part of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ScheduleError {
+    /// The number or the unit is wrong.
+    #[error("{0:?} is not a number from 1 to {COUNT_MAX} with h, d, w or mo, such as 7d")]
+    Interval(String),
+    /// A unit occurs twice.
+    #[error("the unit {0} is given twice")]
+    Twice(&'static str),
+}
+
+/// A number of hours, days, weeks or months: `6h`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Interval {
+    count: u16,
+    /// An index of [`UNITS`].
+    unit: usize,
+}
+
+impl Interval {
+    /// The number of the period of this length that contains `time`.
+    #[must_use]
+    pub fn period(self, Timestamp(time): Timestamp) -> u64 {
+        let days = time / DAY_MS;
+        // 1970 began on a Thursday.
+        [time / HOUR_MS, days, (days + 3) / 7, month_of(days)][self.unit] / u64::from(self.count)
+    }
+
+    fn hours(self) -> u32 {
+        UNIT_HOURS[self.unit] * u32::from(self.count)
+    }
+}
+
+/// The months since January 1970. Every fourth year is a leap year until 2100.
+fn month_of(days: u64) -> u64 {
+    const FOUR_YEARS: u64 = 4 * 365 + 1;
+    /// February 1972.
+    const LEAP_MONTH: u64 = 25;
+    let mut left = days % FOUR_YEARS;
+    let mut month = 0;
+    for length in [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31].into_iter().cycle() {
+        let Some(rest) = left.checked_sub(length + u64::from(month == LEAP_MONTH)) else { break };
+        left = rest;
+        month += 1;
+    }
+    days / FOUR_YEARS * 48 + month
+}
+
+impl FromStr for Interval {
+    type Err = ScheduleError;
+
+    fn from_str(text: &str) -> Result<Self, ScheduleError> {
+        let with_unit = |(unit, name): (usize, &str)| {
+            let count = text.trim().strip_suffix(name)?.parse().ok()?;
+            (1..=COUNT_MAX).contains(&count).then_some(Self { count, unit })
+        };
+        let found = UNITS.into_iter().enumerate().find_map(with_unit);
+        found.ok_or_else(|| ScheduleError::Interval(text.chars().take(40).collect()))
+    }
+}
+
+impl fmt::Display for Interval {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.count, UNITS[self.unit])
+    }
+}
+
+/// A retention rule. `24h,7d` keeps the newest snapshot of each of the last 24 hours and 7 days that have one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Keep([u16; UNITS.len()]);
+
+impl Keep {
+    fn rules(self) -> impl Iterator<Item = Interval> {
+        self.0.into_iter().enumerate().filter(|(_, count)| *count > 0).map(|(unit, count)| Interval { count, unit })
+    }
+
+    /// How many snapshots it keeps at most. The newest one counts for all units.
+    #[must_use]
+    pub fn most(self) -> usize {
+        1 + self.rules().map(|rule| usize::from(rule.count) - 1).sum::<usize>()
+    }
+
+    /// The positions of the snapshots to keep, among those with these times, the last one taken first. The present time
+    /// does not matter, so a clock that jumps costs at most one snapshot for each unit.
+    #[must_use]
+    pub fn kept(self, times: &[Timestamp]) -> BTreeSet<usize> {
+        let of_rule = |rule: Interval| {
+            let mut seen = BTreeSet::new();
+            let newest =
+                (0..times.len()).filter(move |at| seen.insert(Interval { count: 1, ..rule }.period(times[*at])));
+            newest.take(rule.count.into())
+        };
+        self.rules().flat_map(of_rule).collect()
+    }
+}
+
+impl FromStr for Keep {
+    type Err = ScheduleError;
+
+    fn from_str(text: &str) -> Result<Self, ScheduleError> {
+        let mut counts = [0; UNITS.len()];
+        for part in text.split(',') {
+            let Interval { count, unit } = part.parse()?;
+            if std::mem::replace(&mut counts[unit], count) != 0 {
+                return Err(ScheduleError::Twice(UNITS[unit]));
+            }
+        }
+        Ok(Self(counts))
+    }
+}
+
+impl fmt::Display for Keep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.rules().map(|rule| rule.to_string()).collect::<Vec<_>>().join(","))
+    }
+}
+
+crate::stored_as_text!(Interval);
+crate::stored_as_text!(Keep);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Friday, 1 March 2024, 00:00.
+    const MARCH: u64 = 1_709_251_200_000;
+
+    #[test]
+    fn periods_follow_the_calendar() {
+        let begins = |every: &str, at: u64| {
+            let every: Interval = every.parse().unwrap();
+            every.period(Timestamp(at)) - every.period(Timestamp(at - 1)) == 1
+        };
+        assert!(begins("1mo", MARCH) && !begins("1mo", MARCH - DAY_MS) && begins("1mo", MARCH + 365 * DAY_MS));
+        assert!(begins("1w", MARCH + 3 * DAY_MS) && !begins("1w", MARCH));
+        assert!(begins("6h", MARCH + 6 * HOUR_MS) && !begins("6h", MARCH + HOUR_MS));
+    }
+
+    #[test]
+    fn a_year_of_hourly_snapshots_stays_within_the_rule() {
+        let keep: Keep = "6mo, 24h,7d,4w".parse().unwrap();
+        assert_eq!((keep.to_string().as_str(), keep.most()), ("24h,7d,4w,6mo", 38));
+        let mut times = Vec::new();
+        for hour in 0..365 * 24 {
+            times.insert(0, Timestamp(MARCH + hour * HOUR_MS));
+            times = keep.kept(&times).into_iter().map(|at| times[at]).collect();
+            assert!(times.len() <= keep.most());
+        }
+        assert_eq!(times[0].0 - times[23].0, 23 * HOUR_MS);
+        assert_eq!(times.last().unwrap().0, MARCH + 214 * DAY_MS - HOUR_MS, "the last one of September");
+    }
+
+    #[test]
+    fn a_clock_that_jumps_expires_one_snapshot() {
+        for now in [0, 2 * MARCH] {
+            let times = [now, MARCH + 2 * DAY_MS, MARCH + DAY_MS, MARCH].map(Timestamp);
+            assert_eq!("3d".parse::<Keep>().unwrap().kept(&times), [0, 1, 2].into());
+        }
+    }
+
+    #[test]
+    fn unclear_rules_are_refused() {
+        for text in ["", "7", "0d", "6m", "1001h", "7d,", "7d,3d", "-1d"] {
+            assert!(text.parse::<Keep>().is_err(), "{text}");
+        }
+    }
+}

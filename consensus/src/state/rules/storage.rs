@@ -1,0 +1,71 @@
+//! Rules for snapshots and their schedules.
+
+use super::{
+    super::{rows::named, view::View},
+    RuleError, bad, next, specification,
+    vms::{self, Edit},
+};
+use waifud_model::{
+    change,
+    ids::{Generation, SnapshotId, VmId},
+    level,
+    reject::Reject,
+    storage::{DiskSet, Restore, Schedule, ScheduleTarget, StorageEvent},
+    vm::{ImageRef, Vm},
+};
+
+/// Refuses these commands before their tables exist.
+pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
+    if current < level::SECOND { bad("storage", "pools and snapshots need feature level 2") } else { Ok(()) }
+}
+
+/// Whether a VM may get new disks that start from a snapshot of `disks`.
+pub(in crate::state) fn may_restore(
+    view: View<'_>,
+    id: VmId,
+    snapshot: SnapshotId,
+    disks: &DiskSet,
+    expect: Option<Generation>,
+) -> Result<Edit, RuleError> {
+    let before = vms::find_changeable(view, id, expect)?;
+    if before.spec.protected {
+        return Err(Reject::Protected(id).into());
+    }
+    let born = before.generation.next();
+    let mut spec = disks.applied(before.spec.clone(), born);
+    // The owner keeps the image for the snapshot, even if its version was deleted.
+    if view.template_version(&spec.image.template, spec.image.version)?.is_none() {
+        spec.image = ImageRef::none();
+    }
+    change::check(&spec)?;
+    let node = view.node(before.node)?.ok_or(Reject::NoSuchNode(before.node))?;
+    specification::fits(view, &node, id, &spec, before.desired, Some(&before.spec))?;
+
+    let disk_life = next(before.disk_life, "snapshot", "this VM has been restored too often")?;
+    let mut after = Vm { spec, disk_life, instance: disks.instance, ..before.clone() };
+    after.history.highest_instance = before.highest_instance();
+    after.history.restore = Some(Restore { snapshot, disk_life, born });
+    after.history.remember(DiskSet::of(&before));
+    Ok(Edit { before, after })
+}
+
+/// Whether the event may be recorded. The snapshots of a protected VM must not be deleted.
+pub(in crate::state) fn may_record(vm: &Vm, event: &StorageEvent) -> Result<(), Reject> {
+    match event {
+        StorageEvent::SnapshotDeleted(_) if vm.spec.protected => Err(Reject::Protected(vm.id)),
+        _ => Ok(()),
+    }
+}
+
+/// Whether the schedule of a target may be changed. Returns its VM and its present schedule.
+pub(in crate::state) fn may_schedule(
+    view: View<'_>,
+    target: &ScheduleTarget,
+) -> Result<(Option<Vm>, Option<Schedule>), RuleError> {
+    let vm = match target {
+        ScheduleTarget::Vm(id) => Some(vms::find_changeable(view, *id, None)?),
+        ScheduleTarget::Labels(labels) if labels.is_empty() => bad("labels", "a VM or a label is needed")?,
+        ScheduleTarget::Labels(_) => None,
+    };
+    Ok((vm, named::one(view, &target.to_string())?))
+}

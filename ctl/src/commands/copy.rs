@@ -1,0 +1,53 @@
+//! `copy`: creates a VM with copies of another one's disks and settings.
+
+use crate::{
+    complete,
+    context::Context,
+    exit::Failure,
+    views::vm::details,
+    wait::{self, Goal},
+};
+use waifud_api::snapshot::{CopyQuery, FromVmQuery};
+use waifud_model::name::{NameError, VmName};
+
+/// See the module.
+#[derive(Debug, clap::Args)]
+#[command(before_help = "Examples:
+  waifuctl copy web-1 web-2
+  waifuctl copy web-1@before-upgrade web-old --no-start")]
+pub(crate) struct Args {
+    /// The VM, or one of its snapshots
+    #[arg(value_name = "VM[@SNAPSHOT]", value_parser = original, add = complete::vms())]
+    from: FromVmQuery,
+    /// Name for the new VM, which is on the same node
+    new: VmName,
+    /// Leave the new VM stopped
+    #[arg(long)]
+    no_start: bool,
+    /// Only check whether it could be created
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) fn original(text: &str) -> Result<FromVmQuery, NameError> {
+    let (vm, snapshot) = text.split_once('@').map_or((text, None), |(vm, snapshot)| (vm, Some(snapshot)));
+    Ok(FromVmQuery { vm: vm.parse()?, snapshot: snapshot.map(str::parse).transpose()? })
+}
+
+pub(crate) async fn run(context: &Context, Args { from, new, no_start, dry_run }: Args) -> Result<(), Failure> {
+    if context.value(context.client.vm(&from.vm).await?).network_config.is_some() {
+        context.hint(&format!("{new} gets no network-config, because that of {} may name its addresses", from.vm));
+    }
+    let clock = context.progress.phase(&format!("copying {} to {new}", from.vm));
+    let query = CopyQuery { to: new, snapshot: from.snapshot, stopped: no_start, dry_run };
+    let mut vm = wait::job(context, context.client.copy_vm(&from.vm, &query)).await?;
+    if dry_run {
+        context.hint(&format!("would copy {} to {} on {}", from.vm, vm.name, vm.node));
+        return Ok(());
+    }
+    if context.wait {
+        vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
+    }
+    clock.done(&format!("{} is a copy of {}", vm.name, from.vm), &format!("{} on {}", vm.ip, vm.node));
+    if context.out.has_format() { context.out.one(&vm, |style| details(&vm, style)) } else { Ok(()) }
+}

@@ -1,0 +1,263 @@
+//! `snapshot`: takes, lists, restores, deletes and schedules snapshots.
+
+use super::selection::{Selection, VmWord};
+use crate::{
+    complete, confirm,
+    context::Context,
+    exit::{self, Failure},
+    output::Row as _,
+    views::snapshot::SnapshotRow,
+    wait::{self, Goal},
+};
+use std::collections::BTreeMap;
+use waifud_api::{exit::Exit, snapshot::Schedule};
+use waifud_model::{
+    labels::{Label, Labels},
+    name::{SnapshotName, VmName},
+    storage::{Interval, Keep},
+};
+
+/// See the module.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Take a snapshot of all disks of a VM
+    #[command(before_help = "Examples:
+  waifuctl snapshot create web-1
+  waifuctl snapshot create web-1 before-upgrade
+  waifuctl snapshot create '*' release-4 -l app=shop")]
+    Create {
+        /// The VM; * stands for any characters: 'web-*'
+        #[arg(required_unless_present = "label", add = complete::vms())]
+        vm: Option<VmWord>,
+        /// Name for the snapshot [default: snap-DATE-TIME]
+        name: Option<SnapshotName>,
+        /// Only VMs with this label; without a VM, all of them
+        #[arg(short, long, value_name = "KEY=VALUE")]
+        label: Vec<Label>,
+        /// Change nothing if the VM has a snapshot with this name
+        #[arg(long, requires = "name")]
+        if_not_exists: bool,
+    },
+    /// List the snapshots of VMs, oldest first
+    #[command(visible_alias = "ls")]
+    #[command(before_help = "Examples:
+  waifuctl snapshot list web-1
+  waifuctl snapshot list '*'")]
+    List(Selection),
+    /// Restart a VM from a snapshot; all snapshots stay
+    #[command(before_help = "Examples:
+  waifuctl snapshot restore web-1 before-upgrade")]
+    Restore {
+        /// The VM
+        #[arg(add = complete::vms())]
+        vm: VmName,
+        /// The snapshot
+        name: SnapshotName,
+        /// Only show what would happen
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Delete snapshots
+    #[command(visible_alias = "rm")]
+    #[command(before_help = "Examples:
+  waifuctl snapshot delete web-1 before-upgrade")]
+    Delete(Delete),
+    /// Take snapshots regularly; without options, list the schedules
+    #[command(before_help = "Examples:
+  waifuctl snapshot schedule web-1 --every 1d --keep 7d,4w
+  waifuctl snapshot schedule -l env=prod --every 1h --keep 24h,7d,4w,6mo
+  waifuctl snapshot schedule web-1 --off
+  waifuctl snapshot schedule")]
+    Schedule(ScheduleArgs),
+}
+
+/// The arguments of `snapshot delete`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Delete {
+    /// The VM
+    #[arg(add = complete::vms())]
+    vm: VmName,
+    /// The snapshots
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<SnapshotName>,
+    /// Succeed if there is no such snapshot
+    #[arg(long)]
+    if_exists: bool,
+    /// Only show what would be deleted
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The arguments of `snapshot schedule`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct ScheduleArgs {
+    /// The VM
+    #[arg(group = "target", add = complete::vms())]
+    vm: Option<VmName>,
+    /// All VMs with this label, also later ones. If given several times, a VM must have all of them
+    #[arg(short, long, value_name = "KEY=VALUE", group = "target")]
+    label: Vec<Label>,
+    /// How often: 1h, 6h, 1d, 1w
+    #[arg(long, value_name = "TIME", requires_all = ["keep", "target"])]
+    every: Option<Interval>,
+    /// Keep the newest snapshot of each of so many hours, days, weeks and months: 24h,7d,4w,6mo
+    #[arg(long, value_name = "RULE", requires = "every")]
+    keep: Option<Keep>,
+    /// End the schedule; its snapshots stay
+    #[arg(long, requires = "target", conflicts_with_all = ["every", "keep"])]
+    off: bool,
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Create { vm, name, label, if_not_exists } => {
+            let selection = Selection::new(Vec::from_iter(vm), label, false);
+            let (rows, ends) =
+                each(context, &selection, async |vm| create(context, vm, name.as_ref(), if_not_exists).await).await?;
+            if context.out.is_for_programs() {
+                context.out.list(&rows)?;
+            }
+            wait::ended(&ends)
+        }
+        Command::List(selection) => {
+            let (rows, ends) = each(context, &selection, async |vm| list(context, vm).await).await?;
+            context.out.list(&rows)?;
+            wait::ended(&ends)
+        }
+        Command::Restore { vm, name, dry_run } => restore(context, &vm, &name, dry_run).await,
+        Command::Delete(args) => delete(context, args).await,
+        Command::Schedule(args) => schedule(context, args).await,
+    }
+}
+
+/// Does `work` for each selected VM, even if it fails for some.
+async fn each(
+    context: &Context,
+    selection: &Selection,
+    work: impl AsyncFn(&VmName) -> Result<Vec<SnapshotRow>, Failure>,
+) -> Result<(Vec<SnapshotRow>, Vec<Exit>), Failure> {
+    context.out.check::<SnapshotRow>()?;
+    let selected = selection.find(context).await?;
+    let mut ends = selected.ends.clone();
+    let mut rows = Vec::new();
+    for vm in &selected.names {
+        ends.push(match work(vm).await.map(|more| rows.extend(more)) {
+            Ok(()) => Exit::Done,
+            Err(failure) if selection.allows(context, vm, &failure) => Exit::Done,
+            Err(failure) if selected.is_single() || failure.exit() == Exit::TimedOut => return Err(failure),
+            Err(failure) => exit::report(&failure, context.terminal),
+        });
+    }
+    Ok((rows, ends))
+}
+
+async fn list(context: &Context, vm: &VmName) -> Result<Vec<SnapshotRow>, Failure> {
+    let all = context.value(context.client.snapshots(vm).await?);
+    Ok(all.into_iter().map(|snapshot| SnapshotRow { vm: vm.clone(), snapshot }).collect())
+}
+
+async fn create(
+    context: &Context,
+    vm: &VmName,
+    name: Option<&SnapshotName>,
+    if_not_exists: bool,
+) -> Result<Vec<SnapshotRow>, Failure> {
+    if if_not_exists
+        && let Some(row) = list(context, vm).await?.into_iter().find(|row| Some(&row.snapshot.name) == name)
+    {
+        context.hint(&format!("{vm} has the snapshot {} already", row.name()));
+        return Ok(vec![row]);
+    }
+    let clock = context.progress.phase(&format!("taking a snapshot of {vm}"));
+    let snapshot = wait::job(context, context.client.create_snapshot(vm, name)).await?;
+    let detail = match (snapshot.live, snapshot.frozen) {
+        (false, _) => "the guest was off",
+        (true, true) => "file systems were frozen",
+        (true, false) => "not frozen by a guest agent, so like a power cut",
+    };
+    clock.done(&format!("{vm}@{} is taken", snapshot.name), detail);
+    Ok(vec![SnapshotRow { vm: vm.clone(), snapshot }])
+}
+
+async fn restore(context: &Context, vm: &VmName, name: &SnapshotName, dry_run: bool) -> Result<(), Failure> {
+    let after = context.value(context.client.restore_snapshot(vm, name, true).await?);
+    let before = context.value(context.client.vm(vm).await?);
+    for disk in before.hardware.disks.keys().filter(|disk| !after.hardware.disks.contains_key(*disk)) {
+        context.hint(&format!(
+            "the snapshot has no disk {disk}, so a restore detaches it: waifuctl disk list --unclaimed"
+        ));
+    }
+    let kept = "its present state is kept as a snapshot for seven days";
+    if dry_run {
+        context.hint(&format!("would restore {vm} to {name}; {kept}"));
+        return context.out.list(&[after]);
+    }
+    confirm::agree(context, &format!("Restore {vm} to {name}? A running guest is restarted, and {kept}.")).await?;
+    let restored = context.value(wait::accepted(context.client.restore_snapshot(vm, name, false)).await?);
+    if !context.wait {
+        context.hint(&Goal::Settled.follow(vm));
+        return Ok(());
+    }
+    let clock = context.progress.phase(&format!("restoring {vm}"));
+    wait::until(context, restored, Goal::Settled, |_| ()).await?;
+    clock.done(&format!("{vm} is restored"), name.as_str());
+    Ok(())
+}
+
+async fn delete(context: &Context, Delete { vm, names, if_exists, dry_run }: Delete) -> Result<(), Failure> {
+    let mut rows = Vec::new();
+    for name in &names {
+        match context.client.delete_snapshot(&vm, name, true).await {
+            Err(error) if if_exists && wait::is_missing(&error) => {
+                context.hint(&format!("there is no snapshot {vm}@{name}"))
+            }
+            found => rows.push(SnapshotRow { vm: vm.clone(), snapshot: context.value(found?) }),
+        }
+    }
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let named = rows.iter().map(|row| format!("{vm}@{}", row.name())).collect::<Vec<_>>().join(", ");
+    if dry_run {
+        context.hint(&format!("would delete {named}"));
+        return context.out.list(&rows);
+    }
+    confirm::agree(context, &format!("Delete {named}? This cannot be undone.")).await?;
+    for name in rows.iter().map(|row| &row.snapshot.name) {
+        let clock = context.progress.phase(&format!("deleting {vm}@{name}"));
+        wait::job(context, context.client.delete_snapshot(&vm, name, false)).await?;
+        clock.done(&format!("{vm}@{name} is deleted"), "");
+    }
+    Ok(())
+}
+
+async fn schedule(
+    context: &Context,
+    ScheduleArgs { vm, label, every, keep, off }: ScheduleArgs,
+) -> Result<(), Failure> {
+    let labels: BTreeMap<_, _> = label.into_iter().map(|label| (label.key, label.value)).collect();
+    let labels = Labels::try_from(labels).map_err(|error| Failure::Usage(error.to_string()))?;
+    let wanted = Schedule { vm, labels, every, keep };
+    if let Some((every, keep)) = every.zip(keep) {
+        context.value(wait::accepted(context.client.set_schedule(&wanted)).await?);
+        context.progress.done(&format!("{} has a schedule", wanted.name()), &format!("every {every}, keep {keep}"));
+        return Ok(());
+    }
+    let mut all = context.value(context.client.schedules().await?);
+    match &wanted.vm {
+        Some(name) => {
+            let has = context.value(context.client.vm(name).await?).labels;
+            all.retain(|schedule| schedule.vm.as_ref().map_or(has.contains_all(&schedule.labels), |vm| vm == name));
+        }
+        None => all.retain(|schedule| schedule.labels.contains_all(&wanted.labels)),
+    }
+    if !off {
+        return context.out.list(&all);
+    }
+    context.value(wait::accepted(context.client.set_schedule(&wanted)).await?);
+    context.progress.done(&format!("{} has no schedule of its own", wanted.name()), "its snapshots stay");
+    for other in all.iter().filter(|other| other.name() != wanted.name()) {
+        context.hint(&format!("the schedule for {} still applies", other.name()));
+    }
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! Snapshots and their schedules as table rows.
+
+use crate::output::{Cell, Column, Row, Style, Tone};
+use serde::Serialize;
+use waifud_api::snapshot::{Disk, Schedule, Snapshot};
+use waifud_model::{name::VmName, scope::Scope};
+
+/// A snapshot with its VM.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct SnapshotRow {
+    pub(crate) vm: VmName,
+    #[serde(flatten)]
+    pub(crate) snapshot: Snapshot,
+}
+
+impl Row for SnapshotRow {
+    const COLUMNS: &'static [Column] = &[
+        Column::text("VM"),
+        Column::text("NAME"),
+        Column::text("AGE"),
+        Column::text("KIND"),
+        Column::text("GUEST"),
+        Column::text("DISKS"),
+        Column::wide("EXPIRES"),
+    ];
+
+    fn cells(&self, style: &Style) -> Vec<Cell> {
+        let Snapshot { created_at, kind, live, frozen, complete, expires_at, disks, .. } = &self.snapshot;
+        let guest = match (live, frozen) {
+            (false, _) => "off",
+            (true, true) => "frozen",
+            (true, false) => "running",
+        };
+        let disk = |Disk { name, pool, .. }: &Disk| {
+            let name = name.as_ref().map_or("root", |name| name.as_str());
+            if pool.is_default() { name.to_owned() } else { format!("{pool}/{name}") }
+        };
+        vec![
+            self.vm.to_string().into(),
+            self.name().into(),
+            style.since(Some(*created_at)).into(),
+            kind.clone().into(),
+            guest.into(),
+            if *complete {
+                style.words(disks.iter().map(disk)).into()
+            } else {
+                Cell { text: "incomplete".to_owned(), tone: Tone::Bad }
+            },
+            expires_at.map_or_else(|| "-".to_owned(), |at| style.until(at)).into(),
+        ]
+    }
+
+    fn name(&self) -> String {
+        self.snapshot.name.to_string()
+    }
+}
+
+impl Row for Schedule {
+    const COLUMNS: &'static [Column] = &[Column::text("FOR"), Column::text("EVERY"), Column::text("KEEP")];
+
+    fn cells(&self, _: &Style) -> Vec<Cell> {
+        [Some(self.name()), self.every.map(String::from), self.keep.map(String::from)]
+            .map(|text| text.unwrap_or_default().into())
+            .into()
+    }
+
+    fn name(&self) -> String {
+        self.vm.as_ref().map_or_else(|| Scope::new(self.labels.clone()).to_string(), ToString::to_string)
+    }
+}

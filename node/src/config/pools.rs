@@ -1,0 +1,104 @@
+//! Reads the `[[pool]]` sections. There can be several, so they have no flags or environment variables.
+
+use super::{Config, parse::unknown};
+use std::path::Path;
+use toml::de::{DeTable, DeValue};
+use waifud_model::{name::PoolName, size::TypedSize, storage::PoolKind};
+use waifud_storage::volumes::PoolSettings;
+
+pub(super) const SECTION: &str = "pool";
+/// The readings of all pools must fit into one value of gossip.
+const POOLS_MAX: usize = 32;
+
+/// Reports each error to `wrong`, with its offset in the file.
+pub(super) fn parse(at: usize, sections: &DeValue<'_>, wrong: &mut impl FnMut(usize, String)) -> Vec<PoolSettings> {
+    let Some(sections) = sections.as_array().filter(|all| all.len() <= POOLS_MAX) else {
+        wrong(at, format!("write [[pool]] with two brackets, at most {POOLS_MAX} times"));
+        return Vec::new();
+    };
+    let mut pools = Vec::new();
+    for section in sections.iter() {
+        match section.get_ref().as_table().ok_or("must be a section".to_owned()).and_then(one) {
+            Ok(pool) => pools.push(pool),
+            Err(why) => wrong(section.span().start, format!("[[pool]] {why}")),
+        }
+    }
+    pools
+}
+
+fn one(table: &DeTable<'_>) -> Result<PoolSettings, String> {
+    let given = |key| {
+        table.get(key).map(|value| value.get_ref().as_str().ok_or(format!("{key} must be in quotes"))).transpose()
+    };
+    let needed = |key| given(key)?.ok_or(format!("needs the key {key}"));
+    let (kind, place_key) = match needed("kind")? {
+        "dir" => (PoolKind::Dir, "path"),
+        "zfs" => (PoolKind::Zfs, "dataset"),
+        other => return Err(format!("kind: {other:?} is not dir or zfs")),
+    };
+    let keys = ["name", "kind", place_key, "reserve"];
+    if let Some(key) = table.keys().map(|key| key.get_ref().as_ref()).find(|key| !keys.contains(key)) {
+        return Err(unknown(&format!("of kind {kind} has no key {key:?}"), key, keys.into_iter()));
+    }
+    let name: PoolName = needed("name")?.parse().map_err(|error| format!("name: {error}"))?;
+    if name.is_default() {
+        return Err("name: default is the pool in [node] data_dir; choose another name".to_owned());
+    }
+    let place = needed(place_key)?.trim_end_matches('/').to_owned();
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.:/".contains(c);
+    match kind {
+        PoolKind::Dir if !place.starts_with('/') => return Err(format!("path: {place:?} is not an absolute path")),
+        PoolKind::Zfs if !place.starts_with(char::is_alphabetic) || !place.chars().all(is_plain) => {
+            return Err(format!("dataset: {place:?} is not a name such as tank or tank/data, without spaces"));
+        }
+        _ => {}
+    }
+    let reserve =
+        given("reserve")?.map(str::parse::<TypedSize>).transpose().map_err(|error| format!("reserve: {error}"))?;
+    Ok(PoolSettings { name, kind, place, reserve: reserve.map(|size| size.0) })
+}
+
+/// The pools that have the name or the place of another one.
+pub(super) fn overlaps(config: &Config) -> Vec<String> {
+    let own = ["volumes", "images"].map(|name| config.node.data_dir.join(name));
+    let overlaps = |(at, pool): &(usize, &PoolSettings)| {
+        own.iter().any(|dir| Path::new(&pool.place).starts_with(dir))
+            || config.pools[..*at].iter().any(|other| other.name == pool.name || other.place == pool.place)
+    };
+    let found = config.pools.iter().enumerate().filter(overlaps);
+    found.map(|(_, pool)| format!("[[pool]] {} needs a name and a place of its own", pool.name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use expect_test::expect;
+
+    fn errors(sections: &[&str]) -> String {
+        let text: String =
+            sections.iter().map(|keys| format!("[[pool]]\r\n{}\r\n", keys.replace(' ', "\r\n"))).collect();
+        let errors = crate::config::parse(Path::new("a.toml"), &text, Vec::new(), Vec::new()).err().unwrap_or_default();
+        errors.iter().map(|error| format!("{error}\n")).collect()
+    }
+
+    #[test]
+    fn wrong_pools_are_named_with_their_line() {
+        let good = "name='fast' kind='zfs' dataset='tank/a' reserve='20G'";
+        assert_eq!(errors(&[good, "name='big' kind='dir' path='/srv/vms/'"]), "");
+        assert!(errors(&[good, good]).contains("of its own"));
+        expect![[r#"
+            a.toml:1: [[pool]] kind: "lvm" is not dir or zfs
+            a.toml:4: [[pool]] of kind zfs has no key "path"; there are dataset, kind, name, reserve
+            a.toml:8: [[pool]] dataset: "/tank" is not a name such as tank or tank/data, without spaces
+            a.toml:12: [[pool]] name: default is the pool in [node] data_dir; choose another name
+            a.toml:16: [[pool]] needs the key path
+        "#]]
+        .assert_eq(&errors(&[
+            "name='a' kind='lvm'",
+            "name='a' kind='zfs' path='tank'",
+            "name='a' kind='zfs' dataset='/tank'",
+            "name='default' kind='dir' path='/a'",
+            "name='a' kind='dir'",
+        ]));
+    }
+}

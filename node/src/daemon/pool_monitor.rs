@@ -1,0 +1,198 @@
+//! Watches this node's pools, and reports them to reconcile, the other nodes, the node's record and the doctor.
+
+use super::{doctor::Probe, upkeep::complete_record};
+use crate::jobs::Jobs;
+use async_trait::async_trait;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::{sync::watch, time::sleep};
+use waifud_api::doctor::{Check, Finding};
+use waifud_common::{causes::chain, mutex::lock};
+use waifud_consensus::Handle;
+use waifud_gossip::membership::Gossip;
+use waifud_model::{
+    command::Command,
+    ids::NodeId,
+    level,
+    node::Node,
+    size::ByteSize,
+    storage::{NodePools, PoolHealth, PoolReading, PoolRecord, StorageCommand},
+};
+use waifud_storage::volumes::PoolStatus;
+use waifud_web::ports::PoolReadings;
+
+/// The key in gossip for the readings, as JSON.
+pub(super) const POOLS: &str = "pools";
+/// Guests must write 2.5 GiB in a second to use up half of the default reserve between two looks.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+const SWEEP_EVERY: Duration = Duration::from_mins(5);
+/// A change of less than this share of a pool's size is not published.
+const NOTABLE_SHARE: u64 = 200;
+const WARN_AT_PERCENT: u64 = 80;
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct PoolMonitor {
+    me: NodeId,
+    jobs: Arc<Jobs>,
+    consensus: Handle,
+    gossip: Gossip,
+    statuses: watch::Sender<Vec<PoolStatus>>,
+    /// What other programs have put into the datasets of deleted VMs.
+    foreign: Mutex<Vec<String>>,
+}
+
+impl PoolMonitor {
+    pub(super) fn new(me: NodeId, jobs: Arc<Jobs>, consensus: Handle, gossip: Gossip) -> Self {
+        Self { me, jobs, consensus, gossip, statuses: watch::Sender::default(), foreign: Mutex::default() }
+    }
+
+    /// Never returns.
+    pub(super) async fn run(self: Arc<Self>) {
+        tokio::join!(self.watch(), self.keep_record(), self.sweep());
+    }
+
+    async fn watch(&self) {
+        let mut published = PoolReadings::new();
+        loop {
+            let statuses = self.jobs.pools.statuses().await;
+            let reading =
+                |pool: &PoolStatus| PoolReading { health: pool.health, size: pool.room.all, free: pool.room.free };
+            let now: PoolReadings = statuses.iter().map(|pool| (pool.settings.name.clone(), reading(pool))).collect();
+            let pairs = || published.values().zip(now.values());
+            let has_changed = pairs().any(|(old, new)| old.health != new.health);
+            if has_changed {
+                self.jobs.wake_all();
+            }
+            if published.is_empty() || has_changed || pairs().any(|(old, new)| differs(old.free, new.free, new.size)) {
+                match self.gossip.publish(POOLS, serde_json::json!(now).to_string()) {
+                    Ok(()) => published = now,
+                    Err(error) => tracing::warn!(%error, "could not publish the state of this node's pools"),
+                }
+            }
+            self.statuses.send_replace(statuses);
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn keep_record(&self) {
+        let mut statuses = self.statuses.subscribe();
+        statuses.mark_changed();
+        if self.consensus.applied().wait_for(|applied| applied.level >= level::SECOND).await.is_err() {
+            return;
+        }
+        while statuses.changed().await.is_ok() {
+            let lacks = |known: &Node| {
+                let pools = records(&self.statuses.borrow(), &known.pools);
+                (pools != known.pools && !pools.is_empty())
+                    .then_some(Command::Storage(StorageCommand::SetPools { node: self.me, pools }))
+            };
+            if let Err(reject) = complete_record(self.me, &self.consensus, "pools", lacks).await {
+                tracing::error!(%reject, "the cluster refused this node's pools");
+                sleep(SWEEP_EVERY).await;
+            }
+        }
+    }
+
+    async fn sweep(&self) {
+        loop {
+            match self.jobs.pools.sweep().await {
+                Ok(foreign) => *lock(&self.foreign) = foreign,
+                Err(error) => tracing::warn!(error = chain(&error), "could not free the space of deleted disks"),
+            }
+            sleep(SWEEP_EVERY).await;
+        }
+    }
+}
+
+fn differs(old: ByteSize, new: ByteSize, size: ByteSize) -> bool {
+    old.as_bytes().abs_diff(new.as_bytes()) > size.as_bytes() / NOTABLE_SHARE
+}
+
+/// What the node's record should say. An unavailable pool keeps its entry.
+fn records(statuses: &[PoolStatus], known: &NodePools) -> NodePools {
+    let record = |pool: &PoolStatus| {
+        let known = known.get(&pool.settings.name);
+        if pool.health == PoolHealth::Unavailable {
+            return known.cloned();
+        }
+        // The size of a ZFS dataset changes with the use of its neighbours.
+        let now = pool.room.all.saturating_sub(pool.reserve());
+        let capacity = known.map(|known| known.capacity).filter(|old| !differs(*old, now, now)).unwrap_or(now);
+        Some(PoolRecord {
+            kind: pool.settings.kind,
+            id: pool.id.clone(),
+            capacity,
+            chains_snapshots: pool.chains_snapshots,
+        })
+    };
+    statuses.iter().filter_map(|pool| Some((pool.settings.name.clone(), record(pool)?))).collect()
+}
+
+fn judge(pool: &PoolStatus) -> Finding {
+    let name = &pool.settings.name;
+    let used = (pool.room.all.saturating_sub(pool.room.free).as_bytes() * 100)
+        .checked_div(pool.room.all.as_bytes())
+        .unwrap_or(0);
+    let seen = format!("pool {name} is {used} % full: {} of {} are free", pool.room.free, pool.room.all);
+    let remedy = "delete snapshots or unclaimed disks (waifuctl disk list --unclaimed), move disks (waifuctl disk move), or enlarge it";
+    let problem = pool.problem.clone().unwrap_or_default();
+    let reserve = pool.reserve();
+    match pool.health {
+        PoolHealth::Unavailable => {
+            Finding::wrong(Check::Other, format!("pool {name} is unavailable"), "its VMs wait", problem)
+        }
+        PoolHealth::Full => Finding::wrong(Check::Other, seen, "its VMs are paused until there is room", remedy),
+        PoolHealth::Low => {
+            let means = format!(
+                "it takes no new disks and scheduled snapshots; at half of its reserve of {reserve}, its VMs are paused"
+            );
+            Finding::warning(Check::Other, seen, means, remedy)
+        }
+        PoolHealth::Degraded => Finding::warning(
+            Check::Other,
+            format!("pool {name} is degraded"),
+            "it may not survive another failure",
+            problem,
+        ),
+        PoolHealth::Ok if used >= WARN_AT_PERCENT => Finding::warning(
+            Check::Other,
+            seen,
+            format!("with less than {reserve} free, it takes no new disks"),
+            remedy,
+        ),
+        PoolHealth::Ok => Finding::well(Check::Other, seen),
+    }
+}
+
+#[async_trait]
+impl Probe for PoolMonitor {
+    fn topic(&self) -> &'static str {
+        "pools"
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let mut findings: Vec<_> = self.statuses.borrow().iter().map(judge).collect();
+        findings.extend(lock(&self.foreign).first().map(|dataset| {
+            let seen = format!("another program has created {dataset} on a disk that is deleted now");
+            Finding::warning(
+                Check::Other,
+                seen,
+                "its space is not freed",
+                format!("if you do not need it: zfs destroy {dataset}"),
+            )
+        }));
+        let me = self.me;
+        match self.consensus.read(move |view| view.vms_on(me)).await {
+            Ok(vms) => findings.extend(vms.iter().filter_map(|vm| {
+                let seen = format!("VM {}: {}", vm.name, self.jobs.problem_of(vm)?);
+                let means = "a scheduled snapshot, a merge or a move fails, and is retried every minute";
+                Some(Finding::warning(Check::Other, seen, means, format!("waifuctl snapshot list {}", vm.name)))
+            })),
+            Err(error) => findings.push(Finding::unknown(Check::Other, chain(&error))),
+        }
+        findings.into_iter().map(|finding| finding.about(self.topic())).collect()
+    }
+}

@@ -1,0 +1,168 @@
+//! Gives the web crate the snapshots and jobs of this node's VMs.
+
+use crate::jobs::{JobError, JobInfo, Jobs, SAFETY_KEPT_FOR};
+use async_trait::async_trait;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::SetOnce;
+use tokio_util::io::ReaderStream;
+use waifud_api::{snapshot as wire, task::Task};
+use waifud_common::causes::chain;
+use waifud_model::{
+    change::VmChange,
+    ids::{SnapshotId, TaskId, VmId},
+    name::{SnapshotName, VmName},
+    storage::DiskSet,
+    vm::Vm,
+};
+use waifud_storage::volumes::{Snapshot, SnapshotKind, VolumeError, Volumes as _, Which};
+use waifud_web::ports::{OwnSnapshot, OwnTask, Storage, StorageError, Upload};
+
+/// How long a request waits for a node that has just started or joined.
+const READY_WITHIN: Duration = Duration::from_secs(3);
+/// The size of the pieces in which an exported disk is read.
+const PIECE: usize = 1 << 20;
+
+/// Empty until the pools are open: a machine that has just joined serves its API before it knows its record.
+#[derive(Debug, Clone, Default)]
+pub(super) struct NodeStorage(Arc<SetOnce<Arc<Jobs>>>);
+
+impl NodeStorage {
+    pub(super) fn attach(&self, jobs: Arc<Jobs>) {
+        if self.0.set(jobs).is_err() {
+            tracing::error!("the pools were opened twice");
+        }
+    }
+
+    pub(super) async fn jobs(&self) -> Result<&Arc<Jobs>, StorageError> {
+        let jobs = tokio::time::timeout(READY_WITHIN, self.0.wait()).await;
+        jobs.map_err(|_| StorageError::NotNow("this node has not opened its pools yet".to_owned()))
+    }
+}
+
+fn failed(error: impl Into<JobError>) -> StorageError {
+    let error = error.into();
+    let kind = match error {
+        JobError::NameTaken(_) => StorageError::NameTaken,
+        JobError::TooMany | JobError::Volume(VolumeError::LongChain(_)) => StorageError::TooMany,
+        JobError::Volume(VolumeError::Reserve { .. } | VolumeError::NoSpace { .. }) => StorageError::Full,
+        JobError::Cancelled
+        | JobError::Deleted
+        | JobError::NotReady
+        | JobError::BeingRestored
+        | JobError::Volume(VolumeError::Unavailable { .. } | VolumeError::NoSnapshot(_) | VolumeError::NoDisk(_)) => {
+            StorageError::NotNow
+        }
+        _ => StorageError::Failed,
+    };
+    kind(chain(&error))
+}
+
+fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, incomplete, .. }: Snapshot) -> OwnSnapshot {
+    let (kind, expires_at) = match kind {
+        SnapshotKind::Manual => ("manual", None),
+        SnapshotKind::Scheduled => ("scheduled", None),
+        SnapshotKind::Safety { .. } => ("safety", Some(at.plus(SAFETY_KEPT_FOR).into())),
+        SnapshotKind::Temporary => ("temporary", None),
+    };
+    let parts = Which::all(&disks).into_iter().map(|(which, pool, size)| wire::Disk {
+        name: which.name().cloned(),
+        pool,
+        size,
+    });
+    let shown = wire::Snapshot {
+        name,
+        created_at: at.into(),
+        kind: kind.to_owned(),
+        live,
+        frozen,
+        complete: !incomplete,
+        expires_at,
+        disks: parts.collect(),
+    };
+    OwnSnapshot { id, shown, disks }
+}
+
+fn task(JobInfo { id, vm, kind, detail, since, progress, moves, .. }: JobInfo) -> OwnTask {
+    let undo = moves.map(|(which, from, _)| match which.name() {
+        None => VmChange { pool: Some(from), ..VmChange::default() },
+        Some(name) => VmChange { disk_pools: [(name.clone(), from)].into(), ..VmChange::default() },
+    });
+    let (done, total) = progress.unzip();
+    let shown = Task {
+        id,
+        kind: kind.to_owned(),
+        object: String::new(),
+        detail,
+        node: String::new(),
+        started_at: since.into(),
+        done,
+        total,
+    };
+    OwnTask { vm, shown, undo }
+}
+
+#[async_trait]
+impl Storage for NodeStorage {
+    async fn disks(&self, vm: &Vm) -> Result<wire::VmDisks, StorageError> {
+        let jobs = self.jobs().await?;
+        let mut places = jobs.pools.places(vm.id).await.map_err(failed)?;
+        let disks = Which::all(&DiskSet::of(vm)).into_iter();
+        let disks = disks.filter_map(|(which, _, size)| {
+            Some(wire::Disk { name: which.name().cloned(), pool: places.remove(&which)?, size })
+        });
+        Ok(wire::VmDisks { disks: disks.collect(), problem: jobs.problem_of(vm) })
+    }
+
+    async fn snapshots(&self, vm: VmId) -> Result<Vec<OwnSnapshot>, StorageError> {
+        let pools = &self.jobs().await?.pools;
+        let found = pools.snapshots(vm).await.map_err(failed)?;
+        // A pool that is not mounted must not look like one without snapshots.
+        if found.is_empty() {
+            pools.check(vm, &pools.places(vm).await.map_err(failed)?.into_values().collect()).await.map_err(failed)?;
+        }
+        Ok(found.into_iter().map(snapshot).collect())
+    }
+
+    async fn create_snapshot(
+        &self,
+        vm: VmId,
+        id: SnapshotId,
+        name: Option<SnapshotName>,
+    ) -> Result<OwnSnapshot, StorageError> {
+        self.jobs().await?.create_snapshot(vm, id, name).await.map(snapshot).map_err(failed)
+    }
+
+    async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<(), StorageError> {
+        self.jobs().await?.delete_snapshot(vm, id).await.map_err(failed)
+    }
+
+    async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError> {
+        self.jobs().await?.pin(vm, id).await.map_err(failed)
+    }
+
+    async fn copy(&self, vm: VmId, from: Option<SnapshotId>, to: (VmId, &VmName)) -> Result<DiskSet, StorageError> {
+        self.jobs().await?.copy(vm, from, to).await.map_err(failed)
+    }
+
+    async fn discard(&self, copy: VmId) -> Result<(), StorageError> {
+        self.jobs().await?.pools.remove(copy).await.map_err(failed)
+    }
+
+    async fn export(&self, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError> {
+        let file = self.jobs().await?.export(vm, from).await.map_err(failed)?;
+        Ok(Box::pin(ReaderStream::with_capacity(tokio::fs::File::from_std(file), PIECE)))
+    }
+
+    fn tasks(&self) -> Vec<OwnTask> {
+        self.0.get().into_iter().flat_map(|jobs| jobs.list()).map(task).collect()
+    }
+
+    fn cancel(&self, id: TaskId) {
+        self.0
+            .get()
+            .into_iter()
+            .flat_map(|jobs| jobs.list())
+            .filter(|job| job.id == id)
+            .for_each(|job| job.cancel.cancel());
+    }
+}

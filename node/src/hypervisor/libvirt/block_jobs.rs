@@ -1,0 +1,195 @@
+//! Carries out the steps that the storage returns for running guests: switching to new files, merging, and copying.
+
+use super::{
+    Libvirt,
+    ffi::Handle,
+    live::{Description, Source, Target},
+    session::{Result, Session, refused},
+};
+use crate::hypervisor::{Cause, HypervisorError, xml::mirror_xml};
+use quick_xml::escape::escape;
+use serde::Deserialize;
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+use virt::{error::Error, sys};
+use waifud_model::{ids::VmId, size::ByteSize};
+use waifud_storage::volumes::{GuestStep, Merge};
+
+const WHAT: &str = "change the disks of";
+
+/// A merge or copy that a guest is running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BlockJob {
+    /// The bytes that are done.
+    pub done: ByteSize,
+    /// All bytes.
+    pub total: ByteSize,
+    /// True if it waits for the guest to change to its target. A merge below the top of a chain ends by itself.
+    pub is_ready: bool,
+}
+
+#[derive(Deserialize)]
+struct Domain {
+    devices: Devices,
+}
+
+#[derive(Deserialize)]
+struct Devices {
+    #[serde(default)]
+    disk: Vec<Disk>,
+}
+
+/// A disk, or a file below it.
+#[derive(Deserialize)]
+struct Disk {
+    source: Option<Source>,
+    target: Option<Target>,
+    #[serde(rename = "backingStore")]
+    below: Option<Box<Disk>>,
+    mirror: Option<Mirror>,
+}
+
+#[derive(Deserialize)]
+struct Mirror {
+    #[serde(rename = "@ready", default)]
+    ready: String,
+}
+
+impl Disk {
+    fn name(&self) -> &str {
+        self.target.as_ref().map_or("", |target| &target.dev)
+    }
+
+    fn chain(&self) -> impl Iterator<Item = &Path> {
+        std::iter::successors(Some(self), |disk| disk.below.as_deref())
+            .filter_map(|disk| disk.source.as_ref()?.file.as_deref())
+    }
+}
+
+/// A running guest.
+struct Guest {
+    vm: VmId,
+    handle: Handle,
+    disks: Vec<Disk>,
+}
+
+impl Guest {
+    fn find(session: &Session, vm: VmId) -> Result<Option<Self>> {
+        // The mock driver opens no files.
+        let Some(handle) = session.active(WHAT, vm)?.filter(|_| !session.mock) else { return Ok(None) };
+        let xml = handle.xml_desc(0).map_err(|error| refused(WHAT, vm, &error))?;
+        let domain: Domain = quick_xml::de::from_str(&xml).map_err(|error| cannot(vm, error))?;
+        Ok(Some(Self { vm, handle, disks: domain.devices.disk }))
+    }
+
+    fn checked<T>(&self, result: std::result::Result<T, Error>) -> Result<T> {
+        result.map_err(|error| refused(WHAT, self.vm, &error))
+    }
+
+    fn disk_with(&self, file: &Path) -> Result<&Disk> {
+        let found = self.disks.iter().find(|disk| disk.chain().any(|path| path == file));
+        found.ok_or_else(|| cannot(self.vm, format!("the guest does not use {}", file.display())))
+    }
+
+    fn begin(&self, step: &GuestStep) -> Result<()> {
+        self.checked(match step {
+            GuestStep::Switch(pairs) => self.switch(pairs),
+            GuestStep::Commit(Merge { top, base, .. }) => {
+                let disk = self.disk_with(top)?;
+                let top = (disk.chain().next() != Some(top)).then(|| top.to_string_lossy());
+                self.handle.commit(disk.name(), top.as_deref(), &base.to_string_lossy())
+            }
+            GuestStep::Mirror { from, to } => {
+                let disk = self.disk_with(from)?.name();
+                self.handle.mirror(disk, &mirror_xml(self.vm, &to.clone().into(), disk)?)
+            }
+        })
+    }
+
+    fn switch(&self, pairs: &[(PathBuf, PathBuf)]) -> std::result::Result<(), Error> {
+        let element = |disk: &Disk| match pairs.iter().find(|(old, _)| disk.chain().next() == Some(old)) {
+            Some((_, new)) => format!(
+                r#"<disk name="{}" snapshot="external"><driver type="qcow2"/><source file="{}"/></disk>"#,
+                escape(disk.name()),
+                escape(new.to_string_lossy())
+            ),
+            None => format!(r#"<disk name="{}" snapshot="no"/>"#, escape(disk.name())),
+        };
+        let disks: String = self.disks.iter().map(element).collect();
+        let flags = sys::VIR_DOMAIN_SNAPSHOT_CREATE_DISK_ONLY
+            | sys::VIR_DOMAIN_SNAPSHOT_CREATE_ATOMIC
+            | sys::VIR_DOMAIN_SNAPSHOT_CREATE_NO_METADATA
+            | sys::VIR_DOMAIN_SNAPSHOT_CREATE_REUSE_EXT;
+        self.handle
+            .create_snapshot_xml(&format!("<domainsnapshot><disks>{disks}</disks></domainsnapshot>"), flags)
+            .map(drop)
+    }
+
+    fn job(&self) -> Result<Option<(&str, BlockJob)>> {
+        for disk in &self.disks {
+            if let Some((done, total)) = self.checked(self.handle.block_job(disk.name()))? {
+                let is_ready = disk.mirror.as_ref().is_some_and(|mirror| mirror.ready == "yes");
+                return Ok(Some((
+                    disk.name(),
+                    BlockJob { done: ByteSize::bytes(done), total: ByteSize::bytes(total), is_ready },
+                )));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn cannot(vm: VmId, why: impl ToString) -> HypervisorError {
+    HypervisorError::Refused { what: WHAT, vm, source: Cause::new(why.to_string()) }
+}
+
+impl Libvirt {
+    /// The files and devices that make up the disks of a guest; none if it is off.
+    pub async fn open_files(&self, vm: VmId) -> Result<BTreeSet<PathBuf>> {
+        let files = |guest: &Guest| Ok(guest.disks.iter().flat_map(Disk::chain).map(Path::to_owned).collect());
+        Ok(self.with_guest(vm, files).await?.unwrap_or_default())
+    }
+
+    /// Carries out a switch, or begins a merge or a copy.
+    pub async fn begin_step(&self, vm: VmId, step: GuestStep) -> Result<()> {
+        self.with_guest(vm, move |guest| guest.begin(&step)).await?.ok_or_else(|| cannot(vm, "the guest is off"))
+    }
+
+    /// The merge or copy of a guest, until it has ended or failed.
+    pub async fn block_job(&self, vm: VmId) -> Result<Option<BlockJob>> {
+        Ok(self.with_guest(vm, |guest| Ok(guest.job()?.map(|(_, job)| job))).await?.flatten())
+    }
+
+    /// Ends the merge or copy of a guest, if it has one. With `pivot` the guest changes to its target.
+    pub async fn end_block_job(&self, vm: VmId, pivot: bool) -> Result<()> {
+        let end = move |guest: &Guest| {
+            guest.job()?.map_or(Ok(()), |(disk, _)| guest.checked(guest.handle.end_block_job(disk, pivot)))
+        };
+        self.with_guest(vm, end).await.map(drop)
+    }
+
+    /// The file for the UEFI variables of a domain. It exists from the first start on.
+    pub async fn variables_file(&self, vm: VmId) -> Result<PathBuf> {
+        let read = move |session: &Session| {
+            let xml = match session.ours(vm) {
+                Err(HypervisorError::NoDomain(_)) => return Ok(None),
+                found => found?.0.xml_desc(0).map_err(|error| refused(WHAT, vm, &error))?,
+            };
+            Ok(Description::parse(&xml).map_err(|why| cannot(vm, why))?.variables().map(Path::to_owned))
+        };
+        let named = self.look.call("look at a domain", self.config.look, read).await?;
+        // Before version 9.2, libvirt names the file only while the guest runs.
+        Ok(named.unwrap_or_else(|| format!("/var/lib/libvirt/qemu/nvram/{vm}_VARS.fd").into()))
+    }
+
+    async fn with_guest<T: Send + 'static>(
+        &self,
+        vm: VmId,
+        work: impl FnOnce(&Guest) -> Result<T> + Send + 'static,
+    ) -> Result<Option<T>> {
+        let work = move |session: &Session| Guest::find(session, vm)?.as_ref().map(work).transpose();
+        self.rare_lane("disks", &self.disks).await?.call("change the disks of a guest", self.config.change, work).await
+    }
+}

@@ -1,0 +1,138 @@
+//! What reconcile needs from the jobs: access to a VM's disks, and whether its pools let it run.
+
+use super::{JobError, Jobs, Result, queue::Queue};
+use crate::reconcile::{DiskAccess, DiskJobError, DiskJobs, Obstacle};
+use async_trait::async_trait;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use waifud_common::{causes::chain, files, mutex::lock};
+use waifud_model::{
+    hardware::Firmware,
+    ids::VmId,
+    storage::{DiskSet, PoolHealth},
+    vm::{Desired, Phase, Vm},
+};
+use waifud_storage::volumes::{NewDisk, Which};
+
+/// Longer than the deadlines of libvirt and the pools. It is for a file system that begins to hang.
+const CHECK_WITHIN: Duration = Duration::from_mins(2);
+
+impl Jobs {
+    /// Keeps reconcile and the jobs away from the files of a VM while the result exists.
+    pub(crate) async fn exclusive(&self, vm: VmId) -> impl Send + use<> {
+        let queue = self.queue(vm);
+        let guard = queue.lock_disks().await;
+        self.need_upkeep(&queue);
+        self.interrupt(vm).await;
+        guard
+    }
+
+    /// Returns the reason if the guest must be paused, and an error if its disks cannot be used.
+    async fn check(&self, vm: &Vm, queue: &Queue) -> Result<Option<String>> {
+        if queue.transfer.try_lock().is_ok() {
+            self.settle(vm.id).await?;
+        }
+        let places = self.pools.places(vm.id).await?;
+        let mut used = BTreeSet::new();
+        for (which, wanted, _) in Which::all(&DiskSet::of(vm)) {
+            let pool = places.get(&which).unwrap_or(&wanted);
+            if *pool != wanted {
+                self.need_upkeep(queue);
+            }
+            used.insert(pool.clone());
+        }
+        self.pools.check(vm.id, &used).await?;
+        for pool in &used {
+            let status = self.pools.status(pool).await?;
+            if status.health == PoolHealth::Full {
+                return Ok(Some(format!(
+                    "pool {pool} has only {} free, so its VMs are paused and none is started; they continue by themselves when \
+                     there is room. Delete snapshots, disks or other files there, or move a disk: waifuctl disk move",
+                    status.room.free
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn obstacle(&self, vm: &Vm, queue: &Queue) -> Option<Obstacle> {
+        let full = match tokio::time::timeout(CHECK_WITHIN, self.check(vm, queue)).await {
+            Ok(Ok(full)) => full,
+            Ok(Err(error)) => return Some(Obstacle::Unavailable(chain(&error))),
+            Err(_) => return Some(Obstacle::Unavailable("its disks do not answer".to_owned())),
+        };
+        let was_paused = std::mem::replace(&mut queue.state().is_paused_for_room, full.is_some());
+        if was_paused != full.is_some() && vm.desired == Desired::Running {
+            self.report(vm.id, full.clone().unwrap_or_else(|| "its pools have room again".to_owned()));
+        }
+        full.map(Obstacle::Full)
+    }
+}
+
+#[async_trait]
+impl DiskJobs for Jobs {
+    async fn access(&self, id: VmId, vm: Option<&Vm>) -> DiskAccess {
+        let vm = vm.filter(|vm| vm.phase == Phase::Live);
+        let queue = self.queue(id);
+        let guard = Some(Arc::clone(&queue.disks).lock_owned().await);
+        let job_ran = {
+            let mut state = queue.state();
+            let generation = vm.map(|vm| vm.generation);
+            if std::mem::replace(&mut state.generation, generation) != generation {
+                state.needs_upkeep |= state.problem.take().is_some();
+                state.rests_until = None;
+            }
+            for job in &state.jobs {
+                match (vm, &job.moves) {
+                    (None, _) => job.cancel.cancel(),
+                    (Some(vm), Some((which, _, to))) if NewDisk::of(vm, which).pool != *to => state.interrupt.cancel(),
+                    _ => {}
+                }
+            }
+            std::mem::take(&mut state.job_ran)
+        };
+        let Some(vm) = vm else { return DiskAccess { guard, obstacle: None, job_ran } };
+        DiskAccess { guard, obstacle: self.obstacle(vm, &queue).await, job_ran }
+    }
+
+    async fn interrupt(&self, vm: VmId) -> bool {
+        let queue = self.queue(vm);
+        if queue.transfer.try_lock().is_ok() {
+            return false;
+        }
+        queue.state().interrupt.cancel();
+        drop(queue.transfer.lock().await);
+        true
+    }
+
+    async fn save_replaced(&self, vm: &Vm) -> std::result::Result<(), DiskJobError> {
+        self.need_upkeep(&self.queue(vm.id));
+        Ok(self.take_safety_snapshots(vm).await?)
+    }
+
+    async fn install_variables(&self, vm: &Vm) -> std::result::Result<(), DiskJobError> {
+        let Some(variables) = self.pools.waiting_variables(vm.id, vm.disk_life).await? else { return Ok(()) };
+        if vm.spec.hardware.firmware == Firmware::Uefi || !variables.is_empty() {
+            let path = self.hypervisor.variables_file(vm.id).await?;
+            // A guest that was never started had none, and libvirt creates the file again from its template.
+            let write = move || {
+                let written = if variables.is_empty() {
+                    files::remove(&path).map(drop)
+                } else {
+                    files::replace(&path, &variables)
+                };
+                written.map_err(|error| JobError::File(path, error))
+            };
+            tokio::task::spawn_blocking(write).await??;
+        }
+        Ok(self.pools.forget_variables(vm.id, vm.disk_life).await?)
+    }
+
+    async fn changed(&self) -> VmId {
+        loop {
+            if let Some(vm) = lock(&self.changed.0).pop_first() {
+                return vm;
+            }
+            self.changed.1.notified().await;
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The long jobs of this node's VMs: snapshots, merges, moves and copies. They need no quorum.
+//!
+//! libvirt locks such jobs against each other, so each VM has a queue. The storage decides what happens to files, and the
+//! hypervisor does it for running guests. No state of a job is stored here: after a crash, the storage learns from the files
+//! that the guest has open how far a step got, and merges and moves begin again.
+//!
+//! ```text
+//!   API ────► requests ─┐            ┌─► snapshots ─► freeze
+//!                       ├─► queue ───┤
+//!   timer ──► upkeep ───┘      ▲     └─► transfers (merge, move)
+//!   reconcile ─► access ───────┘
+//! ```
+
+mod access;
+mod freeze;
+mod queue;
+mod requests;
+mod retention;
+mod snapshots;
+mod transfers;
+mod upkeep;
+
+pub(crate) use queue::JobInfo;
+pub(crate) use retention::SAFETY_KEPT_FOR;
+
+use crate::{
+    hypervisor::{HypervisorError, Libvirt},
+    reconcile::Proposer,
+};
+use queue::Queue;
+use rand::random;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+use tokio::sync::Notify;
+use waifud_common::mutex::lock;
+use waifud_consensus::{Handle, ReadError};
+use waifud_model::{
+    command::Command,
+    ids::VmId,
+    name::SnapshotName,
+    storage::{CHAINED_SNAPSHOTS_MAX, StorageCommand, StorageEvent},
+    vm::{Phase, Vm},
+};
+use waifud_storage::volumes::{Pools, VolumeError};
+
+type Result<T> = std::result::Result<T, JobError>;
+
+/// Why a job was not done.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum JobError {
+    #[error(transparent)]
+    Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Hypervisor(#[from] HypervisorError),
+    #[error(transparent)]
+    State(#[from] ReadError),
+    #[error("could not use {}", .0.display())]
+    File(PathBuf, #[source] io::Error),
+    #[error("the task was cancelled")]
+    Cancelled,
+    #[error("the VM is being deleted")]
+    Deleted,
+    #[error("the VM does not have all its disks yet")]
+    NotReady,
+    #[error("there is a snapshot {0} already")]
+    NameTaken(SnapshotName),
+    #[error("the snapshot is being restored")]
+    BeingRestored,
+    #[error("a VM can have {CHAINED_SNAPSHOTS_MAX} snapshots in a pool without ZFS or reflinks")]
+    TooMany,
+    #[error("the guest stopped copying its disk: it was switched off, or a write failed")]
+    BrokenOff,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Jobs {
+    pub(crate) pools: Arc<Pools>,
+    hypervisor: Arc<Libvirt>,
+    consensus: Handle,
+    proposer: Arc<dyn Proposer>,
+    /// A directory with an empty file for each guest that may be frozen.
+    frozen: PathBuf,
+    queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
+    /// A VM needs upkeep now.
+    due: Notify,
+    /// The VMs that reconcile has to look at.
+    changed: (Mutex<BTreeSet<VmId>>, Notify),
+}
+
+impl Jobs {
+    pub(crate) fn new(
+        pools: Arc<Pools>,
+        hypervisor: Arc<Libvirt>,
+        consensus: Handle,
+        proposer: Arc<dyn Proposer>,
+        frozen: PathBuf,
+    ) -> Self {
+        Self {
+            pools,
+            hypervisor,
+            consensus,
+            proposer,
+            frozen,
+            queues: Mutex::default(),
+            due: Notify::new(),
+            changed: Default::default(),
+        }
+    }
+
+    /// The jobs that run or wait.
+    pub(crate) fn list(&self) -> Vec<JobInfo> {
+        lock(&self.queues).values().flat_map(|queue| queue.state().jobs.clone()).collect()
+    }
+
+    /// Why the last upkeep of a VM failed, unless its record has changed since.
+    pub(crate) fn problem_of(&self, vm: &Vm) -> Option<String> {
+        let queue = self.queue(vm.id);
+        let state = queue.state();
+        state.problem.clone().filter(|_| state.generation == Some(vm.generation))
+    }
+
+    /// Lets reconcile look at all VMs, because a pool has changed.
+    pub(crate) fn wake_all(&self) {
+        lock(&self.queues).keys().for_each(|vm| self.wake(*vm));
+    }
+
+    fn wake(&self, vm: VmId) {
+        lock(&self.changed.0).insert(vm);
+        self.changed.1.notify_one();
+    }
+
+    fn queue(&self, vm: VmId) -> Arc<Queue> {
+        Arc::clone(lock(&self.queues).entry(vm).or_default())
+    }
+
+    async fn record(&self, vm: VmId) -> Result<Vm> {
+        self.consensus
+            .read(move |view| view.vm(vm))
+            .await?
+            .filter(|vm| vm.phase == Phase::Live)
+            .ok_or(JobError::Deleted)
+    }
+
+    /// Logs a message, and records it as an event if there is a quorum.
+    fn report(&self, vm: VmId, message: String) {
+        tracing::warn!(%vm, "{message}");
+        let proposer = Arc::clone(&self.proposer);
+        tokio::spawn(async move {
+            let command = Command::Storage(StorageCommand::Record { vm, event: StorageEvent::Notice(message) });
+            if let Err(error) = proposer.propose(&format!("storage/{}", random::<u64>()), command).await {
+                tracing::info!(%vm, %error, "could not record an event");
+            }
+        });
+    }
+}

@@ -1,0 +1,82 @@
+//! The jobs that users ask for. Callers must not drop them half-way; `task cancel` ends them at a safe point.
+
+use super::{Jobs, Result, queue::Job, snapshots::Wanted};
+use std::fs::File;
+use tokio::time::Instant;
+use waifud_model::{
+    ids::{SnapshotId, VmId},
+    name::{SnapshotName, VmName},
+    storage::DiskSet,
+    vm::Vm,
+};
+use waifud_storage::volumes::{Snapshot, SnapshotKind, Volumes as _};
+
+impl Jobs {
+    /// Takes a snapshot, unless the VM has one with this id.
+    pub(crate) async fn create_snapshot(
+        &self,
+        vm: VmId,
+        id: SnapshotId,
+        name: Option<SnapshotName>,
+    ) -> Result<Snapshot> {
+        let job = Job::new(self.queue(vm), vm, "snapshot", "create".to_owned());
+        self.in_turn(&job, self.take(&job, Wanted { id, name, kind: SnapshotKind::Manual }, 0)).await
+    }
+
+    /// Deletes a snapshot. Its space is freed afterwards.
+    pub(crate) async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()> {
+        let job = Job::new(self.queue(vm), vm, "snapshot", "delete".to_owned());
+        self.in_turn(&job, self.remove(&job, id)).await
+    }
+
+    /// Keeps a snapshot from being deleted while its restore is proposed.
+    pub(crate) async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<()> {
+        *self.queue(vm.id).pinned.lock().await = Some((id, Instant::now(), vm.disk_life));
+        Ok(self.pools.snapshot(vm.id, id).await.map(drop)?)
+    }
+
+    /// Creates the disks of a new VM from a snapshot, or from the VM as it is.
+    pub(crate) async fn copy(
+        &self,
+        vm: VmId,
+        from: Option<SnapshotId>,
+        (to, name): (VmId, &VmName),
+    ) -> Result<DiskSet> {
+        let job = Job::new(self.queue(vm), vm, "copy", format!("to VM {name}"));
+        let copy = async {
+            let snapshot = self.source(&job, from).await?;
+            job.cancellable(self.pools.copy_snapshot(vm, &snapshot, to)).await??;
+            Ok(snapshot.disks)
+        };
+        let copied = self.in_turn(&job, copy).await;
+        if copied.is_err() {
+            self.pools.remove(to).await?;
+        }
+        copied
+    }
+
+    /// The root disk of a snapshot, or of the VM as it is, in a qcow2 file without a name.
+    pub(crate) async fn export(&self, vm: VmId, from: Option<SnapshotId>) -> Result<File> {
+        let job = Job::new(self.queue(vm), vm, "copy", "to a template".to_owned());
+        let export = async {
+            let snapshot = self.source(&job, from).await?;
+            Ok(job.cancellable(self.pools.export(vm, &snapshot)).await??.into_file())
+        };
+        self.in_turn(&job, export).await
+    }
+
+    async fn source(&self, job: &Job, id: Option<SnapshotId>) -> Result<Snapshot> {
+        match id {
+            Some(id) => Ok(self.pools.snapshot(job.vm, id).await?),
+            None => self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await,
+        }
+    }
+
+    async fn in_turn<T>(&self, job: &Job, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let _turn = job.cancellable(job.queue.turn.lock()).await?;
+        let done = work.await;
+        job.queue.state().rests_until = None;
+        self.need_upkeep(&job.queue);
+        done
+    }
+}

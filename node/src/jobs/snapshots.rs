@@ -1,0 +1,213 @@
+//! Takes and deletes snapshots.
+
+use super::{JobError, Jobs, Result, queue::Job};
+use crate::hypervisor::Hypervisor as _;
+use std::time::Duration;
+use tokio::{sync::OwnedMutexGuard, time::Instant};
+use waifud_common::{
+    clock::{Clock as _, SystemClock},
+    files,
+};
+use waifud_model::{
+    ids::{SnapshotId, VmId},
+    name::SnapshotName,
+    storage::{CHAINED_SNAPSHOTS_MAX, DiskSet},
+    vm::Vm,
+};
+use waifud_storage::volumes::{NewDisk, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which};
+
+/// How long a snapshot waits for disks that are being created or replaced.
+const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_AGAIN: Duration = Duration::from_millis(200);
+/// How long the proposal of a restore may take.
+const PINNED_FOR: Duration = Duration::from_secs(30);
+
+/// A snapshot to take.
+#[derive(Debug)]
+pub(super) struct Wanted {
+    pub(super) id: SnapshotId,
+    pub(super) name: Option<SnapshotName>,
+    pub(super) kind: SnapshotKind,
+}
+
+impl Wanted {
+    pub(super) fn new(kind: SnapshotKind) -> Self {
+        Self { id: SnapshotId::from_random(rand::random()), name: None, kind }
+    }
+
+    /// The snapshot after `others`. Without a name, it is called by its kind and the time in UTC.
+    fn after(self, others: &[Snapshot], disks: DiskSet) -> Result<Snapshot> {
+        let Self { id, name, kind } = self;
+        let at = SystemClock.now();
+        let is_free = |name: &SnapshotName| others.iter().all(|other| other.name != *name);
+        let word = match kind {
+            SnapshotKind::Manual => "snap",
+            SnapshotKind::Scheduled => "auto",
+            SnapshotKind::Safety { .. } => "before",
+            SnapshotKind::Temporary => "copy",
+        };
+        let time = jiff::Timestamp::from_millisecond(at.0.cast_signed()).unwrap_or_default().strftime("%Y%m%d-%H%M%S");
+        let suffixes = [String::new()].into_iter().chain((2..others.len() + 2).map(|number| format!(".{number}")));
+        let generated = suffixes.filter_map(|suffix| format!("{word}-{time}{suffix}").parse().ok()).find(is_free);
+        let name = name.or(generated).ok_or(JobError::TooMany)?;
+        if !is_free(&name) {
+            return Err(JobError::NameTaken(name));
+        }
+        let number = others.last().map_or(1, |last| last.number + 1);
+        Ok(Snapshot { id, name, number, at, kind, live: false, frozen: false, disks, incomplete: false })
+    }
+}
+
+impl Jobs {
+    /// Takes a snapshot of the VM as it is. `expiring` snapshots will be deleted afterwards, so they do not count.
+    pub(super) async fn take(&self, job: &Job, wanted: Wanted, expiring: usize) -> Result<Snapshot> {
+        let (_disks, vm) = job.cancellable(self.ready(job)).await??;
+        let others = self.pools.snapshots(vm.id).await?;
+        if let Some(repeated) = others.iter().find(|other| other.id == wanted.id && !other.incomplete) {
+            return Ok(repeated.clone());
+        }
+        let counts = |kind| matches!(kind, SnapshotKind::Manual | SnapshotKind::Scheduled);
+        for pool in self.pools.places(vm.id).await?.values() {
+            let status = self.pools.status(pool).await?;
+            let is_here = |other: &&Snapshot| Which::all(&other.disks).iter().any(|(_, there, _)| there == pool);
+            let count = others.iter().filter(|other| counts(other.kind)).filter(is_here).count();
+            if status.chains_snapshots && counts(wanted.kind) && count >= CHAINED_SNAPSHOTS_MAX + expiring {
+                return Err(JobError::TooMany);
+            }
+            if wanted.kind == SnapshotKind::Scheduled {
+                status.check_room(Default::default())?;
+            }
+        }
+        self.wake(vm.id);
+        self.capture(vm.id, wanted.after(&others, DiskSet::of(&vm))?).await
+    }
+
+    /// Waits until the VM has the disks of its record, and no earlier root disk.
+    async fn ready(&self, job: &Job) -> Result<(OwnedMutexGuard<()>, Vm)> {
+        let until = Instant::now() + READY_WITHIN;
+        while Instant::now() < until {
+            let guard = job.queue.lock_disks().await;
+            let vm = self.record(job.vm).await?;
+            let places = self.pools.places(vm.id).await?;
+            if Which::all(&DiskSet::of(&vm)).iter().all(|(which, ..)| places.contains_key(which))
+                && self.pools.disks(vm.id).await?.roots.range(..vm.disk_life).next().is_none()
+            {
+                return Ok((guard, vm));
+            }
+            drop(guard);
+            tokio::time::sleep(READY_AGAIN).await;
+        }
+        Err(JobError::NotReady)
+    }
+
+    /// Takes a snapshot completely or not at all. The caller has locked the disks.
+    async fn capture(&self, vm: VmId, mut snapshot: Snapshot) -> Result<Snapshot> {
+        self.settle(vm).await?;
+        let open = self.hypervisor.open_files(vm).await?;
+        self.pools.check_closed(vm, &open).await?;
+        snapshot.live = !open.is_empty();
+        // A change of the firmware may still wait for the next start.
+        if let Some(live) = self.hypervisor.find(vm).await?.and_then(|domain| domain.live) {
+            snapshot.disks.firmware = live.firmware;
+        }
+        let path = self.hypervisor.variables_file(vm).await?;
+        let variables = files::if_exists(tokio::fs::read(&path).await).map_err(|error| JobError::File(path, error))?;
+        let variables =
+            self.pools.waiting_variables(vm, snapshot.disks.disk_life).await?.or(variables).unwrap_or_default();
+        let taken = self.switch(vm, &mut snapshot, variables).await;
+        if taken.is_err() {
+            self.pools.delete_snapshot(vm, snapshot.id).await?;
+        }
+        taken.map(|()| snapshot)
+    }
+
+    async fn switch(&self, vm: VmId, snapshot: &mut Snapshot, variables: Vec<u8>) -> Result<()> {
+        let prepared = self.pools.prepare_snapshot(vm, snapshot.disks.clone()).await?;
+        snapshot.disks = prepared.disks.clone();
+        let began = Instant::now();
+        let until = if snapshot.live { self.freeze(vm).await? } else { None };
+        snapshot.frozen = until.is_some();
+        let moment = async {
+            if let Some(step) = prepared.step().filter(|_| snapshot.live) {
+                self.hypervisor.begin_step(vm, step).await?;
+            }
+            Ok(self.pools.capture(&prepared, snapshot).await?)
+        };
+        let moment = async { if prepared.needs_pause() { self.paused(vm, moment).await } else { moment.await } };
+        let (taken, frozen) = self.then_thaw(vm, until, moment).await;
+        taken?;
+        tracing::info!(%vm, name = %snapshot.name, frozen, pause_ms = began.elapsed().as_millis(), "took a snapshot");
+        if std::mem::replace(&mut snapshot.frozen, frozen) != frozen {
+            self.pools.correct(&prepared, snapshot).await?;
+        }
+        Ok(self.pools.finish_snapshot(prepared, snapshot, Some(variables)).await?)
+    }
+
+    /// See [`DiskJobs::save_replaced`](crate::reconcile::DiskJobs::save_replaced).
+    pub(super) async fn take_safety_snapshots(&self, vm: &Vm) -> Result<()> {
+        let here = self.pools.disks(vm.id).await?;
+        let mut saved = Vec::new();
+        for mut disks in vm.history.replaced.iter().filter(|disks| here.roots.contains_key(&disks.disk_life)).cloned() {
+            // This id shows that the step was done, if it is repeated.
+            let id = SnapshotId::from_random(disks.disk_life.into());
+            let others = self.pools.snapshots(vm.id).await?;
+            if let Some(done) = others.iter().find(|other| other.id == id && !other.incomplete) {
+                saved.push(done.disks.clone());
+                continue;
+            }
+            self.pools.delete_snapshot(vm.id, id).await?;
+            disks.data.retain(|disk| here.data.contains_key(&disk.into()));
+            let root = Which::Root(disks.disk_life);
+            let kind = SnapshotKind::Safety { run_time: self.pools.deleted().count_run_time()? };
+            match self.capture(vm.id, Wanted { id, name: None, kind }.after(&others, disks)?).await {
+                // A damaged disk is a reason for a restore, so it must not prevent one.
+                Err(JobError::Volume(
+                    error @ (VolumeError::Truncated { .. } | VolumeError::Foreign { .. } | VolumeError::LongChain(_)),
+                )) => {
+                    self.pools.keep_disk(vm.id, &root).await?;
+                    self.report(
+                        vm.id,
+                        format!("its previous disks are kept as unclaimed ones, not as a snapshot: {error}"),
+                    );
+                }
+                taken => saved.push(taken?.disks),
+            }
+        }
+        self.remove_restored_over(vm, &saved).await
+    }
+
+    /// Deletes the data disks in `saved` that a restore has replaced. One that was added since the snapshot stays, even if it
+    /// has the name of an earlier one.
+    async fn remove_restored_over(&self, vm: &Vm, saved: &[DiskSet]) -> Result<()> {
+        let Some(restore) = vm.history.restore else { return Ok(()) };
+        let all = self.pools.snapshots(vm.id).await?;
+        for part in
+            all.iter().filter(|snapshot| snapshot.id == restore.snapshot).flat_map(|snapshot| &snapshot.disks.data)
+        {
+            for set in saved {
+                let same_name = set.data.iter().find(|old| old.name == part.name && old.born < restore.born);
+                if let Some(old) = same_name.filter(|old| old.born == part.born || Some(old.born) == set.restored) {
+                    self.pools.remove_data(vm.id, &old.into()).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a snapshot, unless a restore still needs it.
+    pub(super) async fn remove(&self, job: &Job, id: SnapshotId) -> Result<()> {
+        let _disks = job.cancellable(job.queue.lock_disks()).await?;
+        let pinned = job.queue.pinned.lock().await;
+        let vm = self.record(job.vm).await?;
+        let places = self.pools.places(vm.id).await?;
+        let needs_it = |which: &Which| NewDisk::of(&vm, which).snapshot == Some(id) && !places.contains_key(which);
+        if pinned
+            .is_some_and(|(pinned, since, life)| pinned == id && life == vm.disk_life && since.elapsed() < PINNED_FOR)
+            || Which::all(&DiskSet::of(&vm)).iter().any(|(which, ..)| needs_it(which))
+        {
+            return Err(JobError::BeingRestored);
+        }
+        self.settle(vm.id).await?;
+        Ok(self.pools.delete_snapshot(vm.id, id).await?)
+    }
+}

@@ -1,0 +1,142 @@
+//! Merges and moves. While their data is copied, reconcile goes on, and interrupts them if it needs the disks.
+
+use super::{JobError, Jobs, Result, queue::Job};
+use std::{path::Path, time::Duration};
+use tokio::sync::OwnedMutexGuard;
+use tokio_util::sync::CancellationToken;
+use waifud_model::{ids::VmId, storage::DiskSet};
+use waifud_storage::volumes::{GuestStep, VolumeError, Which};
+
+/// The first and the longest pause between two looks at a guest's job.
+const FIRST_LOOK: Duration = Duration::from_millis(20);
+const LAST_LOOK: Duration = Duration::from_secs(1);
+
+/// What a call has done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transferred {
+    Nothing,
+    One,
+    Interrupted,
+}
+
+/// Data that goes from one file or device to another, which then takes its place.
+struct Transfer<'a, F> {
+    from: &'a Path,
+    to: &'a Path,
+    /// How a guest that has it open copies it.
+    step: GuestStep,
+    /// How it is copied otherwise.
+    closed: F,
+}
+
+impl Jobs {
+    /// Records how the last step of a guest has ended. The caller has locked the disks, and no transfer runs.
+    pub(super) async fn settle(&self, vm: VmId) -> Result<()> {
+        if self.pools.is_unsettled(vm).await? {
+            self.hypervisor.end_block_job(vm, false).await?;
+            self.pools.settle(vm, &self.hypervisor.open_files(vm).await?).await?;
+            self.need_upkeep(&self.queue(vm));
+        }
+        Ok(())
+    }
+
+    /// Frees what deleted snapshots have left, with one merge at most.
+    pub(super) async fn merge_one(&self, vm: VmId) -> Result<Transferred> {
+        let queue = self.queue(vm);
+        let disks = queue.lock_disks().await;
+        self.record(vm).await?;
+        self.settle(vm).await?;
+        let Some(merge) = self.pools.tidy(vm).await? else { return Ok(Transferred::Nothing) };
+        self.pools.check_room_to_merge(&merge).await?;
+        let job = Job::new(queue, vm, "merge", format!("two files in pool {}", merge.pool));
+        let closed = self.pools.merge_closed(vm, &merge);
+        self.transfer(
+            &job,
+            disks,
+            Transfer { from: &merge.top, to: &merge.base, step: GuestStep::Commit(merge.clone()), closed },
+        )
+        .await
+    }
+
+    /// Moves one disk that is not in the pool that the record names.
+    pub(super) async fn move_one(&self, vm: VmId) -> Result<Transferred> {
+        let queue = self.queue(vm);
+        let disks = queue.lock_disks().await;
+        self.settle(vm).await?;
+        let mut places = self.pools.places(vm).await?;
+        let misplaced = Which::all(&DiskSet::of(&self.record(vm).await?))
+            .into_iter()
+            .find_map(|(which, to, _)| places.remove(&which).filter(|from| *from != to).map(|from| (which, from, to)));
+        let Some((which, from, to)) = misplaced else { return Ok(Transferred::Nothing) };
+        let job = Job::new(
+            queue,
+            vm,
+            "move",
+            format!("disk {} from {from} to {to}", which.name().map_or("root", |name| name.as_str())),
+        );
+        let begun = self.pools.begin_move(vm, &which, &to).await?;
+        job.update(|info| info.moves = Some((which, from, to)));
+        let closed = self.pools.copy_closed(&begun);
+        let moved = self
+            .transfer(&job, disks, Transfer { from: &begun.from, to: &begun.to.path, step: begun.step(), closed })
+            .await;
+        // One of the two copies is not needed now, and may fill its pool.
+        let _disks = job.queue.lock_disks().await;
+        self.settle(vm).await?;
+        self.pools.drop_copies(vm).await?;
+        moved
+    }
+
+    async fn transfer<F>(&self, job: &Job, disks: OwnedMutexGuard<()>, transfer: Transfer<'_, F>) -> Result<Transferred>
+    where
+        F: Future<Output = std::result::Result<(), VolumeError>>,
+    {
+        let Transfer { from, to, step, closed } = transfer;
+        let vm = job.vm;
+        let is_open = self.hypervisor.open_files(vm).await?.contains(from);
+        if is_open {
+            self.hypervisor.begin_step(vm, step).await?;
+        }
+        let interrupt = CancellationToken::new();
+        job.queue.state().interrupt = interrupt.clone();
+        let running = job.queue.transfer.lock().await;
+        drop(disks);
+        let copy = async {
+            let needs_pivot = if is_open { self.follow(job).await? } else { closed.await.map(|()| false)? };
+            Ok((job.queue.lock_disks().await, needs_pivot))
+        };
+        let copied = interrupt.run_until_cancelled(job.cancellable(copy)).await;
+        drop(running);
+        // After a failure, reconcile's next pass ends the guest's job.
+        self.wake(vm);
+        let Some((_disks, needs_pivot)) = copied.map(Result::flatten).transpose()? else {
+            return Ok(Transferred::Interrupted);
+        };
+        if !is_open {
+            self.pools.settle(vm, &[to.to_owned()].into()).await?;
+            return Ok(Transferred::One);
+        }
+        let finish = async {
+            self.hypervisor.end_block_job(vm, true).await?;
+            let open = self.hypervisor.open_files(vm).await?;
+            self.pools.settle(vm, &open).await?;
+            if open.contains(to) && !open.contains(from) { Ok(()) } else { Err(JobError::BrokenOff) }
+        };
+        // After a power cut the guest starts from the old file until the new one is recorded, so it must not write in between.
+        if needs_pivot { self.paused(vm, finish).await } else { finish.await }.map(|()| Transferred::One)
+    }
+
+    /// Waits until the guest's job has ended, or needs a pivot to end.
+    async fn follow(&self, job: &Job) -> Result<bool> {
+        let mut pause = FIRST_LOOK;
+        while let Some(running) = self.hypervisor.block_job(job.vm).await? {
+            if running.is_ready {
+                return Ok(true);
+            }
+            job.update(|info| info.progress = Some((running.done, running.total)));
+            tokio::time::sleep(pause).await;
+            pause = LAST_LOOK.min(pause * 2);
+        }
+        Ok(false)
+    }
+}

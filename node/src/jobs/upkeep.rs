@@ -1,0 +1,182 @@
+//! Does what a VM's storage needs without a request: scheduled snapshots, their retention, merges, and the moves that its
+//! record asks for.
+
+use super::{
+    JobError, Jobs, Result,
+    queue::{Job, Queue},
+    retention,
+    snapshots::Wanted,
+    transfers::Transferred,
+};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::{sync::Semaphore, task::JoinSet, time::Instant};
+use waifud_common::{
+    causes::chain,
+    clock::{Clock as _, SystemClock},
+    mutex::lock,
+};
+use waifud_model::{
+    ids::{NodeId, SnapshotId, VmId},
+    storage::Schedule,
+};
+use waifud_storage::volumes::SnapshotKind;
+
+/// How often to look for new schedules, and for upkeep that had to wait.
+const TICK: Duration = Duration::from_secs(2);
+/// How often VMs with snapshots or schedules are checked, and failed upkeep is tried again.
+const ROUND: Duration = Duration::from_secs(60);
+/// How long upkeep rests after a user has cancelled it.
+const AFTER_CANCEL: Duration = Duration::from_mins(10);
+/// The schedules of all VMs are due at the same moment, and frozen guests must not wait for each other.
+static SCHEDULED_AT_ONCE: Semaphore = Semaphore::const_new(2);
+
+impl Jobs {
+    /// Runs the upkeep of the VMs of node `me`; never returns.
+    pub(crate) async fn keep(self: Arc<Self>, me: NodeId) {
+        let mut running = JoinSet::new();
+        let mut last = None;
+        loop {
+            if let Err(error) = self.find_due(me, &mut last).await {
+                tracing::warn!(error = chain(&error), "could not check which snapshots are due");
+            }
+            for vm in self.take_due() {
+                running.spawn(Arc::clone(&self).upkeep(vm));
+            }
+            tokio::select! {
+                () = self.due.notified() => {}
+                () = tokio::time::sleep(TICK) => {}
+                Some(_) = running.join_next() => {}
+            }
+        }
+    }
+
+    pub(super) fn need_upkeep(&self, queue: &Queue) {
+        let mut state = queue.state();
+        state.needs_upkeep = true;
+        if !state.in_upkeep {
+            self.due.notify_one();
+        }
+    }
+
+    async fn find_due(&self, me: NodeId, last: &mut Option<(Instant, Vec<Schedule>)>) -> Result<()> {
+        let schedules = self.consensus.read(|view| view.schedules()).await?;
+        if last.as_ref().is_some_and(|(at, known)| at.elapsed() < ROUND && *known == schedules) {
+            return Ok(());
+        }
+        *last = Some((Instant::now(), schedules.clone()));
+        let with_snapshots = self.pools.inventory().await?.into_iter().filter(|item| item.which.is_none());
+        let mut due: BTreeSet<_> = with_snapshots.map(|item| item.vm).collect();
+        if !schedules.is_empty() {
+            let vms = self.consensus.read(move |view| view.vms_on(me)).await?;
+            due.extend(vms.iter().filter(|vm| Schedule::combined(&schedules, vm).is_some()).map(|vm| vm.id));
+        }
+        lock(&self.queues).retain(|_, queue| {
+            queue.state().generation.is_some() || Arc::strong_count(queue) > 1 || Arc::strong_count(&queue.disks) > 1
+        });
+        due.into_iter().for_each(|vm| self.queue(vm).state().needs_upkeep = true);
+        Ok(())
+    }
+
+    /// Only VMs that reconcile has seen count, because it knows when this node may act on its state.
+    fn take_due(&self) -> Vec<VmId> {
+        let is_due = |(vm, queue): &(&VmId, &Arc<Queue>)| {
+            let mut state = queue.state();
+            let is_wanted = state.needs_upkeep && state.rests_until.is_none_or(|until| until <= Instant::now());
+            let is_due = state.generation.is_some() && !state.in_upkeep && (is_wanted || self.may_be_frozen(**vm));
+            state.in_upkeep |= is_due;
+            is_due
+        };
+        lock(&self.queues).iter().filter(is_due).map(|(vm, _)| *vm).collect()
+    }
+
+    async fn upkeep(self: Arc<Self>, vm: VmId) {
+        let queue = self.queue(vm);
+        let turn = queue.turn.lock().await;
+        queue.state().needs_upkeep = false;
+        self.thaw(vm).await;
+        let (rest, problem) = match self.work(vm).await {
+            Ok(Transferred::Interrupted) => (Some(TICK), None),
+            Ok(_) | Err(JobError::Deleted) => (None, None),
+            Err(JobError::Cancelled) => (Some(AFTER_CANCEL), None),
+            Err(error) => (Some(ROUND), Some(chain(&error))),
+        };
+        {
+            let mut state = queue.state();
+            if let (None, Some(problem)) = (&state.problem, &problem) {
+                self.report(vm, format!("a scheduled snapshot, a merge or a move failed and is retried: {problem}"));
+            }
+            state.problem = problem;
+            state.needs_upkeep |= rest.is_some();
+            state.rests_until = Some(Instant::now() + rest.unwrap_or(TICK));
+        }
+        drop(turn);
+        if self.may_be_frozen(vm) {
+            tokio::time::sleep(TICK).await;
+        }
+        queue.state().in_upkeep = false;
+    }
+
+    /// Each part is tried even if another one fails, because it may free the room that the other one needs.
+    async fn work(&self, vm: VmId) -> Result<Transferred> {
+        let scheduled = self.follow_schedule(vm).await;
+        let merged = self.expire_and_merge(vm).await;
+        if matches!(merged, Ok(Transferred::Interrupted)) {
+            return merged;
+        }
+        loop {
+            match self.move_one(vm).await? {
+                Transferred::One => {}
+                end => return scheduled.and(merged).map(|_| end),
+            }
+        }
+    }
+
+    async fn follow_schedule(&self, vm: VmId) -> Result<()> {
+        let schedules = self.consensus.read(|view| view.schedules()).await?;
+        let Some((every, keep)) = Schedule::combined(&schedules, &self.record(vm).await?) else { return Ok(()) };
+        let all = self.pools.snapshots(vm).await?;
+        let now = SystemClock.now();
+        let mut taken = Ok(());
+        if retention::is_due(&all, every, now) {
+            let job = Job::new(self.queue(vm), vm, "snapshot", format!("every {every}"));
+            // A VM whose pass waits for an image must not hold up the others.
+            drop(job.cancellable(job.queue.disks.lock()).await?);
+            let _turn = SCHEDULED_AT_ONCE.acquire().await;
+            taken = self
+                .take(&job, Wanted::new(SnapshotKind::Scheduled), retention::beyond(&all, keep, Some(now)).len())
+                .await
+                .map(drop);
+        }
+        self.expire(vm, retention::beyond(&self.pools.snapshots(vm).await?, keep, None)).await.and(taken)
+    }
+
+    async fn expire_and_merge(&self, vm: VmId) -> Result<Transferred> {
+        let all = self.pools.snapshots(vm).await?;
+        self.expire(vm, retention::expired(&all, SystemClock.now(), self.pools.deleted().run_time())).await?;
+        loop {
+            match self.merge_one(vm).await? {
+                Transferred::One => continue,
+                Transferred::Interrupted => return Ok(Transferred::Interrupted),
+                Transferred::Nothing => {}
+            }
+            let early = retention::crowded_out(&self.pools.snapshots(vm).await?, self.pools.longest_chain(vm).await?);
+            if self.expire(vm, Vec::from_iter(early)).await? == 0 {
+                return Ok(Transferred::Nothing);
+            }
+        }
+    }
+
+    /// Deletes the snapshots that no restore needs, and returns their number.
+    async fn expire(&self, vm: VmId, snapshots: Vec<SnapshotId>) -> Result<usize> {
+        let mut count = 0;
+        for id in snapshots {
+            match self.remove(&Job::new(self.queue(vm), vm, "snapshot", "expire".to_owned()), id).await {
+                Err(JobError::BeingRestored) => continue,
+                other => other?,
+            }
+            tracing::info!(%vm, snapshot = %id, "deleted an expired snapshot");
+            count += 1;
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,57 @@
+//! How reconcile shares the disks of a VM with its jobs: snapshots, merges and moves. The defaults are those for a node
+//! without jobs, as in simulations.
+
+use super::plan::Obstacle;
+use async_trait::async_trait;
+use std::{error::Error, fmt::Debug};
+use tokio::sync::OwnedMutexGuard;
+use waifud_model::{ids::VmId, vm::Vm};
+
+/// An error of the jobs.
+pub type DiskJobError = Box<dyn Error + Send + Sync>;
+
+/// While this exists, no job changes which files a VM's disks are, or pauses its guest.
+#[derive(Debug, Default)]
+pub struct DiskAccess {
+    /// Keeps the jobs out.
+    pub guard: Option<OwnedMutexGuard<()>>,
+    /// Why the guest must not run.
+    pub obstacle: Option<Obstacle>,
+    /// Whether a job has had access since the last call.
+    pub job_ran: bool,
+}
+
+/// See the module.
+#[async_trait]
+pub trait DiskJobs: Send + Sync + Debug {
+    /// Called before each pass, with the VM's record. It never waits for a copy of data.
+    async fn access(&self, _id: VmId, _vm: Option<&Vm>) -> DiskAccess {
+        DiskAccess::default()
+    }
+
+    /// Stops a merge or move, which begins again later. Returns true if there was one.
+    async fn interrupt(&self, _vm: VmId) -> bool {
+        false
+    }
+
+    /// Keeps what the VM had before a restore or recreation as a snapshot. Its guest is off.
+    async fn save_replaced(&self, _vm: &Vm) -> Result<(), DiskJobError> {
+        Ok(())
+    }
+
+    /// Gives the domain the UEFI variables of the snapshot that its root disk was created from, once. Its guest is off.
+    async fn install_variables(&self, _vm: &Vm) -> Result<(), DiskJobError> {
+        Ok(())
+    }
+
+    /// Waits until a job or a pool has changed something for a VM.
+    async fn changed(&self) -> VmId {
+        std::future::pending().await
+    }
+}
+
+/// A node without jobs.
+#[derive(Debug)]
+pub struct NoDiskJobs;
+
+impl DiskJobs for NoDiskJobs {}

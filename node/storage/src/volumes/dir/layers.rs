@@ -1,0 +1,164 @@
+//! Creates, links and merges the qcow2 files of a VM.
+
+use super::{DirPool, tables, tree::Layer, vm_files::VmFiles};
+use crate::volumes::{
+    Snapshot, VolumeError, Which,
+    base::{Base, header},
+    snapshot::CHAIN_MAX,
+    work::{Result, format_name, on_thread, qemu_img, utf8},
+};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+use tempfile::NamedTempFile;
+use waifud_model::{ids::VmId, template::ImageFormat};
+
+impl DirPool {
+    /// An empty file, on top of another one or of nothing.
+    pub(super) async fn overlay(
+        &self,
+        vm: VmId,
+        below: Option<(&Path, ImageFormat)>,
+        size: u64,
+    ) -> Result<NamedTempFile> {
+        let file = on_thread(&self.files(vm), VmFiles::unfinished).await?;
+        let mut arguments = vec!["-q", "-f", "qcow2"];
+        if let Some((path, format)) = below {
+            // With -u the file below is not opened. A guest may be writing to it.
+            arguments.extend(["-u", "-F", format_name(format), "-b", utf8(path)?]);
+        }
+        let size = size.to_string();
+        arguments.extend([utf8(file.path())?, &size]);
+        qemu_img(vm, "create", &arguments, &[], &[file.path()]).await?;
+        Ok(file)
+    }
+
+    /// Makes a complete file the one that a guest writes to, and returns its path.
+    pub(super) async fn install(&self, vm: VmId, which: &Which, file: NamedTempFile, layer: Layer) -> Result<PathBuf> {
+        let disk = which.file(vm);
+        on_thread(&self.files(vm), move |files| {
+            let tree = files.tree()?;
+            if layer == Layer::default() && !tree.files.contains_key(&disk) && !tree.disks.contains_key(&disk) {
+                return files.finish(file, &disk).map(|()| files.path(&disk));
+            }
+            let name = add_layer(files, file)?;
+            files.change(|tree| {
+                tree.files.insert(name.clone(), layer);
+                tree.disks.insert(disk, name.clone());
+                Ok(files.path(&name))
+            })
+        })
+        .await
+    }
+
+    /// A file and all below it, checked. Paths in their headers are corrected if the pool or the images were moved.
+    pub(super) async fn chain(&self, vm: VmId, top: PathBuf, image: Option<&Base>) -> Result<Vec<PathBuf>> {
+        let mut chain = Vec::new();
+        let mut file = top;
+        while !chain.contains(&file) {
+            chain.push(file.clone());
+            let read = |file: &PathBuf| header(file).and_then(|header| tables::check(file).map(|()| header.backing));
+            let Some(named) = on_thread(&file, read).await?.map(PathBuf::from) else { return Ok(chain) };
+            let name = named.file_name().unwrap_or_default();
+            let is_layer = name.to_str().and_then(super::vm_files::owner).is_some();
+            // Images are named by their digest, so the same name in another directory is the same image.
+            let below = match image {
+                _ if is_layer => self.dir.join(name),
+                Some(image) if image.path.file_name() == Some(name) => image.path.clone(),
+                Some(image) => {
+                    return Err(VolumeError::OtherBase { vm, have: Some(named), wanted: Some(image.path.clone()) });
+                }
+                None => Some(self.images.join(name)).filter(|moved| moved.exists()).unwrap_or(named.clone()),
+            };
+            if below != named {
+                rebase(vm, &file, &below).await?;
+            }
+            if !is_layer {
+                chain.push(below);
+                return Ok(chain);
+            }
+            file = below;
+        }
+        Err(VolumeError::Foreign { path: file, why: "it is based on itself".to_owned() })
+    }
+
+    /// Puts an empty file on top of a disk. Returns the old and the new one.
+    pub(super) async fn cover(&self, vm: VmId, which: &Which) -> Result<(PathBuf, PathBuf)> {
+        let (tree, name) = self.find(vm, which, None).await?;
+        if tree.chain(&name).count() + 1 >= CHAIN_MAX {
+            return Err(VolumeError::LongChain(CHAIN_MAX));
+        }
+        let old = self.dir.join(&name);
+        let size = on_thread(&old, |old| header(old)).await?.virtual_size;
+        let file = self.overlay(vm, Some((&old, ImageFormat::Qcow2)), size).await?;
+        Ok((old, self.install(vm, which, file, Layer { parent: Some(name), unsettled: true }).await?))
+    }
+
+    /// Makes the files that [`Self::cover`] has covered a snapshot. With reflinks, the snapshot gets copies of them, so that
+    /// the new files can be merged back at once.
+    pub(super) async fn record(&self, vm: VmId, disks: &[Which], snapshot: Snapshot) -> Result<()> {
+        let disks: Vec<_> = disks.iter().map(|which| which.file(vm)).collect();
+        let reflinks = self.features().reflinks;
+        on_thread(&self.files(vm), move |files| {
+            let before = files.tree()?;
+            let mut parts = Vec::new();
+            for disk in disks {
+                let pair = before.file(&disk, None).and_then(|top| Some((top, before.parent(top)?)));
+                let (top, covered) = pair.ok_or_else(|| VolumeError::NoDisk(disk.clone()))?;
+                let part = if reflinks { add_layer(files, files.reflink(covered)?)? } else { covered.to_owned() };
+                parts.push((disk, top, covered, part));
+            }
+            files.change(|tree| {
+                for (_, top, covered, part) in &parts {
+                    tree.files.entry((*top).to_owned()).or_default().unsettled = false;
+                    let layer = tree.files.entry(part.clone()).or_default();
+                    layer.parent = before.parent(covered).map(str::to_owned);
+                }
+                tree.snapshots.push((snapshot, parts.into_iter().map(|(disk, .., part)| (disk, part)).collect()));
+                Ok(())
+            })
+        })
+        .await
+    }
+
+    /// Drops each unsettled file whose parent is in use without it.
+    pub(super) async fn finish_merges(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<()> {
+        let files = self.files(vm);
+        let tree = on_thread(&files, VmFiles::tree).await?;
+        let is_open = |name: &str| open.contains(&files.path(name));
+        for (top, base) in
+            tree.merges().filter(|(top, base)| tree.files[*top].unsettled && is_open(base) && !is_open(top))
+        {
+            // QEMU has changed the child that it has open, and does not know the others.
+            for child in tree.children(top).into_iter().filter(|child| !is_open(child)) {
+                rebase(vm, &files.path(child), &files.path(base)).await?;
+            }
+            let [top, base] = [top, base].map(str::to_owned);
+            on_thread(&files, move |files| {
+                let _closed = files.lock_closed(&top)?;
+                files.change(|tree| {
+                    tree.finish_merge(&top, &base);
+                    Ok(())
+                })
+            })
+            .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Gives a complete file the name of a new layer. It is garbage until the tree refers to it.
+fn add_layer(files: &VmFiles, file: NamedTempFile) -> Result<String> {
+    let name = files.new_layer();
+    files.change(|tree| Ok(tree.files.insert(name.clone(), Layer::default())))?;
+    files.finish(file, &name)?;
+    Ok(name)
+}
+
+/// Records in a file that it is based on another one with the same content.
+async fn rebase(vm: VmId, file: &Path, below: &Path) -> Result<()> {
+    let format = if below.extension().is_some_and(|extension| extension == "raw") { "raw" } else { "qcow2" };
+    let arguments = ["-q", "-u", "-t", "writethrough", "-f", "qcow2", "-F", format, "-b", utf8(below)?, utf8(file)?];
+    qemu_img(vm, "rebase", &arguments, &[], &[file]).await
+}

@@ -1,0 +1,107 @@
+//! The tree of a VM's files in one directory: which file is based on which, and which ones are disks and snapshots. Pure.
+//!
+//! Disks are identified by the name of their first file. That file may later be a snapshot, so only the tree says which
+//! file a guest may write to.
+
+use crate::volumes::Snapshot;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use waifud_model::ids::SnapshotId;
+
+/// The file of each disk.
+pub(super) type DiskFiles = BTreeMap<String, String>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Tree {
+    pub(super) files: BTreeMap<String, Layer>,
+    /// The files that guests write to. No file is based on them.
+    pub(super) disks: DiskFiles,
+    pub(super) snapshots: Vec<(Snapshot, DiskFiles)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Layer {
+    /// The file below it; none if that is an image, or nothing.
+    pub(super) parent: Option<String>,
+    /// A guest may use the parent instead: it has not switched to this file yet, or has merged it.
+    pub(super) unsettled: bool,
+}
+
+impl Tree {
+    /// Adds a disk that consists of its first file.
+    pub(super) fn add_plain(&mut self, disk: &str) {
+        self.files.insert(disk.to_owned(), Layer::default());
+        self.disks.insert(disk.to_owned(), disk.to_owned());
+    }
+
+    /// The tree without such disks, which need not be stored.
+    pub(super) fn without_plain(mut self) -> Self {
+        let is_plain =
+            |disk: &String, file: &mut String| disk == file && self.files.get(file) == Some(&Layer::default());
+        for (_, file) in self.disks.extract_if(.., is_plain).collect::<Vec<_>>() {
+            self.files.remove(&file);
+        }
+        self
+    }
+
+    pub(super) fn parent(&self, file: &str) -> Option<&str> {
+        self.files.get(file)?.parent.as_deref()
+    }
+
+    /// A file and those below it.
+    pub(super) fn chain<'a>(&'a self, file: &'a str) -> impl Iterator<Item = &'a str> {
+        std::iter::successors(Some(file), |file| self.parent(file)).take(self.files.len())
+    }
+
+    pub(super) fn children(&self, file: &str) -> Vec<&str> {
+        let children = self.files.iter().filter(|(_, layer)| layer.parent.as_deref() == Some(file));
+        children.map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// The file of a disk, or of its content in a snapshot.
+    pub(super) fn file(&self, disk: &str, snapshot: Option<SnapshotId>) -> Option<&str> {
+        let files = match snapshot {
+            None => &self.disks,
+            Some(id) => &self.snapshots.iter().find(|(snapshot, _)| snapshot.id == id)?.1,
+        };
+        files.get(disk).map(String::as_str)
+    }
+
+    fn is_named(&self, file: &str) -> bool {
+        self.snapshots
+            .iter()
+            .map(|(_, files)| files)
+            .chain([&self.disks])
+            .flat_map(DiskFiles::values)
+            .any(|named| named == file)
+    }
+
+    /// A file that nothing needs.
+    pub(super) fn garbage(&self) -> Option<String> {
+        self.files.keys().find(|file| !self.is_named(file) && self.children(file).is_empty()).cloned()
+    }
+
+    /// The files that can be merged into their parents, with those parents.
+    pub(super) fn merges(&self) -> impl Iterator<Item = (&str, &str)> {
+        let pairs = self.files.keys().filter_map(|top| Some((top.as_str(), self.parent(top)?)));
+        pairs.filter(|(_, base)| !self.is_named(base) && self.children(base).len() == 1)
+    }
+
+    /// Marks the next merge, and returns it. One that has begun comes first, because other files may already refer to its base.
+    pub(super) fn begin_merge(&mut self) -> Option<(String, String)> {
+        let (top, base) =
+            self.merges().min_by_key(|(top, _)| (!self.files[*top].unsettled, self.chain(top).count()))?;
+        let merge = (top.to_owned(), base.to_owned());
+        self.files.get_mut(&merge.0)?.unsettled = true;
+        Some(merge)
+    }
+
+    /// Puts `base` in the place of `top`, which becomes garbage.
+    pub(super) fn finish_merge(&mut self, top: &str, base: &str) {
+        self.files.insert(top.to_owned(), Layer::default());
+        let named =
+            self.snapshots.iter_mut().map(|(_, files)| files).chain([&mut self.disks]).flat_map(DiskFiles::values_mut);
+        let parents = self.files.values_mut().filter_map(|layer| layer.parent.as_mut());
+        named.chain(parents).filter(|file| *file == top).for_each(|file| base.clone_into(file));
+    }
+}

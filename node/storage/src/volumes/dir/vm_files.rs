@@ -1,0 +1,268 @@
+//! The files of one VM in one directory. Everything here blocks.
+//!
+//! ```text
+//!   <disk>                    the first file of a disk
+//!   <vm>.layer-<hex>.qcow2    a later one
+//!   <vm>.tree.json            the tree, if there is more than first files
+//! ```
+//!
+//! A layer is in the tree before it exists, and until it is gone. A layer that the tree lacks therefore shows that the tree
+//! is older than the files, and then none of them is used or deleted.
+
+use super::tree::Tree;
+use crate::volumes::{
+    VolumeError, Which,
+    error::at,
+    names::SUFFIX,
+    pool::Item,
+    work::{Result, crash_point, names_in, unique, unlink},
+};
+use rustix::{
+    fs::{FlockOperation, fcntl_lock},
+    io::Errno,
+};
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+};
+use tempfile::NamedTempFile;
+use waifud_common::{
+    files::{self, UNFINISHED},
+    mutex::lock,
+};
+use waifud_model::{ids::VmId, size::ByteSize, time::Timestamp};
+
+const LAYER: &str = ".layer-";
+const TREE: &str = ".tree.json";
+/// The unit of `st_blocks` (`inode(7)`).
+const BLOCK: u64 = 512;
+
+/// The VM that a file belongs to, if it is one of these.
+pub(super) fn owner(name: &str) -> Option<VmId> {
+    let vm = name.strip_suffix(TREE).or_else(|| Some(name.strip_suffix(SUFFIX)?.split_once(LAYER)?.0));
+    vm.map_or_else(|| Some(Which::of_file(name)?.0), |vm| vm.parse().ok())
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct VmFiles {
+    pub(super) dir: PathBuf,
+    pub(super) vm: VmId,
+    /// Held while the tree is read or changed. A thread goes on when its caller has given up.
+    pub(super) turn: Arc<Mutex<()>>,
+}
+
+impl VmFiles {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(name)
+    }
+
+    pub(super) fn new_layer(&self) -> String {
+        format!("{}{LAYER}{}{SUFFIX}", self.vm, unique())
+    }
+
+    fn tree_name(&self) -> String {
+        format!("{}{TREE}", self.vm)
+    }
+
+    fn names(&self) -> Result<Vec<String>> {
+        let vm = self.vm.to_string();
+        Ok(names_in(&self.dir)?.into_iter().filter(|name| name.starts_with(&vm) && owner(name).is_some()).collect())
+    }
+
+    pub(super) fn tree(&self) -> Result<Tree> {
+        let _turn = lock(&self.turn);
+        self.load(&self.names()?)
+    }
+
+    fn load(&self, names: &[String]) -> Result<Tree> {
+        let path = self.path(&self.tree_name());
+        let unusable = |why| VolumeError::Tree { path: path.clone(), why };
+        let mut tree = match files::read(&path).map_err(at("read", &path))? {
+            Some(text) => serde_json::from_slice(&text).map_err(|error| unusable(format!("is damaged ({error})")))?,
+            None => Tree::default(),
+        };
+        for name in names.iter().filter(|name| !name.ends_with(TREE)) {
+            if tree.files.contains_key(name) {
+                continue;
+            }
+            if name.contains(LAYER) || tree.disks.contains_key(name) {
+                return Err(unusable(format!("is missing or does not list {name}")));
+            }
+            tree.add_plain(name);
+        }
+        Ok(tree)
+    }
+
+    /// Changes the tree durably.
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Tree) -> Result<T>) -> Result<T> {
+        let _turn = lock(&self.turn);
+        let before = self.load(&self.names()?)?;
+        let mut tree = before.clone();
+        let result = change(&mut tree)?;
+        let tree = tree.without_plain();
+        if tree == before.without_plain() {
+            return Ok(result);
+        }
+        crash_point(self.vm)?;
+        if tree == Tree::default() {
+            unlink(&self.dir, &self.tree_name())?;
+        } else {
+            let path = self.path(&self.tree_name());
+            let text = serde_json::to_vec_pretty(&tree).map_err(io::Error::from);
+            text.and_then(|text| files::replace(&path, &text)).map_err(|error| self.write_error(&path, error))?;
+        }
+        Ok(result)
+    }
+
+    /// Deletes the files that nothing needs.
+    pub(super) fn collect_garbage(&self) -> Result<()> {
+        self.change(|tree| {
+            while let Some(name) = tree.garbage() {
+                let _closed = self.lock_closed(&name)?;
+                self.unlink(&name)?;
+                tree.files.remove(&name);
+            }
+            Ok(())
+        })
+    }
+
+    pub(super) fn remove_disk(&self, disk: &str) -> Result<()> {
+        self.change(|tree| {
+            let Some(file) = tree.disks.get(disk) else { return Ok(()) };
+            let _closed = self.lock_closed(file)?;
+            // This needs no space, so it works on a full file system.
+            if !tree.clone().without_plain().disks.contains_key(disk) {
+                return self.unlink(disk);
+            }
+            tree.disks.remove(disk);
+            Ok(())
+        })?;
+        self.collect_garbage()
+    }
+
+    /// Fails if QEMU has the file open, which it shows by locks (`block/file-posix.c`). QEMU cannot open it while the
+    /// result exists.
+    pub(super) fn lock_closed(&self, name: &str) -> Result<Option<File>> {
+        let path = self.path(name);
+        let file = files::if_exists(File::options().write(true).open(&path)).map_err(at("open", &path))?;
+        match file.as_ref().map(|file| fcntl_lock(file, FlockOperation::NonBlockingLockExclusive)) {
+            Some(Err(Errno::AGAIN | Errno::ACCESS)) => Err(VolumeError::InUse { vm: self.vm }),
+            Some(Err(error)) => Err(at("lock", &path)(error.into())),
+            _ => Ok(file),
+        }
+    }
+
+    pub(super) fn unlink(&self, name: &str) -> Result<()> {
+        crash_point(self.vm)?;
+        unlink(&self.dir, name)
+    }
+
+    /// Deletes all files. The disks and the tree go last, so that an interrupted deletion is noticed.
+    pub(super) fn remove_all(&self) -> Result<()> {
+        let _turn = lock(&self.turn);
+        let mut names = self.names()?;
+        let disks = self.load(&names).map(|tree| tree.disks).unwrap_or_default();
+        names.sort_by_key(|name| (name.ends_with(TREE), disks.values().any(|file| file == name)));
+        names.iter().try_for_each(|name| self.unlink(name))
+    }
+
+    /// Moves all files to another directory. One of the two has all of them at any time.
+    pub(super) fn move_to(&self, dir: &Path) -> Result<()> {
+        let mut names = self.names()?;
+        if names.is_empty() {
+            return Ok(());
+        }
+        if !dir.exists() {
+            files::private_dir(dir).map_err(at("create", dir))?;
+        }
+        names.sort_by_key(|name| !name.ends_with(TREE));
+        names.iter().try_for_each(|name| self.link(name, &dir.join(name)))?;
+        // A directory for a deleted VM is new, and so may be the one above it.
+        dir.ancestors().take(3).try_for_each(files::sync).map_err(at("write", dir))?;
+        self.remove_all()
+    }
+
+    /// Gives a file a second name, never that of another file.
+    pub(super) fn link(&self, name: &str, to: &Path) -> Result<()> {
+        crash_point(self.vm)?;
+        let from = self.path(name);
+        let inode = |path: &Path| fs::metadata(path).map(|meta| meta.ino()).map_err(at("look at", path));
+        match fs::hard_link(&from, to) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(at("move", &from)(error)),
+            Err(_) if inode(&from)? != inode(to)? => Err(VolumeError::Foreign {
+                path: to.to_owned(),
+                why: format!("it is in the way of {}", from.display()),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// A file that is deleted when it is dropped, or at the next start.
+    pub(super) fn unfinished(&self) -> Result<NamedTempFile> {
+        let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&self.dir);
+        file.map_err(|error| self.write_error(&self.dir, error))
+    }
+
+    /// Gives a complete file its name, durably.
+    pub(super) fn finish(&self, file: NamedTempFile, name: &str) -> Result<()> {
+        crash_point(self.vm)?;
+        let path = self.path(name);
+        let named = file.as_file().sync_all().and_then(|()| Ok(file.persist_noclobber(&path)?));
+        named.and_then(|_| files::sync(&self.dir)).map_err(|error| self.write_error(&path, error))
+    }
+
+    /// A copy that shares its blocks with the original.
+    pub(super) fn reflink(&self, name: &str) -> Result<NamedTempFile> {
+        let copy = self.unfinished()?;
+        let cloned = File::open(self.path(name)).and_then(|file| Ok(rustix::fs::ioctl_ficlone(&copy, file)?));
+        cloned.map_err(|error| self.write_error(copy.path(), error))?;
+        Ok(copy)
+    }
+
+    fn write_error(&self, path: &Path, error: io::Error) -> VolumeError {
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                VolumeError::NoSpace { vm: self.vm, dir: self.dir.clone() }
+            }
+            _ => at("write", path)(error),
+        }
+    }
+
+    /// The disks among `names`, and one item for all other files. Without a usable tree, those are all files.
+    pub(super) fn items(&self, names: &[String]) -> Result<Vec<Item>> {
+        let tree = self.load(names).unwrap_or_default();
+        let mut items = Vec::new();
+        let mut others: Vec<_> = names.iter().map(String::as_str).collect();
+        for (disk, file) in tree.disks.iter().filter(|(_, file)| names.contains(file)) {
+            let chain: Vec<_> = tree.chain(file).collect();
+            others.retain(|name| !chain.contains(name));
+            items.push(self.item(Which::of_file(disk).map(|(_, which)| which), file, &chain)?);
+        }
+        if !others.is_empty()
+            && (items.is_empty()
+                || !tree.snapshots.is_empty()
+                || tree.garbage().is_some()
+                || tree.merges().next().is_some())
+        {
+            items.push(self.item(None, &self.tree_name(), &others)?);
+        }
+        Ok(items)
+    }
+
+    fn item(&self, which: Option<Which>, name: &str, parts: &[&str]) -> Result<Item> {
+        let mut item =
+            Item { vm: self.vm, which, path: self.path(name), used: ByteSize::ZERO, changed_at: Timestamp(0) };
+        for path in parts.iter().map(|part| self.path(part)) {
+            let Some(meta) = files::if_exists(fs::symlink_metadata(&path)).map_err(at("look at", &path))? else {
+                continue;
+            };
+            item.used = item.used + ByteSize::bytes(meta.blocks().saturating_mul(BLOCK));
+            item.changed_at =
+                item.changed_at.max(Timestamp(u64::try_from(meta.mtime()).unwrap_or(0).saturating_mul(1000)));
+        }
+        Ok(item)
+    }
+}

@@ -1,0 +1,178 @@
+//! The errors of disks, snapshots and pools.
+
+use crate::mounts::NotMounted;
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+use waifud_model::{
+    ids::{SnapshotId, VmId},
+    name::PoolName,
+    size::ByteSize,
+};
+
+/// Why a disk could not be made, found or removed.
+#[derive(Debug, thiserror::Error)]
+pub enum VolumeError {
+    /// Disks never shrink: what a guest wrote at the end would be lost.
+    #[error("the disk of VM {vm} has {have} already; it cannot become {wanted}")]
+    Shrink {
+        /// Whose disk.
+        vm: VmId,
+        /// Its size, or that of its base.
+        have: ByteSize,
+        /// The size that was asked for.
+        wanted: ByteSize,
+    },
+    /// The base is larger than the disk that was asked for.
+    #[error("the image {base} makes a disk of {have}; VM {vm} cannot have one of {wanted}", base = base.display())]
+    BelowBase {
+        /// Whose disk.
+        vm: VmId,
+        /// The base.
+        base: PathBuf,
+        /// Its virtual size.
+        have: ByteSize,
+        /// The size that was asked for.
+        wanted: ByteSize,
+    },
+    /// The base cannot be stood on.
+    #[error("{base} is a CD image; VM {vm} needs an empty disk and the CD in its drive", base = base.display())]
+    NotABase {
+        /// Whose disk.
+        vm: VmId,
+        /// The base.
+        base: PathBuf,
+    },
+    /// There is a disk, but it was made from something else.
+    #[error("the disk of VM {vm} stands on {}, not on {}", base_name(have.as_deref()), base_name(wanted.as_deref()))]
+    OtherBase {
+        /// Whose disk.
+        vm: VmId,
+        /// What it stands on, if on anything.
+        have: Option<PathBuf>,
+        /// What was asked for.
+        wanted: Option<PathBuf>,
+    },
+    /// Nothing is left to write on.
+    #[error("no space is left in {dir} for the disk of VM {vm}; free some, or move the data directory", dir = dir.display())]
+    NoSpace {
+        /// Whose disk.
+        vm: VmId,
+        /// Where it should have been.
+        dir: PathBuf,
+    },
+    /// The disk is open elsewhere on this machine, most likely by its running guest.
+    #[error("the disk of VM {vm} is in use; see whether a guest uses it: virsh list")]
+    InUse {
+        /// Whose disk.
+        vm: VmId,
+    },
+    /// The file is there but is not a disk of ours.
+    #[error("{path} is not a disk of this node: {why}", path = path.display())]
+    Foreign {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// The file ends before its tables do. QEMU would read zeros there, and the guest would write over what is left.
+    #[error(
+        "the disk {path} is cut off: it has {have} bytes, and {what} would end at byte {end}. An interrupted copy leaves this: \
+         copy the disk again, or put a backup of it in its place",
+        path = path.display()
+    )]
+    Truncated {
+        /// The disk.
+        path: PathBuf,
+        /// What lies beyond the end.
+        what: &'static str,
+        /// Where that would end.
+        end: u64,
+        /// How long the file is.
+        have: u64,
+    },
+    /// Nothing may be read, created or deleted in a pool.
+    #[error("pool {pool} is unavailable: {why}")]
+    Unavailable {
+        /// The pool.
+        pool: PoolName,
+        /// The reason and the remedy.
+        why: String,
+    },
+    /// Too little would stay free.
+    #[error(
+        "pool {pool} has {free} free and keeps a reserve of {reserve}; delete snapshots, disks or other files there"
+    )]
+    Reserve {
+        /// The pool.
+        pool: PoolName,
+        /// Its free space.
+        free: ByteSize,
+        /// Its reserve.
+        reserve: ByteSize,
+    },
+    /// A merge needs room before it frees any.
+    #[error("merging a deleted snapshot may need {needed} in pool {pool}, which has {free} free")]
+    NoRoomToMerge {
+        /// The pool.
+        pool: PoolName,
+        /// How much the lower file may grow.
+        needed: ByteSize,
+        /// The free space.
+        free: ByteSize,
+    },
+    /// The disk with this file name is in no available pool.
+    #[error("the disk {0} is missing on this node")]
+    NoDisk(String),
+    /// The snapshot, or one of its disks, is in no available pool.
+    #[error("snapshot {0} is missing on this node; restore another one")]
+    NoSnapshot(SnapshotId),
+    /// Another snapshot would make a guest unable to start.
+    #[error("a disk consists of {0} files, which is the limit; delete a snapshot, and wait until it is merged")]
+    LongChain(usize),
+    /// The file that says which file is which disk cannot be used.
+    #[error("the snapshot tree {path} {why}; restore it together with the VM's disks", path = path.display())]
+    Tree {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// `zfs` failed.
+    #[error("zfs {command} failed: {said}")]
+    Zfs {
+        /// Its sub-command.
+        command: String,
+        /// Its message.
+        said: String,
+    },
+    /// A ZFS volume has no device.
+    #[error("the device {} did not appear; check that udev runs, and that it has the rules of ZFS", .0.display())]
+    NoDevice(PathBuf),
+    /// The disks' file system is not mounted.
+    #[error(transparent)]
+    NotMounted(#[from] NotMounted),
+    /// `qemu-img` could not do it.
+    #[error(transparent)]
+    Tool(#[from] crate::images::qemu_img::ToolError),
+    /// The file system refused.
+    #[error("cannot {doing} {path}", path = path.display())]
+    Io {
+        /// What was tried: "create", "rename", "read".
+        doing: &'static str,
+        /// On what.
+        path: PathBuf,
+        /// Why not.
+        source: io::Error,
+    },
+}
+
+fn base_name(base: Option<&Path>) -> String {
+    base.map_or_else(|| "nothing".to_owned(), |base| base.display().to_string())
+}
+
+/// Adds the operation and the path to an error.
+pub(super) fn at<'a>(doing: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> VolumeError + 'a {
+    move |source| VolumeError::Io { doing, path: path.to_owned(), source }
+}

@@ -1,0 +1,165 @@
+//! What every kind of pool provides. A pool knows only its own disks, and is used only while it has the right id.
+
+use super::{
+    Snapshot, Volume, Which,
+    base::Base,
+    work::{Result, Source},
+};
+use crate::room::Room;
+use async_trait::async_trait;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Debug,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use waifud_model::{
+    ids::{SnapshotId, VmId},
+    size::ByteSize,
+    time::Timestamp,
+};
+
+/// What is at the place of a pool.
+#[derive(Debug)]
+pub(super) struct Examined {
+    pub(super) id: String,
+    pub(super) room: Room,
+    /// Why it is degraded, with the remedy.
+    pub(super) warning: Option<String>,
+}
+
+/// What a pool has of one VM.
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    pub(super) disks: BTreeMap<Which, Volume>,
+    pub(super) snapshots: Vec<Snapshot>,
+    /// The most files that one of the disks consists of, including the image.
+    pub(super) chain: usize,
+    /// Whether a guest may have other files open than `disks`, because a step for it has begun.
+    pub(super) unsettled: bool,
+}
+
+/// A disk, or without `which` all snapshots of a VM.
+#[derive(Debug)]
+pub(super) struct Item {
+    pub(super) vm: VmId,
+    pub(super) which: Option<Which>,
+    pub(super) path: PathBuf,
+    pub(super) used: ByteSize,
+    pub(super) changed_at: Timestamp,
+}
+
+/// What a new disk starts from.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Origin<'a> {
+    Zeros,
+    Image(&'a Base),
+    /// A disk in a snapshot of this VM, in the same pool.
+    Snapshot(VmId, SnapshotId, &'a Which),
+}
+
+/// The two parts of a pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Area {
+    Live,
+    /// For VMs whose deletion can still be undone.
+    Deleted,
+}
+
+/// See the module. The methods with a default matter only for some kinds.
+#[async_trait]
+pub(super) trait Pool: Send + Sync + Debug {
+    /// None if there is no id.
+    async fn examine(&self) -> Result<Option<Examined>>;
+
+    /// How long the result of [`Self::examine`] may be used.
+    fn examine_every(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// What to do if the pool lacks this id.
+    fn remedy(&self, id: &str) -> String;
+
+    /// Prepares the place for its first use, and writes the id last.
+    async fn initialise(&self, id: &str) -> Result<()>;
+
+    /// Called when the pool has become available.
+    async fn open(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Whether each snapshot makes the chains of files longer.
+    fn chains_snapshots(&self) -> bool {
+        false
+    }
+
+    async fn inventory(&self, area: Area) -> Result<Vec<Item>>;
+
+    async fn contents(&self, vm: VmId) -> Result<Contents>;
+
+    /// Prepares for disks that start from an image. `check` refuses if that many bytes must not be written.
+    async fn import(&self, _vm: VmId, _base: &Base, _check: &(dyn Fn(ByteSize) -> Result<()> + Sync)) -> Result<()> {
+        Ok(())
+    }
+
+    /// Creates a disk that does not exist, completely or not at all.
+    async fn create(&self, vm: VmId, which: &Which, origin: Origin<'_>, size: u64) -> Result<Volume>;
+
+    /// Makes a disk ready to be opened, and grows it to `size`.
+    async fn adapt(&self, vm: VmId, which: &Which, base: Option<&Base>, size: u64) -> Result<()>;
+
+    /// The size that a guest sees.
+    async fn size(&self, vm: VmId, which: &Which) -> Result<u64>;
+
+    /// Fails if a guest has the disk open.
+    async fn check_closed(&self, vm: VmId, which: &Which) -> Result<()>;
+
+    /// Makes a closed disk, or its content in a snapshot, readable until the next [`Self::tidy`].
+    async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source>;
+
+    /// Gives a disk another name or VM. Its snapshots stay with the first VM.
+    async fn rename(&self, from: (VmId, &Which), to: (VmId, &Which)) -> Result<()>;
+
+    /// Deletes a disk. Its snapshots stay.
+    async fn remove(&self, area: Area, vm: VmId, which: &Which) -> Result<()>;
+
+    /// Deletes all disks and snapshots of a VM.
+    async fn remove_all(&self, area: Area, vm: VmId) -> Result<()>;
+
+    /// Moves all disks and snapshots of a VM to the other area.
+    async fn move_to(&self, area: Area, vm: VmId) -> Result<()>;
+
+    /// Returns the files for [`GuestStep::Switch`](super::GuestStep::Switch). If there are any, the snapshot has the content
+    /// from that moment, otherwise from the moment of [`Self::snapshot`].
+    async fn prepare_snapshot(&self, _vm: VmId, _disks: &[Which]) -> Result<Vec<(PathBuf, PathBuf)>> {
+        Ok(Vec::new())
+    }
+
+    /// Records a snapshot of these disks, all or none.
+    async fn snapshot(&self, vm: VmId, disks: &[Which], snapshot: &Snapshot) -> Result<()>;
+
+    /// Replaces the description of a snapshot that needed no switch.
+    async fn describe(&self, _vm: VmId, _disks: &[Which], _snapshot: &Snapshot) -> Result<()> {
+        Ok(())
+    }
+
+    async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()>;
+
+    /// Frees what only deleted disks and snapshots of a VM needed. If that takes a merge, it returns the top and the base.
+    async fn tidy(&self, vm: VmId) -> Result<Option<(PathBuf, PathBuf)>>;
+
+    /// Copies the data of a closed file into the one below it. [`Self::settle`] completes the merge.
+    async fn commit(&self, _vm: VmId, _top: &Path) -> Result<()> {
+        Ok(())
+    }
+
+    /// Completes the steps that have begun, given the files that now make up the disks.
+    async fn settle(&self, _vm: VmId, _open: &BTreeSet<PathBuf>) -> Result<()> {
+        Ok(())
+    }
+
+    /// Frees what no VM needs any more. Returns what had to stay because of other programs.
+    async fn sweep(&self) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
+}

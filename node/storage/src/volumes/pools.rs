@@ -1,0 +1,216 @@
+//! All pools of a node, and which of them has which disk.
+
+mod disks;
+mod inventory;
+mod moves;
+mod snapshots;
+mod status;
+
+pub use inventory::DiskFile;
+pub use moves::Move;
+pub use snapshots::PreparedSnapshot;
+pub use status::{PoolSettings, PoolStatus};
+
+use super::{
+    Deleted, Volume, VolumeError, Which,
+    dir::{DirPool, create_dir},
+    error::at,
+    pool::Pool,
+    records::{Records, VmRecords},
+    work::{Result, on_thread},
+    zfs::ZfsPool,
+};
+use futures::future::join_all;
+use status::WatchedPool;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+use waifud_model::{
+    ids::{ClusterId, VmId},
+    name::PoolName,
+    size::ByteSize,
+    storage::{NodePools, PoolKind},
+};
+
+/// See the module.
+#[derive(Debug)]
+pub struct Pools {
+    all: BTreeMap<PoolName, Arc<WatchedPool>>,
+    /// The default pool, and its directory.
+    default: DirPool,
+    dir: PathBuf,
+    records: Records,
+}
+
+/// The disks that a VM uses.
+#[derive(Debug, Default)]
+struct Located {
+    disks: BTreeMap<Which, (PoolName, Volume)>,
+    records: VmRecords,
+    /// Why pools could not be read.
+    errors: BTreeMap<PoolName, VolumeError>,
+    chain: usize,
+    unsettled: bool,
+}
+
+impl Located {
+    fn take(&mut self, vm: VmId, which: &Which) -> Result<(PoolName, Volume)> {
+        self.disks.remove(which).ok_or_else(|| {
+            let error = self.records.made.get(which).and_then(|pool| self.errors.remove(pool));
+            error.unwrap_or(VolumeError::NoDisk(which.file(vm)))
+        })
+    }
+}
+
+impl Pools {
+    /// Opens the default pool in `dir`, which is beside the directory `images`. A pool is examined when it is used.
+    ///
+    /// # Errors
+    /// If the directory cannot be created.
+    pub fn open(dir: &Path, reserve: Option<ByteSize>) -> Result<Self> {
+        create_dir(dir)?;
+        let records = Records::open(dir)?;
+        let images = dir.with_file_name("images");
+        let dir = dir.canonicalize().map_err(at("find", dir))?;
+        let default = DirPool::new(dir.clone(), images.canonicalize().unwrap_or(images));
+        let settings =
+            PoolSettings { name: PoolName::default(), kind: PoolKind::Dir, place: dir.display().to_string(), reserve };
+        let watched = WatchedPool::new(settings, Box::new(default.clone()), records.clone());
+        Ok(Self { all: [(PoolName::default(), watched)].into(), default, dir, records })
+    }
+
+    /// Adds the named pools. `recorded` has the ids from the node's record, for a node that has lost its own notes.
+    ///
+    /// # Errors
+    /// If those ids cannot be noted.
+    pub fn with(mut self, named: &[PoolSettings], cluster: ClusterId, recorded: &NodePools) -> Result<Self> {
+        for settings in named {
+            let images = self.default.images().to_owned();
+            let pool: Box<dyn Pool> = match settings.kind {
+                PoolKind::Dir => Box::new(DirPool::new(PathBuf::from(&settings.place), images)),
+                PoolKind::Zfs => Box::new(ZfsPool::new(&settings.place, cluster, images)),
+            };
+            self.all.insert(settings.name.clone(), WatchedPool::new(settings.clone(), pool, self.records.clone()));
+        }
+        for (name, record) in recorded {
+            if self.records.pool_id(name)?.is_none() {
+                self.records.set_pool_id(name, &record.id)?;
+            }
+        }
+        Ok(self)
+    }
+
+    /// The records of deleted VMs.
+    #[must_use]
+    pub fn deleted(&self) -> Deleted {
+        Deleted::new(&self.dir)
+    }
+
+    /// Examines all pools.
+    pub async fn statuses(&self) -> Vec<PoolStatus> {
+        join_all(self.all.values().map(WatchedPool::status)).await
+    }
+
+    /// Examines a pool.
+    ///
+    /// # Errors
+    /// If it is unavailable.
+    pub async fn status(&self, name: &PoolName) -> Result<PoolStatus> {
+        let unknown = || VolumeError::Unavailable {
+            pool: name.clone(),
+            why: "this node's configuration has no such [[pool]]".to_owned(),
+        };
+        self.all.get(name).ok_or_else(unknown)?.status().await.available()
+    }
+
+    /// The pool of each disk that was created for a VM and is in use, whether or not it can be found now.
+    ///
+    /// # Errors
+    /// If the records cannot be read.
+    pub async fn places(&self, vm: VmId) -> Result<BTreeMap<Which, PoolName>> {
+        on_thread(&self.records, move |records| Ok(records.of(vm)?.made)).await
+    }
+
+    /// Checks that a VM's files in these pools can be used.
+    ///
+    /// # Errors
+    /// Why not.
+    pub async fn check(&self, vm: VmId, pools: &BTreeSet<PoolName>) -> Result<()> {
+        for pool in pools {
+            self.pool(pool).await?.contents(vm).await?;
+        }
+        Ok(())
+    }
+
+    async fn pool(&self, name: &PoolName) -> Result<&dyn Pool> {
+        self.status(name).await?;
+        Ok(&*self.all[name].pool)
+    }
+
+    async fn available(&self) -> Vec<(&PoolName, &dyn Pool)> {
+        let all = self.all.iter().zip(self.statuses().await);
+        all.filter_map(|((name, watched), status)| status.available().ok().map(|_| (name, &*watched.pool))).collect()
+    }
+
+    /// Changes the records of a disk.
+    async fn note(
+        &self,
+        which: &Which,
+        change: impl FnOnce(&Records, &Which) -> Result<()> + Send + 'static,
+    ) -> Result<()> {
+        let which = which.clone();
+        on_thread(&self.records, move |records| change(records, &which)).await
+    }
+
+    async fn note_place(&self, vm: VmId, which: &Which, pool: &PoolName) -> Result<()> {
+        let pool = pool.clone();
+        self.note(which, move |records, which| records.add(vm, which, &pool)).await
+    }
+
+    /// Finds the disks of a VM. Pools that it does not use are not asked, so they cannot delay it.
+    async fn locate(&self, vm: VmId) -> Result<Located> {
+        // A pool adds the records that are missing when it is first examined.
+        join_all(self.all.values().map(WatchedPool::first_status)).await;
+        let mut found =
+            Located { records: on_thread(&self.records, move |records| records.of(vm)).await?, ..Located::default() };
+        let VmRecords { made, kept, moving } = &found.records;
+        for name in made.values().cloned().chain([PoolName::default()]).collect::<BTreeSet<_>>() {
+            match async { self.pool(&name).await?.contents(vm).await }.await {
+                Ok(contents) => {
+                    found.chain = found.chain.max(contents.chain);
+                    found.unsettled |= contents.unsettled;
+                    let is_used =
+                        |which: &Which| !kept.contains(which) && made.get(which).is_none_or(|pool| *pool == name);
+                    let used = contents.disks.into_iter().filter(|(which, _)| is_used(which));
+                    found.disks.extend(used.map(|(which, volume)| (which, (name.clone(), volume))));
+                }
+                Err(error) => drop(found.errors.insert(name, error)),
+            }
+        }
+        found.unsettled |= !moving.is_empty();
+        // The records may be older than a move.
+        for (which, pool) in made {
+            if !found.disks.contains_key(which)
+                && !found.errors.contains_key(pool)
+                && !moving.contains_key(which)
+                && let Some(place) = self.search(vm, which).await?
+            {
+                self.note_place(vm, which, &place.0).await?;
+                found.disks.insert(which.clone(), place);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Looks for a disk in all available pools.
+    async fn search(&self, vm: VmId, which: &Which) -> Result<Option<(PoolName, Volume)>> {
+        for (name, pool) in self.available().await {
+            if let Some(volume) = pool.contents(vm).await?.disks.remove(which) {
+                return Ok(Some((name.clone(), volume)));
+            }
+        }
+        Ok(None)
+    }
+}

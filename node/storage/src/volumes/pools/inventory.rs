@@ -1,0 +1,158 @@
+//! All disks of a node, and what users do with those that no VM uses.
+
+use super::Pools;
+use crate::{
+    images::Dependents,
+    volumes::{
+        VolumeError, Which,
+        pool::{Area, Item},
+        work::{Result, on_thread},
+    },
+};
+use std::{collections::BTreeSet, path::PathBuf};
+use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, storage::PoolKind, time::Timestamp};
+
+/// A disk, or all snapshots of a VM in one pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiskFile {
+    /// The VM that it belongs or belonged to.
+    pub vm: VmId,
+    /// The disk; none for snapshots.
+    pub which: Option<Which>,
+    /// Its pool.
+    pub pool: PoolName,
+    /// Its file or device.
+    pub path: PathBuf,
+    /// The space that it takes.
+    pub size: ByteSize,
+    /// When it was last written to; on ZFS, when it was created.
+    pub changed_at: Timestamp,
+    /// True if its VM no longer uses it, but nobody asked for its deletion.
+    pub is_kept: bool,
+    /// True if its VM was deleted, which can still be undone.
+    pub is_deleted: bool,
+}
+
+impl DiskFile {
+    /// The name by which users refer to it.
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.which.as_ref().map_or_else(|| format!("{}.snapshots-{}", self.vm, self.pool), |which| which.file(self.vm))
+    }
+
+    fn disk(&self) -> Result<&Which> {
+        self.which
+            .as_ref()
+            .ok_or_else(|| VolumeError::Foreign { path: self.path.clone(), why: "these are snapshots".to_owned() })
+    }
+}
+
+impl Pools {
+    /// Everything in the available pools, except what belongs to deleted VMs.
+    pub async fn inventory(&self) -> Result<Vec<DiskFile>> {
+        self.items(Area::Live).await
+    }
+
+    /// What belongs to deleted VMs.
+    pub async fn deleted_disks(&self) -> Result<Vec<DiskFile>> {
+        self.items(Area::Deleted).await
+    }
+
+    async fn items(&self, area: Area) -> Result<Vec<DiskFile>> {
+        let mut items = Vec::new();
+        for (name, pool) in self.available().await {
+            items.extend(pool.inventory(area).await?.into_iter().map(|item| (name.clone(), item)));
+        }
+        on_thread(&self.records, move |records| {
+            let file = |(pool, Item { vm, which, path, used, changed_at })| {
+                let is_kept = which.as_ref().is_some_and(|which| records.is_kept(vm, which));
+                DiskFile { vm, which, pool, path, size: used, changed_at, is_kept, is_deleted: area == Area::Deleted }
+            };
+            Ok(items.into_iter().map(file).collect())
+        })
+        .await
+    }
+
+    /// The size that a guest sees of a disk that no guest has open.
+    pub async fn unused_size(&self, disk: &DiskFile) -> Result<ByteSize> {
+        let pool = self.pool(&disk.pool).await?;
+        pool.check_closed(disk.vm, disk.disk()?).await?;
+        pool.size(disk.vm, disk.disk()?).await.map(ByteSize::bytes)
+    }
+
+    /// Gives an unused disk the name of another disk. It counts as kept until a VM uses it.
+    pub async fn rename(&self, disk: &DiskFile, name: &str) -> Result<()> {
+        let (vm, which) = Which::of_file(name).ok_or_else(|| VolumeError::NoDisk(name.to_owned()))?;
+        if let Some((_, volume)) = self.search(vm, &which).await? {
+            return Err(VolumeError::Foreign {
+                path: volume.path,
+                why: format!("it is in the way of {}", disk.name()),
+            });
+        }
+        self.keep_disk(vm, &which).await?;
+        self.pool(&disk.pool).await?.rename((disk.vm, disk.disk()?), (vm, &which)).await?;
+        let old = disk.vm;
+        self.note(disk.disk()?, move |records, which| records.forget(old, which)).await
+    }
+
+    /// Deletes something that no VM uses. With the last disk of a deleted VM goes everything else of it.
+    pub async fn delete_unused(&self, disk: &DiskFile) -> Result<()> {
+        let vm = disk.vm;
+        let pool = self.pool(&disk.pool).await?;
+        let area = if disk.is_deleted { Area::Deleted } else { Area::Live };
+        let mut others = self.items(area).await?;
+        others.retain(|other| other.vm == vm && other.which.is_some() && other.which != disk.which);
+        match (&disk.which, others.iter().find(|other| other.pool == disk.pool)) {
+            _ if disk.is_deleted && others.is_empty() => self.purge(vm).await,
+            (Some(which), _) => {
+                pool.remove(area, vm, which).await?;
+                self.note(which, move |records, which| records.forget(vm, which)).await
+            }
+            (None, Some(other)) => {
+                let why = format!("these are snapshots; first attach or delete {}", other.name());
+                Err(VolumeError::Foreign { path: disk.path.clone(), why })
+            }
+            (None, None) => pool.remove_all(area, vm).await,
+        }
+    }
+
+    /// Deletes all disks and snapshots of a deleted VM. Its record stays while a pool is unavailable.
+    pub async fn purge(&self, vm: VmId) -> Result<()> {
+        let pools = self.available().await;
+        for (_, pool) in &pools {
+            pool.remove_all(Area::Deleted, vm).await?;
+        }
+        if pools.len() < self.all.len() {
+            return Ok(());
+        }
+        on_thread(&self.records, move |records| records.forget_all(vm)).await?;
+        on_thread(&self.deleted(), move |deleted| deleted.end(vm)).await
+    }
+
+    /// Frees what had to wait for its last clone. Returns the datasets of other programs that prevent this.
+    pub async fn sweep(&self) -> Result<Vec<String>> {
+        let mut foreign = Vec::new();
+        for (_, pool) in self.available().await {
+            foreign.extend(pool.sweep().await?);
+        }
+        Ok(foreign)
+    }
+
+    /// The images that files in the pools and the files `named` depend on. An unavailable pool may need any image.
+    pub async fn dependents(&self, named: BTreeSet<PathBuf>) -> Result<Dependents> {
+        let statuses = self.statuses().await;
+        on_thread(&self.dir, move |default| {
+            let mut found = Dependents::find(default, named);
+            for status in statuses.into_iter().filter(|status| status.settings.kind == PoolKind::Dir) {
+                let dir = PathBuf::from(&status.settings.place);
+                match status.available() {
+                    Ok(_) if dir == *default => {}
+                    Ok(_) => found.add(Dependents::find(&dir, [])),
+                    Err(error) => drop(found.unread.insert(dir, error.to_string())),
+                }
+            }
+            Ok(found)
+        })
+        .await
+    }
+}

@@ -1,0 +1,121 @@
+//! Moves a disk to another pool. The disk's record says which of the two copies counts.
+
+use super::Pools;
+use crate::volumes::{
+    GuestStep, Volume, VolumeError, Which,
+    pool::{Area, Origin},
+    work::{Result, on_thread},
+};
+use std::{collections::BTreeSet, path::PathBuf};
+use waifud_model::{ids::VmId, name::PoolName};
+
+/// A move that has begun. It is complete when [`Pools::settle`] learns that the target is in use.
+#[derive(Debug)]
+pub struct Move {
+    vm: VmId,
+    which: Which,
+    pool: PoolName,
+    /// The file or device that the guest writes to.
+    pub from: PathBuf,
+    /// The target.
+    pub to: Volume,
+}
+
+impl Move {
+    /// The step that copies the data of a running guest.
+    #[must_use]
+    pub fn step(&self) -> GuestStep {
+        GuestStep::Mirror { from: self.from.clone(), to: self.to.clone() }
+    }
+}
+
+impl Pools {
+    /// Creates the empty target of a move.
+    pub async fn begin_move(&self, vm: VmId, which: &Which, to: &PoolName) -> Result<Move> {
+        self.drop_copies(vm).await?;
+        let (pool, volume) = self.locate(vm).await?.take(vm, which)?;
+        let source = self.pool(&pool).await?;
+        let target = self.pool(to).await?;
+        if let Some(other) = target.contents(vm).await?.disks.remove(which) {
+            return Err(VolumeError::Foreign {
+                path: other.path,
+                why: "it is another copy of the disk; rename or delete it".to_owned(),
+            });
+        }
+        let size = source.size(vm, which).await?;
+        self.check_room_for(vm, which, to, size).await?;
+        self.note_place(vm, which, &pool).await?;
+        let pools = [pool.clone(), to.clone()];
+        self.note(which, move |records, which| records.set_moving(vm, which, Some(pools))).await?;
+        let to = target.create(vm, which, Origin::Zeros, size).await?;
+        Ok(Move { vm, which: which.clone(), pool, from: volume.path, to })
+    }
+
+    /// Checks that a pool keeps its reserve if it gets a copy of a disk, judged by the space that the disk takes now.
+    pub(super) async fn check_room_for(&self, vm: VmId, which: &Which, pool: &PoolName, size: u64) -> Result<()> {
+        let is_same = |other: &Which| other.name() == which.name();
+        let disks = self.inventory().await?.into_iter().filter(|disk| disk.vm == vm && disk.which.iter().any(is_same));
+        let used = disks.map(|disk| disk.size).max().unwrap_or_default();
+        self.status(pool).await?.check_room(used.min(waifud_model::size::ByteSize::bytes(size)))
+    }
+
+    /// Copies the data of a guest that is off.
+    pub async fn copy_closed(&self, Move { vm, which, pool, to, .. }: &Move) -> Result<()> {
+        let pool = self.pool(pool).await?;
+        pool.check_closed(*vm, which).await?;
+        pool.read(*vm, which, None).await?.copy_to(*vm, to).await
+    }
+
+    /// Whether a step for a running guest has begun, and [`Self::settle`] must learn how it ended.
+    pub async fn is_unsettled(&self, vm: VmId) -> Result<bool> {
+        Ok(self.locate(vm).await?.unsettled)
+    }
+
+    /// Records the result of the steps that have begun. `open` are the files and devices that now make up the disks of the
+    /// guest, or the one that a copy or merge has completed for a guest that is off.
+    ///
+    /// A guest that has changed to the base of a merge or the target of a move must not write before this has succeeded.
+    pub async fn settle(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<()> {
+        let records = on_thread(&self.records, move |records| records.of(vm)).await?;
+        for (which, pools) in &records.moving {
+            let Some(target) = pools.last().filter(|target| records.made.get(which) != Some(target)) else { continue };
+            // The target's pool need not be available if the guest has not left the source.
+            let source = self.locate(vm).await?.disks.remove(which);
+            if !open.is_empty()
+                && source.is_none_or(|(_, volume)| !open.contains(&volume.path))
+                && self
+                    .pool(target)
+                    .await?
+                    .contents(vm)
+                    .await?
+                    .disks
+                    .get(which)
+                    .is_some_and(|volume| open.contains(&volume.path))
+            {
+                self.note_place(vm, which, target).await?;
+            }
+        }
+        for (_, pool) in self.available().await {
+            pool.settle(vm, open).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the sources of finished moves, and the targets of interrupted ones.
+    pub async fn drop_copies(&self, vm: VmId) -> Result<()> {
+        let located = self.locate(vm).await?;
+        for (which, pools) in &located.records.moving {
+            // If the copy that counts is missing, the other one is all that is left.
+            let Some((valid, _)) = located.disks.get(which).filter(|(valid, _)| pools.contains(valid)) else {
+                continue;
+            };
+            for (_, other) in
+                self.available().await.into_iter().filter(|(name, _)| *name != valid && pools.contains(name))
+            {
+                other.remove(Area::Live, vm, which).await?;
+                self.note(which, move |records, which| records.set_moving(vm, which, None)).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,182 @@
+//! Decides whether a pool can be used: whether it has its id, and how much room is left.
+
+use crate::{
+    room::Room,
+    volumes::{
+        VolumeError,
+        pool::{Area, Examined, Pool},
+        records::Records,
+        work::{Result, on_thread, unique},
+    },
+};
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    sync::{Mutex, OnceCell},
+    task::JoinHandle,
+    time::{Instant, timeout_at},
+};
+use waifud_common::causes::chain;
+use waifud_model::{
+    name::PoolName,
+    size::ByteSize,
+    storage::{PoolHealth, PoolKind},
+};
+
+/// A pool that does not answer for this long is unavailable until it does.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+
+/// The configuration of a pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PoolSettings {
+    /// Its name.
+    pub name: PoolName,
+    /// How it stores disks.
+    pub kind: PoolKind,
+    /// Its directory or dataset.
+    pub place: String,
+    /// The space that must stay free, if it is not the default.
+    pub reserve: Option<ByteSize>,
+}
+
+/// The state of a pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PoolStatus {
+    /// Its configuration.
+    pub settings: PoolSettings,
+    /// Whether it can be used.
+    pub health: PoolHealth,
+    /// Why it is unavailable or degraded, with the remedy.
+    pub problem: Option<String>,
+    /// Its id; empty while it is unavailable.
+    pub id: String,
+    /// Its space, in bytes that guests can write.
+    pub room: Room,
+    /// Whether each snapshot makes the chains of files longer.
+    pub chains_snapshots: bool,
+}
+
+impl PoolStatus {
+    /// The space that must stay free.
+    #[must_use]
+    pub fn reserve(&self) -> ByteSize {
+        self.room.reserve(self.settings.reserve)
+    }
+
+    /// Checks that the reserve stays free if `more` is written.
+    ///
+    /// # Errors
+    /// If it does not.
+    pub fn check_room(&self, more: ByteSize) -> Result<()> {
+        if self.room.free >= self.reserve() + more {
+            return Ok(());
+        }
+        Err(VolumeError::Reserve { pool: self.settings.name.clone(), free: self.room.free, reserve: self.reserve() })
+    }
+
+    pub(super) fn available(self) -> Result<Self> {
+        if self.health == PoolHealth::Unavailable {
+            return Err(VolumeError::Unavailable { pool: self.settings.name, why: self.problem.unwrap_or_default() });
+        }
+        Ok(self)
+    }
+}
+
+/// A pool with its last status.
+#[derive(Debug)]
+pub(super) struct WatchedPool {
+    pub(super) settings: PoolSettings,
+    pub(super) pool: Box<dyn Pool>,
+    records: Records,
+    looks: Mutex<Looks>,
+    was_examined: OnceCell<PoolStatus>,
+}
+
+#[derive(Debug, Default)]
+struct Looks {
+    last: Option<(Instant, PoolStatus)>,
+    /// There is one at a time, so a file system that hangs blocks one thread.
+    running: Option<(Instant, JoinHandle<PoolStatus>)>,
+}
+
+impl WatchedPool {
+    pub(super) fn new(settings: PoolSettings, pool: Box<dyn Pool>, records: Records) -> Arc<Self> {
+        Arc::new(Self { settings, pool, records, looks: Mutex::default(), was_examined: OnceCell::new() })
+    }
+
+    pub(super) async fn first_status(self: &Arc<Self>) {
+        self.was_examined.get_or_init(|| self.status()).await;
+    }
+
+    pub(super) async fn status(self: &Arc<Self>) -> PoolStatus {
+        let asked = Instant::now();
+        let mut looks = self.looks.lock().await;
+        let before = match &looks.last {
+            Some((at, status)) if *at + self.pool.examine_every() > asked => return status.clone(),
+            last => last.as_ref().map_or(PoolHealth::Unavailable, |(_, status)| status.health),
+        };
+        let this = Arc::clone(self);
+        let look = async move { this.look(before).await.unwrap_or_else(|error| this.unavailable(chain(&error))) };
+        let (began, task) = looks.running.get_or_insert_with(|| (Instant::now(), tokio::spawn(look)));
+        let began = *began;
+        let Ok(status) = timeout_at(began + ANSWERS_WITHIN, task).await else {
+            return self.unavailable(format!("{} does not answer; check its disks or its server", self.settings.place));
+        };
+        let status = status.unwrap_or_else(|error| self.unavailable(error.to_string()));
+        *looks = Looks { last: Some((began, status.clone())), running: None };
+        status
+    }
+
+    fn unavailable(&self, why: String) -> PoolStatus {
+        PoolStatus {
+            settings: self.settings.clone(),
+            health: PoolHealth::Unavailable,
+            problem: Some(why),
+            id: String::new(),
+            room: Room { free: ByteSize::ZERO, all: ByteSize::ZERO },
+            chains_snapshots: false,
+        }
+    }
+
+    async fn look(&self, before: PoolHealth) -> Result<PoolStatus> {
+        let name = self.settings.name.clone();
+        let known = on_thread(&self.records, move |records| records.pool_id(&name)).await?;
+        let mut found = self.pool.examine().await?;
+        if known.is_none() && found.is_none() {
+            self.pool.initialise(&unique()).await?;
+            found = self.pool.examine().await?;
+        }
+        let Some(Examined { id, room, warning }) =
+            found.filter(|found| known.as_ref().is_none_or(|id| *id == found.id))
+        else {
+            let remedy = self.pool.remedy(&known.unwrap_or_default());
+            return Ok(self.unavailable(format!("its id is missing in {}. {remedy}", self.settings.place)));
+        };
+        if before == PoolHealth::Unavailable {
+            self.open(known.is_none().then(|| id.clone())).await?;
+        }
+        let reserve = room.reserve(self.settings.reserve).as_bytes();
+        // Guests continue only with more room than they were paused at, so that they are not paused again at once.
+        let least = if before == PoolHealth::Full { reserve / 4 * 3 } else { reserve / 2 };
+        let health = match room.free.as_bytes() {
+            free if free < least => PoolHealth::Full,
+            free if free < reserve => PoolHealth::Low,
+            _ if warning.is_some() => PoolHealth::Degraded,
+            _ => PoolHealth::Ok,
+        };
+        let chains_snapshots = self.pool.chains_snapshots();
+        Ok(PoolStatus { settings: self.settings.clone(), health, problem: warning, id, room, chains_snapshots })
+    }
+
+    async fn open(&self, new_id: Option<String>) -> Result<()> {
+        self.pool.open().await?;
+        let items = self.pool.inventory(Area::Live).await?;
+        let name = self.settings.name.clone();
+        on_thread(&self.records, move |records| {
+            new_id.iter().try_for_each(|id| records.set_pool_id(&name, id))?;
+            // A crash may have come between a disk and its record, and the first release had no records.
+            let mut disks = items.iter().filter_map(|item| Some((item.vm, item.which.as_ref()?)));
+            disks.try_for_each(|(vm, which)| records.add_unknown(vm, which, &name))
+        })
+        .await
+    }
+}

@@ -1,0 +1,84 @@
+//! Snapshots, and the steps for running guests, as plain data.
+
+use super::Volume;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use waifud_model::{
+    ids::SnapshotId,
+    name::{PoolName, SnapshotName},
+    storage::DiskSet,
+    time::Timestamp,
+};
+
+/// With more files than this in a disk's chain, including the image, older safety snapshots should be deleted.
+pub const CHAIN_MERGE_FROM: usize = 16;
+/// The longest chain. libvirt 11.3 cannot start a guest on more than 25 files: its JSON parser limits the nesting.
+pub(super) const CHAIN_MAX: usize = 20;
+
+/// All disks of a VM at one moment. Each pool with one of the disks stores this description.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// Its id.
+    pub id: SnapshotId,
+    /// Its name.
+    pub name: SnapshotName,
+    /// Orders the snapshots of a VM, whatever the clock did.
+    pub number: u64,
+    /// When it was taken, by this node's clock.
+    pub at: Timestamp,
+    /// Why it was taken.
+    pub kind: SnapshotKind,
+    /// Whether the guest was on.
+    pub live: bool,
+    /// Whether the guest's file systems were frozen.
+    pub frozen: bool,
+    /// Its disks.
+    pub disks: DiskSet,
+    /// Whether one of its disks is in no available pool.
+    #[serde(skip)]
+    pub incomplete: bool,
+}
+
+/// Why a snapshot was taken, which decides when it is deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SnapshotKind {
+    /// On request.
+    Manual,
+    /// By a schedule.
+    Scheduled,
+    /// Before a restore or a recreation.
+    Safety {
+        /// See [`Deleted::run_time`](super::Deleted::run_time).
+        run_time: u64,
+    },
+    /// For one job, such as a copy.
+    Temporary,
+}
+
+/// Two files that can become one, because no snapshot needs the lower one as it is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Merge {
+    /// Their pool.
+    pub pool: PoolName,
+    /// The file whose data is copied.
+    pub top: PathBuf,
+    /// The file below it, which takes its place.
+    pub base: PathBuf,
+}
+
+/// A change to the disks of a running guest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GuestStep {
+    /// For all pairs at one moment: stop writing to the first file, and continue in the second, an empty overlay on it.
+    Switch(Vec<(PathBuf, PathBuf)>),
+    /// Merge two files of a chain.
+    Commit(Merge),
+    /// Copy a disk into an empty volume, and continue there.
+    Mirror {
+        /// The file or device that the guest writes to.
+        from: PathBuf,
+        /// The volume.
+        to: Volume,
+    },
+}

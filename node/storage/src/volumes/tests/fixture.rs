@@ -1,0 +1,235 @@
+//! A node with the default pool and the pool under test, and a VM in it.
+//!
+//! The pool is a temporary directory, unless `WAIFUD_TEST_POOL` names another directory or a ZFS dataset
+//! (`tests/lab/pools.sh`).
+
+use super::{mib, record};
+use crate::volumes::{
+    NewDisk, PoolSettings, Pools, Snapshot, SnapshotKind, Volume, Volumes as _, Which,
+    work::{Result, names_in, unique},
+};
+use std::{
+    fs,
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+};
+use tempfile::TempDir;
+use waifud_model::{
+    hardware::DataDisk,
+    ids::{ClusterId, Generation, SnapshotId, VmId},
+    name::PoolName,
+    size::ByteSize,
+    storage::{DiskSet, NodePools, PoolKind, Restore},
+    template::ImageFormat,
+    vm::Vm,
+};
+
+/// A disk has some cells, each in a block of its own. The image has this byte in the first one.
+pub(super) const IMAGE: u8 = 9;
+const CELL: u64 = 64 << 10;
+type Cells = [u8; 4];
+
+pub(super) fn run(program: &str, arguments: &[&str]) -> String {
+    let output = Command::new(program).args(arguments).output().unwrap();
+    assert!(output.status.success(), "{program} {arguments:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+pub(super) fn tested() -> PoolName {
+    "tested".parse().unwrap()
+}
+
+pub(super) fn id(number: u64) -> SnapshotId {
+    SnapshotId::from_random(number)
+}
+
+pub(super) struct Node {
+    pub(super) dir: TempDir,
+    pub(super) settings: PoolSettings,
+    pub(super) pools: Pools,
+    pub(super) image: PathBuf,
+}
+
+impl Node {
+    pub(super) fn new() -> Self {
+        Self::below(std::env::var("WAIFUD_TEST_POOL").ok())
+    }
+
+    pub(super) fn below(parent: Option<String>) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let place = format!("{}/{}", parent.unwrap_or(dir.path().display().to_string()), unique());
+        let kind = if place.starts_with('/') { PoolKind::Dir } else { PoolKind::Zfs };
+        if kind == PoolKind::Zfs {
+            run("zfs", &["create", &place]);
+        }
+        let image = dir.path().join("images/base.raw");
+        fs::create_dir(dir.path().join("images")).unwrap();
+        fs::write(&image, [IMAGE; 512]).unwrap();
+        let settings = PoolSettings { name: tested(), kind, place, reserve: Some(ByteSize::ZERO) };
+        Self { pools: Self::open(dir.path(), &settings), dir, settings, image }
+    }
+
+    fn open(dir: &Path, settings: &PoolSettings) -> Pools {
+        super::open(dir)
+            .with(std::slice::from_ref(settings), ClusterId::from_random([1; 16]), &NodePools::new())
+            .unwrap()
+    }
+
+    pub(super) fn restart(&mut self) {
+        self.pools = Self::open(self.dir.path(), &self.settings);
+    }
+
+    /// A new VM with a root disk in the pool under test.
+    pub(super) async fn vm(&self) -> Vm {
+        let vm = planned();
+        self.ensure(&vm).await.unwrap();
+        vm
+    }
+
+    /// Gives a VM a data disk.
+    pub(super) async fn add_disk(&self, vm: &mut Vm, pool: PoolName) {
+        let disk = DataDisk { name: "db".parse().unwrap(), slot: 0, size: mib(1), born: Generation::FIRST };
+        vm.spec.hardware.disk_pools.insert(disk.name.clone(), pool);
+        vm.spec.hardware.disks.push(disk);
+        self.ensure(vm).await.unwrap();
+    }
+
+    /// Creates the disks of the record, and deletes the others.
+    pub(super) async fn ensure(&self, vm: &Vm) -> Result<()> {
+        let wanted = Which::all(&DiskSet::of(vm));
+        for (which, _, size) in &wanted {
+            let new = NewDisk::of(vm, which);
+            match which {
+                Which::Root(life) => {
+                    self.pools.ensure(vm.id, *life, Some((&self.image, ImageFormat::Raw)), *size, &new).await?
+                }
+                Which::Data(data) => self.pools.ensure_data(vm.id, data, *size, &new).await?,
+            };
+        }
+        for old in self.pools.places(vm.id).await?.keys().filter(|old| wanted.iter().all(|(which, ..)| which != *old)) {
+            self.pools.remove_disk(vm.id, old).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn volumes(&self, vm: &Vm) -> Vec<Volume> {
+        let mut all = vec![self.pools.find(vm.id, vm.disk_life).await.unwrap().unwrap()];
+        for disk in &vm.spec.hardware.disks {
+            all.push(self.pools.find_data(vm.id, &disk.into()).await.unwrap().unwrap());
+        }
+        all
+    }
+
+    /// Writes a byte into a cell of all disks.
+    pub(super) async fn write(&self, vm: &Vm, cell: u64, byte: u8) {
+        for Volume { path, format, .. } in self.volumes(vm).await {
+            if format == ImageFormat::Raw {
+                let device = fs::File::options().write(true).open(path).unwrap();
+                device.write_all_at(&[byte; 512], cell * CELL).and_then(|()| device.sync_all()).unwrap();
+            } else {
+                run(
+                    "qemu-io",
+                    &["-f", "qcow2", "-c", &format!("write -P {byte} {} 512", cell * CELL), path.to_str().unwrap()],
+                );
+            }
+        }
+    }
+
+    /// The cells of the root disk. Apart from the first one, those of the data disks must be the same.
+    pub(super) async fn read(&self, vm: &Vm) -> Cells {
+        let all: Vec<_> = self.volumes(vm).await.iter().map(|volume| cells(&volume.path, volume.format)).collect();
+        assert!(all.iter().all(|cells| cells[1..] == all[0][1..]), "{all:?}");
+        all[0]
+    }
+
+    pub(super) async fn snapshot(&self, vm: &Vm, number: u64) -> Result<Snapshot> {
+        let prepared = self.pools.prepare_snapshot(vm.id, DiskSet::of(vm)).await?;
+        let snapshot = Snapshot {
+            id: id(number),
+            name: format!("s{number}").parse().unwrap(),
+            number,
+            at: Default::default(),
+            kind: SnapshotKind::Manual,
+            live: false,
+            frozen: false,
+            disks: prepared.disks.clone(),
+            incomplete: false,
+        };
+        self.pools.capture(&prepared, &snapshot).await?;
+        self.pools.finish_snapshot(prepared, &snapshot, Some(number.to_string().into())).await?;
+        self.tidy(vm).await?;
+        Ok(snapshot)
+    }
+
+    pub(super) async fn delete(&self, vm: &Vm, number: u64) -> Result<()> {
+        self.pools.delete_snapshot(vm.id, id(number)).await?;
+        self.tidy(vm).await
+    }
+
+    pub(super) async fn tidy(&self, vm: &Vm) -> Result<()> {
+        while let Some(merge) = self.pools.tidy(vm.id).await? {
+            self.pools.merge_closed(vm.id, &merge).await?;
+            self.pools.settle(vm.id, &[merge.base].into()).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes the record as the request for a restore does.
+    pub(super) async fn request_restore(&self, vm: &mut Vm, number: u64) {
+        vm.generation = vm.generation.next();
+        vm.disk_life += 1;
+        vm.spec = self.pools.snapshot(vm.id, id(number)).await.unwrap().disks.applied(vm.spec.clone(), vm.generation);
+        vm.history.restore = Some(Restore { snapshot: id(number), disk_life: vm.disk_life, born: vm.generation });
+    }
+
+    pub(super) async fn restore(&self, vm: &mut Vm, number: u64) -> Cells {
+        self.request_restore(vm, number).await;
+        self.ensure(vm).await.unwrap();
+        self.read(vm).await
+    }
+
+    pub(super) async fn move_root(&self, vm: &Vm, to: &PoolName) -> Result<()> {
+        let root = Which::Root(vm.disk_life);
+        if self.pools.places(vm.id).await?[&root] != *to {
+            let begun = self.pools.begin_move(vm.id, &root, to).await?;
+            self.pools.copy_closed(&begun).await?;
+            self.pools.settle(vm.id, &[begun.to.path].into()).await?;
+        }
+        self.tidy(vm).await
+    }
+
+    /// The files or volumes of VMs in the pool under test, found without the code under test.
+    pub(super) fn stored(&self) -> Vec<String> {
+        let place = &self.settings.place;
+        let all = match self.settings.kind {
+            PoolKind::Dir => names_in(Path::new(place)).unwrap(),
+            PoolKind::Zfs => {
+                run("zfs", &["list", "-Hr", "-t", "volume", "-o", "name", place]).lines().map(str::to_owned).collect()
+            }
+        };
+        all.into_iter()
+            .filter(|name| !["pool-id", "deleted", "base.raw", ".json"].iter().any(|end| name.ends_with(end)))
+            .collect()
+    }
+}
+
+/// The record of a new VM in the pool under test.
+pub(super) fn planned() -> Vm {
+    let mut vm = Vm { id: VmId::from_random(rand::random()), ..record(1) };
+    vm.spec.hardware.pool = tested();
+    vm
+}
+
+pub(super) fn cells(path: &Path, format: ImageFormat) -> Cells {
+    let raw = tempfile::NamedTempFile::new().unwrap();
+    if format == ImageFormat::Qcow2 {
+        run("qemu-img", &["convert", "-f", "qcow2", "-O", "raw", path.to_str().unwrap(), raw.path().to_str().unwrap()]);
+    }
+    let file = fs::File::open(if format == ImageFormat::Qcow2 { raw.path() } else { path }).unwrap();
+    [0, 1, 2, 3].map(|cell| {
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, cell * CELL).unwrap();
+        byte[0]
+    })
+}

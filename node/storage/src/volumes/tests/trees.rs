@@ -1,0 +1,63 @@
+//! What holds only for pools of files.
+
+use super::fixture::{IMAGE, Node, run, tested};
+use crate::volumes::{VolumeError, Volumes as _};
+use std::fs;
+use waifud_model::storage::DiskSet;
+
+#[tokio::test]
+async fn chain_ends_at_twenty_files_unless_there_are_reflinks() {
+    let node = Node::new();
+    let vm = node.vm().await;
+    for number in 1..=18 {
+        node.snapshot(&vm, number).await.unwrap();
+    }
+    let another = node.snapshot(&vm, 19).await;
+    let length = node.pools.longest_chain(vm.id).await.unwrap();
+    let file_system = run("stat", &["--file-system", "--format=%T", &node.settings.place]);
+    if ["xfs", "btrfs"].contains(&file_system.trim()) {
+        assert_eq!((another.unwrap().number, length), (19, 2));
+    } else {
+        assert!(matches!((&another, length), (Err(VolumeError::LongChain(20)), 20)), "{another:?} {length}");
+    }
+    assert!(file_system.trim() != "btrfs" || node.volumes(&vm).await[0].cached);
+}
+
+#[tokio::test]
+async fn guest_that_did_not_switch_keeps_its_file() {
+    let node = Node::new();
+    let vm = node.vm().await;
+    let before = node.volumes(&vm).await;
+    node.pools.prepare_snapshot(vm.id, DiskSet::of(&vm)).await.unwrap();
+    assert!(node.pools.is_unsettled(vm.id).await.unwrap());
+    node.pools.settle(vm.id, &[before[0].path.clone()].into()).await.unwrap();
+    assert_eq!(node.pools.tidy(vm.id).await.unwrap(), None);
+    assert_eq!((node.volumes(&vm).await, node.stored().len()), (before, 1));
+}
+
+#[tokio::test]
+async fn files_without_their_tree_are_neither_used_nor_deleted() {
+    let node = Node::new();
+    let vm = node.vm().await;
+    node.snapshot(&vm, 1).await.unwrap();
+    fs::remove_file(format!("{}/{}.tree.json", node.settings.place, vm.id)).unwrap();
+    for result in [node.ensure(&vm).await, node.tidy(&vm).await, node.pools.check(vm.id, &[tested()].into()).await] {
+        assert!(matches!(result, Err(VolumeError::Tree { .. })), "{result:?}");
+    }
+    assert_eq!((node.pools.find(vm.id, 1).await.unwrap(), node.stored().len()), (None, 2));
+}
+
+#[tokio::test]
+async fn chains_follow_their_pool_to_another_directory() {
+    let mut node = Node::new();
+    let mut vm = node.vm().await;
+    for number in 1..=2 {
+        node.write(&vm, number, 1).await;
+        node.snapshot(&vm, number).await.unwrap();
+    }
+    let moved = format!("{}-moved", node.settings.place);
+    fs::rename(std::mem::replace(&mut node.settings.place, moved.clone()), moved).unwrap();
+    node.restart();
+    assert_eq!(node.pools.dependents([].into()).await.unwrap().unread, [].into());
+    assert_eq!(node.restore(&mut vm, 2).await, [IMAGE, 1, 1, 0]);
+}

@@ -1,0 +1,135 @@
+//! Schedules, limits and tasks of snapshots, with real files of VMs that are off. Requests go through nodes that do not own
+//! the VM.
+
+use super::support::{three_with_template, with_template};
+use anyhow::{Context as _, Result, ensure};
+use std::fs;
+use waifud_api::snapshot::Snapshot;
+use waifud_tests::{
+    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    lab::Lab,
+};
+
+const POOL: &str = "[[pool]]\nname = \"big\"\nkind = \"dir\"\npath = \"/var/lib/waifud/big\"\n";
+
+/// Runs `waifuctl` through n1, and returns whether it succeeded and all its output.
+fn attempt(cluster: &Cluster, line: &str) -> Result<(bool, String)> {
+    let output = cluster.waifuctl(1, &line.split(' ').collect::<Vec<_>>())?;
+    Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
+}
+
+fn ctl(cluster: &Cluster, line: &str) -> Result<String> {
+    let (succeeded, output) = attempt(cluster, line)?;
+    ensure!(succeeded, "{line}: {output}");
+    Ok(output)
+}
+
+fn refused(cluster: &Cluster, line: &str, words: &str) -> Result<()> {
+    let (succeeded, output) = attempt(cluster, line)?;
+    ensure!(!succeeded && output.contains(words), "{line} should fail with {words:?}: {output}");
+    Ok(())
+}
+
+async fn shows(cluster: &Cluster, line: &str, words: &str) -> Result<()> {
+    let found = wait(words, async || attempt(cluster, line).ok()?.1.contains(words).then_some(())).await;
+    found.with_context(|| format!("{:?}", attempt(cluster, line)))
+}
+
+/// Waits until the snapshots of `web` have these kinds, and returns them.
+async fn kinds(cluster: &Cluster, wanted: &[&str]) -> Result<Vec<Snapshot>> {
+    wait(&format!("the snapshots {wanted:?}"), async || {
+        let all = cluster.client(2).snapshots(&"web".parse().ok()?).await.ok()?.value;
+        all.iter().map(|snapshot| &snapshot.kind).eq(wanted).then_some(all)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshots_are_limited_protected_and_kept_before_a_recreation() -> Result<()> {
+    let cluster = three_with_template().await?;
+    ctl(&cluster, "create -t disk -n web -m 64M -d 16M -N n2 --no-start")?;
+    ctl(&cluster, "snapshot create web s1")?;
+    refused(&cluster, "snapshot create web s1", "there is a snapshot s1 already")?;
+    refused(&cluster, "snapshot restore web s2 --yes", "did you mean \"s1\"?")?;
+    assert!(ctl(&cluster, "reinit web --yes")?.contains("waifuctl snapshot restore web before-"));
+    assert!(kinds(&cluster, &["manual", "safety"]).await?[1].expires_at.is_some());
+
+    ctl(&cluster, "protect web")?;
+    for line in ["snapshot restore web s1 --yes", "snapshot delete web s1 --yes"] {
+        refused(&cluster, line, "protected")?;
+    }
+    ctl(&cluster, "unprotect web")?;
+    ctl(&cluster, "template add saved --from-vm web@s1")?;
+    ctl(&cluster, "create -t saved -n other -m 64M -N n3 --no-start")?;
+
+    if !["xfs", "btrfs"].contains(&cluster.host(2).exec("stat", ["-fc", "%T", "/var/lib/waifud"])?.trim()) {
+        refused(&cluster, "snapshot schedule web --every 1h --keep 24h", "a VM can have 14")?;
+        (2..=14).try_for_each(|number| ctl(&cluster, &format!("snapshot create web s{number}")).map(drop))?;
+        refused(&cluster, "snapshot create web", "a VM can have 14")?;
+    }
+    assert!(ctl(&cluster, "delete web --yes")?.contains("these snapshots go with web: s1, before-"));
+    ctl(&cluster, "undelete web")?;
+    ctl(&cluster, "snapshot restore web s1 --yes").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schedule_runs_after_a_restart_without_quorum() -> Result<()> {
+    let mut cluster = with_pool().await?;
+    let id = cluster.host(2).path("/var/lib/waifud/big/pool-id");
+    fs::rename(&id, id.with_extension("away"))?;
+    shows(&cluster, "node show n2", "big (dir): unavailable").await?;
+    ctl(&cluster, "snapshot schedule -l env=prod --every 1000w --keep 7d")?;
+    shows(&cluster, "doctor", "a scheduled snapshot, a merge or a move fails").await?;
+
+    for node in 1..=3 {
+        cluster.daemon(node).kill9()?;
+    }
+    fs::rename(id.with_extension("away"), &id)?;
+    cluster.start_daemon(2)?;
+    kinds(&cluster, &["scheduled"]).await?;
+    let taken = cluster.waifuctl(2, &["snapshot", "create", "web", "alone"])?;
+    assert!(taken.status.success() && String::from_utf8_lossy(&taken.stderr).contains("could not record"), "{taken:?}");
+    assert!(!cluster.waifuctl(2, &["snapshot", "delete", "web", "alone", "--yes"])?.status.success());
+    kinds(&cluster, &["scheduled", "manual"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn move_is_cancelled_or_begins_again_after_a_crash() -> Result<()> {
+    let mut cluster = with_pool().await?;
+    let in_pool = |cluster: &Cluster, pool: &str| -> Result<usize> {
+        let names = cluster.host(2).exec("ls", [format!("/var/lib/waifud/{pool}")])?;
+        Ok(names.matches(".qcow2").count())
+    };
+    // On n2, a copy never ends.
+    let stall = "cd /var/lib/waifud; mount --bind /usr/bin/qemu-img /usr/bin/qemu-nbd
+        printf '#!/bin/sh\\n[ $1 != convert ] || exec sleep 600\\nexec qemu-nbd \"$@\"\\n' > stall
+        chmod 755 stall; mount --bind stall /usr/bin/qemu-img";
+    cluster.host(2).exec("sh", ["-ec", stall])?;
+    let begin = async |cluster: &Cluster| {
+        ctl(cluster, "disk move web --pool default --no-wait")?;
+        wait("the target", async || (in_pool(cluster, "volumes").ok()? == 1).then_some(())).await?;
+        wait("the task", async || cluster.client(3).tasks().await.ok()?.value.pop()).await
+    };
+
+    let task = begin(&cluster).await?;
+    assert_eq!([&task.kind, &task.object, &task.node], ["move", "vm/web", "n2"]);
+    ctl(&cluster, &format!("task cancel {}", task.id))?;
+    wait("the target to go", async || (in_pool(&cluster, "volumes").ok()? == 0).then_some(())).await?;
+    assert_eq!(cluster.client(2).vm(&"web".parse()?).await?.value.hardware.pool.as_str(), "big");
+
+    begin(&cluster).await?;
+    cluster.host(2).cut_power()?;
+    cluster.host(2).exec("umount", ["--lazy", "/usr/bin/qemu-img"])?;
+    cluster.boot(2)?;
+    wait("the source to go", async || (in_pool(&cluster, "big").ok()? == 0).then_some(())).await?;
+    assert_eq!(cluster.client(2).vm_disks(&"web".parse()?).await?.value.disks[0].pool.as_str(), "default");
+    Ok(())
+}
+
+/// Three nodes, and the VM `web` in the pool `big` of n2.
+async fn with_pool() -> Result<Cluster> {
+    let cluster = with_template(Cluster::start(Lab::plain(3)?, &format!("{WITHOUT_GUESTS}{POOL}")).await?).await?;
+    shows(&cluster, "node show n2", "big (dir): ok").await?;
+    ctl(&cluster, "create -t disk -n web -m 64M -d 16M -N n2 --pool big --label env=prod --no-start")?;
+    Ok(cluster)
+}

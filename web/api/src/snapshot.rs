@@ -1,0 +1,126 @@
+//! Snapshots, their schedules, and copies of VMs.
+
+use crate::time::Time;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use waifud_model::{
+    labels::Labels,
+    name::{DiskName, PoolName, SnapshotName, VmName},
+    size::ByteSize,
+    storage::{Interval, Keep},
+};
+
+/// All disks of a VM at one moment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Snapshot {
+    /// Its name.
+    #[schema(value_type = String)]
+    pub name: SnapshotName,
+    /// When it was taken.
+    pub created_at: Time,
+    /// Why: `manual`, `scheduled`, `safety` before a restore or recreation, or `temporary`. Newer servers may add values.
+    pub kind: String,
+    /// Whether the guest was on.
+    pub live: bool,
+    /// Whether the guest agent had frozen the file systems. A live snapshot without that is like a disk after a power cut.
+    pub frozen: bool,
+    /// False if one of its disks is in no available pool. It cannot be restored then.
+    pub complete: bool,
+    /// When a safety snapshot is deleted, if its node runs until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Time>,
+    /// Its disks, the root disk first.
+    pub disks: Vec<Disk>,
+}
+
+/// A disk of a VM or of a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Disk {
+    /// Its name; absent for the root disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub name: Option<DiskName>,
+    /// Its pool.
+    #[schema(value_type = String)]
+    pub pool: PoolName,
+    /// The size that a guest sees, in bytes.
+    #[schema(value_type = u64)]
+    pub size: ByteSize,
+}
+
+/// Where the disks of a VM are now. During a move, that differs from the VM's record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VmDisks {
+    /// The disks that have been created.
+    pub disks: Vec<Disk>,
+    /// Why a move, a merge or a scheduled snapshot fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+/// A schedule of snapshots, for one VM or for labels. A request without `every` and `keep` ends it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Schedule {
+    /// The VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub vm: Option<VmName>,
+    /// The labels that its VMs have.
+    #[serde(default, skip_serializing_if = "Labels::is_empty")]
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub labels: Labels,
+    /// How often a snapshot is taken, such as `1h`, `1d` or `1w`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub every: Option<Interval>,
+    /// Which ones stay. `24h,7d` keeps the newest one of each of the last 24 hours and 7 days that have one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub keep: Option<Keep>,
+}
+
+/// The query of `POST /vms/{name}/snapshots`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct SnapshotQuery {
+    /// The name of the snapshot. By default it contains the time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub snapshot: Option<SnapshotName>,
+}
+
+/// The query of `POST /vms/{name}/copy`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct CopyQuery {
+    /// The name of the new VM.
+    #[param(value_type = String)]
+    pub to: VmName,
+    /// The snapshot to copy. By default, the disks are copied as they are now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub snapshot: Option<SnapshotName>,
+    /// Leave the new VM stopped.
+    #[serde(default)]
+    pub stopped: bool,
+    /// Only check whether it could be created.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The query of `POST /templates/{name}/from-vm`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct FromVmQuery {
+    /// The VM.
+    #[param(value_type = String)]
+    pub vm: VmName,
+    /// Its snapshot. By default, the root disk is copied as it is now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub snapshot: Option<SnapshotName>,
+}

@@ -1,0 +1,125 @@
+//! Takes, deletes and restores snapshots, on the owner of their VM. Only taking one works without a quorum.
+
+use super::{
+    propose::{self, Author, Done},
+    vm_change::{about, shown, vm_of, within_limits},
+};
+use crate::{
+    app::App,
+    caller::Caller,
+    conditional::IfMatch,
+    ports::{OwnSnapshot, StorageError},
+    problem::Failure,
+};
+use waifud_api::{snapshot::Snapshot, vm as wire};
+use waifud_common::nearest::nearest;
+use waifud_model::{
+    command::Command,
+    digest::Blake3,
+    ids::{SnapshotId, TaskId},
+    level,
+    name::SnapshotName,
+    reject::Reject,
+    storage::{StorageCommand, StorageEvent},
+    vm::Vm,
+};
+
+/// Adds the VM to an error.
+pub(crate) fn of(vm: &Vm) -> impl FnOnce(StorageError) -> Failure {
+    |error| Failure::Storage(vm.name.clone(), error)
+}
+
+async fn find(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Failure> {
+    let all = app.storage.snapshots(vm.id).await.map_err(of(vm))?;
+    all.iter().rfind(|snapshot| snapshot.shown.name == *name).cloned().ok_or_else(|| {
+        let similar = nearest(name.as_str(), all.iter().map(|snapshot| snapshot.shown.name.as_str()));
+        let guess = similar.map(|name| format!("; did you mean \"{name}\"?")).unwrap_or_default();
+        of(vm)(StorageError::Missing(format!("no snapshot \"{name}\"{guess}")))
+    })
+}
+
+/// A snapshot that has all its disks.
+pub(super) async fn find_complete(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Failure> {
+    let why = format!("a disk of snapshot {name} is missing: its pool is unavailable, or the snapshot was interrupted");
+    Some(find(app, vm, name).await?)
+        .filter(|found| found.shown.complete)
+        .ok_or_else(|| of(vm)(StorageError::NotNow(why)))
+}
+
+fn record(vm: &Vm, event: StorageEvent) -> Command {
+    Command::Storage(StorageCommand::Record { vm: vm.id, event })
+}
+
+/// Takes a snapshot. Also returns whether the cluster has recorded that.
+pub(crate) async fn create(
+    app: &App,
+    author: &Author,
+    vm: &Vm,
+    name: Option<SnapshotName>,
+) -> Result<(Done<Snapshot>, bool), Failure> {
+    // A repeated request has the same id, and so gets the same snapshot.
+    let Blake3([a, b, c, d, e, f, g, h, ..]) = Blake3::of(format!("{} {}", author.key.key, author.key.body).as_bytes());
+    let id = SnapshotId::from_random(u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+    let taken = app.storage.create_snapshot(vm.id, id, name).await.map_err(of(vm))?.shown;
+    let recorded = author.propose(&app.consensus, record(vm, StorageEvent::SnapshotCreated(taken.name.clone()))).await;
+    if let Err(error) = &recorded {
+        tracing::warn!(vm = %vm.name, actor = %author.actor, %error, "the cluster has no event of a snapshot");
+    }
+    Ok((Done::unchanged(&app.consensus, taken), recorded.is_ok()))
+}
+
+/// Deletes a snapshot after the cluster has recorded the request.
+pub(crate) async fn delete(
+    app: &App,
+    author: &Author,
+    vm: &Vm,
+    name: SnapshotName,
+    dry_run: bool,
+) -> Result<Done<Snapshot>, Failure> {
+    let found = find(app, vm, &name).await?;
+    if !dry_run {
+        author.propose(&app.consensus, record(vm, StorageEvent::SnapshotDeleted(name))).await?;
+        app.storage.delete_snapshot(vm.id, found.id).await.map_err(of(vm))?;
+    } else if vm.spec.protected {
+        return Err(about(vm, Reject::Protected(vm.id)));
+    }
+    Ok(Done::unchanged(&app.consensus, found.shown))
+}
+
+/// Requests a restore. Without an author, it only shows the VM as it would be.
+pub(crate) async fn restore(
+    app: &App,
+    (caller, author): (&Caller, Option<Author>),
+    vm: &Vm,
+    name: SnapshotName,
+    IfMatch(expect): IfMatch,
+) -> Result<Done<wire::Vm>, Failure> {
+    if let Some(author) = &author
+        && let Some(committed) = author.replay(&app.consensus).await?
+    {
+        return shown(app, propose::expect(committed, vm_of)?).await;
+    }
+    let OwnSnapshot { id: snapshot, disks, .. } = find_complete(app, vm, &name).await?;
+    let id = vm.id;
+    let command = StorageCommand::Restore { vm: id, snapshot, name, disks: Box::new(disks.clone()), expect };
+    let after = propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| {
+        view.try_restore(id, &disks, expect)
+    })
+    .await?;
+    within_limits(app, caller, id, Some(vm.spec.clone()), after.spec.clone()).await?;
+    let Some(author) = author else { return shown(app, Done::unchanged(&app.consensus, after)).await };
+    app.storage.pin(vm, snapshot).await.map_err(of(vm))?;
+    shown(app, propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, vm_of)?).await
+}
+
+/// Cancels a job. A move would begin again, so the record is changed back.
+pub(crate) async fn cancel(app: &App, author: &Author, id: TaskId) -> Result<Done<()>, Failure> {
+    match app.storage.tasks().into_iter().find(|task| task.shown.id == id).and_then(|task| Some((task.vm, task.undo?)))
+    {
+        Some((vm, undo)) => {
+            drop(author.propose(&app.consensus, Command::ChangeVm { vm, change: Box::new(undo), expect: None }).await?)
+        }
+        None => app.storage.cancel(id),
+    }
+    Ok(Done::unchanged(&app.consensus, ()))
+}

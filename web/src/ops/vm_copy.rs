@@ -1,0 +1,109 @@
+//! Makes a new VM or a template version from the disks of a VM, on its owner.
+//!
+//! The disks are copied before the cluster records the VM, so it never exists without them. If the outcome of that is
+//! unknown, they stay, as unclaimed disks at worst.
+
+use super::{
+    propose::{self, Author, Done},
+    snapshots::{find_complete, of},
+    template_add::{self, NewImage},
+    vm_change::{shown, vm_of, within_limits},
+};
+use crate::{app::App, caller::Caller, ports::draw, problem::Failure};
+use std::net::Ipv4Addr;
+use waifud_api::{snapshot::CopyQuery, template, vm as wire};
+use waifud_model::{
+    command::{Command, CreateVm},
+    hardware::{CardMacs, Firmware},
+    ids::{Generation, SnapshotId, VmId},
+    level,
+    name::{SnapshotName, TemplateName},
+    storage::DiskSet,
+    template::{GuestSystem, ImageFormat, Source, TemplateVersion},
+    vm::{Desired, ImageRef, Vm},
+};
+
+/// What is copied.
+struct Original {
+    snapshot: Option<SnapshotId>,
+    disks: DiskSet,
+    version: Option<TemplateVersion>,
+}
+
+async fn original(app: &App, vm: &Vm, snapshot: Option<&SnapshotName>) -> Result<Original, Failure> {
+    // A missing quorum is better reported before the copy than after it.
+    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    let (snapshot, disks) = match snapshot {
+        Some(name) => find_complete(app, vm, name).await.map(|found| (Some(found.id), found.disks))?,
+        None => (None, DiskSet::of(vm)),
+    };
+    let image = disks.image.clone();
+    let version = app.consensus.read(move |view| view.template_version(&image.template, image.version)).await?;
+    Ok(Original { snapshot, disks, version })
+}
+
+pub(crate) async fn to_vm(
+    app: &App,
+    caller: &Caller,
+    author: &Author,
+    vm: &Vm,
+    query: CopyQuery,
+) -> Result<Done<wire::Vm>, Failure> {
+    if let Some(committed) = author.replay(&app.consensus).await? {
+        return shown(app, propose::expect(committed, vm_of)?).await;
+    }
+    let Original { snapshot, disks, version } = original(app, vm, query.snapshot.as_ref()).await?;
+    let id = VmId::from_random(draw(app.random.as_ref()));
+    let create = |disks: &DiskSet| {
+        let mut spec = disks.applied(vm.spec.clone(), Generation::FIRST);
+        spec.image = ImageRef::none();
+        spec.protected = false;
+        // These may name the addresses of the original.
+        spec.cloud_init.network_config = None;
+        spec.hardware.macs = CardMacs::default();
+        spec.hardware.neutral_uuid = true;
+        spec.hardware.installed =
+            version.as_ref().map_or(spec.hardware.installed, |version| version.format == ImageFormat::Iso);
+        let desired = if query.stopped { Desired::Stopped } else { Desired::Running };
+        CreateVm { id, name: query.to.clone(), node: vm.node, spec, desired, past: None }
+    };
+    let planned = create(&disks);
+    let preview = planned.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
+    propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_create(&planned)).await?;
+    within_limits(app, caller, id, None, preview.spec.clone()).await?;
+    if query.dry_run {
+        return shown(app, Done::unchanged(&app.consensus, preview)).await;
+    }
+    let copied = app.storage.copy(vm.id, snapshot, (id, &query.to)).await.map_err(of(vm))?;
+    let created = author.propose(&app.consensus, Command::CreateVm(Box::new(create(&copied)))).await;
+    let created = created.and_then(|committed| propose::expect(committed, vm_of));
+    // A repeated request gets the VM of the first one.
+    if created.as_ref().map_or_else(|failure| matches!(failure, Failure::Rejected { .. }), |done| done.value.id != id) {
+        app.storage.discard(id).await.map_err(of(vm))?;
+    }
+    shown(app, created?).await
+}
+
+pub(crate) async fn to_template(
+    app: &App,
+    author: &Author,
+    vm: &Vm,
+    snapshot: Option<SnapshotName>,
+    name: TemplateName,
+) -> Result<Done<template::TemplateVersion>, Failure> {
+    let Original { snapshot, disks, version } = original(app, vm, snapshot.as_ref()).await?;
+    let owner = vm.node;
+    let system = GuestSystem {
+        arch: app.consensus.read(move |view| view.node(owner)).await?.map(|node| node.capacity.arch),
+        firmware: Some(disks.firmware).filter(|firmware| *firmware == Firmware::Uefi),
+        ..version.map(|version| version.guest()).unwrap_or_default()
+    };
+    let image = app.images.import(app.storage.export(vm.id, snapshot).await.map_err(of(vm))?, None).await?;
+    template_add::record(
+        app,
+        author,
+        name,
+        NewImage { image, source: Source::Upload, file_name: String::new(), system },
+    )
+    .await
+}

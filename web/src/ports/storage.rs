@@ -1,0 +1,103 @@
+//! The port to the snapshots and jobs of this node's VMs.
+
+use super::Upload;
+use async_trait::async_trait;
+use std::{collections::BTreeMap, fmt};
+use waifud_api::{
+    snapshot::{Snapshot, VmDisks},
+    task::Task,
+};
+use waifud_model::{
+    change::VmChange,
+    ids::{SnapshotId, TaskId, VmId},
+    name::{PoolName, SnapshotName, VmName},
+    storage::{DiskSet, PoolReading},
+    vm::Vm,
+};
+
+/// What a node observes of its pools.
+pub type PoolReadings = BTreeMap<PoolName, PoolReading>;
+
+/// Calls that change something wait for the other jobs of the VM, and must not be dropped half-way.
+#[async_trait]
+pub trait Storage: Send + Sync + fmt::Debug {
+    /// Where the disks of a VM are now.
+    async fn disks(&self, vm: &Vm) -> Result<VmDisks, StorageError>;
+
+    /// The snapshots of a VM, oldest first.
+    async fn snapshots(&self, vm: VmId) -> Result<Vec<OwnSnapshot>, StorageError>;
+
+    /// Takes a snapshot, unless the VM has one with this id.
+    async fn create_snapshot(
+        &self,
+        vm: VmId,
+        id: SnapshotId,
+        name: Option<SnapshotName>,
+    ) -> Result<OwnSnapshot, StorageError>;
+
+    /// Deletes a snapshot.
+    async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<(), StorageError>;
+
+    /// Keeps a snapshot from being deleted while its restore is proposed.
+    async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError>;
+
+    /// Creates the disks of a new VM from a snapshot, or from the VM as it is. Returns what was copied.
+    async fn copy(&self, vm: VmId, from: Option<SnapshotId>, to: (VmId, &VmName)) -> Result<DiskSet, StorageError>;
+
+    /// Deletes those disks, because the cluster has refused the VM.
+    async fn discard(&self, copy: VmId) -> Result<(), StorageError>;
+
+    /// The root disk of a snapshot, or of the VM as it is, as an image.
+    async fn export(&self, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError>;
+
+    /// The jobs that run or wait.
+    fn tasks(&self) -> Vec<OwnTask>;
+
+    /// Ends a job at the next safe point.
+    fn cancel(&self, id: TaskId);
+}
+
+/// A snapshot on this node.
+#[derive(Debug, Clone)]
+pub struct OwnSnapshot {
+    /// Its id.
+    pub id: SnapshotId,
+    /// How the API shows it.
+    pub shown: Snapshot,
+    /// What a restore brings back.
+    pub disks: DiskSet,
+}
+
+/// A job on this node.
+#[derive(Debug, Clone)]
+pub struct OwnTask {
+    /// Its VM.
+    pub vm: VmId,
+    /// How the API shows it, without the names of the VM and the node.
+    pub shown: Task,
+    /// The change that cancels it, if the VM's record asks for it.
+    pub undo: Option<VmChange>,
+}
+
+/// Why a job was not done, as text for users.
+#[derive(Debug, thiserror::Error)]
+pub enum StorageError {
+    /// There is no such snapshot.
+    #[error("{0}")]
+    Missing(String),
+    /// The VM has a snapshot with this name.
+    #[error("{0}")]
+    NameTaken(String),
+    /// The VM cannot have more snapshots.
+    #[error("{0}")]
+    TooMany(String),
+    /// A pool has no room.
+    #[error("{0}")]
+    Full(String),
+    /// The present state of the VM or its pools does not allow it.
+    #[error("{0}")]
+    NotNow(String),
+    /// The storage or the hypervisor failed.
+    #[error("{0}")]
+    Failed(String),
+}

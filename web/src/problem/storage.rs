@@ -1,0 +1,21 @@
+//! Problems of snapshots and other jobs of a VM.
+
+use crate::ports::StorageError;
+use waifud_api::problem::{Problem, ProblemCode};
+use waifud_model::name::VmName;
+
+pub(super) fn words(vm: &VmName, error: &StorageError) -> Problem {
+    let problem = |code| Problem::new(code, format!("{vm}: {error}"));
+    // Released clients know no other code that fits, and take the exit status of this one from the HTTP status.
+    let other = |status, title: &str| Problem { status, title: title.to_owned(), ..problem(ProblemCode::Other) };
+    let list = format!("waifuctl snapshot list {vm}");
+    match error {
+        StorageError::Missing(_) => other(404, "There is no such snapshot").with_remedy(list),
+        StorageError::NameTaken(_) => problem(ProblemCode::NameTaken).with_remedy(list),
+        StorageError::TooMany(_) => other(409, "There would be too many snapshots")
+            .with_remedy("keep fewer, or move the disks to a pool on ZFS, XFS or btrfs: waifuctl disk move"),
+        StorageError::Full(_) => other(409, "A pool has no room").with_remedy("waifuctl doctor"),
+        StorageError::NotNow(_) => other(409, "This is not possible now").with_remedy(format!("waifuctl show {vm}")),
+        StorageError::Failed(_) => problem(ProblemCode::Internal).with_remedy("waifuctl doctor"),
+    }
+}

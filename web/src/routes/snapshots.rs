@@ -1,0 +1,185 @@
+//! Snapshots, their schedules, and copies.
+
+use super::answer::{changed, vm_changed, warned};
+use crate::{
+    app::App,
+    caller::{Operator, Viewer, VmOperator},
+    conditional::IfMatch,
+    extract::{Pair, Path, Query},
+    idempotency::{Keyed, KeyedJson},
+    ops::{Author, schedules, snapshots, vm_copy},
+    owner::OwnerRequest,
+    problem::Failure,
+};
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use http::StatusCode;
+use waifud_api::{
+    problem::Problem,
+    snapshot::{CopyQuery, FromVmQuery, Schedule, Snapshot, SnapshotQuery, VmDisks},
+    template::TemplateVersion,
+    vm::Vm,
+    vm_change::DryRunQuery,
+};
+use waifud_model::name::{SnapshotName, TemplateName, VmName};
+
+/// Show in which pools a VM's disks are now.
+#[utoipa::path(get, path = "/api/v1/vms/{name}/disks", tag = "disks", operation_id = "show_vm_disks",
+    params(("name" = String, Path)),
+    responses((status = 200, body = VmDisks),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn disks(
+    Viewer(caller): Viewer,
+    request: OwnerRequest,
+    Path(name): Path<VmName>,
+) -> Result<Response, Failure> {
+    let work = async |app: App, vm| Ok(Json(app.storage.disks(&vm).await.map_err(snapshots::of(&vm))?).into_response());
+    request.answer(&caller, name, work).await
+}
+
+/// List the snapshots of a VM, oldest first.
+#[utoipa::path(get, path = "/api/v1/vms/{name}/snapshots", tag = "disks", operation_id = "list_snapshots",
+    params(("name" = String, Path)),
+    responses((status = 200, body = Vec<Snapshot>),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn list(
+    Viewer(caller): Viewer,
+    request: OwnerRequest,
+    Path(name): Path<VmName>,
+) -> Result<Response, Failure> {
+    let answer = request.answer(&caller, name, async |app, vm| {
+        let all = app.storage.snapshots(vm.id).await.map_err(snapshots::of(&vm))?;
+        Ok(Json(all.into_iter().map(|snapshot| snapshot.shown).collect::<Vec<_>>()).into_response())
+    });
+    answer.await
+}
+
+/// Take a snapshot of all disks of a VM.
+///
+/// It waits for the other tasks of the VM, and needs no quorum.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/snapshots", tag = "disks", operation_id = "create_snapshot",
+    params(("name" = String, Path), SnapshotQuery),
+    responses((status = 201, body = Snapshot),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn create(
+    VmOperator(caller): VmOperator,
+    request: OwnerRequest,
+    Path(name): Path<VmName>,
+    Query(query): Query<SnapshotQuery>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let author = Author::new(caller.clone(), key);
+    let work = async move |app, vm| {
+        let (done, is_recorded) = snapshots::create(&app, &author, &vm, query.snapshot).await?;
+        let response = changed(StatusCode::CREATED, done);
+        Ok(if is_recorded {
+            response
+        } else {
+            warned("the cluster could not record an event of this snapshot", response)
+        })
+    };
+    request.answer(&caller, name, work).await
+}
+
+/// Delete a snapshot. Its space is freed afterwards.
+#[utoipa::path(delete, path = "/api/v1/vms/{name}/snapshots/{snapshot}", tag = "disks", operation_id = "delete_snapshot",
+    params(("name" = String, Path), ("snapshot" = String, Path), DryRunQuery),
+    responses((status = 200, body = Snapshot),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn delete(
+    VmOperator(caller): VmOperator,
+    request: OwnerRequest,
+    Pair((name, snapshot)): Pair<VmName, SnapshotName>,
+    Query(query): Query<DryRunQuery>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let author = Author::new(caller.clone(), key);
+    let work = async move |app, vm| {
+        Ok(changed(StatusCode::OK, snapshots::delete(&app, &author, &vm, snapshot, query.dry_run).await?))
+    };
+    request.answer(&caller, name, work).await
+}
+
+/// Restore a snapshot.
+///
+/// The guest is stopped, and starts from new disks. All snapshots stay, and the previous state becomes one for seven days.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/snapshots/{snapshot}/restore", tag = "disks",
+    operation_id = "restore_snapshot", params(("name" = String, Path), ("snapshot" = String, Path), DryRunQuery),
+    responses((status = 200, body = Vm),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn restore(
+    VmOperator(caller): VmOperator,
+    request: OwnerRequest,
+    Pair((name, snapshot)): Pair<VmName, SnapshotName>,
+    Query(query): Query<DryRunQuery>,
+    expect: IfMatch,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let author = (!query.dry_run).then(|| Author::new(caller.clone(), key));
+    let who = caller.clone();
+    let work = async move |app, vm| {
+        Ok(vm_changed(StatusCode::OK, snapshots::restore(&app, (&who, author), &vm, snapshot, expect).await?))
+    };
+    request.answer(&caller, name, work).await
+}
+
+/// Create a VM with copies of another one's disks and settings, on the same node.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/copy", tag = "vms", operation_id = "copy_vm",
+    params(("name" = String, Path), CopyQuery),
+    responses((status = 201, body = Vm), (status = 200, body = Vm, description = "With `dry_run`: it could be created"),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn copy(
+    VmOperator(caller): VmOperator,
+    request: OwnerRequest,
+    Path(name): Path<VmName>,
+    Query(query): Query<CopyQuery>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let author = Author::new(caller.clone(), key);
+    let who = caller.clone();
+    let status = if query.dry_run { StatusCode::OK } else { StatusCode::CREATED };
+    let work = async move |app, vm| Ok(vm_changed(status, vm_copy::to_vm(&app, &who, &author, &vm, query).await?));
+    request.answer(&caller, name, work).await
+}
+
+/// Add the root disk of a VM as a version of a template.
+#[utoipa::path(post, path = "/api/v1/templates/{name}/from-vm", tag = "templates", operation_id = "add_from_vm",
+    params(("name" = String, Path), FromVmQuery),
+    responses((status = 201, body = TemplateVersion),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn to_template(
+    Operator(caller): Operator,
+    request: OwnerRequest,
+    Path(name): Path<TemplateName>,
+    Query(FromVmQuery { vm, snapshot }): Query<FromVmQuery>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let author = Author::new(caller.clone(), key);
+    let work = async move |app, vm| {
+        Ok(changed(StatusCode::CREATED, vm_copy::to_template(&app, &author, &vm, snapshot, name).await?))
+    };
+    request.answer(&caller, vm, work).await
+}
+
+/// List the schedules of snapshots.
+#[utoipa::path(get, path = "/api/v1/snapshot-schedules", tag = "disks",
+    responses((status = 200, body = Vec<Schedule>),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn list_schedules(Viewer(caller): Viewer, State(app): State<App>) -> Result<Response, Failure> {
+    Ok(Json(app.consensus.read(move |view| schedules::list(view, &caller.scope)).await?).into_response())
+}
+
+/// Set or end the schedule of a VM, or of all VMs with some labels.
+#[utoipa::path(put, path = "/api/v1/snapshot-schedules", tag = "disks", request_body = Schedule,
+    responses((status = 200, body = Schedule),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn set_schedule(
+    VmOperator(caller): VmOperator,
+    State(app): State<App>,
+    KeyedJson { key, body }: KeyedJson<Schedule>,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, schedules::set(&app, &Author::new(caller, key), body).await?))
+}
