@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# pools.sh [--bench | --guest]: runs the contract suite of the pools on XFS and btrfs, and on ZFS in a guest. `cargo test`
+# pools.sh [--quick | --bench | --guest]: runs the contract suite of the pools on XFS and btrfs, and on ZFS in a guest. `cargo test`
 # runs it on the file system of /tmp. Uses sudo if it is not run as root.
 #
+#   --quick    on ZFS, leave out the five tests that take minutes each on an emulated CPU
 #   --bench    measure the creation of a disk instead
 #   --guest    run waifud and a VM inside the guest with ZFS instead (zfs/walk.sh)
 set -euo pipefail
@@ -27,7 +28,15 @@ cp "$program" "$work/payload/storage"
 
 files='tests::suite tests::crashes tests::trees'
 zfs='--include-ignored tests::suite tests::crashes tests::zfs'
-if [ "${1:-}" = --bench ]; then files='--ignored --nocapture tests::bench' && zfs=$files; fi
+slow=(merge_below_two_branches move_leaves_one_whole_disk restore_is_continued snapshots_are_deleted_in_any_order
+	two_hundred_clones)
+case "${1:-}" in
+--bench) files='--ignored --nocapture tests::bench' && zfs=$files ;;
+--quick)
+	zfs+=$(printf ' --skip %s' "${slow[@]}")
+	echo "pools: left out on ZFS, run them without --quick: ${slow[*]}"
+	;;
+esac
 
 for kind in xfs btrfs; do
 	echo "pools: $kind"

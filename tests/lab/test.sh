@@ -2,7 +2,7 @@
 # test.sh [ARGS]: installs the tests' dependencies, builds, and runs all tests. ARGS are passed to cargo test.
 #
 # Tests with real daemons create hosts from namespaces, which needs root. For other users, cargo runs without sudo and only
-# the test programs run with it. contract.sh runs at the same time, unless ARGS select tests.
+# the test programs run with it. contract.sh and pools.sh run at the same time, unless ARGS select tests.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -10,7 +10,7 @@ cd "$here/../.."
 
 tests/lab/install.sh --for test
 # Tests would otherwise wait for the images. If building one fails here, the test that needs it tries again and reports why.
-if [ $# = 0 ] && [ "$EUID" = 0 ]; then { tests/lab/tiny-image.sh && tests/lab/debian-image.sh; } > /dev/null 2>&1 & fi
+if [ $# = 0 ] && [ "$EUID" = 0 ]; then { tests/lab/tiny-image.sh && tests/lab/zfs-image.sh && tests/lab/debian-image.sh; } > /dev/null 2>&1 & fi
 tests/lab/build.sh --panel
 [ $# != 0 ] || cargo test --workspace --locked --no-run --quiet
 tests/lab/build.sh > /dev/null
@@ -22,17 +22,17 @@ fi
 # More threads than CPUs, because most tests wait for guests and hosts.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
 status=0
-contract=
+beside=()
+output=$(mktemp -d)
 if [ $# = 0 ]; then
-	# contract.sh mostly waits for guests, so it runs beside the other tests. Its output follows theirs.
-	output=$(mktemp)
-	tests/lab/contract.sh > "$output" 2>&1 &
-	contract=$!
+	# These mostly wait for guests, so they run beside the other tests. Their output follows.
+	tests/lab/contract.sh > "$output/contract" 2>&1 &
+	beside+=($!)
+	tests/lab/pools.sh --quick > "$output/pools" 2>&1 &
+	beside+=($!)
 fi
 cargo test --workspace --locked --no-fail-fast "$@" || status=$?
-if [ -n "$contract" ]; then
-	wait "$contract" || status=$?
-	cat "$output"
-	rm "$output"
-fi
+for pid in "${beside[@]}"; do wait "$pid" || status=$?; done
+find "$output" -type f -exec cat {} +
+rm -r "$output"
 exit "$status"

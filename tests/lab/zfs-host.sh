@@ -5,13 +5,14 @@ set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 # Seconds: several times what the tests take on an emulated CPU that is shared with others.
-patience=2400
+patience=3600
 
 image=$("$here/zfs-image.sh")
 work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT
 tar -C "$1" -chf "$work/payload.tar" .
 status=0
-timeout "$patience" qemu-system-x86_64 -accel tcg -cpu Westmere -m 3072 -nodefaults -display none -no-reboot \
+# With -icount, the guest's clock counts its instructions, so its deadlines hold however busy this machine is.
+timeout "$patience" qemu-system-x86_64 -accel tcg -icount shift=1 -cpu Westmere -m 3072 -nodefaults -display none -no-reboot \
 	-serial stdio -device virtio-rng-pci -kernel "$image/vmlinuz" -initrd "$image/initrd" \
 	-append "root=LABEL=root rw console=ttyS0 quiet panic=-1 init=/usr/local/sbin/from-disk $(grep -v '^#' "$here/kernel-options" | xargs)" \
 	-drive "file=$image/disk.raw,if=virtio,format=raw,snapshot=on" -drive "file=$work/payload.tar,if=virtio,format=raw" \

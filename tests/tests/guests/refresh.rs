@@ -40,6 +40,10 @@ async fn guest_keeps_its_converted_version_until_it_is_recreated() -> Result<()>
 
     ctl(cluster, 1, &["template", "delete", "--unused", "--yes"])?;
     let files = |node| Some(fs::read_dir(cluster.host(node).path("/var/lib/waifud/images")).ok()?.count());
+    wait("the old image to go where no snapshot needs it", async || (files(1) == Some(2)).then_some(())).await?;
+    assert_eq!(files(2), Some(4));
+    let before_reinit = ctl(cluster, 1, &["snapshot", "list", "web-1", "-o", "name"])?;
+    ctl(cluster, 1, &["snapshot", "delete", "web-1", before_reinit.trim(), "--yes"])?;
     wait("one image with its tree on each node", async || ([1, 2].map(files) == [Some(2); 2]).then_some(())).await?;
     guest.serves(cluster).await
 }

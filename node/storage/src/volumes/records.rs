@@ -94,7 +94,7 @@ impl Records {
 
     pub(super) fn forget(&self, vm: VmId, which: &Which) -> Result<()> {
         crash_point(vm)?;
-        [MOVING, "", KEPT].into_iter().try_for_each(|end| unlink(&self.0, &(which.file(vm) + end)))
+        [UEFI, MOVING, "", KEPT].into_iter().try_for_each(|end| unlink(&self.0, &(which.file(vm) + end)))
     }
 
     pub(super) fn forget_all(&self, vm: VmId) -> Result<()> {

@@ -120,7 +120,7 @@ fn disks(cluster: &Cluster) -> Result<Vec<String>> {
     let files = fs::read_dir(cluster.host(1).path(&format!("{DATA}/volumes")))?;
     let mut names =
         files.map(|file| Ok(file?.file_name().to_string_lossy().into_owned())).collect::<Result<Vec<_>>>()?;
-    names.retain(|name| name != "deleted");
+    names.retain(|name| name != "deleted" && name != "pool-id");
     names.sort();
     Ok(names)
 }
@@ -177,8 +177,8 @@ async fn the_disks_are_not_mounted(cluster: &mut Cluster, guest: &Guest) -> Resu
     cluster.start_daemon(1)?;
     let client = cluster.client(1);
     let held = until(&client, &guest.name, VmState::Failed).await?.status.held.unwrap_or_default();
-    let (mount, reinit) = (held.find("Mount it"), held.find("waifuctl reinit"));
-    assert!(mount.is_some() && mount < reinit, "the likely cause comes first: {held}");
+    let (mount, lost) = (held.find("mounted?"), held.find("Only if its disks are lost"));
+    assert!(mount.is_some() && mount < lost, "the likely cause comes first: {held}");
     assert_eq!(disks(cluster)?, Vec::<String>::new(), "no new disk is created");
     fs::remove_dir(&volumes)?;
     fs::rename(&aside, &volumes)?;

@@ -21,11 +21,11 @@ fn parts(text: &str) -> Vec<(&str, &str)> {
 }
 
 #[test]
-fn default_has_report_and_two_scripts() {
+fn default_has_report_and_three_scripts() {
     let text = rendered(&sample());
     let parts = parts(&text);
     let names: Vec<_> = parts.iter().map(|(head, _)| head.split('"').nth(1).unwrap()).collect();
-    assert_eq!(names, ["waifud-report", "waifud-search-domain", "waifud-guest-agent"]);
+    assert_eq!(names, ["waifud-report", "waifud-search-domain", "waifud-guest-agent", "waifud-machine-id"]);
     assert!(parts[0].0.starts_with("Content-Type: text/cloud-config\n"));
     // The newline before a boundary belongs to the boundary.
     let report =
@@ -42,12 +42,12 @@ fn default_has_report_and_two_scripts() {
 }
 
 #[test]
-fn own_network_config_keeps_only_the_guest_agent() {
+fn own_network_config_leaves_out_report_and_search_domain() {
     let mut vm = sample();
     vm.cloud_init.network_config = data("version: 2\n");
     let text = rendered(&vm);
     let parts = parts(&text);
-    assert!(parts.len() == 1 && parts[0].0.contains("guest-agent"), "{text}");
+    assert!(parts.len() == 2 && parts[0].0.contains("guest-agent") && parts[1].0.contains("machine-id"), "{text}");
     vm.defaults.vendor_data = data("#!/bin/sh\n");
     assert_eq!(rendered(&vm), "#!/bin/sh\n", "the cluster's own vendor-data is unchanged");
 }

@@ -114,6 +114,7 @@ async fn restore_is_continued() {
             return check_end(&node, vm).await;
         }
         node.ensure(&vm).await.unwrap();
+        node.tidy(&vm).await.unwrap();
         assert_eq!(node.read(&vm).await, [IMAGE, 1, 0, 0]);
         node.write(&vm, 2, 2).await;
     }
