@@ -5,7 +5,7 @@ use crate::{
     commands::{
         apply, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec, export,
         file, history, list, local, login, logs, net, node, panel, power, shell, show, snapshot, ssh, task, template,
-        token, undelete, vnc, wait,
+        token, top, undelete, vnc, wait,
     },
     context::{Context, Ui},
     exit::Failure,
@@ -27,6 +27,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Edit(args) => edit::run(&context()?.unchecked(args.unchecked), &args).await,
         Command::Delete(args) => delete::run(&context()?, &args).await,
         Command::Snapshot(command) => snapshot::run(&context()?, command).await,
+        Command::Top(args) => top::run(&context()?, &args).await,
         Command::Copy(args) => copy::run(&context()?, args).await,
         Command::Undelete(args) => undelete::run(&context()?, &args).await,
         Command::Start(args) => power::start(&context()?, &args).await,

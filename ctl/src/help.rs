@@ -24,7 +24,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Access a VM", &["ssh", "shell", "exec", "file", "console", "vnc", "logs"]),
     ("Configuration as files", &["apply", "export"]),
     ("Cluster", &["template", "task", "node", "net", "cluster", "token", "panel"]),
-    ("Events and diagnosis", &["events", "history", "audit", "doctor"]),
+    ("Events and diagnosis", &["top", "events", "history", "audit", "doctor"]),
     ("waifuctl", &["help", "login", "context", "config", "completions", "manpage", "version"]),
 ];
 

@@ -1,10 +1,10 @@
-//! Authenticates HTTPS requests by their bearer tokens.
+//! Authenticates HTTPS requests by their bearer tokens, or by the token in the cookie of a browser.
 //!
 //! A request with a valid API token gets a [`Caller`]. A request without one continues, but can only reach public
 //! routes. Only the BLAKE3 of a token's secret is stored. The secret has 256 random bits, so it needs no slow hash. Do
 //! not use this for streams whose caller is already known (the local socket, a peer).
 
-use crate::{api_secret::ApiSecret, app::App, caller::Caller, problem::Failure, rates::RateKey};
+use crate::{api_secret::ApiSecret, app::App, caller::Caller, cookie, problem::Failure, rates::RateKey};
 use axum::{
     extract::{Request, State},
     middleware::Next,
@@ -13,7 +13,7 @@ use axum::{
 use http::{HeaderMap, header};
 use std::net::IpAddr;
 use waifud_consensus::ProposeError;
-use waifud_model::{command::Actor, digest::Blake3};
+use waifud_model::{digest::Blake3, token::ApiToken};
 
 /// The remote address of a request, which the listener adds if it knows it.
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +24,11 @@ pub struct Remote(pub IpAddr);
 /// For the HTTPS listener: `router(app.clone()).layer(axum::middleware::from_fn_with_state(app, bearer::identify))`.
 pub async fn identify(State(app): State<App>, mut request: Request, next: Next) -> Response {
     request.extensions_mut().remove::<Caller>();
-    let who = match caller(&app, request.headers()).await {
+    let headers = request.headers();
+    let cookie =
+        cookie::presented(headers).filter(|_| cookie::is_own_request(request.method(), request.uri(), headers));
+    let secret = presented(headers).or(cookie);
+    let who = match caller(&app, secret).await {
         Ok(Some(caller)) => {
             let who = RateKey::Caller(caller.actor.clone());
             if let Some(Authenticated(connection)) = request.extensions().get() {
@@ -46,17 +50,20 @@ pub async fn identify(State(app): State<App>, mut request: Request, next: Next) 
 #[derive(Debug, Clone, Default)]
 pub struct Authenticated(pub std::sync::Arc<tokio::sync::Notify>);
 
-async fn caller(app: &App, headers: &HeaderMap) -> Result<Option<Caller>, Failure> {
-    let Some(secret) = presented(headers) else { return Ok(None) };
+async fn caller(app: &App, secret: Option<ApiSecret>) -> Result<Option<Caller>, Failure> {
+    let Some(secret) = secret else { return Ok(None) };
+    Ok(token(app, &secret).await?.filter(|token| !token.is_link()).map(Caller::from))
+}
+
+/// The token or link with this secret, if it is valid.
+pub(crate) async fn token(app: &App, secret: &ApiSecret) -> Result<Option<ApiToken>, Failure> {
     if app.observed().removed {
         // A removed node does not learn about revoked tokens, so it accepts none. The client tries another node.
         return Err(Failure::Propose(ProposeError::Halted("it was removed from its cluster".to_owned())));
     }
     let id = secret.id();
-    let Some(token) = app.consensus.read(move |view| view.api_token(id)).await? else { return Ok(None) };
-    let valid = token.expires_at.is_none_or(|until| app.clock.now() < until);
-    let caller = Caller { actor: Actor::Token(id), role: token.role, scope: token.scope };
-    Ok((valid && same(token.hash, secret.hash())).then_some(caller))
+    let token = app.consensus.read(move |view| view.api_token(id)).await?;
+    Ok(token.filter(|token| !token.has_expired(app.clock.now()) && same(token.hash, secret.hash())))
 }
 
 /// Compares in constant time, as `blake3::Hash` does.

@@ -8,7 +8,12 @@ use crate::problem::Failure;
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use std::{collections::BTreeMap, fmt, str::FromStr};
-use waifud_model::{command::Actor, reject::Reject, scope::Scope, token::Role};
+use waifud_model::{
+    command::Actor,
+    reject::Reject,
+    scope::Scope,
+    token::{ApiToken, Role},
+};
 
 /// The identity and permissions of the sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +38,12 @@ impl Caller {
 
     fn require(&self, needed: Role) -> Result<(), Failure> {
         if self.role >= needed { Ok(()) } else { Err(Failure::NotAllowed { needed, role: self.role }) }
+    }
+}
+
+impl From<ApiToken> for Caller {
+    fn from(ApiToken { id, role, scope, .. }: ApiToken) -> Self {
+        Self { actor: Actor::Token(id), role, scope }
     }
 }
 

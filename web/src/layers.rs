@@ -20,7 +20,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::FutureExt;
-use http::header;
+use http::{HeaderValue, header};
 use std::{panic::AssertUnwindSafe, time::Duration};
 use tokio::time::Instant;
 use tracing::Instrument;
@@ -58,7 +58,16 @@ pub(crate) async fn observed(State(app): State<App>, mut request: Request, next:
     unread_body.drain();
     tracing::debug!(%id, %method, path = uri.path(), route, status = status.as_u16(), ?took, "answered");
     app.metrics.count(&method, &route, status, took);
-    named(response, &id)
+    inert(named(response, &id))
+}
+
+/// Keeps a browser from running an answer that is not a page of the panel. It may be a guest's log or file.
+fn inert(mut response: Response) -> Response {
+    let headers = response.headers_mut();
+    let policy = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'");
+    headers.entry(header::CONTENT_SECURITY_POLICY).or_insert(policy);
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
 }
 
 /// Ends requests that take too long. Not used for uploads, downloads and event streams.

@@ -20,6 +20,7 @@ mod catalog;
 mod cluster_metrics;
 mod conditional;
 pub mod console;
+mod cookie;
 mod digest;
 mod exposition;
 mod extract;

@@ -7,8 +7,10 @@
 use crate::problem::Failure;
 use axum::response::{IntoResponse, Response};
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri,
-    header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH},
+    HeaderMap, HeaderName, Method, StatusCode, Uri,
+    header::{
+        ACCEPT, ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, ETAG, IF_NONE_MATCH, VARY,
+    },
 };
 use rust_embed::{Embed, EmbeddedFile};
 
@@ -23,18 +25,27 @@ const PAGE: &str = "index.html";
 const FOREVER: &str = "public, max-age=31536000, immutable";
 const ASK_AGAIN: &str = "no-cache";
 
-/// Allows only content from this origin, no inline code, and no embedding in frames.
-const SECURITY: [(HeaderName, &str); 5] = [
-    (
-        http::header::CONTENT_SECURITY_POLICY,
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; font-src 'self'; \
-         connect-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
-    ),
-    (http::header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    (http::header::X_FRAME_OPTIONS, "DENY"),
-    (http::header::REFERRER_POLICY, "no-referrer"),
-    (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
-];
+/// The directory of the consoles' documents. Their libraries need inline styles, and the page embeds them.
+const FRAMES: &str = "frames/";
+
+/// Allows only content from this origin, no inline code, and no embedding in other sites.
+fn security(name: &str) -> [(HeaderName, String); 4] {
+    let (own, framing) = if name.starts_with(FRAMES) {
+        ("style-src 'self' 'unsafe-inline'; img-src 'self' data: blob:; frame-ancestors 'self'", "SAMEORIGIN")
+    } else {
+        ("style-src 'self'; img-src 'self' data:; frame-src 'self'; frame-ancestors 'none'", "DENY")
+    };
+    let policy = format!(
+        "default-src 'none'; script-src 'self'; font-src 'self'; connect-src 'self'; manifest-src 'self'; \
+         base-uri 'none'; form-action 'self'; {own}"
+    );
+    [
+        (http::header::CONTENT_SECURITY_POLICY, policy),
+        (http::header::X_FRAME_OPTIONS, framing.to_owned()),
+        (http::header::REFERRER_POLICY, "no-referrer".to_owned()),
+        (HeaderName::from_static("cross-origin-opener-policy"), "same-origin".to_owned()),
+    ]
+}
 
 /// Serves a file of the panel. This is the fallback for all paths without a route.
 pub(crate) async fn serve(method: Method, uri: Uri, headers: HeaderMap) -> Result<Response, Failure> {
@@ -52,22 +63,30 @@ pub(crate) async fn serve(method: Method, uri: Uri, headers: HeaderMap) -> Resul
         None if name.is_empty() || opened => (PAGE, page()?),
         None => return Err(Failure::NoSuchPath(path.to_owned())),
     };
-    Ok(answer(name, file, headers.get(IF_NONE_MATCH)))
+    Ok(answer(name, file, &headers))
 }
 
 fn page() -> Result<EmbeddedFile, Failure> {
     Files::get(PAGE).ok_or_else(|| Failure::NoSuchPath("/".to_owned()))
 }
 
-fn answer(name: &str, file: EmbeddedFile, known: Option<&HeaderValue>) -> Response {
+fn answer(name: &str, file: EmbeddedFile, headers: &HeaderMap) -> Response {
+    let lists = |header, item: &str| {
+        let text = headers.get(header).and_then(|value| value.to_str().ok());
+        text.is_some_and(|text| text.split(',').any(|listed| listed.trim() == item))
+    };
+    // The build has compressed the files.
+    let packed = lists(ACCEPT_ENCODING, "gzip").then(|| Files::get(&format!("{name}.gz"))).flatten();
+    let encoding = packed.is_some().then_some([(CONTENT_ENCODING, "gzip")]);
+    let file = packed.unwrap_or(file);
     let etag = format!("\"{}\"", waifud_model::digest::Sha256(file.metadata.sha256_hash()).short());
     let caching = if has_digest(name) { FOREVER } else { ASK_AGAIN };
-    let unchanged = known.and_then(|v| v.to_str().ok()).is_some_and(|v| v.split(',').any(|tag| tag.trim() == etag));
-    let head = [(CACHE_CONTROL, caching.to_owned()), (ETAG, etag)];
+    let unchanged = lists(IF_NONE_MATCH, &etag);
+    let head = [(CACHE_CONTROL, caching.to_owned()), (ETAG, etag), (VARY, "accept-encoding".to_owned())];
     if unchanged {
-        return (StatusCode::NOT_MODIFIED, SECURITY, head).into_response();
+        return (StatusCode::NOT_MODIFIED, security(name), head).into_response();
     }
-    (SECURITY, head, [(CONTENT_TYPE, content_type(name))], file.data.into_owned()).into_response()
+    (security(name), head, encoding, [(CONTENT_TYPE, content_type(name))], file.data.into_owned()).into_response()
 }
 
 /// esbuild names its outputs `name-HASH.ext`. The hash has eight characters in base 32.

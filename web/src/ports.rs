@@ -22,12 +22,13 @@ use std::{
     str::FromStr,
     sync::Arc,
 };
-pub use storage::{OwnSnapshot, OwnTask, PoolReadings, Storage, StorageError};
+pub use storage::{OwnSnapshot, OwnTask, PoolReadings, Requested, Storage, StorageError};
 use tokio::sync::watch;
 use waifud_api::{
     cluster::StateDigest,
     disk::HostDisk,
     doctor::Finding,
+    usage::{NodeUsage, UsageHistory},
     vm::{LastError, PendingChange},
 };
 pub use waifud_common::clock::Clock;
@@ -52,6 +53,21 @@ pub trait Observer: Send + Sync + fmt::Debug {
     /// What the node last reported of its pools.
     fn pools(&self, _node: NodeId) -> PoolReadings {
         PoolReadings::new()
+    }
+
+    /// What the node last reported of its own load.
+    fn node_usage(&self, _node: NodeId) -> Option<NodeUsage> {
+        None
+    }
+
+    /// What a guest of this node has used lately.
+    fn usage_history(&self, _vm: VmId) -> UsageHistory {
+        UsageHistory::default()
+    }
+
+    /// The name and port at which browsers should open the node's panel, if it has reported them.
+    fn panel_authority(&self, _node: NodeId) -> Option<String> {
+        None
     }
 
     /// How many bytes of images the node can still store. `None` if it does not report this, as in the first release.

@@ -18,7 +18,7 @@ use crate::{
     storage::StorageCommand,
     template::{TemplateCommand, TemplateVersion, VersionChange},
     time::Timestamp,
-    token::{ApiToken, JoinToken},
+    token::{ApiToken, JoinToken, SessionCommand},
     vm::{Console, Desired, ImageRef, Vm},
 };
 use ipnet::Ipv4Net;
@@ -306,6 +306,8 @@ pub enum Command {
     Template(TemplateCommand),
     /// Pools and snapshots.
     Storage(StorageCommand),
+    /// The sessions of browsers.
+    Session(SessionCommand),
 }
 
 /// The first command of every cluster.

@@ -30,6 +30,7 @@ impl Command {
             | Self::ChangeTemplateVersion(_)
             | Self::Template(_)
             | Self::Storage(_)
+            | Self::Session(_)
             | Self::ReplaceNodeCa(_)
             | Self::UpdateNode { platform: Some(_), .. } => SECOND,
             Self::OpenConsole {
@@ -41,7 +42,7 @@ impl Command {
             {
                 SECOND
             }
-            Self::CreateApiToken(token) if token.limits.is_some() => SECOND,
+            Self::CreateApiToken(token) if token.limits.is_some() || token.session.is_some() => SECOND,
             Self::CreateVm(create)
                 if create.past.is_some() || create.spec.image.is_none() || create.spec.hardware.neutral_uuid =>
             {

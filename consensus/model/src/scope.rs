@@ -85,6 +85,7 @@ impl Command {
             | Self::RevokeJoinToken(_)
             | Self::CreateApiToken(_)
             | Self::RevokeApiToken(_)
+            | Self::Session(_)
             | Self::SetNodeLabels { .. }
             | Self::SetCloudDefaults(_)
             | Self::AddNetPeer { .. }

@@ -54,6 +54,59 @@ pub struct ApiToken {
     /// none: they allow every bridge that nodes offer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<TokenLimits>,
+    /// Set if it is a browser's, and was created from a one-time link. Since feature level 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<Session>,
+}
+
+impl ApiToken {
+    /// True if it is a one-time link that has not been used. Its secret then only opens the session.
+    #[must_use]
+    pub fn is_link(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| session.link_until.is_some())
+    }
+
+    /// Whether it can no longer be used at this time.
+    #[must_use]
+    pub fn has_expired(&self, now: Timestamp) -> bool {
+        let link_until = self.session.as_ref().and_then(|session| session.link_until);
+        self.expires_at.into_iter().chain(link_until).any(|end| end <= now)
+    }
+
+    /// The tokens that it descends from, the first one first.
+    #[must_use]
+    pub fn ancestors(&self) -> &[TokenId] {
+        self.session.as_ref().map_or(&[], |session| &session.ancestors)
+    }
+}
+
+/// What the token of a browser has beyond other tokens.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Session {
+    /// The token that created its link, after the ancestors of that one. It is revoked with each of them.
+    pub ancestors: Vec<TokenId>,
+    /// Until when its link can be used; none after it was used.
+    pub link_until: Option<Timestamp>,
+}
+
+/// The commands for sessions. Any person may issue them, because they give no more rights than the actor has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SessionCommand {
+    /// Creates a one-time link with the actor's rights, and deletes the sessions that have expired.
+    CreateLink {
+        /// The id of the new token.
+        id: TokenId,
+        /// The hash of the link's secret.
+        hash: Blake3,
+        /// Until when the link can be used.
+        link_until: Timestamp,
+        /// When the session ends, unless the actor's token expires earlier.
+        expires_at: Timestamp,
+    },
+    /// Uses the link that is the actor, and gives its token a new secret with this hash.
+    Open(Blake3),
+    /// Revokes the session that is the actor.
+    Close,
 }
 
 /// An actor's role. Ordered: each role includes the previous ones.

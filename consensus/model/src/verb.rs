@@ -5,6 +5,7 @@ use crate::{
     command::Command,
     storage::{StorageCommand, StorageEvent},
     template::TemplateCommand,
+    token::SessionCommand,
 };
 
 impl Command {
@@ -23,6 +24,9 @@ impl Command {
             Self::RevokeJoinToken(_) => "revoke_join_token",
             Self::CreateApiToken(_) => "create_api_token",
             Self::RevokeApiToken(_) => "revoke_api_token",
+            Self::Session(SessionCommand::CreateLink { .. }) => "create_sign_in_link",
+            Self::Session(SessionCommand::Open(_)) => "sign_in",
+            Self::Session(SessionCommand::Close) => "sign_out",
             Self::CreateVm(_) => "create_vm",
             Self::SetPower { .. } => "set_power",
             Self::RebootVm { .. } => "reboot_vm",

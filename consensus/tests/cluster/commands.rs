@@ -97,6 +97,7 @@ pub(crate) fn write_sized(n: u64, size: usize) -> Proposal {
         created_at: Timestamp(0),
         scope: Scope::default(),
         limits: None,
+        session: None,
     };
     proposal(&format!("write-{n}"), Command::CreateApiToken(Box::new(token)))
 }

@@ -106,6 +106,7 @@ pub(crate) fn api_token(n: u8, role: Role) -> ApiToken {
         created_at: Timestamp(0),
         scope: Scope::default(),
         limits: None,
+        session: None,
     }
 }
 

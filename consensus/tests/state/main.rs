@@ -16,5 +16,6 @@ mod reference;
 mod rules;
 mod scenario;
 mod scope;
+mod sessions;
 mod storage;
 mod upstreams;

@@ -46,6 +46,7 @@ fn actor_of(command: &Command, node: u8, chance: u8) -> Actor {
         }
         (_, Command::Storage(StorageCommand::SetPools { node, .. })) => Actor::Node(*node),
         (_, Command::Template(TemplateCommand::Claim { .. } | TemplateCommand::Expire(_))) => Actor::Node(node_id(0)),
+        (10..40, Command::Session(_)) => Actor::Token(token_id(11 + chance % 5)),
         (20..28, command) if !matches!(command.target(), Target::Other) => Actor::Token(token_id(SCOPED)),
         (28..30, _) => Actor::Token(token_id(SCOPED)),
         (
@@ -277,6 +278,7 @@ fn commands() -> impl Strategy<Value = Command> {
         2 => Just(Command::RaiseFeatureLevel(2)),
         10 => crate::upstreams::commands(),
         10 => crate::storage::commands(),
+        6 => (12..15_u8).prop_flat_map(|n| select(crate::sessions::one_of_each(n))),
     ]
 }
 

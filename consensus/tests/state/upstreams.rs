@@ -32,7 +32,7 @@ fn job(t: u8, is_refresh: bool) -> DownloadJob {
 }
 
 fn claim(t: u8, id: u64, replaces: Option<u64>) -> TemplateCommand {
-    let claim = Claim { id: TaskId::from_random(id), node: node_id(0), since: START, job: job(t, false) };
+    let claim = Claim { id: TaskId::from_random(id), node: node_id(0), since: START, job: job(t, false), by: None };
     TemplateCommand::Claim { claim: Box::new(claim), replaces: replaces.map(TaskId::from_random) }
 }
 

@@ -45,6 +45,7 @@ pub(crate) mod ssh;
 pub(crate) mod task;
 pub(crate) mod template;
 pub(crate) mod token;
+pub(crate) mod top;
 mod topics;
 pub(crate) mod undelete;
 pub(crate) mod vnc;

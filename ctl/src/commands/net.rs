@@ -6,7 +6,7 @@ use crate::{
     context::Context,
     exit::{self, Failure},
     output::{self, Select},
-    peer::{PrivateKey, WgQuick, code, for_app},
+    peer::{PrivateKey, WgQuick, for_app},
     views::net::{routes, summary},
     wait,
 };
@@ -198,7 +198,7 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
     context.progress.done(&format!("{} is added", peer.name), &format!("{}{place}", peer.ip));
     let shown = args.qr || (context.terminal.err && !context.quiet && !args.no_qr && private.is_some());
     if shown {
-        match code(&for_app(&config), context.terminal.colour_err) {
+        match output::qr::code(&for_app(&config), context.terminal.colour_err) {
             Some(code) => output::stderr(&code),
             None => context.hint("the configuration is too long for a QR code; use the file"),
         }

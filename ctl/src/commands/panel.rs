@@ -1,10 +1,11 @@
-//! `panel`: opens the web panel in a browser on this machine, signed in.
+//! `panel`: opens the web panel in a browser on this machine, signed in, or prints a link for another device.
 
 use crate::{
     context::Context,
     exit::Failure,
-    output,
+    output::{self, qr},
     panel::{self, Access},
+    wait,
 };
 use std::{
     env,
@@ -18,14 +19,31 @@ use tokio::net::TcpListener;
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl panel
-  waifuctl panel --no-open")]
+  waifuctl panel --no-open
+  waifuctl panel --qr")]
 pub(crate) struct Args {
     /// Print the address, but do not open a browser
     #[arg(long)]
     no_open: bool,
+    /// Print a one-time link to a node and its QR code, for a phone or another machine
+    #[arg(long, conflicts_with = "no_open")]
+    qr: bool,
+}
+
+async fn link_for_another_device(context: &Context) -> Result<(), Failure> {
+    let link = context.value(wait::accepted(context.client.create_sign_in_link()).await?);
+    for url in link.urls.iter().take(1) {
+        output::stderr(&qr::code(url, context.terminal.colour_err).unwrap_or_default());
+        output::stdout(&format!("{url}\n"))?;
+    }
+    context.hint("The link works once, within ten minutes, and gives the browser your rights. waifuctl token list shows its session.");
+    Ok(())
 }
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
+    if args.qr {
+        return link_for_another_device(context).await;
+    }
     // Fails early if no node can be reached.
     context.client.cluster().await?;
     let fault = |source| Failure::Io { what: "a local port", source };

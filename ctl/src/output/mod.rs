@@ -6,6 +6,7 @@
 
 mod data;
 mod detail;
+pub(crate) mod qr;
 mod screen;
 mod select;
 mod table;

@@ -3,11 +3,9 @@
 //! The private key is only written to the configuration for the user. It must never be sent, logged or shown by `Debug`.
 
 mod keys;
-mod qr;
 mod wg_quick;
 
 pub(crate) use keys::PrivateKey;
-pub(crate) use qr::code;
 pub(crate) use wg_quick::{WgQuick, for_app};
 
 #[cfg(test)]

@@ -15,4 +15,5 @@ pub(crate) mod snapshot;
 pub(crate) mod task;
 pub(crate) mod template;
 pub(crate) mod token;
+pub(crate) mod usage;
 pub(crate) mod vm;

@@ -34,6 +34,7 @@ pub(crate) fn details(task: &Task, style: &Style) -> Details {
         .with("detail", &task.detail)
         .with("node", &task.node)
         .with("age", style.since(Some(task.started_at)))
+        .with_some("started by", task.started_by.as_ref())
         .with("progress", progress(task))
 }
 

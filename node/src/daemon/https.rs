@@ -2,10 +2,14 @@
 //! again when it gets old, or when the CA or the node's address changes.
 //!
 //! In: the configuration, and the CAs from the replicated state. Out: a [`TlsAcceptor`]. Clients that know the CA (`waifuctl login` pins it)
-//! can verify every node. Browsers show a warning once, unless the operator configures a certificate.
+//! can verify every node. Browsers show a warning once, unless the operator configures a certificate, or they use the node's name in
+//! Tailscale.
 
-use super::https_ca::HttpsCas;
-use crate::config::Config;
+use super::{https_ca::HttpsCas, tailscale_certificate::TailscaleCertificate};
+use crate::{
+    config::Config,
+    net::{TAILSCALE_SOCKET, Tailscale},
+};
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use rustls::{
     ServerConfig,
@@ -17,17 +21,23 @@ use rustls::{
 use std::{
     collections::BTreeSet,
     fmt,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 use tokio_rustls::TlsAcceptor;
-use waifud_gossip::PeerTableWatch;
-use waifud_model::{ca::CertificateAuthority, node::Node};
+use waifud_common::causes::chain;
+use waifud_gossip::{PeerTableWatch, membership::Gossip};
+use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node};
 
 /// The age at which a certificate is replaced; it is valid for three times as long.
 const RENEW_AFTER: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// The gossip key for the name and port at which browsers should open the panel, as JSON.
+pub(super) const PANEL: &str = "node/panel";
+/// How often to check them. tailscaled answers from its cache.
+const ANNOUNCE_EVERY: Duration = Duration::from_mins(1);
 
 /// Why HTTPS cannot be served.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +72,7 @@ pub(super) fn acceptor(
     cas: HttpsCas,
     node: &Node,
     table: PeerTableWatch,
+    tailscale: TailscaleCertificate,
 ) -> Result<TlsAcceptor, HttpsError> {
     let provider = Arc::new(ring::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
@@ -69,10 +80,47 @@ pub(super) fn acceptor(
         .with_no_client_auth();
     let mut server = match (&config.api.tls_cert, &config.api.tls_key) {
         (Some(cert), Some(key)) => builder.with_single_cert(read_chain(cert)?, read_key(key)?)?,
-        _ => builder.with_cert_resolver(Arc::new(Signed::new(provider, cas, node.clone(), table)?)),
+        _ => builder.with_cert_resolver(Arc::new(Signed::new(provider, cas, node.clone(), table, tailscale)?)),
     };
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(server)))
+}
+
+/// Keeps the certificate from tailscaled fresh, and publishes where the panel is. Never returns.
+pub(super) fn announce_panel(
+    config: &Config,
+    me: NodeId,
+    table: PeerTableWatch,
+    certificate: TailscaleCertificate,
+    gossip: Gossip,
+) -> impl Future<Output = ()> + use<> {
+    let tailscale =
+        (config.network.tailscale && config.api.tls_cert.is_none()).then(|| Tailscale::new(TAILSCALE_SOCKET));
+    let port = config.api.listen.port();
+    async move {
+        let mut logged = None;
+        loop {
+            if let Some(tailscale) = &tailscale {
+                let error = certificate.refresh(tailscale).await.err().map(|error| chain(&*error));
+                if error.is_some() && error != logged {
+                    tracing::warn!(error, "could not get a certificate for HTTPS from tailscaled");
+                }
+                logged = error;
+            }
+            // Without a value, other nodes use this one's present address.
+            let address = table.borrow().get(&me).filter(|this| this.addr.port() != port).map(|this| this.addr.ip());
+            let address = address.map(|ip| SocketAddr::new(ip, port).to_string());
+            match certificate.name().map(|name| format!("{name}:{port}")).or(address) {
+                None => gossip.withdraw(PANEL),
+                Some(authority) => {
+                    if let Err(error) = gossip.publish(PANEL, serde_json::json!(authority).to_string()) {
+                        tracing::warn!(%error, "could not publish the address of the panel");
+                    }
+                }
+            }
+            tokio::time::sleep(ANNOUNCE_EVERY).await;
+        }
+    }
 }
 
 fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, HttpsError> {
@@ -103,6 +151,7 @@ struct Signed {
     cas: HttpsCas,
     node: Node,
     table: PeerTableWatch,
+    tailscale: TailscaleCertificate,
     current: Mutex<Current>,
 }
 
@@ -118,15 +167,19 @@ impl Signed {
         cas: HttpsCas,
         node: Node,
         table: PeerTableWatch,
+        tailscale: TailscaleCertificate,
     ) -> Result<Self, HttpsError> {
         let ca = cas.borrow().first().cloned().ok_or(HttpsError::NoCa)?;
         let current = Mutex::new(sign(&provider, ca, &node, node.advertise.ip())?);
-        Ok(Self { provider, cas, node, table, current })
+        Ok(Self { provider, cas, node, table, tailscale, current })
     }
 }
 
 impl ResolvesServerCert for Signed {
-    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        if let Some(trusted) = hello.server_name().and_then(|name| self.tailscale.for_name(name)) {
+            return Some(trusted);
+        }
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let address = self.table.borrow().get(&self.node.id).map_or(current.address, |this| this.addr.ip());
         let is_due = current.since.elapsed() > RENEW_AFTER || address != current.address;
@@ -162,7 +215,7 @@ fn sign(
     params.not_after = now + time::Duration::try_from(RENEW_AFTER * 3).unwrap_or(time::Duration::DAY);
     let certificate = params.signed_by(&key, &issuer)?;
     let private = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let chain = vec![certificate.der().clone(), root];
-    let key = Arc::new(CertifiedKey::from_der(chain, private, provider)?);
+    let certificates = vec![certificate.der().clone(), root];
+    let key = Arc::new(CertifiedKey::from_der(certificates, private, provider)?);
     Ok(Current { since: Instant::now(), address, ca: ca.certificate, key })
 }

@@ -52,6 +52,8 @@ mod skew;
 mod stop_guests;
 mod storage_ports;
 mod survivors;
+mod systemd;
+mod tailscale_certificate;
 mod upkeep;
 mod usage;
 mod watchdog;

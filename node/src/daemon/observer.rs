@@ -10,12 +10,15 @@ mod probe;
 pub(super) use copy_check::CopyCheck;
 pub(super) use probe::Connections;
 
-use super::pool_monitor::POOLS;
 use super::{
     clock,
     copies::{self, COPY},
     history::{CHANGED, EPOCH},
+    https::PANEL,
+    pool_monitor::POOLS,
+    usage::{History, NODE_USAGE},
 };
+use serde::de::DeserializeOwned;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -23,19 +26,19 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
+use waifud_api::usage::{NodeUsage, UsageHistory};
 use waifud_gossip::{
     membership::{Gossip, Member, Members, NodeObservations, Observations},
     peers::{Acceptance, Failures, PeerError},
 };
 use waifud_model::{
     digest::Blake3,
-    ids::NodeId,
+    ids::{NodeId, VmId},
     observed::{VmObservation, VmUsage, image_key},
     size::ByteSize,
     time::Timestamp,
 };
-use waifud_web::ports::PoolReadings;
-use waifud_web::ports::{NodeSeen, Observed, Observer};
+use waifud_web::ports::{NodeSeen, Observed, Observer, PoolReadings};
 
 /// The gossip key for the time when a node started, in milliseconds since the epoch.
 pub(super) const STARTED: &str = "node/started";
@@ -58,6 +61,7 @@ const GATHER: Duration = Duration::from_millis(30);
 pub(super) struct GossipObserver {
     observed: watch::Receiver<Arc<Observed>>,
     gossip: Gossip,
+    history: History,
 }
 
 impl Observer for GossipObserver {
@@ -66,25 +70,41 @@ impl Observer for GossipObserver {
     }
 
     fn pools(&self, node: NodeId) -> PoolReadings {
-        let observations = self.gossip.observations().borrow().clone();
-        observations.get(&node).and_then(|values| serde_json::from_str(values.get(POOLS)?).ok()).unwrap_or_default()
+        self.reported(node, POOLS).unwrap_or_default()
+    }
+
+    fn node_usage(&self, node: NodeId) -> Option<NodeUsage> {
+        self.reported(node, NODE_USAGE)
+    }
+
+    fn usage_history(&self, vm: VmId) -> UsageHistory {
+        self.history.of(vm)
+    }
+
+    fn panel_authority(&self, node: NodeId) -> Option<String> {
+        self.reported(node, PANEL)
     }
 
     fn image_room(&self, node: NodeId) -> Option<ByteSize> {
-        let observations = self.gossip.observations().borrow().clone();
-        observations.get(&node)?.get(IMAGE_ROOM)?.parse().ok().map(ByteSize::bytes)
+        self.reported(node, IMAGE_ROOM).map(ByteSize::bytes)
     }
 }
 
 impl GossipObserver {
+    /// A value that a node has published as JSON.
+    fn reported<T: DeserializeOwned>(&self, node: NodeId, key: &str) -> Option<T> {
+        let observations = self.gossip.observations().borrow().clone();
+        serde_json::from_str(observations.get(&node)?.get(key)?).ok()
+    }
+
     /// Follows `gossip` until `stop`. Must be called inside a runtime.
     #[must_use]
-    pub(super) fn start(gossip: &Gossip, stop: CancellationToken) -> Self {
+    pub(super) fn start(gossip: &Gossip, history: History, stop: CancellationToken) -> Self {
         let (sender, observed) = watch::channel(Arc::default());
         // First completes what a node that was away for long knows about the others.
         tokio::spawn(new_members::search(gossip.peers().clone(), new_members::file(gossip.dir()), stop.clone()));
         tokio::spawn(follow(gossip.clone(), sender, stop));
-        Self { observed, gossip: gossip.clone() }
+        Self { observed, gossip: gossip.clone(), history }
     }
 }
 

@@ -31,7 +31,9 @@ use super::{
     reconcile_ports::{ReconcileTasks, UnusedDisks},
     recover, skew,
     storage_ports::NodeStorage,
-    upkeep, watchdog,
+    systemd,
+    tailscale_certificate::TailscaleCertificate,
+    upkeep, usage, watchdog,
     workload::Workload,
 };
 use crate::{
@@ -102,6 +104,7 @@ struct LocalNode {
     gossip: Gossip,
     consensus: Handle,
     storage: NodeStorage,
+    usage: usage::History,
 }
 
 impl LocalNode {
@@ -161,6 +164,7 @@ impl LocalNode {
             gossip,
             consensus,
             storage: NodeStorage::default(),
+            usage: usage::History::default(),
         })
     }
 
@@ -226,8 +230,8 @@ impl LocalNode {
 
         let socket = LocalSocket::bind(&config.api.socket, config.api.socket_group.as_deref())?;
         tracker.spawn(socket.serve(self.me, router, stop.clone()));
-        ready();
-        tracker.spawn(watchdog::keep(config.api.socket.clone(), alive, stop.clone()));
+        systemd::ready();
+        tracker.spawn(watchdog::keep(config.api.socket.clone(), systemd::alive, stop.clone()));
         tracing::info!(node = %self.me, name = %self.name, socket = %config.api.socket.display(), "waifud serves");
 
         let Some((cluster, record)) = self.wait_for_record(&mut known, stop).await? else { return Ok(()) };
@@ -238,7 +242,10 @@ impl LocalNode {
         // Bind only now: clients could connect to a bound port, and would then wait for a service that is not ready.
         let door = Https::bind(config.api.listen).await?;
         let cas = https_ca::follow(consensus, tracker, stop).await?;
-        let tls = https::acceptor(config, cas.clone(), &record, self.table.subscribe())?;
+        let tailscale = TailscaleCertificate::default();
+        let tls = https::acceptor(config, cas.clone(), &record, self.table.subscribe(), tailscale.clone())?;
+        let announce = https::announce_panel(config, self.me, self.table.subscribe(), tailscale, gossip.clone());
+        tracker.spawn(stop.clone().run_until_cancelled_owned(announce));
         let public =
             waifud_web::router(app.clone()).layer(Extension(finder)).layer(from_fn_with_state(app, bearer::identify));
         let public = https_ca::announce(public, config, cas);
@@ -267,6 +274,7 @@ impl LocalNode {
         let pools = Arc::new(PoolMonitor::new(self.me, workload.jobs.clone(), consensus.clone(), gossip.clone()));
         tracker.spawn(stop.clone().run_until_cancelled_owned(pools.clone().run()));
         tracker.spawn(stop.clone().run_until_cancelled_owned(workload.jobs.clone().keep(self.me)));
+        tracker.spawn(usage::publish(workload.hypervisor(), gossip.clone(), self.usage.clone(), stop.clone()));
         tracker.spawn(self.disks(config).keep(stop.clone()));
         doctor.add_probe(Arc::new(self.disks(config).unused_disks));
         doctor.add_probe(pools);
@@ -292,7 +300,7 @@ impl LocalNode {
         doctor.add_probe(workload.network_probe());
         doctor.add_probe(workload.images_probe());
         let ended = wait_for_end(&mut known, stop).await;
-        stopping();
+        systemd::stopping();
         workload.stop().await;
         ended
     }
@@ -318,7 +326,7 @@ impl LocalNode {
             name: self.name.clone(),
             version: BUILD,
             consensus: self.consensus.clone(),
-            observer: Arc::new(GossipObserver::start(&self.gossip, stop.clone())),
+            observer: Arc::new(GossipObserver::start(&self.gossip, self.usage.clone(), stop.clone())),
             forwarder: Arc::new(PeerForwarder::new(self.peers.clone())),
             images: images.clone(),
             downloads: images,
@@ -426,24 +434,5 @@ async fn wait_for_end(
             ),
             Some(Ok(())) => {}
         }
-    }
-}
-
-/// Notifies systemd that the daemon is ready for clients.
-fn ready() {
-    notify(&[sd_notify::NotifyState::Ready]);
-}
-
-fn alive() {
-    notify(&[sd_notify::NotifyState::Watchdog]);
-}
-
-fn stopping() {
-    notify(&[sd_notify::NotifyState::Stopping]);
-}
-
-fn notify(state: &[sd_notify::NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
-        tracing::debug!(%error, "could not notify systemd");
     }
 }

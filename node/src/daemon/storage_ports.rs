@@ -15,7 +15,7 @@ use waifud_model::{
     vm::Vm,
 };
 use waifud_storage::volumes::{Snapshot, SnapshotKind, VolumeError, Volumes as _, Which};
-use waifud_web::ports::{OwnSnapshot, OwnTask, Storage, StorageError, Upload};
+use waifud_web::ports::{OwnSnapshot, OwnTask, Requested, Storage, StorageError, Upload};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
@@ -82,7 +82,7 @@ fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, incomplete, .. }
     OwnSnapshot { id, shown, disks }
 }
 
-fn task(JobInfo { id, vm, kind, detail, since, progress, moves, .. }: JobInfo) -> OwnTask {
+fn task(JobInfo { id, vm, kind, detail, since, progress, moves, by, .. }: JobInfo) -> OwnTask {
     let undo = moves.map(|(which, from, _)| match which.name() {
         None => VmChange { pool: Some(from), ..VmChange::default() },
         Some(name) => VmChange { disk_pools: [(name.clone(), from)].into(), ..VmChange::default() },
@@ -95,10 +95,11 @@ fn task(JobInfo { id, vm, kind, detail, since, progress, moves, .. }: JobInfo) -
         detail,
         node: String::new(),
         started_at: since.into(),
+        started_by: None,
         done,
         total,
     };
-    OwnTask { vm, shown, undo }
+    OwnTask { vm, by, shown, undo }
 }
 
 #[async_trait]
@@ -125,31 +126,36 @@ impl Storage for NodeStorage {
 
     async fn create_snapshot(
         &self,
-        vm: VmId,
+        job: Requested,
         id: SnapshotId,
         name: Option<SnapshotName>,
     ) -> Result<OwnSnapshot, StorageError> {
-        self.jobs().await?.create_snapshot(vm, id, name).await.map(snapshot).map_err(failed)
+        self.jobs().await?.create_snapshot(job.vm, job.by, id, name).await.map(snapshot).map_err(failed)
     }
 
-    async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<(), StorageError> {
-        self.jobs().await?.delete_snapshot(vm, id).await.map_err(failed)
+    async fn delete_snapshot(&self, job: Requested, id: SnapshotId) -> Result<(), StorageError> {
+        self.jobs().await?.delete_snapshot(job.vm, job.by, id).await.map_err(failed)
     }
 
     async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError> {
         self.jobs().await?.pin(vm, id).await.map_err(failed)
     }
 
-    async fn copy(&self, vm: VmId, from: Option<SnapshotId>, to: (VmId, &VmName)) -> Result<DiskSet, StorageError> {
-        self.jobs().await?.copy(vm, from, to).await.map_err(failed)
+    async fn copy(
+        &self,
+        job: Requested,
+        from: Option<SnapshotId>,
+        to: (VmId, &VmName),
+    ) -> Result<DiskSet, StorageError> {
+        self.jobs().await?.copy(job.vm, job.by, from, to).await.map_err(failed)
     }
 
     async fn discard(&self, copy: VmId) -> Result<(), StorageError> {
         self.jobs().await?.pools.remove(copy).await.map_err(failed)
     }
 
-    async fn export(&self, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError> {
-        let file = self.jobs().await?.export(vm, from).await.map_err(failed)?;
+    async fn export(&self, job: Requested, from: Option<SnapshotId>) -> Result<Upload, StorageError> {
+        let file = self.jobs().await?.export(job.vm, job.by, from).await.map_err(failed)?;
         Ok(Box::pin(ReaderStream::with_capacity(tokio::fs::File::from_std(file), PIECE)))
     }
 

@@ -14,7 +14,6 @@ use super::{
     overrides::{Overrides, OverridesError},
     random,
     reconcile_ports::{GossipObservations, NodeProposer, ReplicaIntent},
-    usage,
 };
 use crate::{
     config::Config,
@@ -81,7 +80,6 @@ pub(super) struct Workload {
     image_copier: JoinHandle<()>,
     garbage: JoinHandle<()>,
     override_replay: JoinHandle<()>,
-    meter: JoinHandle<()>,
     overrides: Arc<Overrides>,
     pub(super) jobs: Arc<Jobs>,
 }
@@ -165,7 +163,6 @@ impl Workload {
         let reconciler = Arc::new(Reconciler::start(services, domain_defaults, settings));
         let replay =
             OverrideReplay::new(record.id, overrides.clone(), consensus.clone(), proposer, Arc::clone(&reconciler));
-        let meter = usage::publish(hypervisor.clone(), gossip.clone(), stop.clone());
         Ok(Self {
             hypervisor,
             reconciler,
@@ -177,7 +174,6 @@ impl Workload {
             image_copier: tokio::spawn(image_copier.run(stop.clone())),
             garbage: tokio::spawn(garbage.run(stop.clone())),
             override_replay: tokio::spawn(replay.run(stop.clone())),
-            meter: tokio::spawn(meter),
             jobs,
             overrides,
         })
@@ -221,7 +217,6 @@ impl Workload {
         self.image_copier.abort();
         self.garbage.abort();
         self.override_replay.abort();
-        self.meter.abort();
         self.reconciler.stop().await;
     }
 }

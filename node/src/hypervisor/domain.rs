@@ -300,6 +300,8 @@ pub struct Usage {
     /// The memory that the guest's kernel could not give to another program, as its balloon driver reported within
     /// the last minute.
     pub memory: Option<ByteSize>,
+    /// The bytes that it has read from and written to its disks, and received and sent, since the guest started.
+    pub traffic: [Option<u64>; 4],
 }
 
 /// An event about a domain whose name is a VM id. It is only a hint to check the state: the domain may be a foreign

@@ -261,6 +261,7 @@ impl Hypervisor for FakeHypervisor {
                 cpu_ns: u64::try_from(guest.started_at.elapsed().as_nanos() / 100).unwrap_or(u64::MAX),
                 cpus: 1,
                 memory: Some(ByteSize::bytes(guest.memory().as_bytes() / 2)),
+                traffic: [Some(0); 4],
             })
             .collect())
     }

@@ -12,6 +12,7 @@ use waifud_common::{
     mutex::lock,
 };
 use waifud_model::{
+    command::Actor,
     ids::{Generation, SnapshotId, TaskId, VmId},
     name::PoolName,
     size::ByteSize,
@@ -27,6 +28,7 @@ pub(crate) struct JobInfo {
     pub(crate) kind: &'static str,
     pub(crate) detail: String,
     pub(crate) since: Timestamp,
+    pub(crate) by: Option<Actor>,
     /// The bytes that are done, and all bytes.
     pub(crate) progress: Option<(ByteSize, ByteSize)>,
     /// The disk that it moves, with its present and its new pool.
@@ -94,12 +96,19 @@ impl Job {
             kind,
             detail,
             since: SystemClock.now(),
+            by: None,
             progress: None,
             moves: None,
             cancel: job.cancel.clone(),
         };
         job.queue.state().jobs.push(info);
         job
+    }
+
+    /// Notes who asked for it.
+    pub(super) fn by(self, actor: Actor) -> Self {
+        self.update(|info| info.by = Some(actor));
+        self
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut JobInfo)) {

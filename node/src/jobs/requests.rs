@@ -4,6 +4,7 @@ use super::{Jobs, Result, queue::Job, snapshots::Wanted};
 use std::fs::File;
 use tokio::time::Instant;
 use waifud_model::{
+    command::Actor,
     ids::{SnapshotId, VmId},
     name::{SnapshotName, VmName},
     storage::DiskSet,
@@ -16,16 +17,17 @@ impl Jobs {
     pub(crate) async fn create_snapshot(
         &self,
         vm: VmId,
+        by: Actor,
         id: SnapshotId,
         name: Option<SnapshotName>,
     ) -> Result<Snapshot> {
-        let job = Job::new(self.queue(vm), vm, "snapshot", "create".to_owned());
+        let job = Job::new(self.queue(vm), vm, "snapshot", "create".to_owned()).by(by);
         self.in_turn(&job, self.take(&job, Wanted { id, name, kind: SnapshotKind::Manual }, 0)).await
     }
 
     /// Deletes a snapshot. Its space is freed afterwards.
-    pub(crate) async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()> {
-        let job = Job::new(self.queue(vm), vm, "snapshot", "delete".to_owned());
+    pub(crate) async fn delete_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId) -> Result<()> {
+        let job = Job::new(self.queue(vm), vm, "snapshot", "delete".to_owned()).by(by);
         self.in_turn(&job, self.remove(&job, id)).await
     }
 
@@ -39,10 +41,11 @@ impl Jobs {
     pub(crate) async fn copy(
         &self,
         vm: VmId,
+        by: Actor,
         from: Option<SnapshotId>,
         (to, name): (VmId, &VmName),
     ) -> Result<DiskSet> {
-        let job = Job::new(self.queue(vm), vm, "copy", format!("to VM {name}"));
+        let job = Job::new(self.queue(vm), vm, "copy", format!("to VM {name}")).by(by);
         let copy = async {
             let snapshot = self.source(&job, from).await?;
             job.cancellable(self.pools.copy_snapshot(vm, &snapshot, to)).await??;
@@ -56,8 +59,8 @@ impl Jobs {
     }
 
     /// The root disk of a snapshot, or of the VM as it is, in a qcow2 file without a name.
-    pub(crate) async fn export(&self, vm: VmId, from: Option<SnapshotId>) -> Result<File> {
-        let job = Job::new(self.queue(vm), vm, "copy", "to a template".to_owned());
+    pub(crate) async fn export(&self, vm: VmId, by: Actor, from: Option<SnapshotId>) -> Result<File> {
+        let job = Job::new(self.queue(vm), vm, "copy", "to a template".to_owned()).by(by);
         let export = async {
             let snapshot = self.source(&job, from).await?;
             Ok(job.cancellable(self.pools.export(vm, &snapshot)).await??.into_file())

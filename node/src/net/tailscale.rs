@@ -1,5 +1,6 @@
 //! Makes a running tailscaled advertise the guests' subnet, in addition to the routes that it already advertises.
-//! Only its `AdvertiseRoutes` setting is changed, and routes of others are never removed.
+//! Only its `AdvertiseRoutes` setting is changed, and routes of others are never removed. Also gets the machine's
+//! certificate from it (`ipn/localapi/cert.go`).
 //!
 //! tailscaled's local API is HTTP on a UNIX socket: `GET` and `PATCH /localapi/v0/prefs`, which Tailscale calls
 //! stable (`client/local`, `ipn.MaskedPrefs`: a field is only changed if its `…Set` is true). An advertised route
@@ -25,6 +26,8 @@ const HOST: &str = "local-tailscaled.sock";
 const PREFS: &str = "/localapi/v0/prefs";
 /// The deadline for a request. tailscaled answers from memory, but writes a change to disk.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The deadline for a certificate, which tailscaled may first have to get from Let's Encrypt.
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_mins(3);
 /// The maximum size of an answer. The preferences are some hundred lines.
 const ANSWER_MAX: usize = 1024 * 1024;
 
@@ -39,7 +42,7 @@ pub enum Advertised {
     Changed,
 }
 
-/// Why the routes could not be changed.
+/// Why a request to tailscaled failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TailscaleError {
     /// The socket exists, but access to it is denied.
@@ -55,8 +58,8 @@ pub enum TailscaleError {
     #[error("could not communicate with tailscaled")]
     Connection(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// tailscaled did not respond.
-    #[error("tailscaled did not answer within {} s", TIMEOUT.as_secs())]
-    Hung,
+    #[error("tailscaled did not answer within {} s", .0.as_secs())]
+    Hung(Duration),
     /// tailscaled returned an error.
     #[error("tailscaled refuses to {doing} ({status}): {said}")]
     Refused {
@@ -68,7 +71,7 @@ pub enum TailscaleError {
         said: String,
     },
     /// The answer was not valid.
-    #[error("could not parse tailscaled's preferences")]
+    #[error("could not parse tailscaled's answer")]
     Answer(#[source] serde_json::Error),
 }
 
@@ -79,6 +82,15 @@ struct Prefs {
     /// `null` if none were ever set.
     #[serde(default)]
     advertise_routes: Option<Vec<String>>,
+}
+
+/// The part of tailscaled's status that we need.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Status {
+    /// The names for which it can get certificates; `null` unless the network has enabled HTTPS.
+    #[serde(default)]
+    cert_domains: Option<Vec<String>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -118,11 +130,27 @@ impl Tailscale {
         self.change(|routes| without(routes, subnet)).await
     }
 
+    /// The machine's name, and its key and certificates as PEM. None if tailscaled does not run, or offers none.
+    ///
+    /// # Errors
+    /// If it offers a certificate, but cannot get it.
+    pub async fn certificate(&self) -> Result<Option<(String, Vec<u8>)>, TailscaleError> {
+        let path = "/localapi/v0/status?peers=false";
+        let Some(status) = self.ask("tell its status", Method::GET, path, Vec::new(), TIMEOUT).await? else {
+            return Ok(None);
+        };
+        let status: Status = serde_json::from_slice(&status).map_err(TailscaleError::Answer)?;
+        let Some(name) = status.cert_domains.into_iter().flatten().next() else { return Ok(None) };
+        let path = format!("/localapi/v0/cert/{name}?type=pair");
+        let pair = self.ask("give a certificate", Method::GET, &path, Vec::new(), CERTIFICATE_TIMEOUT).await?;
+        Ok(pair.map(|pair| (name, pair)))
+    }
+
     /// Reads the routes, and writes the result of `plan`. The protocol has no conditional update, so routes that
     /// somebody sets by hand between the two requests are lost. To make that unlikely, nothing is written if nothing
     /// changes.
     async fn change(&self, plan: impl FnOnce(&[String]) -> Option<Vec<String>>) -> Result<Advertised, TailscaleError> {
-        let Some(prefs) = self.ask("tell its routes", Method::GET, Vec::new()).await? else {
+        let Some(prefs) = self.ask("tell its routes", Method::GET, PREFS, Vec::new(), TIMEOUT).await? else {
             tracing::debug!(socket = %self.socket.display(), "no tailscaled runs here");
             return Ok(Advertised::NotRunning);
         };
@@ -133,17 +161,24 @@ impl Tailscale {
         tracing::info!(routes = ?advertise_routes, "changing the routes that tailscaled advertises");
         let change = Change { advertise_routes, advertise_routes_set: true };
         let body = serde_json::to_vec(&change).map_err(TailscaleError::Answer)?;
-        let done = self.ask("offer the guests' subnet", Method::PATCH, body).await?;
+        let done = self.ask("offer the guests' subnet", Method::PATCH, PREFS, body, TIMEOUT).await?;
         Ok(if done.is_some() { Advertised::Changed } else { Advertised::NotRunning })
     }
 
     /// Sends one request on a new connection; none if tailscaled does not run.
-    async fn ask(&self, doing: &'static str, method: Method, body: Vec<u8>) -> Result<Option<Vec<u8>>, TailscaleError> {
+    async fn ask(
+        &self,
+        doing: &'static str,
+        method: Method,
+        path: &str,
+        body: Vec<u8>,
+        within: Duration,
+    ) -> Result<Option<Vec<u8>>, TailscaleError> {
         let asked = async {
             let Some(stream) = connect(&self.socket).await? else { return Ok(None) };
-            request(stream, doing, method, body).await.map(Some)
+            request(stream, doing, method, path, body).await.map(Some)
         };
-        tokio::time::timeout(TIMEOUT, asked).await.map_err(|_| TailscaleError::Hung)?
+        tokio::time::timeout(within, asked).await.map_err(|_| TailscaleError::Hung(within))?
     }
 }
 
@@ -163,12 +198,13 @@ async fn request(
     stream: UnixStream,
     doing: &'static str,
     method: Method,
+    path: &str,
     body: Vec<u8>,
 ) -> Result<Vec<u8>, TailscaleError> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
     let request = Request::builder()
         .method(method)
-        .uri(PREFS)
+        .uri(path)
         .header(header::HOST, HOST)
         .header(header::CONTENT_TYPE, "application/json")
         .header(header::CONNECTION, "close")

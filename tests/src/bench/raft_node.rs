@@ -185,6 +185,7 @@ impl Writer for Proposer {
             created_at: Timestamp(0),
             scope: Scope::default(),
             limits: None,
+            session: None,
         };
         propose(&self.handle, &self.actor, Command::CreateApiToken(Box::new(token))).await
     }

@@ -119,6 +119,7 @@ impl World {
             created_at: Timestamp(0),
             scope: Scope::default(),
             limits: None,
+            session: None,
         };
         self.as_root(founder.id, "api-token", Command::CreateApiToken(Box::new(api))).await?;
         for host in &hosts[1..] {

@@ -4,6 +4,7 @@
 #![expect(clippy::expect_used, reason = "these are tests, though not marked as such for the lint")]
 
 mod apply;
+mod browsers;
 mod catalog;
 mod creates;
 mod deleted;

@@ -79,7 +79,7 @@ async fn schedule_runs_after_a_restart_without_quorum() -> Result<()> {
     fs::rename(&id, id.with_extension("away"))?;
     shows(&cluster, "node show n2", "big (dir): unavailable").await?;
     ctl(&cluster, "snapshot schedule -l env=prod --every 1000w --keep 7d")?;
-    shows(&cluster, "doctor", "a scheduled snapshot, a merge or a move fails").await?;
+    shows(&cluster, "doctor", "VM web: pool big is unavailable").await?;
 
     for node in 1..=3 {
         cluster.daemon(node).kill9()?;
@@ -113,6 +113,7 @@ async fn move_is_cancelled_or_begins_again_after_a_crash() -> Result<()> {
 
     let task = begin(&cluster).await?;
     assert_eq!([&task.kind, &task.object, &task.node], ["move", "vm/web", "n2"]);
+    assert_eq!(task.started_by.as_deref(), Some("uid 0 on n1"));
     ctl(&cluster, &format!("task cancel {}", task.id))?;
     wait("the target to go", async || (in_pool(&cluster, "volumes").ok()? == 0).then_some(())).await?;
     assert_eq!(cluster.client(2).vm(&"web".parse()?).await?.value.hardware.pool.as_str(), "big");
@@ -131,5 +132,6 @@ async fn with_pool() -> Result<Cluster> {
     let cluster = with_template(Cluster::start(Lab::plain(3)?, &format!("{WITHOUT_GUESTS}{POOL}")).await?).await?;
     shows(&cluster, "node show n2", "big (dir): ok").await?;
     ctl(&cluster, "create -t disk -n web -m 64M -d 16M -N n2 --pool big --label env=prod --no-start")?;
+    wait("its disk", async || cluster.client(1).vm_disks(&"web".parse().ok()?).await.ok()?.value.disks.pop()).await?;
     Ok(cluster)
 }

@@ -108,6 +108,8 @@ async fn cpu_and_memory_usage_are_reported(cluster: &Cluster, guest: &Guest) -> 
         cpu.parse::<u8>().and(used.parse::<u64>()).ok()
     })
     .await?;
+    let top = ctl(cluster, 1, &["top", "-o", "csv", "--columns", "cpu,memory,read,write,in,out"])?;
+    assert!(top.lines().count() == 2 && !top.contains(",-"), "a value is missing: {top}");
     assert!(shell.run("kill $(cat /busy) && rm /busy /ballast")?.succeeded());
     Ok(())
 }

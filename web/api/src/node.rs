@@ -68,6 +68,12 @@ pub struct Node {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub bridges: Vec<BridgeName>,
+    /// What it really used in the last half minute. Absent while it is silent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<crate::usage::NodeUsage>,
+    /// The URL of its panel.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub panel: Option<String>,
     /// Its pools.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pools: Vec<Pool>,

@@ -92,6 +92,12 @@ pub const VM_COPY: &str = "/api/v1/vms/{name}/copy";
 pub const TEMPLATE_FROM_VM: &str = "/api/v1/templates/{name}/from-vm";
 /// `GET` lists [`Schedule`](crate::snapshot::Schedule)s; `PUT` sets or ends one.
 pub const SCHEDULES: &str = "/api/v1/snapshot-schedules";
+/// `GET` gives a [`UsageHistory`](crate::usage::UsageHistory).
+pub const VM_USAGE: &str = "/api/v1/vms/{name}/usage";
+/// `GET` gives the caller's [`Session`](crate::session::Session); `POST` signs a browser in, `DELETE` (204) out.
+pub const SESSION: &str = "/api/v1/session";
+/// `POST` creates a [`SignInLink`](crate::session::SignInLink).
+pub const SIGN_IN_LINKS: &str = "/api/v1/session/links";
 /// `GET` lists [`Task`](crate::task::Task)s.
 pub const TASKS: &str = "/api/v1/tasks";
 /// `GET` gives a [`Task`](crate::task::Task); `DELETE` (204) cancels it.

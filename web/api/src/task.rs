@@ -21,6 +21,9 @@ pub struct Task {
     pub node: String,
     /// When that node began.
     pub started_at: Time,
+    /// Who asked for it, as text for people. Absent if a node began it by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_by: Option<String>,
     /// The bytes that are done. Absent while the node reports nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]

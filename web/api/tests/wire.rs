@@ -56,6 +56,8 @@ fn debian() -> TemplateName {
 fn node_json_is_stable() {
     let node = Node {
         pools: Default::default(),
+        used: None,
+        panel: None,
         name: node_name("n1"),
         id: NodeId::from_random(1),
         address: "192.168.1.11:7443".parse().unwrap(),

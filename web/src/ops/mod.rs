@@ -21,6 +21,7 @@ pub(crate) mod node_change;
 pub(crate) mod place;
 mod propose;
 pub(crate) mod schedules;
+pub(crate) mod session;
 pub(crate) mod snapshots;
 pub(crate) mod template_add;
 pub(crate) mod template_change;

@@ -63,9 +63,19 @@ impl Author {
 
     /// This node as the author of one command.
     pub(crate) fn node(app: &App) -> Self {
+        Self::once(app, Actor::Node(app.node))
+    }
+
+    /// The author of one command that is never taken for a repetition of another.
+    pub(crate) fn once(app: &App, actor: Actor) -> Self {
         let body = Blake3::of(&draw::<16>(app.random.as_ref()));
         let key = RequestKey { key: body.to_string(), body, origin: Origin::Internal };
-        Self { actor: Actor::Node(app.node), scope: Scope::default(), key }
+        Self { actor, scope: Scope::default(), key }
+    }
+
+    /// The actor, unless it is a node.
+    pub(crate) fn person(&self) -> Option<Actor> {
+        Some(self.actor.clone()).filter(|actor| !matches!(actor, Actor::Node(_)))
     }
 
     /// The reply of an earlier request with the same key, for when this one can no longer be proposed: its VM is gone,

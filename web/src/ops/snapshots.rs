@@ -8,7 +8,7 @@ use crate::{
     app::App,
     caller::Caller,
     conditional::IfMatch,
-    ports::{OwnSnapshot, StorageError},
+    ports::{OwnSnapshot, Requested, StorageError},
     problem::Failure,
 };
 use waifud_api::{snapshot::Snapshot, vm as wire};
@@ -27,6 +27,10 @@ use waifud_model::{
 /// Adds the VM to an error.
 pub(crate) fn of(vm: &Vm) -> impl FnOnce(StorageError) -> Failure {
     |error| Failure::Storage(vm.name.clone(), error)
+}
+
+pub(super) fn job(author: &Author, vm: &Vm) -> Requested {
+    Requested { vm: vm.id, by: author.actor.clone() }
 }
 
 async fn find(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Failure> {
@@ -60,7 +64,7 @@ pub(crate) async fn create(
     // A repeated request has the same id, and so gets the same snapshot.
     let Blake3([a, b, c, d, e, f, g, h, ..]) = Blake3::of(format!("{} {}", author.key.key, author.key.body).as_bytes());
     let id = SnapshotId::from_random(u64::from_be_bytes([a, b, c, d, e, f, g, h]));
-    let taken = app.storage.create_snapshot(vm.id, id, name).await.map_err(of(vm))?.shown;
+    let taken = app.storage.create_snapshot(job(author, vm), id, name).await.map_err(of(vm))?.shown;
     let recorded = author.propose(&app.consensus, record(vm, StorageEvent::SnapshotCreated(taken.name.clone()))).await;
     if let Err(error) = &recorded {
         tracing::warn!(vm = %vm.name, actor = %author.actor, %error, "the cluster has no event of a snapshot");
@@ -79,7 +83,7 @@ pub(crate) async fn delete(
     let found = find(app, vm, &name).await?;
     if !dry_run {
         author.propose(&app.consensus, record(vm, StorageEvent::SnapshotDeleted(name))).await?;
-        app.storage.delete_snapshot(vm.id, found.id).await.map_err(of(vm))?;
+        app.storage.delete_snapshot(job(author, vm), found.id).await.map_err(of(vm))?;
     } else if vm.spec.protected {
         return Err(about(vm, Reject::Protected(vm.id)));
     }

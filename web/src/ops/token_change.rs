@@ -54,6 +54,7 @@ pub(crate) async fn create(
         created_at: now,
         scope: request.scope.map(Scope::new).unwrap_or_default(),
         limits,
+        session: None,
     };
     let info = view::api_token(&record);
     let committed = author.propose(&app.consensus, Command::CreateApiToken(Box::new(record))).await?;

@@ -5,7 +5,7 @@
 
 use super::{
     propose::{self, Author, Done},
-    snapshots::{find_complete, of},
+    snapshots::{find_complete, job, of},
     template_add::{self, NewImage},
     vm_change::{shown, vm_of, within_limits},
 };
@@ -74,7 +74,7 @@ pub(crate) async fn to_vm(
     if query.dry_run {
         return shown(app, Done::unchanged(&app.consensus, preview)).await;
     }
-    let copied = app.storage.copy(vm.id, snapshot, (id, &query.to)).await.map_err(of(vm))?;
+    let copied = app.storage.copy(job(author, vm), snapshot, (id, &query.to)).await.map_err(of(vm))?;
     let created = author.propose(&app.consensus, Command::CreateVm(Box::new(create(&copied)))).await;
     let created = created.and_then(|committed| propose::expect(committed, vm_of));
     // A repeated request gets the VM of the first one.
@@ -98,7 +98,7 @@ pub(crate) async fn to_template(
         firmware: Some(disks.firmware).filter(|firmware| *firmware == Firmware::Uefi),
         ..version.map(|version| version.guest()).unwrap_or_default()
     };
-    let image = app.images.import(app.storage.export(vm.id, snapshot).await.map_err(of(vm))?, None).await?;
+    let image = app.images.import(app.storage.export(job(author, vm), snapshot).await.map_err(of(vm))?, None).await?;
     template_add::record(
         app,
         author,

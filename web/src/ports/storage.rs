@@ -9,6 +9,7 @@ use waifud_api::{
 };
 use waifud_model::{
     change::VmChange,
+    command::Actor,
     ids::{SnapshotId, TaskId, VmId},
     name::{PoolName, SnapshotName, VmName},
     storage::{DiskSet, PoolReading},
@@ -30,31 +31,45 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// Takes a snapshot, unless the VM has one with this id.
     async fn create_snapshot(
         &self,
-        vm: VmId,
+        job: Requested,
         id: SnapshotId,
         name: Option<SnapshotName>,
     ) -> Result<OwnSnapshot, StorageError>;
 
     /// Deletes a snapshot.
-    async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<(), StorageError>;
+    async fn delete_snapshot(&self, job: Requested, id: SnapshotId) -> Result<(), StorageError>;
 
     /// Keeps a snapshot from being deleted while its restore is proposed.
     async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError>;
 
     /// Creates the disks of a new VM from a snapshot, or from the VM as it is. Returns what was copied.
-    async fn copy(&self, vm: VmId, from: Option<SnapshotId>, to: (VmId, &VmName)) -> Result<DiskSet, StorageError>;
+    async fn copy(
+        &self,
+        job: Requested,
+        from: Option<SnapshotId>,
+        to: (VmId, &VmName),
+    ) -> Result<DiskSet, StorageError>;
 
     /// Deletes those disks, because the cluster has refused the VM.
     async fn discard(&self, copy: VmId) -> Result<(), StorageError>;
 
     /// The root disk of a snapshot, or of the VM as it is, as an image.
-    async fn export(&self, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError>;
+    async fn export(&self, job: Requested, from: Option<SnapshotId>) -> Result<Upload, StorageError>;
 
     /// The jobs that run or wait.
     fn tasks(&self) -> Vec<OwnTask>;
 
     /// Ends a job at the next safe point.
     fn cancel(&self, id: TaskId);
+}
+
+/// The VM of a job, and who asks for it.
+#[derive(Debug, Clone)]
+pub struct Requested {
+    /// The VM.
+    pub vm: VmId,
+    /// The actor.
+    pub by: Actor,
 }
 
 /// A snapshot on this node.
@@ -73,7 +88,9 @@ pub struct OwnSnapshot {
 pub struct OwnTask {
     /// Its VM.
     pub vm: VmId,
-    /// How the API shows it, without the names of the VM and the node.
+    /// Who asked for it.
+    pub by: Option<Actor>,
+    /// How the API shows it, without the names of the VM, the node and the actor.
     pub shown: Task,
     /// The change that cancels it, if the VM's record asks for it.
     pub undo: Option<VmChange>,

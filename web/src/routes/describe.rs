@@ -13,7 +13,9 @@ use serde_json::{Map, Value, json};
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 8] = [
+const LIVE: [&str; 10] = [
+    "/api/v1/session",
+    "/api/v1/vms/{name}/usage",
     "/api/v1/vms/{name}/disks",
     "/api/v1/vms/{name}/snapshots",
     "/api/v1/catalog/{name}/check",
@@ -93,7 +95,7 @@ impl Operation<'_> {
             401 | 403 | 429 => !self.is_public(),
             400 => !self.is_public(),
             404 => self.writes || self.path.contains('{'),
-            409 | 502 => self.writes || self.path.ends_with("/snapshots"),
+            409 | 502 => self.writes || ["/snapshots", "/disks", "/usage"].iter().any(|end| self.path.ends_with(end)),
             412 => self.changes_one(),
             408 | 413 | 415 => self.has_body,
             422 => self.writes || self.has_body,

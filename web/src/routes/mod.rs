@@ -18,10 +18,12 @@ mod net;
 mod nodes;
 mod openapi;
 mod schema;
+mod session;
 mod snapshots;
 mod tasks;
 mod templates;
 mod tokens;
+mod usage;
 mod vm_verbs;
 mod vms;
 
@@ -71,11 +73,14 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(net::show_peer, net::remove_peer))
         .routes(routes!(tokens::list, tokens::create))
         .routes(routes!(tokens::revoke))
+        .routes(routes!(session::create_link))
         .routes(routes!(events::history))
         .routes(routes!(events::audit))
         .routes(routes!(schema::apply))
         .routes(routes!(health::numbers))
         .layer(from_fn(conditional::layer))
+        .routes(routes!(session::show, session::sign_in, session::sign_out))
+        .routes(routes!(usage::show))
         .routes(routes!(tasks::list))
         .routes(routes!(tasks::show, tasks::cancel))
         .layer(DefaultBodyLimit::max(crate::BODY_LIMIT_BYTES))

@@ -94,6 +94,11 @@ pub(super) fn actor(actor: Actor, names: &Names) -> wire::Actor {
     }
 }
 
+/// An actor as text for people.
+pub(crate) fn actor_text(view: &View<'_>, who: Actor) -> Result<String, ReadError> {
+    Ok(actor(who, &Names::read(view)?).to_string())
+}
+
 /// What changed, as the API shows it.
 pub(super) fn changes(changes: Vec<Change>, names: &Names, access: DocumentAccess) -> Vec<wire::Change> {
     changes.into_iter().map(|change| shown(change, names, access)).collect()

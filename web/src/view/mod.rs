@@ -25,12 +25,12 @@ pub(crate) use cloud_init::{defaults as cloud_defaults, settings as cloud_init};
 pub(crate) use cluster::{https_cas, status as cluster_status};
 pub(crate) use disks::{all as all_disks, own as own_disks};
 pub(crate) use document_digests::hide as hide_document_digests;
-pub(crate) use event::{DocumentAccess, Names as EventNames, query as event_query, wire as event};
+pub(crate) use event::{DocumentAccess, Names as EventNames, actor_text, query as event_query, wire as event};
 pub(crate) use gauges::gauges;
 pub(crate) use history::{audit, history};
 pub(crate) use list::VmList;
 pub(crate) use net::{net, peer as net_peer, peers as net_peers, revision as net_peer_revision};
-pub(crate) use node::{find as find_node, list as nodes, one as node, revision as node_revision};
+pub(crate) use node::{find as find_node, list as nodes, one as node, panel_url, revision as node_revision};
 pub(crate) use template::{
     list as templates, one as template, resolve as resolve_template, revision as template_revision, stored_image,
     version as template_version,

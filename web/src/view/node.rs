@@ -47,6 +47,11 @@ pub(crate) fn find(view: &View<'_>, name: &NodeName) -> Result<Result<Node, Miss
     Ok(Err(Missing::Node { name: name.clone(), similar }))
 }
 
+/// Where browsers find a node's panel.
+pub(crate) fn panel_url(app: &App, node: &Node) -> String {
+    format!("https://{}", app.observer.panel_authority(node.id).unwrap_or_else(|| node.advertise.to_string()))
+}
+
 fn pools(app: &App, view: &View<'_>, node: &Node, reserved: &Reserved) -> Result<Vec<wire::Pool>, ReadError> {
     let allocated = if node.pools.keys().all(|pool| pool.is_default()) {
         Default::default()
@@ -85,6 +90,8 @@ fn show(app: &App, view: &View<'_>, node: &Node) -> Result<wire::Node, ReadError
     let Platform { cpu_model, machine } = node.platform.clone().unwrap_or_default();
     Ok(wire::Node {
         pools: pools(app, view, node, &reserved)?,
+        used: observed.alive(node.id).and_then(|_| app.observer.node_usage(node.id)),
+        panel: Some(panel_url(app, node)),
         name: node.name.clone(),
         id: node.id,
         address: node.advertise,

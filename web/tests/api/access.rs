@@ -47,7 +47,8 @@ async fn roles_limit_every_operation() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     for (method, path) in operations(&cluster).await {
-        let reads = method == Method::GET;
+        // Every caller may sign its own browsers in and out.
+        let reads = method == Method::GET || path.starts_with("/api/v1/session");
         let secrets = path.ends_with("tokens") || path.ends_with("audit");
         let documents = path.ends_with("cloud-init");
         // Viewers may not see a guest's output, and a console gives access to the guest.

@@ -128,10 +128,12 @@ async fn all_json_endpoints_support_if_none_match() {
             "/api/v1/catalog/{name}/check",
             "/api/v1/disks",
             "/api/v1/nodes/{name}/doctor",
+            "/api/v1/session",
             "/api/v1/tasks",
             "/api/v1/tasks/{id}",
             "/api/v1/vms/{name}/disks",
-            "/api/v1/vms/{name}/snapshots"
+            "/api/v1/vms/{name}/snapshots",
+            "/api/v1/vms/{name}/usage"
         ],
         "the result of a live inspection has no ETag"
     );
@@ -141,6 +143,7 @@ async fn all_json_endpoints_support_if_none_match() {
 async fn stale_if_match_is_rejected_by_every_operation() {
     let cluster = with_objects().await;
     let node = &cluster.nodes[0];
+    crate::placement::raise_level(node).await;
     let operations = taking(node, "If-Match").await;
     assert!(operations.len() >= 16, "{operations:?}");
     for (path, method, _) in operations {

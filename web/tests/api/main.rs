@@ -27,6 +27,7 @@ mod panel;
 mod placement;
 mod problems;
 mod scope;
+mod session;
 mod slow;
 mod templates;
 mod tokens;

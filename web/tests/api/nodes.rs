@@ -28,6 +28,7 @@ async fn cordoned_node_takes_no_vms_and_last_node_stays() {
             "kvm": true,
             "labels": {},
             "name": "n1",
+            "panel": "https://192.0.2.1:7443",
             "reserved": {
               "cpus": 1,
               "disk": 10737418240,

@@ -12,6 +12,7 @@ async fn panel_is_public_and_has_a_strict_content_security_policy() {
     assert_eq!(page.header("cache-control"), "no-cache");
     let policy = page.header("content-security-policy");
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
+    assert!(policy.ends_with("frame-ancestors 'none'") && page.header("x-frame-options") == "DENY", "{policy}");
 
     let mut again = get("/");
     again.headers_mut().insert("if-none-match", page.headers["etag"].clone());

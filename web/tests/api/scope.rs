@@ -24,6 +24,8 @@ enum Rule {
     Lists,
     /// The body describes or names a VM, which must be in the scope.
     InBody,
+    /// Concerns only the caller's own token.
+    Own,
     /// Returns data that every caller may read.
     Readable,
     /// Forbidden for tokens with a scope.
@@ -32,7 +34,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 84] = [
+const OPERATIONS: [(&str, &str, Rule); 89] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -52,6 +54,7 @@ const OPERATIONS: [(&str, &str, Rule); 84] = [
     ("get", "/api/v1/vms/{name}/file", Rule::Vm("")),
     ("put", "/api/v1/vms/{name}/file", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/disks", Rule::Vm("")),
+    ("get", "/api/v1/vms/{name}/usage", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/snapshots", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/snapshots", Rule::Vm("")),
     ("delete", "/api/v1/vms/{name}/snapshots/{snapshot}", Rule::Vm("")),
@@ -65,6 +68,10 @@ const OPERATIONS: [(&str, &str, Rule); 84] = [
     ("put", "/api/v1/snapshot-schedules", Rule::InBody),
     ("post", "/api/v1/vms", Rule::InBody),
     ("post", "/api/v1/templates/{name}/from-vm", Rule::Forbidden),
+    ("get", "/api/v1/session", Rule::Readable),
+    ("post", "/api/v1/session", Rule::Own),
+    ("delete", "/api/v1/session", Rule::Own),
+    ("post", "/api/v1/session/links", Rule::Own),
     ("get", "/healthz", Rule::Readable),
     ("get", "/readyz", Rule::Readable),
     ("get", "/metrics", Rule::Readable),
@@ -192,6 +199,7 @@ async fn every_api_operation_has_a_scope_rule() {
 async fn vm_outside_the_scope_is_not_found() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
+    crate::placement::raise_level(node).await;
     let bearer = Bearer::of(node, "operator").await;
     make(node, "web-1", "web").await;
     make(node, "db-1", "db").await;
@@ -242,7 +250,7 @@ async fn scoped_token_reads_but_never_changes_cluster_objects() {
                 assert_eq!(status, StatusCode::NOT_FOUND)
             }
             Rule::Readable | Rule::Lists => assert_eq!(status, StatusCode::OK, "{method} {path}"),
-            Rule::Vm(_) | Rule::InBody => {}
+            Rule::Vm(_) | Rule::InBody | Rule::Own => {}
         }
     }
     expect![[r#"
@@ -292,6 +300,7 @@ async fn lists_show_only_vms_in_the_scope() {
 async fn schedules_stay_within_the_scope() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
+    crate::placement::raise_level(node).await;
     let bearer = Bearer::of(node, "operator").await;
     make(node, "web-1", "web").await;
     make(node, "db-1", "db").await;

@@ -59,6 +59,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             "name": "web-1",
             "node": "n1",
             "phase": "live",
+            "pool": "default",
             "protected": false,
             "restart": "on_failure",
             "ssh_keys": [],

@@ -21,6 +21,9 @@ pub struct Claim {
     pub since: Timestamp,
     /// What is downloaded.
     pub job: DownloadJob,
+    /// Who asked for it; none if a node did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<crate::command::Actor>,
 }
 
 /// Everything that a node needs to download and record a version.

@@ -12,6 +12,7 @@ mod net_peers;
 mod nodes;
 mod power;
 mod reports;
+mod sessions;
 mod storage;
 mod templates;
 mod tokens;
@@ -28,7 +29,7 @@ use super::{
 };
 use rusqlite::Connection;
 use waifud_model::{
-    command::{Command, Envelope, Reply},
+    command::{Actor, Command, Envelope, Reply},
     reject::Reject,
     time::Timestamp,
 };
@@ -115,16 +116,16 @@ fn attempt(db: &Connection, known: &mut Cached, index: i64, envelope: &Envelope)
     let before = scope::may_issue(view, &work.caller, command)?;
     let reply = match command {
         Command::InitCluster(init) if !founded => cluster::init(&mut work, init)?,
-        _ => dispatch(&mut work, command)?,
+        _ => dispatch(&mut work, actor, command)?,
     };
-    scope::may_result_in(view, &work.caller, before.as_ref(), &reply)?;
+    scope::may_result_in(view, &work.caller, command, before.as_ref(), &reply)?;
     work.events.trim()?;
     requests::remember(db, &mut known.requests, &who, request, &reply, now)?;
     known.level = work.level;
     Ok(Accepted { reply, replayed: false })
 }
 
-fn dispatch(work: &mut Work<'_>, command: &Command) -> Result<Reply, Stop> {
+fn dispatch(work: &mut Work<'_>, actor: &Actor, command: &Command) -> Result<Reply, Stop> {
     match command {
         Command::InitCluster(_) => Err(Reject::AlreadyInitialised.into()),
         Command::RaiseFeatureLevel(level) => cluster::raise_level(work, *level),
@@ -143,6 +144,7 @@ fn dispatch(work: &mut Work<'_>, command: &Command) -> Result<Reply, Stop> {
         Command::RevokeJoinToken(id) => tokens::revoke_join(work, *id),
         Command::CreateApiToken(token) => tokens::create_api(work, token),
         Command::RevokeApiToken(id) => tokens::revoke_api(work, *id),
+        Command::Session(command) => sessions::apply(work, actor, command),
         Command::CreateVm(create) => vms::create(work, create),
         Command::SetPower { vm, desired, grace, expect, asked } => {
             power::set(work, *vm, power::PowerCommand { desired: *desired, grace: *grace, asked: *asked }, *expect)

@@ -26,8 +26,13 @@ pub(super) fn create_join(work: &mut Work<'_>, token: &JoinToken) -> Result<Repl
 pub(super) fn create_api(work: &mut Work<'_>, token: &ApiToken) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Admin)?;
     rules::tokens::may_create_api(work.view, token, work.now)?;
+    insert_api(work, token)
+}
+
+pub(super) fn insert_api(work: &mut Work<'_>, token: &ApiToken) -> Result<Reply, Stop> {
+    let kind = if token.session.is_some() { "session" } else { "api" };
     rows::token::insert_api(work.db, &ApiToken { created_at: work.now, ..token.clone() })?;
-    let mut changes = Changes::none().set("kind", "api").set("description", &token.description).set("role", token.role);
+    let mut changes = Changes::none().set("kind", kind).set("description", &token.description).set("role", token.role);
     if let Some(end) = token.expires_at {
         changes = changes.set("expires_at", end.0);
     }
@@ -67,7 +72,18 @@ pub(super) fn delete_join(work: &mut Work<'_>, id: TokenId) -> Result<(), Stop> 
 pub(super) fn revoke_api(work: &mut Work<'_>, id: TokenId) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Admin)?;
     rules::tokens::may_revoke_api(work.view, id)?;
-    rows::token::delete_api(work.db, id)?;
-    work.events.add(Subject::Token(id), EventKind::Deleted, Changes::none())?;
+    delete_with_sessions(work, id)
+}
+
+/// Deletes an API token and the sessions that descend from it.
+pub(super) fn delete_with_sessions(work: &mut Work<'_>, id: TokenId) -> Result<Reply, Stop> {
+    for id in [vec![id], rules::sessions::descendants(work.view, id)?].concat() {
+        delete_api(work, id)?;
+    }
     Ok(Reply::Done)
+}
+
+pub(super) fn delete_api(work: &mut Work<'_>, id: TokenId) -> Result<(), Stop> {
+    rows::token::delete_api(work.db, id)?;
+    work.events.add(Subject::Token(id), EventKind::Deleted, Changes::none())
 }

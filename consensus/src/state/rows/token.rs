@@ -11,7 +11,7 @@ use waifud_model::{
     limits::TokenLimits,
     scope::Scope,
     time::Timestamp,
-    token::{ApiToken, JoinToken},
+    token::{ApiToken, JoinToken, Session},
 };
 
 pub(in super::super) const JOIN_COLUMNS: &str = "id, key, expires_at, uses_left, created_at";
@@ -69,22 +69,22 @@ pub(in super::super) fn read_api(row: &Row<'_>) -> Result<ApiToken, ReadError> {
     };
     let created_at = cells.time()?;
     let scope: Option<Vec<u8>> = cells.plain()?;
-    let (scope, limits) = scope.as_deref().map(read_scope).transpose()?.unwrap_or_default();
-    Ok(ApiToken { id, description, hash, role, expires_at, created_at, scope, limits })
+    let (scope, limits, session) = scope.as_deref().map(read_scope).transpose()?.unwrap_or_default();
+    Ok(ApiToken { id, description, hash, role, expires_at, created_at, scope, limits, session })
 }
 
-/// The column `scope` has the scope's labels (a map), or a list of these and the token's limits. The first release
-/// knows only the former.
-fn read_scope(bytes: &[u8]) -> Result<(Scope, Option<TokenLimits>), ReadError> {
-    let labels = rmp_serde::from_slice::<Scope>(bytes).map(|scope| (scope, None));
+/// The column `scope` has the scope's labels (a map), or a list of these, the token's limits and its session. The
+/// first release knows only the former.
+fn read_scope(bytes: &[u8]) -> Result<(Scope, Option<TokenLimits>, Option<Session>), ReadError> {
+    let labels = rmp_serde::from_slice::<Scope>(bytes).map(|scope| (scope, None, None));
     labels.or_else(|_| rmp_serde::from_slice(bytes)).map_err(corrupt("api_tokens"))
 }
 
-fn packed_scope(ApiToken { scope, limits, .. }: &ApiToken) -> Result<Option<Vec<u8>>, Stop> {
-    Ok(match limits {
-        Some(_) => Some(rmp_serde::to_vec_named(&(scope, limits))?),
-        None if scope.is_whole() => None,
-        None => Some(rmp_serde::to_vec_named(scope)?),
+fn packed_scope(ApiToken { scope, limits, session, .. }: &ApiToken) -> Result<Option<Vec<u8>>, Stop> {
+    Ok(match (limits, session) {
+        (None, None) if scope.is_whole() => None,
+        (None, None) => Some(rmp_serde::to_vec_named(scope)?),
+        _ => Some(rmp_serde::to_vec_named(&(scope, limits, session))?),
     })
 }
 

@@ -16,6 +16,7 @@ pub(super) mod permissions;
 pub(super) mod power;
 pub(super) mod reports;
 pub(super) mod scope;
+pub(super) mod sessions;
 mod specification;
 pub(super) mod storage;
 pub(super) mod templates;

@@ -24,7 +24,7 @@ impl Permissions {
             Actor::Local { node, .. } => view.has_node(*node)?.then(Self::local),
             Actor::Node(node) => view.has_node(*node)?.then_some(Self::Node(*node)),
             Actor::Token(id) => {
-                let token = view.api_token(*id)?.filter(|token| token.expires_at.is_none_or(|end| now < end));
+                let token = view.api_token(*id)?.filter(|token| !token.has_expired(now));
                 token.map(|token| {
                     let authority = Authority { role: token.role, token: Some(token.description) };
                     Self::Person(authority, token.scope, token.limits)

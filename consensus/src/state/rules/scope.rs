@@ -21,7 +21,7 @@ pub(in crate::state) fn may_issue(
     caller: &Permissions,
     command: &Command,
 ) -> Result<Option<VmSpec>, RuleError> {
-    let Some(scope) = caller.scope() else { return Ok(None) };
+    let Some(scope) = scope_for(caller, command) else { return Ok(None) };
     // Every command needs at least this role. It is checked first, so that the error does not reveal whether a VM
     // outside the scope exists.
     caller.at_least(Role::Operator)?;
@@ -43,10 +43,11 @@ pub(in crate::state) fn may_issue(
 pub(in crate::state) fn may_result_in(
     view: View<'_>,
     caller: &Permissions,
+    command: &Command,
     before: Option<&VmSpec>,
     reply: &Reply,
 ) -> Result<(), RuleError> {
-    let Some(scope) = caller.scope() else { return Ok(()) };
+    let Some(scope) = scope_for(caller, command) else { return Ok(()) };
     let vm = match reply {
         Reply::Vm(vm) => vm,
         Reply::Done | Reply::Node(_) | Reply::Template(_) | Reply::CloudDefaults(_) | Reply::NetPeer(_) => {
@@ -58,6 +59,11 @@ pub(in crate::state) fn may_result_in(
         Some(limits) => limits::allow(view, (scope, limits), vm.id, before, &vm.spec),
         None => Ok(()),
     }
+}
+
+/// The scope that limits a command. A session concerns only the caller's own token, and inherits its scope.
+fn scope_for<'a>(caller: &'a Permissions, command: &Command) -> Option<&'a Scope> {
+    caller.scope().filter(|_| !matches!(command, Command::Session(_)))
 }
 
 fn inside(scope: &Scope, labels: &Labels) -> Result<(), Reject> {

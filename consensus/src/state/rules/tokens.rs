@@ -45,6 +45,9 @@ fn check_api_values(token: &ApiToken, now: Timestamp) -> Result<(), Reject> {
     if token.description.len() > DESCRIPTION_MAX || token.description.chars().any(char::is_control) {
         return bad("description", format!("one line of at most {DESCRIPTION_MAX} bytes"));
     }
+    if token.session.is_some() {
+        return bad("session", "is created only from a link");
+    }
     check_scope(&token.scope, token.role)?;
     check_limits(token)?;
     token.expires_at.map_or(Ok(()), |end| check_expiry(end, now))

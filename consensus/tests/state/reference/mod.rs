@@ -6,6 +6,7 @@ mod changes;
 mod net_peers;
 mod nodes;
 mod scope;
+mod sessions;
 mod storage;
 mod upstreams;
 mod vms;
@@ -99,9 +100,11 @@ impl Reference {
         if let Some(known) = self.requests.get(&key) {
             return if known.body == request.body { Ok((known.reply.clone(), true)) } else { Err(Reject::KeyReused) };
         }
-        self.before(&who, command)?;
         let earlier = self.state.vms.clone();
-        let reply = self.command(who.clone(), command)?;
+        let reply = match command {
+            Command::Session(command) => self.session(actor, &who, command)?,
+            _ => self.before(&who, command).and_then(|()| self.command(who.clone(), command))?,
+        };
         scope::after(&who, &reply)?;
         self.quota(actor, &earlier)?;
         let lifetime = match request.origin {
@@ -127,9 +130,7 @@ impl Reference {
             }
             Actor::Node(node) if self.state.nodes.contains_key(node) => Ok(Who::Node(*node)),
             Actor::Token(id) => match self.state.api_tokens.get(id) {
-                Some(ApiToken { expires_at: Some(end), .. }) if self.state.log_time >= *end => {
-                    Err(Reject::UnknownActor)
-                }
+                Some(token) if token.has_expired(self.state.log_time) => Err(Reject::UnknownActor),
                 Some(token) => Ok(Who::Person(token.role, token.scope.clone())),
                 None => Err(Reject::UnknownActor),
             },
@@ -216,10 +217,8 @@ impl Reference {
                 Some(_) => Ok(self.done(Subject::Token(*id), EventKind::Deleted)),
                 None => Err(Reject::NoSuchToken(*id)),
             },
-            Command::RevokeApiToken(id) => match self.state.api_tokens.remove(id) {
-                Some(_) => Ok(self.done(Subject::Token(*id), EventKind::Deleted)),
-                None => Err(Reject::NoSuchToken(*id)),
-            },
+            Command::RevokeApiToken(id) => self.revoke(*id),
+            Command::Session(_) => unreachable!("it needs the actor"),
             Command::CreateVm(create) => self.create_vm(create),
             Command::SetPower { vm, desired, grace, expect, asked } => {
                 self.set_power(*vm, *desired, *grace, *expect, *asked)
@@ -332,7 +331,7 @@ impl Reference {
     /// The permissions as one table.
     fn may(&self, who: &Who, command: &Command) -> Result<(), Reject> {
         let (role, owner) = match command {
-            Command::InitCluster(_) => return Ok(()),
+            Command::InitCluster(_) | Command::Session(_) => return Ok(()),
             Command::Template(_) if !self.is_second_level() => return Err(bad("template")),
             Command::Template(command) => upstreams::permission(who, command),
             Command::Storage(command) => self.storage_permission(who, command)?,

@@ -115,7 +115,7 @@ async fn https_with(dir: &Path, limits: Limits) -> (SocketAddr, RootCertStore) {
         platform: None,
     };
     let (cas, table) = (tokio::sync::watch::channel(Arc::default()).1, tokio::sync::watch::channel(Arc::default()).1);
-    let tls = acceptor(&config, cas, &node, table).unwrap();
+    let tls = acceptor(&config, cas, &node, table, Default::default()).unwrap();
     let door = Https { limits, ..Https::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap() };
     let address = door.listener.local_addr().unwrap();
     tokio::spawn(door.serve(tls, router(), CancellationToken::new()));

@@ -16,7 +16,8 @@ const MAX_AGE: Duration = Duration::from_secs(60);
 
 impl Session {
     pub(super) fn usage(&self) -> Result<Vec<Usage>> {
-        let what = sys::VIR_DOMAIN_STATS_VCPU | sys::VIR_DOMAIN_STATS_BALLOON;
+        let devices = if self.mock { 0 } else { sys::VIR_DOMAIN_STATS_BLOCK | sys::VIR_DOMAIN_STATS_INTERFACE };
+        let what = sys::VIR_DOMAIN_STATS_VCPU | sys::VIR_DOMAIN_STATS_BALLOON | devices;
         // Without NOWAIT, one domain in the middle of a long job would delay the whole answer.
         let nowait = if self.mock { 0 } else { sys::VIR_CONNECT_GET_ALL_DOMAINS_STATS_NOWAIT };
         let flags = sys::VIR_CONNECT_GET_ALL_DOMAINS_STATS_ACTIVE | nowait;
@@ -32,7 +33,11 @@ impl Session {
                 continue;
             }
             let cpus = u32::try_from(times.len()).unwrap_or(u32::MAX);
-            used.push(Usage { vm, cpu_ns: times.iter().sum(), cpus, memory: memory(&record, now) });
+            let traffic = [("block", "rd"), ("block", "wr"), ("net", "rx"), ("net", "tx")].map(|(kind, way)| {
+                let devices = 0..record.get(&format!("{kind}.count"))?;
+                devices.filter_map(|n| record.get(&format!("{kind}.{n}.{way}.bytes"))).reduce(u64::saturating_add)
+            });
+            used.push(Usage { vm, cpu_ns: times.iter().sum(), cpus, memory: memory(&record, now), traffic });
         }
         used.sort_by_key(|usage| usage.vm);
         Ok(used)

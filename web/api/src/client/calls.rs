@@ -81,6 +81,14 @@ fn node_path(name: &NodeName, force: bool, dry_run: bool) -> String {
 }
 
 impl Client {
+    /// Asks a VM's node what its guest has used in the last hour.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn vm_usage(&self, vm: &VmName) -> Result<Answer<crate::usage::UsageHistory>, ClientError> {
+        self.get(paths::vm(paths::VM_USAGE, vm)).await
+    }
+
     pub(super) async fn get<T: DeserializeOwned>(&self, path: impl Into<String>) -> Result<Answer<T>, ClientError> {
         let request = Request { answer_timeout: Some(self.inner.config.answer_timeout), ..Request::get(path) };
         let (endpoint, response) = self.send(&request).await?;

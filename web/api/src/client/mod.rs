@@ -33,6 +33,7 @@ mod page;
 mod pin;
 mod relay;
 mod request;
+mod session;
 mod snapshots;
 mod sse;
 mod tls;

@@ -64,7 +64,7 @@ pub(super) async fn attempt(
     replaces: Option<TaskId>,
 ) -> Result<Option<Recorded>, Failure> {
     let id = TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref())));
-    let claim = Claim { id, node: app.node, since: app.clock.now(), job: public(job) };
+    let claim = Claim { id, node: app.node, since: app.clock.now(), job: public(job), by: author.person() };
     let mut guard = ClaimGuard::new(app, id);
     let command = Command::Template(TemplateCommand::Claim { claim: Box::new(claim.clone()), replaces });
     if let Err(reject) = Author::node(app).try_propose(&app.consensus, command).await? {

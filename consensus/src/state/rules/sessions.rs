@@ -1,0 +1,82 @@
+//! Rules for the sessions of browsers and their one-time links.
+
+use super::{super::view::View, RuleError, bad, tokens};
+use waifud_model::{
+    command::Actor,
+    digest::Blake3,
+    ids::TokenId,
+    level,
+    reject::Reject,
+    time::Timestamp,
+    token::{ApiToken, Role, Session},
+};
+
+/// How many sessions may descend from one token. Viewers can create them too, and must not fill the state.
+const DESCENDANTS_MAX: usize = 64;
+
+/// Refuses these commands while old nodes could not read their result.
+pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
+    if current < level::SECOND { bad("session", "sign-in links need feature level 2") } else { Ok(()) }
+}
+
+fn token_of(view: View<'_>, actor: &Actor) -> Result<Option<ApiToken>, RuleError> {
+    Ok(if let Actor::Token(id) = actor { view.api_token(*id)? } else { None })
+}
+
+/// The token for a new link of a person, if they may have one.
+pub(in crate::state) fn may_create_link(
+    view: View<'_>,
+    actor: &Actor,
+    (id, hash): (TokenId, Blake3),
+    [link_until, expires_at]: [Timestamp; 2],
+    now: Timestamp,
+) -> Result<ApiToken, RuleError> {
+    let mut link = ApiToken {
+        id,
+        description: "browser".to_owned(),
+        hash,
+        role: Role::Admin,
+        expires_at: Some(expires_at),
+        created_at: now,
+        scope: Default::default(),
+        limits: None,
+        session: None,
+    };
+    let mut ancestors = Vec::new();
+    if let Some(parent) = token_of(view, actor)? {
+        ancestors = [parent.ancestors(), &[parent.id]].concat();
+        let expires_at = parent.expires_at.into_iter().chain([expires_at]).min();
+        link = ApiToken { id, hash, expires_at, created_at: now, session: None, ..parent };
+    }
+    tokens::may_create_api(view, &link, now)?;
+    if let Some(first) = ancestors.first()
+        && descendants(view, *first)?.len() >= DESCENDANTS_MAX
+    {
+        return Ok(bad("session", format!("{DESCENDANTS_MAX} browsers are signed in by this token; sign one out"))?);
+    }
+    Ok(ApiToken { session: Some(Session { ancestors, link_until: Some(link_until) }), ..link })
+}
+
+/// The link that the actor is, if it may get a secret with this hash.
+pub(in crate::state) fn may_open(view: View<'_>, actor: &Actor, hash: Blake3) -> Result<ApiToken, RuleError> {
+    let link = own(view, actor, true)?;
+    if view.api_tokens()?.iter().any(|token| token.hash == hash) {
+        return Ok(bad("token", "its secret is that of another one")?);
+    }
+    Ok(link)
+}
+
+/// The session that the actor is.
+pub(in crate::state) fn may_close(view: View<'_>, actor: &Actor) -> Result<ApiToken, RuleError> {
+    own(view, actor, false)
+}
+
+fn own(view: View<'_>, actor: &Actor, is_link: bool) -> Result<ApiToken, RuleError> {
+    let token = token_of(view, actor)?.filter(|token| token.session.is_some() && token.is_link() == is_link);
+    Ok(token.ok_or(Reject::UnknownActor)?)
+}
+
+/// The sessions that are revoked with a token.
+pub(in crate::state) fn descendants(view: View<'_>, id: TokenId) -> Result<Vec<TokenId>, RuleError> {
+    Ok(view.api_tokens()?.iter().filter(|token| token.ancestors().contains(&id)).map(|token| token.id).collect())
+}

@@ -1,0 +1,58 @@
+//! Who the caller is, and how a browser signs in.
+
+use crate::{schema, time::Time};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use utoipa::ToSchema;
+use waifud_model::{labels::Labels, token::Role};
+
+/// The caller of a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Session {
+    /// Who it is, as text for people.
+    pub name: String,
+    /// What it may do.
+    #[schema(value_type = schema::Role)]
+    pub role: Role,
+    /// The labels of the VMs that it is limited to; empty for all VMs.
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub scope: Labels,
+    /// Whether it is identified by a cookie, so that it can sign out.
+    pub cookie: bool,
+    /// When its token expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Time>,
+}
+
+/// The request of a browser for a cookie.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SignIn {
+    /// An API token, or that of a one-time link.
+    pub token: String,
+}
+
+impl fmt::Debug for SignIn {
+    /// Without the secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SignIn").finish_non_exhaustive()
+    }
+}
+
+/// A link that signs one browser in, with the rights of its creator.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SignInLink {
+    /// Its secret. It is not shown again, and is no API token.
+    pub token: String,
+    /// Until when it can be used.
+    pub expires_at: Time,
+    /// The link for each node that is alive, the answering one first. Only one of them can be used.
+    pub urls: Vec<String>,
+}
+
+impl fmt::Debug for SignInLink {
+    /// Without the secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SignInLink").field("expires_at", &self.expires_at).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,85 @@
+//! Signs browsers in and out, and creates one-time links. Only signing in with an API token works without a quorum.
+
+use super::{
+    join_token_create::log_time,
+    propose::{Author, Done},
+};
+use crate::{api_secret::ApiSecret, app::App, bearer, caller::Caller, cookie, ports::draw, problem::Failure, view};
+use std::time::Duration;
+use waifud_api::session::{Session, SignInLink};
+use waifud_model::{
+    command::{Actor, Command},
+    ids::TokenId,
+    reject::Reject,
+    token::{ApiToken, SessionCommand},
+};
+
+/// Long enough to find one's phone.
+const LINK_LASTS: Duration = Duration::from_mins(10);
+
+async fn token_of(app: &App, actor: &Actor) -> Result<Option<ApiToken>, Failure> {
+    let Actor::Token(id) = *actor else { return Ok(None) };
+    Ok(app.consensus.read(move |view| view.api_token(id)).await?)
+}
+
+pub(crate) async fn show(app: &App, Caller { actor, role, scope }: Caller, cookie: bool) -> Result<Session, Failure> {
+    let token = token_of(app, &actor).await?;
+    let expires_at = token.as_ref().and_then(|token| token.expires_at).map(Into::into);
+    let name = match token.map(|token| token.description).filter(|description| !description.is_empty()) {
+        Some(description) => description,
+        None => app.consensus.read(move |view| view::actor_text(view, actor)).await?,
+    };
+    Ok(Session { name, role, scope: scope.labels().clone(), cookie, expires_at })
+}
+
+/// Checks a token or uses a link. Returns the secret for the cookie.
+pub(crate) async fn open(app: &App, text: &str) -> Result<(ApiSecret, Caller), Failure> {
+    let secret: ApiSecret = text.trim().trim_start_matches('\u{feff}').parse().map_err(|_| Failure::Unauthenticated)?;
+    let mut token = bearer::token(app, &secret).await?;
+    // Another node may have created it just now.
+    if token.is_none() && app.consensus.linearize(crate::LINEARIZE_WITHIN).await.is_ok() {
+        token = bearer::token(app, &secret).await?;
+    }
+    let token = token.ok_or(Failure::Unauthenticated)?;
+    if !token.is_link() {
+        return Ok((secret, token.into()));
+    }
+    let secret = ApiSecret::new(token.id, draw(app.random.as_ref()));
+    let command = Command::Session(SessionCommand::Open(secret.hash()));
+    match Author::once(app, Actor::Token(token.id)).try_propose(&app.consensus, command).await? {
+        Ok(committed) => app.consensus.wait_applied(committed.index, crate::LINEARIZE_WITHIN).await,
+        Err(Reject::UnknownActor) => return Err(Failure::Unauthenticated),
+        Err(reject) => return Err(Failure::rejected(reject)),
+    };
+    Ok((secret, token.into()))
+}
+
+/// Revokes the caller's token if it came from a link. An API token stays valid.
+pub(crate) async fn close(app: &App, author: &Author) -> Result<(), Failure> {
+    if token_of(app, &author.actor).await?.is_some_and(|token| token.session.is_some()) {
+        author.propose(&app.consensus, Command::Session(SessionCommand::Close)).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn create_link(app: &App, author: &Author) -> Result<Done<SignInLink>, Failure> {
+    let now = log_time(app);
+    let id = TokenId::from_random(u64::from_le_bytes(draw(app.random.as_ref())));
+    let secret = ApiSecret::new(id, draw(app.random.as_ref()));
+    let link_until = now.plus(LINK_LASTS);
+    let command =
+        SessionCommand::CreateLink { id, hash: secret.hash(), link_until, expires_at: now.plus(cookie::LASTS) };
+    let committed = author.propose(&app.consensus, Command::Session(command)).await?;
+    if committed.replayed {
+        return Err(Failure::SecretShown);
+    }
+
+    let observed = app.observed();
+    let mut nodes = app.consensus.read(|view| view.nodes()).await?;
+    nodes.retain(|node| node.id == app.node || observed.takes_part(node.id));
+    nodes.sort_by_key(|node| node.id != app.node);
+    // Browsers do not send the fragment, so the secret is in no log of a proxy.
+    let urls = nodes.iter().map(|node| format!("{}/sign-in#{secret}", view::panel_url(app, node))).collect();
+    let value = SignInLink { token: secret.to_string(), expires_at: link_until.into(), urls };
+    Ok(Done { index: committed.index, replayed: false, value })
+}
