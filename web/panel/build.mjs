@@ -1,18 +1,89 @@
-// Bundles the panel into dist/, which the web crate embeds. No file is fetched from anywhere at run time.
+// Bundles the panel into dist/, which the web crate embeds. Nothing is fetched from other hosts at run time.
+// The build fails if any page needs more than FIRST_PAGE_MAX bytes before it can be shown.
+import { cp, mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
-import { cp, mkdir, rm } from "node:fs/promises";
+
+const FIRST_PAGE_MAX = 60_000;
+
+/** Each document with its script and style sheet. */
+const DOCUMENTS = [
+  ["index.html", "src/main.js", "src/styles/panel.css"],
+  ["frames/console.html", "src/frames/console.js", "src/frames/frame.css"],
+  ["frames/screen.html", "src/frames/screen.js", "src/frames/frame.css"],
+];
+
+const compact = (html) => html.replace(/<!--.*?-->/gs, "").replace(/\s*\n\s*/g, "\n");
+
+const templates = {
+  name: "templates",
+  setup(bundler) {
+    bundler.onLoad({ filter: /\.html$/ }, async ({ path }) => ({
+      contents: compact(await readFile(path, "utf8")),
+      loader: "text",
+    }));
+  },
+};
 
 await rm("dist", { recursive: true, force: true });
-await mkdir("dist", { recursive: true });
-await build({
-  entryPoints: { panel: "src/main.js", "panel-style": "src/panel.css" },
-  outdir: "dist",
+await mkdir("dist/frames", { recursive: true });
+const { metafile } = await build({
+  entryPoints: [...new Set(DOCUMENTS.flatMap(([, ...sources]) => sources))],
+  outdir: "dist/assets",
+  entryNames: "[name]-[hash]",
+  chunkNames: "[name]-[hash]",
   bundle: true,
+  splitting: true,
   minify: true,
   format: "esm",
   target: ["es2022"],
   legalComments: "linked",
-  entryNames: "[name]",
+  metafile: true,
+  plugins: [templates],
 });
-await cp("src/index.html", "dist/index.html");
+
+const outputs = Object.entries(metafile.outputs);
+const outputOf = (source) => outputs.find(([, output]) => output.entryPoint === source)[0];
+const urlOf = (file) => file.replace(/^dist/, "");
+
+/** A file and everything that it imports statically. */
+function withImports(file) {
+  const imports = metafile.outputs[file].imports.filter(({ kind }) => kind === "import-statement");
+  return [...new Set([file, ...imports.flatMap(({ path }) => withImports(path))])];
+}
+
+for (const [document, script, style] of DOCUMENTS) {
+  const [entry, ...imports] = withImports(outputOf(script));
+  const tags = [
+    `<link rel="stylesheet" href="${urlOf(outputOf(style))}">`,
+    `<script type="module" src="${urlOf(entry)}"></script>`,
+    ...imports.map((file) => `<link rel="modulepreload" href="${urlOf(file)}">`),
+  ];
+  const html = await readFile(`src/${document}`, "utf8");
+  await writeFile(`dist/${document}`, compact(html.replace("<!-- assets -->", tags.join("\n"))));
+}
 await cp("src/icon.svg", "dist/icon.svg");
+
+// The server does not compress. It sends NAME.gz to clients that accept gzip.
+const sizes = new Map();
+for (const directory of ["dist", "dist/assets", "dist/frames"]) {
+  for (const name of (await readdir(directory)).filter((name) => /\.(js|css|html|svg)$/.test(name))) {
+    const compressed = gzipSync(await readFile(`${directory}/${name}`), { level: 9 });
+    await writeFile(`${directory}/${name}.gz`, compressed);
+    sizes.set(`${directory}/${name}`, compressed.length);
+  }
+}
+const gzipped = (files) => [...new Set(files)].reduce((sum, file) => sum + sizes.get(file), 0);
+
+const shell = ["dist/index.html", outputOf("src/styles/panel.css"), ...withImports(outputOf("src/main.js"))];
+const pages = metafile.outputs[outputOf("src/main.js")].imports.filter(({ kind }) => kind === "dynamic-import");
+for (const [file, { entryPoint }] of outputs) {
+  if (!entryPoint?.startsWith("src/pages/") || !pages.some(({ path }) => path === file)) continue;
+  const bytes = gzipped([...shell, ...withImports(file)]);
+  console.log(`${entryPoint}: ${bytes} bytes with gzip`);
+  if (bytes > FIRST_PAGE_MAX) {
+    await rm("dist/index.html");
+    throw new Error(`${entryPoint} needs ${bytes} bytes as the first page; the limit is ${FIRST_PAGE_MAX}`);
+  }
+}
+console.log(`everything: ${gzipped(sizes.keys())} bytes with gzip`);

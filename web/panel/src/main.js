@@ -1,14 +1,12 @@
-// The panel's entry: registers the shared store and the page's components, then starts Alpine.
-// The CSP build evaluates only plain property paths and calls, so every expression in the HTML is a name.
+// Starts the panel.
 import Alpine from "@alpinejs/csp";
-import { createCluster } from "./cluster.js";
-import { vmList } from "./vm-list.js";
-import { nodeList } from "./node-list.js";
-import { header } from "./header.js";
+import "./ui/directives.js";
+import { shell } from "./shell/shell.js";
+import { applyTheme } from "./store/preferences.js";
+import { followLinks } from "./store/route.js";
+import { mount } from "./ui/view.js";
 
-Alpine.store("cluster", createCluster());
-Alpine.data("pageHeader", header);
-Alpine.data("vmList", vmList);
-Alpine.data("nodeList", nodeList);
+applyTheme();
+followLinks();
 Alpine.start();
-Alpine.store("cluster").start();
+mount(/** @type {HTMLElement} */ (document.getElementById("panel")), shell);

@@ -1,0 +1,122 @@
+// Requests to the node that served this page. Every failure becomes an `ApiError` with a problem document.
+
+/** A node answers reads within 15 seconds, if only with a problem. */
+const READ_TIMEOUT = 20_000;
+/** After these problems, the same request with the same key is safe and likely to succeed. */
+const REPEATABLE = new Set(["no_leader_yet", "outcome_unknown", "busy", "too_many_requests"]);
+const ATTEMPTS = 4;
+
+/** The log index of this page's last change. Reads send it, so that they include the change. */
+let lastWrite = 0;
+
+/** Callbacks of the store, which this module must not import. */
+export const hooks = { changed() {}, signedOut() {}, warned(/** @type {string} */ _text) {} };
+
+export class ApiError extends Error {
+  /** @param {Problem} problem */
+  constructor(problem) {
+    super(problem.detail);
+    this.problem = problem;
+  }
+}
+
+/** @param {unknown} error @returns {Problem} */
+export function problemOf(error) {
+  if (error instanceof ApiError) return error.problem;
+  return { code: "", detail: error instanceof Error ? error.message : String(error) };
+}
+
+/** @param {boolean} isChange */
+function noAnswer(isChange) {
+  const remedy = isChange ? "the change may have been made; check that before you try again" : undefined;
+  return new ApiError({ code: "no_answer", detail: "the node that serves this page does not answer", remedy });
+}
+
+/** @param {number} status @param {string} body */
+function refusal(status, body) {
+  try {
+    const problem = JSON.parse(body);
+    if (typeof problem.detail === "string") return new ApiError({ ...problem, status });
+  } catch {
+    // A proxy in front of the node answers with pages of its own. The status is reported below.
+  }
+  return new ApiError({ code: "", status, detail: `the server answered with status ${status}` });
+}
+
+/**
+ * Sends one request, and returns a successful response.
+ * @param {string} path below /api/v1
+ * @param {RequestInit & {headers?: Record<string, string>}} init
+ */
+export async function request(path, init) {
+  /** @type {Record<string, string>} */
+  const headers = { ...init.headers };
+  if (lastWrite) headers["waifu-index"] = String(lastWrite);
+  const response = await fetch(`/api/v1${path}`, { ...init, headers, cache: "no-store" }).catch(() => {
+    throw noAnswer(Boolean(init.method) && !path.includes("dry_run"));
+  });
+  if (response.ok) return response;
+  if (response.status === 401 && path !== "/session") hooks.signedOut();
+  throw refusal(response.status, await response.text());
+}
+
+/** Reads a document, with the answer's headers. @param {string} path */
+export async function readWithHeaders(path) {
+  const signal = AbortSignal.timeout(READ_TIMEOUT);
+  const response = await request(path, { headers: { accept: "application/json" }, signal });
+  // Alpine leaves frozen objects alone, instead of wrapping each of their fields in a proxy.
+  return { body: Object.freeze(await response.json()), headers: response.headers };
+}
+
+/** Reads a document. @param {string} path */
+export async function read(path) {
+  return (await readWithHeaders(path)).body;
+}
+
+/**
+ * Makes a change, or tries one if the path asks for a dry run.
+ * @param {string} method @param {string} path @param {object} [body] @param {Record<string, string>} [extraHeaders]
+ */
+export async function send(method, path, body, extraHeaders) {
+  const isDryRun = path.includes("dry_run=true");
+  const headers = { ...extraHeaders };
+  if (!isDryRun) headers["idempotency-key"] = crypto.randomUUID();
+  if (body) headers["content-type"] = "application/json";
+  for (let attempt = 1; ; attempt++) {
+    try {
+      const response = await request(path, { method, headers, body: body && JSON.stringify(body) });
+      lastWrite = Math.max(lastWrite, Number(response.headers.get("waifu-index")));
+      if (!isDryRun) hooks.changed();
+      const warning = response.headers.get("waifu-warning");
+      if (warning && !isDryRun) hooks.warned(warning);
+      return response.status === 204 ? undefined : await response.json();
+    } catch (error) {
+      if (attempt === ATTEMPTS || !REPEATABLE.has(problemOf(error).code)) throw error;
+      await new Promise((resolve) => setTimeout(resolve, attempt * 500));
+    }
+  }
+}
+
+/**
+ * Uploads an image. Unlike fetch, XMLHttpRequest reports the progress of a request's body.
+ * @param {string} path @param {File} file @param {(sent: number) => void} onProgress @param {AbortSignal} signal
+ * @returns {Promise<TemplateVersion>}
+ */
+export function upload(path, file, onProgress, signal) {
+  return new Promise((resolve, reject) => {
+    const xhr = new XMLHttpRequest();
+    xhr.open("POST", `/api/v1${path}`);
+    xhr.setRequestHeader("content-type", "application/octet-stream");
+    xhr.setRequestHeader("waifu-file-name", file.name.replace(/[^ -~]/g, "_"));
+    xhr.upload.onprogress = (event) => onProgress(event.loaded);
+    xhr.onerror = () => reject(new Error("the node closed the connection during the upload; its log has the reason"));
+    xhr.onabort = () => reject(new Error("the upload was cancelled"));
+    xhr.onload = () => {
+      hooks.changed();
+      if (xhr.status < 300) resolve(JSON.parse(xhr.responseText));
+      else reject(refusal(xhr.status, xhr.responseText));
+    };
+    signal.addEventListener("abort", () => xhr.abort());
+    xhr.send(file);
+  });
+}

@@ -1,0 +1,40 @@
+// The addresses of the panel's pages, on this node and on others.
+import { filterTerm } from "./filter.js";
+
+/** A query string without the empty values. @param {Record<string, string | undefined>} values */
+export function query(values) {
+  const given = Object.entries(values).flatMap(([key, value]) => (value ? [[key, value]] : []));
+  return given.length ? `?${new URLSearchParams(given)}` : "";
+}
+
+/** The list of VMs with one filter term. @param {string} key @param {string} value */
+export const vmsWith = (key, value) => `/vms${query({ q: filterTerm(key, value) })}`;
+
+/** Links to the VMs that share each label. @param {Labels} labels @returns {Cell[]} */
+export function labelLinks(labels) {
+  return Object.entries(labels).flatMap(([key, value]) => [
+    { text: `${key}=${value}`, href: vmsWith(`label.${key}`, value), class: "label-link" },
+    " ",
+  ]);
+}
+
+/** The page of an object, if its kind has one. @param {string} kind @param {string | undefined} name */
+export function objectPage(kind, name) {
+  return name && ["vm", "node", "template"].includes(kind) ? `/${kind}s/${encodeURIComponent(name)}` : undefined;
+}
+
+/** Where to go after signing in: `next` if it is a page of this panel. @param {string | undefined} next */
+export function pageAfterSignIn(next) {
+  return next && /^\/(?:create|vms|templates|nodes|tasks|network|access)(?:\/[\w-][\w.-]*)*(?:\?.*)?$/.test(next)
+    ? next
+    : "/";
+}
+
+/**
+ * A page on another node. Older nodes do not report their panel's URL; by default it has the port of their address.
+ * @param {ClusterNode} node @param {string} page
+ */
+export function onNode(node, page) {
+  const origin = node.panel ?? `https://${node.address}`;
+  return /^https:\/\/[\w.:[\]-]+$/.test(origin) ? origin + page : undefined;
+}

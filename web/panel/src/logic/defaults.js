@@ -1,0 +1,30 @@
+// Fills in what the API omits when it is empty, or what a node of another version does not send.
+
+/** @param {Partial<Vm> & {id: string, name: string}} vm @returns {Vm} */
+export function completeVm(vm) {
+  return Object.freeze({
+    ...vm,
+    node: vm.node ?? "",
+    desired: vm.desired ?? "",
+    phase: vm.phase ?? "live",
+    generation: vm.generation ?? 0,
+    status: { ...vm.status, state: vm.status?.state ?? "unknown" },
+    template: vm.template ?? { name: "", version: "" },
+    labels: vm.labels ?? {},
+    disks: vm.disks ?? {},
+    bridges: vm.bridges ?? [],
+  });
+}
+
+/** @param {ClusterNode} node @returns {ClusterNode} */
+export function completeNode(node) {
+  return Object.freeze({
+    ...node,
+    address: node.address ?? "",
+    capacity: node.capacity ?? {},
+    reserved: node.reserved ?? {},
+    labels: node.labels ?? {},
+    pools: node.pools ?? [],
+    bridges: node.bridges ?? [],
+  });
+}

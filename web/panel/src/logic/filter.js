@@ -1,0 +1,77 @@
+// The filter language for VMs, as in `filter.rs` of waifud-api. It runs in the page, so that the list follows each key
+// and still works while the node is unreachable. In addition, a word of digits and dots matches the start of an address.
+
+const STATES = "pending fetching preparing running paused stopping stopped crashed failed deleting unknown".split(" ");
+
+/** Splits at spaces outside quotes, and removes the quotes. @param {string} text */
+function words(text) {
+  const quoted = /"((?:[^"\\]|\\.)*)"/gs;
+  if (text.replace(quoted, "").includes('"')) throw new Error('a " is missing in the filter');
+  const found = text.match(/(?:[^\s"]|"(?:[^"\\]|\\.)*")+/gs) ?? [];
+  return found.map((word) => word.replace(quoted, (_, inner) => inner.replace(/\\(.)/gs, "$1")));
+}
+
+/** @param {string} pattern @param {string} name */
+function matchesName(pattern, name) {
+  const [first, ...middle] = pattern.split("*");
+  const last = middle.pop();
+  if (last === undefined) return name.includes(pattern);
+  if (!name.startsWith(first)) return false;
+  let position = first.length;
+  for (const part of middle) {
+    const found = name.indexOf(part, position);
+    if (found < 0) return false;
+    position = found + part.length;
+  }
+  return name.slice(position).endsWith(last);
+}
+
+/** The state by which a VM is filtered. @param {Vm} vm */
+export const filterState = (vm) => (vm.status.silent ? "unknown" : vm.status.state);
+
+/** `env=prod,team=web` is two labels; other commas belong to the value. @param {string} text @param {Labels} labels */
+function hasLabels(text, labels) {
+  /** @param {string} label */
+  const has = (label) => {
+    const at = label.indexOf("=");
+    return labels[label.slice(0, at).trim()] === label.slice(at + 1);
+  };
+  return has(text) || text.split(/,(?=\s*[a-zA-Z0-9][\w./-]*=)/).every(has);
+}
+
+/** @param {string} word @returns {(vm: Vm) => boolean} */
+function term(word) {
+  const at = word.indexOf("=");
+  if (at < 0 && /^\d+\.[\d.]*$/.test(word)) return (vm) => vm.ip?.startsWith(word) ?? false;
+  if (at < 0) return (vm) => matchesName(word, vm.name);
+  const key = word.slice(0, at);
+  const value = word.slice(at + 1);
+  if (key === "node") return (vm) => vm.node === value;
+  if (key === "template") return (vm) => vm.template.name === value;
+  if (key.startsWith("label.")) return (vm) => hasLabels(word.slice("label.".length), vm.labels);
+  if (key !== "status")
+    throw new Error(`"${key}" cannot be filtered by; there are node, status, template and label.<key>`);
+  if (!STATES.includes(value)) throw new Error(`"${value}" is not a status; there are ${STATES.join(", ")}`);
+  return (vm) => filterState(vm) === value;
+}
+
+/** The VMs that match, or none and the mistake in the filter. @param {readonly Vm[]} vms @param {string} text */
+export function filterVms(vms, text) {
+  try {
+    const terms = words(text).map(term);
+    return { vms: vms.filter((vm) => terms.every((matches) => matches(vm))), mistake: "" };
+  } catch (error) {
+    return { vms: [], mistake: /** @type {Error} */ (error).message };
+  }
+}
+
+/** One term, quoted if necessary. @param {string} key @param {string} value */
+export function filterTerm(key, value) {
+  return /^[^\s"\\]+$/.test(value) ? `${key}=${value}` : `${key}="${value.replace(/["\\]/g, "\\$&")}"`;
+}
+
+/** The filter with another status, or with none. @param {string} text @param {string} status */
+export function withStatus(text, status) {
+  const rest = text.replace(/(^|\s)status=\S*/g, "").trim();
+  return status ? `${rest} status=${status}`.trim() : rest;
+}

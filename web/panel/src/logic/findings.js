@@ -1,0 +1,71 @@
+// What is wrong now: failed VMs, the cluster's advice, and the nodes' checks, as `waifuctl doctor` reports them.
+import { capitalized, count, localTimes, sentence } from "./format.js";
+import { hasFailed, vmReason } from "./states.js";
+
+/** @typedef {{level: "bad" | "warn", title: Cell, text: string, remedy?: string, link?: Piece}} Finding */
+
+/** More failed VMs than this are one finding, so that they do not hide the others. */
+const FAILED_VMS_MAX = 3;
+
+/** @param {readonly Vm[]} vms @returns {Finding[]} */
+function ofVms(vms) {
+  const failed = vms.filter(hasFailed);
+  if (failed.length > FAILED_VMS_MAX) {
+    const text = `The first is ${failed[0].name}. ${vmReason(failed[0])}`;
+    return [
+      {
+        level: "bad",
+        title: `${count(failed.length, "VM")} have failed`,
+        text,
+        link: { text: "Show the VMs", href: "/vms" },
+      },
+    ];
+  }
+  return failed.map((vm) => ({
+    level: "bad",
+    title: [{ text: vm.name, href: `/vms/${vm.name}` }, ` has ${vm.status.state}`],
+    text: vmReason(vm),
+    link: { text: `Open ${vm.name}`, href: `/vms/${vm.name}` },
+  }));
+}
+
+/** @param {Cluster | undefined} cluster @returns {Finding[]} */
+function ofAdvice(cluster) {
+  return (cluster?.advice ?? []).map(({ code, message, remedy }) => {
+    const [, title, rest] = /^(.*?)(?:[;.] (.*))?$/s.exec(localTimes(message, Date.now())) ?? [];
+    return {
+      level: code === "no_quorum" ? "bad" : "warn",
+      title: capitalized(title),
+      text: rest ? sentence(rest) : "",
+      remedy,
+    };
+  });
+}
+
+/** The same finding of several nodes is listed once. @param {readonly NodeReport[]} reports @returns {Finding[]} */
+function ofChecks(reports) {
+  /** @type {Map<string, {check: Check, nodes: string[]}>} */
+  const groups = new Map();
+  for (const { node, findings } of reports) {
+    // The cluster's advice already covers the quorum.
+    for (const check of findings.filter((f) => ["warning", "wrong"].includes(f.verdict) && f.check !== "quorum")) {
+      const key = `${check.check} ${check.seen}`;
+      groups.set(key, { check, nodes: [...(groups.get(key)?.nodes ?? []), node] });
+    }
+  }
+  return [...groups.values()].map(({ check, nodes }) => ({
+    level: check.verdict === "wrong" ? "bad" : "warn",
+    title: [
+      ...nodes.flatMap((node, index) => [index ? ", " : "", { text: node, href: `/nodes/${node}` }]),
+      `: ${check.seen}`,
+    ],
+    text: check.means ? sentence(check.means) : "",
+    remedy: check.remedy,
+  }));
+}
+
+/** The most urgent first. @param {readonly Vm[]} vms @param {Cluster | undefined} cluster @param {readonly NodeReport[]} reports */
+export function findings(vms, cluster, reports) {
+  const all = [...ofAdvice(cluster), ...ofVms(vms), ...ofChecks(reports)];
+  return all.sort((a, b) => Number(b.level === "bad") - Number(a.level === "bad"));
+}

@@ -1,0 +1,79 @@
+// A request to create a VM, written as a command of waifuctl or as a file for `waifuctl apply`.
+
+/**
+ * @typedef {object} VmRequest
+ * @property {string} [name]
+ * @property {string} template
+ * @property {number} cpus
+ * @property {string} memory
+ * @property {string} [disk]
+ * @property {string} [node]
+ * @property {string} [pool]
+ * @property {string} [cd]
+ * @property {Record<string, string>} [disks]
+ * @property {string[]} [bridges]
+ * @property {Labels} [labels]
+ * @property {string[]} [ssh_keys]
+ * @property {string} [user_data]
+ * @property {boolean} start
+ */
+
+/** One word for a POSIX shell. @param {string} text */
+export const shellWord = (text) =>
+  /^[\w@%+:,./-][\w@%+=:,./-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+
+/** `--option=VALUE` keeps a value that begins with a dash from being read as an option. @param {string} name @param {string} value */
+const option = (name, value) => `${name}${value.startsWith("-") ? "=" : " "}${shellWord(value)}`;
+
+/** The command needs bash or zsh if it has SSH keys, because waifuctl reads them from a file. @param {VmRequest} vm */
+export function asCommand(vm) {
+  /** @param {Record<string, string | undefined>} options */
+  const given = (options) => Object.entries(options).flatMap(([name, value]) => (value ? [option(name, value)] : []));
+  /** @param {string} name @param {Record<string, string>} values */
+  const pairs = (name, values = {}) => Object.entries(values).map((pair) => option(name, pair.join("=")));
+  const parts = [
+    ["waifuctl create", ...given({ "-n": vm.name })].join(" "),
+    given({ "-t": vm.template, "-c": String(vm.cpus), "-m": vm.memory, "-d": vm.disk }).join(" "),
+    ...given({ "--node": vm.node, "--pool": vm.pool, "--cd": vm.cd }),
+    ...pairs("--add-disk", vm.disks),
+    ...(vm.bridges ?? []).map((bridge) => option("--bridge", bridge)),
+    ...pairs("--label", vm.labels),
+  ];
+  if (vm.ssh_keys?.length) parts.push(`--ssh-key <(printf '%s\\n' ${vm.ssh_keys.map(shellWord).join(" ")})`);
+  if (!vm.start) parts.push("--no-start");
+  if (!vm.user_data) return parts.join(" \\\n  ");
+  let end = "EOF";
+  while (vm.user_data.includes(end)) end += "_";
+  return `${[...parts, `-u - <<'${end}'`].join(" \\\n  ")}\n${vm.user_data.replace(/\n$/, "")}\n${end}`;
+}
+
+/** Characters that YAML forbids, or reads as line ends, outside escapes. */
+const UNPRINTABLE = /(?![\n\t])[\p{Cc}\u2028\u2029\ufeff\ufffe\uffff]/gu;
+
+/** A YAML scalar that is read as this text. @param {string} text */
+function scalar(text) {
+  const isPlain = /^[a-z][\w./-]*$|^\d+[KMGT]$/i.test(text) && !/^(y|n|yes|no|on|off|true|false|null)$/i.test(text);
+  if (isPlain) return text;
+  return JSON.stringify(text).replace(UNPRINTABLE, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}
+
+/** A literal block where that keeps every byte, otherwise a quoted text. @param {string} text */
+function block(text) {
+  if (/^\s|\n\s*\n$|\n[ \t]+$/.test(text) || text.search(UNPRINTABLE) >= 0) return scalar(text);
+  const rows = text.replace(/\n$/, "").split("\n");
+  return `|${text.endsWith("\n") ? "" : "-"}\n${rows.map((row) => row && `  ${row}`).join("\n")}`;
+}
+
+/** @param {VmRequest} vm */
+export function asFile({ start, user_data, ...fields }) {
+  const rows = ["kind: vm"];
+  for (const [key, value] of Object.entries(fields)) {
+    if (typeof value === "number") rows.push(`${key}: ${value}`);
+    else if (typeof value === "string") rows.push(`${key}: ${scalar(value)}`);
+    else if (Array.isArray(value)) rows.push(`${key}:`, ...value.map((item) => `  - ${scalar(item)}`));
+    else if (value) rows.push(`${key}:`, ...Object.entries(value).map(([k, v]) => `  ${scalar(k)}: ${scalar(v)}`));
+  }
+  if (!start) rows.push("running: false");
+  if (user_data) rows.push(`user_data: ${block(user_data)}`);
+  return `${rows.join("\n")}\n`;
+}

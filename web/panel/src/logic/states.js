@@ -1,0 +1,80 @@
+// How the states of VMs and nodes are shown: a shape, a word, and the reason. Unknown states are shown as they come.
+import { age, sentence, sizeOf, word } from "./format.js";
+
+/** @type {Record<string, string>} */
+const SHAPES = {
+  running: "running",
+  stopped: "off",
+  paused: "paused",
+  failed: "failed",
+  crashed: "failed",
+  pending: "busy",
+  fetching: "busy",
+  preparing: "busy",
+  stopping: "busy",
+  deleting: "busy",
+};
+
+/** The word for the time between a command and the owner's first report of it. @type {Record<string, string>} */
+const TRANSITIONS = {
+  "stopped running": "Starting",
+  "paused running": "Resuming",
+  "running stopped": "Stopping",
+  "paused stopped": "Stopping",
+  "running paused": "Pausing",
+};
+
+/** @param {string} state */
+export const stateShape = (state) => SHAPES[state] ?? "silent";
+
+/** @param {Vm} vm @returns {{shape: string, text: string}} */
+export function vmState({ status, desired, phase }) {
+  if (status.silent) return { shape: "silent", text: "Unknown" };
+  if (phase === "deleting") return { shape: "busy", text: "Deleting" };
+  const transition = status.pending && TRANSITIONS[`${status.state} ${desired}`];
+  if (transition) return { shape: "busy", text: transition };
+  return { shape: stateShape(status.state), text: word(status.state) };
+}
+
+/** @param {Vm} vm */
+export const hasFailed = (vm) => vmState(vm).shape === "failed";
+
+/** Why the VM is in its state, or an empty text if that needs no explanation. @param {Vm} vm */
+export function vmReason(vm) {
+  const { status } = vm;
+  if (status.silent) {
+    const deletion = vm.phase === "deleting" ? " It will be deleted when the node is back." : "";
+    return `Its node ${vm.node} is silent. The last reported state was “${status.state}”.${deletion}`;
+  }
+  if (status.last_error) return sentence(status.last_error.message);
+  if (status.held) return sentence(status.held);
+  if (status.fetching) return `Fetching its image: ${sizeOf(status.fetching.done, status.fetching.total)}.`;
+  if (status.state === "crashed") return "The guest has crashed. Its log may show why.";
+  if (status.state === "unknown") return `The hypervisor on ${vm.node} does not answer.`;
+  if (status.unseen) return "The guest runs, but has not answered at its address for minutes.";
+  return status.doing ? sentence(status.doing) : "";
+}
+
+/** @param {ClusterNode} node @param {number} now @returns {{shape: string, text: string}} */
+export function nodeState(node, now) {
+  if (!node.alive) return { shape: "silent", text: node.since ? `Silent for ${age(node.since, now)}` : "Silent" };
+  if (node.needs_version) return { shape: "failed", text: "Needs an upgrade" };
+  return node.cordoned ? { shape: "paused", text: "Cordoned" } : { shape: "running", text: "Online" };
+}
+
+/** @param {readonly ClusterNode[]} nodes */
+export function votes(nodes) {
+  const voters = nodes.filter((node) => node.role !== "learner");
+  return { alive: voters.filter((node) => node.alive).length, all: voters.length };
+}
+
+/** The quorum in words. @param {readonly ClusterNode[]} nodes @param {boolean} hasQuorum */
+export function quorumText(nodes, hasQuorum) {
+  const { alive, all } = votes(nodes);
+  const needed = Math.floor(all / 2) + 1;
+  if (all === 1) return `The cluster has one voter, and accepts changes ${hasQuorum ? "while" : "again when"} it runs.`;
+  const online = `${alive} of ${all} voters ${alive === 1 ? "is" : "are"} online.`;
+  if (!hasQuorum) return `${online} Changes need ${needed} that reach each other.`;
+  if (alive <= needed) return `${online} If one more fails, the cluster accepts no changes.`;
+  return `${online} The cluster still accepts changes if ${alive - needed} of them ${alive - needed === 1 ? "fails" : "fail"}.`;
+}

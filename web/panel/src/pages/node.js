@@ -1,0 +1,123 @@
+// One node: its checks, pools and facts.
+import { cordon, removeNode } from "../actions/nodes.js";
+import { send } from "../api/client.js";
+import { onNode, vmsWith } from "../logic/addresses.js";
+import { count, moment, sentence, sizeOf, word } from "../logic/format.js";
+import { labelPatch, labelsText, parseLabels } from "../logic/labels.js";
+import { memo } from "../logic/memo.js";
+import { nodeState } from "../logic/states.js";
+import { resource } from "../store/resource.js";
+import { route } from "../store/route.js";
+import { store, whyNoChange } from "../store/store.js";
+import { ask } from "../ui/dialog.js";
+import { factList } from "../ui/lists.js";
+import { poolUse } from "../ui/node-table.js";
+import { table } from "../ui/table.js";
+import { view } from "../ui/view.js";
+import html from "./node.html";
+
+/** @type {Record<string, Piece>} */
+const VERDICTS = {
+  well: { shape: "running", text: "Fine" },
+  unknown: { shape: "off", text: "Not checked" },
+  warning: { shape: "paused", text: "Warning" },
+  wrong: { shape: "failed", text: "Failed" },
+};
+/** @type {Record<string, string>} */
+const POOL_SHAPES = { ok: "running", degraded: "paused", low: "paused", full: "failed", unavailable: "failed" };
+
+const node = memo(
+  () => [store.nodes, route.parts[1]],
+  (nodes, wanted) => nodes.find(({ name }) => name === wanted),
+);
+
+/** @param {ClusterNode} node @returns {Action} */
+function editLabels({ name, labels }) {
+  /** @type {Dialog} */
+  const dialog = {
+    title: `Labels of ${name}`,
+    fields: [
+      {
+        name: "labels",
+        kind: "lines",
+        label: "Labels",
+        value: labelsText(labels),
+        hint: "One KEY=VALUE on each line.",
+      },
+    ],
+    submit: "Save",
+    run: (values) => send("PATCH", `/nodes/${name}`, { labels: labelPatch(labels, parseLabels(values.labels)) }),
+  };
+  return { label: "Edit labels…", reason: whyNoChange("admin"), run: () => ask(dialog) };
+}
+
+/** @param {ClusterNode | undefined} node @returns {[string, Cell][]} */
+function facts(node) {
+  if (!node) return [];
+  return [
+    ["Role", word(node.role)],
+    ["VMs", { text: count(node.vms ?? 0, "VM"), href: vmsWith("node", node.name) }],
+    ["Address", node.address],
+    ["Panel", { text: `Open on ${node.name}`, href: onNode(node, "/") }],
+    ["Subnet", node.subnet],
+    ["Version", node.version],
+    ["Needs version", node.needs_version ?? ""],
+    ["CPUs allocated", [node.reserved.cpus, " of ", node.capacity.cpus]],
+    ["Memory allocated", sizeOf(node.reserved.memory, node.capacity.memory)],
+    ["CPU threads", node.threads],
+    ["Virtualisation", node.kvm ? "KVM" : "Emulated"],
+    ["Instruction set", node.arch],
+    ["CPU model", node.cpu_model ?? ""],
+    ["Machine type", node.machine],
+    ["Bridges", node.bridges.join(", ") || "None"],
+    ["Labels", { text: labelsText(node.labels, ", ") || "None", class: "clamp" }],
+    ["Joined", moment(node.joined_at, store.now)],
+  ];
+}
+
+export default view(html, (life) => {
+  /** @type {import("../store/resource.js").Resource<NodeReport>} */
+  const report = resource(life, () => (node() ? `/nodes/${node()?.name}/doctor` : ""), { followsChanges: false });
+  return {
+    route,
+    node,
+    report,
+    state: (/** @type {ClusterNode} */ shown) => nodeState(shown, store.now),
+    actions: (/** @type {ClusterNode} */ shown) => [editLabels(shown), cordon(shown), removeNode(shown)],
+    facts: factList(() => facts(node())),
+    pools: table({
+      caption: "Pools",
+      empty: "This node reports no pools.",
+      rows: () => node()?.pools,
+      key: (pool) => pool.name,
+      columns: [
+        { title: "Name", cell: (pool) => pool.name },
+        {
+          title: "State",
+          class: "lead",
+          cell: ({ health }) => ({
+            shape: POOL_SHAPES[health] ?? "silent",
+            text: health === "ok" ? "Fine" : word(health),
+          }),
+        },
+        { title: "Kind", cell: (pool) => pool.kind },
+        { title: "Allocated", class: "num", isLabelled: true, cell: (pool) => sizeOf(pool.allocated, pool.capacity) },
+        { title: "Used", class: "num", isLabelled: true, cell: (pool) => poolUse([pool]) },
+      ],
+    }),
+    checks: table({
+      caption: "Checks",
+      rows: () => (report.value?.node === node()?.name ? report.value?.findings : undefined),
+      key: ({ check, topic, seen }) => `${check} ${topic} ${seen}`,
+      columns: [
+        { title: "Check", cell: ({ check, topic }) => topic ?? check },
+        { title: "Result", class: "lead", cell: ({ verdict }) => VERDICTS[verdict] ?? verdict },
+        {
+          title: "Details",
+          cell: ({ seen, means, remedy }) =>
+            [seen, means, remedy && `Remedy: ${remedy}`].flatMap((text) => (text ? [sentence(text)] : [])).join(" "),
+        },
+      ],
+    }),
+  };
+});

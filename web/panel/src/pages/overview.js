@@ -1,0 +1,94 @@
+// The overview: what is wrong now and what to do about it, then nodes, VMs and recent events.
+import Alpine from "@alpinejs/csp";
+import { problemOf, read } from "../api/client.js";
+import { vmsWith } from "../logic/addresses.js";
+import { filterState } from "../logic/filter.js";
+import { findings } from "../logic/findings.js";
+import { count, word } from "../logic/format.js";
+import { memo } from "../logic/memo.js";
+import { quorumText, stateShape } from "../logic/states.js";
+import { coalesce } from "../store/coalesce.js";
+import { resource } from "../store/resource.js";
+import { store } from "../store/store.js";
+import { eventList } from "../ui/lists.js";
+import { nodeTable } from "../ui/node-table.js";
+import { svg } from "../ui/render.js";
+import { runningTasks, taskSummary } from "../ui/task-list.js";
+import { view } from "../ui/view.js";
+import html from "./overview.html";
+
+const SHAPE_ORDER = ["failed", "silent", "busy", "running", "paused", "off"];
+
+/** The reports outlive the page, so that it does not change its heading each time it is opened. */
+const checks = Alpine.reactive({ reports: /** @type {readonly NodeReport[] | undefined} */ (undefined) });
+
+/** @param {string} node @returns {Promise<NodeReport>} */
+function checkNode(node) {
+  return read(`/nodes/${node}/doctor`).catch((error) => ({
+    node,
+    findings: [
+      { check: "other", verdict: "warning", seen: "its checks could not be run", means: problemOf(error).detail },
+    ],
+  }));
+}
+
+const checkNodes = coalesce(async () => {
+  if (store.connection === "lost") return;
+  checks.reports = Object.freeze(
+    await Promise.all(store.nodes.filter((node) => node.alive).map((node) => checkNode(node.name))),
+  );
+}, 1000);
+
+const found = memo(
+  () => [store.vms, store.cluster, checks.reports],
+  (vms, cluster, reports) => Object.freeze(findings(vms, cluster, reports ?? [])),
+);
+
+const states = memo(
+  () => [store.vms],
+  (vms) =>
+    [...new Set(vms.map(filterState))]
+      .map((state) => ({
+        badge: { shape: stateShape(state), text: word(state), href: vmsWith("status", state) },
+        count: vms.filter((vm) => filterState(vm) === state).length,
+      }))
+      .sort((a, b) => SHAPE_ORDER.indexOf(a.badge.shape) - SHAPE_ORDER.indexOf(b.badge.shape)),
+);
+
+function stateBar() {
+  let x = 0;
+  return states().map((state) => {
+    const width = (state.count / store.vms.length) * 100.6;
+    x += width;
+    return svg("rect", { class: state.badge.shape, x: x - width, width: Math.max(0.3, width - 0.6), height: 1 });
+  });
+}
+
+function headline() {
+  const number = found().length;
+  if (number) return `${number === 1 ? "One thing needs" : `${number} things need`} your attention.`;
+  if (store.connection === "lost") return "The current state is not known.";
+  return checks.reports ? "Everything is fine." : "Checking the nodes…";
+}
+
+export default view(html, (life) => {
+  /** @type {import("../store/resource.js").Resource<ClusterEvent[]>} */
+  const events = resource(life, () => "/events?limit=8");
+  life.watch(() => `${store.connection} ${store.nodes.map((node) => node.alive)}`, checkNodes);
+  life.every(30_000, checkNodes);
+  life.watch(states, () => life.root.querySelector(".split")?.replaceChildren(...stateBar()));
+  return {
+    found,
+    headline,
+    states,
+    events,
+    nodes: nodeTable(),
+    recent: eventList(() => events.value && [...events.value].reverse()),
+    quorum: () => quorumText(store.nodes, store.cluster?.quorum ?? false),
+    vmsTitle: () => (store.vms.length ? count(store.vms.length, "VM") : "No VMs yet"),
+    tasks: () =>
+      runningTasks()
+        .slice(0, 5)
+        .map((task) => [taskSummary(task), task.node]),
+  };
+});

@@ -1,0 +1,84 @@
+// The head of a VM's page: its state with the reason, its addresses, power, pending changes, and the tabs.
+import { query } from "../../logic/addresses.js";
+import { completeVm } from "../../logic/defaults.js";
+import { age, word } from "../../logic/format.js";
+import { memo } from "../../logic/memo.js";
+import { vmReason, vmState } from "../../logic/states.js";
+import { resource } from "../../store/resource.js";
+import { route } from "../../store/route.js";
+import { store } from "../../store/store.js";
+import { perform } from "../../ui/dialog.js";
+import { lazy } from "../../ui/lazy.js";
+import { view } from "../../ui/view.js";
+import html from "./details.html";
+import { powerActions, reboot } from "./power.js";
+import { summaryTab } from "./summary.js";
+
+/** @type {{id: string, title: string, load(): Promise<(vm: () => Vm) => View>}[]} */
+const TABS = [
+  { id: "", title: "Summary", load: async () => summaryTab },
+  { id: "console", title: "Console", load: async () => (await import("./consoles.js")).consoleTab("console") },
+  { id: "screen", title: "Screen", load: async () => (await import("./consoles.js")).consoleTab("screen") },
+  { id: "hardware", title: "Hardware", load: async () => (await import("./hardware.js")).hardwareTab },
+  { id: "snapshots", title: "Snapshots", load: async () => (await import("./snapshots.js")).snapshotsTab },
+  { id: "cloud-config", title: "Cloud-config", load: async () => (await import("./cloud-config.js")).cloudConfigTab },
+  { id: "logs", title: "Logs", load: async () => (await import("./logs.js")).logsTab },
+  { id: "history", title: "History", load: async () => (await import("./history.js")).historyTab },
+];
+
+const loadMenu = () => import("./menu.js");
+
+const currentTab = () => TABS.find(({ id }) => id === route.parts[2]) ?? TABS[0];
+
+/** @param {Vm} first the VM when the page was opened; it stands in during the moment after its deletion */
+export function details(first) {
+  return view(html, (life) => {
+    // Loaded now, so that they still open after the node has failed. A failure is reported when one is opened.
+    Promise.allSettled([loadMenu(), ...TABS.map((tab) => tab.load())]);
+    const listed = () => store.vms.find(({ id }) => id === first.id) ?? first;
+    /** @type {import("../../store/resource.js").Resource<Vm>} */
+    const whole = resource(life, () => `/vms/${listed().name}`, { seconds: 5 });
+    // The list has the answer to a change first. The VM's own document adds the reasons, which lists omit.
+    const vm = memo(
+      () => [listed(), whole.value],
+      (brief, full) =>
+        full?.id === brief.id && full.generation >= brief.generation && !whole.problem ? completeVm(full) : brief,
+    );
+    return {
+      vm,
+      tabs: TABS,
+      currentTab,
+      tab: memo(
+        () => [currentTab()],
+        (tab) => lazy(async () => (await tab.load())(vm)),
+      ),
+      tabLink: (/** @type {string} */ id) => `/vms/${vm().name}${id && `/${id}`}${query({ q: route.query.q })}`,
+      reason: () => vmReason(vm()),
+      /** @returns {Cell} */
+      stateLine() {
+        const { status, node } = vm();
+        const since = status.silent ? status.silent.since : status.pending ? undefined : status.since;
+        return [
+          vmState(vm()),
+          " on ",
+          { text: node, href: `/nodes/${node}` },
+          since ? ` for ${age(since, store.now)}` : "",
+        ];
+      },
+      addresses() {
+        const { ip, name } = vm();
+        const texts = {
+          address: ip,
+          name: store.net && `${name}.${store.net.domain}`,
+          command: `waifuctl ssh ${name}`,
+        };
+        return Object.entries(texts).flatMap(([what, text]) => (text ? [{ what, text }] : []));
+      },
+      changes: () => (["", "hardware", "cloud-config"].includes(currentTab().id) && vm().status.changes) || [],
+      fieldName: (/** @type {string} */ field) => (field === "cpus" ? "CPUs" : word(field)),
+      power: () => powerActions(vm()),
+      rebootNow: () => ({ ...reboot(vm()), label: "Reboot now" }),
+      showMenu: () => perform({ label: "More actions", run: async () => (await loadMenu()).showMenu(vm) }),
+    };
+  });
+}

@@ -1,0 +1,46 @@
+// The page of one VM: /vms/NAME/TAB. The list beside it keeps its filter, and its links keep the tab.
+import { query } from "../../logic/addresses.js";
+import { filterVms } from "../../logic/filter.js";
+import { memo } from "../../logic/memo.js";
+import { vmState } from "../../logic/states.js";
+import { route, setQuery } from "../../store/route.js";
+import { store } from "../../store/store.js";
+import { view } from "../../ui/view.js";
+import { details } from "./details.js";
+import html from "./vm.html";
+
+/** The list beside the page shows at most this many VMs, around the current one. */
+const RAIL_MAX = 100;
+
+const current = () => store.vms.find((vm) => vm.name === route.parts[1]);
+
+const rail = memo(
+  () => [store.vms, route.query.q ?? "", route.parts[1]],
+  (all, filter, name) => {
+    const { vms, mistake } = filterVms(all, filter);
+    const first = Math.max(0, Math.min(vms.findIndex((vm) => vm.name === name) - RAIL_MAX / 2, vms.length - RAIL_MAX));
+    const note = vms.length > RAIL_MAX ? `${vms.length - RAIL_MAX} more match. Narrow the filter to see them.` : "";
+    return { vms: vms.slice(first, first + RAIL_MAX), note: mistake || note };
+  },
+);
+
+export default view(html, () => ({
+  route,
+  rail,
+  content: memo(
+    () => [current()?.id],
+    () => {
+      const vm = current();
+      return vm && details(vm);
+    },
+  ),
+  search: (/** @type {string} */ q) => setQuery({ q }),
+  listLink: () => `/vms${query({ q: route.query.q })}`,
+  railLink: (/** @type {Vm} */ vm) =>
+    ["/vms", vm.name, ...route.parts.slice(2)].join("/") + query({ q: route.query.q }),
+  /** @param {Vm} vm @returns {Cell} */
+  railEntry: (vm) => [
+    { shape: vmState(vm).shape, text: vm.name },
+    { text: `, ${vmState(vm).text}`, class: "unseen" },
+  ],
+}));

@@ -1,0 +1,68 @@
+// The actions for the selected VMs. Each VM becomes one job in the queue, with a result of its own.
+import { askToDelete, changeVm, forEach, power, whyNoPower } from "../../actions/vms.js";
+import { send } from "../../api/client.js";
+import { count } from "../../logic/format.js";
+import { lines, parseLabels } from "../../logic/labels.js";
+import { whyNoChange, whyNotAllowed } from "../../store/store.js";
+import { ask } from "../../ui/dialog.js";
+
+/** @param {readonly Vm[]} vms @param {string} label @returns {Action} */
+function powerAction(vms, label) {
+  /** @param {Vm} vm */
+  async function run(vm) {
+    await power(vm, label.toLowerCase());
+    return vm.status.silent ? `Accepted; it takes effect when ${vm.node} is back.` : "Accepted.";
+  }
+  return { label, reason: whyNoPower(vms), run: () => forEach(vms, label, run) };
+}
+
+/** @param {readonly Vm[]} vms */
+function askForLabels(vms) {
+  ask({
+    title: `Label ${count(vms.length, "VM")}`,
+    fields: [
+      { name: "add", kind: "lines", label: "Labels to set", hint: "One KEY=VALUE on each line." },
+      { name: "remove", kind: "lines", label: "Labels to remove", hint: "One key on each line." },
+    ],
+    submit: "Change labels",
+    run({ add, remove }) {
+      const labels = { ...Object.fromEntries(lines(remove).map((key) => [key, null])), ...parseLabels(add) };
+      if (!Object.keys(labels).length) throw new Error("enter a label to set or to remove");
+      forEach(vms, "Label", (vm) => changeVm(vm, { labels }).then(() => "Labels changed."));
+    },
+  });
+}
+
+/** @param {Vm} vm */
+async function snapshot(vm) {
+  return `Took ${(await send("POST", `/vms/${vm.name}/snapshots`)).name}.`;
+}
+
+/** Narrow screens show `more` in place of `further`. @param {readonly Vm[]} vms @param {() => void} selectNone @param {() => void} selectAll */
+export function bulkActions(vms, selectNone, selectAll) {
+  /** @type {Action[]} */
+  const further = [
+    { label: "Snapshot", reason: whyNotAllowed("vm"), run: () => forEach(vms, "Snapshot", snapshot) },
+    { label: "Label…", reason: whyNoChange("vm"), run: () => askForLabels(vms) },
+    { label: "Delete…", risk: true, reason: whyNoChange("vm"), run: () => askToDelete(vms, selectNone) },
+  ];
+  return {
+    main: ["Start", "Stop", "Reboot"].map((label) => powerAction(vms, label)),
+    further,
+    more: {
+      label: "More…",
+      run: () =>
+        ask({
+          title: count(vms.length, "selected VM"),
+          menu: () => [{ label: "Select all listed VMs", run: selectAll }, ...further],
+        }),
+    },
+  };
+}
+
+/** What will be different for some of the selected VMs. @param {readonly Vm[]} vms */
+export function bulkNote(vms) {
+  const silent = vms.filter((vm) => vm.status.silent);
+  const who = silent.length === 1 ? `${silent[0].name} is on a silent node` : `${silent.length} are on silent nodes`;
+  return whyNoChange("vm") || (silent.length ? `${who}. Changes take effect there when the node is back.` : "");
+}

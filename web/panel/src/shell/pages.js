@@ -1,0 +1,38 @@
+// Which page belongs to an address. Each page is a module that is loaded on demand.
+
+/** @typedef {{title: string, load(): Promise<{default: View}>}} Page */
+
+/** By the first part of the path; a slash stands for further parts. @type {Record<string, Page>} */
+const PAGES = {
+  "": { title: "Overview", load: () => import("../pages/overview.js") },
+  "sign-in": { title: "Sign in", load: () => import("../pages/sign-in.js") },
+  vms: { title: "VMs", load: () => import("../pages/vms/vms.js") },
+  "vms/": { title: "VMs", load: () => import("../pages/vm/vm.js") },
+  create: { title: "Create a VM", load: () => import("../pages/create/create.js") },
+  templates: { title: "Templates", load: () => import("../pages/templates.js") },
+  "templates/": { title: "Templates", load: () => import("../pages/template.js") },
+  nodes: { title: "Nodes", load: () => import("../pages/nodes.js") },
+  "nodes/": { title: "Nodes", load: () => import("../pages/node.js") },
+  tasks: { title: "Tasks", load: () => import("../pages/tasks.js") },
+  network: { title: "Network", load: () => import("../pages/network.js") },
+  access: { title: "Access", load: () => import("../pages/access.js") },
+};
+
+/** The entries of the top bar. Those with an icon are also in the bar at the bottom of a phone. */
+export const PLACES = [
+  { title: "Overview", href: "/", icon: "home" },
+  { title: "VMs", href: "/vms", icon: "vms" },
+  { title: "Templates", href: "/templates" },
+  { title: "Nodes", href: "/nodes", icon: "nodes" },
+  { title: "Network", href: "/network" },
+  { title: "Access", href: "/access" },
+];
+
+/** @param {readonly string[]} parts of the path @returns {Page | undefined} */
+export function pageOf([first = "", ...rest]) {
+  const key = rest.length ? `${first}/` : first;
+  return Object.hasOwn(PAGES, key) ? PAGES[key] : undefined;
+}
+
+/** Loads all pages, so that they still open after the node has failed. A failure is reported when the page is opened. */
+export const preloadPages = () => Promise.allSettled(Object.values(PAGES).map((page) => page.load()));

@@ -1,0 +1,35 @@
+// A document that only one view needs. It is read again after every change in the cluster, and keeps its last value
+// when a read fails.
+import Alpine from "@alpinejs/csp";
+import { problemOf, read } from "../api/client.js";
+import { coalesce } from "./coalesce.js";
+import { store } from "./store.js";
+
+/**
+ * @template T
+ * @typedef {{value: T | undefined, problem: Problem | undefined}} Resource
+ */
+
+/**
+ * @template T
+ * @param {Life} life
+ * @param {() => string} path an empty path reads nothing
+ * @param {{seconds?: number, followsChanges?: boolean}} [options] `seconds` is the time between reads without a change
+ * @returns {Resource<T>}
+ */
+export function resource(life, path, { seconds = 30, followsChanges = true } = {}) {
+  /** @type {Resource<T>} */
+  const state = Alpine.reactive({ value: undefined, problem: undefined });
+  const load = coalesce(async () => {
+    const wanted = path();
+    if (!wanted || life.signal.aborted) return;
+    const outcome = await read(wanted).then(
+      (value) => ({ value, problem: undefined }),
+      (error) => ({ problem: problemOf(error) }),
+    );
+    if (wanted === path()) Object.assign(state, outcome);
+  }, 300);
+  life.watch(() => `${path()} ${followsChanges && store.revision}`, load);
+  life.every(seconds * 1000, load);
+  return state;
+}

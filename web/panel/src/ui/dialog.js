@@ -1,0 +1,82 @@
+// The one dialog: a question, a small form, a menu or a result. A refusal leaves it open with everything that was typed.
+import Alpine from "@alpinejs/csp";
+import { problemOf } from "../api/client.js";
+import { reportFailure } from "../store/queue.js";
+import { route } from "../store/route.js";
+import html from "./dialog.html";
+import { view } from "./view.js";
+
+const state = Alpine.reactive({ shown: /** @type {View | undefined} */ (undefined) });
+
+/** The open dialog, for the shell to show. */
+export const openDialog = () => state.shown;
+
+/** Opens a dialog in place of the current one. @param {Dialog} dialog */
+export function ask(dialog) {
+  const shown = view(html, (life) => {
+    const element = /** @type {HTMLDialogElement} */ (life.root.querySelector("dialog"));
+    const fields = dialog.fields ?? [];
+    const form = Alpine.reactive({ typed: "", isBusy: false, problem: dialog.problem });
+    const isUnconfirmed = () => dialog.confirm !== undefined && form.typed.trim() !== dialog.confirm;
+    const openedAt = route.page;
+
+    function close() {
+      element.close();
+      if (state.shown === shown) state.shown = undefined;
+    }
+
+    life.watch(
+      () => route.page,
+      (page) => (page === openedAt ? element.showModal() : close()),
+    );
+    // Closing, rather than only removing it, returns the focus to the button that opened it.
+    life.signal.addEventListener("abort", () => element.close());
+
+    async function submit() {
+      if (form.isBusy || isUnconfirmed()) return;
+      const data = new FormData(/** @type {HTMLFormElement} */ (element.querySelector("form")));
+      const values = Object.fromEntries(fields.map(({ name }) => [name, String(data.get(name) ?? "").trim()]));
+      Object.assign(form, { isBusy: true, problem: undefined });
+      try {
+        await dialog.run?.(values, data);
+        close();
+      } catch (error) {
+        form.problem = problemOf(error);
+        // The user may have closed the dialog while the request was running.
+        if (state.shown !== shown && !dialog.isQueued) reportFailure(dialog.title, error);
+      }
+      form.isBusy = false;
+    }
+
+    return {
+      dialog,
+      fields,
+      form,
+      close,
+      submit,
+      isUnconfirmed,
+      /** @param {Field} field */
+      isInvalid: (field) => form.problem?.errors?.some((error) => error.field === field.name) ?? false,
+      /** A menu closes when one of its entries has run. @param {Action} action @returns {Action} */
+      entry: (action) => ({ ...action, run: () => Promise.resolve(action.run()).then(close) }),
+    };
+  });
+  state.shown = shown;
+}
+
+/** Runs an action, and shows why it is not possible or why it failed. @param {Action} action */
+export async function perform(action) {
+  const name = (action.name ?? action.label).replace(/…$/, "");
+  if (action.reason) return ask({ title: `“${name}” is not possible now`, text: action.reason });
+  const before = state.shown;
+  try {
+    await action.run();
+  } catch (error) {
+    // A dialog that the user has opened since then keeps its place and its text.
+    if (state.shown && state.shown !== before) reportFailure(name, error);
+    else ask({ title: `“${name}” failed`, problem: problemOf(error) });
+  }
+}
+
+/** The options of a select whose values are their own labels. @param {readonly string[]} values */
+export const optionsOf = (values) => values.map((value) => ({ value, label: value }));

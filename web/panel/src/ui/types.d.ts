@@ -1,0 +1,72 @@
+// The descriptions from which the shared components are rendered. All texts in them are shown as text, never as markup.
+
+/** A piece of text with an optional link, state shape or usage bar. Missing values are shown as a dash. */
+type Cell = string | number | undefined | Piece | Cell[];
+
+interface Piece {
+  text?: string;
+  href?: string;
+  /** The shape of a state: `running`, `off`, `busy`, `paused`, `silent` or `failed`. */
+  shape?: string;
+  /** Fractions from 0 to 1. */
+  bar?: { used?: number; allocated?: number };
+  class?: string;
+}
+
+/** Something that a button does. */
+interface Action {
+  label: string;
+  /** The name for screen readers, if the label alone is ambiguous. */
+  name?: string;
+  /** Why it is not possible now. */
+  reason?: string;
+  risk?: boolean;
+  run(): unknown;
+}
+
+interface Field {
+  name: string;
+  label: string;
+  kind?: "text" | "number" | "lines" | "select" | "check" | "file";
+  /** A ticked box has the value `yes`. */
+  value?: string;
+  options?: { value: string; label: string }[];
+  hint?: string;
+  required?: boolean;
+}
+
+interface Dialog {
+  title: string;
+  text?: string;
+  problem?: Problem;
+  lines?: [Cell, Cell][];
+  fields?: Field[];
+  /** Texts to copy, each with a noun for its button. */
+  copies?: { what: string; text: string }[];
+  qr?: string;
+  menu?(): Action[];
+  /** What the user must type first. Only for actions that destroy data. */
+  confirm?: string;
+  submit?: string;
+  cancel?: string;
+  risk?: boolean;
+  /** True if `run` uses the queue, which then reports a failure even after the dialog was closed. */
+  isQueued?: boolean;
+  /** The dialog stays open and shows the problem if this fails. */
+  run?(values: Record<string, string>, form: FormData): unknown;
+}
+
+/** Ties timers, watchers and listeners to a view, so that they end with it. */
+interface Life {
+  root: HTMLElement;
+  signal: AbortSignal;
+  /** Calls `run` soon, and again whenever the result of `read` changes. */
+  watch<T>(read: () => T, run: (value: T) => void): void;
+  every(milliseconds: number, run: () => void): void;
+}
+
+/** An Alpine template, and the function that creates the names which the template can use. */
+interface View {
+  html: string;
+  create(life: Life): object;
+}

@@ -1,0 +1,80 @@
+// "Copy as command" and "copy as file". A real shell and a real YAML parser read the results.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { test } from "node:test";
+import { parse } from "yaml";
+import { asCommand, asFile } from "../../src/logic/recipe.js";
+import { emptyDraft, requestOf } from "../../src/pages/create/draft.js";
+
+const VM = { name: "web-1", template: "debian-13", cpus: 2, memory: "4G", start: true };
+const TEXTS = [
+  "plain",
+  'it\'s $(echo run) `echo run` "q" \\ !! * ~ #',
+  "yes",
+  "007",
+  "1e3",
+  "- a: b",
+  "",
+  "ü\u2028\u007f",
+];
+const DOCUMENTS = [
+  "#cloud-config\na: '$(echo run)'\n",
+  "EOF\nEOF_\necho run\n",
+  "no end",
+  "  indented\n",
+  "a\n\n\n",
+  "a\r\nb\r\n",
+  "a\n\n  b\n\t\n",
+  "a\n---\nb\n",
+];
+
+/** The arguments, the content of the key file, and the standard input that a shell gives to waifuctl. */
+function received(vm) {
+  const standIn = `waifuctl() { for a; do case $a in /dev/fd/*) cat "$a" ;; *) printf %s "$a" ;; esac; printf '\\0'; done; cat; }`;
+  return execFileSync("bash", ["--norc", "-c", `${standIn}\n${asCommand(vm)}`], { input: "", encoding: "utf8" }).split(
+    "\0",
+  );
+}
+
+test("the shell passes every text on unchanged", () => {
+  for (const text of TEXTS) {
+    const words = received({ ...VM, labels: { note: text }, ssh_keys: [text, "second"] });
+    assert.deepEqual(words.slice(-5), ["--label", `note=${text}`, "--ssh-key", `${text}\nsecond\n`, ""]);
+  }
+});
+
+test("a value with a dash is not an option", () => {
+  assert.deepEqual(received({ ...VM, name: "--help" }).slice(0, 2), ["create", "-n=--help"]);
+});
+
+test("a cloud-config cannot end its here-document", () => {
+  for (const text of DOCUMENTS)
+    assert.equal(received({ ...VM, user_data: text }).pop(), text.endsWith("\n") ? text : `${text}\n`);
+});
+
+test("the file is read back as the request", () => {
+  for (const [index, user_data] of DOCUMENTS.entries()) {
+    const { start, ...fields } = {
+      ...VM,
+      labels: { [TEXTS[index]]: TEXTS[index] },
+      ssh_keys: [TEXTS[index]],
+      user_data,
+    };
+    for (const version of ["1.1", "1.2"]) {
+      assert.deepEqual(parse(asFile({ ...fields, start: !start }), { version }), {
+        kind: "vm",
+        ...fields,
+        running: false,
+      });
+    }
+  }
+});
+
+test("a size too small for the template is left out", () => {
+  assert.equal(requestOf(emptyDraft(), 2 ** 30).disk, "10G");
+  assert.equal(requestOf(emptyDraft(), 40 * 2 ** 30).disk, undefined);
+});
+
+test("a private key never becomes part of a request", () => {
+  assert.throws(() => requestOf({ ...emptyDraft(), keys: "-----BEGIN OPENSSH PRIVATE KEY-----" }, 0), /private key/);
+});
