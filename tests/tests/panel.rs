@@ -1,97 +1,86 @@
-//! Opens the panel with `waifuctl panel` in a real Chromium: in both themes, at desktop and phone size, with axe-core's
-//! accessibility checks; first with a healthy cluster, then on the only remaining node of three.
+//! Runs the panel's browser tests, which are in `web/panel/test/browser`, in a real Chromium.
 //!
-//! The checks are in `web/panel/test/browser.mjs`. Screenshots are kept under `target/panel`.
+//! `real.mjs` uses three nodes and one guest over HTTPS, and asks this test to kill daemons. `invented.mjs` needs no node:
+//! it serves the built panel with answers that real nodes do not give on demand.
 
 use anyhow::{Context, Result, ensure};
 use std::{
-    io::{BufRead as _, BufReader},
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    io::{BufRead as _, BufReader, Read as _},
+    path::Path,
+    process::{Command, Stdio},
+    thread,
 };
 use waifud_tests::{
-    cluster::{Cluster, WITHOUT_GUESTS, wait},
-    lab::{Lab, program, tiny_image},
+    cluster::{Cluster, WITH_GUESTS, wait},
+    lab::{Lab, Tailscaled, tiny_image},
 };
 
 const PANEL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../web/panel");
-/// The socket of a node's API.
-const SOCKET: &str = "/run/waifud/api.sock";
 
-/// A running `waifuctl panel`, killed when dropped.
-struct Panel {
-    waifuctl: Child,
-    /// The login link, which is valid once.
-    link: String,
-}
-
-impl Panel {
-    fn open(cluster: &Cluster, node: usize) -> Result<Self> {
-        let host = format!("unix:{}", cluster.host(node).path(SOCKET).display());
-        let mut waifuctl = Command::new(program("waifuctl")?)
-            .args(["--host", &host, "panel", "--no-open"])
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .context("cannot run waifuctl")?;
-        let said = waifuctl.stdout.take();
-        let mut panel = Self { waifuctl, link: String::new() };
-        BufReader::new(said.context("its output is a pipe")?).read_line(&mut panel.link)?;
-        ensure!(panel.link.starts_with("http://127.0.0.1:"), "not a link: {:?}", panel.link);
-        panel.link.truncate(panel.link.trim_end().len());
-        Ok(panel)
-    }
-}
-
-impl Drop for Panel {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        let _ended = self.waifuctl.kill().and_then(|()| self.waifuctl.wait());
-    }
-}
-
-/// Runs the browser checks on a node's panel and fails with their findings.
-fn check_panel(cluster: &Cluster, node: usize, expected: &[(&str, &str)], shots: &str) -> Result<()> {
-    let panel = Panel::open(cluster, node)?;
-    let shots: PathBuf = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("panel").join(shots);
-    std::fs::create_dir_all(&shots)?;
-    let output = Command::new("node")
-        .arg("test/browser.mjs")
-        .current_dir(PANEL)
-        .env("PANEL_URL", &panel.link)
-        .env("SHOTS", &shots)
-        .envs(expected.iter().copied())
+/// Runs a script with `node`, passes each line of its output to `on_line`, and fails with all output if the script fails.
+fn run_script(mut node: Command, script: &str, mut on_line: impl FnMut(&str) -> Result<()>) -> Result<()> {
+    ensure!(Path::new(PANEL).join("node_modules").is_dir(), "playwright is missing: run tests/lab/build.sh");
+    let mut child = node
+        .arg(Path::new(PANEL).join("test/browser").join(script))
         .stdin(Stdio::null())
-        .output()
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
         .context("cannot run node")?;
-    let (said, findings) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(
-        output.status.success() && said.trim() == "0 findings",
-        "{said}{findings}screenshots are in {}",
-        shots.display()
-    );
+    let stdout = child.stdout.take().context("its output is a pipe")?;
+    let mut stderr = child.stderr.take().context("its error output is a pipe")?;
+    // A thread of its own, so that a long report cannot fill the pipe and block the script.
+    let errors = thread::spawn(move || {
+        let mut text = String::new();
+        stderr.read_to_string(&mut text).map(|_| text)
+    });
+    let mut steps = Vec::new();
+    for line in BufReader::new(stdout).lines() {
+        let line = line?;
+        on_line(&line)?;
+        steps.push(line);
+    }
+    let status = child.wait()?;
+    let errors = errors.join().ok().context("reading the error output panicked")??;
+    ensure!(status.success(), "{script} ended with {status}:\n{}\n{errors}", steps.join("\n"));
+    ensure!(steps.iter().any(|line| line.starts_with("ok: ")), "{script} ran no step");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn panel_shows_the_cluster_and_lost_quorum() -> Result<()> {
-    ensure!(Path::new(PANEL).join("node_modules").is_dir(), "playwright is missing: run tests/lab/build.sh");
-    let mut cluster = Cluster::start(Lab::plain(3)?, WITHOUT_GUESTS).await?;
+async fn panel_manages_a_guest_and_outlives_its_node() -> Result<()> {
     let image = tiny_image()?;
-    for arguments in [
-        vec!["template", "add", "tiny", "--file", image.to_str().context("a path that is text")?],
-        vec!["create", "-t", "tiny", "-n", "web-1", "-m", "64M", "--no-start"],
-    ] {
-        let output = cluster.waifuctl(1, &arguments)?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    }
-    let expected = [("EXPECT_VM", "web-1"), ("EXPECT_NODES", "n1,n2,n3")];
-    // The panel of another node than the one that created the VM.
-    check_panel(&cluster, 2, &expected, "quorum")?;
+    // The browser gets a host of its own: Chromium aborts requests when an interface appears, such as a guest's tap.
+    let lab = Lab::new(4)?;
+    let _tailscaled = Tailscaled::start(lab.host(1))?;
+    let settings = format!("{WITH_GUESTS}[images]\nallow_private_urls = true\n");
+    let mut cluster = Cluster::start_on(lab, 3, &settings).await?;
+    let by_name = format!("https://{}:7443", Tailscaled::NAME);
+    wait("n1 to have Tailscale's certificate", async || {
+        let node = cluster.client(1).node(&"n1".parse().ok()?).await.ok()?.value;
+        (node.panel? == by_name).then_some(())
+    })
+    .await?;
+    let created = cluster.waifuctl(1, &["token", "create", "--role", "admin", "--for", "browser"])?;
+    ensure!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+    let by_address = |index| format!("https://{}:7443", cluster.host(index).address());
+    let origins = [by_name, by_address(2), by_address(3)];
 
-    cluster.daemon(1).kill9()?;
-    cluster.daemon(3).kill9()?;
-    wait("n2 to notice that it is alone", async || (!cluster.status(2).await.ok()?.quorum).then_some(())).await?;
-    check_panel(&cluster, 2, &[expected[0], expected[1], ("EXPECT_STALE", "1")], "no-quorum")
+    let mut node = cluster.host(4).command("node");
+    node.env("PANEL_NODES", origins.join(" "))
+        .env("PANEL_N1", cluster.host(1).address().to_string())
+        .env("PANEL_SELF", cluster.host(4).address().to_string())
+        .env("PANEL_TOKEN", String::from_utf8(created.stdout)?.trim())
+        .env("PANEL_IMAGE", &image);
+    run_script(node, "real.mjs", |line| {
+        if let Some(index) = line.strip_prefix("kill: ") {
+            cluster.daemon(index.parse()?).kill9()?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn panel_copes_with_unusual_answers() -> Result<()> {
+    run_script(Command::new("node"), "invented.mjs", |_| Ok(()))
 }

@@ -1,0 +1,113 @@
+// Downloads of templates, and the rarer actions on a VM that never runs.
+import { createHash } from "node:crypto";
+import { createServer } from "node:http";
+import { button, closed, dialog, field, inspect, link, row, sees, submit, visit } from "../support.mjs";
+import { isInState, tab, vmMenu } from "./guest.mjs";
+
+/** The least that is recognised as an ISO image: a volume descriptor in sector 16. */
+const ISO = Buffer.alloc(64 * 1024);
+ISO.write("\x01CD001\x01", 16 * 2048, "latin1");
+const SHA256 = createHash("sha256").update(ISO).digest("hex");
+
+/** Serves the image to the nodes. Its copy at /stalls.iso never ends. */
+async function serveImages(address) {
+  const server = createServer(({ url, method }, response) => {
+    if (url === "/SHA256SUMS") return response.end(`${SHA256}  tools.iso\n`);
+    response.writeHead(200, { "content-length": ISO.length });
+    if (url === "/stalls.iso" && method === "GET") response.write(ISO.subarray(0, ISO.length / 2));
+    else response.end(ISO);
+  });
+  await new Promise((resolve) => server.listen(0, address, resolve));
+  return server.unref().on("connection", (socket) => socket.unref());
+}
+
+/** Submits the open dialog, and waits until it has closed. */
+async function confirm(page, label, values) {
+  await submit(page, label, values);
+  await closed(page);
+}
+
+export const upkeepSteps = {
+  async "downloads are listed, cancelled and refreshed"(page, { ownAddress }) {
+    const origin = `http://${ownAddress}:${(await serveImages(ownAddress)).address().port}`;
+    // The panel has no form for entries of the catalog.
+    await page.evaluate(
+      (entry) =>
+        fetch("/api/v1/catalog/tools", {
+          method: "PUT",
+          headers: { "content-type": "application/json" },
+          body: JSON.stringify(entry),
+        }),
+      { url: `${origin}/tools.iso`, sums: "SHA256SUMS" },
+    );
+    await visit(page, "/templates");
+    await button(page, "Add from a URL…").click();
+    await submit(page, "Download", { URL: `${origin}/stalls.iso`, Template: "stalls", "SHA-256": "0".repeat(64) });
+    await button(dialog(page), "Close").click();
+    await sees(row(page, "Downloading stalls"), "browser");
+    await inspect(page);
+    await button(page, "Cancel Downloading stalls").click();
+    await sees(row(page, "Add stalls"), "Failed");
+    await button(page, "Clear finished").click();
+
+    await button(page, "Add tools").click();
+    await sees(page, "Added version");
+    await button(page, "Refresh tools").click();
+    await sees(page, "It is up to date.");
+    await link(page.getByRole("main"), "tools").click();
+    await button(page, "Edit…").click();
+    await confirm(page, "Save", { "Refresh it only on request": true });
+    await sees(page, "On request");
+  },
+
+  async "disks and the CD of a stopped VM are changed"(page) {
+    await visit(page, "/create?template=tiny");
+    await field(page, "Name").fill("spare");
+    await button(page, "Add a data disk").click();
+    await field(page, "Start it at once").uncheck();
+    await sees(page, "It would run on");
+    await button(page, "Create VM").click();
+    await isInState(page, "Stopped");
+    await tab(page, "Hardware");
+    await button(page, "Grow the disk data").click();
+    await confirm(page, "Grow", { "New size": "11G" });
+    await sees(row(page, "data"), "11 GiB");
+    await button(page, "Delete the disk data").click();
+    await confirm(page, "Delete data", { confirm: "data" });
+    await row(page, "data").waitFor({ state: "detached" });
+    await button(page, "Insert a CD").click();
+    await confirm(page, "Insert");
+    await button(page, "Eject").click();
+    await sees(page, "The drive is empty.");
+  },
+
+  async "a VM is renamed, recreated and copied"(page) {
+    await vmMenu(page, "Rename…");
+    await confirm(page, "Rename", { "New name": "old-1" });
+    await page.getByRole("heading", { name: "old-1" }).waitFor();
+    await isInState(page, "Stopped");
+    await vmMenu(page, "Recreate…");
+    await confirm(page, "Recreate old-1", { confirm: "old-1" });
+    await isInState(page, "Stopped");
+    await tab(page, "Snapshots");
+    await button(page, "Take a snapshot…").click();
+    await confirm(page, "Take the snapshot", { Name: "brief" });
+    await button(page, "Delete brief").click();
+    await confirm(page, "Delete the snapshot", { confirm: "brief" });
+    await row(page, "brief").waitFor({ state: "detached" });
+    await vmMenu(page, "Copy…");
+    await confirm(page, "Copy", { "Name of the new VM": "old-2", "Leave it stopped": true });
+    await page.getByRole("heading", { name: "old-2" }).waitFor();
+    await isInState(page, "Stopped");
+  },
+
+  async "deleting several VMs asks for their number"(page) {
+    await visit(page, "/vms?q=old-", "old-2");
+    await field(page, "Select all listed VMs").check();
+    await button(page, "Delete…").click();
+    await confirm(page, "Delete 2 VMs", { confirm: "2", "Erase the disks at once; this cannot be undone": true });
+    await sees(page, "No VM matches");
+    await sees(row(page, "Delete old-2"), "Done");
+    await button(page, "Clear finished").click();
+  },
+};
