@@ -99,10 +99,19 @@ const steps = {
     await field(page, "Select all listed VMs").check();
     await field(page, "Search VMs").fill("dns-*");
     await sees(page, "2 selected.");
+    for (const [label, path] of [
+      ["Start", "start"],
+      ["Stop", "stop"],
+      ["Reboot", "reboot"],
+      ["Snapshot", "snapshots"],
+    ]) {
+      const requests = ["dns-1", "dns-2"].map((name) => page.waitForRequest(`**/vms/${name}/${path}`));
+      await Promise.all([button(page, label).click(), ...requests]);
+    }
     await button(page, "Delete…").click();
     await sees(dialog(page), "dns-2");
     await submit(page, "Delete 2 VMs", { confirm: "2" });
-    await sees(page, "2 actions failed");
+    await sees(page, "10 actions failed");
     await sees(row(page, "Delete dns-1"), "cannot do that");
     await button(page, "Log of Downloading ubuntu-26.04").click();
     await sees(dialog(page), "No events");

@@ -21,7 +21,7 @@ export function launch(args = []) {
 
 /** A page in a browser profile of its own. It collects script errors and violations of the Content-Security-Policy. */
 export async function newPage(browser, options = {}) {
-  const defaults = { ignoreHTTPSErrors: true, reducedMotion: "reduce", viewport: { width: 1280, height: 800 } };
+  const defaults = { ignoreHTTPSErrors: true, reducedMotion: "reduce", viewport: { width: 1440, height: 800 } };
   const context = await browser.newContext({ ...defaults, ...options });
   context.setDefaultTimeout(Number(process.env.PANEL_TIMEOUT ?? SOON));
   const page = await context.newPage();

@@ -85,7 +85,7 @@ export default view(html, (life) => {
     () => selected().length > 0 && selected().length < shown().vms.length,
     (indeterminate) => Object.assign(life.root.querySelector("thead input") ?? {}, { indeterminate }),
   );
-  if (location.hash === "#search") queueMicrotask(() => life.root.querySelector("input")?.focus());
+  if (location.hash === "#search") requestAnimationFrame(() => life.root.querySelector("input")?.focus());
 
   return {
     store,

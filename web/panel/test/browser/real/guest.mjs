@@ -194,8 +194,9 @@ export const guestSteps = {
     await page.keyboard.press("?");
     await sees(dialog(page), "Keys and search");
     await closeDialog(page);
-    await visit(page, "/vms", "web-1");
+    await visit(page, "/tasks", "Running in the cluster");
     await page.keyboard.press("/");
+    await field(page, "Search VMs").and(page.locator(":focus")).waitFor();
     await page.keyboard.type("node=n3");
     await sees(page, "No VM matches");
     assert.equal(new URL(page.url()).searchParams.get("q"), "node=n3");
