@@ -135,6 +135,10 @@ async fn dial_and_note(inner: Arc<Inner>, to: NodeId, peer: Peer, done: watch::S
         Err(error) => {
             tracing::debug!(%error, "dial failed");
             inner.note_failure(to, &error);
+            // The member may have connected from its side meanwhile. No later dial would clear the error then.
+            if matches!(error, PeerError::Unreachable { .. }) && inner.links.has(to) {
+                inner.errors.clear(to);
+            }
             inner.links.failed(to, error, Instant::now());
         }
     }

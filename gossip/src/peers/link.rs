@@ -168,6 +168,11 @@ impl Links {
         self.lock().values().any(|link| link.connections.iter().any(is_open))
     }
 
+    /// Whether this member is connected.
+    pub(super) fn has(&self, node: NodeId) -> bool {
+        self.lock().get(&node).is_some_and(|link| link.connections.iter().any(is_open))
+    }
+
     /// Records a successful dial; the connection was [added](Self::add).
     pub(super) fn dialled(&self, node: NodeId) {
         self.lock().entry(node).or_default().dialling = None;

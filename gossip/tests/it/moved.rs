@@ -82,3 +82,15 @@ fn meeting_a_stranger_fails() {
     let error = one.block(one.peers.connect_to(stranger.addr)).unwrap_err();
     assert!(error.to_string().contains("no other member of this cluster"), "{error}");
 }
+
+#[test]
+fn failed_dial_is_no_error_if_the_member_has_connected() {
+    let cluster = Cluster::new();
+    let [one, two] = [1, 2].map(|n| cluster.member(n));
+    everybody_moves(&cluster);
+    let peers = one.peers.clone();
+    let dial = one.runtime.spawn(async move { peers.open(id(2), waifud_gossip::peers::Protocol::Api).await.is_ok() });
+    assert_eq!(two.block(two.peers.connect_to(one.addr)).unwrap(), id(1));
+    one.block(dial).unwrap();
+    eventually("no error is left", || one.peers.failures().borrow().is_empty());
+}
