@@ -14,7 +14,7 @@ const AXE = await readFile(createRequire(import.meta.url).resolve("axe-core/axe.
 export function launch(args = []) {
   return chromium.launch({
     executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
-    args: ["--no-sandbox", "--disable-gpu", "--disable-quic", ...args],
+    args: ["--disable-gpu", "--disable-quic", ...args],
     timeout: SOON,
   });
 }

@@ -103,17 +103,17 @@ function inventEvents() {
     kind,
     changes,
   });
-  const ada = { kind: "token", id: "t1" };
+  const admin = { kind: "token", id: "t1" };
   return [
     event(3000, "shop-web-1", "started", { kind: "node", node: "kaki" }),
-    event(900, "shop-web-1", "changed", ada, [{ field: "labels.env", new: "prod" }]),
-    event(240, "shop-web-1", "changed", ada, [{ field: "disks.uploads", old: "100 GiB", new: "200 GiB" }]),
-    event(200, "shop-web-1", "opened", ada, [{ field: "console", new: "serial" }]),
+    event(900, "shop-web-1", "changed", admin, [{ field: "labels.env", new: "prod" }]),
+    event(240, "shop-web-1", "changed", admin, [{ field: "disks.uploads", old: "100 GiB", new: "200 GiB" }]),
+    event(200, "shop-web-1", "opened", admin, [{ field: "console", new: "serial" }]),
     event(170, "wiki", "changed", { kind: "local", node: "yuzu", uid: 0 }, [
       { field: "snapshot", new: "before-upgrade" },
     ]),
-    event(32, "shop-web-1", "changed", ada, [{ field: "cpus", old: "2", new: "4" }]),
-    event(8, "shop-db-1", "changed", ada, [{ field: "disk", old: "10 GiB", new: "30 GiB" }]),
+    event(32, "shop-web-1", "changed", admin, [{ field: "cpus", old: "2", new: "4" }]),
+    event(8, "shop-db-1", "changed", admin, [{ field: "disk", old: "10 GiB", new: "30 GiB" }]),
     event(4, "shop-db-1", "failed", { kind: "node", node: "momo" }),
   ];
 }
@@ -161,7 +161,7 @@ export function inventCluster() {
   };
   const mesh = (index) => ({ key: `${"A".repeat(43)}=`, endpoint: `192.0.2.${index + 1}:7444` });
   return {
-    "/session": { name: "ada", role: "admin", scope: {}, cookie: true },
+    "/session": { name: "admin", role: "admin", scope: {}, cookie: true },
     "/cluster": { answered_by: "yuzu", quorum: true, advice: [silence] },
     "/vms": vms,
     "/nodes": NODES.map((name, index) => inventNode(name, index, vms)),
@@ -187,7 +187,7 @@ export function inventCluster() {
         object: "template/ubuntu-26.04",
         node: "yuzu",
         started_at: ago(1),
-        started_by: "ada",
+        started_by: "admin",
         done: 0.62 * GIB,
         total: GIB,
       },
@@ -198,12 +198,12 @@ export function inventCluster() {
       index: Number(id),
       at,
       actor,
-      token: actor.id && "ada",
+      token: actor.id && "admin",
       command: "change_vm",
       effects: [effect],
     })),
     "/tokens": [
-      { id: "t1", description: "ada", role: "admin", created_at: ago(60 * DAY) },
+      { id: "t1", description: "admin", role: "admin", created_at: ago(60 * DAY) },
       {
         id: "t2",
         description: "GitLab runners",
@@ -225,7 +225,7 @@ export function inventCluster() {
         mesh: mesh(index),
       })),
     },
-    "/net/peers": [{ name: "ada-laptop", ip: "10.77.255.1", created_at: ago(30 * DAY) }],
+    "/net/peers": [{ name: "laptop", ip: "10.77.255.1", created_at: ago(30 * DAY) }],
     "/disks": { disks: [] },
     "/snapshot-schedules": [{ vm: shown.name, every: "1d", keep: "7d" }],
     "/vms/*/usage": inventUsage(),

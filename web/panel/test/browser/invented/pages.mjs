@@ -17,6 +17,6 @@ export const PAGES = [
   ["nodes", "/nodes", "A cordoned node"],
   ["node", "/nodes/yuzu", "clocks agree"],
   ["tasks", "/tasks", "Running in the cluster"],
-  ["network", "/network", "ada-laptop"],
+  ["network", "/network", "laptop"],
   ["access", "/access", "was changed"],
 ];
