@@ -12,9 +12,11 @@ use std::{
 };
 use waifud_common::mutex::lock;
 
+type Named = (String, Arc<CertifiedKey>);
+
 /// The name and its certificate; empty while tailscaled offers none.
 #[derive(Debug, Clone, Default)]
-pub(super) struct TailscaleCertificate(Arc<Mutex<Option<(String, Arc<CertifiedKey>)>>>);
+pub(super) struct TailscaleCertificate(Arc<Mutex<Option<Named>>>);
 
 impl TailscaleCertificate {
     pub(super) fn name(&self) -> Option<String> {

@@ -44,8 +44,8 @@ printf '[hypervisor]\nshutdown_grace = "1s"\n' >> /etc/waifud/waifud.toml
 waifud init 2> /dev/null
 systemctl start waifud
 await has_pool ok
-# A boot sector with cli and hlt.
-{ printf '\372\364' && head -c 508 /dev/zero && printf '\125\252'; } > /var/halt.raw
+# A boot sector with cli and hlt, and one partition.
+printf '\372\364%444s\0\0\0\0\203\0\0\0\1\0\0\0\1\0\0\0%48s\125\252' '' '' | tr ' ' '\0' > /var/halt.raw
 truncate --size=1M /var/halt.raw
 ctl template add halt --file /var/halt.raw
 ctl create -t halt -n web -m 64M -d 64M --add-disk data=64M --pool fast --no-wait

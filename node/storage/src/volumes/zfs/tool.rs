@@ -156,18 +156,28 @@ pub(super) async fn wait_for_device(volume: &str) -> Result<PathBuf> {
     if timeout(DEVICE_WITHIN, appears()).await.is_ok() {
         return Ok(path);
     }
-    // udev may be behind, or may have lost the event. Only its link would tell which device belongs to the volume.
-    let trigger = ["trigger", "--settle", "--action=change", "--subsystem-match=block", "--sysname-match=zd*"];
-    for arguments in [&["settle"][..], &trigger] {
-        tokio::select! {
-            biased;
-            () = appears() => return Ok(path.clone()),
-            result = run("udevadm", arguments) => if let Err(error) = result {
-                tracing::warn!(error, "udevadm {} failed", arguments[0]);
-            }
+    tokio::select! {
+        biased;
+        () = appears() => return Ok(path.clone()),
+        result = repeat_events() => if let Err(error) = result {
+            tracing::warn!(error, "udevadm failed");
         }
     }
     timeout(DEVICE_WITHIN, appears()).await.map(|()| path.clone()).map_err(|_| VolumeError::NoDevice(path.clone()))
+}
+
+/// Lets udev catch up, and then makes it read the name of every volume again. Only the missing link would tell which device
+/// to ask for.
+async fn repeat_events() -> std::result::Result<(), String> {
+    run("udevadm", &["settle"]).await?;
+    let devices = fs::read_dir("/sys/block").map_err(|error| format!("cannot list /sys/block: {error}"))?;
+    let names = devices.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    // One at a time: when many are opened at once, some fail, and udev removes their links (OpenZFS issues 756 and 12484).
+    for name in names.filter(|name| name.starts_with("zd")).collect::<Vec<_>>() {
+        let only = ["--subsystem-match=block", "--sysname-match", &name];
+        run("udevadm", &[&["trigger", "--settle", "--action=change"][..], &only].concat()).await?;
+    }
+    Ok(())
 }
 
 /// Whether a QEMU has a volume open. It uses a device node of its own, so its locks cannot be seen on ours.
