@@ -67,6 +67,7 @@ ctl disk move web --pool default
 write 3 d
 ctl disk move web --pool fast
 expect web abcd
+[ "$(zfs list -Hp -o used tank)" -lt $((16 << 20)) ]
 step "a copy outlives its original"
 ctl copy web twin --no-start
 ctl delete web --now --yes
@@ -76,7 +77,7 @@ await has_pool unavailable
 ctl start twin --no-wait
 await sh -c 'waifuctl show twin | grep -q "pool fast is unavailable"'
 zpool import -d /var tank
-await sh -c 'waifuctl list -o name state=running | grep -q twin'
+await sh -c 'waifuctl list -o name status=running | grep -q twin'
 expect twin abcd
 ctl delete twin --now --yes
 await has_volumes 0

@@ -127,6 +127,11 @@ impl Pool for ZfsPool {
     }
 
     async fn open(&self) -> Result<()> {
+        // Only with compression are blocks of zeros stored as holes (zfsprops(7)). A running guest's move writes them all.
+        let compression = zfs(&["get", "-H", "-o", "value,source", "compression", &self.root]).await?;
+        if compression.trim_end().split_once('\t').is_some_and(|(value, source)| value == "off" && source != "local") {
+            zfs(&["set", "compression=zle", &self.root]).await?;
+        }
         for part in [IMAGES, VMS, DELETED, TRASH] {
             zfs(&["create", "-p", "-u", &format!("{}/{part}", self.root)]).await?;
         }

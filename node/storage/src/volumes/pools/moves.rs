@@ -7,7 +7,7 @@ use crate::volumes::{
     work::{Result, on_thread},
 };
 use std::{collections::BTreeSet, path::PathBuf};
-use waifud_model::{ids::VmId, name::PoolName};
+use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, storage::PoolKind};
 
 /// A move that has begun. It is complete when [`Pools::settle`] learns that the target is in use.
 #[derive(Debug)]
@@ -44,6 +44,12 @@ impl Pools {
         }
         let size = source.size(vm, which).await?;
         self.check_room_for(vm, which, to, size).await?;
+        // A guest's QEMU cannot see the holes of a zvol, and writes them as data.
+        let status = self.status(to).await?;
+        let kinds = (self.status(&pool).await?.settings.kind, status.settings.kind);
+        if kinds == (PoolKind::Zfs, PoolKind::Dir) && source.check_closed(vm, which).await.is_err() {
+            status.check_room(ByteSize::bytes(size))?;
+        }
         self.note_place(vm, which, &pool).await?;
         let pools = [pool.clone(), to.clone()];
         self.note(which, move |records, which| records.set_moving(vm, which, Some(pools))).await?;
@@ -56,7 +62,7 @@ impl Pools {
         let is_same = |other: &Which| other.name() == which.name();
         let disks = self.inventory().await?.into_iter().filter(|disk| disk.vm == vm && disk.which.iter().any(is_same));
         let used = disks.map(|disk| disk.size).max().unwrap_or_default();
-        self.status(pool).await?.check_room(used.min(waifud_model::size::ByteSize::bytes(size)))
+        self.status(pool).await?.check_room(used.min(ByteSize::bytes(size)))
     }
 
     /// Copies the data of a guest that is off.

@@ -1,9 +1,10 @@
 //! What holds only for ZFS. `tests/lab/pools.sh` runs these in a guest with the zpools `tank` and `wide`.
 
-use super::fixture::{IMAGE, Node, run, tested};
-use crate::volumes::{VolumeError, Volumes as _};
-use std::{fs, time::Duration};
-use waifud_model::storage::PoolHealth;
+use super::fixture::{IMAGE, Node, planned, run, tested};
+use crate::volumes::{VolumeError, Volumes as _, Which};
+use std::{fs, process::Stdio, time::Duration};
+use tokio::process::Command;
+use waifud_model::{name::PoolName, size::ByteSize, storage::PoolHealth};
 
 #[tokio::test]
 #[ignore = "needs ZFS"]
@@ -14,6 +15,7 @@ async fn volumes_are_thin_clones_that_outlive_their_image() {
     let columns = "volblocksize,refreservation,snapdev,origin,waifud:vm";
     let found = run("zfs", &["list", "-H", "-o", columns, &format!("{root}/vms/{}/root.1", vm.id)]);
     assert_eq!(found, format!("16K\tnone\thidden\t{root}/images/base.raw@base\t{}\n", vm.id));
+    assert_eq!(run("zfs", &["list", "-H", "-o", "compression", &format!("{root}/vms/{}/root.1", vm.id)]), "zle\n");
     fs::remove_file(&node.image).unwrap();
     node.pools.sweep().await.unwrap();
     assert_eq!(node.read(&vm).await, [IMAGE, 0, 0, 0]);
@@ -41,6 +43,27 @@ async fn datasets_of_other_programs_are_never_destroyed() {
     node.pools.remove(vm.id).await.unwrap();
     let kept = node.pools.sweep().await.unwrap();
     assert!(kept.len() == 2 && kept[0].ends_with("@nightly") && kept[1].ends_with("root.2"), "{kept:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs ZFS"]
+async fn open_volume_needs_its_whole_size_in_a_directory() {
+    let node = Node::new();
+    let mut vm = planned();
+    vm.spec.disk = ByteSize::gib(100);
+    node.ensure(&vm).await.unwrap();
+    let device = fs::File::open(&node.volumes(&vm).await[0].path).unwrap();
+    let mut guest = Command::new("qemu-io")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(device)
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let begin = async || node.pools.begin_move(vm.id, &Which::Root(1), &PoolName::default()).await;
+    assert!(matches!(begin().await, Err(VolumeError::Reserve { .. })));
+    guest.kill().await.unwrap();
+    begin().await.unwrap();
 }
 
 #[tokio::test]
