@@ -229,7 +229,7 @@ impl Environment {
         let filters = self.virsh(&["nwfilter-binding-list"]);
         left.extend(filters.lines().filter(|line| !line.is_empty()).map(str::to_owned));
         // Deleted VMs are kept for a while.
-        left.extend(names(&self.disks()).into_iter().filter(|name| name != "deleted"));
+        left.extend(names(&self.disks()).into_iter().filter(|name| name != "deleted" && name != "pool-id"));
         left.extend(names(&self.consoles()));
         Ok(left)
     }
