@@ -96,7 +96,7 @@ apart() { # WHO
 
 start_lan() {
 	hold lan --net -- sleep infinity
-	await 5 "the network" apart lan
+	await 60 "the network" apart lan
 	enter lan sh -euc '
 		ip link set lo up
 		ip address add 198.51.100.1/32 dev lo
@@ -117,7 +117,7 @@ start_host() { # INDEX
 	fi
 	hold "$host" --net --mount --uts --pid --fork --kill-child --mount-proc -- \
 		bash "$self" first-process "$host" "$(realpath "$lab/$host")"
-	await 5 "$host" test -f "$lab/$host/up"
+	await 60 "$host" test -f "$lab/$host/up"
 	# The veth pair is created inside the lab's network, so that it never appears in the machine's own.
 	enter lan ip link add "$host" type veth peer name eth0 netns "$(holder_of "$host")"
 	enter lan ip link set "$host" master lan0 up
@@ -169,7 +169,7 @@ run() { # HOSTS
 	local data=$here/../../target/lab/hosts/$name
 	mkdir -p "$data"
 	data=$(realpath "$data")
-	await 5 "the link $lab" link_to "$data"
+	await 60 "the link $lab" link_to "$data"
 	trap discard EXIT
 	trap 'exit 143' TERM
 	trap 'exit 130' INT
@@ -178,7 +178,7 @@ run() { # HOSTS
 	for ((i = 1; i <= $1; i++)); do start_host "$i"; done
 	if [ -z "$plain" ]; then
 		for ((i = 1; i <= $1; i++)); do enter "n$i" libvirtd --daemon --pid-file /run/libvirt/libvirtd.pid; done
-		for ((i = 1; i <= $1; i++)); do await 20 "libvirtd of n$i" libvirtd_answers "n$i"; done
+		for ((i = 1; i <= $1; i++)); do await 60 "libvirtd of n$i" libvirtd_answers "n$i"; done
 	fi
 	: > "$lab/ready"
 	echo ready
@@ -193,7 +193,7 @@ discard() {
 	for directory in "$lab"/*/; do
 		pid=$(holder_of "$(basename "$directory")") || continue
 		kill -KILL "$pid" 2> /dev/null || true
-		await 10 "the end of $directory" not holder_of "$(basename "$directory")"
+		await 60 "the end of $directory" not holder_of "$(basename "$directory")"
 	done
 	# This fails if there are none, or if another lab has left its own.
 	mv --no-target-directory "$lab/n1/$capabilities" "$known_capabilities" 2> /dev/null || true
@@ -224,7 +224,7 @@ down() {
 	local pid
 	if pid=$(supervisor); then
 		kill -TERM "$pid"
-		await 10 "the end of process $pid" not runs "$pid" "$supervises"
+		await 60 "the end of process $pid" not runs "$pid" "$supervises"
 	fi
 	discard
 }
