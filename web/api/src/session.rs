@@ -9,7 +9,7 @@ use waifud_model::{labels::Labels, token::Role};
 /// The caller of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Session {
-    /// Who it is, as text for people.
+    /// The name to show for the signed-in user.
     pub name: String,
     /// What it may do.
     #[schema(value_type = schema::Role)]

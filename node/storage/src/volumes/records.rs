@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   <disk>                 the disk was created and not deleted; contains its pool, or nothing for the default one
-//!   <disk>.kept            no VM uses the disk, and nobody asked for its deletion
+//!   <disk>.kept            the disk was detached without a request to delete it
 //!   <disk>.moving          two pools; the copy in the one that <disk> does not name is incomplete or outdated
 //!   <pool>.pool            the id of a pool
 //!   <vm>.<snapshot>.uefi   the UEFI variables of a snapshot

@@ -27,7 +27,7 @@ pub struct DiskFile {
     pub size: ByteSize,
     /// When it was last written to; on ZFS, when it was created.
     pub changed_at: Timestamp,
-    /// True if its VM no longer uses it, but nobody asked for its deletion.
+    /// True if the disk was detached from its VM without a request to delete it.
     pub is_kept: bool,
     /// True if its VM was deleted, which can still be undone.
     pub is_deleted: bool,
