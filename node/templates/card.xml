@@ -4,6 +4,6 @@
       {%- if let Some(tap) = tap %}
       <target dev="{{ tap }}"/>
       {%- endif %}
-      <model type="virtio"/>
+      <model type="{{ model }}"/>
       <filterref filter="{{ filter }}"/>
     </interface>

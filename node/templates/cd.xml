@@ -5,4 +5,7 @@
       {%- endif %}
       <target dev="{{ target }}" bus="{{ bus }}"/>
       <readonly/>
+      {%- if let Some((controller, unit)) = address %}
+      <address type="drive" controller="{{ controller }}" bus="0" target="0" unit="{{ unit }}"/>
+      {%- endif %}
     </disk>

@@ -97,7 +97,7 @@
     <interface type="network">
       <mac address="{{ spec.nic.mac }}"/>
       <source network="{{ spec.nic.network }}"/>
-      <model type="virtio"/>
+      <model type="{{ spec.card_model }}"/>
       <mtu size="{{ spec.nic.mtu }}"/>
       <filterref filter="{{ spec.nic.filter }}">
         <parameter name="IP" value="{{ spec.nic.ip }}"/>

@@ -95,6 +95,8 @@ impl Stage {
             seed: None,
             firmware: Firmware::Bios,
             cpu_model: CpuModel::default(),
+            disk_bus: Default::default(),
+            card_model: Default::default(),
             disks: Vec::new(),
             cd: None,
             drive: Drive::Virtio,

@@ -78,6 +78,8 @@ fn spec(stage: &dyn Stage, seed: u8, generation: u64) -> DomainSpec {
         seed: None,
         firmware: Firmware::Bios,
         cpu_model: CpuModel::default(),
+        disk_bus: Default::default(),
+        card_model: Default::default(),
         disks: Vec::new(),
         cd: None,
         drive: Drive::Plain,

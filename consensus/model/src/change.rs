@@ -2,7 +2,7 @@
 //! functions are pure, so that apply and a dry run give the same result.
 
 use crate::{
-    hardware::{BRIDGES_MAX, DISKS_MAX, DataDisk},
+    hardware::{BRIDGES_MAX, DISKS_MAX, DataDisk, DiskBus},
     labels::LabelPatch,
     level,
     name::{BridgeName, DiskName, PoolName},
@@ -245,6 +245,9 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
         if usize::from(disk.slot) >= DISKS_MAX || hardware.disks[..at].iter().any(twice) {
             return bad(field(), "its name or its slot is another disk's too");
         }
+    }
+    if hardware.disk_bus == DiskBus::Ide && hardware.disks.iter().any(|disk| disk.slot >= DiskBus::IDE_SLOTS) {
+        return bad("disk_bus", format!("ide has room for only the first {} data disks; use sata", DiskBus::IDE_SLOTS));
     }
     if hardware.bridges.len() > BRIDGES_MAX {
         return bad("bridges", format!("{} given; at most {BRIDGES_MAX}", hardware.bridges.len()));

@@ -2,10 +2,12 @@
 //! network cards on bridges of the host.
 
 mod cpu;
+mod devices;
 mod machine;
 mod macs;
 
 pub use cpu::{Baseline, CpuModel, CpuModelError};
+pub use devices::{CardModel, DeviceError, DiskBus};
 pub use machine::{MachineType, MachineTypeError, Q35};
 pub use macs::{CardMacs, is_bridge_mac};
 

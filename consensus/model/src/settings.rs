@@ -102,6 +102,18 @@ macro_rules! vm_settings {
                     takes: LiveOrNextStart, missing: "waifud_model::settings::default::macs",
                     omitted: "waifud_model::hardware::CardMacs::is_empty", since: $crate::level::SECOND,
                 }
+                /// The bus of the disks: `virtio` (the default), `scsi`, `sata` or `ide`.
+                disk_bus {
+                    type: $crate::hardware::DiskBus, json: String, default: $crate::hardware::DiskBus::Virtio,
+                    takes: NextStart, missing: "waifud_model::settings::default::disk_bus",
+                    omitted: "waifud_model::hardware::DiskBus::is_virtio", since: $crate::level::SECOND,
+                }
+                /// The model of the network cards: `virtio` (the default), `e1000e`, `e1000`, `rtl8139` or `vmxnet3`.
+                card_model {
+                    type: $crate::hardware::CardModel, json: String, default: $crate::hardware::CardModel::Virtio,
+                    takes: NextStart, missing: "waifud_model::settings::default::card_model",
+                    omitted: "waifud_model::hardware::CardModel::is_virtio", since: $crate::level::SECOND,
+                }
             }
         }
     };

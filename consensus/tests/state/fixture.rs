@@ -183,6 +183,8 @@ pub(crate) fn vm_change() -> VmChange {
     VmChange {
         disk_pools: Default::default(),
         macs: Default::default(),
+        disk_bus: None,
+        card_model: None,
         pool: Default::default(),
         cpus: Some(3),
         memory: Some(ByteSize::gib(2)),

@@ -98,6 +98,8 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         restart: args.restart.map(Into::into),
         firmware: args.firmware.map(Into::into),
         cpu_model: args.cpu_model,
+        disk_bus: args.disk_bus,
+        card_model: args.card_model,
         macs: args.macs,
         bridges: (args.no_bridge || !args.bridge.is_empty()).then_some(args.bridge),
         ..VmUpdate::default()

@@ -11,7 +11,7 @@ use crate::{
 };
 use waifud_api::template::TemplateSelector;
 use waifud_model::{
-    hardware::{CardMacs, CpuModel},
+    hardware::{CardMacs, CardModel, CpuModel, DiskBus},
     labels::Label,
     name::{BridgeName, DiskName, PoolName, VmName},
     size::ByteSize,
@@ -73,6 +73,12 @@ pub(crate) struct SetArgs {
     /// CPU model: host, or one listed by virsh cpu-models
     #[arg(long, value_name = "MODEL", group = "what")]
     pub(super) cpu_model: Option<CpuModel>,
+    /// Bus of the disks: virtio, scsi, sata or ide
+    #[arg(long, value_name = "BUS", group = "what")]
+    pub(super) disk_bus: Option<DiskBus>,
+    /// Model of the network cards: virtio, e1000e, e1000, rtl8139 or vmxnet3
+    #[arg(long, value_name = "MODEL", group = "what")]
+    pub(super) card_model: Option<CardModel>,
     /// Bridge on its node to connect an additional network card to; list all that the VM should have
     #[arg(long, value_name = "BRIDGE", group = "what")]
     pub(super) bridge: Vec<BridgeName>,

@@ -12,7 +12,7 @@ use crate::{
 use std::{collections::BTreeMap, path::PathBuf};
 use waifud_api::{exit::Exit, template::TemplateSelector, vm::VmCreate};
 use waifud_model::{
-    hardware::{CardMacs, CpuModel},
+    hardware::{CardMacs, CardModel, CpuModel, DiskBus},
     labels::{Label, Labels},
     name::{BridgeName, DiskName, NameError, NodeName, PoolName, VmName},
     size::ByteSize,
@@ -96,6 +96,12 @@ pub(crate) struct Args {
     /// CPU model: host, x86-64-v3, or one listed by virsh cpu-models [default: what all nodes have]
     #[arg(long, value_name = "MODEL")]
     cpu_model: Option<CpuModel>,
+    /// Bus of the disks, for guests without virtio drivers: virtio, scsi, sata or ide [default: virtio]
+    #[arg(long, value_name = "BUS")]
+    disk_bus: Option<DiskBus>,
+    /// Model of the network cards: virtio, e1000e, e1000, rtl8139 or vmxnet3 [default: virtio]
+    #[arg(long, value_name = "MODEL")]
+    card_model: Option<CardModel>,
     /// Maximum to which its memory can grow while it runs [default: up to twice its memory]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory_max: Option<ByteSize>,
@@ -186,6 +192,8 @@ impl Args {
             autostart: !self.no_autostart,
             firmware: self.firmware.into(),
             cpu_model: self.cpu_model.unwrap_or_else(CpuModel::unspecified),
+            disk_bus: self.disk_bus.unwrap_or_default(),
+            card_model: self.card_model.unwrap_or_default(),
             memory_max: self.memory_max,
             disks,
             cd: self.cd,

@@ -188,6 +188,8 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with("firmware", vm.hardware.firmware)
         .with("cpu model", &vm.hardware.cpu_model)
         .with_some("machine", Some(vm.hardware.machine).filter(|machine| !machine.is_newest()))
+        .with_some("disk bus", Some(vm.hardware.disk_bus).filter(|bus| !bus.is_virtio()))
+        .with_some("card model", Some(vm.hardware.card_model).filter(|model| !model.is_virtio()))
         .with_each("bridges", &vm.hardware.bridges)
         .with_some("bridge macs", Some(&vm.hardware.macs).filter(|macs| !macs.is_empty()))
         .with("template", template(vm, style))

@@ -7,7 +7,7 @@ use super::{
 };
 use std::{net::Ipv4Addr, path::PathBuf};
 use waifud_model::{
-    hardware::{CpuModel, Firmware, Q35},
+    hardware::{CardModel, CpuModel, DiskBus, Firmware, Q35},
     ids::{Generation, VmId},
     name::{BridgeName, DiskName, VmName},
     node::Arch,
@@ -55,6 +55,10 @@ pub struct DomainSpec {
     pub firmware: Firmware,
     /// The CPU model that the guest sees.
     pub cpu_model: CpuModel,
+    /// The bus of the root disk and the data disks.
+    pub disk_bus: DiskBus,
+    /// The model of all network cards.
+    pub card_model: CardModel,
     /// Disks other than the root disk.
     pub disks: Vec<ExtraDisk>,
     /// The image in the CD drive, which always exists; an absolute path.

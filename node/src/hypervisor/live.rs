@@ -4,7 +4,7 @@
 use super::domain::{Card, Cpus, ExtraDisk, Memory, Smbios};
 use std::path::PathBuf;
 use waifud_model::{
-    hardware::{CpuModel, Firmware, MachineType},
+    hardware::{CardModel, CpuModel, DiskBus, Firmware, MachineType},
     size::ByteSize,
     vm::Mac,
 };
@@ -55,6 +55,10 @@ pub struct Live {
     pub cpu_model: CpuModel,
     /// The machine type that it was started with.
     pub machine: MachineType,
+    /// The bus of its disks.
+    pub disk_bus: DiskBus,
+    /// The model of its network cards.
+    pub card_model: CardModel,
     /// The SMBIOS data that its firmware reports.
     pub smbios: Smbios,
     /// Whether the guest has a seed disk for cloud-init.

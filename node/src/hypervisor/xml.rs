@@ -4,7 +4,7 @@
 mod devices;
 
 pub(crate) use devices::CARD_TAP;
-pub(super) use devices::{ROOT, SEED, card_xml, cd_xml, data_disk_xml, data_slot, mirror_xml};
+pub(super) use devices::{SEED, card_xml, cd_xml, data_disk_xml, disk_place, mirror_xml};
 
 use super::{
     domain::{Accel, DomainSpec, Machine},
@@ -15,7 +15,7 @@ use askama::Template;
 use devices::{CardXml, CdXml, DiskXml, SCSI, drive, path, render};
 use std::path::Path;
 use waifud_model::{
-    hardware::{CpuModel, Firmware},
+    hardware::{CpuModel, DiskBus, Firmware},
     ids::{ClusterId, VmId},
     node::Arch,
 };
@@ -75,7 +75,7 @@ struct DomainXml<'a> {
     root: DiskXml<'a>,
     disks: Vec<DiskXml<'a>>,
     cd: CdXml<'a>,
-    /// Whether the CD drive is on a virtio SCSI controller.
+    /// Whether the disks or the CD drive are on a virtio SCSI controller.
     scsi: bool,
     cards: Vec<CardXml<'a>>,
     seed_target: &'static str,
@@ -127,6 +127,13 @@ pub fn domain_xml(
     ] {
         plain(vm, field, text)?;
     }
+    if spec.disk_bus == DiskBus::Ide && spec.machine != Machine::Pc {
+        return Err(HypervisorError::BadSpec {
+            vm,
+            field: "the disk bus",
+            why: "is ide, which only x86 has; use sata",
+        });
+    }
     let mark = Mark {
         cluster,
         vm,
@@ -163,11 +170,11 @@ pub fn domain_xml(
         x86: spec.arch == Arch::X86_64,
         uefi: spec.firmware == Firmware::Uefi || spec.arch == Arch::Aarch64,
         ports: ports(spec),
-        root: DiskXml::root(vm, &spec.disk)?,
-        disks: spec.disks.iter().map(|extra| DiskXml::data(vm, extra)).collect::<Result<_, _>>()?,
+        root: DiskXml::root(vm, &spec.disk, spec.disk_bus)?,
+        disks: spec.disks.iter().map(|extra| DiskXml::data(vm, extra, spec.disk_bus)).collect::<Result<_, _>>()?,
         cd: CdXml::of(spec)?,
         scsi: scsi(spec),
-        cards: spec.cards.iter().map(CardXml::new).collect(),
+        cards: spec.cards.iter().map(|card| CardXml::new(card, spec.card_model)).collect(),
         seed_target: SEED,
         seed,
         serial_log,
@@ -192,7 +199,7 @@ fn ports(spec: &DomainSpec) -> usize {
 }
 
 fn scsi(spec: &DomainSpec) -> bool {
-    drive(spec).1 == SCSI
+    drive(spec).1 == SCSI || spec.disk_bus == DiskBus::Scsi
 }
 
 /// Checks that XML can represent the text.

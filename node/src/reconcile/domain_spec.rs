@@ -6,7 +6,12 @@ use crate::{
     net::Attachment,
 };
 use std::path::PathBuf;
-use waifud_model::{cloud_init::Datasource, hardware::bridge_mac, node::Arch, vm::Vm};
+use waifud_model::{
+    cloud_init::Datasource,
+    hardware::{DiskBus, bridge_mac},
+    node::Arch,
+    vm::Vm,
+};
 use waifud_storage::volumes::Volume;
 
 /// The properties that all domains of a node share.
@@ -101,6 +106,7 @@ impl DomainDefaults {
             accel: self.accel,
             arch: self.arch,
             machine: match vm.spec.hardware.machine.0 {
+                _ if vm.spec.hardware.disk_bus == DiskBus::Ide && self.arch == Arch::X86_64 => Machine::Pc,
                 Some(version) if self.arch == Arch::X86_64 => Machine::Q35Version(version),
                 _ => Machine::usual(self.arch),
             },
@@ -110,6 +116,8 @@ impl DomainDefaults {
             seed: files.seed,
             firmware: vm.spec.hardware.firmware,
             cpu_model: vm.spec.hardware.cpu_model.clone(),
+            disk_bus: vm.spec.hardware.disk_bus,
+            card_model: vm.spec.hardware.card_model,
             disks: files.disks,
             cd: files.cd,
             drive: files.drive,

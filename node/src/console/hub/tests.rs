@@ -104,6 +104,8 @@ fn spec() -> DomainSpec {
         seed: None,
         firmware: Firmware::Bios,
         cpu_model: CpuModel::default(),
+        disk_bus: Default::default(),
+        card_model: Default::default(),
         disks: Vec::new(),
         cd: None,
         drive: Drive::Plain,

@@ -109,6 +109,8 @@ impl Guest {
                 Machine::Q35Version(version) => MachineType(Some(version)),
                 _ => MachineType::default(),
             },
+            disk_bus: spec.disk_bus,
+            card_model: spec.card_model,
             smbios: spec.smbios.clone(),
             seed: spec.seed.is_some(),
         })

@@ -149,7 +149,7 @@ impl Subject<'_> {
         match self.guest.disk(Some(extra.slot)) {
             Some(there) if there.path() == Some(&extra.disk.path) => Ok(()),
             Some(_) => Err(self.refuse("another disk is in that place")),
-            None => self.plug_in(&data_disk_xml(self.vm, extra)?),
+            None => self.plug_in(&data_disk_xml(self.vm, extra, self.guest.disk_bus())?),
         }
     }
 
@@ -172,14 +172,14 @@ impl Subject<'_> {
         if self.guest.card(card.mac).is_some() {
             return Ok(());
         }
-        self.plug_in(&card_xml(self.vm, card)?)
+        self.plug_in(&card_xml(self.vm, card, self.guest.card_model())?)
     }
 
     fn move_card(&self, card: &Card) -> Result<()> {
         match self.guest.card(card.mac) {
             None => Err(self.refuse("it has no such network card")),
             Some(there) if there.bridge() == card.bridge.as_str() => Ok(()),
-            Some(_) => self.update(&card_xml(self.vm, card)?),
+            Some(_) => self.update(&card_xml(self.vm, card, self.guest.card_model())?),
         }
     }
 

@@ -103,7 +103,7 @@ impl Guest {
             }
             GuestStep::Mirror { from, to } => {
                 let disk = self.disk_with(from)?.name();
-                self.handle.mirror(disk, &mirror_xml(self.vm, &to.clone().into(), disk)?)
+                self.handle.mirror(disk, &mirror_xml(self.vm, &to.clone().into())?)
             }
         })
     }

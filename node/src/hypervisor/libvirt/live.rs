@@ -2,13 +2,13 @@
 
 use crate::hypervisor::{
     Cause, Cpus, LiveCard, Memory, Smbios,
-    xml::{ROOT, SEED, data_slot},
+    xml::{SEED, disk_place},
 };
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use waifud_model::{
     digest::Blake3,
-    hardware::{MachineType, Q35},
+    hardware::{CardModel, DiskBus, MachineType, Q35},
     size::ByteSize,
     vm::Mac,
 };
@@ -155,7 +155,14 @@ pub(super) struct InterfaceDevice {
     kind: String,
     mac: Option<Address>,
     source: Option<BridgeSource>,
+    model: Option<Model>,
     alias: Option<Alias>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Model {
+    #[serde(rename = "@type")]
+    kind: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -221,14 +228,25 @@ impl Description {
 
     /// The disks that waifud manages, the root disk first, each with its slot; none for the root disk.
     pub(super) fn disks(&self) -> Vec<(Option<u8>, &DiskDevice)> {
-        let place = |disk: &DiskDevice| match disk.target.dev.as_str() {
-            _ if disk.is_drive() => None,
-            ROOT => Some(None),
-            dev => data_slot(dev).map(Some),
-        };
+        let bus = self.disk_bus();
+        let place = |disk: &DiskDevice| disk_place(bus, &disk.target.dev).filter(|_| !disk.is_drive());
         let mut disks: Vec<_> = self.devices.disk.iter().filter_map(|disk| Some((place(disk)?, disk))).collect();
         disks.sort_by_key(|(slot, _)| *slot);
         disks
+    }
+
+    /// The bus of the root disk. Other tools may have added disks on other buses.
+    pub(super) fn disk_bus(&self) -> DiskBus {
+        let buses = self.devices.disk.iter().filter(|disk| !disk.is_drive()).filter_map(|disk| {
+            disk.target.bus.parse().ok().filter(|bus| disk_place(*bus, &disk.target.dev) == Some(None))
+        });
+        buses.min().unwrap_or_default()
+    }
+
+    /// The model of the first network card.
+    pub(super) fn card_model(&self) -> CardModel {
+        let model = self.devices.interface.first().and_then(|card| card.model.as_ref());
+        model.and_then(|model| model.kind.parse().ok()).unwrap_or_default()
     }
 
     /// The disk in a slot.

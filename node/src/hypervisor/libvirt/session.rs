@@ -214,6 +214,8 @@ impl Session {
             firmware: started_from.firmware,
             cpu_model: started_from.cpu_model.clone(),
             machine: guest.machine(),
+            disk_bus: guest.disk_bus(),
+            card_model: guest.card_model(),
             smbios: guest.smbios(),
             seed: guest.has_seed(),
         }))

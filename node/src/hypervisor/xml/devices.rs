@@ -6,14 +6,16 @@ use crate::hypervisor::{Card, Cause, Disk, DiskCache, DomainSpec, Drive, ExtraDi
 use askama::Template;
 use std::path::Path;
 use waifud_model::{
-    hardware::{DISKS_MAX, is_bridge_mac},
+    hardware::{CardModel, DISKS_MAX, DiskBus, is_bridge_mac},
     ids::VmId,
     name::DiskName,
     template::ImageFormat,
 };
 
-/// libvirt's name for the root disk.
-pub(crate) const ROOT: &str = "vda";
+/// libvirt's name for the CD drive if the disks' names begin with `sd` too.
+const DRIVE_AFTER_DISKS: &str = "sdz";
+/// The ports of a SATA controller.
+const SATA_PORTS: u8 = 6;
 /// libvirt's name for cloud-init's seed disk. It sorts after those of all data disks.
 pub(crate) const SEED: &str = "vdz";
 /// The SCSI bus. Its virtio controller has to be defined explicitly.
@@ -29,30 +31,52 @@ fn is_device(path: &Path, format: ImageFormat) -> bool {
     format == ImageFormat::Raw && path.starts_with("/dev")
 }
 
-/// The XML of a disk that a running guest copies another one to.
-pub(crate) fn mirror_xml(vm: VmId, disk: &Disk, target: &str) -> Result<String, HypervisorError> {
-    render(vm, &DiskXml::new(vm, "the target of a move", disk, target.to_owned(), None)?)
+/// The XML of a disk that a running guest copies another one to. libvirt reads only its source and format.
+pub(crate) fn mirror_xml(vm: VmId, disk: &Disk) -> Result<String, HypervisorError> {
+    render(vm, &DiskXml::new(vm, "the target of a move", disk, (DiskBus::Virtio, 'a'), None)?)
 }
 
-/// libvirt's name for the data disk in a slot; none if there is no such slot.
+/// The last letter in libvirt's name for the data disk in a slot; none if there is no such slot. The root disk has `a`.
+fn letter(slot: u8) -> Option<char> {
+    (usize::from(slot) < DISKS_MAX).then(|| char::from(b'b' + slot))
+}
+
+const fn prefix(bus: DiskBus) -> &'static str {
+    match bus {
+        DiskBus::Virtio => "vd",
+        DiskBus::Scsi | DiskBus::Sata => "sd",
+        DiskBus::Ide => "hd",
+    }
+}
+
+/// The slot of the disk with this libvirt name, which is none for the root disk. None if waifud gives no such name.
 #[must_use]
-pub(crate) fn data_target(slot: u8) -> Option<String> {
-    let letter = char::from(b'b'.checked_add(slot).filter(|_| usize::from(slot) < DISKS_MAX)?);
-    Some(format!("vd{letter}"))
+pub(crate) fn disk_place(bus: DiskBus, target: &str) -> Option<Option<u8>> {
+    match target.strip_prefix(prefix(bus))?.as_bytes() {
+        b"a" => Some(None),
+        [last] => last.checked_sub(b'b').filter(|slot| letter(*slot).is_some()).map(Some),
+        _ => None,
+    }
 }
 
-/// The slot of the data disk with this libvirt name.
-#[must_use]
-pub(crate) fn data_slot(target: &str) -> Option<u8> {
-    (0..).take(DISKS_MAX).find(|slot| data_target(*slot).as_deref() == Some(target))
+/// The controller and the unit of a disk or drive. From the name alone, libvirt would add a controller for every few
+/// letters, and SCSI controllers of another model.
+fn address(target: &str, bus: &str) -> Option<(u8, u8)> {
+    let number = target.strip_prefix("sd")?.bytes().next()?.checked_sub(b'a').filter(|number| *number > 0)?;
+    // The CD drive comes directly after the root disk.
+    let place = if target == DRIVE_AFTER_DISKS { 1 } else { number + 1 };
+    Some(if bus == SCSI { (0, place) } else { (place / SATA_PORTS, place % SATA_PORTS) })
 }
 
-/// libvirt's name and bus for the CD drive. The Arm machine type has no traditional bus for one.
+/// libvirt's name and bus for the CD drive. The Arm machine type has no traditional bus for one. A guest that needs SATA
+/// or IDE for its disks needs it for the drive too.
 pub(super) const fn drive(spec: &DomainSpec) -> (&'static str, &'static str) {
-    match (spec.drive, spec.machine) {
-        (Drive::Plain, Machine::Q35 | Machine::Q35Version(_)) => ("sda", "sata"),
-        (Drive::Plain, Machine::Pc) => ("hda", "ide"),
-        (Drive::Virtio, _) | (_, Machine::Virt) => ("sda", SCSI),
+    let name = if spec.disk_bus.is_virtio() { "sda" } else { DRIVE_AFTER_DISKS };
+    match (spec.disk_bus, spec.drive, spec.machine) {
+        (DiskBus::Ide, ..) => ("hdd", "ide"),
+        (DiskBus::Sata, ..) | (_, Drive::Plain, Machine::Q35 | Machine::Q35Version(_)) => (name, "sata"),
+        (_, Drive::Plain, Machine::Pc) => ("hda", "ide"),
+        (_, Drive::Virtio, _) | (_, _, Machine::Virt) => (name, SCSI),
     }
 }
 
@@ -66,30 +90,33 @@ pub(super) struct DiskXml<'a> {
     format: &'static str,
     cache: &'static str,
     target: String,
+    bus: DiskBus,
+    address: Option<(u8, u8)>,
     serial: Option<&'a DiskName>,
 }
 
 impl<'a> DiskXml<'a> {
     /// The root disk.
-    pub(super) fn root(vm: VmId, disk: &'a Disk) -> Result<Self, HypervisorError> {
-        Self::new(vm, "the disk", disk, ROOT.to_owned(), None)
+    pub(super) fn root(vm: VmId, disk: &'a Disk, bus: DiskBus) -> Result<Self, HypervisorError> {
+        Self::new(vm, "the disk", disk, (bus, 'a'), None)
     }
 
     /// A data disk.
-    pub(super) fn data(vm: VmId, extra: &'a ExtraDisk) -> Result<Self, HypervisorError> {
+    pub(super) fn data(vm: VmId, extra: &'a ExtraDisk, bus: DiskBus) -> Result<Self, HypervisorError> {
         let field = "the place of a data disk";
         let why = "is past the last";
-        let target = data_target(extra.slot).ok_or(HypervisorError::BadSpec { vm, field, why })?;
-        Self::new(vm, "a data disk", &extra.disk, target, Some(&extra.serial))
+        let letter = letter(extra.slot).ok_or(HypervisorError::BadSpec { vm, field, why })?;
+        Self::new(vm, "a data disk", &extra.disk, (bus, letter), Some(&extra.serial))
     }
 
     fn new(
         vm: VmId,
         field: &'static str,
         disk: &'a Disk,
-        target: String,
+        (bus, letter): (DiskBus, char),
         serial: Option<&'a DiskName>,
     ) -> Result<Self, HypervisorError> {
+        let target = format!("{}{letter}", prefix(bus));
         Ok(Self {
             path: path(vm, field, &disk.path)?,
             kind: if is_device(&disk.path, disk.format) { ("block", "dev") } else { ("file", "file") },
@@ -101,7 +128,9 @@ impl<'a> DiskXml<'a> {
                 DiskCache::None => "none",
                 DiskCache::Writeback => "writeback",
             },
+            address: address(&target, bus.as_str()),
             target,
+            bus,
             serial,
         })
     }
@@ -114,6 +143,7 @@ pub(super) struct CdXml<'a> {
     path: Option<&'a str>,
     target: &'a str,
     bus: &'a str,
+    address: Option<(u8, u8)>,
 }
 
 impl<'a> CdXml<'a> {
@@ -123,7 +153,7 @@ impl<'a> CdXml<'a> {
     }
 
     fn new(vm: VmId, cd: Option<&'a Path>, target: &'a str, bus: &'a str) -> Result<Self, HypervisorError> {
-        Ok(Self { path: cd.map(|cd| path(vm, "the CD", cd)).transpose()?, target, bus })
+        Ok(Self { path: cd.map(|cd| path(vm, "the CD", cd)).transpose()?, target, bus, address: address(target, bus) })
     }
 }
 
@@ -132,26 +162,27 @@ impl<'a> CdXml<'a> {
 #[template(path = "card.xml")]
 pub(super) struct CardXml<'a> {
     card: &'a Card,
+    model: CardModel,
     filter: &'static str,
     /// The name of the host's end, if the firewall cannot recognise the card by its address.
     tap: Option<String>,
 }
 
 impl<'a> CardXml<'a> {
-    pub(super) fn new(card: &'a Card) -> Self {
+    pub(super) fn new(card: &'a Card, model: CardModel) -> Self {
         let tap = (!is_bridge_mac(card.mac)).then(|| format!("{CARD_TAP}{}", card.mac.to_string().replace(':', "")));
-        Self { card, filter: LAN_FILTER, tap }
+        Self { card, model, filter: LAN_FILTER, tap }
     }
 }
 
 /// The XML to attach a data disk.
-pub(crate) fn data_disk_xml(vm: VmId, extra: &ExtraDisk) -> Result<String, HypervisorError> {
-    render(vm, &DiskXml::data(vm, extra)?)
+pub(crate) fn data_disk_xml(vm: VmId, extra: &ExtraDisk, bus: DiskBus) -> Result<String, HypervisorError> {
+    render(vm, &DiskXml::data(vm, extra, bus)?)
 }
 
 /// The XML to attach a network card.
-pub(crate) fn card_xml(vm: VmId, card: &Card) -> Result<String, HypervisorError> {
-    render(vm, &CardXml::new(card))
+pub(crate) fn card_xml(vm: VmId, card: &Card, model: CardModel) -> Result<String, HypervisorError> {
+    render(vm, &CardXml::new(card, model))
 }
 
 /// The XML to change the image in the CD drive with this name and bus.

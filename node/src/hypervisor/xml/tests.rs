@@ -1,6 +1,6 @@
 //! Tests of the XML for libvirt, compared with golden files.
 
-use super::{devices::data_target, *};
+use super::*;
 use crate::hypervisor::{Boot, Card, Cpus, Disk, DiskCache, Drive, ExtraDisk, Memory, Nic, Smbios};
 use expect_test::expect_file;
 use std::{net::Ipv4Addr, path::PathBuf};
@@ -41,6 +41,8 @@ fn spec() -> DomainSpec {
         seed: None,
         firmware: Firmware::Bios,
         cpu_model: CpuModel::default(),
+        disk_bus: Default::default(),
+        card_model: Default::default(),
         disks: Vec::new(),
         cd: None,
         drive: Drive::Plain,
@@ -131,8 +133,8 @@ fn hotplug_xml_matches_domain_xml() {
     let spec = equipped();
     let whole = xml(&spec, None);
     let cd = cd_xml(spec.vm, spec.cd.as_deref(), "sda", "scsi").unwrap();
-    let disks = spec.disks.iter().map(|extra| data_disk_xml(spec.vm, extra).unwrap());
-    let cards = spec.cards.iter().map(|card| card_xml(spec.vm, card).unwrap());
+    let disks = spec.disks.iter().map(|extra| data_disk_xml(spec.vm, extra, spec.disk_bus).unwrap());
+    let cards = spec.cards.iter().map(|card| card_xml(spec.vm, card, spec.card_model).unwrap());
     for device in disks.chain(cards).chain([cd]) {
         assert!(whole.contains(&device), "{device}");
     }
@@ -140,9 +142,44 @@ fn hotplug_xml_matches_domain_xml() {
 
 #[test]
 fn disk_slots_map_to_device_names_and_back() {
-    assert_eq!((data_target(0).as_deref(), data_target(15).as_deref()), (Some("vdb"), Some("vdq")));
-    assert_eq!((data_target(16), data_target(255)), (None, None));
-    assert_eq!((data_slot("vdb"), data_slot("vdq"), data_slot(ROOT), data_slot(SEED)), (Some(0), Some(15), None, None));
+    let places = ["vda", "vdb", "vdq", "vdr", SEED, "vdaa", "sda"].map(|name| disk_place(DiskBus::Virtio, name));
+    assert_eq!(places, [Some(None), Some(Some(0)), Some(Some(15)), None, None, None, None]);
+    assert_eq!((disk_place(DiskBus::Sata, "sdc"), disk_place(DiskBus::Ide, "hda")), (Some(Some(1)), Some(None)));
+}
+
+#[test]
+fn every_bus_gives_disks_and_drive_their_own_places() {
+    let places = |spec: DomainSpec| {
+        let xml = xml(&DomainSpec { card_model: "e1000e".parse().unwrap(), seed: None, ..spec }, None);
+        assert_eq!(xml.matches(r#"<model type="e1000e"/>"#).count(), 3);
+        let lines = xml.lines().map(str::trim).filter(|line| line.starts_with("<target dev") && line.contains("bus"));
+        let units = xml.lines().filter_map(|line| line.trim().strip_prefix(r#"<address type="drive" "#));
+        lines.chain(units).map(|line| format!("{line}\n")).collect::<String>()
+    };
+    let mut ide = DomainSpec { disk_bus: DiskBus::Ide, machine: Machine::Pc, ..equipped() };
+    ide.disks.truncate(1);
+    let on = |disk_bus| DomainSpec { disk_bus, ..equipped() };
+    expect_test::expect![[r#"
+        <target dev="sda" bus="scsi"/>
+        <target dev="sdb" bus="scsi"/>
+        <target dev="sdq" bus="scsi"/>
+        <target dev="sdz" bus="scsi"/>
+        controller="0" bus="0" target="0" unit="2"/>
+        controller="0" bus="0" target="0" unit="17"/>
+        controller="0" bus="0" target="0" unit="1"/>
+
+        <target dev="sda" bus="sata"/>
+        <target dev="sdb" bus="sata"/>
+        <target dev="sdq" bus="sata"/>
+        <target dev="sdz" bus="sata"/>
+        controller="0" bus="0" target="0" unit="2"/>
+        controller="2" bus="0" target="0" unit="5"/>
+        controller="0" bus="0" target="0" unit="1"/>
+
+        <target dev="hda" bus="ide"/>
+        <target dev="hdb" bus="ide"/>
+        <target dev="hdd" bus="ide"/>
+    "#]].assert_eq(&[on(DiskBus::Scsi), on(DiskBus::Sata), ide].map(places).join("\n"));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use super::{
 use crate::{hypervisor::Live, reconcile::domain_spec};
 use std::{fmt, time::Duration};
 use waifud_model::{
+    hardware::DiskBus,
     observed::Waiting,
     vm::{ImageRef, Vm},
 };
@@ -230,8 +231,14 @@ fn machine(vm: &Vm, live: &Live, found: &mut Found) {
     if live.cpu_model != wanted.cpu_model {
         found.add(Waiting::Hardware, "cpu_model", &live.cpu_model, &wanted.cpu_model, why());
     }
-    // `newest` is no particular type, so that any will do until the next start.
-    if !wanted.machine.is_newest() && live.machine != wanted.machine {
+    if live.disk_bus != wanted.disk_bus {
+        found.add(Waiting::Hardware, "disk_bus", live.disk_bus, wanted.disk_bus, why());
+    }
+    if live.card_model != wanted.card_model {
+        found.add(Waiting::Hardware, "card_model", live.card_model, wanted.card_model, why());
+    }
+    // `newest` is no particular type, so that any will do until the next start. IDE comes with a chipset of its own.
+    if !wanted.machine.is_newest() && wanted.disk_bus != DiskBus::Ide && live.machine != wanted.machine {
         found.add(Waiting::Hardware, "machine", live.machine, wanted.machine, why());
     }
 }

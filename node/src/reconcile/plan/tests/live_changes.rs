@@ -30,6 +30,8 @@ fn live(vm: &Vm) -> Observed {
         firmware: vm.spec.hardware.firmware,
         cpu_model: vm.spec.hardware.cpu_model.clone(),
         machine: vm.spec.hardware.machine,
+        disk_bus: vm.spec.hardware.disk_bus,
+        card_model: vm.spec.hardware.card_model,
         smbios: domain_spec::smbios(vm),
         seed: false,
     };
