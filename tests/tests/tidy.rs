@@ -34,6 +34,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
     ("consensus", "waifud-consensus", &["waifud-common", "waifud-model"]),
     ("gossip", "waifud-gossip", &["waifud-common", "waifud-model"]),
     ("ctl", "waifuctl", &["waifud-api", "waifud-common", "waifud-model"]),
+    ("node/backup", "waifud-backup", &["waifud-common"]),
     ("node/cloudinit", "waifud-cloudinit", &["waifud-common", "waifud-model"]),
     ("node/mesh", "waifud-mesh", &["waifud-common"]),
     ("node/metadata", "waifud-metadata", &["waifud-cloudinit", "waifud-common", "waifud-model"]),
@@ -44,6 +45,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
         "waifud-node",
         &[
             "waifud-api",
+            "waifud-backup",
             "waifud-cloudinit",
             "waifud-common",
             "waifud-consensus",
@@ -79,6 +81,7 @@ const ALONE: &[(&str, &[&str])] = &[
     ("axum", &["waifud-metadata", "waifud-node", "waifud-web"]),
     ("boringtun", &["waifud-mesh"]),
     ("redis", &["waifud-metadata"]),
+    ("rustic_core", &["waifud-backup"]),
     ("smoltcp", &["waifud-metadata"]),
 ];
 

@@ -1,0 +1,1 @@
+//! Backups of disks as plain restic repositories.
