@@ -16,14 +16,14 @@ lab=(curl dnsmasq-base ebtables iproute2 iptables jq nftables
 	busybox-static cpio dosfstools fdisk mtools syslinux syslinux-common)
 panel=(nodejs npm)
 # chromium tests the panel; mmdebstrap builds the guest with cloud-init; Python runs schemathesis. The others are tools that
-# operators use with waifud: a cache, a WireGuard peer, SSH, a terminal, compressors, file systems.
+# operators use with waifud: a cache, a WireGuard peer, SSH, a terminal, compressors, file systems, backups.
 test=(chromium mmdebstrap e2fsprogs ovmf python3-venv redis-server shellcheck wireguard-go wireguard-tools openssh-client openssl ldnsutils tmux
-	bzip2 xz-utils zstd btrfs-progs xfsprogs)
+	bzip2 xz-utils zstd btrfs-progs xfsprogs rclone restic)
 # For testing the Debian packages in containers. From the same suite as `virtual`, because a newer libvirt also installs its
 # suite's version of systemd.
 containers=(systemd-container gpg gpg-agent)
 # The programs that waifud is compared with.
-bench=(aria2 etcd-server iperf3 mktorrent nginx-light redis-server wireguard-go wireguard-tools)
+bench=(aria2 etcd-server iperf3 mktorrent nginx-light redis-server restic wireguard-go wireguard-tools)
 # Downloaded when the guest image is built, so apt must have a source for it.
 guest_kernel=linux-image-cloud-amd64
 backports_list=/etc/apt/sources.list.d/waifud-lab-backports.sources

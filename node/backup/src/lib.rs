@@ -1,1 +1,32 @@
-//! Backups of disks as plain restic repositories.
+//! Backups of disks as plain restic repositories: in a directory, on S3 or on a restic REST server.
+//!
+//! The crate knows nothing of the cluster, libvirt or pools: a backup is a list of named files. Stock `restic` lists,
+//! checks, restores and prunes what it writes, and the two respect each other's locks.
+//!
+//! All calls block. Make them on a thread of their own or through `spawn_blocking`, never in an async task.
+
+mod access;
+mod control;
+mod error;
+mod guest;
+pub mod notify;
+mod parallel;
+mod prune;
+mod repository;
+mod restic;
+mod restore;
+mod storage;
+mod store;
+#[cfg(test)]
+mod tests;
+mod verify;
+
+pub use access::{Access, check_location};
+pub use control::Control;
+pub use error::BackupError;
+pub use guest::{Entry, GuestFiles, Partition};
+pub use prune::Pruned;
+pub use repository::{Repository, Stored, TAG};
+pub use store::{NewBackup, NewFile, ReadAt};
+
+type Result<T, E = BackupError> = std::result::Result<T, E>;

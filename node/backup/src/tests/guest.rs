@@ -1,0 +1,154 @@
+//! Single files out of disks that `sfdisk` and `mke2fs` made.
+
+use std::os::unix::fs::{FileExt, symlink};
+
+use super::*;
+
+struct Image {
+    dir: TempDir,
+    file: fs::File,
+}
+
+impl Image {
+    /// A disk of 24 MiB, with the partition table that this script of `sfdisk` describes.
+    fn new(table: &str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let file = fs::File::create_new(dir.path().join("disk")).unwrap();
+        file.set_len(24 << 20).unwrap();
+        let image = Self { dir, file };
+        if !table.is_empty() {
+            image.shell(&format!("printf '{table}' | sfdisk --quiet --no-tell-kernel disk"));
+        }
+        image
+    }
+
+    fn shell(&self, script: &str) {
+        let script = format!("PATH=$PATH:/usr/sbin:/sbin; {script}");
+        succeeded(Command::new("sh").args(["-ec", &script]).current_dir(&self.dir).output().unwrap());
+    }
+
+    /// Makes a file system of 8 MiB that begins at `mebibytes`.
+    fn format(&self, kind: &str, mebibytes: usize, files: &[(&str, &[u8])]) {
+        let root = tempfile::tempdir().unwrap();
+        for (path, content) in files {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+        symlink(format!("/{}", files[0].0), root.path().join("link")).unwrap();
+        symlink("/nowhere", root.path().join("dangling")).unwrap();
+        let offset = mebibytes * MIB;
+        self.shell(&format!("mke2fs -qF -t {kind} -E nodiscard,offset={offset} -d {} disk 8M", root.path().display()));
+    }
+
+    fn back_up(&self) -> (TempDir, GuestFiles) {
+        let (dir, _, repository) = in_directory();
+        let backup = store(&repository, &fs::read(self.dir.path().join("disk")).unwrap()).unwrap();
+        (dir, repository.files(&backup.id, "root.raw").unwrap())
+    }
+}
+
+fn get(files: &GuestFiles, partition: Option<u32>, path: &str) -> Result<Vec<u8>> {
+    let mut content = Vec::new();
+    assert_eq!(files.get(partition, path, &mut content)?, content.len() as u64);
+    assert_eq!(files.size(partition, path)?, content.len() as u64);
+    Ok(content)
+}
+
+fn kinds(files: &GuestFiles) -> Vec<String> {
+    files
+        .partitions()
+        .iter()
+        .map(|Partition { number, kind, size }| format!("{number} {kind} {}", size >> 20))
+        .collect()
+}
+
+#[test]
+fn files_come_from_the_partition_with_etc() {
+    let image = Image::new(r"label: gpt\n1MiB,8MiB\n9MiB,8MiB\n17MiB,1MiB\n");
+    let large = noise(3 * MIB + 1);
+    image.format("ext2", 1, &[("vmlinuz", b"kernel")]);
+    image.format("ext4", 9, &[("etc/fstab", b"root"), ("etc/ä b", b""), ("large", &large)]);
+    image.file.write_all_at(b"XFSB", 17 << 20).unwrap();
+    let (_dir, files) = image.back_up();
+
+    assert_eq!(kinds(&files), ["1 ext2 8", "2 ext4 8", "3 xfs 1"]);
+    assert_eq!(get(&files, None, "/etc/fstab").unwrap(), b"root");
+    assert_eq!(get(&files, None, "etc/../link").unwrap(), b"root");
+    assert!(get(&files, None, "/large").unwrap() == large);
+    assert_eq!(get(&files, Some(1), "/vmlinuz").unwrap(), b"kernel");
+
+    let list = |path| Vec::from_iter(files.list(None, path).unwrap().iter().map(|e| format!("{} {}", e.kind, e.name)));
+    assert_eq!(list(""), ["link dangling", "directory etc", "file large", "link link", "directory lost+found"]);
+    assert_eq!(list("/etc/"), ["file fstab", "file ä b"]);
+    assert_eq!(list("/dangling"), ["link dangling"]);
+    assert_eq!(files.list(None, "/etc/fstab").unwrap(), [Entry { name: "fstab".to_owned(), kind: "file", size: 4 }]);
+
+    assert_fails!(get(&files, None, "/vmlinuz"), NoFile(_), "does not exist in partition 2", "partition 1 (ext2");
+    assert_fails!(files.list(None, "/etc/fstab/x"), NoFile(_), "does not exist");
+    assert_fails!(files.size(None, "/etc"), NoFile(_), "is a directory");
+    assert_fails!(files.list(Some(9), "/"), NoFile(_), "no partition 9");
+    assert_fails!(files.list(Some(3), "/"), Unsupported(_), "xfs", "--as");
+    assert_fails!(files.get(None, "/large", &mut &mut [0; 9][..]), Source(_), "could not write /large");
+}
+
+#[test]
+fn logical_partitions_are_found_and_ambiguity_is_reported() {
+    let image = Image::new(r"label: dos\n1MiB,8MiB\n9MiB,,E\n10MiB,1MiB\n12MiB,8MiB\n");
+    image.format("ext3", 1, &[("a", b"first")]);
+    image.format("ext4", 12, &[("a", b"sixth")]);
+    let (_dir, files) = image.back_up();
+    assert_eq!(kinds(&files), ["1 ext3 8", "5 unknown 1", "6 ext4 8"]);
+    assert_eq!(get(&files, Some(6), "/a").unwrap(), b"sixth");
+    assert_fails!(files.list(None, "/"), NoFile(_), "choose a partition", "partition 6 (ext4, 8 MiB)");
+}
+
+#[test]
+fn journal_of_a_running_guest_is_replayed() {
+    let image = Image::new("");
+    image.format("ext4 -b 1024", 0, &[("a", &[b'o'; 1024])]);
+    image.shell(
+        r"tr '\0' n < /dev/zero | head -c 1024 > new; block=$(debugfs -R 'bmap /a 0' disk)
+          printf 'jo -c\njw -b %s new\njc\n' $block | debugfs -w -f - disk",
+    );
+    let (_dir, files) = image.back_up();
+    assert_eq!(kinds(&files), ["0 ext4 24"]);
+    assert_eq!(get(&files, None, "/a").unwrap(), [b'n'; 1024]);
+}
+
+#[test]
+fn unreadable_disks_say_what_was_found() {
+    let image = Image::new(r"label: dos\n1MiB,8MiB\n");
+    image.file.write_all_at(b"LABELONE", (1 << 20) + 512).unwrap();
+    assert_fails!(image.back_up().1.list(None, "/"), Unsupported(_), "partition 1 (LVM, 8 MiB)", "--as");
+
+    let image = Image::new("");
+    image.format("ext4", 0, &[("a", b"")]);
+    image.file.write_all_at(b"garbage", 1024).unwrap();
+    let (_dir, files) = image.back_up();
+    assert_fails!(files.list(None, "/"), Unsupported(_), "corrupt", "--as");
+
+    // A table whose place and size are far beyond the disk.
+    let image = Image::new(r"label: gpt\n1MiB,8MiB\n");
+    image.file.write_all_at(&[0xff; 16], 512 + 72).unwrap();
+    assert_fails!(image.back_up().1.list(None, "/"), Unsupported(_), "empty partition table");
+}
+
+#[test]
+fn open_disk_survives_a_prune_that_moves_its_chunks() {
+    let image = Image::new("");
+    let large = noise(5 * MIB);
+    image.format("ext2", 0, &[("large", &large)]);
+    let disk = fs::read(image.dir.path().join("disk")).unwrap();
+    let (dir, _, repository) = in_directory();
+    let both = vec![NewFile::of_bytes("root.raw", disk.clone()), NewFile::of_bytes("old", noise(MIB))];
+    let old = repository.store(backup_of(both), &Control::default()).unwrap();
+    let backup = store(&repository, &disk).unwrap();
+    let files = repository.files(&backup.id, "root.raw").unwrap();
+    let unlucky = repository.files(&backup.id, "root.raw").unwrap();
+    repository.forget(&[old.id]).unwrap();
+    assert!(repository.prune(&Control::default()).unwrap().freed > MIB as u64);
+    assert!(get(&files, None, "/large").unwrap() == large);
+    drop(dir);
+    assert_fails!(get(&unlucky, None, "/large"), Missing(_));
+}
