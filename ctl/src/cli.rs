@@ -2,9 +2,9 @@
 
 use crate::{
     commands::{
-        self, apply, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec,
-        export, file, history, list, login, logs, net, node, panel, power, shell, show, snapshot, ssh, task, template,
-        token, top, undelete, vnc, wait,
+        self, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit, events,
+        exec, export, file, history, list, login, logs, net, node, notify, panel, power, shell, show, snapshot, ssh,
+        task, template, token, top, undelete, vnc, wait,
     },
     complete,
     options::Global,
@@ -57,6 +57,12 @@ pub(crate) enum Command {
     /// Take, restore and schedule snapshots of VMs
     #[command(subcommand)]
     Snapshot(snapshot::Command),
+    /// Back up VMs and the cluster's state, check the backups, and restore them
+    #[command(subcommand)]
+    Backup(backup::Command),
+    /// Get a mail or a webhook call when a backup fails
+    #[command(subcommand)]
+    Notify(notify::Command),
     /// Create a VM with copies of another one's disks
     Copy(copy::Args),
     /// Show what running guests use: CPU, memory, disks, network

@@ -3,9 +3,9 @@
 use crate::{
     cli::{Cli, Command},
     commands::{
-        apply, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec, export,
-        file, history, list, local, login, logs, net, node, panel, power, shell, show, snapshot, ssh, task, template,
-        token, top, undelete, vnc, wait,
+        apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec,
+        export, file, history, list, local, login, logs, net, node, notify, panel, power, shell, show, snapshot, ssh,
+        task, template, token, top, undelete, vnc, wait,
     },
     context::{Context, Ui},
     exit::Failure,
@@ -27,6 +27,8 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Edit(args) => edit::run(&context()?.unchecked(args.unchecked), &args).await,
         Command::Delete(args) => delete::run(&context()?, &args).await,
         Command::Snapshot(command) => snapshot::run(&context()?, command).await,
+        Command::Backup(command) => backup::run(&context()?, command).await,
+        Command::Notify(command) => notify::run(&context()?, command).await,
         Command::Top(args) => top::run(&context()?, &args).await,
         Command::Copy(args) => copy::run(&context()?, args).await,
         Command::Undelete(args) => undelete::run(&context()?, &args).await,

@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use waifud_common::nearest::nearest;
 
 /// The groups of the main help. A test checks that every command is in exactly one.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     (
         "VMs",
         &[
@@ -22,6 +22,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Change a VM", &["edit", "resize", "set", "label", "rename", "protect", "unprotect", "disk", "cd"]),
     ("Access a VM", &["ssh", "shell", "exec", "file", "console", "vnc", "logs"]),
+    ("Backups", &["backup", "notify"]),
     ("Configuration as files", &["apply", "export"]),
     ("Cluster", &["template", "task", "node", "net", "cluster", "token", "panel"]),
     ("Events and diagnosis", &["top", "events", "history", "audit", "doctor"]),

@@ -2,9 +2,11 @@
   <name>{{ spec.vm }}</name>
   <uuid>{{ spec.vm }}</uuid>
   <title>{{ spec.title }}</title>
+  {%- if !trial %}
   <metadata>
     {{ mark|safe }}
   </metadata>
+  {%- endif %}
   <memory unit="KiB">{{ spec.memory.most.as_kib() }}</memory>
   <currentMemory unit="KiB">{{ spec.memory.current.as_kib() }}</currentMemory>
   <vcpu placement="static" current="{{ spec.cpus.current }}">{{ spec.cpus.most }}</vcpu>
@@ -94,6 +96,7 @@
     <controller type="scsi" index="0" model="virtio-scsi"/>
     {%- endif %}
     {{ cd|safe }}
+    {%- if !trial %}
     <interface type="network">
       <mac address="{{ spec.nic.mac }}"/>
       <source network="{{ spec.nic.network }}"/>
@@ -106,6 +109,7 @@
     {%- for card in cards %}
     {{ card|safe }}
     {%- endfor %}
+    {%- endif %}
     <serial type="pty">
       <log file="{{ serial_log }}" append="on"/>
       <target port="0"/>

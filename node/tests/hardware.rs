@@ -337,6 +337,7 @@ async fn cds(stage: &Stage, vm: VmId, shell: &mut Shell) {
 fn iso(name: &str) -> Vec<u8> {
     let ip = Ipv4Addr::new(10, 77, 1, 2);
     seed::image(&Documents::render(&Instance {
+        guest_id: None,
         id: VmId::from_random([1; 16]),
         instance: 1,
         name: name.parse().unwrap(),

@@ -2,7 +2,7 @@
 //! inject faults through the lab or through [`Cluster::daemon`].
 #![expect(clippy::expect_used, reason = "a test that misuses its cluster must fail at that point")]
 
-use crate::lab::{Host, Lab, Process, eventually, pause, program};
+use crate::lab::{Host, Lab, Process, ShiftedClock, eventually, pause, program};
 use anyhow::{Context, Result, bail, ensure};
 use std::{
     collections::BTreeSet,
@@ -111,6 +111,15 @@ impl Cluster {
         let mut preload = OsString::from("LD_PRELOAD=");
         preload.push(lab.slow_disk()?);
         Self::start_with(lab, count, settings, vec![preload], None).await
+    }
+
+    /// As [`Self::start`], with daemons that all read this clock.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_with_clock(lab: Lab, settings: &str, clock: &ShiftedClock) -> Result<Self> {
+        let count = lab.hosts().len();
+        Self::start_with(lab, count, settings, clock.environment(), None).await
     }
 
     async fn start_with(

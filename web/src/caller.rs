@@ -85,6 +85,10 @@ impl FromStr for Caller {
 #[derive(Debug, Clone)]
 pub(crate) struct Viewer(pub(crate) Caller);
 
+/// A caller without a scope, who may read everything that viewers may.
+#[derive(Debug, Clone)]
+pub(crate) struct WholeViewer;
+
 /// A caller who may change the VMs in the caller's scope.
 #[derive(Debug, Clone)]
 pub(crate) struct VmOperator(pub(crate) Caller);
@@ -101,6 +105,18 @@ fn extract(parts: &Parts, needed: Role) -> Result<Caller, Failure> {
     let caller = parts.extensions.get::<Caller>().ok_or(Failure::Unauthenticated)?;
     caller.require(needed)?;
     Ok(caller.clone())
+}
+
+fn extract_whole(parts: &Parts, needed: Role) -> Result<Caller, Failure> {
+    Some(extract(parts, needed)?).filter(|caller| caller.scope.is_whole()).ok_or(Failure::rejected(Reject::VmsOnly))
+}
+
+impl<S: Sync> FromRequestParts<S> for WholeViewer {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
+        extract_whole(parts, Role::Viewer).map(|_| Self)
+    }
 }
 
 impl<S: Sync> FromRequestParts<S> for Viewer {
@@ -123,8 +139,7 @@ impl<S: Sync> FromRequestParts<S> for Operator {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        let caller = extract(parts, Role::Operator)?;
-        if caller.scope.is_whole() { Ok(Self(caller)) } else { Err(Failure::rejected(Reject::VmsOnly)) }
+        extract_whole(parts, Role::Operator).map(Self)
     }
 }
 

@@ -55,6 +55,7 @@ pub use metrics::Metrics;
 pub use ops::level_raise::keep as keep_feature_level;
 pub use ops::upstream::{keep as keep_templates, refresh::Upstreams};
 pub use rates::Rates;
+pub use view::apply_document;
 
 use std::time::Duration;
 use waifud_model::size::ByteSize;

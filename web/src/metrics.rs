@@ -19,6 +19,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use std::{collections::BTreeMap, fmt, time::Duration};
+use waifud_api::{backup::BackupStatus, time::Time};
 
 /// Upper bounds in seconds: a read of the local replica, a write on a good disk, one on a slow disk, the deadline.
 const BUCKETS: [f64; 10] = [0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0];
@@ -115,6 +116,8 @@ pub(crate) struct Gauges {
     pub(crate) own_vms: BTreeMap<String, i64>,
     /// The names of this node's VMs that should run and do not.
     pub(crate) down: Vec<String>,
+    /// The backups of the cluster's state and of this node's VMs.
+    pub(crate) backups: Vec<BackupStatus>,
     /// Readings of this node's host.
     pub(crate) host: HostReadings,
     /// The last applied index.
@@ -169,6 +172,29 @@ fn register_host(now: &mut Registry, host: &HostReadings) {
     now.register("certificate_expiry_timestamp_seconds", "When a certificate of this node expires", expiry);
 }
 
+fn register_backups(now: &mut Registry, all: &[BackupStatus]) {
+    for (prefix, of_vms, whose) in
+        [("vm_backup", true, "each VM of this node"), ("cluster_backup", false, "the cluster's state")]
+    {
+        let [state, failed, newest, verified] =
+            std::array::from_fn(|_| Family::<Vec<(&str, String)>, Gauge>::default());
+        for status in all.iter().filter(|status| status.vm.is_some() == of_vms) {
+            let mut labels: Vec<_> = status.vm.iter().map(|vm| ("vm", vm.to_string())).collect();
+            let seconds = |at: Option<Time>| at.map_or(0, |at| gauge_value(at.0.0 / 1000));
+            failed.get_or_create(&labels).set(status.failure.is_some().into());
+            newest.get_or_create(&labels).set(seconds(status.newest.as_ref().map(|newest| newest.created_at)));
+            verified.get_or_create(&labels).set(seconds(status.verified_at));
+            labels.extend([("state", status.state.clone()), ("scheduled", status.every.is_some().to_string())]);
+            state.get_or_create(&labels).set(1);
+        }
+        now.register(format!("{prefix}_state"), format!("1 for how well backups cover {whose}"), state);
+        now.register(format!("{prefix}_failed"), format!("1 if the last backup of {whose} failed"), failed);
+        now.register(format!("{prefix}_timestamp_seconds"), format!("The newest backup of {whose}, or 0"), newest);
+        let help = format!("When a backup of {whose} was last verified, or 0");
+        now.register(format!("{prefix}_verified_timestamp_seconds"), help, verified);
+    }
+}
+
 fn gauge_value(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -190,6 +216,9 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     }
     now.register("vm_down", "1 for each VM of this node that should run and does not", down);
     register_host(&mut now, &gauges.host);
+    if !gauges.backups.is_empty() {
+        register_backups(&mut now, &gauges.backups);
+    }
 
     let plain = [
         ("raft_applied_index", "The last log index this node has applied", gauges.applied),

@@ -21,7 +21,14 @@ use serde::de::DeserializeOwned;
 use std::{convert::Infallible, time::Duration};
 use tokio::sync::oneshot;
 use waifud_api::{headers::IDEMPOTENCY_KEY, paths, vm as wire};
-use waifud_model::{ids::NodeId, level, name::VmName, node::Node, observed::VmState, vm::Vm};
+use waifud_model::{
+    ids::NodeId,
+    level,
+    name::{NodeName, VmName},
+    node::Node,
+    observed::VmState,
+    vm::Vm,
+};
 
 /// The header of a forwarded request.
 pub(crate) const HOPS: &str = "waifu-hops";
@@ -65,6 +72,18 @@ impl OwnerRequest {
         self.headers.contains_key(HOPS)
     }
 
+    /// This node, if another one has chosen it for the request.
+    pub(crate) fn here_if_forwarded(&self) -> Option<NodeName> {
+        self.is_forwarded().then(|| self.app.name.clone())
+    }
+
+    /// Forwards the request to another node.
+    pub(crate) async fn pass_to(self, caller: &Caller, node: NodeName) -> Result<Response<Body>, Failure> {
+        let Self { app, method, path, headers } = self;
+        let node = app.consensus.read(move |view| view::find_node(view, &node)).await?.map_err(Failure::Missing)?;
+        at_node(&app, caller, &node, method, path, &headers, WHILE_ALIVE).await
+    }
+
     /// Forwards the request, or does the `work` if this node is the owner. The work goes on if the client leaves.
     pub(crate) async fn answer<F>(
         self,
@@ -75,20 +94,31 @@ impl OwnerRequest {
     where
         F: Future<Output = Result<Response<Body>, Failure>> + Send + 'static,
     {
-        let Self { app, method, path, headers } = self;
+        let app = self.app.clone();
         // A client may have changed the VM through another node just now. Without a quorum, this node's copy counts.
         app.consensus.linearize(TIMEOUT).await.ok();
         let scope = caller.scope.clone();
         let (vm, owner) =
             app.consensus.read(move |view| view::find_vm(view, &scope, &name)).await?.map_err(Failure::Missing)?;
         app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
-        if vm.node != app.node {
-            let owner =
-                app.consensus.read(move |view| view::find_node(view, &owner)).await?.map_err(Failure::Missing)?;
-            return at_node(&app, caller, &owner, method, path, &headers, WHILE_ALIVE).await;
+        self.answer_on(caller, Some(owner), |app| work(app, vm)).await
+    }
+
+    /// The same for work that a certain node has to do, or without one this node.
+    pub(crate) async fn answer_on<F>(
+        self,
+        caller: &Caller,
+        node: Option<NodeName>,
+        work: impl FnOnce(App) -> F,
+    ) -> Result<Response<Body>, Failure>
+    where
+        F: Future<Output = Result<Response<Body>, Failure>> + Send + 'static,
+    {
+        if let Some(node) = node.filter(|node| *node != self.app.name) {
+            return self.pass_to(caller, node).await;
         }
         let (sender, answer) = oneshot::channel();
-        let work = work(app, vm);
+        let work = work(self.app);
         request_id::spawn(async move { drop(sender.send(work.await)) });
         answer.await.map_err(|_| Failure::Panicked)?
     }

@@ -5,6 +5,7 @@ mod create;
 pub use create::{CreateVm, PreservedState};
 
 use crate::{
+    backup::BackupCommand,
     ca::CertificateAuthority,
     change::VmChange,
     cloud_init::{CloudDefaults, CloudInit, UserData},
@@ -308,6 +309,8 @@ pub enum Command {
     Storage(StorageCommand),
     /// The sessions of browsers.
     Session(SessionCommand),
+    /// Backups and their targets.
+    Backup(BackupCommand),
 }
 
 /// The first command of every cluster.

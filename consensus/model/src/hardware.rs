@@ -137,7 +137,7 @@ impl fmt::Display for Firmware {
 }
 
 /// The MAC of a VM's network card on the host bridge with that number, counted from zero. Like [`Mac::of`] it is
-/// derived from the VM's address, so it is unique in the cluster. The first octet differs for each card and stays
+/// derived from an address, that in the VM's MAC, so it is unique in the cluster. The first octet differs for each card and stays
 /// locally administered.
 #[must_use]
 pub const fn bridge_mac(ip: Ipv4Addr, number: u8) -> Mac {

@@ -276,7 +276,7 @@ fn vms(state: &ClusterState, found: &mut Vec<Violation>) {
             }),
             Some(_) => {}
         }
-        if vm.mac != Mac::of(vm.ip) {
+        if vm.mac != vm.history.identity.map_or(Mac::of(vm.ip), |identity| identity.mac) {
             found.push(Violation::StrayMac { vm: vm.id, mac: vm.mac });
         }
         let image = &vm.spec.image;

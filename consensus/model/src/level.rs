@@ -31,6 +31,7 @@ impl Command {
             | Self::Template(_)
             | Self::Storage(_)
             | Self::Session(_)
+            | Self::Backup(_)
             | Self::ReplaceNodeCa(_)
             | Self::UpdateNode { platform: Some(_), .. } => SECOND,
             Self::OpenConsole {

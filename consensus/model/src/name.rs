@@ -159,6 +159,11 @@ name!(
     SnapshotName, "snapshot", dots = true
 );
 
+name!(
+    /// The name of a backup target: one DNS label, unique in the cluster.
+    TargetName, "target", dots = false
+);
+
 impl PoolName {
     const DEFAULT: &str = "default";
 

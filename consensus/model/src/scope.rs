@@ -86,6 +86,7 @@ impl Command {
             | Self::CreateApiToken(_)
             | Self::RevokeApiToken(_)
             | Self::Session(_)
+            | Self::Backup(_)
             | Self::SetNodeLabels { .. }
             | Self::SetCloudDefaults(_)
             | Self::AddNetPeer { .. }

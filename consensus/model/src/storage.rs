@@ -5,7 +5,7 @@
 mod history;
 mod schedule;
 
-pub use history::{DiskHistory, DiskSet, Restore};
+pub use history::{DiskHistory, DiskSet, Identity, Restore};
 pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget};
 
 use crate::{

@@ -58,6 +58,7 @@ impl Command {
             Self::Storage(StorageCommand::Record { event: StorageEvent::SnapshotCreated(_), .. }) => "create_snapshot",
             Self::Storage(StorageCommand::Record { event: StorageEvent::SnapshotDeleted(_), .. }) => "delete_snapshot",
             Self::Storage(StorageCommand::Record { event: StorageEvent::Notice(_), .. }) => "report_storage",
+            Self::Backup(command) => command.verb(),
             Self::DeleteTemplate { .. } => "delete_template",
             Self::ReportVmEvents(_) => "report_vm_events",
             Self::RaiseFeatureLevel(_) => "raise_feature_level",

@@ -63,7 +63,13 @@ impl Vm {
     /// The id by which cloud-init recognises a new life of the guest.
     #[must_use]
     pub fn instance_id(&self) -> String {
-        cloud_init::instance_id(self.id, self.instance)
+        cloud_init::instance_id(self.guest_id(), self.instance)
+    }
+
+    /// The id that its instance-ids are made from, and that its backups belong to. A restored VM inherits it.
+    #[must_use]
+    pub fn guest_id(&self) -> VmId {
+        self.history.identity.map_or(self.id, |identity| identity.id)
     }
 
     /// The highest number that a life of its guest has had.

@@ -16,7 +16,7 @@ pub struct Table {
 }
 
 /// All replicated tables, referenced ones first. `raft` is not one of them, because it belongs to this node only.
-pub const TABLES: [Table; 16] = [
+pub const TABLES: [Table; 21] = [
     Table { name: "clock", key: "one", since: level::FIRST },
     Table { name: "cluster", key: "one", since: level::FIRST },
     Table { name: "nodes", key: "id", since: level::FIRST },
@@ -33,6 +33,11 @@ pub const TABLES: [Table; 16] = [
     Table { name: "claims", key: "name", since: level::SECOND },
     Table { name: "catalog", key: "name", since: level::SECOND },
     Table { name: "schedules", key: "name", since: level::SECOND },
+    Table { name: "backup_targets", key: "name", since: level::SECOND },
+    Table { name: "backup_schedules", key: "name", since: level::SECOND },
+    Table { name: "backup_failures", key: "name", since: level::SECOND },
+    Table { name: "notify", key: "name", since: level::SECOND },
+    Table { name: "backups", key: "id", since: level::SECOND },
 ];
 
 /// BLAKE3 over all rows in key order. Everything of variable length is preceded by its length, so that different

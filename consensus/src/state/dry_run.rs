@@ -8,6 +8,7 @@ use super::{
     view::View,
 };
 use waifud_model::{
+    backup::RestoreVm,
     change::VmChange,
     command::{Actor, CreateVm, SetCloudInit},
     digest::Blake3,
@@ -26,7 +27,15 @@ impl View<'_> {
     /// # Errors
     /// If the state cannot be read.
     pub fn try_create(&self, create: &CreateVm) -> Result<Result<(), Reject>, ReadError> {
-        answer(rules::vms::may_create(*self, create).map(drop))
+        answer(rules::vms::may_create(*self, create, self.log_time()?).map(drop))
+    }
+
+    /// A VM as it would be after a backup is restored, or why that is refused.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn try_restore_backup(&self, restore: &RestoreVm) -> Result<Result<Vm, Reject>, ReadError> {
+        answer(rules::backups::may_restore(*self, restore, self.log_time()?).map(|takeover| takeover.new))
     }
 
     /// Whether the limits of the caller's token would allow the VM `id` to change from `before` to `after`. A new VM

@@ -32,5 +32,37 @@ CREATE TABLE schedules (
     record BLOB NOT NULL
 ) STRICT;
 
+-- The targets of backups, by name.
+CREATE TABLE backup_targets (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;
+
+-- The schedules of backups, by target and VMs.
+CREATE TABLE backup_schedules (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;
+
+-- The last attempts that failed, by target and VM.
+CREATE TABLE backup_failures (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;
+
+-- Who is notified of failures: at most one row.
+CREATE TABLE notify (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;
+
+-- The backups in all targets. Those of the cluster's state have an empty guest.
+CREATE TABLE backups (
+    id     BLOB NOT NULL PRIMARY KEY,
+    guest  TEXT NOT NULL,
+    record BLOB NOT NULL
+) STRICT;
+CREATE INDEX backups_by_guest ON backups (guest);
+
 -- What VMs without a template refer to. No template has an empty name.
 INSERT INTO template_versions VALUES ('', zeroblob(32), zeroblob(32), 1, 1, 'raw', 1, 0, 0, x'');

@@ -1,5 +1,6 @@
 //! Reads the state. Every list is sorted, so that all nodes show the same.
 
+mod backups;
 mod storage;
 mod templates;
 
@@ -34,7 +35,7 @@ use waifud_model::{
     state::{ClusterInfo, ClusterState},
     time::Timestamp,
     token::{ApiToken, JoinToken},
-    vm::Vm,
+    vm::{Mac, Vm},
 };
 
 /// The state as seen by one connection. Within a read transaction all answers are consistent.
@@ -305,9 +306,9 @@ impl<'a> View<'a> {
         Ok(self.one("SELECT last_ip FROM nodes WHERE id = ?1", [node::key(id)], node::last_ip)?.flatten())
     }
 
-    /// Whether a VM has this address.
+    /// Whether a VM has this address, or a restored one the MAC that belongs to it.
     pub(super) fn has_guest_ip(&self, ip: Ipv4Addr) -> Result<bool, ReadError> {
-        self.any("SELECT 1 FROM vms WHERE ip = ?1", [ip.to_bits()])
+        self.any("SELECT 1 FROM vms WHERE ip = ?1 OR mac = ?2", (ip.to_bits(), Mac::of(ip).0))
     }
 
     /// The address that was allocated last to a peer.

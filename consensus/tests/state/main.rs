@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "in a test, a panic is the report")]
 
 mod apply_cache;
+mod backups;
 mod capacity;
 mod cost;
 mod dry_run;

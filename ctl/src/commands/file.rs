@@ -1,13 +1,11 @@
 //! `file`: copies files to and from a VM through its guest agent, which also works without a network.
 
-use crate::{context::Context, documents::is_stdin, exit::Failure, output};
-use futures::StreamExt as _;
+use super::download;
+use crate::{context::Context, documents::is_stdin, exit::Failure};
 use std::{
-    fs::File,
     io::{self, Write as _},
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
-    pin::pin,
     str::FromStr,
 };
 use waifud_api::agent::FileQuery;
@@ -120,24 +118,8 @@ fn store_stdin() -> Result<tempfile::NamedTempFile, Failure> {
 async fn pull(context: &Context, remote: &RemoteFile, local: &Path) -> Result<(), Failure> {
     let RemoteFile { vm, path } = remote;
     // If the file does not exist, a local one is kept.
-    let mut contents = pin!(context.client.read_file(vm, path).await?);
-    if is_stdin(local) {
-        while let Some(chunk) = contents.next().await {
-            output::bytes(&chunk?)?;
-        }
-        return Ok(());
-    }
-    let local = if local.is_dir() { local.join(remote.name()) } else { local.to_owned() };
-    let shown = local.display().to_string();
-    let fault = |source| Failure::File { path: shown.clone(), source };
-    let phase = context.progress.phase(&format!("copying {vm}:{path}"));
-    let mut file = File::create(&local).map_err(fault)?;
-    while let Some(chunk) = contents.next().await {
-        let chunk = chunk.inspect_err(|_| context.hint(&format!("{shown} is incomplete")))?;
-        file.write_all(&chunk).map_err(fault)?;
-    }
-    phase.done("copied", &shown);
-    Ok(())
+    let contents = context.client.read_file(vm, path).await?;
+    download::save(context, contents, &format!("{vm}:{path}"), remote.name(), local).await
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 
 pub(crate) mod apply;
 mod attention;
+pub(crate) mod backup;
 pub(crate) mod change;
 mod change_args;
 mod cloud_init;
@@ -20,6 +21,7 @@ mod create_args;
 pub(crate) mod delete;
 mod disk_move;
 pub(crate) mod doctor;
+mod download;
 pub(crate) mod edit;
 pub(crate) mod events;
 pub(crate) mod exec;
@@ -33,6 +35,7 @@ pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod net;
 pub(crate) mod node;
+pub(crate) mod notify;
 pub(crate) mod panel;
 pub(crate) mod power;
 mod revoke;

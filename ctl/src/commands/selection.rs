@@ -4,15 +4,16 @@ use crate::{
     complete,
     context::Context,
     exit::{self, Failure},
+    output::Row,
 };
-use std::{collections::BTreeSet, fmt, str::FromStr};
+use std::{collections::BTreeMap, collections::BTreeSet, fmt, str::FromStr};
 use waifud_api::{
     exit::Exit,
     filter::{Filter, Term, names},
     vm::Vm,
 };
 use waifud_model::{
-    labels::Label,
+    labels::{Label, Labels},
     name::{NameError, VmName},
     vm::Phase,
 };
@@ -64,6 +65,12 @@ impl fmt::Display for VmWord {
             Self::Pattern(pattern) => f.pad(pattern),
         }
     }
+}
+
+/// The labels that select the VMs of a schedule.
+pub(super) fn labels(given: Vec<Label>) -> Result<Labels, Failure> {
+    let labels: BTreeMap<_, _> = given.into_iter().map(|label| (label.key, label.value)).collect();
+    Labels::try_from(labels).map_err(|error| Failure::Usage(error.to_string()))
 }
 
 /// The selected VMs.
@@ -120,6 +127,27 @@ impl Selection {
             }
         }
         Ok(Selected { names, by_query: true, ends })
+    }
+
+    /// Does `work` for each selected VM, even if it fails for some. Returns all rows, and how each VM ended.
+    pub(super) async fn each<R: Row>(
+        &self,
+        context: &Context,
+        work: impl AsyncFn(&VmName) -> Result<Vec<R>, Failure>,
+    ) -> Result<(Vec<R>, Vec<Exit>), Failure> {
+        context.out.check::<R>()?;
+        let selected = self.find(context).await?;
+        let mut ends = selected.ends.clone();
+        let mut rows = Vec::new();
+        for vm in &selected.names {
+            ends.push(match work(vm).await.map(|more| rows.extend(more)) {
+                Ok(()) => Exit::Done,
+                Err(failure) if self.allows(context, vm, &failure) => Exit::Done,
+                Err(failure) if selected.is_single() || failure.exit() == Exit::TimedOut => return Err(failure),
+                Err(failure) => exit::report(&failure, context.terminal),
+            });
+        }
+        Ok((rows, ends))
     }
 
     /// Whether nothing is selected: no name, and no label.

@@ -1,18 +1,17 @@
 //! `snapshot`: takes, lists, restores, deletes and schedules snapshots.
 
-use super::selection::{Selection, VmWord};
+use super::selection::{Selection, VmWord, labels};
 use crate::{
     complete, confirm,
     context::Context,
-    exit::{self, Failure},
+    exit::Failure,
     output::Row as _,
     views::snapshot::SnapshotRow,
     wait::{self, Goal},
 };
-use std::collections::BTreeMap;
-use waifud_api::{exit::Exit, snapshot::Schedule};
+use waifud_api::snapshot::Schedule;
 use waifud_model::{
-    labels::{Label, Labels},
+    labels::Label,
     name::{SnapshotName, VmName},
     storage::{Interval, Keep},
 };
@@ -113,14 +112,14 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Create { vm, name, label, if_not_exists } => {
             let selection = Selection::new(Vec::from_iter(vm), label, false);
             let (rows, ends) =
-                each(context, &selection, async |vm| create(context, vm, name.as_ref(), if_not_exists).await).await?;
+                selection.each(context, async |vm| create(context, vm, name.as_ref(), if_not_exists).await).await?;
             if context.out.is_for_programs() {
                 context.out.list(&rows)?;
             }
             wait::ended(&ends)
         }
         Command::List(selection) => {
-            let (rows, ends) = each(context, &selection, async |vm| list(context, vm).await).await?;
+            let (rows, ends) = selection.each(context, async |vm| list(context, vm).await).await?;
             context.out.list(&rows)?;
             wait::ended(&ends)
         }
@@ -128,27 +127,6 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Delete(args) => delete(context, args).await,
         Command::Schedule(args) => schedule(context, args).await,
     }
-}
-
-/// Does `work` for each selected VM, even if it fails for some.
-async fn each(
-    context: &Context,
-    selection: &Selection,
-    work: impl AsyncFn(&VmName) -> Result<Vec<SnapshotRow>, Failure>,
-) -> Result<(Vec<SnapshotRow>, Vec<Exit>), Failure> {
-    context.out.check::<SnapshotRow>()?;
-    let selected = selection.find(context).await?;
-    let mut ends = selected.ends.clone();
-    let mut rows = Vec::new();
-    for vm in &selected.names {
-        ends.push(match work(vm).await.map(|more| rows.extend(more)) {
-            Ok(()) => Exit::Done,
-            Err(failure) if selection.allows(context, vm, &failure) => Exit::Done,
-            Err(failure) if selected.is_single() || failure.exit() == Exit::TimedOut => return Err(failure),
-            Err(failure) => exit::report(&failure, context.terminal),
-        });
-    }
-    Ok((rows, ends))
 }
 
 async fn list(context: &Context, vm: &VmName) -> Result<Vec<SnapshotRow>, Failure> {
@@ -235,9 +213,7 @@ async fn schedule(
     context: &Context,
     ScheduleArgs { vm, label, every, keep, off }: ScheduleArgs,
 ) -> Result<(), Failure> {
-    let labels: BTreeMap<_, _> = label.into_iter().map(|label| (label.key, label.value)).collect();
-    let labels = Labels::try_from(labels).map_err(|error| Failure::Usage(error.to_string()))?;
-    let wanted = Schedule { vm, labels, every, keep };
+    let wanted = Schedule { vm, labels: labels(label)?, every, keep };
     if let Some((every, keep)) = every.zip(keep) {
         context.value(wait::accepted(context.client.set_schedule(&wanted)).await?);
         context.progress.done(&format!("{} has a schedule", wanted.name()), &format!("every {every}, keep {keep}"));

@@ -130,6 +130,14 @@ impl Repository {
         self.0.unlocked.id.clone()
     }
 
+    /// Checks with one request that the repository is still there.
+    ///
+    /// # Errors
+    /// If it is gone or replaced, or the target does not answer.
+    pub fn check(&self) -> Result<()> {
+        self.check_identity(&Control::default())
+    }
+
     /// All backups, oldest first. A snapshot file that is damaged is logged and left out, so that it hides no other.
     ///
     /// # Errors

@@ -61,6 +61,9 @@ pub struct Instance {
     /// The labels, which are EC2's tags. An instance in the cache has none if an earlier version wrote it.
     #[serde(default)]
     pub labels: Labels,
+    /// The id that the instance-id is made from, if the VM was restored from the backup of another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guest_id: Option<VmId>,
 }
 
 /// The instance-id. When it changes, cloud-init runs again.
@@ -92,7 +95,7 @@ impl Instance {
     /// The instance-id.
     #[must_use]
     pub fn instance_id(&self) -> InstanceId {
-        InstanceId::of(self.id, self.instance)
+        InstanceId::of(self.guest_id.unwrap_or(self.id), self.instance)
     }
 
     /// The instance-id for OpenStack, which is a UUID: the VM's id with `instance` in its first 32 bits.
@@ -102,7 +105,7 @@ impl Instance {
     /// `DataSourceOpenStack.check_instance_id`, `cloudinit/stages.py` `_restore_from_checked_cache`).
     #[must_use]
     pub fn openstack_uuid(&self) -> String {
-        let id = self.id.to_string();
+        let id = self.guest_id.unwrap_or(self.id).to_string();
         let rest = id.split_once('-').map_or("", |(_, rest)| rest);
         format!("{:08x}-{rest}", self.instance)
     }

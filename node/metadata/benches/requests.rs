@@ -60,6 +60,7 @@ impl Guests for One {
 
 fn documents() -> Documents {
     Documents::render(&Instance {
+        guest_id: None,
         id: VmId::from_random([2; 16]),
         instance: 1,
         name: VmName::new("vm").unwrap(),

@@ -51,6 +51,7 @@ impl Guests for One {
 fn documents() -> Documents {
     let labels = [("app", "web"), ("example.com/role", "front end")];
     Documents::render(&Instance {
+        guest_id: None,
         id: VmId::from_random([2; 16]),
         instance: 1,
         name: VmName::new("web-1").unwrap(),

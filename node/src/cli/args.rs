@@ -102,7 +102,7 @@ pub(super) fn command() -> Command {
         )
         .subcommand(
             Command::new("restore")
-                .about("Restore a cluster from a backup (`waifuctl cluster backup`)")
+                .about("Restore a cluster from a backup: a file of `waifuctl cluster backup`, or a backup target")
                 .long_about(
                     "For a cluster that has lost all nodes, or whose state must be reset to an earlier day. A machine \
                      that is a node of the cluster remains that node. Any other machine replaces the node that has its \
@@ -114,7 +114,13 @@ pub(super) fn command() -> Command {
                         .value_name("FILE")
                         .required(true)
                         .value_parser(value_parser!(PathBuf))
-                        .help("the backup"),
+                        .help("the backup, the recovery sheet of a backup target, or the location of one"),
+                )
+                .arg(
+                    Arg::new("backup")
+                        .long("backup")
+                        .value_name("ID")
+                        .help("the backup in the target; by default, the newest one"),
                 )
                 .arg(
                     Arg::new("password-file")
@@ -124,7 +130,7 @@ pub(super) fn command() -> Command {
                         .help("read the password from a file, or standard input (-); by default, ask for it"),
                 )
                 .after_help(
-                    "Example:\n  systemctl stop waifud\n  waifud restore cluster.age\n  systemctl start waifud",
+                    "Example:\n  systemctl stop waifud\n  waifud restore cluster.age      # or: waifud restore recovery-sheet.txt\n  systemctl start waifud",
                 ),
         )
         .subcommand(

@@ -5,14 +5,25 @@ use clap::ArgMatches;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use std::{
     error::Error,
-    io::{self, BufRead as _, IsTerminal as _},
-    path::PathBuf,
+    fs::File,
+    io::{self, BufRead as _, IsTerminal as _, Read as _},
+    path::{Path, PathBuf},
 };
-use waifud_api::time::Time;
+use waifud_api::{
+    backup::{RecoverySheet, SheetError},
+    time::Time,
+};
+use waifud_common::text::decode;
 use waifud_node::{
+    backups::fetch_state,
     config::Config,
     daemon::{self, Restored, Stopped},
 };
+
+/// A recovery sheet with a chain of certificates is smaller.
+const SHEET_MAX: u64 = 256 << 10;
+/// How a file of `waifuctl cluster backup` begins.
+const AGE_HEAD: &[u8] = b"age-encryption.org/";
 
 pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
     let node = Stopped::member(config).await?;
@@ -78,12 +89,16 @@ pub(super) async fn rejoin(config: &Config, matches: &ArgMatches) -> Result<(), 
 
 pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
     let file = matches.get_one::<PathBuf>("file").ok_or("no backup was given")?;
-    let password = match matches.get_one::<PathBuf>("password-file") {
-        Some(file) => input::read_text(file)?,
-        None if io::stdin().is_terminal() => typed_unseen("password of the backup:")?,
-        None => return Err("no password: give it with --password-file FILE, or - for standard input".into()),
+    let target = target(file, matches)?;
+    let password = target.as_ref().map_or_else(|| password(matches), |target| Ok(target.password.clone()))?;
+    let id = matches.get_one::<String>("backup").cloned();
+    let fetched = match target {
+        Some(target) => Some(tokio::task::spawn_blocking(move || fetch_state(target.into(), id.as_deref())).await??),
+        None if id.is_some() => return Err("--backup needs a recovery sheet or the location of a target".into()),
+        None => None,
     };
-    let Restored { node, is_new, kept } = daemon::restore(config, file, password.trim(), name(config)?).await?;
+    let file = fetched.as_ref().map_or(file.as_path(), |fetched| fetched.file.path());
+    let Restored { node, is_new, kept } = daemon::restore(config, file, &password, name(config)?).await?;
     output::result(&format!("this machine is {} of the restored cluster", node.name));
     let token = if is_new { " TOKEN" } else { "" };
     output::hint(&format!(
@@ -91,6 +106,10 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
          on each other node that is left: systemctl stop waifud; waifud rejoin{token}; systemctl start waifud\n\
          then remove the nodes that are lost: waifuctl node remove NAME --force",
     ));
+    if let Some(fetched) = fetched {
+        output::result(&format!("its state is that of {}", Time(fetched.at)));
+        output::hint("restore the VMs whose disks are lost from the same target: waifuctl backup restore --lost");
+    }
     if is_new {
         output::hint(
             "create the token, for machines that do not know this one yet, here: waifuctl cluster token create",
@@ -98,6 +117,35 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     }
     say_kept(kept);
     Ok(())
+}
+
+/// The backup target that the argument of `restore` names; none for a file of `waifuctl cluster backup`.
+fn target(given: &Path, matches: &ArgMatches) -> Result<Option<RecoverySheet>, Box<dyn Error>> {
+    let text = given.to_string_lossy();
+    let is_server = text.starts_with("s3:") || text.starts_with("rest:");
+    if is_server || given.is_dir() {
+        let location = if is_server { text.into_owned() } else { given.canonicalize()?.display().to_string() };
+        return Ok(Some(RecoverySheet { location, password: password(matches)?, ..RecoverySheet::default() }));
+    }
+    let mut head = Vec::new();
+    // If it cannot be read, the restore reports why.
+    let read = File::open(given).and_then(|file| file.take(SHEET_MAX).read_to_end(&mut head));
+    if read.is_err() || head.starts_with(AGE_HEAD) {
+        return Ok(None);
+    }
+    match decode(&head).map(|text| text.parse()) {
+        Ok(Err(error @ SheetError::Quote)) => Err(error.into()),
+        sheet => Ok(sheet.ok().and_then(Result::ok)),
+    }
+}
+
+fn password(matches: &ArgMatches) -> Result<String, Box<dyn Error>> {
+    let password = match matches.get_one::<PathBuf>("password-file") {
+        Some(file) => input::read_text(file)?,
+        None if io::stdin().is_terminal() => typed_unseen("password of the backup:")?,
+        None => return Err("no password: give it with --password-file FILE, or - for standard input".into()),
+    };
+    Ok(password.trim().to_owned())
 }
 
 fn say_kept(kept: Option<PathBuf>) {

@@ -37,5 +37,6 @@ pub(super) fn made(vm: &Vm, owner: &Node, defaults: CloudDefaults, mtu: u16) -> 
         template: vm.spec.image.template.clone(),
         created_at: vm.created_at,
         labels: vm.spec.labels.clone(),
+        guest_id: vm.history.identity.map(|identity| identity.id),
     }
 }

@@ -95,6 +95,11 @@ impl Layout {
         self.data.join("volumes")
     }
 
+    /// The notes on restores of backups that have not ended.
+    pub(super) fn restoring(&self) -> PathBuf {
+        self.data().join("restoring")
+    }
+
     /// The notes on guests whose file systems may be frozen.
     pub(super) fn frozen(&self) -> PathBuf {
         self.data().join("frozen")

@@ -13,6 +13,7 @@
 
 mod advertised;
 mod agent_ports;
+mod backup_ports;
 mod ballast;
 mod cache;
 mod clock;

@@ -1,12 +1,14 @@
 //! `waifud run`: opens everything the daemon needs, serves until it is stopped, and closes everything.
 
 mod error;
+mod image_settings;
 
 pub use error::RunError;
 
 use super::{
     advertised::Configured,
     agent_ports::NodeAgents,
+    backup_ports::NodeBackups,
     ballast::Ballast,
     clock,
     console_ports::GuestConsoles,
@@ -37,6 +39,7 @@ use super::{
     workload::Workload,
 };
 use crate::{
+    backups,
     config::Config,
     console::{Consoles, SerialLogs},
     facts::{self, Facts},
@@ -53,15 +56,12 @@ use waifud_gossip::{
     membership::{Gossip, GossipConfig},
     peers::{Peers, Protocol},
 };
-use waifud_model::{ids::NodeId, name::NodeName, node::Node, size::ByteSize, state::ClusterInfo};
-use waifud_storage::images::{AddressPolicy, DownloadSettings, Limits, Store, StoreSettings};
+use waifud_model::{ids::NodeId, name::NodeName, node::Node, state::ClusterInfo};
+use waifud_storage::images::Store;
 use waifud_web::{App, DigestCache, Finder, Metrics, Upstreams, bearer};
 
 /// The version that `waifud --version` prints.
 pub(super) const BUILD: &str = env!("CARGO_PKG_VERSION");
-
-/// Downloads that stay slower than this are aborted: at this rate (16 KiB/s), an image of 1 GiB takes 18 hours.
-const SLOWEST_DOWNLOAD: ByteSize = ByteSize::bytes(16 << 10);
 
 /// Serves until `stop`. Guests keep running, whatever happens to the daemon.
 ///
@@ -104,6 +104,7 @@ struct LocalNode {
     gossip: Gossip,
     consensus: Handle,
     storage: NodeStorage,
+    backups: NodeBackups,
     usage: usage::History,
 }
 
@@ -164,6 +165,7 @@ impl LocalNode {
             gossip,
             consensus,
             storage: NodeStorage::default(),
+            backups: NodeBackups::default(),
             usage: usage::History::default(),
         })
     }
@@ -210,7 +212,7 @@ impl LocalNode {
         tracker.spawn(copies::publish(consensus.clone(), gossip.clone(), stop.clone()));
 
         let store = Arc::new(Store::open(
-            store_settings(config, layout),
+            image_settings::of(config, layout),
             Arc::new(GossipImagePeers::new(self.peers.clone(), gossip.clone())),
         )?);
         let (tasks, consoles, agents) = (ReconcileTasks::default(), GuestConsoles::default(), NodeAgents::default());
@@ -246,6 +248,7 @@ impl LocalNode {
         let tls = https::acceptor(config, cas.clone(), &record, self.table.subscribe(), tailscale.clone())?;
         let announce = https::announce_panel(config, self.me, self.table.subscribe(), tailscale, gossip.clone());
         tracker.spawn(stop.clone().run_until_cancelled_owned(announce));
+        let observer = app.observer.clone();
         let public =
             waifud_web::router(app.clone()).layer(Extension(finder)).layer(from_fn_with_state(app, bearer::identify));
         let public = https_ca::announce(public, config, cas);
@@ -274,6 +277,16 @@ impl LocalNode {
         let pools = Arc::new(PoolMonitor::new(self.me, workload.jobs.clone(), consensus.clone(), gossip.clone()));
         tracker.spawn(stop.clone().run_until_cancelled_owned(pools.clone().run()));
         tracker.spawn(stop.clone().run_until_cancelled_owned(workload.jobs.clone().keep(self.me)));
+        tracker.spawn(stop.clone().run_until_cancelled_owned(self.backups.attach(backups::Node {
+            id: self.me,
+            name: self.name.clone(),
+            cluster: cluster.id,
+            consensus: consensus.clone(),
+            observer,
+            jobs: workload.jobs.clone(),
+            domains: workload.domain_defaults.clone(),
+            unfinished: layout.restoring(),
+        })));
         tracker.spawn(usage::publish(workload.hypervisor(), gossip.clone(), self.usage.clone(), stop.clone()));
         tracker.spawn(self.disks(config).keep(stop.clone()));
         doctor.add_probe(Arc::new(self.disks(config).unused_disks));
@@ -333,6 +346,7 @@ impl LocalNode {
             upstreams: Arc::new(Upstreams::new(config.images.catalog.clone(), config.images.refresh_every)),
             disks: Arc::new(self.disks(config)),
             storage: Arc::new(self.storage.clone()),
+            backups: Arc::new(self.backups.clone()),
             tasks: Arc::new(tasks.clone()),
             consoles: Arc::new(consoles.clone()),
             agents: Arc::new(agents.clone()),
@@ -392,25 +406,6 @@ impl LocalNode {
 fn publish(gossip: &Gossip, key: &str, value: String) {
     if let Err(error) = gossip.publish(key, value) {
         tracing::warn!(key, %error, "could not publish a value to other nodes");
-    }
-}
-
-fn store_settings(config: &Config, layout: &Layout) -> StoreSettings {
-    StoreSettings {
-        dir: layout.images(),
-        reserve: config.node.disk_reserve,
-        limits: Limits { max_size: config.images.max_size, max_virtual_size: config.images.max_virtual_size },
-        download: DownloadSettings {
-            addresses: AddressPolicy {
-                allow_private: config.images.allow_private_urls,
-                allowed_hosts: config.images.allowed_hosts.clone(),
-            },
-            timeout: config.images.download_timeout,
-            slowest: SLOWEST_DOWNLOAD,
-            proxy: config.images.proxy.clone(),
-        },
-        patience: Default::default(),
-        copy_rate: config.images.copy_rate,
     }
 }
 

@@ -82,6 +82,7 @@ pub(super) struct Workload {
     override_replay: JoinHandle<()>,
     overrides: Arc<Overrides>,
     pub(super) jobs: Arc<Jobs>,
+    pub(super) domain_defaults: DomainDefaults,
 }
 
 impl Workload {
@@ -160,7 +161,7 @@ impl Workload {
             hypervisor: hypervisor.clone(),
             pools,
         };
-        let reconciler = Arc::new(Reconciler::start(services, domain_defaults, settings));
+        let reconciler = Arc::new(Reconciler::start(services, domain_defaults.clone(), settings));
         let replay =
             OverrideReplay::new(record.id, overrides.clone(), consensus.clone(), proposer, Arc::clone(&reconciler));
         Ok(Self {
@@ -175,6 +176,7 @@ impl Workload {
             garbage: tokio::spawn(garbage.run(stop.clone())),
             override_replay: tokio::spawn(replay.run(stop.clone())),
             jobs,
+            domain_defaults,
             overrides,
         })
     }

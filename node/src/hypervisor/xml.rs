@@ -59,6 +59,8 @@ impl From<Accel> for DomainType {
 struct DomainXml<'a> {
     spec: &'a DomainSpec,
     mark: String,
+    /// Whether to leave out the mark and all network cards.
+    trial: bool,
     kind: &'static str,
     /// The mode of `<cpu>`, if the domain type has one. On KVM, libvirt picks the closest named model, so that the
     /// guest can migrate to another host; host-passthrough would tie it to this one, and aborts on some nested hosts.
@@ -115,6 +117,20 @@ pub fn domain_xml(
     kind: DomainType,
     before: Option<&Mark>,
 ) -> Result<String, HypervisorError> {
+    render(spec.vm, &template(spec, cluster, kind, before)?)
+}
+
+/// Renders the XML of a guest that only has to boot. It has no network, and no mark, so reconcile leaves it alone.
+pub(super) fn trial_xml(spec: &DomainSpec, cluster: ClusterId) -> Result<String, HypervisorError> {
+    render(spec.vm, &DomainXml { trial: true, ..template(spec, cluster, spec.accel.into(), None)? })
+}
+
+fn template<'a>(
+    spec: &'a DomainSpec,
+    cluster: ClusterId,
+    kind: DomainType,
+    before: Option<&Mark>,
+) -> Result<DomainXml<'a>, HypervisorError> {
     let vm = spec.vm;
     let serial_log = path(vm, "the console log", &spec.serial_log)?;
     let seed = spec.seed.as_deref().map(|seed| path(vm, "the seed", seed)).transpose()?;
@@ -149,8 +165,9 @@ pub fn domain_xml(
         ip: spec.nic.ip,
     };
     let (cpu_model, cpu_features) = if kind == DomainType::Test { (None, Vec::new()) } else { cpu(&spec.cpu_model) };
-    let template = DomainXml {
+    Ok(DomainXml {
         spec,
+        trial: false,
         mark: mark.to_xml(),
         kind: kind.as_str(),
         cpu_mode: match kind {
@@ -178,8 +195,7 @@ pub fn domain_xml(
         seed_target: SEED,
         seed,
         serial_log,
-    };
-    render(vm, &template)
+    })
 }
 
 /// The number of PCI Express ports that a domain needs: libvirt adds ports for the devices that are defined, but none

@@ -8,12 +8,14 @@
 //!   API ────► requests ─┐            ┌─► snapshots ─► freeze
 //!                       ├─► queue ───┤
 //!   timer ──► upkeep ───┘      ▲     └─► transfers (merge, move)
-//!   reconcile ─► access ───────┘
+//!   reconcile ─► access ───────┤
+//!   backups ───► reading ──────┘
 //! ```
 
 mod access;
 mod freeze;
 mod queue;
+mod reading;
 mod requests;
 mod retention;
 mod snapshots;
@@ -21,6 +23,7 @@ mod transfers;
 mod upkeep;
 
 pub(crate) use queue::JobInfo;
+pub(crate) use reading::Moment;
 pub(crate) use retention::SAFETY_KEPT_FOR;
 
 use crate::{
@@ -80,9 +83,9 @@ pub(crate) enum JobError {
 #[derive(Debug)]
 pub(crate) struct Jobs {
     pub(crate) pools: Arc<Pools>,
-    hypervisor: Arc<Libvirt>,
+    pub(crate) hypervisor: Arc<Libvirt>,
     consensus: Handle,
-    proposer: Arc<dyn Proposer>,
+    pub(crate) proposer: Arc<dyn Proposer>,
     /// A directory with an empty file for each guest that may be frozen.
     frozen: PathBuf,
     queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,

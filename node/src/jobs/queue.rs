@@ -44,6 +44,8 @@ pub(super) struct Queue {
     pub(super) disks: Arc<Turn<()>>,
     /// Held by a merge or move while it copies data.
     pub(super) transfer: Turn<()>,
+    /// Held by a backup while it reads a snapshot, whose files must then stay as they are.
+    pub(super) reading: Arc<Turn<()>>,
     /// The snapshot whose restore is being proposed: since when, and for which life of the VM.
     pub(super) pinned: Turn<Option<(SnapshotId, Instant, u32)>>,
     state: Mutex<State>,
@@ -80,11 +82,11 @@ impl Queue {
 
 /// A job, which is listed until this is dropped.
 #[derive(Debug)]
-pub(super) struct Job {
+pub(crate) struct Job {
     pub(super) vm: VmId,
     pub(super) queue: Arc<Queue>,
     id: TaskId,
-    cancel: CancellationToken,
+    pub(crate) cancel: CancellationToken,
 }
 
 impl Job {
@@ -111,14 +113,14 @@ impl Job {
         self
     }
 
-    pub(super) fn update(&self, change: impl FnOnce(&mut JobInfo)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut JobInfo)) {
         if let Some(info) = self.queue.state().jobs.iter_mut().find(|info| info.id == self.id) {
             change(info);
         }
     }
 
     /// Waits for a part of the job that may be given up at any point.
-    pub(super) async fn cancellable<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+    pub(crate) async fn cancellable<T>(&self, work: impl Future<Output = T>) -> Result<T> {
         self.cancel.run_until_cancelled(work).await.ok_or(JobError::Cancelled)
     }
 }

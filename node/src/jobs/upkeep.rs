@@ -119,6 +119,10 @@ impl Jobs {
     /// Each part is tried even if another one fails, because it may free the room that the other one needs.
     async fn work(&self, vm: VmId) -> Result<Transferred> {
         let scheduled = self.follow_schedule(vm).await;
+        // The end of the backup asks for upkeep again.
+        if self.queue(vm).reading.try_lock().is_err() {
+            return scheduled.map(|()| Transferred::Nothing);
+        }
         let merged = self.expire_and_merge(vm).await;
         if matches!(merged, Ok(Transferred::Interrupted)) {
             return merged;
@@ -150,7 +154,7 @@ impl Jobs {
         self.expire(vm, retention::beyond(&self.pools.snapshots(vm).await?, keep, None)).await.and(taken)
     }
 
-    async fn expire_and_merge(&self, vm: VmId) -> Result<Transferred> {
+    pub(super) async fn expire_and_merge(&self, vm: VmId) -> Result<Transferred> {
         let all = self.pools.snapshots(vm).await?;
         self.expire(vm, retention::expired(&all, SystemClock.now(), self.pools.deleted().run_time())).await?;
         loop {

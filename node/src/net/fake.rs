@@ -48,9 +48,9 @@ impl GuestNetwork for FakeNetwork {
         Ok(())
     }
 
-    async fn release(&self, _: VmId, _: Ipv4Addr, mac: Mac) -> Result<(), NetworkError> {
+    async fn release(&self, _: VmId, ip: Ipv4Addr) -> Result<(), NetworkError> {
         self.meet(NetworkOp::Release).await?;
-        lock(&self.reservations).retain(|r| r.mac != mac);
+        lock(&self.reservations).retain(|r| r.ip != ip);
         Ok(())
     }
 

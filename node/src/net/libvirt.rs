@@ -273,12 +273,12 @@ impl GuestNetwork for LibvirtNetwork {
         Ok(())
     }
 
-    async fn release(&self, _: VmId, _: Ipv4Addr, mac: Mac) -> Result<(), NetworkError> {
+    async fn release(&self, _: VmId, ip: Ipv4Addr) -> Result<(), NetworkError> {
         self.calls
             .call("release an address", move |libvirt| {
                 // Without the network there are no reservations.
                 let Some(network) = find(libvirt)? else { return Ok(()) };
-                for entry in reserved(&network)?.iter().filter(|entry| entry.mac == mac) {
+                for entry in reserved(&network)?.iter().filter(|entry| entry.ip == ip) {
                     update(&network, VIR_NETWORK_UPDATE_COMMAND_DELETE, entry)?;
                 }
                 Ok(())

@@ -91,11 +91,11 @@ pub trait GuestNetwork: Send + Sync + Debug {
     /// If the guest would not get its address. The call may be repeated.
     async fn reserve(&self, vm: VmId, ip: Ipv4Addr, mac: Mac) -> Result<(), NetworkError>;
 
-    /// Removes the reservation of `mac`, if there is one.
+    /// Removes the reservation of `ip`, if there is one.
     ///
     /// # Errors
     /// If the reservation may still exist.
-    async fn release(&self, vm: VmId, ip: Ipv4Addr, mac: Mac) -> Result<(), NetworkError>;
+    async fn release(&self, vm: VmId, ip: Ipv4Addr) -> Result<(), NetworkError>;
 
     /// All reservations, sorted by address.
     ///

@@ -17,12 +17,16 @@ use waifud_model::{
     ids::VmId,
     name::DiskName,
     template::{ImageFormat, TemplateVersion},
-    vm::{Desired, ImageRef, Mac, Phase, Vm},
+    vm::{Desired, ImageRef, Phase, Vm},
 };
 use waifud_storage::{
     images::{ImageError, ImageStore},
     volumes::{DataVolume, Disks, NewDisk, VolumeError, Volumes, Which},
 };
+
+/// How often and at which intervals a start looks whether the guest that a restored VM replaces is off.
+const REPLACED_LOOKS: u32 = 50;
+const REPLACED_AGAIN: Duration = Duration::from_millis(200);
 
 /// Why a VM could not be observed, or a step failed.
 #[derive(Debug, thiserror::Error)]
@@ -146,10 +150,9 @@ impl Executor {
                 self.volumes.keep_data(id, disk).await?;
             }
             (Step::ReleaseAddress, _) => {
-                let of_record = desired.map(|desired| (desired.vm.ip, desired.vm.mac));
-                let of_mark = seen.domain.as_ref().map(|domain| (domain.ip, Mac::of(domain.ip)));
-                if let Some((ip, mac)) = of_record.or(of_mark) {
-                    self.network.release(id, ip, mac).await?;
+                let of_mark = seen.domain.as_ref().map(|domain| domain.ip);
+                if let Some(ip) = desired.map(|desired| desired.vm.ip).or(of_mark) {
+                    self.network.release(id, ip).await?;
                     self.reserved.forget(ip);
                 }
             }
@@ -218,9 +221,19 @@ impl Executor {
     /// they keep running, and their addresses are assigned again. The address also gives access to the VM's user-data.
     async fn refuse_shared_address(&self, vm: &Vm) -> Result<(), StepError> {
         let Some(other) = self.reserved.other_guest_at(vm) else { return Ok(()) };
-        // The other guest may have been stopped since the last listing.
-        let is_on = self.hypervisor.find(other).await?.is_some_and(|domain| domain.state.is_active());
-        if is_on { Err(StepError::SharedAddress(vm.ip, other)) } else { Ok(()) }
+        // A VM whose record has another address was replaced by a restored one, and is being switched off now.
+        let looks = if self.reserved.address(other).is_some() { REPLACED_LOOKS } else { 1 };
+        for look in 0..looks {
+            if look > 0 {
+                tokio::time::sleep(REPLACED_AGAIN).await;
+            }
+            // The other guest may have been stopped since the last listing.
+            let domain = self.hypervisor.find(other).await?;
+            if !domain.is_some_and(|domain| domain.state.is_active() && domain.ip == vm.ip) {
+                return Ok(());
+            }
+        }
+        Err(StepError::SharedAddress(vm.ip, other))
     }
 
     /// The image that the root disk starts from. A VM that is installed from a CD starts with an empty disk.

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 
 use super::{Host, Lab, RUNNING, checked};
 
-const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/lab/slow-disk.c");
+const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/lab");
 /// The file that `slow-disk.c` reads.
 const DELAY: &str = "/run/waifud/disk-delay-ms";
 
@@ -19,10 +19,14 @@ impl Lab {
     /// # Errors
     /// When there is no C compiler.
     pub fn slow_disk(&self) -> Result<PathBuf> {
-        let library = PathBuf::from(RUNNING).join(&self.name).join("slow-disk.so");
-        checked(
-            Command::new("cc").args(["-shared", "-fPIC", "-Wall", "-Werror", "-O1", "-o"]).arg(&library).arg(SOURCE),
-        )?;
+        self.library("slow-disk")
+    }
+
+    /// Builds a C file of the lab as a library.
+    pub(super) fn library(&self, name: &str) -> Result<PathBuf> {
+        let library = PathBuf::from(RUNNING).join(&self.name).join(format!("{name}.so"));
+        let options = ["-shared", "-fPIC", "-Wall", "-Werror", "-O1", "-o"];
+        checked(Command::new("cc").args(options).arg(&library).arg(format!("{SOURCES}/{name}.c")))?;
         Ok(library)
     }
 }

@@ -13,6 +13,8 @@
 //! So after a panic or even a `kill -9` of the test, no process, mount or interface of its hosts remains. This module must not
 //! depend on waifud.
 
+mod backup_targets;
+mod clock;
 mod deadline;
 mod disk;
 mod host;
@@ -35,6 +37,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
+pub use backup_targets::BackupTargets;
+pub use clock::ShiftedClock;
 pub use deadline::eventually;
 pub(crate) use deadline::{pause, promptly};
 pub use host::Host;

@@ -4,6 +4,7 @@
 #![expect(clippy::expect_used, reason = "these are tests, though not marked as such for the lint")]
 
 mod apply;
+mod backups;
 mod browsers;
 mod catalog;
 mod creates;
@@ -13,6 +14,7 @@ mod events;
 mod garbage;
 mod https_ca;
 mod incidents;
+mod lines;
 mod mixed;
 mod moved;
 mod node_ca;

@@ -1,8 +1,11 @@
 //! Schedules, limits and tasks of snapshots, with real files of VMs that are off. Requests go through nodes that do not own
 //! the VM.
 
-use super::support::{three_with_template, with_template};
-use anyhow::{Context as _, Result, ensure};
+use super::{
+    lines::{ctl, refused, shows},
+    support::{three_with_template, with_template},
+};
+use anyhow::Result;
 use std::fs;
 use waifud_api::snapshot::Snapshot;
 use waifud_tests::{
@@ -11,29 +14,6 @@ use waifud_tests::{
 };
 
 const POOL: &str = "[[pool]]\nname = \"big\"\nkind = \"dir\"\npath = \"/var/lib/waifud/big\"\n";
-
-/// Runs `waifuctl` through n1, and returns whether it succeeded and all its output.
-fn attempt(cluster: &Cluster, line: &str) -> Result<(bool, String)> {
-    let output = cluster.waifuctl(1, &line.split(' ').collect::<Vec<_>>())?;
-    Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
-}
-
-fn ctl(cluster: &Cluster, line: &str) -> Result<String> {
-    let (succeeded, output) = attempt(cluster, line)?;
-    ensure!(succeeded, "{line}: {output}");
-    Ok(output)
-}
-
-fn refused(cluster: &Cluster, line: &str, words: &str) -> Result<()> {
-    let (succeeded, output) = attempt(cluster, line)?;
-    ensure!(!succeeded && output.contains(words), "{line} should fail with {words:?}: {output}");
-    Ok(())
-}
-
-async fn shows(cluster: &Cluster, line: &str, words: &str) -> Result<()> {
-    let found = wait(words, async || attempt(cluster, line).ok()?.1.contains(words).then_some(())).await;
-    found.with_context(|| format!("{:?}", attempt(cluster, line)))
-}
 
 /// Waits until the snapshots of `web` have these kinds, and returns them.
 async fn kinds(cluster: &Cluster, wanted: &[&str]) -> Result<Vec<Snapshot>> {

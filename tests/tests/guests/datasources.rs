@@ -3,6 +3,8 @@
 //!
 //! A boot takes minutes on an emulated CPU, so two guests boot at a time, one on each of two nodes.
 
+mod backups;
+
 use super::{
     agent,
     guest::Guest,

@@ -5,8 +5,10 @@
 //! complete desired value, and `null` or an empty value removes it. Nothing here opens the files that a document
 //! names, compares documents, or accesses the cluster.
 
+mod describe;
 mod json_schema;
 
+pub use describe::describe_vm;
 pub use json_schema::json_schema;
 
 use crate::{

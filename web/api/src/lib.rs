@@ -9,6 +9,7 @@
 //! their text forms, and pure functions on them.
 
 pub mod agent;
+pub mod backup;
 pub mod ca;
 pub mod catalog;
 #[cfg(feature = "client")]

@@ -163,6 +163,48 @@ pub const HISTORY: &str = "/api/v1/history/{kind}/{name}";
 /// `GET` lists [`AuditEntry`](crate::history::AuditEntry)s (query [`AuditQuery`](crate::history::AuditQuery)), to admins.
 pub const AUDIT: &str = "/api/v1/audit";
 
+/// `GET` lists [`Backup`](crate::backup::Backup)s, oldest first.
+pub const BACKUPS: &str = "/api/v1/backups";
+/// `GET` gives a [`Backup`](crate::backup::Backup); `DELETE` (204).
+pub const BACKUP: &str = "/api/v1/backups/{id}";
+/// `POST` checks a backup (query [`VerifyQuery`](crate::backup::VerifyQuery)) and gives it.
+pub const BACKUP_VERIFY: &str = "/api/v1/backups/{id}/verify";
+/// `POST` restores a backup (query [`RestoreQuery`](crate::backup::RestoreQuery)) and gives
+/// [`Restored`](crate::backup::Restored).
+pub const BACKUP_RESTORE: &str = "/api/v1/backups/{id}/restore";
+/// `GET` lists a directory in a backup (query [`BackupFileQuery`](crate::backup::BackupFileQuery)).
+pub const BACKUP_DIRECTORY: &str = "/api/v1/backups/{id}/directory";
+/// `GET` gives the bytes of a file in a backup (the same query).
+pub const BACKUP_FILE: &str = "/api/v1/backups/{id}/file";
+/// `POST` backs a VM up (query [`BackupQuery`](crate::backup::BackupQuery)) and gives the backup.
+pub const VM_BACKUPS: &str = "/api/v1/vms/{name}/backups";
+/// `POST` does the same for the cluster's state.
+pub const CLUSTER_BACKUPS: &str = "/api/v1/cluster/backups";
+/// `GET` lists a [`BackupStatus`](crate::backup::BackupStatus) for the cluster's state and for each VM.
+pub const BACKUP_STATUS: &str = "/api/v1/backup-status";
+/// `GET` lists [`BackupSchedule`](crate::backup::BackupSchedule)s; `PUT` sets or ends one.
+pub const BACKUP_SCHEDULES: &str = "/api/v1/backup-schedules";
+/// `GET` lists [`BackupTarget`](crate::backup::BackupTarget)s.
+pub const BACKUP_TARGETS: &str = "/api/v1/backup-targets";
+/// `PUT` takes a [`BackupTargetSet`](crate::backup::BackupTargetSet) and gives the target; `DELETE` (204).
+pub const BACKUP_TARGET: &str = "/api/v1/backup-targets/{name}";
+/// `GET` gives a [`RecoverySheet`](crate::backup::RecoverySheet), or its text if `Accept` is `text/plain`.
+pub const BACKUP_TARGET_SHEET: &str = "/api/v1/backup-targets/{name}/sheet";
+/// `POST` records that the sheet is kept elsewhere, and gives the target.
+pub const BACKUP_TARGET_CONFIRM: &str = "/api/v1/backup-targets/{name}/confirm";
+/// `POST` lists the target again, frees the space of deleted backups, and gives the target.
+pub const BACKUP_TARGET_PRUNE: &str = "/api/v1/backup-targets/{name}/prune";
+/// `GET` gives [`NotifySettings`](crate::backup::NotifySettings); `PUT` changes them.
+pub const NOTIFY: &str = "/api/v1/notify";
+/// `POST` sends a message for a test (204).
+pub const NOTIFY_TEST: &str = "/api/v1/notify/test";
+
+/// The path of one backup or backup target, or of an operation on it, such as [`BACKUP_VERIFY`].
+#[must_use]
+pub fn backup(template: &'static str, id_or_name: impl Display) -> String {
+    filled(template, id_or_name)
+}
+
 /// The path of a name's history.
 #[must_use]
 pub fn history(object: &ObjectName) -> String {

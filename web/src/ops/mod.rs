@@ -6,6 +6,7 @@
 //! checks everything again. A repeated request must also reach the state machine, which remembers the first reply.
 
 pub(crate) mod agent;
+pub(crate) mod backup;
 pub(crate) mod cloud_init_set;
 pub(crate) mod console_open;
 pub(crate) mod disk_attach;

@@ -18,7 +18,7 @@ use crate::{
     conditional::Revision,
     console::{AgentError, ConsoleError, agent_problem},
     ops::template_spread::SpreadError,
-    ports::{DisksError, ImportError, MintError, StorageError},
+    ports::{BackupsError, DisksError, ImportError, MintError, StorageError},
 };
 use axum::{
     Json,
@@ -142,6 +142,9 @@ pub(crate) enum Failure {
     /// A snapshot or another job of a VM was not done.
     #[error("{0}: {1}")]
     Storage(VmName, StorageError),
+    /// Something about backups was not done.
+    #[error(transparent)]
+    Backups(#[from] BackupsError),
     /// The cluster's state could not be backed up.
     #[error("the cluster's state could not be backed up")]
     Backup(#[source] BackupError),
@@ -258,6 +261,7 @@ impl Failure {
             Self::Removal { node, silent, error } => removal::words(node, error, silent),
             Self::Linearize(error) => linearize(error),
             Self::Storage(vm, error) => storage::words(vm, error),
+            Self::Backups(error) => storage::backups(error),
             Self::Import(error) => import::words(error),
             Self::TemplateSpread(why) => template_spread::words(why),
             Self::Silent { node, why } => {

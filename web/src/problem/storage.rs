@@ -1,13 +1,12 @@
-//! Problems of snapshots and other jobs of a VM.
+//! Problems of snapshots, backups, and other jobs of a VM.
 
-use crate::ports::StorageError;
+use crate::ports::{BackupsError, StorageError};
 use waifud_api::problem::{Problem, ProblemCode};
 use waifud_model::name::VmName;
 
 pub(super) fn words(vm: &VmName, error: &StorageError) -> Problem {
     let problem = |code| Problem::new(code, format!("{vm}: {error}"));
-    // Released clients know no other code that fits, and take the exit status of this one from the HTTP status.
-    let other = |status, title: &str| Problem { status, title: title.to_owned(), ..problem(ProblemCode::Other) };
+    let other = |status, title| without_code(status, title, format!("{vm}: {error}"));
     let list = format!("waifuctl snapshot list {vm}");
     match error {
         StorageError::Missing(_) => other(404, "There is no such snapshot").with_remedy(list),
@@ -18,4 +17,21 @@ pub(super) fn words(vm: &VmName, error: &StorageError) -> Problem {
         StorageError::NotNow(_) => other(409, "This is not possible now").with_remedy(format!("waifuctl show {vm}")),
         StorageError::Failed(_) => problem(ProblemCode::Internal).with_remedy("waifuctl doctor"),
     }
+}
+
+pub(super) fn backups(error: &BackupsError) -> Problem {
+    let detail = error.to_string();
+    match error {
+        BackupsError::Invalid(_) | BackupsError::WrongPassword(_) => Problem::new(ProblemCode::Invalid, detail),
+        BackupsError::Missing(_) => without_code(404, "There is no such backup, target or file", detail),
+        BackupsError::NotNow(_) => {
+            without_code(409, "This is not possible now", detail).with_remedy("waifuctl task list")
+        }
+        BackupsError::Failed(_) => without_code(502, "The work on a backup failed", detail),
+    }
+}
+
+/// Released clients know no code that fits, and take the exit status of this one from the HTTP status.
+fn without_code(status: u16, title: &str, detail: String) -> Problem {
+    Problem { status, title: title.to_owned(), ..Problem::new(ProblemCode::Other, detail) }
 }

@@ -73,6 +73,16 @@ pub(super) fn warned(warning: &str, mut response: Response) -> Response {
     response
 }
 
+/// The same if there is a warning.
+pub(super) fn with_warning(warning: Option<String>, response: Response) -> Response {
+    // A header cannot have line breaks, and clients read only ASCII.
+    let plain = |warning: String| warning.replace(|character: char| !(' '..='~').contains(&character), " ");
+    match warning {
+        Some(warning) => warned(&plain(warning), response),
+        None => response,
+    }
+}
+
 fn indexed(index: u64, mut response: Response) -> Response {
     response.headers_mut().insert(INDEX, HeaderValue::from(index));
     response

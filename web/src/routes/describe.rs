@@ -13,7 +13,10 @@ use serde_json::{Map, Value, json};
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 10] = [
+const LIVE: [&str; 13] = [
+    "/api/v1/backups/{id}",
+    "/api/v1/backups/{id}/directory",
+    "/api/v1/backup-targets/{name}/sheet",
     "/api/v1/session",
     "/api/v1/vms/{name}/usage",
     "/api/v1/vms/{name}/disks",
@@ -30,7 +33,11 @@ const LIVE: [&str; 10] = [
 const IN_GUEST: [&str; 3] = ["/api/v1/vms/{name}/shell", "/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
 
 /// Routes without `If-Match`: they create an object, or change what no `ETag` covers.
-const UNSEEN: [&str; 10] = [
+const UNSEEN: [&str; 14] = [
+    "/api/v1/vms/{name}/backups",
+    "/api/v1/backup-targets/{name}",
+    "/api/v1/backup-targets/{name}/confirm",
+    "/api/v1/backup-targets/{name}/prune",
     "/api/v1/templates/{name}/from-vm",
     "/api/v1/vms/{name}/copy",
     "/api/v1/vms/{name}/snapshots",
@@ -60,7 +67,7 @@ const PROBLEMS: [(u16, &str); 15] = [
     (422, "The body can be parsed but is invalid, or the Idempotency-Key was used for another request"),
     (429, "Too many requests; `Retry-After` says when the next one is allowed"),
     (500, "Internal error; the server's log has details under `request_id`"),
-    (502, "Another node gave an invalid answer, or a download failed"),
+    (502, "Another node gave an invalid answer, or a download or a backup target failed"),
     (503, "The node cannot do this now: no quorum, no leader, or too much load"),
     (504, "The request took too long; it may still have taken effect"),
 ];
@@ -95,6 +102,7 @@ impl Operation<'_> {
             401 | 403 | 429 => !self.is_public(),
             400 => !self.is_public(),
             404 => self.writes || self.path.contains('{'),
+            409 | 502 if self.path.starts_with("/api/v1/backups/") => true,
             409 | 502 => self.writes || ["/snapshots", "/disks", "/usage"].iter().any(|end| self.path.ends_with(end)),
             412 => self.changes_one(),
             408 | 413 | 415 => self.has_body,

@@ -2,7 +2,13 @@
 //! question.
 
 use crate::{
-    app::App, caller::Viewer, extract::Path, lookup::look_up, ops::upstream::refresh, owner::at_node, problem::Failure,
+    app::App,
+    caller::Viewer,
+    extract::Path,
+    lookup::look_up,
+    ops::{backup, upstream::refresh},
+    owner::at_node,
+    problem::Failure,
     view,
 };
 use axum::{
@@ -31,8 +37,9 @@ pub(super) async fn report(
 ) -> Result<Response, Failure> {
     let record = look_up(&app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
     if record.id == app.node {
-        let mut findings = app.doctor.examine().await;
+        let (mut findings, of_backups) = tokio::join!(app.doctor.examine(), backup::findings::of(&app, &caller.scope));
         findings.extend(refresh::findings(&app).await);
+        findings.extend(of_backups);
         let version = app.version.to_owned();
         return Ok(
             Json(NodeReport { node: record.name, at: app.clock.now().into(), version, findings }).into_response()

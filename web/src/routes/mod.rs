@@ -5,6 +5,8 @@
 
 mod agent;
 mod answer;
+mod backup_settings;
+mod backups;
 mod catalog;
 mod cloud_init;
 mod cluster;
@@ -50,6 +52,12 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(vm_verbs::reinit))
         .routes(routes!(cloud_init::show, cloud_init::replace))
         .routes(routes!(snapshots::list_schedules, snapshots::set_schedule))
+        .routes(routes!(backups::list))
+        .routes(routes!(backups::status))
+        .routes(routes!(backup_settings::targets))
+        .routes(routes!(backup_settings::confirm))
+        .routes(routes!(backup_settings::schedules, backup_settings::set_schedule))
+        .routes(routes!(backup_settings::notify, backup_settings::set_notify))
         .routes(routes!(templates::list))
         .routes(routes!(templates::show, templates::update, templates::delete))
         .routes(routes!(templates::configure))
@@ -81,6 +89,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .layer(from_fn(conditional::layer))
         .routes(routes!(session::show, session::sign_in, session::sign_out))
         .routes(routes!(usage::show))
+        .routes(routes!(backup_settings::sheet))
         .routes(routes!(tasks::list))
         .routes(routes!(tasks::show, tasks::cancel))
         .layer(DefaultBodyLimit::max(crate::BODY_LIMIT_BYTES))
@@ -91,6 +100,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(cluster::backup))
         .routes(routes!(templates::from_catalog))
         .routes(routes!(templates::refresh))
+        .routes(routes!(backup_settings::set_target, backup_settings::remove_target))
         .layer(DefaultBodyLimit::max(crate::BODY_LIMIT_BYTES))
         .routes(routes!(events::events))
         .layer(from_fn(conditional::layer))
@@ -113,6 +123,15 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(snapshots::restore))
         .routes(routes!(snapshots::copy))
         .routes(routes!(snapshots::to_template))
+        .routes(routes!(backups::show, backups::delete))
+        .routes(routes!(backups::create))
+        .routes(routes!(backups::create_for_cluster))
+        .routes(routes!(backups::verify))
+        .routes(routes!(backups::restore))
+        .routes(routes!(backups::directory))
+        .routes(routes!(backups::file))
+        .routes(routes!(backup_settings::prune))
+        .routes(routes!(backup_settings::test_notify))
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn_with_state(app.clone(), freshness::layer));
     let public = OpenApiRouter::default().routes(routes!(health::healthz)).routes(routes!(health::readyz));

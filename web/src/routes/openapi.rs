@@ -23,6 +23,7 @@ use utoipa::OpenApi;
         (name = "vms", description = "Virtual machines"),
         (name = "templates", description = "Disk images from which VMs are created"),
         (name = "disks", description = "The disk files on the nodes"),
+        (name = "backups", description = "Backups, their targets and their schedules"),
         (name = "nodes", description = "The machines that run the VMs"),
         (name = "cluster", description = "The cluster as a whole"),
         (name = "net", description = "Subnets, the mesh between the nodes, and outside machines that may reach the \

@@ -2,6 +2,7 @@
 
 use super::answer::gone;
 use crate::{
+    app::App,
     caller::{Caller, Operator, Viewer},
     extract::Path,
     idempotency::Keyed,
@@ -51,10 +52,14 @@ pub(super) async fn cancel(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let author = Author::new(caller.clone(), key);
-    match find(&request, &caller, id).await?.and_then(|task| task.object.strip_prefix(view::task::OF_VM)?.parse().ok())
-    {
-        Some(vm) => {
-            request.answer(&caller, vm, async move |app, _| snapshots::cancel(&app, &author, id).await.map(gone)).await
+    let task = find(&request, &caller, id).await?.filter(|task| task.kind != view::task::DOWNLOAD);
+    match task.and_then(|task| task.node.parse().ok()) {
+        Some(node) => {
+            let work = async move |app: App| {
+                app.backups.cancel(id);
+                snapshots::cancel(&app, &author, id).await.map(gone)
+            };
+            request.answer_on(&caller, Some(node), work).await
         }
         None => change::cancel(&request.app, &author, id).await.map(gone),
     }

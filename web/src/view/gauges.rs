@@ -36,6 +36,7 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
             ("silent", (quorum_status.voters - quorum_status.alive).into()),
         ]),
         host: crate::ports::HostReadings { pools: app.observer.pools(app.node), ..app.doctor.readings() },
+        backups: view::backup_status::own(app, scope).await?,
         ..Gauges::default()
     };
     for vm in records.vms() {

@@ -5,6 +5,8 @@
 //! its VMs are shown as last reported, and marked as silent. Nothing here changes anything.
 
 mod advice;
+pub(crate) mod backup;
+pub(crate) mod backup_status;
 mod cloud_init;
 mod cluster;
 mod disks;
@@ -21,6 +23,7 @@ mod template;
 mod token;
 mod vm;
 
+pub use backup::apply_document;
 pub(crate) use cloud_init::{defaults as cloud_defaults, settings as cloud_init};
 pub(crate) use cluster::{https_cas, status as cluster_status};
 pub(crate) use disks::{all as all_disks, own as own_disks};

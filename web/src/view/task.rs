@@ -1,4 +1,4 @@
-//! The running tasks: downloads from their claims in the state, and the jobs of VMs from their nodes.
+//! The running tasks: downloads from their claims in the state, and all others from their nodes.
 
 use super::actor_text;
 use crate::{app::App, caller::Caller, owner::list_of, problem::Failure};
@@ -13,7 +13,9 @@ use waifud_model::{
 };
 
 /// How the object of a job of a VM begins.
-pub(crate) const OF_VM: &str = "vm/";
+const OF_VM: &str = "vm/";
+/// The kind of task that a claim in the state stands for.
+pub(crate) const DOWNLOAD: &str = "download";
 /// How many of a VM's last events are searched for the request of a move.
 const EVENTS_SEARCHED: u32 = 100;
 
@@ -22,7 +24,7 @@ pub(crate) fn progress(app: &App, claim: &Claim) -> Option<Progress> {
     app.downloads.reported(claim.node, claim.id).filter(|_| app.observed().takes_part(claim.node))
 }
 
-/// The tasks that the caller may see. With `here`, only the jobs of this node's VMs.
+/// The tasks that the caller may see. With `here`, only those of this node, without downloads.
 pub(crate) async fn list(app: &App, caller: &Caller, here: bool) -> Result<Vec<Task>, Failure> {
     let mut tasks = Vec::new();
     for task in app.storage.tasks() {
@@ -36,14 +38,13 @@ pub(crate) async fn list(app: &App, caller: &Caller, here: bool) -> Result<Vec<T
         });
         tasks.extend(shown.await?);
     }
+    for (task, by) in app.backups.tasks().into_iter().filter(|_| caller.scope.is_whole()) {
+        let started_by = app.consensus.read(move |view| by.map(|actor| actor_text(view, actor)).transpose()).await?;
+        tasks.push(Task { started_by, ..task });
+    }
     if !here {
-        let owners = app
-            .consensus
-            .read(|view| view.reserved_by_node())
-            .await?
-            .into_iter()
-            .filter(|(node, has)| *node != app.node && has.vms > 0);
-        let answers = join_all(owners.map(|(node, _)| list_of::<Vec<Task>>(app, caller, node, paths::TASKS))).await;
+        let others = app.consensus.read(|view| view.nodes()).await?.into_iter().filter(|node| node.id != app.node);
+        let answers = join_all(others.map(|node| list_of::<Vec<Task>>(app, caller, node.id, paths::TASKS))).await;
         tasks.extend(answers.into_iter().flatten().flatten().chain(downloads(app).await?));
         tasks.sort_by_key(|task| task.started_at);
     }
@@ -70,7 +71,7 @@ fn download(app: &App, view: &View<'_>, claim: Claim) -> Result<Task, ReadError>
     let progress = progress(app, &claim);
     Ok(Task {
         id: claim.id,
-        kind: "download".to_owned(),
+        kind: DOWNLOAD.to_owned(),
         object: format!("template/{}", claim.job.template),
         detail: claim.job.file.url,
         node: view.node(claim.node)?.map_or_else(|| claim.node.to_string(), |node| node.name.to_string()),

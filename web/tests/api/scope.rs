@@ -34,7 +34,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 89] = [
+const OPERATIONS: [(&str, &str, Rule); 110] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -84,6 +84,27 @@ const OPERATIONS: [(&str, &str, Rule); 89] = [
     ("get", "/api/v1/net", Rule::Readable),
     ("get", "/api/v1/net/peers", Rule::Readable),
     ("get", "/api/v1/net/peers/{name}", Rule::Readable),
+    ("get", "/api/v1/backups", Rule::Lists),
+    ("get", "/api/v1/backup-status", Rule::Lists),
+    ("get", "/api/v1/backups/{id}", Rule::Forbidden),
+    ("delete", "/api/v1/backups/{id}", Rule::Forbidden),
+    ("post", "/api/v1/backups/{id}/verify", Rule::Forbidden),
+    ("post", "/api/v1/backups/{id}/restore", Rule::Forbidden),
+    ("get", "/api/v1/backups/{id}/directory", Rule::Forbidden),
+    ("get", "/api/v1/backups/{id}/file", Rule::Forbidden),
+    ("post", "/api/v1/vms/{name}/backups", Rule::Forbidden),
+    ("post", "/api/v1/cluster/backups", Rule::Forbidden),
+    ("get", "/api/v1/backup-targets", Rule::Forbidden),
+    ("put", "/api/v1/backup-targets/{name}", Rule::Forbidden),
+    ("delete", "/api/v1/backup-targets/{name}", Rule::Forbidden),
+    ("get", "/api/v1/backup-targets/{name}/sheet", Rule::Forbidden),
+    ("post", "/api/v1/backup-targets/{name}/confirm", Rule::Forbidden),
+    ("post", "/api/v1/backup-targets/{name}/prune", Rule::Forbidden),
+    ("get", "/api/v1/backup-schedules", Rule::Forbidden),
+    ("put", "/api/v1/backup-schedules", Rule::Forbidden),
+    ("get", "/api/v1/notify", Rule::Forbidden),
+    ("put", "/api/v1/notify", Rule::Forbidden),
+    ("post", "/api/v1/notify/test", Rule::Forbidden),
     ("get", "/api/v1/schema/apply.json", Rule::Readable),
     ("get", "/api/v1/catalog", Rule::Readable),
     ("get", "/api/v1/tasks", Rule::Readable),

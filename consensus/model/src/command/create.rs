@@ -66,7 +66,7 @@ impl CreateVm {
             desired: self.desired,
             phase: Phase::Live,
             ip,
-            mac: Mac::of(ip),
+            mac: past.and_then(|past| past.history.identity).map_or(Mac::of(ip), |identity| identity.mac),
             generation: past.map_or(Generation::FIRST, |past| past.generation.next()),
             instance: past.map_or(1, |past| past.instance),
             disk_life: past.map_or(1, |past| past.disk_life),

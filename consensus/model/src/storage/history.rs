@@ -2,10 +2,10 @@
 
 use crate::{
     hardware::{DataDisk, Firmware},
-    ids::{Generation, SnapshotId},
+    ids::{Generation, SnapshotId, VmId},
     name::{DiskName, PoolName},
     size::ByteSize,
-    vm::{ImageRef, Vm, VmSpec},
+    vm::{ImageRef, Mac, Vm, VmSpec},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -79,6 +79,16 @@ pub struct Restore {
     pub born: Generation,
 }
 
+/// What a guest knows itself by, if it comes from another VM. With another instance-id, cloud-init would run the
+/// user-data again and replace the host keys. With the same one, it keeps a network configuration that names the MAC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// See [`Vm::guest_id`].
+    pub id: VmId,
+    /// See [`Vm::mac`].
+    pub mac: Mac,
+}
+
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DiskHistory {
@@ -88,6 +98,9 @@ pub struct DiskHistory {
     pub restore: Option<Restore>,
     /// What the VM had before its last restores and recreations, oldest first. The owner keeps it as snapshots.
     pub replaced: Vec<DiskSet>,
+    /// Set if the VM was restored from a backup, or replaced by one that was.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
 }
 
 impl DiskHistory {

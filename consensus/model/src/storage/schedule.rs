@@ -2,7 +2,7 @@
 
 use crate::{ids::VmId, labels::Labels, scope::Scope, time::Timestamp, vm::Vm};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr, time::Duration};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -11,7 +11,7 @@ const COUNT_MAX: u16 = 1000;
 /// Hours, days, weeks and months.
 const UNITS: [&str; 4] = ["h", "d", "w", "mo"];
 /// The shortest length of each in hours.
-const UNIT_HOURS: [u32; 4] = [1, 24, 7 * 24, 28 * 24];
+const UNIT_HOURS: [u64; 4] = [1, 24, 7 * 24, 28 * 24];
 
 /// A schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,9 +28,14 @@ impl Schedule {
     /// What all schedules of a VM come to: the shortest interval, and everything that one of them keeps.
     #[must_use]
     pub fn combined(all: &[Self], vm: &Vm) -> Option<(Interval, Keep)> {
-        let own = || all.iter().filter(|schedule| schedule.target.includes(vm));
-        let every = own().map(|schedule| schedule.every).min_by_key(|every| every.hours())?;
-        Some((every, Keep(std::array::from_fn(|unit| own().map(|schedule| schedule.keep.0[unit]).max().unwrap_or(0)))))
+        let own = all.iter().filter(|schedule| schedule.target.includes(vm));
+        own.map(|schedule| (schedule.every, schedule.keep)).reduce(Self::joined)
+    }
+
+    /// The same for two rules.
+    pub(crate) fn joined(a: (Interval, Keep), b: (Interval, Keep)) -> (Interval, Keep) {
+        let every = std::cmp::min_by_key(a.0, b.0, |every| every.length());
+        (every, Keep(std::array::from_fn(|unit| a.1.0[unit].max(b.1.0[unit]))))
     }
 }
 
@@ -92,8 +97,10 @@ impl Interval {
         [time / HOUR_MS, days, (days + 3) / 7, month_of(days)][self.unit] / u64::from(self.count)
     }
 
-    fn hours(self) -> u32 {
-        UNIT_HOURS[self.unit] * u32::from(self.count)
+    /// Its shortest length.
+    #[must_use]
+    pub fn length(self) -> Duration {
+        Duration::from_hours(UNIT_HOURS[self.unit] * u64::from(self.count))
     }
 }
 

@@ -4,6 +4,8 @@
 //! This module must depend on nothing but the command, its index and the tables. A check that depends on the state
 //! belongs to the `rules`.
 
+mod backup_settings;
+mod backups;
 mod cas;
 mod changes;
 mod cloud_init;
@@ -165,6 +167,7 @@ fn dispatch(work: &mut Work<'_>, actor: &Actor, command: &Command) -> Result<Rep
         Command::AddTemplateVersion(version) => templates::add(work, version),
         Command::ChangeTemplateVersion(change) => templates::change(work, change),
         Command::Storage(command) => storage::apply(work, command),
+        Command::Backup(command) => backups::apply(work, command),
         Command::Template(command) => upstreams::apply(work, command),
         Command::DeleteTemplate { template, version } => templates::delete(work, template, *version),
         Command::ReportVmEvents(reports) => reports::report(work, reports),

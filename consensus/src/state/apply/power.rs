@@ -51,7 +51,7 @@ pub(super) fn set(
 /// The time to store for a power command that is accepted now. It only increases. So a node that was given a command
 /// while it could not reach the cluster can tell whether the record has that command or a later one, regardless of
 /// its clock.
-fn power_time(work: &Work<'_>, vm: &Vm, asked: Option<Timestamp>) -> Option<Timestamp> {
+pub(super) fn power_time(work: &Work<'_>, vm: &Vm, asked: Option<Timestamp>) -> Option<Timestamp> {
     vm.power_at.map(|last| last.plus(Duration::from_millis(1)).max(work.now).max(asked.unwrap_or_default()))
 }
 

@@ -5,11 +5,12 @@ use super::{
     Work,
 };
 use waifud_model::{
+    backup::{BackupSchedule, FailedBackup},
     command::{CreateVm, Reply},
     event::{EventKind, Subject},
     ids::{Generation, VmId},
     level,
-    storage::Schedule,
+    storage::{Schedule, ScheduleTarget},
     token::Role,
     vm::{Console, Phase, Vm, VmSpec},
 };
@@ -20,15 +21,15 @@ pub(super) fn subject(vm: &Vm) -> Subject {
 
 pub(super) fn create(work: &mut Work<'_>, create: &CreateVm) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
-    let ip = rules::vms::may_create(work.view, create)?;
-    let mut vm = create.record(ip, work.now);
+    let vm = rules::vms::may_create(work.view, create, work.now)?;
+    insert(work, vm, if create.past.is_some() { Changes::none().set("undeleted", true) } else { Changes::none() })
+}
+
+/// Writes a new VM that a rule has allowed. `origin` ends its event.
+pub(super) fn insert(work: &mut Work<'_>, mut vm: Vm, origin: Changes) -> Result<Reply, Stop> {
     vm.power_at = (work.level >= level::SECOND).then_some(work.now);
     rows::vm::insert(work.db, &vm)?;
-    let mut changes = created_changes(&vm);
-    if create.past.is_some() {
-        changes = changes.set("undeleted", true);
-    }
-    work.events.add(subject(&vm), EventKind::Created, changes)?;
+    work.events.add(subject(&vm), EventKind::Created, created_changes(&vm).and(origin))?;
     Ok(Reply::Vm(Box::new(vm)))
 }
 
@@ -92,9 +93,29 @@ pub(super) fn confirm_gone(work: &mut Work<'_>, id: VmId) -> Result<Reply, Stop>
 pub(super) fn delete_record(work: &mut Work<'_>, vm: &Vm) -> Result<(), Stop> {
     rows::vm::delete(work.db, vm)?;
     super::templates::reserve_for(work, vm)?;
-    if let Some(schedule) = rows::named::one::<Schedule>(work.view, &vm.id.to_string())? {
-        rows::named::delete(work.db, &schedule)?;
-    }
+    hand_over_schedules(work, vm.id, None)?;
     let changes = Changes::none().unset("node", vm.node).unset("ip", vm.ip).unset("mac", vm.mac);
     work.events.add(subject(vm), EventKind::Deleted, changes)
+}
+
+/// Ends the schedules that name a VM, or gives them to another one. Its failed backups are forgotten.
+pub(super) fn hand_over_schedules(work: &Work<'_>, from: VmId, to: Option<VmId>) -> Result<(), Stop> {
+    let to = to.map(ScheduleTarget::Vm);
+    if let Some(schedule) = rows::named::one::<Schedule>(work.view, &from.to_string())? {
+        rows::named::delete(work.db, &schedule)?;
+        if let Some(target) = to.clone() {
+            rows::named::put(work.db, &Schedule { target, ..schedule })?;
+        }
+    }
+    for target in work.view.backup_targets()? {
+        let name = rows::backup::schedule_name(&target.name, Some(&ScheduleTarget::Vm(from)));
+        if let Some(schedule) = rows::named::one::<BackupSchedule>(work.view, &name)? {
+            rows::named::delete(work.db, &schedule)?;
+            if to.is_some() {
+                rows::named::put(work.db, &BackupSchedule { vms: to.clone(), ..schedule })?;
+            }
+        }
+        rows::named::delete(work.db, &FailedBackup { vm: Some(from), target: target.name, why: String::new() })?;
+    }
+    Ok(())
 }

@@ -19,7 +19,7 @@ use waifud_model::{
 const DELETIONS: [&str; 2] = ["delete_vm", "confirm_vm_gone"];
 
 /// The fields in events of a VM that are not part of its record.
-const BESIDE_THE_RECORD: [&str; 3] = ["snapshot", "schedule", "storage"];
+const BESIDE_THE_RECORD: [&str; 6] = ["snapshot", "schedule", "storage", "backup", "backup_schedule", "backup_failed"];
 
 /// The events of a VM since it was created.
 fn events(view: View<'_>, vm: VmId) -> Result<Vec<Event>, ReadError> {

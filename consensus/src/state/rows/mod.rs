@@ -4,6 +4,7 @@
 //! `more`, so that fields can be added without changing the table. The only duplicated data are a node's totals over
 //! its VMs, and the digests and sizes of their documents. Rules of the cluster do not belong here.
 
+pub(super) mod backup;
 pub(super) mod cloud_defaults;
 pub(super) mod cluster;
 pub(super) mod https_ca;

@@ -12,7 +12,8 @@ use waifud_model::{
     node::Node,
     reject::Reject,
     storage::DiskSet,
-    vm::{ImageRef, Phase, Vm},
+    time::Timestamp,
+    vm::{ImageRef, Mac, Phase, Vm},
 };
 
 /// A VM before and after a command. Apply sets the new generation.
@@ -27,10 +28,10 @@ pub(in crate::state) fn find(view: View<'_>, id: VmId) -> Result<Vm, RuleError> 
     view.vm(id)?.ok_or_else(|| Reject::NoSuchVm(id).into())
 }
 
-/// Whether a VM may be created, or restored after its deletion. Returns its address.
+/// Whether a VM may be created, or restored after its deletion. Returns its record.
 ///
 /// This function reaches every check for new VMs.
-pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm) -> Result<Ipv4Addr, RuleError> {
+pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm, now: Timestamp) -> Result<Vm, RuleError> {
     if view.vm(create.id)?.is_some() {
         return Err(Reject::IdTaken(create.id.to_string()).into());
     }
@@ -43,7 +44,13 @@ pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm) -> Result<
     // For changes, this check is part of applying the change.
     change::check(&create.spec)?;
     specification::fits(view, &node, create.id, &create.spec, create.desired, None)?;
-    free_address(view, &node, create.past.as_ref().map(|past| past.ip))
+    let mut vm = create.record(free_address(view, &node, create.past.as_ref().map(|past| past.ip))?, now);
+    // If another VM has its former MAC, the guest needs another instance-id to configure its network again.
+    if vm.history.identity.is_some() && view.vm_by_mac(vm.mac)?.is_some() {
+        vm.history.identity = None;
+        vm.mac = Mac::of(vm.ip);
+    }
+    Ok(vm)
 }
 
 /// The `former` address if it is free, otherwise the next free one.

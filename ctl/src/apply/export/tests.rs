@@ -7,7 +7,11 @@ use crate::{
 };
 use expect_test::expect;
 use proptest::prelude::*;
-use waifud_api::user_data::{UserDataIn, UserDataInfo};
+use waifud_api::{
+    cloud_init::CloudInit,
+    user_data::{UserDataIn, UserDataInfo},
+    vm::Vm,
+};
 use waifud_model::{
     cloud_init::UserData,
     digest::{Blake3, Sha256},

@@ -6,6 +6,7 @@ use waifud_model::cloud_init::UserData;
 /// A VM with all settings except user-data.
 pub(crate) fn sample() -> Instance {
     Instance {
+        guest_id: None,
         id: VmId::from_random([0x5a; 16]),
         instance: 1,
         name: VmName::new("web-1").unwrap(),

@@ -47,6 +47,7 @@ fn address(guest: u8) -> Ipv4Addr {
 pub(crate) fn instance(number: u8, instance_number: u32, imds: Imds) -> Instance {
     let user_data = UserData::new(format!("#cloud-config\n# of {number}\n").into_bytes()).unwrap();
     Instance {
+        guest_id: None,
         id: VmId::from_random([number; 16]),
         instance: instance_number,
         name: VmName::new(format!("vm-{number}")).unwrap(),

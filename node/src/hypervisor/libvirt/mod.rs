@@ -28,8 +28,10 @@ mod measure;
 mod power;
 mod session;
 mod state;
+mod trial;
 
 pub use block_jobs::BlockJob;
+pub(crate) use trial::TrialState;
 
 use super::{
     Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, Health, Hypervisor,

@@ -25,7 +25,7 @@ async fn contract(network: &dyn GuestNetwork) {
     let (one, two) = (Mac::of(first), Mac::of(second));
     let reservation = |ip, mac| Reservation { ip, mac };
     assert_eq!(network.reserved().await.unwrap(), []);
-    network.release(vm(), first, one).await.unwrap();
+    network.release(vm(), first).await.unwrap();
     for _ in 0..2 {
         network.reserve(vm(), first, one).await.unwrap();
     }
@@ -37,7 +37,7 @@ async fn contract(network: &dyn GuestNetwork) {
     network.reserve(vm(), second, two).await.unwrap();
     assert_eq!(network.reserved().await.unwrap(), [reservation(second, two)]);
     for _ in 0..2 {
-        network.release(vm(), second, two).await.unwrap();
+        network.release(vm(), second).await.unwrap();
     }
     assert_eq!(network.reserved().await.unwrap(), []);
 }

@@ -409,8 +409,8 @@ impl GuestNetwork for Intercepted<dyn GuestNetwork> {
         self.of("reserve an address", self.real.reserve(vm, ip, mac)).await
     }
 
-    async fn release(&self, vm: VmId, ip: Ipv4Addr, mac: Mac) -> Result<(), NetworkError> {
-        self.of("release an address", self.real.release(vm, ip, mac)).await
+    async fn release(&self, vm: VmId, ip: Ipv4Addr) -> Result<(), NetworkError> {
+        self.of("release an address", self.real.release(vm, ip)).await
     }
 
     async fn reserved(&self) -> Result<Vec<Reservation>, NetworkError> {

@@ -7,6 +7,7 @@ pub use super::confine::Files;
 use super::confine::confined;
 use std::{
     io,
+    os::fd::OwnedFd,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -159,6 +160,24 @@ impl QemuImg {
 
 /// Starts a confined program with its output in pipes. It is killed when the result is dropped.
 pub(super) async fn spawn(program: &Path, arguments: &[&str], files: Files<'_>, budget: Budget) -> io::Result<Child> {
+    spawn_with_input(program, arguments, files, budget, Stdio::null()).await
+}
+
+/// Starts `qemu-nbd` for one client of `listener`. It ends when that client disconnects.
+pub(crate) async fn serve_nbd(arguments: &[&str], files: Files<'_>, listener: OwnedFd) -> io::Result<Child> {
+    // It may not create a socket, so it gets one as from systemd: as descriptor 3 (sd_listen_fds(3)).
+    let script = "LISTEN_PID=$$ LISTEN_FDS=1 exec qemu-nbd \"$@\" 3<&0 < /dev/null";
+    let arguments = [&["-c", script, "sh"], arguments].concat();
+    spawn_with_input(Path::new("sh"), &arguments, files, QemuImg::for_whole_disks().budget, listener.into()).await
+}
+
+async fn spawn_with_input(
+    program: &Path,
+    arguments: &[&str],
+    files: Files<'_>,
+    budget: Budget,
+    input: Stdio,
+) -> io::Result<Child> {
     // prlimit sets the limits between fork and exec for us; the alternative is unsafe code of our own.
     let mut call = Command::new("prlimit");
     call.args([format!("--as={MEMORY}"), format!("--cpu={}", budget.cpu_seconds), "--core=0".to_owned()])
@@ -168,7 +187,7 @@ pub(super) async fn spawn(program: &Path, arguments: &[&str], files: Files<'_>, 
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| name == "PATH"))
         .env("LC_ALL", "C")
-        .stdin(Stdio::null())
+        .stdin(input)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true);
@@ -211,7 +230,7 @@ impl Output {
 }
 
 /// Reads a pipe to its end, so that the process never blocks on it, and keeps the beginning.
-pub(super) async fn drain(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
+pub(crate) async fn drain(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     let mut kept = Vec::new();
     if let Some(mut pipe) = pipe {
         (&mut pipe).take(OUTPUT_MAX).read_to_end(&mut kept).await?;

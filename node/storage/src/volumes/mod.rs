@@ -15,6 +15,7 @@ mod dir;
 mod error;
 pub mod fake;
 mod names;
+mod nbd;
 mod pool;
 mod pools;
 mod records;
@@ -27,6 +28,7 @@ mod zfs;
 pub use deleted::{Deleted, Record};
 pub use error::VolumeError;
 pub use names::Which;
+pub use nbd::OpenDisk;
 pub use pools::{DiskFile, Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot};
 pub use snapshot::{CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 

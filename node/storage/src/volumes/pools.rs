@@ -1,5 +1,6 @@
 //! All pools of a node, and which of them has which disk.
 
+mod contents;
 mod disks;
 mod inventory;
 mod moves;

@@ -18,6 +18,7 @@
 mod agent;
 mod answer;
 mod backup;
+mod backups;
 mod calls;
 mod cloud_init;
 mod console;

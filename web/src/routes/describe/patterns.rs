@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 /// Sets the pattern of a name in a path.
 pub(super) fn name_of(parameter: &mut Value, path: &str) {
     let pattern = match parameter["name"].as_str() {
+        Some("id") if path.starts_with("/api/v1/backups") => "^[0-9a-f]{64}$",
         Some("id") => "^[0-9a-f]{15}[1-9a-f]$",
         Some("name") if path.starts_with("/api/v1/templates") || path.starts_with("/api/v1/catalog") => {
             r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$"

@@ -83,7 +83,14 @@ impl Pools {
         self.create(vm, &which, base.as_ref(), size, &new.pool).await
     }
 
-    async fn create(&self, vm: VmId, which: &Which, base: Option<&Base>, size: u64, name: &PoolName) -> Result<Volume> {
+    pub(super) async fn create(
+        &self,
+        vm: VmId,
+        which: &Which,
+        base: Option<&Base>,
+        size: u64,
+        name: &PoolName,
+    ) -> Result<Volume> {
         let status = self.status(name).await?;
         // Recreating a VM is one way to get space back.
         if !matches!(which, Which::Root(2..)) {

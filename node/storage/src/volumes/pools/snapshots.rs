@@ -50,7 +50,7 @@ impl PreparedSnapshot {
     }
 }
 
-fn variables_of(vm: VmId, id: SnapshotId) -> String {
+pub(super) fn variables_of(vm: VmId, id: SnapshotId) -> String {
     format!("{vm}.{id}")
 }
 

@@ -1,0 +1,247 @@
+//! What the replicated state knows of backups. All of it needs feature level 2.
+//!
+//! A target's repository is the truth about its backups. The state has a list of them, so that lists, schedules and
+//! monitoring work while a target is away.
+
+mod command;
+mod policy;
+
+pub use command::{BackupCommand, Replaced, RestoreVm, Verdict};
+pub use policy::{Coverage, VERIFY_EVERY, coverage, expired, heir, is_due, newest, next_order, to_verify};
+
+use crate::{
+    digest::Sha256,
+    ids::{NodeId, VmId},
+    name::{NodeName, TargetName, VmName},
+    size::ByteSize,
+    storage::{Interval, Keep, Schedule, ScheduleTarget},
+    time::Timestamp,
+    vm::Vm,
+};
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, fmt};
+
+/// The beginning of a backup's id, as restic shows it.
+#[must_use]
+pub fn short_id(id: Sha256) -> String {
+    hex::encode(&id.0[..4])
+}
+
+/// A restic repository for backups.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    /// Its name.
+    pub name: TargetName,
+    /// How to reach it.
+    pub access: Access,
+    /// The repository's id. Another repository at its location is never used.
+    pub repository: String,
+    /// How many bytes a node reads in a second for a backup or a weekly check.
+    pub rate: Option<ByteSize>,
+    /// Whether an administrator has confirmed that the recovery sheet is kept outside the cluster.
+    pub sheet_confirmed: bool,
+    /// The state of its pruning.
+    pub pruning: Pruning,
+}
+
+/// The location and the secrets of a target.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Access {
+    /// In restic's syntax, without secrets.
+    pub location: String,
+    /// The password of the repository.
+    pub password: String,
+    /// The access key for S3, or the user of a REST server.
+    pub user: Option<String>,
+    /// The secret key, or that user's password.
+    pub secret: Option<String>,
+    /// The region of S3.
+    pub region: Option<String>,
+    /// The certificate of the server's CA, as PEM.
+    pub ca: Option<String>,
+}
+
+impl fmt::Debug for Access {
+    /// Leaves out the secrets.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access").field("location", &self.location).finish_non_exhaustive()
+    }
+}
+
+/// The state of the daily work on a target: comparing it with the list, and freeing the space of deleted backups.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Pruning {
+    /// The node that does it now.
+    pub claim: Option<NodeId>,
+    /// When it last ended, in log time, or when the target was added.
+    pub ended_at: Timestamp,
+    /// When it last succeeded.
+    pub pruned_at: Option<Timestamp>,
+    /// Why it failed the last time.
+    pub problem: Option<String>,
+}
+
+/// A complete backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    /// The id of its restic snapshot.
+    pub id: Sha256,
+    /// Its target.
+    pub target: TargetName,
+    /// Its VM; none for a backup of the cluster's state.
+    pub of: Option<BackedUp>,
+    /// The node that made it.
+    pub node: NodeName,
+    /// The moment that it shows, by that node's clock.
+    pub at: Timestamp,
+    /// Orders the backups of a guest, whatever the clocks did. See [`next_order`].
+    pub order: u64,
+    /// Whether a schedule of this cluster made it. Only such backups expire.
+    pub scheduled: bool,
+    /// The sizes of its disks, by the names of their files.
+    pub disks: BTreeMap<String, ByteSize>,
+    /// The size of everything in it.
+    pub size: ByteSize,
+    /// What it added to the target.
+    pub added: ByteSize,
+    /// What checks have found.
+    pub proof: Proof,
+    /// Whether it was deleted. The record stays until the target has removed the backup.
+    pub deleted: bool,
+}
+
+impl Backup {
+    /// The guest that it is of; none for the cluster's state.
+    #[must_use]
+    pub fn guest(&self) -> Option<VmId> {
+        self.of.as_ref().map(|of| of.guest)
+    }
+
+    /// Whether it is neither deleted nor known to be damaged.
+    #[must_use]
+    pub const fn is_usable(&self) -> bool {
+        !self.deleted && self.proof.damage.is_none()
+    }
+}
+
+/// The VM of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackedUp {
+    /// Its id.
+    pub vm: VmId,
+    /// See [`Vm::guest_id`].
+    pub guest: VmId,
+    /// Its name at that time.
+    pub name: VmName,
+    /// Whether the guest was on.
+    pub live: bool,
+    /// Whether the guest's file systems were frozen.
+    pub frozen: bool,
+}
+
+/// What checks of a backup have found.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Proof {
+    /// When all its data was last read and found correct.
+    pub verified_at: Option<Timestamp>,
+    /// When a guest was last booted from it.
+    pub booted_at: Option<Timestamp>,
+    /// What is wrong with its data.
+    pub damage: Option<String>,
+    /// When an earlier backup that has expired was last verified. Otherwise each expiry would make a check due.
+    pub earlier_verified_at: Option<Timestamp>,
+    /// When one was last booted.
+    pub earlier_booted_at: Option<Timestamp>,
+}
+
+impl Proof {
+    /// When this backup or an expired one before it was last verified.
+    #[must_use]
+    pub fn last_verified(&self) -> Option<Timestamp> {
+        self.verified_at.max(self.earlier_verified_at).filter(|_| self.damage.is_none())
+    }
+
+    /// When one of them was last booted.
+    #[must_use]
+    pub fn last_booted(&self) -> Option<Timestamp> {
+        self.booted_at.max(self.earlier_booted_at).filter(|_| self.damage.is_none())
+    }
+}
+
+/// The last attempt to back something up into a target, if it failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedBackup {
+    /// The VM; none for the cluster's state.
+    pub vm: Option<VmId>,
+    /// The target.
+    pub target: TargetName,
+    /// The reason.
+    pub why: String,
+}
+
+/// A schedule of backups. There is at most one for the same VMs and target.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupSchedule {
+    /// Its VMs; none for the cluster's state.
+    pub vms: Option<ScheduleTarget>,
+    /// Its target.
+    pub target: TargetName,
+    /// How often a backup is made.
+    pub every: Interval,
+    /// Which ones are kept.
+    pub keep: Keep,
+}
+
+impl BackupSchedule {
+    /// What all schedules of a VM, or of the cluster's state, come to for each target.
+    #[must_use]
+    pub fn combined(all: &[Self], vm: Option<&Vm>) -> BTreeMap<TargetName, (Interval, Keep)> {
+        let covers = |schedule: &&Self| match (&schedule.vms, vm) {
+            (Some(vms), Some(vm)) => vms.includes(vm),
+            (vms, vm) => vms.is_none() && vm.is_none(),
+        };
+        let mut found = BTreeMap::new();
+        for schedule in all.iter().filter(covers) {
+            let rule = (schedule.every, schedule.keep);
+            found
+                .entry(schedule.target.clone())
+                .and_modify(|known| *known = Schedule::joined(*known, rule))
+                .or_insert(rule);
+        }
+        found
+    }
+}
+
+/// Who is notified when a backup fails or is damaged.
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Notify {
+    /// A URL that gets a POST.
+    pub webhook: Option<String>,
+    /// A mail.
+    pub mail: Option<Mail>,
+}
+
+/// How a mail is sent.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mail {
+    /// The URL of the server, with its credentials.
+    pub server: String,
+    /// The sender.
+    pub from: String,
+    /// The recipient.
+    pub to: String,
+}
+
+impl fmt::Debug for Notify {
+    /// Leaves out the URLs, which may have secrets.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Notify").field("mail", &self.mail).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Mail {
+    /// Leaves out the server's URL, which may have a password.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Mail").field("to", &self.to).finish_non_exhaustive()
+    }
+}

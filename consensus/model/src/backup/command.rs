@@ -1,0 +1,136 @@
+//! The commands for backups.
+
+use super::{Access, Backup, BackupSchedule, FailedBackup, Notify};
+use crate::{
+    command::CreateVm,
+    digest::Sha256,
+    ids::{NodeId, VmId},
+    name::{TargetName, VmName},
+    size::ByteSize,
+    storage::ScheduleTarget,
+};
+use serde::{Deserialize, Serialize};
+
+/// See the module.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupCommand {
+    /// Adds a target, or changes how the same repository is reached.
+    SetTarget {
+        /// Its name.
+        name: TargetName,
+        /// How to reach it.
+        access: Box<Access>,
+        /// The repository's id.
+        repository: String,
+        /// The limit for reading.
+        rate: Option<ByteSize>,
+    },
+    /// Records that the recovery sheet of a target is kept outside the cluster.
+    ConfirmSheet(TargetName),
+    /// Removes a target with its schedules and the list of its backups. The repository stays as it is.
+    RemoveTarget(TargetName),
+    /// Adds a schedule, or replaces that of the same VMs and target.
+    SetSchedule(BackupSchedule),
+    /// Ends a schedule. Its backups stay.
+    DeleteSchedule {
+        /// Its VMs; none for the cluster's state.
+        vms: Option<ScheduleTarget>,
+        /// Its target.
+        target: TargetName,
+    },
+    /// Replaces who is notified.
+    SetNotify(Box<Notify>),
+    /// A node has completed a backup.
+    Record(Box<Backup>),
+    /// A node has failed to make one.
+    Fail(FailedBackup),
+    /// A node has compared a target with the list.
+    Sync {
+        /// The target.
+        target: TargetName,
+        /// Backups that the list lacks.
+        found: Vec<Backup>,
+        /// Backups that the target no longer has.
+        gone: Vec<Sha256>,
+    },
+    /// A node has checked a backup.
+    Verify(Sha256, Verdict),
+    /// A user deletes a backup.
+    Delete(Sha256),
+    /// The retention rule of a schedule deletes backups.
+    Expire(Vec<Sha256>),
+    /// A node begins to prune a target.
+    Claim {
+        /// The target.
+        target: TargetName,
+        /// The silent node whose claim it takes over.
+        replaces: Option<NodeId>,
+    },
+    /// That node has ended.
+    Release {
+        /// The target.
+        target: TargetName,
+        /// Why it failed.
+        problem: Option<String>,
+    },
+    /// Records that a user reads files in a backup; changes nothing else.
+    Read(Sha256),
+    /// Creates a VM whose disks were restored from a backup.
+    Restore(Box<RestoreVm>),
+}
+
+/// The result of a check.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// All data was read and is correct.
+    Verified,
+    /// A guest has also booted from it.
+    Booted,
+    /// Data is missing or wrong.
+    Damaged(String),
+}
+
+/// A restored VM.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreVm {
+    /// The backup.
+    pub backup: Sha256,
+    /// The VM. It keeps the guest's [`Identity`](crate::storage::Identity) if its `past` has one.
+    pub create: CreateVm,
+    /// The VM that has its name now.
+    pub replaces: Option<Replaced>,
+}
+
+/// A VM that is stopped and renamed, and gives its labels and schedules to a restored one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// The VM.
+    pub vm: VmId,
+    /// Its new name.
+    pub name: VmName,
+}
+
+impl BackupCommand {
+    /// The name in events and the audit trail.
+    #[must_use]
+    pub const fn verb(&self) -> &'static str {
+        match self {
+            Self::SetTarget { .. } => "set_backup_target",
+            Self::ConfirmSheet(_) => "confirm_recovery_sheet",
+            Self::RemoveTarget(_) => "remove_backup_target",
+            Self::SetSchedule(_) => "set_backup_schedule",
+            Self::DeleteSchedule { .. } => "delete_backup_schedule",
+            Self::SetNotify(_) => "set_notify",
+            Self::Record(_) => "create_backup",
+            Self::Fail(_) => "report_failed_backup",
+            Self::Sync { .. } => "sync_backups",
+            Self::Verify(..) => "verify_backup",
+            Self::Delete(_) => "delete_backup",
+            Self::Expire(_) => "expire_backups",
+            Self::Claim { .. } => "claim_prune",
+            Self::Release { .. } => "release_prune",
+            Self::Read(_) => "read_backup",
+            Self::Restore(_) => "restore_backup",
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Decides when a backup is due, which ones expire, which one is verified, and whether a guest is covered.
+//!
+//! Each function takes the backups of one guest, or those of the cluster's state, in any order.
+
+use super::Backup;
+use crate::{
+    digest::Sha256,
+    name::TargetName,
+    storage::{Interval, Keep},
+    time::Timestamp,
+};
+use std::{cmp::Reverse, time::Duration};
+
+/// How often the newest backup of a guest in each target is read completely.
+pub const VERIFY_EVERY: Duration = Duration::from_hours(7 * 24);
+/// Without a schedule, a backup counts as recent for this long.
+const RECENT_UNSCHEDULED: Duration = Duration::from_hours(7 * 24);
+
+/// How well a guest is covered, from worst to best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Coverage {
+    /// It has no usable backup.
+    None,
+    /// The newest one is older than two intervals of its schedule, or than a week without one.
+    Overdue,
+    /// No backup was verified in the last two weeks.
+    Unproven,
+    /// It has a recent backup, and a verified one.
+    Ok,
+}
+
+impl Coverage {
+    /// The name in the API and in metrics.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Overdue => "overdue",
+            Self::Unproven => "unproven",
+            Self::Ok => "ok",
+        }
+    }
+}
+
+/// The order of a new backup: the time, unless a clock has gone back since an earlier one.
+#[must_use]
+pub fn next_order(all: &[Backup], now: Timestamp) -> u64 {
+    all.iter().map(|backup| backup.order.saturating_add(1)).fold(now.0, u64::max)
+}
+
+/// The usable backup that was made last.
+pub fn newest<'a>(all: impl IntoIterator<Item = &'a Backup>) -> Option<&'a Backup> {
+    all.into_iter().filter(|backup| backup.is_usable()).max_by_key(|backup| (backup.order, backup.id))
+}
+
+/// Damaged backups neither count nor expire: parts of them may be all that is left of some day.
+fn scheduled<'a>(all: &'a [Backup], target: &TargetName) -> Vec<&'a Backup> {
+    let mut found: Vec<_> =
+        all.iter().filter(|backup| backup.target == *target && backup.scheduled && backup.is_usable()).collect();
+    found.sort_by_key(|backup| Reverse((backup.order, backup.id)));
+    found
+}
+
+/// Whether the present period lacks its backup.
+#[must_use]
+pub fn is_due(all: &[Backup], target: &TargetName, every: Interval, now: Timestamp) -> bool {
+    scheduled(all, target).iter().all(|backup| every.period(backup.at) != every.period(now))
+}
+
+/// The scheduled backups that the rule does not keep. The one that was made last is never among them.
+#[must_use]
+pub fn expired(all: &[Backup], target: &TargetName, keep: Keep) -> Vec<Sha256> {
+    let scheduled = scheduled(all, target);
+    let kept = keep.kept(&scheduled.iter().map(|backup| backup.at).collect::<Vec<_>>());
+    scheduled.iter().enumerate().filter(|(at, _)| !kept.contains(at)).map(|(_, backup)| backup.id).collect()
+}
+
+/// The newest backup in the target of an expiring one, changed so that it remembers the checks of that one. None if there
+/// is nothing to remember, or damage was found since.
+#[must_use]
+pub fn heir(all: &[Backup], expiring: &Backup) -> Option<Backup> {
+    let later = || all.iter().filter(|other| other.target == expiring.target && other.order > expiring.order);
+    let verified = expiring.proof.last_verified().filter(|_| later().all(|other| other.proof.damage.is_none()))?;
+    let mut heir = newest(later())?.clone();
+    heir.proof.earlier_verified_at = heir.proof.earlier_verified_at.max(Some(verified));
+    heir.proof.earlier_booted_at = heir.proof.earlier_booted_at.max(expiring.proof.last_booted());
+    Some(heir)
+}
+
+/// The backup in a target that has to be verified now.
+#[must_use]
+pub fn to_verify<'a>(all: &'a [Backup], target: &TargetName, now: Timestamp) -> Option<&'a Backup> {
+    let here = || all.iter().filter(|backup| backup.target == *target);
+    let damaged = here().filter(|backup| backup.proof.damage.is_some()).map(|backup| backup.order).max();
+    // Backups share their data, so after damage only a later backup proves something.
+    let proves = |backup: &&Backup| damaged.is_none_or(|damaged| backup.order > damaged);
+    let is_proven = here().filter(proves).any(|backup| is_within(backup.proof.last_verified(), VERIFY_EVERY, now));
+    newest(here()).filter(|newest| !is_proven && !is_within(newest.proof.verified_at, VERIFY_EVERY, now))
+}
+
+/// How well the backups cover a guest whose shortest schedule has this interval.
+#[must_use]
+pub fn coverage(all: &[Backup], every: Option<Interval>, now: Timestamp) -> Coverage {
+    let Some(newest) = newest(all) else { return Coverage::None };
+    let is_proven = |backup: &Backup| is_within(backup.proof.last_verified(), 2 * VERIFY_EVERY, now);
+    if !is_within(Some(newest.at), every.map_or(RECENT_UNSCHEDULED, |every| 2 * every.length()), now) {
+        Coverage::Overdue
+    } else if all.iter().any(is_proven) {
+        Coverage::Ok
+    } else {
+        Coverage::Unproven
+    }
+}
+
+/// A time far in the future comes from a wrong clock, and proves nothing.
+fn is_within(at: Option<Timestamp>, span: Duration, now: Timestamp) -> bool {
+    at.is_some_and(|at| now.since(at).max(at.since(now)) < span)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{backup::Proof, size::ByteSize};
+
+    const HOUR: u64 = 3_600_000;
+    /// A Monday, 00:00.
+    const START: u64 = 1_709_510_400_000;
+
+    fn target() -> TargetName {
+        "nas".parse().unwrap()
+    }
+
+    fn hour(number: u64) -> Timestamp {
+        Timestamp(START + number * HOUR)
+    }
+
+    fn add(all: &mut Vec<Backup>, at: Timestamp) {
+        let order = next_order(all, at);
+        let mut id = [0; 32];
+        id[..8].copy_from_slice(&order.to_le_bytes());
+        all.push(Backup {
+            id: Sha256(id),
+            target: target(),
+            of: None,
+            node: "n1".parse().unwrap(),
+            at,
+            order,
+            scheduled: true,
+            disks: Default::default(),
+            size: ByteSize::ZERO,
+            added: ByteSize::ZERO,
+            proof: Proof::default(),
+            deleted: false,
+        });
+    }
+
+    fn expire(all: &mut Vec<Backup>, keep: &str) {
+        for id in expired(all, &target(), keep.parse().unwrap()) {
+            let gone = all.remove(all.iter().position(|backup| backup.id == id).unwrap());
+            if let Some(heir) = heir(all, &gone) {
+                *all.last_mut().unwrap() = heir;
+            }
+        }
+    }
+
+    #[test]
+    fn year_of_hourly_backups_stays_covered_and_within_the_rule() {
+        let every = "1h".parse().unwrap();
+        let mut all = Vec::new();
+        let mut checks = 0;
+        for now in (0..365 * 24).map(hour) {
+            assert!(is_due(&all, &target(), every, now));
+            add(&mut all, now);
+            assert!(!is_due(&all, &target(), every, now.plus(Duration::from_mins(59))));
+            expire(&mut all, "24h,7d,4w,6mo");
+            if let Some(id) = to_verify(&all, &target(), now).map(|backup| backup.id) {
+                checks += 1;
+                all.iter_mut().filter(|backup| backup.id == id).for_each(|backup| backup.proof.verified_at = Some(now));
+            }
+            assert!(all.len() <= 38);
+            assert_eq!(coverage(&all, Some(every), now), Coverage::Ok);
+        }
+        assert_eq!(checks, 53);
+    }
+
+    #[test]
+    fn last_backup_stays_whatever_the_clock_says() {
+        let mut all = Vec::new();
+        for at in [hour(0), hour(900_000), hour(1), Timestamp(0), hour(2)] {
+            add(&mut all, at);
+            expire(&mut all, "1h");
+            assert_eq!(all.iter().map(|backup| backup.at).collect::<Vec<_>>(), [at]);
+        }
+    }
+
+    #[test]
+    fn damaged_and_manual_backups_neither_count_nor_expire() {
+        let mut all = Vec::new();
+        (0..4).for_each(|number| add(&mut all, hour(number)));
+        all[0].scheduled = false;
+        all[1].proof.verified_at = Some(hour(1));
+        all[3].proof.damage = Some("a pack is missing".to_owned());
+        assert_eq!(expired(&all, &target(), "1h".parse().unwrap()), [all[1].id]);
+        assert!(is_due(&all, &target(), "1h".parse().unwrap(), hour(3)));
+        assert_eq!(to_verify(&all, &target(), hour(3)), Some(&all[2]));
+    }
+
+    #[test]
+    fn coverage_names_the_worst_gap() {
+        let daily = "1d".parse().ok();
+        let mut all = Vec::new();
+        assert_eq!(coverage(&all, daily, hour(0)), Coverage::None);
+        add(&mut all, hour(0));
+        assert_eq!([47, 48].map(|now| coverage(&all, daily, hour(now))), [Coverage::Unproven, Coverage::Overdue]);
+        assert_eq!(coverage(&all, None, hour(48)), Coverage::Unproven);
+    }
+}

@@ -1,0 +1,197 @@
+//! Commands that record, check, delete and restore backups.
+
+use super::{
+    super::{
+        events::Changes,
+        rows::{self, Word as _, named},
+        rules::{backups as rules, vms::Edit},
+        stop::Stop,
+    },
+    Work, backup_settings as settings, changes, power,
+    vms::{self, subject},
+};
+use waifud_model::{
+    backup::{Backup, BackupCommand, FailedBackup, RestoreVm, Verdict, short_id},
+    command::Reply,
+    digest::Sha256,
+    event::{EventKind, Subject},
+    ids::NodeId,
+    name::TargetName,
+    reject::Reject,
+    token::Role,
+};
+
+/// The longest message of a node that is kept, in bytes.
+const MESSAGE_MAX: usize = 1024;
+
+pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Reply, Stop> {
+    rules::check_level(work.level)?;
+    match command {
+        BackupCommand::SetTarget { name, access, repository, rate } => {
+            settings::set_target(work, name, access, repository, *rate)
+        }
+        BackupCommand::ConfirmSheet(name) => settings::confirm_sheet(work, name),
+        BackupCommand::RemoveTarget(name) => settings::remove_target(work, name),
+        BackupCommand::SetSchedule(new) => settings::set_schedule(work, &new.target, new.vms.as_ref(), Some(new)),
+        BackupCommand::DeleteSchedule { vms, target } => settings::set_schedule(work, target, vms.as_ref(), None),
+        BackupCommand::SetNotify(notify) => settings::set_notify(work, notify),
+        BackupCommand::Record(backup) => record(work, backup),
+        BackupCommand::Fail(failure) => fail(work, failure),
+        BackupCommand::Sync { target, found, gone } => sync(work, target, found, gone),
+        BackupCommand::Verify(id, verdict) => verify(work, *id, verdict),
+        BackupCommand::Delete(id) => {
+            let backup = of_caller(work, *id)?;
+            delete(work, backup)
+        }
+        BackupCommand::Expire(ids) => {
+            work.caller.node()?;
+            for id in ids {
+                let (backup, heir) = rules::may_expire(work.view, *id)?;
+                heir.iter().try_for_each(|heir| rows::backup::put(work.db, heir))?;
+                delete(work, backup)?;
+            }
+            Ok(Reply::Done)
+        }
+        BackupCommand::Claim { target, replaces } => claim(work, target, *replaces),
+        BackupCommand::Release { target, problem } => release(work, target, problem.as_deref()),
+        BackupCommand::Read(id) => {
+            let backup = of_caller(work, *id)?;
+            event(work, &backup, Changes::none().set("backup", format_args!("{}: files read", shown(&backup))))
+        }
+        BackupCommand::Restore(request) => restore(work, request),
+    }
+}
+
+/// A backup that the caller may use. One of the cluster's state has all secrets.
+fn of_caller(work: &Work<'_>, id: Sha256) -> Result<Backup, Stop> {
+    work.caller.at_least(Role::Operator)?;
+    let backup = rules::find(work.view, id)?;
+    if backup.of.is_none() {
+        work.caller.at_least(Role::Admin)?;
+    }
+    Ok(backup)
+}
+
+fn shown(backup: &Backup) -> String {
+    format!("{} in {}", short_id(backup.id), backup.target)
+}
+
+fn cut(message: &str) -> String {
+    message[..message.floor_char_boundary(MESSAGE_MAX)].to_owned()
+}
+
+/// Adds an event of the backup's VM. Without that VM it is one of the cluster, because the history of a VM ends with
+/// its deletion.
+fn event(work: &mut Work<'_>, backup: &Backup, changes: Changes) -> Result<Reply, Stop> {
+    let vm = backup.of.as_ref().map(|of| work.view.vm(of.vm)).transpose()?.flatten();
+    work.events.add(vm.as_ref().map_or(Subject::Cluster, subject), EventKind::Changed, changes)?;
+    Ok(Reply::Done)
+}
+
+fn record(work: &mut Work<'_>, backup: &Backup) -> Result<Reply, Stop> {
+    work.caller.node()?;
+    rules::find_target(work.view, &backup.target)?;
+    // A comparison of the target with the list may have found it first.
+    if work.view.backup(backup.id)?.is_none() {
+        rows::backup::put(work.db, backup)?;
+    }
+    let vm = backup.of.as_ref().map(|of| of.vm);
+    named::delete(work.db, &FailedBackup { vm, target: backup.target.clone(), why: String::new() })?;
+    event(work, backup, Changes::none().set("backup", shown(backup)))
+}
+
+fn fail(work: &mut Work<'_>, failure: &FailedBackup) -> Result<Reply, Stop> {
+    work.caller.node()?;
+    rules::find_target(work.view, &failure.target)?;
+    let about = match failure.vm {
+        Some(id) => {
+            let vm = work.view.vm(id)?.ok_or(Reject::NoSuchVm(id))?;
+            work.caller.owner(vm.node)?;
+            subject(&vm)
+        }
+        None => Subject::Cluster,
+    };
+    let why = cut(&failure.why);
+    let changes = Changes::none().text("backup_failed", &format!("{}: {why}", failure.target));
+    named::put(work.db, &FailedBackup { why, ..failure.clone() })?;
+    work.events.add(about, EventKind::Changed, changes)?;
+    Ok(Reply::Done)
+}
+
+fn sync(work: &mut Work<'_>, target: &TargetName, found: &[Backup], gone: &[Sha256]) -> Result<Reply, Stop> {
+    work.caller.node()?;
+    rules::find_target(work.view, target)?;
+    for backup in found.iter().filter(|backup| backup.target == *target) {
+        if work.view.backup(backup.id)?.is_none() {
+            rows::backup::put(work.db, backup)?;
+        }
+    }
+    for id in gone {
+        if work.view.backup(*id)?.is_some_and(|backup| backup.target == *target) {
+            rows::backup::delete(work.db, *id)?;
+        }
+    }
+    settings::event(work, target, Changes::none().set("found", found.len()).set("gone", gone.len()))
+}
+
+fn verify(work: &mut Work<'_>, id: Sha256, verdict: &Verdict) -> Result<Reply, Stop> {
+    work.caller.node()?;
+    let mut backup = rules::find(work.view, id)?;
+    let name = shown(&backup);
+    let proof = &mut backup.proof;
+    let changes = if let Verdict::Damaged(why) = verdict {
+        Changes::none().text("backup_failed", &format!("{name} is damaged: {}", proof.damage.insert(cut(why))))
+    } else {
+        let has_booted = *verdict == Verdict::Booted;
+        proof.damage = None;
+        proof.verified_at = Some(work.now);
+        proof.booted_at = has_booted.then_some(work.now).or(proof.booted_at);
+        Changes::none().set("backup", format_args!("{name}: {}", if has_booted { "booted" } else { "verified" }))
+    };
+    rows::backup::put(work.db, &backup)?;
+    event(work, &backup, changes)
+}
+
+fn delete(work: &mut Work<'_>, backup: Backup) -> Result<Reply, Stop> {
+    let backup = Backup { deleted: true, ..backup };
+    rows::backup::put(work.db, &backup)?;
+    event(work, &backup, Changes::none().unset("backup", shown(&backup)))
+}
+
+fn claim(work: &mut Work<'_>, name: &TargetName, replaces: Option<NodeId>) -> Result<Reply, Stop> {
+    let node = work.caller.node()?;
+    let mut target = rules::may_claim(work.view, name, replaces)?;
+    target.pruning.claim = Some(node);
+    named::put(work.db, &target)?;
+    settings::event(work, name, Changes::none().set("prune", "begun"))
+}
+
+fn release(work: &mut Work<'_>, name: &TargetName, problem: Option<&str>) -> Result<Reply, Stop> {
+    let mut target = rules::may_claim(work.view, name, Some(work.caller.node()?))?;
+    let pruning = &mut target.pruning;
+    pruning.claim = None;
+    pruning.ended_at = work.now;
+    pruning.problem = problem.map(cut);
+    pruning.pruned_at = if problem.is_some() { pruning.pruned_at } else { Some(work.now) };
+    let changes = Changes::none().set("prune", if problem.is_some() { "failed" } else { "done" });
+    named::put(work.db, &target)?;
+    settings::event(work, name, changes)
+}
+
+fn restore(work: &mut Work<'_>, request: &RestoreVm) -> Result<Reply, Stop> {
+    work.caller.at_least(Role::Operator)?;
+    let rules::Takeover { new, old } = rules::may_restore(work.view, request, work.now)?;
+    if let Some(Edit { before, mut after }) = old {
+        after.power_at = power::power_time(work, &before, None);
+        let changes = Changes::none()
+            .diff("name", &before.name, &after.name)
+            .diff("desired", &before.desired.word(), &after.desired.word())
+            .diff("ip", &before.ip, &after.ip)
+            .diff("mac", &before.mac, &after.mac)
+            .labels(&before.spec.labels, &after.spec.labels)
+            .set("replaced_by", new.id);
+        vms::hand_over_schedules(work, before.id, Some(new.id))?;
+        changes::write(work, Edit { before, after }, changes)?;
+    }
+    vms::insert(work, new, Changes::none().set("restored", short_id(request.backup)))
+}

@@ -1,0 +1,119 @@
+//! Rules for backups, their targets, and restored VMs.
+
+use super::{super::view::View, RuleError, bad, vms};
+use waifud_model::{
+    backup::{self, Backup, RestoreVm, Target},
+    command::CreateVm,
+    digest::Sha256,
+    hardware::CardMacs,
+    ids::NodeId,
+    labels::Labels,
+    level,
+    name::TargetName,
+    reject::Reject,
+    storage::Identity,
+    time::Timestamp,
+    vm::{Desired, Mac, Vm},
+};
+
+/// Refuses these commands before their tables exist.
+pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
+    if current < level::SECOND { bad("backup", "backups need feature level 2") } else { Ok(()) }
+}
+
+pub(in crate::state) fn find_target(view: View<'_>, name: &TargetName) -> Result<Target, RuleError> {
+    Ok(view.backup_target(name)?.map_or_else(|| bad("target", format!("there is no backup target {name}")), Ok)?)
+}
+
+pub(in crate::state) fn find(view: View<'_>, id: Sha256) -> Result<Backup, RuleError> {
+    let missing = || bad("backup", format!("there is no backup {}", backup::short_id(id)));
+    Ok(view.backup(id)?.map_or_else(missing, Ok)?)
+}
+
+/// Whether the name may stand for this repository. Returns the target if it exists.
+pub(in crate::state) fn may_set_target(
+    view: View<'_>,
+    name: &TargetName,
+    repository: &str,
+) -> Result<Option<Target>, RuleError> {
+    let conflicts = |other: &Target| (other.name == *name) != (other.repository == repository);
+    match view.backup_targets()?.into_iter().find(conflicts) {
+        Some(other) if other.name == *name => Ok(bad("name", format!("target {name} is another repository"))?),
+        Some(other) => Ok(bad("location", format!("this repository is the target {} already", other.name))?),
+        None => Ok(view.backup_target(name)?),
+    }
+}
+
+/// Whether a node may prune a target now.
+pub(in crate::state) fn may_claim(
+    view: View<'_>,
+    name: &TargetName,
+    replaces: Option<NodeId>,
+) -> Result<Target, RuleError> {
+    let target = find_target(view, name)?;
+    if target.pruning.claim != replaces {
+        return Ok(bad("target", format!("another node prunes {name}"))?);
+    }
+    Ok(target)
+}
+
+/// Whether a retention rule may delete a backup. Its node may have decided before a newer one was found damaged.
+/// Returns the backup and its [heir](backup::heir).
+pub(in crate::state) fn may_expire(view: View<'_>, id: Sha256) -> Result<(Backup, Option<Backup>), RuleError> {
+    let expiring = find(view, id)?;
+    let all = view.backups_of(expiring.guest())?;
+    let newest = backup::newest(all.iter().filter(|other| other.target == expiring.target));
+    if !expiring.scheduled || newest.is_none_or(|newest| newest.order <= expiring.order) {
+        return Ok(bad("backup", "only a scheduled backup with a newer complete one can expire")?);
+    }
+    let heir = backup::heir(&all, &expiring);
+    Ok((expiring, heir))
+}
+
+/// A restored VM, and the one that it replaces.
+#[derive(Debug)]
+pub(in crate::state) struct Takeover {
+    pub(in crate::state) new: Vm,
+    pub(in crate::state) old: Option<vms::Edit>,
+}
+
+/// Whether a VM may be restored.
+///
+/// If the replaced VM has the guest's identity, the two exchange theirs. So the replaced one is like a copy if it is
+/// ever started. On the same node, they also exchange their addresses.
+pub(in crate::state) fn may_restore(
+    view: View<'_>,
+    RestoreVm { create, replaces, .. }: &RestoreVm,
+    now: Timestamp,
+) -> Result<Takeover, RuleError> {
+    let Some(replaces) = replaces else { return Ok(Takeover { new: vms::may_create(view, create, now)?, old: None }) };
+    let before = vms::find_changeable(view, replaces.vm, None)?;
+    if before.name != create.name {
+        return Ok(bad("name", format!("the VM to replace is now called {}", before.name))?);
+    }
+    // The checks for a new VM must not see what the replaced one gives up. They check its new name instead.
+    let mut probe = CreateVm { name: replaces.name.clone(), ..create.clone() };
+    let mut after = Vm { name: replaces.name.clone(), desired: Desired::Stopped, grace: Some(0), ..before.clone() };
+    after.spec.labels = Labels::default();
+    if create.spec.hardware.macs.chosen().all(|mac| before.spec.hardware.macs.chosen().any(|old| old == mac)) {
+        probe.spec.hardware.macs = CardMacs::default();
+    }
+    if !create.spec.hardware.macs.is_empty() {
+        after.spec.hardware.macs = CardMacs::default();
+    }
+    let mut new = Vm { name: create.name.clone(), spec: create.spec.clone(), ..vms::may_create(view, &probe, now)? };
+    let wanted = create.past.as_ref().and_then(|past| past.history.identity);
+    if let Some(identity) = wanted.filter(|identity| identity.mac == before.mac) {
+        after.mac = Mac::of(new.ip);
+        new.mac = identity.mac;
+        new.history.identity = wanted;
+        if new.node == before.node {
+            std::mem::swap(&mut new.ip, &mut after.ip);
+        }
+    }
+    if after.mac != before.mac || new.guest_id() == before.guest_id() {
+        let id = if new.guest_id() == before.guest_id() { new.id } else { before.guest_id() };
+        after.history.identity = Some(Identity { id, mac: after.mac });
+    }
+    Ok(Takeover { new, old: Some(vms::Edit { before, after }) })
+}

@@ -1,0 +1,74 @@
+//! Reads backups, their targets and their schedules.
+
+use super::{
+    super::{
+        read::ReadError,
+        rows::{backup, named, vm},
+    },
+    View,
+};
+use rusqlite::Params;
+use waifud_model::{
+    backup::{Backup, BackupSchedule, FailedBackup, Notify, Target},
+    digest::Sha256,
+    ids::VmId,
+    level,
+    name::TargetName,
+    vm::{Mac, Vm},
+};
+
+impl View<'_> {
+    /// The targets of backups, sorted by name.
+    pub fn backup_targets(&self) -> Result<Vec<Target>, ReadError> {
+        named::all(*self)
+    }
+
+    /// One target.
+    pub fn backup_target(&self, name: &TargetName) -> Result<Option<Target>, ReadError> {
+        named::one(*self, name.as_str())
+    }
+
+    /// The schedules of backups, sorted by target.
+    pub fn backup_schedules(&self) -> Result<Vec<BackupSchedule>, ReadError> {
+        named::all(*self)
+    }
+
+    /// The last attempts that failed, sorted by target.
+    pub fn failed_backups(&self) -> Result<Vec<FailedBackup>, ReadError> {
+        named::all(*self)
+    }
+
+    /// Who is notified of failures.
+    pub fn notify(&self) -> Result<Notify, ReadError> {
+        Ok(named::one(*self, "")?.unwrap_or_default())
+    }
+
+    /// All backups, oldest first.
+    pub fn backups(&self) -> Result<Vec<Backup>, ReadError> {
+        self.backups_where("SELECT record FROM backups", [])
+    }
+
+    /// The backups of a [guest](Vm::guest_id), or of the cluster's state, oldest first.
+    pub fn backups_of(&self, guest: Option<VmId>) -> Result<Vec<Backup>, ReadError> {
+        self.backups_where("SELECT record FROM backups WHERE guest = ?1", [backup::key(guest)])
+    }
+
+    /// One backup.
+    pub fn backup(&self, id: Sha256) -> Result<Option<Backup>, ReadError> {
+        Ok(self.backups_where("SELECT record FROM backups WHERE id = ?1", [id.0])?.pop())
+    }
+
+    /// The VM whose card in the cluster's network has this MAC.
+    pub fn vm_by_mac(&self, mac: Mac) -> Result<Option<Vm>, ReadError> {
+        self.one(&format!("SELECT {} FROM vms WHERE mac = ?1", vm::COLUMNS), [mac.0], vm::read)
+    }
+
+    fn backups_where(&self, sql: &str, values: impl Params) -> Result<Vec<Backup>, ReadError> {
+        if self.level()? < level::SECOND {
+            return Ok(Vec::new());
+        }
+        let mut found = self.many(sql, values, backup::read)?;
+        found.sort_by_key(|backup| (backup.order, backup.id));
+        Ok(found)
+    }
+}

@@ -1,0 +1,221 @@
+//! Targets, the list of backups, and restored VMs.
+
+use crate::fixture::*;
+use expect_test::expect;
+use waifud_model::{
+    backup::{
+        Access, BackedUp, Backup, BackupCommand, BackupSchedule, FailedBackup, Proof, Replaced, RestoreVm, Verdict,
+    },
+    command::{Actor, Command, CreateVm, PreservedState},
+    digest::Sha256,
+    ids::Generation,
+    invariant,
+    name::TargetName,
+    size::ByteSize,
+    storage::{DiskHistory, Identity, ScheduleTarget},
+    time::Timestamp,
+    vm::{Desired, Mac, Vm},
+};
+
+fn nas() -> TargetName {
+    "nas".parse().unwrap()
+}
+
+fn node(n: u8) -> Actor {
+    Actor::Node(node_id(n))
+}
+
+fn set_target(name: &str, repository: &str) -> BackupCommand {
+    let access = Access {
+        location: "/mnt/nas".to_owned(),
+        password: "hunter2".to_owned(),
+        user: None,
+        secret: None,
+        region: None,
+        ca: None,
+    };
+    BackupCommand::SetTarget {
+        name: name.parse().unwrap(),
+        access: Box::new(access),
+        repository: repository.to_owned(),
+        rate: None,
+    }
+}
+
+fn id(n: u8) -> Sha256 {
+    Sha256([n; 32])
+}
+
+/// A scheduled backup of VM 0.
+fn backup(n: u8) -> Backup {
+    Backup {
+        id: id(n),
+        target: nas(),
+        of: Some(BackedUp { vm: vm_id(0), guest: vm_id(0), name: vm_name(0), live: true, frozen: false }),
+        node: "node0".parse().unwrap(),
+        at: Timestamp(n.into()),
+        order: n.into(),
+        scheduled: true,
+        disks: [("root.raw".to_owned(), ByteSize::gib(1))].into(),
+        size: ByteSize::gib(1),
+        added: ByteSize::mib(4),
+        proof: Proof::default(),
+        deleted: false,
+    }
+}
+
+fn schedule() -> BackupCommand {
+    let vms = Some(ScheduleTarget::Vm(vm_id(0)));
+    BackupCommand::SetSchedule(BackupSchedule {
+        vms,
+        target: nas(),
+        every: "1d".parse().unwrap(),
+        keep: "7d".parse().unwrap(),
+    })
+}
+
+/// Restores the guest of `was` as VM `n`, with the name of VM 0.
+fn restore(was: &Vm, n: u8, on: u8, replaces: Option<u8>) -> BackupCommand {
+    let history =
+        DiskHistory { identity: Some(Identity { id: was.guest_id(), mac: was.mac }), ..DiskHistory::default() };
+    let past =
+        Some(PreservedState { ip: was.ip, generation: Generation(0), instance: 1, disk_life: 1, reboots: 0, history });
+    let replaces = replaces.map(|old| Replaced { vm: vm_id(old), name: vm_name(100 + old) });
+    let create = CreateVm { name: vm_name(0), past, ..vm(n, on) };
+    BackupCommand::Restore(Box::new(RestoreVm { backup: id(1), create, replaces }))
+}
+
+/// One command of each kind with who may issue it, in an order that is valid after VM 0 was created.
+pub(crate) fn one_of_each() -> Vec<(Actor, Command)> {
+    let was = vm(0, 0).record("10.77.0.99".parse().unwrap(), START);
+    let commands = [
+        (local(), set_target("nas", "r1")),
+        (local(), BackupCommand::ConfirmSheet(nas())),
+        (local(), BackupCommand::SetNotify(Box::default())),
+        (local(), schedule()),
+        (
+            node(0),
+            BackupCommand::Fail(FailedBackup { vm: Some(vm_id(0)), target: nas(), why: "it is full".to_owned() }),
+        ),
+        (node(0), BackupCommand::Record(Box::new(backup(1)))),
+        (node(0), BackupCommand::Sync { target: nas(), found: vec![backup(2), backup(3)], gone: vec![id(9)] }),
+        (node(0), BackupCommand::Verify(id(2), Verdict::Booted)),
+        (node(0), BackupCommand::Expire(vec![id(1)])),
+        (local(), BackupCommand::Read(id(3))),
+        (local(), BackupCommand::Delete(id(3))),
+        (node(0), BackupCommand::Claim { target: nas(), replaces: None }),
+        (node(0), BackupCommand::Release { target: nas(), problem: None }),
+        (local(), BackupCommand::DeleteSchedule { vms: Some(ScheduleTarget::Vm(vm_id(0))), target: nas() }),
+        (local(), restore(&was, 1, 0, Some(0))),
+        (local(), BackupCommand::RemoveTarget(nas())),
+    ];
+    commands.map(|(actor, command)| (actor, Command::Backup(command))).into()
+}
+
+/// Two nodes, VM 0 on the first, and the target.
+fn bench() -> Bench {
+    let mut bench = Bench::cluster(2);
+    bench.by(node(0), Command::RaiseFeatureLevel(2)).unwrap();
+    bench.done(create(0, 0));
+    bench.done(Command::Backup(set_target("nas", "r1")));
+    bench
+}
+
+fn by_node(bench: &mut Bench, n: u8, command: BackupCommand) -> Result<(), String> {
+    bench.by(node(n), Command::Backup(command)).map(drop).map_err(|reject| reject.to_string())
+}
+
+fn record(bench: &Bench, n: u8) -> Vm {
+    assert_eq!(invariant::check(&bench.view().whole().unwrap()), []);
+    bench.view().vm(vm_id(n)).unwrap().unwrap()
+}
+
+#[test]
+fn each_command_needs_its_actor_and_leaves_no_secret() {
+    let mut bench = bench();
+    for (actor, command) in one_of_each() {
+        let others = [Actor::Token(token_id(10)), if actor == local() { node(0) } else { local() }];
+        for other in others {
+            assert!(bench.by(other, command.clone()).is_err(), "{command:?}");
+        }
+        assert!(!format!("{command:?}").contains("hunter2"));
+        bench.by(actor, command).unwrap();
+    }
+    let events = bench.view().events(&waifud_consensus::state::EventQuery::first(1000)).unwrap();
+    assert!(!format!("{events:?}").contains("hunter2"));
+    assert_eq!((bench.view().backups().unwrap(), bench.view().backup_targets().unwrap()), (vec![], vec![]));
+}
+
+#[test]
+fn name_and_repository_belong_together() {
+    let mut bench = bench();
+    expect!["name: target nas is another repository"]
+        .assert_eq(&bench.refused(Command::Backup(set_target("nas", "r2"))));
+    expect!["location: this repository is the target nas already"]
+        .assert_eq(&bench.refused(Command::Backup(set_target("b", "r1"))));
+}
+
+#[test]
+fn last_intact_backup_never_expires() {
+    let mut bench = bench();
+    let manual = Backup { scheduled: false, ..backup(1) };
+    by_node(
+        &mut bench,
+        0,
+        BackupCommand::Sync { target: nas(), found: vec![manual, backup(2), backup(3)], gone: vec![] },
+    )
+    .unwrap();
+    by_node(&mut bench, 0, BackupCommand::Verify(id(3), Verdict::Damaged("a pack is missing".to_owned()))).unwrap();
+    for n in [1, 2] {
+        assert!(by_node(&mut bench, 0, BackupCommand::Expire(vec![id(n)])).is_err(), "{n}");
+    }
+    bench.done(Command::DeleteVm { vm: vm_id(0), expect: None, now: true });
+    bench.by(node(0), Command::ConfirmVmGone { vm: vm_id(0) }).unwrap();
+    assert!(bench.view().backups().unwrap().iter().map(|backup| backup.deleted).eq([false; 3]));
+}
+
+#[test]
+fn one_node_prunes_at_a_time() {
+    let mut bench = bench();
+    let claim = |replaces: Option<u8>| BackupCommand::Claim { target: nas(), replaces: replaces.map(node_id) };
+    by_node(&mut bench, 0, claim(None)).unwrap();
+    assert_eq!(by_node(&mut bench, 1, claim(None)), Err("target: another node prunes nas".to_owned()));
+    by_node(&mut bench, 1, claim(Some(0))).unwrap();
+    assert!(by_node(&mut bench, 0, BackupCommand::Release { target: nas(), problem: None }).is_err());
+}
+
+#[test]
+fn restored_vm_takes_over_name_identity_and_schedule() {
+    for on in [0, 1] {
+        let mut bench = bench();
+        bench.done(Command::Backup(schedule()));
+        let was = record(&bench, 0);
+        bench.done(Command::Backup(restore(&was, 1, on, Some(0))));
+        let [old, new] = [0, 1].map(|n| record(&bench, n));
+        assert_eq!((&new.name, new.mac, new.instance_id()), (&was.name, was.mac, was.instance_id()));
+        assert_eq!(new.ip == was.ip, on == 0);
+        assert_eq!((&old.name, old.desired, old.spec.labels.is_empty()), (&vm_name(100), Desired::Stopped, true));
+        assert!(old.instance_id() != was.instance_id() && old.power_at > was.power_at);
+        assert_eq!(bench.view().backup_schedules().unwrap()[0].vms, Some(ScheduleTarget::Vm(new.id)));
+
+        bench.done(Command::Backup(restore(&was, 2, 1, Some(1))));
+        assert_eq!(record(&bench, 2).mac, was.mac);
+    }
+}
+
+#[test]
+fn inherited_mac_is_never_given_out_twice() {
+    let mut bench = bench();
+    let was = record(&bench, 0);
+    bench.done(Command::Backup(restore(&was, 1, 1, Some(0))));
+    bench.done(Command::DeleteVm { vm: vm_id(0), expect: None, now: false });
+    bench.by(node(0), Command::ConfirmVmGone { vm: vm_id(0) }).unwrap();
+    let undeleted = CreateVm { name: vm_name(9), past: Some(PreservedState::from(&was)), ..vm(0, 0) };
+    bench.done(Command::CreateVm(Box::new(undeleted)));
+    assert_ne!(record(&bench, 0).ip, was.ip);
+
+    bench.done(Command::RenameVm { vm: vm_id(1), name: vm_name(8), expect: None });
+    bench.done(Command::Backup(restore(&was, 2, 0, None)));
+    let second = record(&bench, 2);
+    assert_eq!((second.mac, second.guest_id()), (Mac::of(second.ip), second.id));
+}

@@ -1,0 +1,314 @@
+//! `backup`: makes, lists, checks and deletes backups, and reads files in them.
+
+mod choice;
+mod restore;
+mod schedule;
+mod target;
+
+use super::{
+    download,
+    selection::{Selection, VmWord},
+};
+use crate::{
+    complete, confirm,
+    context::Context,
+    exit::{self, Failure},
+    progress::Phase,
+    views::backup::{details, label},
+    wait,
+};
+use choice::{Choice, FileChoice};
+use std::{path::PathBuf, time::Duration};
+use waifud_api::{
+    backup::{Backup, BackupFileQuery, BackupQuery, BackupsQuery, VerifyQuery},
+    client::{Answer, ClientError},
+    exit::Exit,
+};
+use waifud_model::{
+    backup::Coverage,
+    labels::Label,
+    name::{DiskName, NodeName, TargetName, VmName},
+};
+
+/// How often the progress of a task is read.
+const PROGRESS_AGAIN: Duration = Duration::from_secs(1);
+/// More VMs than this are only counted in a hint.
+const NAMED: usize = 8;
+
+/// See the module.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Manage where backups go: a directory, S3, or a restic REST server
+    #[command(subcommand)]
+    Target(target::Command),
+    /// Back up VMs, or the cluster's state
+    #[command(before_help = "Examples:
+  waifuctl backup create db-1
+  waifuctl backup create -l env=prod --target nas
+  waifuctl backup create --cluster")]
+    Create {
+        /// VMs; * stands for any characters: 'web-*'
+        #[arg(required_unless_present_any = ["label", "cluster"], value_name = "NAME", add = complete::vms())]
+        names: Vec<VmWord>,
+        /// Only VMs with this label; without a name, all of them
+        #[arg(short, long, value_name = "KEY=VALUE")]
+        label: Vec<Label>,
+        /// Back up the cluster's state
+        #[arg(long, conflicts_with_all = ["names", "label"])]
+        cluster: bool,
+        /// The target, if there are several
+        #[arg(long, value_name = "NAME")]
+        target: Option<TargetName>,
+    },
+    /// Make backups regularly; without options, list the schedules
+    #[command(before_help = "Examples:
+  waifuctl backup schedule --all --every 1d --keep 7d,4w,6mo
+  waifuctl backup schedule db-1 --every 1h --keep 24h,7d --target nas
+  waifuctl backup schedule --cluster --every 1d --keep 7d
+  waifuctl backup schedule db-1 --off
+  waifuctl backup schedule")]
+    Schedule(schedule::Args),
+    /// List backups, oldest first, and name the VMs without a recent or verified one
+    #[command(before_help = "Examples:
+  waifuctl backup list
+  waifuctl backup list db-1")]
+    List {
+        /// Only those of this VM, which may be gone
+        #[arg(add = complete::vms())]
+        vm: Option<VmName>,
+    },
+    /// Show for each VM its newest backup, its last check and its last failure
+    #[command(before_help = "Examples:
+  waifuctl backup status")]
+    Status,
+    /// Show a backup
+    #[command(before_help = "Examples:
+  waifuctl backup show db-1
+  waifuctl backup show 'db-1@2026-03-01 12:00'")]
+    Show {
+        /// The backup: VM, VM@WHEN, or an id
+        #[arg(value_name = "VM[@WHEN]", add = complete::vms())]
+        backup: Choice,
+    },
+    /// Read and check all data of backups, or boot them for a test
+    #[command(before_help = "Examples:
+  waifuctl backup verify db-1
+  waifuctl backup verify db-1@3d --boot")]
+    Verify(Verify),
+    /// Restore a VM, beside or over the present one, even if its node is dead
+    #[command(before_help = "Examples:
+  waifuctl backup restore db-1
+  waifuctl backup restore db-1@2d --as db-old --no-start
+  waifuctl backup restore --lost")]
+    Restore(restore::Args),
+    /// Delete backups
+    #[command(visible_alias = "rm")]
+    #[command(before_help = "Examples:
+  waifuctl backup delete 5f0c21ab")]
+    Delete {
+        /// The backups: VM@WHEN, or ids
+        #[arg(required = true, value_name = "VM@WHEN")]
+        backups: Vec<Choice>,
+        /// Only show what would be deleted
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// List a directory in a backup
+    #[command(before_help = "Examples:
+  waifuctl backup ls db-1:/etc
+  waifuctl backup ls db-1@2d:/ --disk data")]
+    Ls(Files),
+    /// Copy a file out of a backup
+    #[command(before_help = "Examples:
+  waifuctl backup get db-1@2d:/etc/fstab
+  waifuctl backup get db-1:/etc/fstab fstab.old")]
+    Get {
+        #[command(flatten)]
+        file: Files,
+        /// File or directory to write to; - is stdout
+        #[arg(default_value = "-")]
+        local: PathBuf,
+    },
+}
+
+/// The arguments of `backup verify`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Verify {
+    /// The backups: VM, VM@WHEN, or ids
+    #[arg(required = true, value_name = "VM[@WHEN]", add = complete::vms())]
+    backups: Vec<Choice>,
+    /// Restore it for a test, and boot it without network until its agent answers or its console asks for a login
+    #[arg(long)]
+    boot: bool,
+    /// Wait for this text on the serial console instead
+    #[arg(long, value_name = "TEXT", requires = "boot")]
+    expect: Option<String>,
+    /// The node that does it
+    #[arg(short = 'N', long, add = complete::nodes())]
+    node: Option<NodeName>,
+}
+
+/// A path in a backup.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Files {
+    /// The backup, and a path in its file system
+    #[arg(value_name = "VM[@WHEN]:PATH")]
+    path: FileChoice,
+    /// A data disk instead of the root disk
+    #[arg(long, value_name = "NAME")]
+    disk: Option<DiskName>,
+    /// The partition [default: the one with /etc]
+    #[arg(long, value_name = "NUMBER")]
+    partition: Option<u32>,
+}
+
+impl Files {
+    async fn find(self, context: &Context) -> Result<(Backup, BackupFileQuery), Failure> {
+        let Self { path: FileChoice { backup, path }, disk, partition } = self;
+        Ok((backup.find(context).await?, BackupFileQuery { path: Some(path), disk, partition }))
+    }
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Target(command) => target::run(context, command).await,
+        Command::Create { names, label, cluster, target } => {
+            let query = BackupQuery { target };
+            let (rows, ends) = match cluster {
+                true => (create(context, None, &query).await?, Vec::new()),
+                false => {
+                    Selection::new(names, label, false)
+                        .each(context, async |vm| create(context, Some(vm), &query).await)
+                        .await?
+                }
+            };
+            if context.out.is_for_programs() {
+                context.out.list(&rows)?;
+            }
+            wait::ended(&ends)
+        }
+        Command::Schedule(args) => schedule::run(context, args).await,
+        Command::List { vm } => list(context, vm).await,
+        Command::Status => context.out.list(&context.value(context.client.backup_status().await?)),
+        Command::Show { backup } => {
+            let backup = backup.find(context).await?;
+            context.out.one(&backup, |style| details(&backup, style))
+        }
+        Command::Verify(args) => verify(context, args).await,
+        Command::Restore(args) => restore::run(context, args).await,
+        Command::Delete { backups, dry_run } => delete(context, &backups, dry_run).await,
+        Command::Ls(files) => {
+            let (backup, query) = files.find(context).await?;
+            context.out.list(&context.value(context.client.backup_directory(backup.id, &query).await?))
+        }
+        Command::Get { file, local } => {
+            let path = file.path.path.clone();
+            let (backup, query) = file.find(context).await?;
+            let contents = context.client.backup_file(backup.id, &query).await?;
+            download::save(context, contents, &path, path.rsplit('/').next().unwrap_or_default(), &local).await
+        }
+    }
+}
+
+/// Waits for a request, and shows the progress of the task that is about `object`.
+async fn follow<T>(
+    context: &Context,
+    phase: &Phase,
+    object: &str,
+    request: impl Future<Output = Result<Answer<T>, ClientError>>,
+) -> Result<T, Failure> {
+    let meter = phase.meter();
+    let watch = async {
+        loop {
+            tokio::time::sleep(PROGRESS_AGAIN).await;
+            // The request itself reports every failure.
+            let tasks = context.client.tasks().await.map(|answer| answer.value).unwrap_or_default();
+            let progress = tasks.iter().filter(|task| task.object == object).find_map(|task| task.done.zip(task.total));
+            progress.into_iter().for_each(|(done, total)| meter(done.as_bytes(), total.as_bytes()));
+        }
+    };
+    tokio::select! {
+        answer = wait::job(context, request) => answer,
+        never = watch, if context.terminal.can_ask() => never,
+    }
+}
+
+async fn create(context: &Context, vm: Option<&VmName>, query: &BackupQuery) -> Result<Vec<Backup>, Failure> {
+    let what = vm.map_or_else(|| "the cluster's state".to_owned(), ToString::to_string);
+    let phase = context.progress.transfer(&format!("backing up {what}"));
+    let object = vm.map_or_else(|| "cluster".to_owned(), |vm| format!("vm/{vm}"));
+    let backup = follow(context, &phase, &object, context.client.create_backup(vm, query)).await?;
+    let unfrozen = if backup.guest == "running" { "; not frozen by a guest agent, so like a power cut" } else { "" };
+    let detail = format!("{} in {}, {} new{unfrozen}", backup.short_id(), backup.target, backup.added);
+    phase.done(&format!("{what} is backed up"), &detail);
+    Ok(vec![backup])
+}
+
+async fn list(context: &Context, vm: Option<VmName>) -> Result<(), Failure> {
+    context.out.list(&context.value(context.client.backups(&BackupsQuery { vm: vm.clone() }).await?))?;
+    let mut all = context.value(context.client.backup_status().await?);
+    all.retain(|status| vm.is_none() || status.vm == vm);
+    let gaps = [
+        (Coverage::None, "no backup"),
+        (Coverage::Overdue, "no recent backup"),
+        (Coverage::Unproven, "no verified backup"),
+    ];
+    for (state, words) in gaps {
+        let with_gap = all.iter().filter(|status| status.state == state.as_str());
+        let names: Vec<_> =
+            with_gap.map(|status| status.vm.as_ref().map_or("the cluster's state", VmName::as_str)).collect();
+        match names.len() {
+            0 => {}
+            1..=NAMED => context.hint(&format!("{words}: {}", names.join(", "))),
+            count => context.hint(&format!("{words}: {count} VMs; see waifuctl backup status")),
+        }
+    }
+    Ok(())
+}
+
+async fn verify(context: &Context, Verify { backups, boot, expect, node }: Verify) -> Result<(), Failure> {
+    let query = VerifyQuery { boot, expect, node };
+    let mut ends = Vec::new();
+    for choice in &backups {
+        let checked = async {
+            let backup = choice.find(context).await?;
+            let phase = context.progress.transfer(&format!("checking {}", label(&backup)));
+            let object = format!("backup/{}", backup.short_id());
+            follow(context, &phase, &object, context.client.verify_backup(backup.id, &query)).await?;
+            phase.done(
+                &format!("{} is intact", label(&backup)),
+                if boot { "its guest has booted" } else { "all its data was read" },
+            );
+            Ok(())
+        };
+        ends.push(end(context, checked.await, backups.len())?);
+    }
+    wait::ended(&ends)
+}
+
+/// Reports the failure of one of `count` parts, so that the others go on.
+fn end(context: &Context, result: Result<(), Failure>, count: usize) -> Result<Exit, Failure> {
+    match result {
+        Ok(()) => Ok(Exit::Done),
+        Err(failure) if count == 1 || failure.exit() == Exit::TimedOut => Err(failure),
+        Err(failure) => Ok(exit::report(&failure, context.terminal)),
+    }
+}
+
+async fn delete(context: &Context, choices: &[Choice], dry_run: bool) -> Result<(), Failure> {
+    let all = context.value(context.client.backups(&BackupsQuery::default()).await?);
+    let mut backups = choices.iter().map(|choice| choice.exactly(&all)).collect::<Result<Vec<_>, _>>()?;
+    backups.sort_by_key(|backup| backup.id);
+    backups.dedup_by_key(|backup| backup.id);
+    let named = backups.iter().map(label).collect::<Vec<_>>().join(", ");
+    if dry_run {
+        context.hint(&format!("would delete {named}"));
+        return context.out.list(&backups);
+    }
+    confirm::agree(context, &format!("Delete {named}? This cannot be undone.")).await?;
+    for backup in &backups {
+        wait::job(context, context.client.delete_backup(backup.id)).await?;
+        context.progress.done(&format!("{} is deleted", label(backup)), "the next prune frees its space");
+    }
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! `backup restore`: restores one VM, or all that are lost.
+
+use super::{choice::Choice, end, follow};
+use crate::{
+    complete, confirm,
+    context::Context,
+    exit::Failure,
+    time::clock,
+    views::vm::details,
+    wait::{self, Goal},
+};
+use waifud_api::{
+    backup::{Backup, RestoreQuery, Restored},
+    vm::Vm,
+};
+use waifud_model::name::{NodeName, PoolName, VmName};
+
+/// See the module.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The backup: VM for its newest one; VM@WHEN with a time, an age such as 2d, or an id; or an id alone
+    #[arg(required_unless_present = "lost", value_name = "VM[@WHEN]", add = complete::vms())]
+    backup: Option<Choice>,
+    /// Restore it beside the present VM, as a copy with this name
+    #[arg(long = "as", value_name = "NEW")]
+    to: Option<VmName>,
+    /// Restore all VMs whose node is silent, that have failed, or that the cluster does not have
+    #[arg(long, conflicts_with_all = ["backup", "to"])]
+    lost: bool,
+    /// Only the lost VMs of this node
+    #[arg(long, value_name = "NODE", requires = "lost", add = complete::nodes())]
+    from_node: Option<NodeName>,
+    /// The node to restore on [default: that of the present VM, or any]
+    #[arg(short = 'N', long, add = complete::nodes())]
+    node: Option<NodeName>,
+    /// The pool for all disks [default: the ones that they had]
+    #[arg(long, value_name = "NAME")]
+    pool: Option<PoolName>,
+    /// Leave the restored VM stopped
+    #[arg(long)]
+    no_start: bool,
+    /// Only show what would happen
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
+    let Args { backup, to, from_node, node, pool, no_start, dry_run, .. } = args;
+    let query = RestoreQuery { over: to.is_none(), to, node, pool, stopped: no_start, dry_run: false };
+    let Some(choice) = backup else { return lost(context, from_node, &query, dry_run).await };
+    let backup = choice.find(context).await?;
+    let plan = show_plan(context, &backup, &query).await?;
+    if dry_run {
+        return Ok(());
+    }
+    if let Some(old) = &plan.replaced {
+        let name = &plan.vm.name;
+        let question =
+            format!("Restore over {name}? The present VM is switched off and renamed to {old}; it keeps its disks.");
+        confirm::agree(context, &question).await?;
+    }
+    let vm = restore(context, &backup, &RestoreQuery { over: plan.replaced.is_some(), ..query }, &plan.notes).await?;
+    if context.out.has_format() { context.out.one(&vm, |style| details(&vm, style)) } else { Ok(()) }
+}
+
+async fn show_plan(context: &Context, backup: &Backup, query: &RestoreQuery) -> Result<Restored, Failure> {
+    let plan =
+        wait::job(context, context.client.restore_backup(backup.id, &RestoreQuery { dry_run: true, ..query.clone() }))
+            .await?;
+    let Vm { name, node, .. } = &plan.vm;
+    let over = plan.replaced.as_ref().map(|old| format!("; the present one becomes {old}")).unwrap_or_default();
+    context.hint(&format!("{name} on {node}, from backup {} of {}{over}", backup.short_id(), clock(backup.created_at)));
+    plan.notes.iter().for_each(|note| context.hint(&format!("  {note}")));
+    Ok(plan)
+}
+
+/// `shown` are the notes that the user has seen.
+async fn restore(context: &Context, backup: &Backup, query: &RestoreQuery, shown: &[String]) -> Result<Vm, Failure> {
+    let name = query.to.as_ref().or(backup.vm.as_ref()).map(ToString::to_string).unwrap_or_default();
+    let phase = context.progress.transfer(&format!("restoring {name}"));
+    let object = format!("backup/{}", backup.short_id());
+    let Restored { mut vm, replaced, notes } =
+        follow(context, &phase, &object, context.client.restore_backup(backup.id, query)).await?;
+    notes.iter().filter(|note| !shown.contains(note)).for_each(|note| context.hint(&format!("{name}: {note}")));
+    if context.wait {
+        vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
+    }
+    phase.done(&format!("{} is restored", vm.name), &format!("{} on {}", vm.ip, vm.node));
+    if let Some(old) = replaced {
+        context.hint(&format!("when you no longer need the previous disks: waifuctl delete {old}"));
+    }
+    Ok(vm)
+}
+
+async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, dry_run: bool) -> Result<(), Failure> {
+    let find = async || {
+        let mut all = context.value(context.client.backup_status().await?);
+        all.retain(|status| status.lost.is_some() && (from.is_none() || status.node == from));
+        Ok::<_, Failure>(all)
+    };
+    let mut chosen = Vec::new();
+    for status in find().await? {
+        let (Some(name), Some(why)) = (status.vm, status.lost) else { continue };
+        let has = status.newest.as_ref().map_or_else(
+            || "it has no backup".to_owned(),
+            |backup| format!("its backup is of {}", clock(backup.created_at)),
+        );
+        context.hint(&format!("{name}: {why}; {has}"));
+        chosen.extend(status.newest);
+    }
+    if chosen.is_empty() {
+        context.hint("no lost VM has a backup");
+    }
+    if dry_run || chosen.is_empty() {
+        return Ok(());
+    }
+    let question =
+        "Restore these VMs? Those that the cluster still has are switched off and renamed; they keep their disks.";
+    confirm::agree(context, question).await?;
+    let mut ends = Vec::new();
+    for backup in &chosen {
+        // An earlier restore may have taken hours, in which the node has returned.
+        if let Some(name) = &backup.vm
+            && !find().await?.iter().any(|status| status.vm == backup.vm)
+        {
+            context.hint(&format!("{name} is back, and is left as it is"));
+            continue;
+        }
+        ends.push(end(context, restore(context, backup, query, &[]).await.map(drop), chosen.len())?);
+    }
+    wait::ended(&ends)
+}

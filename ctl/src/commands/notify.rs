@@ -1,0 +1,81 @@
+//! `notify`: shows, sets and tests who is notified when a backup fails or is damaged.
+
+use crate::{context::Context, documents::is_stdin, exit::Failure, secret, wait};
+use std::path::Path;
+use waifud_api::backup::{MailSettings, NotifySettings};
+
+/// See the module.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Command {
+    /// Show who is notified; of URLs, only the host
+    #[command(before_help = "Examples:
+  waifuctl notify show")]
+    Show,
+    /// Set or remove the webhook or the mail
+    #[command(before_help = "Examples:
+  waifuctl notify set --webhook https://chat.example.com/hooks/abc
+  waifuctl notify set --mail-to me@example.com --mail-from waifud@example.com --mail-server smtp://relay.example.com
+  waifuctl notify set --no-webhook")]
+    Set(Set),
+    /// Send a message for a test
+    #[command(before_help = "Examples:
+  waifuctl notify test")]
+    Test,
+}
+
+/// The arguments of `notify set`.
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("any").required(true).multiple(true).args(["webhook", "no_webhook", "mail_to", "no_mail"]))]
+pub(crate) struct Set {
+    /// URL that gets a POST with JSON; - reads it from stdin
+    #[arg(long, value_name = "URL")]
+    webhook: Option<String>,
+    /// Call no webhook
+    #[arg(long, conflicts_with = "webhook")]
+    no_webhook: bool,
+    /// Address that gets a mail
+    #[arg(long, value_name = "ADDRESS", requires = "mail_server")]
+    mail_to: Option<String>,
+    /// The sender [default: the same address]
+    #[arg(long, value_name = "ADDRESS", requires = "mail_to")]
+    mail_from: Option<String>,
+    /// smtp://HOST, smtp+starttls://USER:PASSWORD@HOST or smtps://USER:PASSWORD@HOST; - reads it from stdin
+    #[arg(long, value_name = "URL", requires = "mail_to")]
+    mail_server: Option<String>,
+    /// Send no mail
+    #[arg(long, conflicts_with = "mail_to")]
+    no_mail: bool,
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Show => show(context, &context.value(context.client.notify().await?)),
+        Command::Set(Set { webhook, no_webhook, mail_to, mail_from, mail_server, no_mail }) => {
+            let url = |given: String| if is_stdin(Path::new(&given)) { secret::from_stdin() } else { Ok(given) };
+            let mail = mail_to.zip(mail_server.map(url).transpose()?);
+            let mail =
+                mail.map(|(to, server)| MailSettings { server, from: mail_from.unwrap_or_else(|| to.clone()), to });
+            let wanted = NotifySettings {
+                webhook: webhook.map(url).transpose()?.or(no_webhook.then(String::new)),
+                mail: mail.or(no_mail.then(MailSettings::default)),
+            };
+            show(context, &context.value(wait::accepted(context.client.set_notify(&wanted)).await?))?;
+            context.hint("try it: waifuctl notify test");
+            Ok(())
+        }
+        Command::Test => {
+            context.value(context.client.test_notify().await?);
+            context.progress.done("the message is sent", "");
+            Ok(())
+        }
+    }
+}
+
+fn show(context: &Context, settings: &NotifySettings) -> Result<(), Failure> {
+    let mail = settings
+        .mail
+        .as_ref()
+        .map(|MailSettings { server, from, to }| format!("to {to}, from {from}, through {server}"));
+    let [webhook, mail] = [&settings.webhook, &mail].map(|way| way.as_deref().unwrap_or("none"));
+    context.out.whole(settings, |_| format!("webhook: {webhook}\nmail:    {mail}\n"))
+}

@@ -1,0 +1,185 @@
+//! Backups, their targets, schedules and files as table rows and details.
+
+use crate::{
+    output::{Cell, Column, Details, Row, Style, Tone},
+    time::clock,
+};
+use waifud_api::backup::{Backup, BackupEntry, BackupSchedule, BackupStatus, BackupTarget};
+use waifud_model::{backup::Coverage, name::VmName, scope::Scope};
+
+/// Stands for the cluster's state where a VM is expected. No VM has such a name.
+const CLUSTER: &str = "(cluster)";
+
+fn whose(vm: Option<&VmName>) -> String {
+    vm.map_or(CLUSTER, VmName::as_str).to_owned()
+}
+
+fn or_dash(value: Option<impl ToString>) -> Cell {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string()).into()
+}
+
+/// How messages name a backup.
+pub(crate) fn label(backup: &Backup) -> String {
+    format!("{}@{}", whose(backup.vm.as_ref()), backup.short_id())
+}
+
+fn time(backup: &Backup, style: &Style) -> String {
+    if style.human { clock(backup.created_at) } else { backup.created_at.to_string() }
+}
+
+fn state(backup: &Backup) -> Cell {
+    let (text, tone) = match backup {
+        Backup { deleting: true, .. } => ("deleting", Tone::Warn),
+        Backup { damage: Some(_), .. } => ("damaged", Tone::Bad),
+        Backup { booted_at: Some(_), .. } => ("booted", Tone::Good),
+        Backup { verified_at: Some(_), .. } => ("verified", Tone::Good),
+        _ => ("complete", Tone::Plain),
+    };
+    Cell { text: text.to_owned(), tone }
+}
+
+const fn kind(backup: &Backup) -> &'static str {
+    if backup.scheduled { "scheduled" } else { "manual" }
+}
+
+impl Row for Backup {
+    const COLUMNS: &'static [Column] = &[
+        Column::text("ID"),
+        Column::text("VM"),
+        Column::text("TIME"),
+        Column::text("TARGET"),
+        Column::text("KIND"),
+        Column::number("SIZE"),
+        Column::number("ADDED"),
+        Column::text("STATE"),
+        Column::wide("GUEST"),
+        Column::wide("NODE"),
+    ];
+
+    fn cells(&self, style: &Style) -> Vec<Cell> {
+        let gone = if self.former && style.human { " (gone)" } else { "" };
+        vec![
+            self.name().into(),
+            (whose(self.vm.as_ref()) + gone).into(),
+            time(self, style).into(),
+            self.target.as_str().into(),
+            kind(self).into(),
+            style.size(self.size).into(),
+            style.size(self.added).into(),
+            state(self),
+            self.guest.as_str().into(),
+            self.node.as_str().into(),
+        ]
+    }
+
+    fn name(&self) -> String {
+        self.short_id()
+    }
+}
+
+pub(crate) fn details(backup: &Backup, style: &Style) -> Details {
+    let remedy = "make a new backup, which stores the damaged data again; verify the others; then delete this one";
+    Details::default()
+        .with("id", backup.id)
+        .with("vm", whose(backup.vm.as_ref()))
+        .with("time", time(backup, style))
+        .with("target", &backup.target)
+        .with("kind", kind(backup))
+        .with("node", &backup.node)
+        .with_some("guest", backup.vm.as_ref().map(|_| &backup.guest))
+        .with_each("disks", backup.disks.iter().map(|(file, size)| format!("{file} ({})", style.size(*size))))
+        .with("added", style.size(backup.added))
+        .with("state", state(backup).text)
+        .with_some("verified", backup.verified_at.map(clock))
+        .with_some("booted", backup.booted_at.map(clock))
+        .with_each("damage", backup.damage.iter().flat_map(|damage| [damage.as_str(), remedy]))
+}
+
+impl Row for BackupStatus {
+    const COLUMNS: &'static [Column] = &[
+        Column::text("VM"),
+        Column::text("NODE"),
+        Column::text("STATE"),
+        Column::text("EVERY"),
+        Column::text("NEWEST"),
+        Column::text("VERIFIED"),
+        Column::text("BOOTED"),
+        Column::text("PROBLEM"),
+    ];
+
+    fn cells(&self, style: &Style) -> Vec<Cell> {
+        let tone = if self.state == Coverage::Ok.as_str() { Tone::Good } else { Tone::Warn };
+        vec![
+            self.name().into(),
+            or_dash(self.node.as_ref()),
+            Cell { text: self.state.clone(), tone },
+            or_dash(self.every),
+            style.since(self.newest.as_ref().map(|newest| newest.created_at)).into(),
+            style.since(self.verified_at).into(),
+            style.since(self.booted_at).into(),
+            or_dash(self.lost.as_ref().or(self.failure.as_ref())),
+        ]
+    }
+
+    fn name(&self) -> String {
+        whose(self.vm.as_ref())
+    }
+}
+
+impl Row for BackupTarget {
+    const COLUMNS: &'static [Column] = &[
+        Column::text("NAME"),
+        Column::text("LOCATION"),
+        Column::number("BACKUPS"),
+        Column::number("RATE"),
+        Column::text("SHEET"),
+        Column::text("PRUNED"),
+        Column::text("PROBLEM"),
+    ];
+
+    fn cells(&self, style: &Style) -> Vec<Cell> {
+        let (text, tone) = if self.sheet_confirmed { ("kept", Tone::Plain) } else { ("unconfirmed", Tone::Warn) };
+        vec![
+            self.name().into(),
+            self.location.as_str().into(),
+            self.backups.to_string().into(),
+            or_dash(self.rate.map(|rate| style.size(rate))),
+            Cell { text: text.to_owned(), tone },
+            self.pruning.as_ref().map_or_else(|| style.since(self.pruned_at), |node| format!("now, by {node}")).into(),
+            or_dash(self.problem.as_ref()),
+        ]
+    }
+
+    fn name(&self) -> String {
+        self.name.to_string()
+    }
+}
+
+impl Row for BackupSchedule {
+    const COLUMNS: &'static [Column] =
+        &[Column::text("FOR"), Column::text("TARGET"), Column::text("EVERY"), Column::text("KEEP")];
+
+    fn cells(&self, _: &Style) -> Vec<Cell> {
+        vec![self.name().into(), or_dash(self.target.as_ref()), or_dash(self.every), or_dash(self.keep)]
+    }
+
+    fn name(&self) -> String {
+        match &self.labels {
+            Some(labels) if labels.is_empty() => "all VMs".to_owned(),
+            Some(labels) => Scope::new(labels.clone()).to_string(),
+            None => whose(self.vm.as_ref()),
+        }
+    }
+}
+
+impl Row for BackupEntry {
+    const COLUMNS: &'static [Column] = &[Column::text("NAME"), Column::text("KIND"), Column::number("SIZE")];
+
+    fn cells(&self, style: &Style) -> Vec<Cell> {
+        vec![self.name().into(), self.kind.as_str().into(), style.size(self.size).into()]
+    }
+
+    fn name(&self) -> String {
+        self.name.clone()
+    }
+}

@@ -1,0 +1,157 @@
+//! What a backup looks like in its repository: its files, and the tags from which its record is made. Pure.
+
+use super::Error;
+use serde::{Deserialize, Serialize};
+use waifud_backup::Stored;
+use waifud_model::{
+    backup::{BackedUp, Backup, Proof},
+    ids::ClusterId,
+    name::{DiskName, NodeName, TargetName},
+    node::Arch,
+    size::ByteSize,
+    time::Timestamp,
+    vm::Vm,
+};
+
+/// The VM for `waifuctl apply`, and for people.
+pub(super) const DOCUMENT: &str = "vm.json";
+/// The [`Manifest`].
+pub(super) const MANIFEST: &str = "waifud.json";
+/// The UEFI variables, if the guest has any.
+pub(super) const VARIABLES: &str = "uefi-variables.fd";
+/// The cluster's state, as `waifuctl cluster backup` writes it, with the password of the repository.
+pub(super) const STATE: &str = "cluster.age";
+/// restic's host for backups of that state. No VM has a dot in its name.
+pub(super) const STATE_HOST: &str = "waifud.cluster";
+
+/// Raised if an older waifud would restore a backup wrongly.
+const FORMAT: u32 = 1;
+
+/// The file of a data disk, or of the root disk.
+pub(super) fn disk_file(disk: Option<&DiskName>) -> String {
+    disk.map_or_else(|| "root.raw".to_owned(), |name| format!("disk-{name}.raw"))
+}
+
+/// Everything that a restore needs besides the disks.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    format: u32,
+    pub(super) arch: Arch,
+    /// The record, with the disks that the backup has.
+    pub(super) vm: Vm,
+}
+
+impl Manifest {
+    pub(super) const fn new(arch: Arch, vm: Vm) -> Self {
+        Self { format: FORMAT, arch, vm }
+    }
+
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, Error> {
+        let manifest: Self = serde_json::from_slice(bytes).map_err(|error| Error::Manifest(Some(error)))?;
+        if manifest.format == FORMAT { Ok(manifest) } else { Err(Error::Manifest(None)) }
+    }
+}
+
+/// What a new backup is.
+#[derive(Debug)]
+pub(super) struct Label<'a> {
+    pub(super) cluster: ClusterId,
+    pub(super) node: &'a NodeName,
+    pub(super) order: u64,
+    pub(super) scheduled: bool,
+    pub(super) of: Option<BackedUp>,
+    pub(super) disks: Vec<(String, u64)>,
+}
+
+impl Label<'_> {
+    pub(super) fn host(&self) -> String {
+        self.of.as_ref().map_or_else(|| STATE_HOST.to_owned(), |of| of.name.to_string())
+    }
+
+    pub(super) fn tags(&self) -> Vec<String> {
+        let Self { cluster, node, order, scheduled, of, disks } = self;
+        let mut tags = vec![format!("cluster={cluster}"), format!("node={node}"), format!("order={order}")];
+        tags.extend(scheduled.then(|| "scheduled".to_owned()));
+        if let Some(BackedUp { vm, guest, live, frozen, .. }) = of {
+            tags.extend([format!("vm={vm}"), format!("guest={guest}")]);
+            tags.extend(
+                [(live, "live"), (frozen, "frozen")].into_iter().filter(|(is, _)| **is).map(|(_, tag)| tag.to_owned()),
+            );
+        }
+        tags.extend(disks.iter().map(|(file, size)| format!("disk={file}:{size}")));
+        tags
+    }
+}
+
+fn values<'a>(stored: &'a Stored, key: &'a str) -> impl Iterator<Item = &'a str> {
+    stored.tags.iter().filter_map(move |tag| tag.strip_prefix(key)?.strip_prefix('='))
+}
+
+/// The value of a tag such as `node=n1`.
+pub(super) fn value<T: std::str::FromStr>(stored: &Stored, key: &str) -> Option<T> {
+    values(stored, key).next()?.parse().ok()
+}
+
+/// The record of a snapshot; none if its tags are not those of a backup. The schedules of `cluster` never expire a
+/// backup that another cluster has made.
+pub(super) fn record(stored: &Stored, target: &TargetName, cluster: ClusterId) -> Option<Backup> {
+    let has = |flag: &str| stored.tags.iter().any(|tag| tag == flag);
+    let of = match stored.host.as_str() {
+        STATE_HOST => None,
+        name => Some(BackedUp {
+            vm: value(stored, "vm")?,
+            guest: value(stored, "guest")?,
+            name: name.parse().ok()?,
+            live: has("live"),
+            frozen: has("frozen"),
+        }),
+    };
+    let disk = |tag: &str| {
+        let (file, size) = tag.split_once(':')?;
+        Some((file.to_owned(), ByteSize::bytes(size.parse().ok()?)))
+    };
+    Some(Backup {
+        id: stored.id.parse().ok()?,
+        target: target.clone(),
+        of,
+        node: value(stored, "node")?,
+        at: Timestamp(stored.time_ms),
+        order: value(stored, "order")?,
+        scheduled: has("scheduled") && value(stored, "cluster") == Some(cluster),
+        disks: values(stored, "disk").filter_map(disk).collect(),
+        size: ByteSize::bytes(stored.size),
+        added: ByteSize::bytes(stored.added),
+        proof: Proof::default(),
+        deleted: false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reconcile::samples;
+
+    #[test]
+    fn only_backups_of_this_cluster_can_expire() {
+        let vm = samples::vm(1);
+        let [ours, other] = [1, 2].map(|byte| ClusterId::from_random([byte; 16]));
+        let of = Some(BackedUp { vm: vm.id, guest: samples::vm(2).id, name: vm.name, live: true, frozen: false });
+        let node = "n1".parse().unwrap();
+        let disks = vec![(disk_file(None), 512)];
+        let label = Label { cluster: ours, node: &node, order: 7, scheduled: true, of: of.clone(), disks };
+        let stored =
+            Stored { id: "ab".repeat(32), host: label.host(), time_ms: 5, tags: label.tags(), size: 9, added: 3 };
+        let [mine, foreign] = [ours, other].map(|cluster| record(&stored, &"nas".parse().unwrap(), cluster).unwrap());
+        assert_eq!((mine.scheduled, foreign.scheduled), (true, false));
+        assert_eq!((mine.of, mine.order, mine.disks["root.raw"].as_bytes()), (of, 7, 512));
+        assert!(record(&Stored { tags: Vec::new(), ..stored }, &mine.target, ours).is_none());
+    }
+
+    #[test]
+    fn manifest_of_a_newer_format_is_refused() {
+        let mut manifest = Manifest::new(Arch::X86_64, samples::vm(1));
+        assert_eq!(Manifest::parse(&serde_json::to_vec(&manifest).unwrap()).unwrap().vm, manifest.vm);
+        manifest.format += 1;
+        assert!(Manifest::parse(&serde_json::to_vec(&manifest).unwrap()).is_err());
+    }
+}

@@ -1,0 +1,171 @@
+//! Makes backups of VMs and of the cluster's state, and records them.
+
+use super::{
+    Backups, Error, Result,
+    catalog::{self, Label, Manifest},
+    tasks::controlled,
+};
+use crate::{jobs::Moment, reconcile::ProposeFailure};
+use std::{fs::File, io, os::unix::fs::FileExt as _, time::Duration};
+use waifud_backup::{BackupError, NewBackup, NewFile, ReadAt, Repository, Stored};
+use waifud_common::{
+    causes::chain,
+    clock::{Clock as _, SystemClock},
+    mutex::lock,
+};
+use waifud_model::{
+    backup::{self, BackedUp, Backup, BackupCommand, FailedBackup, Target},
+    command::Actor,
+    ids::{Generation, VmId},
+    storage::DiskHistory,
+    time::Timestamp,
+    vm::Vm,
+};
+use waifud_storage::volumes::OpenDisk;
+
+/// How often a backup looks whether its target is still being pruned.
+const PRUNED_AGAIN: Duration = Duration::from_secs(1);
+
+struct DiskReader(OpenDisk);
+
+impl ReadAt for DiskReader {
+    fn read_exact_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.0.read_exact_at(buffer, offset)
+    }
+}
+
+struct FileReader(File);
+
+impl ReadAt for FileReader {
+    fn read_exact_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.0.read_exact_at(buffer, offset)
+    }
+}
+
+impl Backups {
+    /// Backs up a VM of this node, or the cluster's state. Without `by`, a schedule asks for it. Also returns whether the
+    /// cluster has recorded the backup.
+    pub(crate) async fn create(&self, vm: Option<&Vm>, target: &Target, by: Option<Actor>) -> Result<(Backup, bool)> {
+        let stored = match vm {
+            Some(vm) => self.store_vm(vm.id, target, by).await?,
+            None => self.store_state(target, by).await?,
+        };
+        let backup = catalog::record(&stored, &target.name, self.node.cluster).ok_or(Error::Manifest(None))?;
+        tracing::info!(name = stored.host, target = %target.name, id = stored.id, added = stored.added, "made a backup");
+        lock(&self.unrecorded).push(backup.clone());
+        let is_recorded = self.record_all().await;
+        Ok((backup, is_recorded))
+    }
+
+    async fn store_vm(&self, vm: VmId, target: &Target, by: Option<Actor>) -> Result<Stored> {
+        let scheduled = by.is_none();
+        let job = self.node.jobs.backup_job(vm, format!("to {}", target.name), by);
+        let known = self.targets.of(&target.name);
+        let _turn = job.cancellable(known.turn.lock()).await?;
+        let repository = job.cancellable(self.when_free(target)).await??;
+        let (Moment { vm, snapshot, disks, variables }, _lease) = self.node.jobs.lend(&job).await?;
+        let vm = Vm {
+            spec: snapshot.disks.applied(vm.spec.clone(), Generation::FIRST),
+            instance: snapshot.disks.instance,
+            history: DiskHistory {
+                identity: vm.history.identity,
+                highest_instance: vm.highest_instance(),
+                ..DiskHistory::default()
+            },
+            ..vm
+        };
+        let disks: Vec<_> = disks.into_iter().map(|(which, disk)| (catalog::disk_file(which.name()), disk)).collect();
+        let of = BackedUp {
+            vm: vm.id,
+            guest: vm.guest_id(),
+            name: vm.name.clone(),
+            live: snapshot.live,
+            frozen: snapshot.frozen,
+        };
+        let sizes = disks.iter().map(|(name, disk)| (name.clone(), disk.size())).collect();
+        let mut new = self.describe_new(Some(of), sizes, snapshot.at, scheduled).await?;
+        let document = json(&waifud_web::apply_document(&vm, self.node.name.clone()))?;
+        new.files.push(NewFile::of_bytes(catalog::DOCUMENT, document));
+        new.files.push(NewFile::of_bytes(catalog::MANIFEST, json(&Manifest::new(self.node.domains.arch, vm))?));
+        new.files.extend((!variables.is_empty()).then(|| NewFile::of_bytes(catalog::VARIABLES, variables)));
+        let progress = |done, total| job.update(|info| info.progress = Some((done, total)));
+        controlled(target.rate, &job.cancel, progress, move |control| {
+            for (name, mut disk) in disks {
+                let unread = |error| BackupError::Source(format!("could not find the data of {name}: {error}"));
+                let data = disk.data_ranges().map_err(unread)?;
+                new.files.push(NewFile { name, size: disk.size(), data, reader: Box::new(DiskReader(disk)) });
+            }
+            repository.store(new, control)
+        })
+        .await
+    }
+
+    async fn store_state(&self, target: &Target, by: Option<Actor>) -> Result<Stored> {
+        let scheduled = by.is_none();
+        let task = self.begin("backup", "cluster".to_owned(), format!("to {}", target.name), by);
+        let repository = task.cancellable(self.when_free(target)).await??;
+        let mut new = self.describe_new(None, Vec::new(), SystemClock.now(), scheduled).await?;
+        let copy = self.node.consensus.backup(target.access.password.clone()).await?;
+        let data = std::iter::once(0..copy.bytes).collect();
+        let reader = Box::new(FileReader(copy.file));
+        new.files.push(NewFile { name: catalog::STATE.to_owned(), size: copy.bytes, data, reader });
+        task.run(None, move |control| repository.store(new, control)).await
+    }
+
+    /// A backup that has no files yet.
+    async fn describe_new(
+        &self,
+        of: Option<BackedUp>,
+        disks: Vec<(String, u64)>,
+        at: Timestamp,
+        scheduled: bool,
+    ) -> Result<NewBackup> {
+        let order = backup::next_order(&self.known(of.as_ref().map(|of| of.guest)).await?, at);
+        let label = Label { cluster: self.node.cluster, node: &self.node.name, order, scheduled, of, disks };
+        Ok(NewBackup { host: label.host(), time_ms: at.0, tags: label.tags(), files: Vec::new() })
+    }
+
+    /// The repository, once no live node prunes it.
+    pub(super) async fn when_free(&self, target: &Target) -> Result<Repository> {
+        while self.target(&target.name).await?.pruning.claim.is_some_and(|holder| self.is_pruning(holder, target)) {
+            tokio::time::sleep(PRUNED_AGAIN).await;
+        }
+        self.repository(target).await
+    }
+
+    /// Proposes the records that the cluster lacks. Returns whether it has all now.
+    pub(super) async fn record_all(&self) -> bool {
+        let waiting = lock(&self.unrecorded).clone();
+        for backup in waiting {
+            match self.propose(BackupCommand::Record(Box::new(backup.clone()))).await {
+                Ok(()) => {}
+                Err(error @ Error::Propose(ProposeFailure::Refused(_))) => {
+                    tracing::warn!(id = %backup.id, error = chain(&error), "a backup is in its target, but not in the list");
+                }
+                Err(error) => {
+                    tracing::info!(id = %backup.id, error = chain(&error), "could not record a backup yet");
+                    return false;
+                }
+            }
+            lock(&self.unrecorded).retain(|other| other.id != backup.id);
+        }
+        true
+    }
+
+    /// Records that a backup has failed, and notifies. Returns whether the cluster has recorded it.
+    pub(crate) async fn report(&self, vm: Option<&Vm>, target: &Target, error: &Error, notify: bool) -> bool {
+        let why = chain(error);
+        let name = vm.map(|vm| &vm.name);
+        tracing::warn!(vm = ?name, target = %target.name, error = why, "a backup failed");
+        if notify {
+            self.notify("failed", name, &target.name, &why).await;
+        }
+        let failure = FailedBackup { vm: vm.map(|vm| vm.id), target: target.name.clone(), why };
+        let recorded = self.propose(BackupCommand::Fail(failure)).await;
+        recorded.inspect_err(|error| tracing::info!(error = chain(error), "could not record a failed backup")).is_ok()
+    }
+}
+
+fn json(value: &impl serde::Serialize) -> Result<Vec<u8>> {
+    serde_json::to_vec_pretty(value).map_err(|error| Error::Manifest(Some(error)))
+}

@@ -1,0 +1,153 @@
+//! This node's part in backups: it backs up its own VMs, restores and verifies any backup, and prunes targets.
+//!
+//! The crate `waifud-backup` reads and writes repositories, the jobs lend snapshots, and the replicated state has the
+//! settings and the list of backups. Making a backup needs no quorum. Nothing is deleted before the cluster has recorded
+//! that.
+//!
+//! ```text
+//!   API ────────────┬─► create ──► jobs (snapshot) ─┐
+//!                   ├─► restore ─► pools, trial ────┼─► targets ─► repository
+//!   timer ─► upkeep ┴─► prune ──────────────────────┘
+//! ```
+
+mod catalog;
+mod create;
+mod files;
+mod notify;
+mod prune;
+mod restore;
+mod state_file;
+mod targets;
+mod tasks;
+mod trial;
+mod upkeep;
+
+pub(crate) use notify::{check as check_notify, send as send_notification};
+pub use state_file::{StateFile, StateFileError, fetch_state};
+pub(crate) use targets::open_or_create;
+
+use crate::{
+    hypervisor::HypervisorError,
+    jobs::{JobError, Jobs},
+    reconcile::{DomainDefaults, ProposeFailure},
+};
+use std::{
+    io,
+    path::PathBuf,
+    sync::{Arc, Mutex},
+};
+use waifud_backup::BackupError;
+use waifud_common::mutex::lock;
+use waifud_consensus::{Handle, ReadError};
+use waifud_model::{
+    backup::{Backup, BackupCommand, Target},
+    command::Command,
+    ids::{ClusterId, NodeId, VmId},
+    name::{NodeName, TargetName},
+};
+use waifud_storage::volumes::VolumeError;
+use waifud_web::ports::Observer;
+
+type Result<T> = std::result::Result<T, Error>;
+
+/// Why something was not done.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error(transparent)]
+    Repository(#[from] BackupError),
+    #[error(transparent)]
+    Job(#[from] JobError),
+    #[error(transparent)]
+    Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Hypervisor(#[from] HypervisorError),
+    #[error(transparent)]
+    State(#[from] ReadError),
+    #[error(transparent)]
+    StateCopy(#[from] waifud_consensus::backup::BackupError),
+    #[error(transparent)]
+    Propose(#[from] ProposeFailure),
+    #[error("could not use {}", .0.display())]
+    File(PathBuf, #[source] io::Error),
+    #[error("the target {0} was removed")]
+    NoTarget(TargetName),
+    #[error("the description of the VM in the backup could not be parsed; a newer waifud may have made it")]
+    Manifest(#[source] Option<serde_json::Error>),
+    #[error("another node prunes the target now")]
+    Claimed,
+    #[error("the guest did not answer: {0}")]
+    NoAnswer(String),
+}
+
+impl Error {
+    pub(crate) const fn is_cancelled(&self) -> bool {
+        matches!(self, Self::Repository(BackupError::Cancelled) | Self::Job(JobError::Cancelled | JobError::Deleted))
+    }
+}
+
+/// What backups need of their node.
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) id: NodeId,
+    pub(crate) name: NodeName,
+    pub(crate) cluster: ClusterId,
+    pub(crate) consensus: Handle,
+    pub(crate) observer: Arc<dyn Observer>,
+    pub(crate) jobs: Arc<Jobs>,
+    pub(crate) domains: DomainDefaults,
+    /// A directory with an empty file for each VM whose disks are being restored, or booted for a test.
+    pub(crate) unfinished: PathBuf,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Backups {
+    node: Node,
+    targets: targets::Targets,
+    tasks: tasks::Tasks,
+    /// Complete backups that the cluster has not recorded yet. After a restart, the daily comparison finds them.
+    unrecorded: Mutex<Vec<Backup>>,
+    /// What an earlier daemon left in [`Node::unfinished`].
+    leftovers: Mutex<Vec<VmId>>,
+}
+
+impl Backups {
+    pub(crate) fn new(node: Node) -> Self {
+        let leftovers = Mutex::new(restore::unfinished(&node.unfinished));
+        Self { node, targets: Default::default(), tasks: Default::default(), unrecorded: Mutex::default(), leftovers }
+    }
+
+    async fn target(&self, name: &TargetName) -> Result<Target> {
+        let key = name.clone();
+        self.node
+            .consensus
+            .read(move |view| view.backup_target(&key))
+            .await?
+            .ok_or_else(|| Error::NoTarget(name.clone()))
+    }
+
+    /// The backups of a guest, or of the cluster's state.
+    async fn known(&self, guest: Option<VmId>) -> Result<Vec<Backup>> {
+        let mut all: Vec<_> = lock(&self.unrecorded).iter().filter(|backup| backup.guest() == guest).cloned().collect();
+        let recorded = self.node.consensus.read(move |view| view.backups_of(guest)).await?;
+        all.retain(|backup| recorded.iter().all(|other| other.id != backup.id));
+        all.extend(recorded);
+        Ok(all)
+    }
+
+    async fn propose(&self, command: BackupCommand) -> Result<()> {
+        let key = format!("backup/{}", rand::random::<u64>());
+        Ok(self.node.jobs.proposer.propose(&key, Command::Backup(command)).await?)
+    }
+
+    fn is_alive(&self, node: NodeId) -> bool {
+        node == self.node.id || self.node.observer.observed().borrow().alive(node).is_some()
+    }
+}
+
+/// Runs a call that blocks.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::result::Result<T, BackupError> + Send + 'static,
+) -> Result<T> {
+    Ok(tokio::task::spawn_blocking(work).await.map_err(|error| BackupError::Other(error.to_string()))??)
+}

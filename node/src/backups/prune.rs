@@ -1,0 +1,114 @@
+//! Compares a target with the list of backups, removes deleted backups from it, and frees their space.
+
+use super::{Backups, Error, Result, blocking, catalog, tasks::Running};
+use crate::reconcile::ProposeFailure;
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::Instant;
+use waifud_backup::BackupError;
+use waifud_common::causes::chain;
+use waifud_model::{
+    backup::{Backup, BackupCommand, Target},
+    command::Actor,
+    digest::Sha256,
+    ids::NodeId,
+};
+
+/// The most backups in one command.
+const BATCH: usize = 200;
+/// How long the daily prune waits for running backups. New ones wait for it meanwhile.
+const WAITS_FOR: Duration = Duration::from_mins(10);
+const LOCKED_AGAIN: Duration = Duration::from_secs(20);
+
+impl Backups {
+    /// Adds the backups that the list lacks, and drops those that the target no longer has.
+    pub(crate) async fn sync(&self, target: &Target) -> Result<()> {
+        // The list is read first, so that a backup that is made meanwhile does not seem to be gone.
+        let listed: BTreeSet<_> = self.listed(target).await?.iter().map(|backup| backup.id).collect();
+        let repository = self.repository(target).await?;
+        let stored = blocking(move || repository.list()).await?;
+        let there: BTreeSet<Sha256> = stored.iter().filter_map(|stored| stored.id.parse().ok()).collect();
+        let records = stored.iter().filter_map(|stored| catalog::record(stored, &target.name, self.node.cluster));
+        let found: Vec<_> = records.filter(|backup| !listed.contains(&backup.id)).collect();
+        for found in found.chunks(BATCH) {
+            self.propose(BackupCommand::Sync { target: target.name.clone(), found: found.to_vec(), gone: Vec::new() })
+                .await?;
+        }
+        self.drop_records(target, listed.difference(&there).copied().collect()).await
+    }
+
+    /// Removes deleted backups from a target: all, or those with these ids. Their space stays in use until it is pruned.
+    pub(crate) async fn forget(&self, target: &Target, ids: Option<Vec<Sha256>>) -> Result<()> {
+        let ids = match ids {
+            Some(ids) => ids,
+            None => self.listed(target).await?.iter().filter(|backup| backup.deleted).map(|backup| backup.id).collect(),
+        };
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let repository = self.repository(target).await?;
+        let names: Vec<_> = ids.iter().map(ToString::to_string).collect();
+        blocking(move || repository.forget(&names)).await?;
+        self.drop_records(target, ids).await
+    }
+
+    /// Does all of that under a claim. Without `by`, this is the daily prune.
+    pub(crate) async fn prune(&self, target: &Target, by: Option<Actor>) -> Result<()> {
+        let known = self.targets.of(&target.name);
+        let replaces = target.pruning.claim;
+        if replaces.is_some_and(|holder| self.is_pruning(holder, target)) {
+            return Err(Error::Claimed);
+        }
+        let _pruning = known.pruning.try_lock().map_err(|_| Error::Claimed)?;
+        let patience = if by.is_some() { Duration::ZERO } else { WAITS_FOR };
+        let task = self.begin("prune", format!("target/{}", target.name), "free space".to_owned(), by);
+        // A node that cannot reach the target leaves it to the others.
+        task.cancellable(self.repository(target)).await??;
+        match self.propose(BackupCommand::Claim { target: target.name.clone(), replaces }).await {
+            Err(Error::Propose(ProposeFailure::Refused(_))) => return Err(Error::Claimed),
+            claimed => claimed?,
+        }
+        let pruned = self.free_space(&task, target, Instant::now() + patience).await;
+        let problem = pruned.as_ref().err().map(|error| chain(error));
+        pruned.and(self.propose(BackupCommand::Release { target: target.name.clone(), problem }).await)
+    }
+
+    /// Whether the holder of a claim still works.
+    pub(super) fn is_pruning(&self, holder: NodeId, target: &Target) -> bool {
+        if holder == self.node.id {
+            self.targets.of(&target.name).pruning.try_lock().is_err()
+        } else {
+            self.is_alive(holder)
+        }
+    }
+
+    async fn free_space(&self, task: &Running, target: &Target, until: Instant) -> Result<()> {
+        task.cancellable(self.sync(target)).await??;
+        task.cancellable(self.forget(target, None)).await??;
+        loop {
+            let repository = self.repository(target).await?;
+            match task.run(None, move |control| repository.prune(control)).await {
+                Err(Error::Repository(BackupError::Locked(_))) if Instant::now() < until => {
+                    task.cancellable(tokio::time::sleep(LOCKED_AGAIN)).await?;
+                }
+                pruned => {
+                    tracing::info!(target = %target.name, freed = pruned?.freed, "pruned a backup target");
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    async fn listed(&self, target: &Target) -> Result<Vec<Backup>> {
+        let mut all = self.node.consensus.read(|view| view.backups()).await?;
+        all.retain(|backup| backup.target == target.name);
+        Ok(all)
+    }
+
+    async fn drop_records(&self, target: &Target, gone: Vec<Sha256>) -> Result<()> {
+        for gone in gone.chunks(BATCH) {
+            self.propose(BackupCommand::Sync { target: target.name.clone(), found: Vec::new(), gone: gone.to_vec() })
+                .await?;
+        }
+        Ok(())
+    }
+}

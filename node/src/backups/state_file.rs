@@ -1,0 +1,66 @@
+//! Fetches the cluster's state from a target, for `waifud restore` on a machine without a cluster.
+
+use super::{catalog, targets::access};
+use std::{collections::BTreeSet, io, os::unix::fs::FileExt as _};
+use tempfile::NamedTempFile;
+use waifud_backup::{BackupError, Control, Repository, Stored};
+use waifud_model::{backup::Access, ids::ClusterId, time::Timestamp};
+
+/// A backup of the cluster's state, encrypted with the password of its target.
+#[derive(Debug)]
+pub struct StateFile {
+    /// The file. It is deleted when this is dropped.
+    pub file: NamedTempFile,
+    /// The moment that it shows.
+    pub at: Timestamp,
+}
+
+/// Why the state could not be fetched.
+#[derive(Debug, thiserror::Error)]
+pub enum StateFileError {
+    /// The target could not be read.
+    #[error(transparent)]
+    Target(#[from] BackupError),
+    /// The copy could not be written.
+    #[error("could not write a temporary file")]
+    File(#[from] io::Error),
+    /// There is no such backup.
+    #[error(
+        "the target has no such backup of the cluster's state. To restore its VMs into a new cluster, run waifud init, then \
+         waifuctl backup target add NAME --sheet FILE, then waifuctl backup restore --lost"
+    )]
+    Missing,
+    /// The choice is not clear.
+    #[error("several backups fit; choose one with --backup ID:\n{0}")]
+    Ambiguous(String),
+}
+
+/// Fetches the backup whose id begins with `prefix`, or the newest one. Blocks.
+///
+/// # Errors
+/// See [`StateFileError`].
+pub fn fetch_state(target: Access, prefix: Option<&str>) -> Result<StateFile, StateFileError> {
+    let repository = Repository::open(&access(target), None)?;
+    let mut all = repository.list()?;
+    all.retain(|stored| stored.host == catalog::STATE_HOST && stored.id.starts_with(prefix.unwrap_or_default()));
+    all.sort_by_key(|stored| catalog::value::<u64>(stored, "order"));
+    let cluster = |stored: &Stored| catalog::value::<ClusterId>(stored, "cluster").unwrap_or_default();
+    let choices = if prefix.is_some() { all.len() } else { all.iter().map(cluster).collect::<BTreeSet<_>>().len() };
+    if choices > 1 {
+        let line = |stored: &Stored| {
+            format!(
+                "  {:.8}  {}  cluster {}\n",
+                stored.id,
+                waifud_api::time::Time(Timestamp(stored.time_ms)),
+                cluster(stored)
+            )
+        };
+        return Err(StateFileError::Ambiguous(all.iter().map(line).collect()));
+    }
+    let stored = all.pop().ok_or(StateFileError::Missing)?;
+    let file = NamedTempFile::new()?;
+    file.as_file().set_len(stored.size)?;
+    let mut write = |offset, data: &[u8]| file.as_file().write_all_at(data, offset);
+    repository.restore(&stored.id, catalog::STATE, &mut write, &Control::default())?;
+    Ok(StateFile { file, at: Timestamp(stored.time_ms) })
+}

@@ -1,0 +1,87 @@
+//! Opens the repositories of targets, and remembers whether this node can reach them.
+
+use super::{Backups, Result, blocking};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+use tokio::sync::Mutex as Turn;
+use waifud_backup::Repository;
+use waifud_common::{causes::chain, mutex::lock};
+use waifud_model::{
+    backup::{Access, Target},
+    name::TargetName,
+};
+
+/// What this node has of each target.
+#[derive(Debug, Default)]
+pub(super) struct Targets(Mutex<BTreeMap<TargetName, Arc<Known>>>);
+
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    /// Deriving the key from the password takes a second and 128 MiB, so the open repository is kept.
+    open: Turn<Option<(Access, Repository)>>,
+    /// The result of the last attempt to reach it.
+    reached: Mutex<Option<std::result::Result<(), String>>>,
+    /// Held during a backup or a weekly check, so that the target's rate is a limit for the whole node.
+    pub(super) turn: Turn<()>,
+    /// Held while this node prunes it.
+    pub(super) pruning: Turn<()>,
+}
+
+impl Targets {
+    pub(super) fn of(&self, name: &TargetName) -> Arc<Known> {
+        Arc::clone(lock(&self.0).entry(name.clone()).or_default())
+    }
+
+    /// Forgets the keys of removed targets.
+    pub(super) fn retain(&self, targets: &[Target]) {
+        lock(&self.0).retain(|name, _| targets.iter().any(|target| target.name == *name));
+    }
+}
+
+pub(super) fn access(Access { location, password, user, secret, region, ca }: Access) -> waifud_backup::Access {
+    waifud_backup::Access { location, password, user, secret, region, ca }
+}
+
+/// Opens the repository at a location, and returns its id and whether it was created. With `id`, it must be that one.
+pub(crate) async fn open_or_create(wanted: Access, id: Option<String>) -> Result<(String, bool)> {
+    let open = move || match id {
+        Some(id) => Ok((Repository::open(&access(wanted), Some(&id))?, false)),
+        None => Repository::open_or_create(&access(wanted)),
+    };
+    blocking(open).await.map(|(repository, created)| (repository.id(), created))
+}
+
+impl Backups {
+    /// The repository of a target, which has just answered.
+    pub(super) async fn repository(&self, target: &Target) -> Result<Repository> {
+        let known = self.targets.of(&target.name);
+        let mut open = known.open.lock().await;
+        let kept = open.clone().filter(|(access, kept)| *access == target.access && kept.id() == target.repository);
+        let (wanted, id) = (access(target.access.clone()), target.repository.clone());
+        let reached = blocking(move || match kept {
+            Some((_, kept)) => kept.check().map(|()| kept),
+            None => Repository::open(&wanted, Some(&id)),
+        })
+        .await;
+        *lock(&known.reached) = Some(reached.as_ref().map(drop).map_err(|error| chain(error)));
+        let repository = reached?;
+        *open = Some((target.access.clone(), repository.clone()));
+        Ok(repository)
+    }
+
+    /// Tries to reach a target now.
+    pub(crate) async fn probe(&self, target: &Target) {
+        // An attempt that is under way may hang on a mount, and others would only pile up behind it.
+        let is_busy = self.targets.of(&target.name).open.try_lock().is_err();
+        if !is_busy && let Err(error) = self.repository(target).await {
+            tracing::warn!(target = %target.name, error = chain(&error), "could not reach a backup target");
+        }
+    }
+
+    /// The result of the last attempt to reach a target.
+    pub(crate) fn reached(&self, name: &TargetName) -> Option<std::result::Result<(), String>> {
+        lock(&self.targets.of(name).reached).clone()
+    }
+}

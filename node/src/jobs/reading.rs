@@ -1,0 +1,70 @@
+//! Lends a backup a snapshot of a VM. Meanwhile the VM's queue is free, so a slow target delays only merges and moves.
+
+use super::{
+    Jobs, Result,
+    queue::{Job, Queue},
+    snapshots::Wanted,
+};
+use std::sync::Arc;
+use tokio::sync::OwnedMutexGuard;
+use waifud_common::causes::chain;
+use waifud_model::{command::Actor, ids::VmId, vm::Vm};
+use waifud_storage::volumes::{OpenDisk, Snapshot, SnapshotKind, Which};
+
+/// A VM at one moment.
+#[derive(Debug)]
+pub(crate) struct Moment {
+    pub(crate) vm: Vm,
+    pub(crate) snapshot: Snapshot,
+    pub(crate) disks: Vec<(Which, OpenDisk)>,
+    pub(crate) variables: Vec<u8>,
+}
+
+/// Keeps the snapshot until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    queue: Arc<Queue>,
+    guard: Option<OwnedMutexGuard<()>>,
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.guard = None;
+        let mut state = self.queue.state();
+        state.rests_until = None;
+        state.needs_upkeep = true;
+    }
+}
+
+impl Jobs {
+    /// Lists a backup among the jobs of a VM.
+    pub(crate) fn backup_job(&self, vm: VmId, detail: String, by: Option<Actor>) -> Job {
+        let job = Job::new(self.queue(vm), vm, "backup", detail);
+        job.update(|info| info.by = by);
+        job
+    }
+
+    /// Whether reconcile has seen the VM as one of this node. Before that, this node may not act on its state.
+    pub(crate) fn has_seen(&self, vm: VmId) -> bool {
+        self.queue(vm).state().generation.is_some()
+    }
+
+    /// Takes a temporary snapshot and opens its disks.
+    pub(crate) async fn lend(&self, job: &Job) -> Result<(Moment, Lease)> {
+        let guard = job.cancellable(Arc::clone(&job.queue.reading).lock_owned()).await?;
+        let lease = Lease { queue: Arc::clone(&job.queue), guard: Some(guard) };
+        let _turn = job.cancellable(job.queue.turn.lock()).await?;
+        // Backups that follow each other would otherwise leave no time for this.
+        if let Err(error) = self.expire_and_merge(job.vm).await {
+            tracing::warn!(vm = %job.vm, error = chain(&error), "could not merge before a backup");
+        }
+        let snapshot = self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await?;
+        let moment = Moment {
+            vm: self.record(job.vm).await?,
+            disks: self.pools.open_snapshot(job.vm, &snapshot).await?,
+            variables: self.pools.snapshot_variables(job.vm, &snapshot).await?,
+            snapshot,
+        };
+        Ok((moment, lease))
+    }
+}

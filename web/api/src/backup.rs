@@ -1,0 +1,216 @@
+//! Backups of VMs and of the cluster's state, and how well they cover the VMs.
+
+mod sheet;
+mod target;
+
+pub use sheet::{RecoverySheet, SheetError};
+pub use target::{BackupSchedule, BackupTarget, BackupTargetSet, MailSettings, NotifySettings};
+
+use crate::{time::Time, vm::Vm};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::{IntoParams, ToSchema};
+use waifud_model::{
+    digest::Sha256,
+    name::{DiskName, NodeName, PoolName, TargetName, VmName},
+    size::ByteSize,
+    storage::Interval,
+};
+
+/// A complete backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Backup {
+    /// The id of its snapshot in the restic repository.
+    #[schema(value_type = String)]
+    pub id: Sha256,
+    /// Its target.
+    #[schema(value_type = String)]
+    pub target: TargetName,
+    /// The present name of its VM, or the last one if the VM is gone. Absent for a backup of the cluster's state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub vm: Option<VmName>,
+    /// Whether it is of another VM than the one that has this name now, or of one that is gone.
+    pub former: bool,
+    /// The node that made it.
+    #[schema(value_type = String)]
+    pub node: NodeName,
+    /// The moment that it shows.
+    pub created_at: Time,
+    /// Whether a schedule made it, and will delete it.
+    pub scheduled: bool,
+    /// The guest at that moment: `off`, `frozen` by its agent, or `running`, which is like a power cut.
+    pub guest: String,
+    /// The sizes of its disks, in bytes, by the names of their files in the repository.
+    #[schema(value_type = BTreeMap<String, u64>)]
+    pub disks: BTreeMap<String, ByteSize>,
+    /// The size of everything in it, in bytes.
+    #[schema(value_type = u64)]
+    pub size: ByteSize,
+    /// The bytes that it added to the target.
+    #[schema(value_type = u64)]
+    pub added: ByteSize,
+    /// When all its data was last read and found correct.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_at: Option<Time>,
+    /// When a guest was last booted from it for a test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub booted_at: Option<Time>,
+    /// What is wrong with its data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
+    /// Whether it was deleted, and the target has not removed it yet.
+    pub deleting: bool,
+}
+
+impl Backup {
+    /// The beginning of the id, as restic shows it.
+    #[must_use]
+    pub fn short_id(&self) -> String {
+        waifud_model::backup::short_id(self.id)
+    }
+}
+
+/// How well backups cover a VM, or the cluster's state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupStatus {
+    /// The VM; absent for the cluster's state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub vm: Option<VmName>,
+    /// Its node, or the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub node: Option<NodeName>,
+    /// `ok`; `none` without a backup; `overdue` if the newest one is too old; `unproven` if none was verified lately.
+    /// Newer servers may add values.
+    pub state: String,
+    /// The shortest interval of its schedules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub every: Option<Interval>,
+    /// The newest backup that is not damaged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest: Option<Backup>,
+    /// When one of its backups was last verified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_at: Option<Time>,
+    /// When one of its backups was last booted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub booted_at: Option<Time>,
+    /// Why the last attempt for a target failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+    /// Why the VM may need a restore: its node is silent, it has failed, or the cluster does not have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<String>,
+}
+
+/// The query of `GET /backups`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct BackupsQuery {
+    /// Only backups of the VMs that have or had this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub vm: Option<VmName>,
+}
+
+/// The query of the requests that make a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct BackupQuery {
+    /// The target. It can be left out if the cluster has only one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub target: Option<TargetName>,
+}
+
+/// The query of `POST /backups/{id}/verify`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct VerifyQuery {
+    /// Restore it for a test, and boot it without network until its agent answers or its console asks for a login.
+    #[serde(default)]
+    pub boot: bool,
+    /// With `boot`: wait for this text on the serial console instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect: Option<String>,
+    /// The node that does it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub node: Option<NodeName>,
+}
+
+/// The query of `POST /backups/{id}/restore`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct RestoreQuery {
+    /// Restore it as a copy with this name and an identity of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub to: Option<VmName>,
+    /// If a VM has the name, stop and rename that one. It keeps its disks.
+    #[serde(default)]
+    pub over: bool,
+    /// The node. By default it is that of the replaced VM, or the cluster chooses one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub node: Option<NodeName>,
+    /// The pool of all disks. By default each gets the one that it had, if the node has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub pool: Option<PoolName>,
+    /// Leave it stopped, even if it was running.
+    #[serde(default)]
+    pub stopped: bool,
+    /// Only show what would happen.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The result of a restore.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Restored {
+    /// The new VM.
+    pub vm: Vm,
+    /// The new name of the VM that it has replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub replaced: Option<VmName>,
+    /// What differs from the backup, as text for people.
+    pub notes: Vec<String>,
+}
+
+/// The query of the requests for files in a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct BackupFileQuery {
+    /// The path in the file system; `/` by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// A data disk instead of the root disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub disk: Option<DiskName>,
+    /// The number of the partition. By default it is the one that has `/etc`, or the only readable one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<u32>,
+}
+
+/// An entry of a directory in a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BackupEntry {
+    /// Its name.
+    pub name: String,
+    /// `file`, `directory`, `link` or `other`.
+    pub kind: String,
+    /// Its size in bytes.
+    #[schema(value_type = u64)]
+    pub size: ByteSize,
+}

@@ -1,0 +1,157 @@
+//! The calls for backups, their targets and schedules. The calls that move data have no timeout.
+//!
+//! Every call returns the errors that [`ClientError`] describes.
+
+#![allow(clippy::missing_errors_doc, reason = "the module says it once")]
+
+use super::{
+    Answer, Client, ClientError, IdempotencyKey,
+    answer::Freshness,
+    calls::with_query,
+    error::{Refusal, plain},
+    request::{Body, Request},
+};
+use crate::{
+    backup::{
+        Backup, BackupEntry, BackupFileQuery, BackupQuery, BackupSchedule, BackupStatus, BackupTarget, BackupTargetSet,
+        BackupsQuery, NotifySettings, RecoverySheet, RestoreQuery, Restored, VerifyQuery,
+    },
+    paths,
+};
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
+use reqwest::Method;
+use serde::Serialize;
+use serde_json::Value;
+use waifud_model::{
+    digest::Sha256,
+    name::{TargetName, VmName},
+};
+
+impl Client {
+    /// Lists the backups, oldest first.
+    pub async fn backups(&self, query: &BackupsQuery) -> Result<Answer<Vec<Backup>>, ClientError> {
+        self.get(with(paths::BACKUPS, query)).await
+    }
+
+    /// Shows how well backups cover the cluster's state and each VM.
+    pub async fn backup_status(&self) -> Result<Answer<Vec<BackupStatus>>, ClientError> {
+        self.get(paths::BACKUP_STATUS).await
+    }
+
+    /// Backs up a VM, or without one the cluster's state.
+    pub async fn create_backup(&self, vm: Option<&VmName>, query: &BackupQuery) -> Result<Answer<Backup>, ClientError> {
+        let path = vm.map_or_else(|| paths::CLUSTER_BACKUPS.to_owned(), |vm| paths::vm(paths::VM_BACKUPS, vm));
+        self.post_job(with(&path, query)).await
+    }
+
+    /// Checks a backup.
+    pub async fn verify_backup(&self, id: Sha256, query: &VerifyQuery) -> Result<Answer<Backup>, ClientError> {
+        self.post_job(with(&paths::backup(paths::BACKUP_VERIFY, id), query)).await
+    }
+
+    /// Restores a backup as a new VM.
+    pub async fn restore_backup(&self, id: Sha256, query: &RestoreQuery) -> Result<Answer<Restored>, ClientError> {
+        self.post_job(with(&paths::backup(paths::BACKUP_RESTORE, id), query)).await
+    }
+
+    /// Deletes a backup.
+    pub async fn delete_backup(&self, id: Sha256) -> Result<Answer<()>, ClientError> {
+        self.without_body(Method::DELETE, paths::backup(paths::BACKUP, id)).await
+    }
+
+    /// Lists a directory in a backup.
+    pub async fn backup_directory(
+        &self,
+        id: Sha256,
+        query: &BackupFileQuery,
+    ) -> Result<Answer<Vec<BackupEntry>>, ClientError> {
+        self.without_timeout(Request::get(with(&paths::backup(paths::BACKUP_DIRECTORY, id), query))).await
+    }
+
+    /// Reads a file in a backup, as a stream of its bytes.
+    pub async fn backup_file(
+        &self,
+        id: Sha256,
+        query: &BackupFileQuery,
+    ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + use<>, ClientError> {
+        let (endpoint, response) =
+            self.send(&Request::get(with(&paths::backup(paths::BACKUP_FILE, id), query))).await?;
+        let broken =
+            move |error| ClientError::Unanswered(vec![Refusal { endpoint: endpoint.clone(), reason: plain(&error) }]);
+        Ok(response.bytes_stream().map(move |chunk| chunk.map_err(&broken)))
+    }
+
+    /// Lists the targets of backups.
+    pub async fn backup_targets(&self) -> Result<Answer<Vec<BackupTarget>>, ClientError> {
+        self.get(paths::BACKUP_TARGETS).await
+    }
+
+    /// Adds a target, or changes how it is reached.
+    pub async fn set_backup_target(
+        &self,
+        name: &TargetName,
+        set: &BackupTargetSet,
+    ) -> Result<Answer<BackupTarget>, ClientError> {
+        let path = paths::backup(paths::BACKUP_TARGET, name);
+        self.without_timeout(self.write(Method::PUT, path, self.json(set)?, &IdempotencyKey::random())).await
+    }
+
+    /// Removes a target. Its repository stays as it is.
+    pub async fn remove_backup_target(&self, name: &TargetName) -> Result<Answer<()>, ClientError> {
+        self.without_body(Method::DELETE, paths::backup(paths::BACKUP_TARGET, name)).await
+    }
+
+    /// The recovery sheet of a target.
+    pub async fn recovery_sheet(&self, name: &TargetName) -> Result<Answer<RecoverySheet>, ClientError> {
+        self.get(paths::backup(paths::BACKUP_TARGET_SHEET, name)).await
+    }
+
+    /// Confirms that the sheet is kept outside the cluster.
+    pub async fn confirm_recovery_sheet(&self, name: &TargetName) -> Result<Answer<BackupTarget>, ClientError> {
+        self.post_job(paths::backup(paths::BACKUP_TARGET_CONFIRM, name)).await
+    }
+
+    /// Lists the backups of a target again, and frees the space of deleted ones.
+    pub async fn prune_backup_target(&self, name: &TargetName) -> Result<Answer<BackupTarget>, ClientError> {
+        self.post_job(paths::backup(paths::BACKUP_TARGET_PRUNE, name)).await
+    }
+
+    /// Lists the schedules of backups.
+    pub async fn backup_schedules(&self) -> Result<Answer<Vec<BackupSchedule>>, ClientError> {
+        self.get(paths::BACKUP_SCHEDULES).await
+    }
+
+    /// Sets or ends a schedule.
+    pub async fn set_backup_schedule(&self, schedule: &BackupSchedule) -> Result<Answer<BackupSchedule>, ClientError> {
+        self.put_json(paths::BACKUP_SCHEDULES.to_owned(), schedule).await
+    }
+
+    /// Shows who is notified of failures.
+    pub async fn notify(&self) -> Result<Answer<NotifySettings>, ClientError> {
+        self.get(paths::NOTIFY).await
+    }
+
+    /// Changes who is notified.
+    pub async fn set_notify(&self, settings: &NotifySettings) -> Result<Answer<NotifySettings>, ClientError> {
+        self.put_json(paths::NOTIFY.to_owned(), settings).await
+    }
+
+    /// Sends a message for a test.
+    pub async fn test_notify(&self) -> Result<Answer<()>, ClientError> {
+        self.without_body(Method::POST, paths::NOTIFY_TEST.to_owned()).await
+    }
+
+    async fn without_body(&self, method: Method, path: String) -> Result<Answer<()>, ClientError> {
+        let request = self.write(method, path, Body::Empty, &IdempotencyKey::random());
+        let (_, response) = self.send(&Request { answer_timeout: None, ..request }).await?;
+        Ok(Answer { value: (), freshness: Freshness::of(response.headers()) })
+    }
+}
+
+/// A path with the fields of `query`, which are texts, numbers and truth values.
+fn with(path: &str, query: &impl Serialize) -> String {
+    let Ok(Value::Object(fields)) = serde_json::to_value(query) else { return path.to_owned() };
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    with_query(path, &fields.iter().map(|(name, value)| (name.as_str(), text(value))).collect::<Vec<_>>())
+}

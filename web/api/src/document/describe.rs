@@ -1,0 +1,72 @@
+//! Describes a VM as a document, for `waifuctl export` and for backups. Default values are left out, and so are the node
+//! and the address.
+
+use super::{Size, VmDocument};
+use crate::{
+    cloud_init::CloudInit,
+    template::{Template, TemplateSelector},
+    vm::{TemplateRef, Vm},
+};
+use std::collections::BTreeMap;
+use waifud_model::{
+    cloud_init::{Datasource, Imds},
+    settings::default,
+    vm::Desired,
+    vm_setting_names,
+};
+
+/// Writes the plain settings that differ from their defaults into the document.
+macro_rules! export_plain {
+    ({ $document:expr, $have:expr } $($name:ident)*) => {
+        $($document.$name = other(Clone::clone(&$have.$name), &default::$name());)*
+    };
+}
+
+/// Describes a VM. `cloud_init` is its cloud-init data; without it the document leaves out user-data and network-config, so that `apply`
+/// does not change them. `templates` is used to decide whether the template's name needs a version.
+#[must_use]
+pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template]) -> VmDocument {
+    let hardware = &vm.hardware;
+    let mut document = VmDocument::new(vm.name.clone(), selector(&vm.template, templates));
+    document.running = match vm.desired {
+        Desired::Running => Some(true),
+        Desired::Stopped => Some(false),
+        // Documents cannot describe a paused VM. Without the field, `apply` leaves it paused.
+        Desired::Paused => None,
+    };
+    document.cpus = Some(vm.cpus);
+    document.memory = Some(Size(vm.memory));
+    document.memory_max = hardware.memory_max.map(|most| Some(Size(most)));
+    document.disk = Some(Size(vm.disk));
+    let disks: BTreeMap<_, _> = hardware.disks.iter().map(|(name, size)| (name.clone(), Size(*size))).collect();
+    document.disks = other(disks, &BTreeMap::new());
+    document.disk_pools = other(hardware.disk_pools.clone(), &BTreeMap::new());
+    document.cd = hardware.cd.as_ref().map(|cd| Some(selector(cd, templates)));
+    document.bridges = other(hardware.bridges.clone(), &Vec::new());
+    vm_setting_names! { (export_plain) { document, hardware } hardware }
+    // A new VM without a model gets the one that all nodes of its cluster have.
+    document.cpu_model = Some(hardware.cpu_model.clone()).filter(|model| !model.is_unspecified());
+    // Another cluster may have an older QEMU.
+    document.machine = None;
+    document.labels = other(vm.labels.clone(), &Default::default());
+    vm_setting_names! { (export_plain) { document, vm } general }
+    document.ssh_keys = other(vm.ssh_keys.clone(), &Vec::new());
+    document.datasource = other(vm.datasource, &Datasource::default());
+    document.imds = other(vm.imds, &Imds::default());
+    if let Some(cloud_init) = cloud_init {
+        document.user_data = cloud_init.user_data.map(Some);
+        document.network_config = cloud_init.network_config.map(Some);
+    }
+    document
+}
+
+fn other<T: PartialEq>(value: T, default: &T) -> Option<T> {
+    Some(value).filter(|value| value != default)
+}
+
+/// The template's name, with the version unless it is the newest.
+fn selector(template: &TemplateRef, templates: &[Template]) -> TemplateSelector {
+    let newest = templates.iter().find(|known| known.name == template.name).and_then(|known| known.versions.first());
+    let is_newest = newest.is_some_and(|newest| newest.version == template.version);
+    TemplateSelector { name: template.name.clone(), version: (!is_newest).then(|| template.version.into()) }
+}

@@ -1,0 +1,127 @@
+//! What the doctor says about backups. Each node reports on its own VMs and on whether it reaches the targets. The first
+//! live node also reports what concerns the whole cluster.
+
+use crate::{app::App, problem::Failure, view};
+use futures::future::join_all;
+use waifud_api::{
+    backup::{BackupStatus, BackupTarget},
+    doctor::{Check, Finding},
+};
+use waifud_model::{backup::Coverage, scope::Scope};
+
+/// More names than this are only counted.
+const NAMED: usize = 8;
+
+/// Nothing if the cluster has no target: backups may be made in another way.
+pub(crate) async fn of(app: &App, scope: &Scope) -> Vec<Finding> {
+    let found =
+        examine(app, scope).await.unwrap_or_else(|failure| vec![Finding::unknown(Check::Other, failure.to_string())]);
+    found.into_iter().map(|finding| finding.about("backups")).collect()
+}
+
+async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
+    let targets = app.consensus.read(|view| view.backup_targets()).await?;
+    let mut found = Vec::new();
+    if targets.is_empty() || !scope.is_whole() {
+        return Ok(found);
+    }
+    for (target, reached) in targets.iter().zip(join_all(targets.iter().map(|target| app.backups.reach(target))).await)
+    {
+        let name = &target.name;
+        found.push(match reached {
+            Some(Ok(())) => Finding::well(Check::Other, format!("the target {name} answers")),
+            None => Finding::unknown(Check::Other, format!("the target {name} has not answered yet")),
+            Some(Err(why)) => warning(
+                format!("this node cannot use the target {name}: {why}"),
+                "it can neither back its VMs up there, nor restore from there",
+                "make the target reachable from every node; a directory must be mounted at the same path on each",
+            ),
+        });
+    }
+    let (cluster, vms): (Vec<_>, Vec<_>) =
+        view::backup_status::own(app, scope).await?.into_iter().partition(|status| status.vm.is_none());
+    found.extend(coverage(&vms));
+    let observed = app.observed();
+    let nodes = app.consensus.read(|view| view.nodes()).await?;
+    if nodes
+        .iter()
+        .find(|node| node.id == app.node || observed.alive(node.id).is_some())
+        .is_some_and(|first| first.id == app.node)
+    {
+        found.extend(coverage(&cluster));
+        found.extend(app.consensus.read(view::backup::targets).await?.iter().flat_map(of_target));
+        found.extend(of_data(app, scope).await?);
+    }
+    Ok(found)
+}
+
+fn warning(seen: String, means: &str, remedy: impl Into<String>) -> Finding {
+    Finding::warning(Check::Other, seen, means, remedy)
+}
+
+fn listed(names: impl Iterator<Item = String>) -> Option<String> {
+    let names: Vec<_> = names.collect();
+    let more = if names.len() > NAMED { format!(" and {} more", names.len() - NAMED) } else { String::new() };
+    (!names.is_empty()).then(|| names[..names.len().min(NAMED)].join(", ") + &more)
+}
+
+fn name(status: &BackupStatus) -> String {
+    status.vm.as_ref().map_or_else(|| "the cluster's state".to_owned(), ToString::to_string)
+}
+
+fn coverage(all: &[BackupStatus]) -> Vec<Finding> {
+    let with = |state: Coverage| listed(all.iter().filter(|status| status.state == state.as_str()).map(name));
+    let mut found = Vec::new();
+    if let Some(names) = with(Coverage::None) {
+        let vms = if all.iter().any(|status| status.vm.is_none()) { "--cluster" } else { "--all" };
+        let remedy = format!("waifuctl backup schedule {vms} --every 1d --keep 7d,4w,6mo");
+        found.push(warning(format!("no backup: {names}"), "it cannot be restored after a loss", remedy));
+    }
+    if let Some(names) = with(Coverage::Overdue) {
+        let means = "a restore would lose what has changed since the last one";
+        found.push(warning(format!("no recent backup: {names}"), means, "waifuctl backup status"));
+    }
+    if let Some(names) = with(Coverage::Unproven) {
+        let seen = format!("no backup was verified in the last two weeks: {names}");
+        found.push(warning(seen, "damage in the target would go unnoticed", "waifuctl backup verify VM"));
+    }
+    if let Some(why) = all.iter().find_map(|status| status.failure.as_ref())
+        && let Some(names) = listed(all.iter().filter(|status| status.failure.is_some()).map(name))
+    {
+        let seen = format!("the last backup failed: {names} ({why})");
+        found.push(warning(seen, "a schedule tries again, at least every hour", "waifuctl backup status"));
+    }
+    found
+}
+
+fn of_target(BackupTarget { name, sheet_confirmed, problem, deleting, .. }: &BackupTarget) -> Vec<Finding> {
+    let sheet = (!sheet_confirmed).then(|| {
+        let seen = format!("the recovery sheet of the target {name} is not confirmed as kept outside the cluster");
+        warning(
+            seen,
+            "if the cluster is lost, its backups cannot be read",
+            format!("waifuctl backup target sheet {name}"),
+        )
+    });
+    let pruning = problem.as_ref().map(|why| {
+        let seen = format!("the target {name} could not be pruned, and has {deleting} deleted backups: {why}");
+        warning(seen, "it keeps growing; backups still work", format!("waifuctl backup target prune {name}"))
+    });
+    sheet.into_iter().chain(pruning).collect()
+}
+
+/// Damaged backups, and VMs that may need a restore.
+async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
+    let backups = app.consensus.read(|view| view::backup::list(view, &Scope::default(), None)).await?;
+    let damaged = backups.iter().filter(|backup| backup.damage.is_some() && !backup.deleting);
+    let damaged = listed(damaged.map(|backup| format!("{} in {}", backup.short_id(), backup.target))).map(|names| {
+        let means = "they cannot be restored completely, and others may share the damaged data";
+        Finding::wrong(Check::Other, format!("damaged backups: {names}"), means, "waifuctl backup show ID")
+    });
+    let all = view::backup_status::all(app, scope).await?;
+    let lost =
+        listed(all.iter().filter(|status| status.lost.is_some() && status.newest.is_some()).map(name)).map(|names| {
+            Finding::unknown(Check::Other, format!("{names} may be lost; waifuctl backup restore --lost restores them"))
+        });
+    Ok(damaged.into_iter().chain(lost).collect())
+}

@@ -1,0 +1,122 @@
+//! Finds a node for a VM from a backup. If no node can take it as it was, it gives up what ties it to its old node.
+
+use crate::{
+    app::App,
+    ops::place::{self, ClusterNodes},
+    problem::Failure,
+};
+use waifud_model::{
+    hardware::{CardMacs, CpuModel},
+    labels::Labels,
+    level,
+    name::{NodeName, PoolName},
+    node::Arch,
+    placement::{Decision, Request, Spread},
+    size::ByteSize,
+    storage::ZFS_BLOCK,
+    vm::VmSpec,
+};
+
+/// Where a VM may go.
+#[derive(Debug, Clone)]
+pub(super) struct Wishes {
+    pub(super) arch: Arch,
+    pub(super) starts: bool,
+    /// The node that it must get.
+    pub(super) node: Option<NodeName>,
+    /// The node that it gets if it fits there unchanged.
+    pub(super) preferred: Option<NodeName>,
+    /// The pool that all disks must get.
+    pub(super) pool: Option<PoolName>,
+}
+
+/// Something that a VM can give up, and the note for the user.
+type Concession = (fn(&mut VmSpec), &'static str);
+
+const POOLS: Concession = (
+    |spec| set_pool(spec, &PoolName::default()),
+    "its disks are in the default pool, because no node could take them in their own",
+);
+const PLATFORM: Concession = (
+    |spec| {
+        spec.hardware.cpu_model = CpuModel::default();
+        spec.hardware.machine = Default::default();
+    },
+    "it gets the CPU model and the machine type of its node, because no node could give it its own",
+);
+const BRIDGES: Concession = (
+    |spec| {
+        spec.hardware.bridges.clear();
+        spec.hardware.macs = CardMacs::default();
+    },
+    "it has no network cards on bridges, because no node could give it those; add them with waifuctl set --bridge",
+);
+
+fn set_pool(spec: &mut VmSpec, pool: &PoolName) {
+    let hardware = &mut spec.hardware;
+    hardware.pool = pool.clone();
+    hardware.disk_pools =
+        hardware.disks.iter().filter(|_| !pool.is_default()).map(|disk| (disk.name.clone(), pool.clone())).collect();
+}
+
+/// Chooses a node. Returns the specification that fits there, and adds notes on what has changed.
+pub(super) async fn choose(
+    app: &App,
+    mut spec: VmSpec,
+    wishes: &Wishes,
+    notes: &mut Vec<String>,
+) -> Result<(VmSpec, Decision), Failure> {
+    let mut concessions = vec![POOLS, PLATFORM, BRIDGES];
+    if let Some(pool) = &wishes.pool {
+        concessions.remove(0);
+        set_pool(&mut spec, pool);
+        // The pool may be on ZFS.
+        let sizes = std::iter::once(&mut spec.disk).chain(spec.hardware.disks.iter_mut().map(|disk| &mut disk.size));
+        sizes.for_each(|size| *size = ByteSize::bytes(size.as_bytes().next_multiple_of(ZFS_BLOCK)));
+    }
+    if let (None, Some(preferred)) = (&wishes.node, &wishes.preferred)
+        && let Ok(decision) = attempt(app, &spec, wishes, Some(preferred)).await
+    {
+        return Ok((spec, decision));
+    }
+    let refusal = match attempt(app, &spec, wishes, wishes.node.as_ref()).await {
+        Err(refusal @ Failure::Refused(_)) => refusal,
+        placed => return Ok((spec, placed?)),
+    };
+    // Each number is a set of concessions, and smaller sets come first.
+    let mut sets: Vec<u32> = (1..1 << concessions.len()).collect();
+    sets.sort_by_key(|set| set.count_ones());
+    for set in sets {
+        let chosen =
+            || (0..).zip(&concessions).filter(|(bit, _)| set & (1 << bit) != 0).map(|(_, concession)| concession);
+        let mut changed = spec.clone();
+        chosen().for_each(|(change, _)| change(&mut changed));
+        if changed != spec
+            && let Ok(decision) = attempt(app, &changed, wishes, wishes.node.as_ref()).await
+        {
+            notes.extend(chosen().map(|(_, note)| (*note).to_owned()));
+            return Ok((changed, decision));
+        }
+    }
+    Err(refusal)
+}
+
+async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeName>) -> Result<Decision, Failure> {
+    let nodes = app.consensus.read(ClusterNodes::read).await?;
+    let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
+    nodes.check_pools(app, &mut candidates, spec).await?;
+    place::count_at_level(&mut candidates, level::SECOND, wishes.starts);
+    let request = Request {
+        cpus: spec.cpus,
+        memory: spec.memory_promised(),
+        disk: spec.allocated_in(&PoolName::default()),
+        arch: Some(wishes.arch),
+        cpu: spec.hardware.cpu_model.baseline(),
+        machine: spec.hardware.machine,
+        pin: pin.cloned(),
+        node_labels: Labels::default(),
+        bridges: spec.hardware.bridges.clone(),
+        spread: Spread::Prefer,
+    };
+    place::on_answering_node(app, &request, &mut candidates).await.map_err(Failure::Refused)
+}

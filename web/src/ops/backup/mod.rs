@@ -1,0 +1,109 @@
+//! Operations on backups. The node that answers does the work through [`Backups`](crate::ports::Backups); these decide
+//! which node that is, and propose what a user has asked for.
+
+pub(crate) mod findings;
+mod fit;
+pub(crate) mod restore;
+pub(crate) mod settings;
+
+use super::{
+    propose::{self, Author, Done},
+    vm_change::about,
+};
+use crate::{app::App, caller::Caller, lookup::look_up, ports::BackupsError, problem::Failure, view};
+use waifud_api::backup as wire;
+use waifud_model::{
+    backup::{Backup, BackupCommand, Target, short_id},
+    command::Command,
+    digest::Sha256,
+    level,
+    name::TargetName,
+    reject::Reject,
+    token::Role,
+    vm::Vm,
+};
+
+/// Finds a target; without a name, the only one.
+pub(crate) async fn target(app: &App, name: Option<TargetName>) -> Result<Target, Failure> {
+    app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+    let find = move |mut all: Vec<Target>| {
+        let names = all.iter().map(|target| target.name.as_str()).collect::<Vec<_>>().join(", ");
+        all.retain(|target| name.as_ref().is_none_or(|name| target.name == *name));
+        match (all.pop(), &name) {
+            (Some(target), _) if all.is_empty() => Ok(target),
+            (Some(_), _) => {
+                Err(BackupsError::Invalid(format!("there are several backup targets, so name one: {names}")))
+            }
+            (None, Some(name)) if !names.is_empty() => {
+                Err(BackupsError::Missing(format!("no backup target {name}, only {names}")))
+            }
+            (None, _) => {
+                Err(BackupsError::Missing("there is no backup target; add one: waifuctl backup target add".to_owned()))
+            }
+        }
+    };
+    Ok(look_up(app, move |view| Ok(find(view.backup_targets()?))).await??)
+}
+
+/// Finds a backup.
+pub(crate) async fn find(app: &App, id: Sha256) -> Result<Backup, Failure> {
+    let missing = move || BackupsError::Missing(format!("no backup {}", short_id(id)));
+    Ok(look_up(app, move |view| Ok(view.backup(id)?.ok_or_else(missing))).await??)
+}
+
+/// Finds a backup that an operator wants to use. Those of the cluster's state are for administrators.
+pub(crate) async fn find_for(app: &App, caller: &Caller, id: Sha256) -> Result<Backup, Failure> {
+    let backup = find(app, id).await?;
+    if backup.of.is_none() && caller.role < Role::Admin {
+        return Err(Failure::NotAllowed { needed: Role::Admin, role: caller.role });
+    }
+    Ok(backup)
+}
+
+/// The backup as it is now.
+pub(crate) async fn shown(app: &App, id: Sha256) -> Result<wire::Backup, Failure> {
+    let backup = find(app, id).await?;
+    Ok(app.consensus.read(move |view| view::backup::one(view, backup)).await?)
+}
+
+async fn commit(app: &App, author: &Author, command: BackupCommand) -> Result<Done<()>, Failure> {
+    propose::expect(author.propose(&app.consensus, Command::Backup(command)).await?, |_| Some(()))
+}
+
+/// Backs up a VM of this node, or the cluster's state. Also returns a warning.
+pub(crate) async fn create(
+    app: &App,
+    caller: &Caller,
+    vm: Option<&Vm>,
+    name: Option<TargetName>,
+) -> Result<(Done<wire::Backup>, Option<String>), Failure> {
+    let (backup, is_recorded) = app.backups.create(vm, &target(app, name).await?, caller.actor.clone()).await?;
+    let warning =
+        (!is_recorded).then(|| "the backup is complete, and is listed when there is a quorum again".to_owned());
+    Ok((Done::unchanged(&app.consensus, view::backup::shown(backup, vm)), warning))
+}
+
+/// Deletes a backup. Also returns a warning if its target still has it.
+pub(crate) async fn delete(app: &App, author: &Author, backup: Backup) -> Result<(Done<()>, Option<String>), Failure> {
+    let guest = backup.guest();
+    let vm = app
+        .consensus
+        .read(move |view| Ok(view::backup::guests(view)?.into_values().find(|vm| Some(vm.guest_id()) == guest)));
+    if let Some(vm) = vm.await?.filter(|vm| vm.spec.protected) {
+        return Err(about(&vm, Reject::Protected(vm.id)));
+    }
+    let target = target(app, Some(backup.target)).await?;
+    let done = commit(app, author, BackupCommand::Delete(backup.id)).await?;
+    let failed = app.backups.forget(&target, backup.id).await.err();
+    Ok((
+        done,
+        failed.map(|error| format!("{} still has the backup, and its daily prune tries again: {error}", target.name)),
+    ))
+}
+
+/// Records who reads files in a backup. Without a quorum, only this node's log has it.
+pub(crate) async fn note_reading(app: &App, caller: &Caller, backup: &Backup) {
+    if let Err(error) = commit(app, &Author::once(app, caller.actor.clone()), BackupCommand::Read(backup.id)).await {
+        tracing::warn!(actor = %caller.actor, backup = %backup.id, %error, "the cluster has no event of files read in a backup");
+    }
+}

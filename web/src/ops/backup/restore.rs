@@ -1,0 +1,189 @@
+//! Restores a VM from a backup, beside or over the one that has its name.
+//!
+//! The disks are written before the cluster records the VM, so it never exists without them, and the replaced VM runs
+//! until then. Its node is never asked, because it may be dead.
+
+use super::fit::{self, Wishes};
+use crate::{
+    app::App,
+    ops::{
+        Author, Done, propose,
+        vm_change::{about, owner_name, shown, vm_of},
+    },
+    ports::{BackupsError, draw},
+    problem::Failure,
+};
+use waifud_api::backup::{RestoreQuery, Restored};
+use waifud_consensus::state::{ReadError, View};
+use waifud_model::{
+    backup::{Backup, BackupCommand, Replaced, RestoreVm},
+    command::{Command, CreateVm, PreservedState},
+    hardware::CardMacs,
+    ids::{Generation, VmId},
+    level,
+    name::{NodeName, VmName},
+    reject::Reject,
+    scope::Scope,
+    storage::{DiskHistory, Identity},
+    vm::{Desired, ImageRef, Vm},
+};
+
+/// Leaves room for the end of a replaced VM's name.
+const STEM_MAX: usize = 52;
+
+/// A restore that the cluster would accept now.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    backup: Backup,
+    command: RestoreVm,
+    /// The VM as it would be.
+    pub(crate) vm: Vm,
+    pub(crate) node: NodeName,
+    notes: Vec<String>,
+}
+
+/// What the state has to say about a restore.
+struct Surroundings {
+    name: VmName,
+    /// The VM with that name, and the name that it would get.
+    holder: Option<(Vm, VmName)>,
+    has_cd: bool,
+}
+
+impl Surroundings {
+    /// Without `to`, the VM gets the name that its guest has now, or had last.
+    fn read(view: &View<'_>, was: &Vm, to: Option<VmName>) -> Result<Self, ReadError> {
+        let renamed = crate::view::backup::guests(view)?.remove(&was.guest_id()).map(|vm| vm.name);
+        let name = to.or(renamed).unwrap_or_else(|| was.name.clone());
+        let holder = view.vm_by_name(&name)?.map(|vm| Ok::<_, ReadError>((vm, free_name(view, &name)?))).transpose()?;
+        let cd = was.spec.hardware.cd.as_ref().map(|cd| view.template_version(&cd.template, cd.version)).transpose()?;
+        Ok(Self { name, holder, has_cd: cd.flatten().is_some() })
+    }
+}
+
+/// `web-1-old`, or `web-1-old-2` and so on.
+fn free_name(view: &View<'_>, name: &VmName) -> Result<VmName, ReadError> {
+    let stem: String = name.as_str().chars().take(STEM_MAX).collect();
+    let ends = std::iter::once(String::new()).chain((2..1_000_000).map(|number| format!("-{number}")));
+    for name in ends.filter_map(|end| VmName::new(format!("{stem}-old{end}")).ok()) {
+        if view.vm_by_name(&name)?.is_none() {
+            return Ok(name);
+        }
+    }
+    Ok(name.clone())
+}
+
+/// Decides what to restore, and where.
+pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Result<Plan, Failure> {
+    if backup.of.is_none() {
+        let why = "this is a backup of the cluster's state; waifud restore creates a cluster from it";
+        return Err(BackupsError::Invalid(why.to_owned()).into());
+    }
+    // A missing quorum is better reported before the restore than after it.
+    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    let (was, arch) = app.backups.describe(&backup).await?;
+    let (original, to) = (was.clone(), query.to.clone());
+    let Surroundings { name, holder, has_cd } =
+        app.consensus.read(move |view| Surroundings::read(view, &original, to)).await?;
+    let holder = holder.filter(|_| query.over);
+    let mut notes = Vec::new();
+    let mut spec = was.spec.clone();
+    spec.image = ImageRef::none();
+    spec.hardware.neutral_uuid = true;
+    if !has_cd && spec.hardware.cd.take().is_some() {
+        notes.push("its CD drive is empty, because the cluster does not have that image".to_owned());
+    }
+    let mut wishes = Wishes {
+        arch,
+        starts: !query.stopped && was.desired != Desired::Stopped,
+        node: query.node.clone(),
+        preferred: None,
+        pool: query.pool.clone(),
+    };
+    if let Some((old, _)) = &holder {
+        if old.spec.protected && (old.node == app.node || app.observed().alive(old.node).is_some()) {
+            return Err(about(old, Reject::Protected(old.id)));
+        }
+        spec.labels = old.spec.labels.clone();
+        spec.protected = old.spec.protected;
+        wishes.starts = !query.stopped && old.desired != Desired::Stopped;
+        wishes.preferred = Some(owner_name(app, old).await?);
+    }
+    if query.to.is_some() {
+        spec.protected = false;
+        spec.hardware.macs = CardMacs::default();
+        if spec.cloud_init.network_config.take().is_some() {
+            notes.push("it has no network-config, because that of the original may name its addresses".to_owned());
+        }
+    }
+    let (spec, decision) = fit::choose(app, spec, &wishes, &mut notes).await?;
+    let create = CreateVm {
+        id: VmId::from_random(draw(app.random.as_ref())),
+        name,
+        node: decision.node,
+        spec,
+        desired: if wishes.starts { Desired::Running } else { Desired::Stopped },
+        past: query.to.is_none().then(|| identity_of(&was)),
+    };
+    let replaces = holder.as_ref().map(|(old, name)| Replaced { vm: old.id, name: name.clone() });
+    let command = RestoreVm { backup: backup.id, create, replaces };
+    let tried = command.clone();
+    let vm =
+        propose::dry_run(&app.consensus, &Scope::default(), level::SECOND, move |view| view.try_restore_backup(&tried))
+            .await?;
+    if vm.history.identity.is_none() {
+        let why = if query.to.is_some() { "it is a copy" } else { "another VM has its MAC address now" };
+        notes.push(format!(
+            "{why}, so cloud-init takes it for a new machine: new host keys, and the user-data runs again"
+        ));
+    }
+    if let Some((old, _)) = holder.filter(|(old, _)| old.ip != vm.ip) {
+        notes.push(format!("it does not keep the address {}, which belongs to the subnet of the old node", old.ip));
+    }
+    Ok(Plan { backup, command, vm, node: decision.name, notes })
+}
+
+/// What lets a new VM continue as this guest.
+fn identity_of(was: &Vm) -> PreservedState {
+    let identity = Some(Identity { id: was.guest_id(), mac: was.mac });
+    let history = DiskHistory { identity, highest_instance: was.highest_instance(), ..DiskHistory::default() };
+    PreservedState { ip: was.ip, generation: Generation(0), instance: was.instance, disk_life: 1, reboots: 0, history }
+}
+
+/// The answer to a repeated request.
+pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<Restored>>, Failure> {
+    let Some(committed) = author.replay(&app.consensus).await? else { return Ok(None) };
+    let done = shown(app, propose::expect(committed, vm_of)?).await?;
+    Ok(Some(done.map(|vm| Restored { vm, replaced: None, notes: Vec::new() })))
+}
+
+/// Carries out a plan for this node. Without an author, it only shows the plan.
+pub(crate) async fn run(app: &App, author: Option<&Author>, plan: Plan) -> Result<Done<Restored>, Failure> {
+    let Plan { backup, command, vm, notes, .. } = plan;
+    let replaced = command.replaces.as_ref().map(|old| old.name.clone());
+    let done = match author {
+        None => Done::unchanged(&app.consensus, vm),
+        Some(author) => {
+            app.backups.restore(&backup, &vm, author.actor.clone()).await?;
+            let created =
+                author.propose(&app.consensus, Command::Backup(BackupCommand::Restore(Box::new(command)))).await;
+            let created = created.and_then(|committed| propose::expect(committed, vm_of));
+            // If the outcome is unknown, the disks stay. A repeated request gets the VM of the first one.
+            if created
+                .as_ref()
+                .map_or_else(|failure| matches!(failure, Failure::Rejected { .. }), |done| done.value.id != vm.id)
+            {
+                app.storage.discard(vm.id).await.map_err(|error| Failure::Storage(vm.name, error))?;
+            }
+            created?
+        }
+    };
+    Ok(shown(app, done).await?.map(|vm| Restored { vm, replaced, notes }))
+}
+
+/// Plans a VM that only boots for a test, and is never recorded.
+pub(crate) async fn plan_trial(app: &App, backup: Backup, node: Option<NodeName>) -> Result<Plan, Failure> {
+    let to = VmName::new(format!("test-{}", hex::encode(draw::<8>(app.random.as_ref())))).ok();
+    let query = RestoreQuery { to, node, stopped: true, ..RestoreQuery::default() };
+    plan(app, backup, &query).await
+}

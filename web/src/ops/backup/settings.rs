@@ -1,0 +1,136 @@
+//! Changes the targets and the schedules of backups, and who is notified.
+
+use super::{commit, target};
+use crate::{
+    app::App,
+    lookup::look_up_newest,
+    ops::{Author, Done, vm_change},
+    ports::{BackupsError, draw},
+    problem::Failure,
+    view,
+};
+use waifud_api::backup::{self as wire, BackupTargetSet, MailSettings, NotifySettings};
+use waifud_model::{
+    backup::{Access, BackupCommand, BackupSchedule, Mail},
+    level,
+    name::TargetName,
+    size::ByteSize,
+    storage::ScheduleTarget,
+};
+
+/// About what a link of one gigabit carries. It leaves guests most of what an SSD can read.
+const DEFAULT_RATE: ByteSize = ByteSize::mib(100);
+
+/// Adds or changes a target, and lists its backups. Also returns a warning.
+pub(crate) async fn set_target(
+    app: &App,
+    author: &Author,
+    name: TargetName,
+    BackupTargetSet { access, rate }: BackupTargetSet,
+) -> Result<(Done<wire::BackupTarget>, Option<String>), Failure> {
+    app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+    // Without a quorum, the password of a new repository would be lost.
+    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    let key = name.clone();
+    let old = app.consensus.read(move |view| view.backup_target(&key)).await?;
+    let mut access = Access::from(access);
+    if let Some(old) = old.as_ref().map(|old| old.access.clone()).filter(|old| old.location == access.location) {
+        access.user = access.user.or(old.user);
+        access.secret = access.secret.or(old.secret);
+        access.region = access.region.or(old.region);
+        access.ca = access.ca.or(old.ca);
+    }
+    let is_generated = access.password.is_empty() && old.is_none();
+    if access.password.is_empty() {
+        access.password = old.as_ref().map_or_else(|| password(app), |old| old.access.password.clone());
+    }
+    let rate = rate
+        .map_or(old.as_ref().map_or(Some(DEFAULT_RATE), |old| old.rate), Some)
+        .filter(|rate| *rate > ByteSize::ZERO);
+    let (repository, is_new) = match app.backups.open_target(access.clone(), old.map(|old| old.repository)).await {
+        Err(BackupsError::WrongPassword(_)) if is_generated => {
+            let why = "this location has a repository already; give its password or its recovery sheet";
+            return Err(Failure::Field { field: "password", why: why.to_owned() });
+        }
+        opened => opened?,
+    };
+    let command = BackupCommand::SetTarget { name: name.clone(), access: Box::new(access), repository, rate };
+    let done = commit(app, author, command).await?;
+    let unlisted = if is_new { None } else { app.backups.sync(&target(app, Some(name.clone())).await?).await.err() };
+    let warning = unlisted
+        .map(|error| format!("its backups are not listed yet; try waifuctl backup target prune {name}: {error}"));
+    Ok((shown(app, done, name).await?, warning))
+}
+
+/// 128 random bits, in groups that are easy to copy by hand.
+fn password(app: &App) -> String {
+    draw::<16>(app.random.as_ref()).chunks(2).map(hex::encode).collect::<Vec<_>>().join("-")
+}
+
+pub(crate) async fn shown(app: &App, done: Done<()>, name: TargetName) -> Result<Done<wire::BackupTarget>, Failure> {
+    let found = app.consensus.read(view::backup::targets).await?.into_iter().find(|target| target.name == name);
+    let found = found.ok_or_else(|| BackupsError::Missing(format!("the target {name} was removed")))?;
+    Ok(done.map(|()| found))
+}
+
+pub(crate) async fn confirm(app: &App, author: &Author, name: TargetName) -> Result<Done<wire::BackupTarget>, Failure> {
+    let name = target(app, Some(name)).await?.name;
+    shown(app, commit(app, author, BackupCommand::ConfirmSheet(name.clone())).await?, name).await
+}
+
+pub(crate) async fn remove_target(app: &App, author: &Author, name: TargetName) -> Result<Done<()>, Failure> {
+    commit(app, author, BackupCommand::RemoveTarget(target(app, Some(name)).await?.name)).await
+}
+
+pub(crate) async fn set_schedule(
+    app: &App,
+    author: &Author,
+    request: wire::BackupSchedule,
+) -> Result<Done<wire::BackupSchedule>, Failure> {
+    let refuse = |field, why: &str| Err(Failure::Field { field, why: why.to_owned() });
+    let vms = match (request.vm.clone(), request.labels.clone(), request.cluster) {
+        (Some(name), None, false) => {
+            Some(ScheduleTarget::Vm(vm_change::find(app, &author.scope, name).await?.map_err(Failure::Missing)?.0.id))
+        }
+        (None, Some(labels), false) => Some(ScheduleTarget::Labels(labels)),
+        (None, None, true) => None,
+        _ => return refuse("vm", "give one of vm, labels and cluster"),
+    };
+    let target = target(app, request.target.clone()).await?.name;
+    let shown = wire::BackupSchedule { target: Some(target.clone()), ..request };
+    let command = match (shown.every, shown.keep) {
+        (Some(every), Some(keep)) => BackupCommand::SetSchedule(BackupSchedule { vms, target, every, keep }),
+        (None, None) => BackupCommand::DeleteSchedule { vms, target },
+        _ => return refuse("keep", "give it together with every"),
+    };
+    Ok(commit(app, author, command).await?.map(|()| shown))
+}
+
+pub(crate) async fn set_notify(
+    app: &App,
+    author: &Author,
+    request: NotifySettings,
+) -> Result<Done<NotifySettings>, Failure> {
+    let mut notify = look_up_newest(app, |view| view.notify()).await?;
+    if let Some(url) = request.webhook {
+        notify.webhook = Some(url).filter(|url| !url.is_empty());
+    }
+    if let Some(MailSettings { server, from, to }) = request.mail {
+        notify.mail = Some(Mail { server, from, to }).filter(|mail| !mail.server.is_empty());
+    }
+    app.backups.check_notify(&notify)?;
+    let done = commit(app, author, BackupCommand::SetNotify(Box::new(notify.clone()))).await?;
+    Ok(done.map(|()| view::backup::notify(notify)))
+}
+
+pub(crate) async fn test_notify(app: &App) -> Result<Done<()>, Failure> {
+    let notify = app.consensus.read(|view| view.notify()).await?;
+    if notify.webhook.is_none() && notify.mail.is_none() {
+        return Err(BackupsError::Missing(
+            "there is no webhook and no mail address; set one: waifuctl notify set".to_owned(),
+        )
+        .into());
+    }
+    app.backups.test_notify(notify).await?;
+    Ok(Done::unchanged(&app.consensus, ()))
+}

@@ -1,0 +1,92 @@
+//! The port to this node's part in backups.
+
+use super::Upload;
+use async_trait::async_trait;
+use std::fmt;
+use waifud_api::{
+    backup::{BackupEntry, BackupFileQuery},
+    task::Task,
+};
+use waifud_model::{
+    backup::{Access, Backup, Notify, Target},
+    command::Actor,
+    digest::Sha256,
+    ids::TaskId,
+    node::Arch,
+    vm::Vm,
+};
+
+/// Calls with an actor are tasks. They may take hours, and must not be dropped half-way.
+#[async_trait]
+pub trait Backups: Send + Sync + fmt::Debug {
+    /// Opens the repository with this id, or without one opens or creates any. Returns its id and whether it is new.
+    async fn open_target(&self, access: Access, id: Option<String>) -> Result<(String, bool), BackupsError>;
+
+    /// Whether this node can reach a target; none if that is not known within a moment.
+    async fn reach(&self, target: &Target) -> Option<Result<(), String>>;
+
+    /// Makes the list of backups match a target.
+    async fn sync(&self, target: &Target) -> Result<(), BackupsError>;
+
+    /// Removes a deleted backup from its target.
+    async fn forget(&self, target: &Target, id: Sha256) -> Result<(), BackupsError>;
+
+    /// Does both for all backups of a target, and frees their space.
+    async fn prune(&self, target: &Target, by: Actor) -> Result<(), BackupsError>;
+
+    /// Backs up a VM of this node, or the cluster's state. Also returns whether the cluster has recorded the backup.
+    async fn create(&self, vm: Option<&Vm>, target: &Target, by: Actor) -> Result<(Backup, bool), BackupsError>;
+
+    /// The VM in a backup, and its architecture.
+    async fn describe(&self, backup: &Backup) -> Result<(Vm, Arch), BackupsError>;
+
+    /// Creates all disks of a VM that is not recorded yet, or none.
+    async fn restore(&self, backup: &Backup, vm: &Vm, by: Actor) -> Result<(), BackupsError>;
+
+    /// Reads all data of a backup, and records the result.
+    async fn verify(&self, backup: &Backup, by: Actor) -> Result<(), BackupsError>;
+
+    /// Boots such a VM without network until it answers, removes it again, and records the result.
+    async fn boot(&self, backup: &Backup, vm: &Vm, expect: Option<&str>, by: Actor) -> Result<(), BackupsError>;
+
+    /// Lists a directory in a backup.
+    async fn directory(&self, backup: &Backup, query: BackupFileQuery) -> Result<Vec<BackupEntry>, BackupsError>;
+
+    /// The size and the bytes of a file in a backup.
+    async fn file(&self, backup: &Backup, query: BackupFileQuery) -> Result<(u64, Upload), BackupsError>;
+
+    /// Checks the settings without sending anything.
+    ///
+    /// # Errors
+    /// If a URL or an address is invalid.
+    fn check_notify(&self, settings: &Notify) -> Result<(), BackupsError>;
+
+    /// Sends a message for a test.
+    async fn test_notify(&self, settings: Notify) -> Result<(), BackupsError>;
+
+    /// The running tasks that are not jobs of a VM, and who asked for them.
+    fn tasks(&self) -> Vec<(Task, Option<Actor>)>;
+
+    /// Ends such a task at the next safe point.
+    fn cancel(&self, id: TaskId);
+}
+
+/// Why something about backups was not done, as text for users.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum BackupsError {
+    /// The request cannot work.
+    #[error("{0}")]
+    Invalid(String),
+    /// The password does not open the repository.
+    #[error("{0}")]
+    WrongPassword(String),
+    /// There is no such backup, target or file.
+    #[error("{0}")]
+    Missing(String),
+    /// It may work later.
+    #[error("{0}")]
+    NotNow(String),
+    /// The target, a pool or the guest failed.
+    #[error("{0}")]
+    Failed(String),
+}

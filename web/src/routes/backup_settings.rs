@@ -1,0 +1,152 @@
+//! The targets and schedules of backups, and who is notified of failures.
+
+use super::answer::{changed, gone, uncached, with_warning};
+use crate::{
+    app::App,
+    caller::{Admin, Operator, WholeViewer},
+    extract::Path,
+    idempotency::{Keyed, KeyedJson},
+    ops::{
+        Author, Done,
+        backup::{self, settings},
+    },
+    owner::OwnerRequest,
+    problem::Failure,
+    view,
+};
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use http::{HeaderMap, StatusCode, header};
+use waifud_api::{
+    backup::{BackupSchedule, BackupTarget, BackupTargetSet, NotifySettings, RecoverySheet},
+    problem::Problem,
+};
+use waifud_model::name::TargetName;
+
+/// List the targets of backups.
+#[utoipa::path(get, path = "/api/v1/backup-targets", tag = "backups", operation_id = "list_backup_targets",
+    responses((status = 200, body = Vec<BackupTarget>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn targets(_: WholeViewer, State(app): State<App>) -> Result<Response, Failure> {
+    Ok(Json(app.consensus.read(view::backup::targets).await?).into_response())
+}
+
+/// Add a target, or change how it is reached. An empty location gets a new repository; the backups in an existing one are
+/// listed.
+#[utoipa::path(put, path = "/api/v1/backup-targets/{name}", tag = "backups", operation_id = "set_backup_target",
+    params(("name" = String, Path)), request_body = BackupTargetSet,
+    responses((status = 200, body = BackupTarget), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn set_target(
+    Admin(caller): Admin,
+    request: OwnerRequest,
+    Path(name): Path<TargetName>,
+    KeyedJson { key, body }: KeyedJson<BackupTargetSet>,
+) -> Result<Response, Failure> {
+    let author = Author::new(caller.clone(), key);
+    let work = async move |app| {
+        let (done, warning) = settings::set_target(&app, &author, name, body).await?;
+        Ok(with_warning(warning, changed(StatusCode::OK, done)))
+    };
+    request.answer_on(&caller, None, work).await
+}
+
+/// Remove a target and its schedules. Its repository stays as it is.
+#[utoipa::path(delete, path = "/api/v1/backup-targets/{name}", tag = "backups", operation_id = "remove_backup_target",
+    params(("name" = String, Path)), responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn remove_target(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Path(name): Path<TargetName>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    settings::remove_target(&app, &Author::new(caller, key), name).await.map(gone)
+}
+
+/// Show the recovery sheet of a target, with all its secrets.
+#[utoipa::path(get, path = "/api/v1/backup-targets/{name}/sheet", tag = "backups", operation_id = "show_recovery_sheet",
+    params(("name" = String, Path)),
+    responses((status = 200, content((RecoverySheet = "application/json"), (String = "text/plain"))), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn sheet(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Path(name): Path<TargetName>,
+    headers: HeaderMap,
+) -> Result<Response, Failure> {
+    let sheet = RecoverySheet::from(backup::target(&app, Some(name.clone())).await?.access);
+    tracing::info!(actor = %caller.actor, target = %name, "a recovery sheet is sent");
+    let wants_text = headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/plain"));
+    Ok(uncached(if wants_text { sheet.text().into_response() } else { Json(sheet).into_response() }))
+}
+
+/// Confirm that the recovery sheet of a target is kept outside the cluster.
+#[utoipa::path(post, path = "/api/v1/backup-targets/{name}/confirm", tag = "backups", operation_id = "confirm_recovery_sheet",
+    params(("name" = String, Path)), responses((status = 200, body = BackupTarget), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn confirm(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Path(name): Path<TargetName>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, settings::confirm(&app, &Author::new(caller, key), name).await?))
+}
+
+/// List the backups of a target again, and free the space of deleted ones. This also happens once a day.
+#[utoipa::path(post, path = "/api/v1/backup-targets/{name}/prune", tag = "backups", operation_id = "prune_backup_target",
+    params(("name" = String, Path)), responses((status = 200, body = BackupTarget), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn prune(
+    Operator(caller): Operator,
+    request: OwnerRequest,
+    Path(name): Path<TargetName>,
+) -> Result<Response, Failure> {
+    let by = caller.actor.clone();
+    let work = async move |app: App| {
+        app.backups.prune(&backup::target(&app, Some(name.clone())).await?, by).await?;
+        Ok(changed(StatusCode::OK, settings::shown(&app, Done::unchanged(&app.consensus, ()), name).await?))
+    };
+    request.answer_on(&caller, None, work).await
+}
+
+/// List the schedules of backups.
+#[utoipa::path(get, path = "/api/v1/backup-schedules", tag = "backups", operation_id = "list_backup_schedules",
+    responses((status = 200, body = Vec<BackupSchedule>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn schedules(_: WholeViewer, State(app): State<App>) -> Result<Response, Failure> {
+    Ok(Json(app.consensus.read(view::backup::schedules).await?).into_response())
+}
+
+/// Set or end a schedule of backups.
+#[utoipa::path(put, path = "/api/v1/backup-schedules", tag = "backups", operation_id = "set_backup_schedule",
+    request_body = BackupSchedule, responses((status = 200, body = BackupSchedule), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn set_schedule(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    KeyedJson { key, body }: KeyedJson<BackupSchedule>,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, settings::set_schedule(&app, &Author::new(caller, key), body).await?))
+}
+
+/// Show who is notified when a backup fails.
+#[utoipa::path(get, path = "/api/v1/notify", tag = "backups", operation_id = "show_notify",
+    responses((status = 200, body = NotifySettings), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn notify(_: Admin, State(app): State<App>) -> Result<Response, Failure> {
+    Ok(Json(view::backup::notify(app.consensus.read(|view| view.notify()).await?)).into_response())
+}
+
+/// Change who is notified.
+#[utoipa::path(put, path = "/api/v1/notify", tag = "backups", operation_id = "set_notify", request_body = NotifySettings,
+    responses((status = 200, body = NotifySettings), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn set_notify(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    KeyedJson { key, body }: KeyedJson<NotifySettings>,
+) -> Result<Response, Failure> {
+    Ok(changed(StatusCode::OK, settings::set_notify(&app, &Author::new(caller, key), body).await?))
+}
+
+/// Send a message for a test, from the node that answers.
+#[utoipa::path(post, path = "/api/v1/notify/test", tag = "backups", operation_id = "test_notify",
+    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn test_notify(_: Admin, State(app): State<App>) -> Result<Response, Failure> {
+    settings::test_notify(&app).await.map(gone)
+}

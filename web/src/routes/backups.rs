@@ -1,0 +1,204 @@
+//! Backups: making, listing, checking, restoring and deleting them, and the files in them.
+
+use super::answer::{changed, gone, uncached, with_warning};
+use crate::{
+    app::App,
+    caller::{Admin, Operator, Viewer, WholeViewer},
+    extract::{Path, Query},
+    idempotency::Keyed,
+    ops::{
+        Author, Done,
+        backup::{self, restore},
+    },
+    owner::OwnerRequest,
+    problem::Failure,
+    view,
+};
+use axum::{
+    Json,
+    body::Body,
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use http::{StatusCode, header};
+use waifud_api::{
+    backup::{
+        Backup, BackupEntry, BackupFileQuery, BackupQuery, BackupStatus, BackupsQuery, RestoreQuery, Restored,
+        VerifyQuery,
+    },
+    headers::OCTET_STREAM,
+    problem::Problem,
+};
+use waifud_model::{digest::Sha256, name::VmName};
+
+/// List the backups, oldest first. No target is asked.
+#[utoipa::path(get, path = "/api/v1/backups", tag = "backups", operation_id = "list_backups", params(BackupsQuery),
+    responses((status = 200, body = Vec<Backup>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn list(
+    Viewer(caller): Viewer,
+    State(app): State<App>,
+    Query(query): Query<BackupsQuery>,
+) -> Result<Response, Failure> {
+    Ok(Json(app.consensus.read(move |view| view::backup::list(view, &caller.scope, query.vm.as_ref())).await?)
+        .into_response())
+}
+
+/// Show how well backups cover the cluster's state and each VM.
+#[utoipa::path(get, path = "/api/v1/backup-status", tag = "backups", operation_id = "show_backup_status",
+    responses((status = 200, body = Vec<BackupStatus>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn status(Viewer(caller): Viewer, State(app): State<App>) -> Result<Response, Failure> {
+    Ok(Json(view::backup_status::all(&app, &caller.scope).await?).into_response())
+}
+
+/// Show a backup.
+#[utoipa::path(get, path = "/api/v1/backups/{id}", tag = "backups", operation_id = "show_backup", params(("id" = String, Path)),
+    responses((status = 200, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn show(_: WholeViewer, State(app): State<App>, Path(id): Path<Sha256>) -> Result<Response, Failure> {
+    Ok(Json(backup::shown(&app, id).await?).into_response())
+}
+
+/// Back up a VM. The answer comes when the backup is complete. This needs no quorum.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/backups", tag = "backups", operation_id = "create_backup",
+    params(("name" = String, Path), BackupQuery),
+    responses((status = 201, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn create(
+    Operator(caller): Operator,
+    request: OwnerRequest,
+    Path(name): Path<VmName>,
+    Query(query): Query<BackupQuery>,
+) -> Result<Response, Failure> {
+    let who = caller.clone();
+    let work = async move |app, vm| backup::create(&app, &who, Some(&vm), query.target).await.map(created);
+    request.answer(&caller, name, work).await
+}
+
+/// Back up the cluster's state into a target, with the password of that target.
+#[utoipa::path(post, path = "/api/v1/cluster/backups", tag = "backups", operation_id = "create_cluster_backup", params(BackupQuery),
+    responses((status = 201, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn create_for_cluster(
+    Admin(caller): Admin,
+    request: OwnerRequest,
+    Query(query): Query<BackupQuery>,
+) -> Result<Response, Failure> {
+    let who = caller.clone();
+    let work = async move |app| backup::create(&app, &who, None, query.target).await.map(created);
+    request.answer_on(&caller, None, work).await
+}
+
+fn created((done, warning): (Done<Backup>, Option<String>)) -> Response {
+    with_warning(warning, changed(StatusCode::CREATED, done))
+}
+
+/// Delete a backup. Its space is freed by the next prune.
+#[utoipa::path(delete, path = "/api/v1/backups/{id}", tag = "backups", operation_id = "delete_backup", params(("id" = String, Path)),
+    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn delete(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(id): Path<Sha256>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let found = backup::find_for(&app, &caller, id).await?;
+    let (done, warning) = backup::delete(&app, &Author::new(caller, key), found).await?;
+    Ok(with_warning(warning, gone(done)))
+}
+
+/// Read and check all data of a backup, or boot it for a test. The answer comes when that is done.
+#[utoipa::path(post, path = "/api/v1/backups/{id}/verify", tag = "backups", operation_id = "verify_backup",
+    params(("id" = String, Path), VerifyQuery),
+    responses((status = 200, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn verify(
+    Operator(caller): Operator,
+    request: OwnerRequest,
+    Path(id): Path<Sha256>,
+    Query(VerifyQuery { boot, expect, node }): Query<VerifyQuery>,
+) -> Result<Response, Failure> {
+    let found = backup::find_for(&request.app, &caller, id).await?;
+    let node = request.here_if_forwarded().or(node);
+    let is_planned_here = boot && node.as_ref().is_none_or(|node| *node == request.app.name);
+    let plan = if is_planned_here {
+        Some(restore::plan_trial(&request.app, found.clone(), node.clone()).await?)
+    } else {
+        None
+    };
+    let node = plan.as_ref().map(|plan| plan.node.clone()).or(node);
+    let by = caller.actor.clone();
+    let work = async move |app: App| {
+        match plan {
+            Some(plan) => {
+                app.backups.boot(&found, &plan.vm, expect.as_deref().filter(|text| !text.is_empty()), by).await?
+            }
+            None => app.backups.verify(&found, by).await?,
+        }
+        Ok(changed(StatusCode::OK, Done::unchanged(&app.consensus, backup::shown(&app, id).await?)))
+    };
+    request.answer_on(&caller, node, work).await
+}
+
+/// Restore a backup as a new VM. The answer comes when its disks are complete.
+///
+/// With `over`, the VM that has the name is then switched off and renamed, and keeps its disks. Its node is not needed.
+#[utoipa::path(post, path = "/api/v1/backups/{id}/restore", tag = "backups", operation_id = "restore_backup",
+    params(("id" = String, Path), RestoreQuery),
+    responses((status = 201, body = Restored), (status = 200, body = Restored, description = "With `dry_run`: it could be restored"),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn restore(
+    Operator(caller): Operator,
+    request: OwnerRequest,
+    Path(id): Path<Sha256>,
+    Query(mut query): Query<RestoreQuery>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let app = request.app.clone();
+    let author = Author::new(caller.clone(), key);
+    if let Some(done) = restore::replay(&app, &author).await? {
+        return Ok(changed(StatusCode::CREATED, done));
+    }
+    query.node = request.here_if_forwarded().or(query.node);
+    // The node that is named may be the only one that reaches the target.
+    if let Some(node) = query.node.clone().filter(|node| *node != app.name) {
+        return request.pass_to(&caller, node).await;
+    }
+    let plan = restore::plan(&app, backup::find_for(&app, &caller, id).await?, &query).await?;
+    if query.dry_run {
+        return Ok(changed(StatusCode::OK, restore::run(&app, None, plan).await?));
+    }
+    let node = plan.node.clone();
+    let work = async move |app| Ok(changed(StatusCode::CREATED, restore::run(&app, Some(&author), plan).await?));
+    request.answer_on(&caller, Some(node), work).await
+}
+
+/// List a directory in a backup. This reads ext2, ext3 and ext4.
+#[utoipa::path(get, path = "/api/v1/backups/{id}/directory", tag = "backups", operation_id = "list_backup_directory",
+    params(("id" = String, Path), BackupFileQuery),
+    responses((status = 200, body = Vec<BackupEntry>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn directory(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(id): Path<Sha256>,
+    Query(query): Query<BackupFileQuery>,
+) -> Result<Response, Failure> {
+    let found = backup::find_for(&app, &caller, id).await?;
+    Ok(uncached(Json(app.backups.directory(&found, query).await?).into_response()))
+}
+
+/// Read a file in a backup. The audit trail records that.
+#[utoipa::path(get, path = "/api/v1/backups/{id}/file", tag = "backups", operation_id = "read_backup_file",
+    params(("id" = String, Path), BackupFileQuery),
+    responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream"), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn file(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(id): Path<Sha256>,
+    Query(query): Query<BackupFileQuery>,
+) -> Result<Response, Failure> {
+    let found = backup::find_for(&app, &caller, id).await?;
+    let (size, bytes) = app.backups.file(&found, query).await?;
+    backup::note_reading(&app, &caller, &found).await;
+    let headers = [
+        (header::CONTENT_TYPE, OCTET_STREAM.to_owned()),
+        (header::CONTENT_LENGTH, size.to_string()),
+        (header::CONTENT_DISPOSITION, "attachment".to_owned()),
+    ];
+    Ok(uncached((headers, Body::from_stream(bytes)).into_response()))
+}

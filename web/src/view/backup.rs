@@ -1,0 +1,143 @@
+//! Backups, their targets and their schedules, as the API shows them. Secrets are left out.
+
+use super::vm::node_names;
+use crate::ports::Observed;
+use std::collections::BTreeMap;
+use waifud_api::{
+    backup::{self as wire, MailSettings, NotifySettings},
+    document::{Document, describe_vm},
+};
+use waifud_consensus::state::{ReadError, View};
+use waifud_model::{
+    backup::{Backup, BackupSchedule, Notify, Target},
+    ids::VmId,
+    name::{NodeName, VmName},
+    scope::Scope,
+    storage::ScheduleTarget,
+    vm::Vm,
+};
+
+/// A VM as a document for `waifuctl apply`, with its user-data.
+#[must_use]
+pub fn apply_document(vm: &Vm, node: NodeName) -> Document {
+    let shown = super::vm(vm, node, &Observed::default());
+    Document::Vm(Box::new(describe_vm(&shown, Some(super::cloud_init(vm.spec.cloud_init.clone())), &[])))
+}
+
+/// The VMs of the cluster, without their documents, by the guests that their backups belong to.
+pub(crate) fn guests(view: &View<'_>) -> Result<BTreeMap<VmId, Vm>, ReadError> {
+    Ok(view.vms_brief()?.into_iter().map(|brief| (brief.vm.guest_id(), brief.vm)).collect())
+}
+
+/// `vm` is the VM that has the backup's guest now.
+pub(crate) fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
+    let Backup { id, target, of, node, at, scheduled, disks, size, added, proof, deleted, .. } = backup;
+    let guest = match &of {
+        Some(of) if of.frozen => "frozen",
+        Some(of) if of.live => "running",
+        _ => "off",
+    };
+    wire::Backup {
+        id,
+        target,
+        former: of.is_some() && vm.is_none(),
+        vm: of.map(|of| vm.map_or(of.name, |vm| vm.name.clone())),
+        node,
+        created_at: at.into(),
+        scheduled,
+        guest: guest.to_owned(),
+        disks,
+        size,
+        added,
+        verified_at: proof.verified_at.map(Into::into),
+        booted_at: proof.booted_at.map(Into::into),
+        damage: proof.damage,
+        deleting: deleted,
+    }
+}
+
+/// One backup, with the present name of its VM.
+pub(crate) fn one(view: &View<'_>, backup: Backup) -> Result<wire::Backup, ReadError> {
+    let vm = backup.guest().and_then(|guest| guests(view).map(|mut all| all.remove(&guest)).transpose()).transpose()?;
+    Ok(shown(backup, vm.as_ref()))
+}
+
+/// The backups that a scope may see, oldest first: with a scope, those of its VMs.
+pub(crate) fn list(view: &View<'_>, scope: &Scope, name: Option<&VmName>) -> Result<Vec<wire::Backup>, ReadError> {
+    let guests = guests(view)?;
+    let visible = |backup: Backup| {
+        let vm = backup.guest().and_then(|guest| guests.get(&guest));
+        let is_visible = scope.is_whole() || vm.is_some_and(|vm| scope.has(&vm.spec.labels));
+        Some(shown(backup, vm)).filter(|shown| is_visible && name.is_none_or(|name| shown.vm.as_ref() == Some(name)))
+    };
+    Ok(view.backups()?.into_iter().filter_map(visible).collect())
+}
+
+pub(crate) fn targets(view: &View<'_>) -> Result<Vec<wire::BackupTarget>, ReadError> {
+    let backups = view.backups()?;
+    let nodes = node_names(view)?;
+    let shown = |Target { name, access, rate, sheet_confirmed, pruning, .. }| {
+        let count = |deleted| {
+            let count = backups.iter().filter(|backup| backup.target == name && backup.deleted == deleted).count();
+            u32::try_from(count).unwrap_or(u32::MAX)
+        };
+        wire::BackupTarget {
+            backups: count(false),
+            deleting: count(true),
+            name,
+            location: access.location,
+            rate,
+            sheet_confirmed,
+            pruning: pruning.claim.and_then(|node| nodes.get(&node).cloned()),
+            pruned_at: pruning.pruned_at.map(Into::into),
+            problem: pruning.problem,
+        }
+    };
+    Ok(view.backup_targets()?.into_iter().map(shown).collect())
+}
+
+pub(crate) fn schedules(view: &View<'_>) -> Result<Vec<wire::BackupSchedule>, ReadError> {
+    let shown = |BackupSchedule { vms, target, every, keep }| {
+        let (vm, labels) = match vms.clone() {
+            Some(ScheduleTarget::Vm(id)) => (view.vm(id)?.map(|vm| vm.name), None),
+            Some(ScheduleTarget::Labels(labels)) => (None, Some(labels)),
+            None => (None, None),
+        };
+        Ok(wire::BackupSchedule {
+            vm,
+            labels,
+            cluster: vms.is_none(),
+            target: Some(target),
+            every: Some(every),
+            keep: Some(keep),
+        })
+    };
+    let mut all = view.backup_schedules()?.into_iter().map(shown).collect::<Result<Vec<_>, ReadError>>()?;
+    all.sort_by_key(|schedule| (!schedule.cluster, schedule.vm.clone()));
+    Ok(all)
+}
+
+pub(crate) fn notify(Notify { webhook, mail }: Notify) -> NotifySettings {
+    NotifySettings {
+        webhook: webhook.as_deref().map(origin),
+        mail: mail.map(|mail| MailSettings { server: origin(&mail.server), from: mail.from, to: mail.to }),
+    }
+}
+
+/// The scheme and the host of a URL. Its credentials, path and query may be secret.
+fn origin(url: &str) -> String {
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    let authority = rest.split(['/', '\\', '?', '#']).next().unwrap_or_default();
+    format!("{scheme}://{}", authority.rsplit('@').next().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_shown_without_their_secrets() {
+        assert_eq!(origin("smtps://me:p@ss@mail.example:465"), "smtps://mail.example:465");
+        assert_eq!(origin("https://hooks.example/T0/secret?key=a@b"), "https://hooks.example");
+    }
+}

@@ -1,0 +1,126 @@
+//! How well backups cover each VM, for `backup status`, the metrics and the doctor.
+
+use super::{
+    backup::{guests, shown},
+    vm::node_names,
+};
+use crate::{app::App, ports::Observed, problem::Failure};
+use std::collections::BTreeMap;
+use waifud_api::backup::BackupStatus;
+use waifud_consensus::state::{ReadError, View};
+use waifud_model::{
+    backup::{self, Backup, BackupSchedule, FailedBackup},
+    ids::{NodeId, VmId},
+    name::NodeName,
+    observed::VmState,
+    scope::Scope,
+    time::Timestamp,
+    vm::{Phase, Vm},
+};
+
+/// What the status of every VM depends on.
+struct Context {
+    schedules: Vec<BackupSchedule>,
+    failures: BTreeMap<Option<VmId>, FailedBackup>,
+    nodes: BTreeMap<NodeId, NodeName>,
+    now: Timestamp,
+}
+
+impl Context {
+    fn read(view: &View<'_>, now: Timestamp) -> Result<Self, ReadError> {
+        let failures = view.failed_backups()?.into_iter().map(|failure| (failure.vm, failure)).collect();
+        Ok(Self { schedules: view.backup_schedules()?, failures, nodes: node_names(view)?, now })
+    }
+
+    /// The status of a VM, or of the cluster's state.
+    fn status(&self, vm: Option<&Vm>, backups: &[Backup]) -> BackupStatus {
+        let rules = BackupSchedule::combined(&self.schedules, vm);
+        let every = rules.values().map(|(every, _)| *every).min_by_key(|every| every.length());
+        let failure = self.failures.get(&vm.map(|vm| vm.id));
+        BackupStatus {
+            vm: vm.map(|vm| vm.name.clone()),
+            node: vm.and_then(|vm| self.nodes.get(&vm.node).cloned()),
+            state: backup::coverage(backups, every, self.now).as_str().to_owned(),
+            every,
+            newest: backup::newest(backups).map(|newest| shown(newest.clone(), vm)),
+            verified_at: backups.iter().filter_map(|backup| backup.proof.last_verified()).max().map(Into::into),
+            booted_at: backups.iter().filter_map(|backup| backup.proof.last_booted()).max().map(Into::into),
+            failure: failure.map(|failure| format!("{}: {}", failure.target, failure.why)),
+            lost: None,
+        }
+    }
+}
+
+/// The cluster's state, then the VMs by name. This includes VMs that only have backups, unless a user has deleted them.
+pub(crate) async fn all(app: &App, scope: &Scope) -> Result<Vec<BackupStatus>, Failure> {
+    let (scope, observed, me, now) = (scope.clone(), app.observed(), app.node, app.clock.now());
+    Ok(app.consensus.read(move |view| read_all(view, &scope, &observed, me, now)).await?)
+}
+
+fn read_all(
+    view: &View<'_>,
+    scope: &Scope,
+    observed: &Observed,
+    me: NodeId,
+    now: Timestamp,
+) -> Result<Vec<BackupStatus>, ReadError> {
+    let context = Context::read(view, now)?;
+    let mut backups = BTreeMap::<_, Vec<_>>::new();
+    view.backups()?.into_iter().for_each(|backup| backups.entry(backup.guest()).or_default().push(backup));
+    let mut found = BTreeMap::new();
+    for (guest, vm) in guests(view)? {
+        let own = backups.remove(&Some(guest)).unwrap_or_default();
+        if vm.phase == Phase::Live && scope.has(&vm.spec.labels) {
+            let status = BackupStatus { lost: lost(&vm, observed, me), ..context.status(Some(&vm), &own) };
+            found.insert(status.vm.clone(), status);
+        }
+    }
+    if !scope.is_whole() {
+        return Ok(found.into_values().collect());
+    }
+    found.insert(None, context.status(None, &backups.remove(&None).unwrap_or_default()));
+    // Of several guests with one name, the one with the newest backup counts.
+    let mut others: Vec<_> = backups.values().filter_map(|own| Some((backup::newest(own)?, own))).collect();
+    others.sort_by_key(|(newest, _)| std::cmp::Reverse(newest.order));
+    for (newest, own) in others {
+        let Some(of) = &newest.of else { continue };
+        if !found.contains_key(&Some(of.name.clone())) && !view.was_deleted(of.vm)? {
+            let status = BackupStatus {
+                vm: Some(of.name.clone()),
+                node: Some(newest.node.clone()),
+                state: backup::coverage(own, None, now).as_str().to_owned(),
+                every: None,
+                failure: None,
+                lost: Some("the cluster does not have it".to_owned()),
+                ..context.status(None, own)
+            };
+            found.insert(status.vm.clone(), status);
+        }
+    }
+    Ok(found.into_values().collect())
+}
+
+fn lost(vm: &Vm, observed: &Observed, me: NodeId) -> Option<String> {
+    let status = super::vm_status(vm, observed.seen(vm.node));
+    if status.silent.is_some() && vm.node != me {
+        Some("its node is silent".to_owned())
+    } else {
+        (status.state == VmState::Failed).then(|| "it has failed".to_owned())
+    }
+}
+
+/// The cluster's state, then this node's VMs in a scope. Empty if the cluster has no target.
+pub(crate) async fn own(app: &App, scope: &Scope) -> Result<Vec<BackupStatus>, Failure> {
+    let (scope, me, now) = (scope.clone(), app.node, app.clock.now());
+    let read = move |view: &View<'_>| {
+        if view.backup_targets()?.is_empty() {
+            return Ok(Vec::new());
+        }
+        let context = Context::read(view, now)?;
+        let vms = view.vms_on(me)?;
+        let vms = vms.iter().filter(|vm| vm.phase == Phase::Live && scope.has(&vm.spec.labels));
+        let one = |vm: Option<&Vm>| Ok(context.status(vm, &view.backups_of(vm.map(Vm::guest_id))?));
+        std::iter::once(None).chain(vms.map(Some)).map(one).collect()
+    };
+    Ok(app.consensus.read(read).await?)
+}
