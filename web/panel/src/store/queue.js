@@ -12,14 +12,14 @@ import { hooks, problemOf } from "../api/client.js";
  * @property {() => void} [cancel]
  */
 
+/** Jobs in a lane wait only for each other. @param {number} free how many of them run at the same time */
+export const newLane = (free) => ({ free, waiting: /** @type {(() => Promise<void>)[]} */ ([]) });
+
 /** Leaves connections free for the event stream and for reads. */
-const PARALLEL_MAX = 3;
+const MAIN_LANE = newLane(3);
 
 export const queue = Alpine.reactive({ jobs: /** @type {Job[]} */ ([]), isOpen: false });
 
-/** @type {(() => Promise<void>)[]} */
-const waiting = [];
-let running = 0;
 let lastId = 0;
 
 /** @param {Job} job */
@@ -31,21 +31,22 @@ function failureText(error) {
   return remedy ? `${detail}. Remedy: ${remedy}` : detail;
 }
 
-async function work() {
-  if (running === PARALLEL_MAX) return;
-  running++;
-  for (let next = waiting.shift(); next; next = waiting.shift()) await next();
-  running--;
+/** @param {ReturnType<typeof newLane>} lane */
+async function work(lane) {
+  if (!lane.free) return;
+  lane.free--;
+  for (let next = lane.waiting.shift(); next; next = lane.waiting.shift()) await next();
+  lane.free++;
 }
 
 /** @param {string} title @param {(job: Job) => Promise<string>} run returns the result as a text */
-export function enqueue(title, run) {
+export function enqueue(title, run, lane = MAIN_LANE) {
   /** @type {Job} */
   const job = Alpine.reactive({ id: ++lastId, title, state: "waiting", detail: "" });
   job.cancel = () => Object.assign(job, { state: "done", detail: "Cancelled before it began.", cancel: undefined });
   queue.jobs.push(job);
   queue.isOpen = true;
-  waiting.push(async () => {
+  lane.waiting.push(async () => {
     if (job.state !== "waiting") return;
     Object.assign(job, { state: "running", cancel: undefined });
     try {
@@ -58,7 +59,7 @@ export function enqueue(title, run) {
     }
     Object.assign(job, { cancel: undefined, progress: undefined });
   });
-  work();
+  work(lane);
 }
 
 /** Lists the result of a request that did not go through the queue. @param {Omit<Job, "id">} result */
