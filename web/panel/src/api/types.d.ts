@@ -279,3 +279,68 @@ interface HostDisk {
   vm?: string;
   deleted_at?: string;
 }
+
+interface Backup {
+  id: string;
+  target: string;
+  /** Absent for a backup of the cluster's state. */
+  vm?: string;
+  former: boolean;
+  node: string;
+  created_at: string;
+  scheduled: boolean;
+  guest: string;
+  size: number;
+  added: number;
+  verified_at?: string;
+  booted_at?: string;
+  damage?: string;
+  deleting: boolean;
+}
+
+interface BackupStatus {
+  /** Absent for the cluster's state. */
+  vm?: string;
+  node?: string;
+  state: string;
+  every?: string;
+  newest?: Backup;
+  verified_at?: string;
+  booted_at?: string;
+  failure?: string;
+  lost?: string;
+}
+
+interface BackupTarget {
+  name: string;
+  location: string;
+  rate?: number;
+  sheet_confirmed: boolean;
+  backups: number;
+  deleting: number;
+  pruning?: string;
+  pruned_at?: string;
+  problem?: string;
+}
+
+interface BackupSchedule extends Schedule {
+  cluster?: boolean;
+  target?: string;
+}
+
+interface Restored {
+  vm: Vm;
+  replaced?: string;
+  notes: string[];
+}
+
+interface BackupEntry {
+  name: string;
+  kind: string;
+  size: number;
+}
+
+interface NotifySettings {
+  webhook?: string;
+  mail?: { server: string; from: string; to: string };
+}

@@ -1,4 +1,5 @@
 // What is wrong now: failed VMs, the cluster's advice, and the nodes' checks, as `waifuctl doctor` reports them.
+import { backupFindings } from "./coverage.js";
 import { capitalized, count, localTimes, sentence } from "./format.js";
 import { hasFailed, vmReason } from "./states.js";
 
@@ -64,8 +65,12 @@ function ofChecks(reports) {
   }));
 }
 
-/** The most urgent first. @param {readonly Vm[]} vms @param {Cluster | undefined} cluster @param {readonly NodeReport[]} reports */
-export function findings(vms, cluster, reports) {
-  const all = [...ofAdvice(cluster), ...ofVms(vms), ...ofChecks(reports)];
+/**
+ * The most urgent first.
+ * @param {readonly Vm[]} vms @param {Cluster | undefined} cluster @param {readonly NodeReport[]} reports
+ * @param {readonly BackupStatus[]} [backups]
+ */
+export function findings(vms, cluster, reports, backups = []) {
+  const all = [...ofAdvice(cluster), ...ofVms(vms), ...ofChecks(reports), ...backupFindings(backups, vms)];
   return all.sort((a, b) => Number(b.level === "bad") - Number(a.level === "bad"));
 }

@@ -12,3 +12,6 @@ export function missingRight(session, need) {
   const scope = labelsText(session.scope ?? {}, ", ");
   return need === "operator" && scope ? `Your token can only change VMs with the labels ${scope}.` : "";
 }
+
+/** Whether the session is limited to VMs with certain labels. @param {Session | undefined} session */
+export const hasScope = (session) => Object.keys(session?.scope ?? {}).length > 0;

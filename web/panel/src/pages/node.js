@@ -1,4 +1,5 @@
 // One node: its checks, pools and facts.
+import { restoreLost } from "../actions/backups/lost.js";
 import { cordon, removeNode } from "../actions/nodes.js";
 import { send } from "../api/client.js";
 import { onNode, vmsWith } from "../logic/addresses.js";
@@ -83,7 +84,12 @@ export default view(html, (life) => {
     node,
     report,
     state: (/** @type {ClusterNode} */ shown) => nodeState(shown, store.now),
-    actions: (/** @type {ClusterNode} */ shown) => [editLabels(shown), cordon(shown), removeNode(shown)],
+    actions: (/** @type {ClusterNode} */ shown) => [
+      ...(shown.alive ? [] : [restoreLost(shown.name)]),
+      editLabels(shown),
+      cordon(shown),
+      removeNode(shown),
+    ],
     facts: factList(() => facts(node())),
     pools: table({
       caption: "Pools",

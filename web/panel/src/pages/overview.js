@@ -2,10 +2,12 @@
 import Alpine from "@alpinejs/csp";
 import { problemOf, read } from "../api/client.js";
 import { vmsWith } from "../logic/addresses.js";
+import { coverageSummary } from "../logic/coverage.js";
 import { filterState } from "../logic/filter.js";
 import { findings } from "../logic/findings.js";
 import { count, word } from "../logic/format.js";
 import { memo } from "../logic/memo.js";
+import { hasScope } from "../logic/rights.js";
 import { quorumText, stateShape } from "../logic/states.js";
 import { coalesce } from "../store/coalesce.js";
 import { resource } from "../store/resource.js";
@@ -20,7 +22,10 @@ import html from "./overview.html";
 const SHAPE_ORDER = ["failed", "silent", "busy", "running", "paused", "off"];
 
 /** The reports outlive the page, so that it does not change its heading each time it is opened. */
-const checks = Alpine.reactive({ reports: /** @type {readonly NodeReport[] | undefined} */ (undefined) });
+const checks = Alpine.reactive({
+  reports: /** @type {readonly NodeReport[] | undefined} */ (undefined),
+  backups: /** @type {readonly BackupStatus[] | undefined} */ (undefined),
+});
 
 /** @param {string} node @returns {Promise<NodeReport>} */
 function checkNode(node) {
@@ -40,8 +45,8 @@ const checkNodes = coalesce(async () => {
 }, 1000);
 
 const found = memo(
-  () => [store.vms, store.cluster, checks.reports],
-  (vms, cluster, reports) => Object.freeze(findings(vms, cluster, reports ?? [])),
+  () => [store.vms, store.cluster, checks.reports, checks.backups],
+  (vms, cluster, reports, backups) => Object.freeze(findings(vms, cluster, reports ?? [], backups)),
 );
 
 const states = memo(
@@ -74,6 +79,14 @@ function headline() {
 export default view(html, (life) => {
   /** @type {import("../store/resource.js").Resource<ClusterEvent[]>} */
   const events = resource(life, () => "/events?limit=8");
+  /** @type {import("../store/resource.js").Resource<BackupStatus[]>} */
+  const statuses = resource(life, () => "/backup-status");
+  /** @type {import("../store/resource.js").Resource<BackupTarget[]>} */
+  const targets = resource(life, () => (hasScope(store.session) ? "" : "/backup-targets"));
+  life.watch(
+    () => statuses.value,
+    (backups) => backups && Object.assign(checks, { backups }),
+  );
   life.watch(() => `${store.connection} ${store.nodes.map((node) => node.alive)}`, checkNodes);
   life.every(30_000, checkNodes);
   life.watch(states, () => life.root.querySelector(".split")?.replaceChildren(...stateBar()));
@@ -82,6 +95,9 @@ export default view(html, (life) => {
     headline,
     states,
     events,
+    coverage: memo(() => [statuses.value, targets.value, store.vms], coverageSummary),
+    // Older nodes have no backups.
+    coverageProblem: () => (statuses.problem?.status === 404 ? undefined : statuses.problem),
     nodes: nodeTable(),
     recent: eventList(() => events.value && [...events.value].reverse()),
     quorum: () => quorumText(store.nodes, store.cluster?.quorum ?? false),

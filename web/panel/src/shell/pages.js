@@ -13,6 +13,8 @@ const PAGES = {
   "templates/": { title: "Templates", load: () => import("../pages/template.js") },
   nodes: { title: "Nodes", load: () => import("../pages/nodes.js") },
   "nodes/": { title: "Nodes", load: () => import("../pages/node.js") },
+  backups: { title: "Backups", load: () => import("../pages/backups/backups.js") },
+  "backups/": { title: "Backups", load: () => import("../pages/backups/all.js") },
   tasks: { title: "Tasks", load: () => import("../pages/tasks.js") },
   network: { title: "Network", load: () => import("../pages/network.js") },
   access: { title: "Access", load: () => import("../pages/access.js") },
@@ -24,6 +26,7 @@ export const PLACES = [
   { title: "VMs", href: "/vms", icon: "vms" },
   { title: "Templates", href: "/templates" },
   { title: "Nodes", href: "/nodes", icon: "nodes" },
+  { title: "Backups", href: "/backups" },
   { title: "Network", href: "/network" },
   { title: "Access", href: "/access" },
 ];

@@ -21,7 +21,17 @@ const VERBS = {
   merge: "Merging disks of",
   move: "Moving a disk of",
   copy: "Copying",
+  backup: "Backing up",
+  restore: "Restoring",
+  verify: "Verifying",
+  prune: "Pruning",
 };
+
+/** @param {string} object such as `vm/web-1` */
+function objectText(object) {
+  const [kind, name] = object.split("/");
+  return kind === "backup" ? `backup ${name.slice(0, 8)}` : (name ?? `the ${kind}`);
+}
 
 /** @type {() => Running[]} */
 export const runningTasks = memo(
@@ -29,7 +39,7 @@ export const runningTasks = memo(
   (tasks, vms) => [
     ...tasks.map((task) => ({
       ...task,
-      title: `${VERBS[task.kind] ?? word(task.kind)} ${task.object.split("/").pop()}`,
+      title: `${VERBS[task.kind] ?? word(task.kind)} ${objectText(task.object)}`,
       canCancel: true,
     })),
     ...vms
@@ -65,11 +75,12 @@ async function showLog(task) {
 
 /** @param {Running} task @returns {Action[]} */
 function taskActions(task) {
-  const log = { label: "Log", name: `Log of ${task.title}`, run: () => showLog(task) };
+  const hasHistory = !/^(backup\/|target\/|cluster$)/.test(task.object);
+  const log = hasHistory ? [{ label: "Log", name: `Log of ${task.title}`, run: () => showLog(task) }] : [];
   const run = () => send("DELETE", `/tasks/${task.id}`);
   return task.canCancel
-    ? [log, { label: "Cancel", name: `Cancel ${task.title}`, reason: whyNotAllowed("operator"), run }]
-    : [log];
+    ? [...log, { label: "Cancel", name: `Cancel ${task.title}`, reason: whyNotAllowed("operator"), run }]
+    : log;
 }
 
 /**

@@ -27,7 +27,7 @@ interface Action {
 interface Field {
   name: string;
   label: string;
-  kind?: "text" | "number" | "lines" | "select" | "check" | "file";
+  kind?: "text" | "number" | "lines" | "select" | "check" | "file" | "password";
   /** A ticked box has the value `yes`. */
   value?: string;
   options?: { value: string; label: string }[];
@@ -44,6 +44,8 @@ interface Dialog {
   /** Texts to copy, each with a noun for its button. */
   copies?: { what: string; text: string }[];
   qr?: string;
+  /** A button that leaves the dialog open. */
+  action?: Action;
   menu?(): Action[];
   /** What the user must type first. Only for actions that destroy data. */
   confirm?: string;

@@ -1,6 +1,7 @@
 // Tests the panel with answers that real nodes do not give on demand: markup in every text, missing fields, unknown
 // states, a thousand VMs, and a connection that falls silent.
 import assert from "node:assert/strict";
+import { backupSteps } from "./invented/backup-steps.mjs";
 import { inventCluster, inventVm } from "./invented/data.mjs";
 import { PAGES } from "./invented/pages.mjs";
 import { serve } from "./invented/server.mjs";
@@ -145,6 +146,8 @@ const steps = {
     await visit(page, "/nodes/ume");
     assert.equal(await sent("Remove ume…", "Remove ume", { confirm: "ume" }), "DELETE /api/v1/nodes/ume?force=true");
   },
+
+  ...backupSteps,
 
   async "the chosen theme outlives the page"(page) {
     await page.getByRole("button", { name: "Account and settings" }).click();

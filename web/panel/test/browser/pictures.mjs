@@ -1,7 +1,7 @@
 // Takes a picture of every page in three widths and both themes, with the invented cluster. They go to pictures/.
 // An argument selects the pictures whose names match it: `npm run pictures -- 'vms-.*-dark'`.
 import { inventCluster } from "./invented/data.mjs";
-import { PAGES } from "./invented/pages.mjs";
+import { DIALOGS, PAGES } from "./invented/pages.mjs";
 import { serve } from "./invented/server.mjs";
 import { button, closeDialog, dialog, field, launch, newPage, sees, visit } from "./support.mjs";
 
@@ -50,6 +50,14 @@ try {
   await dialog(page).waitFor();
   await take("vms-delete");
   await closeDialog(page);
+
+  for (const [name, path, ...buttons] of DIALOGS) {
+    await visit(page, path);
+    for (const label of buttons) await button(page, label).click();
+    await page.locator("[aria-busy=true]").waitFor({ state: "detached" });
+    await take(name);
+    await closeDialog(page);
+  }
 
   cluster.answers["/cluster"].quorum = false;
   cluster.answers["/nodes"][1].alive = false;

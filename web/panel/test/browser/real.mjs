@@ -7,6 +7,7 @@
 //   PANEL_IMAGE   the file of the tiny guest
 //
 // The script prints `kill: N` when the caller must kill the daemon of node N.
+import { backupSteps } from "./real/backups.mjs";
 import { clusterSteps } from "./real/cluster.mjs";
 import { failureSteps } from "./real/failures.mjs";
 import { guestSteps } from "./real/guest.mjs";
@@ -27,7 +28,7 @@ const lab = {
 try {
   await runSteps(
     await newPage(browser),
-    { ...signInSteps, ...guestSteps, ...upkeepSteps, ...clusterSteps, ...failureSteps },
+    { ...signInSteps, ...guestSteps, ...upkeepSteps, ...backupSteps, ...clusterSteps, ...failureSteps },
     lab,
   );
 } finally {

@@ -21,6 +21,7 @@ const TABS = [
   { id: "screen", title: "Screen", load: async () => (await import("./consoles.js")).consoleTab("screen") },
   { id: "hardware", title: "Hardware", load: async () => (await import("./hardware.js")).hardwareTab },
   { id: "snapshots", title: "Snapshots", load: async () => (await import("./snapshots.js")).snapshotsTab },
+  { id: "backups", title: "Backups", load: async () => (await import("./backups.js")).backupsTab },
   { id: "cloud-config", title: "Cloud-config", load: async () => (await import("./cloud-config.js")).cloudConfigTab },
   { id: "logs", title: "Logs", load: async () => (await import("./logs.js")).logsTab },
   { id: "history", title: "History", load: async () => (await import("./history.js")).historyTab },

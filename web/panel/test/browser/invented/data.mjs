@@ -1,5 +1,6 @@
 // An invented cluster, as the answers of the API by path. It shows what three small real nodes cannot: many VMs, a
 // silent node, a failed VM, running tasks and an hour of usage.
+import { inventBackups } from "./backups.mjs";
 
 const GIB = 2 ** 30;
 const ago = (minutes) => new Date(Date.now() - minutes * 60_000).toISOString();
@@ -226,6 +227,7 @@ export function inventCluster() {
       })),
     },
     "/net/peers": [{ name: "laptop", ip: "10.77.255.1", created_at: ago(30 * DAY) }],
+    ...inventBackups(vms, ago),
     "/disks": { disks: [] },
     "/snapshot-schedules": [{ vm: shown.name, every: "1d", keep: "7d" }],
     "/vms/*/usage": inventUsage(),

@@ -9,6 +9,7 @@ export const PAGES = [
   ["vm", VM, /up to \d MiB/],
   ["vm-hardware", `${VM}/hardware`, "uploads"],
   ["vm-snapshots", `${VM}/snapshots`, "before-upgrade"],
+  ["vm-backups", `${VM}/backups`, "Damaged"],
   ["vm-cloud-config", `${VM}/cloud-config`, "packages"],
   ["vm-logs", `${VM}/logs`, "login:"],
   ["vm-history", `${VM}/history`, "was changed"],
@@ -16,7 +17,25 @@ export const PAGES = [
   ["template", "/templates/debian-13", "Versions kept"],
   ["nodes", "/nodes", "A cordoned node"],
   ["node", "/nodes/yuzu", "clocks agree"],
+  ["backups", "/backups", "Webhook"],
+  ["backups-all", "/backups/all", "Damaged"],
   ["tasks", "/tasks", "Running in the cluster"],
   ["network", "/network", "laptop"],
   ["access", "/access", "was changed"],
+];
+
+/** The dialogs for backups: a name, a path, and the buttons that lead there. */
+export const DIALOGS = [
+  ["backups-add", "/backups", "Add a target…"],
+  ["backups-add-s3", "/backups", "Add a target…", "An S3 bucket…"],
+  ["backups-sheet", "/backups", "Sheet of offsite"],
+  ["backups-remove", "/backups", "Remove offsite"],
+  ["backups-schedule", "/backups", "Add a schedule…"],
+  ["backups-lost", "/backups", "Restore the VMs of ume"],
+  ["backups-mail", "/backups", "Set up notifications by mail"],
+  ["backups-restore", `${VM}/backups`, "Restore c3c3c3c3"],
+  ["backups-plan", `${VM}/backups`, "Restore c3c3c3c3", "Show the plan"],
+  ["backups-verify", `${VM}/backups`, "Verify c3c3c3c3"],
+  ["backups-files", `${VM}/backups`, "Files in c3c3c3c3", "Open"],
+  ["backups-delete", `${VM}/backups`, "Delete c3c3c3c3"],
 ];

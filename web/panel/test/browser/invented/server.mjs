@@ -32,7 +32,7 @@ export async function serve(answers, port = 0) {
   };
   const cluster = { answers, emit, isSilent: false };
   const server = createServer((request, response) => {
-    const { pathname, searchParams } = new URL(request.url, "http://localhost");
+    const { pathname, search, searchParams } = new URL(request.url, "http://localhost");
     if (!pathname.startsWith("/api/v1/")) return sendFile(pathname, response);
     if (cluster.isSilent) return;
     if (request.headers.accept === "text/event-stream") {
@@ -41,10 +41,8 @@ export async function serve(answers, port = 0) {
       return response.on("close", () => streams.delete(response));
     }
     const path = pathname.slice("/api/v1".length);
-    const answer = find(
-      cluster.answers,
-      searchParams.has("dry_run") || request.method !== "GET" ? `${request.method} ${path}` : path,
-    );
+    const name = searchParams.has("dry_run") || request.method !== "GET" ? `${request.method} ${path}` : path;
+    const answer = cluster.answers[name + search] ?? find(cluster.answers, name);
     if (answer && (request.method === "GET" || searchParams.has("dry_run"))) {
       return response.end(typeof answer === "string" ? answer : JSON.stringify(answer));
     }

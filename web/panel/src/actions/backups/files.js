@@ -1,0 +1,88 @@
+// Browsing the directories of a backup, and downloading single files.
+import { request } from "../../api/client.js";
+import { query } from "../../logic/addresses.js";
+import { shortId } from "../../logic/backups.js";
+import { size } from "../../logic/format.js";
+import { ask } from "../../ui/dialog.js";
+import { download, save } from "../../ui/download.js";
+
+const ENTRIES_MAX = 200;
+/** A smaller file passes through the page's memory, so that a refusal can be shown. The browser fetches larger ones. */
+const IN_MEMORY_MAX = 64 * 2 ** 20;
+
+/** @typedef {{backup: Backup, disk: string, partition: string}} FileSystem */
+
+/** @param {FileSystem} system @param {"directory" | "file"} kind @param {string} path */
+const addressOf = ({ backup, disk, partition }, kind, path) =>
+  `/backups/${backup.id}/${kind}${query({ path, disk, partition })}`;
+
+/** @param {FileSystem} system @param {string} path @param {BackupEntry} entry */
+async function downloadFile(system, path, entry) {
+  const address = addressOf(system, "file", path);
+  if (entry.size > IN_MEMORY_MAX) download(entry.name, `/api/v1${address}`);
+  else save(entry.name, await (await request(address, {})).blob());
+}
+
+/** @param {FileSystem} system @param {string} path */
+async function showDirectory(system, path) {
+  // Not `read`, whose time limit is too short for a distant target.
+  /** @type {BackupEntry[]} */
+  const entries = await (await request(addressOf(system, "directory", path), {})).json();
+  entries.sort((a, b) => Number(b.kind === "directory") - Number(a.kind === "directory"));
+  const parts = path.split("/").filter(Boolean);
+  const parent = { label: "Parent directory", run: () => showDirectory(system, `/${parts.slice(0, -1).join("/")}`) };
+
+  /** @param {BackupEntry} entry @param {string} filter @returns {Action} */
+  function open(entry, filter) {
+    const inside = `/${[...parts, entry.name].join("/")}`;
+    if (entry.kind === "directory") return { label: `${entry.name}/`, run: () => showDirectory(system, inside) };
+    return {
+      label: `${entry.name} (${entry.kind === "file" ? size(entry.size) : entry.kind})`,
+      reason: entry.kind === "file" ? "" : "Only regular files can be downloaded.",
+      // A menu closes after its entry has run.
+      run: () => downloadFile(system, inside, entry).then(() => show(filter)),
+    };
+  }
+
+  /** @param {string} filter */
+  function show(filter) {
+    const matching = entries.filter(({ name }) => name.includes(filter));
+    const more = matching.length - ENTRIES_MAX;
+    const hint =
+      more > 0 ? `${more} more entries are not shown; use the filter below.` : "Choose a file to download it.";
+    const actions = matching.slice(0, ENTRIES_MAX).map((entry) => open(entry, filter));
+    /** @type {Partial<Dialog>} */
+    const search = {
+      fields: [{ name: "filter", label: "Part of a name", value: filter }],
+      submit: "Filter",
+      run: (values) => show(values.filter),
+    };
+    ask({
+      title: `/${parts.join("/")} in ${shortId(system.backup)}`,
+      text: matching.length ? hint : "There are no entries.",
+      menu: () => (parts.length ? [parent, ...actions] : actions),
+      cancel: "Close",
+      ...(entries.length > ENTRIES_MAX ? search : {}),
+    });
+  }
+  show("");
+}
+
+/** @param {Backup} backup */
+export function askToBrowse(backup) {
+  ask({
+    title: `Files in the backup ${shortId(backup)}`,
+    fields: [
+      { name: "path", label: "Directory", value: "/", required: true },
+      { name: "disk", label: "Data disk", hint: "Optional. By default the root disk is opened." },
+      {
+        name: "partition",
+        kind: "number",
+        label: "Partition",
+        hint: "Optional. By default it is the one that has /etc, or the only readable one.",
+      },
+    ],
+    submit: "Open",
+    run: ({ path, disk, partition }) => showDirectory({ backup, disk, partition }, path),
+  });
+}

@@ -1,0 +1,72 @@
+// Restoring one backup: a form, the plan from a dry run, and then the restore in the queue.
+import { send } from "../../api/client.js";
+import { query } from "../../logic/addresses.js";
+import { copyName, restoreQuery } from "../../logic/backup-forms.js";
+import { madeAt, restoredText, shortId } from "../../logic/backups.js";
+import { sentence } from "../../logic/format.js";
+import { putVm, store } from "../../store/store.js";
+import { ask } from "../../ui/dialog.js";
+import { enqueueLong, nodeField } from "./common.js";
+
+/** @param {Backup} backup @param {Record<string, string>} options @returns {Promise<Restored>} */
+const post = (backup, options) => send("POST", `/backups/${backup.id}/restore${query(options)}`);
+
+/** @param {Backup} backup @param {Record<string, string>} options @param {Restored} plan */
+function askToConfirm(backup, options, { vm, replaced, notes }) {
+  const loss = `The present ${vm.name} is switched off and renamed, and keeps its disks. The restored VM has nothing that was written after the backup.`;
+  const stranger = backup.former ? ` This backup is of an earlier VM that had the name ${vm.name}.` : "";
+  /** @type {[Cell, Cell][]} */
+  const lines = [
+    ["Backup", `${shortId(backup)}, made ${madeAt(backup, store.now)}`],
+    ["Restored as", vm.name],
+    ["Node", vm.node],
+  ];
+  if (replaced) lines.push(["Present VM becomes", replaced]);
+  ask({
+    title: replaced ? `Replace ${vm.name}?` : `Restore as ${vm.name}?`,
+    text: [replaced ? loss + stranger : "No other VM changes.", ...notes.map(sentence)].join(" "),
+    lines,
+    submit: replaced ? `Replace ${vm.name}` : "Restore",
+    risk: Boolean(replaced),
+    run: () =>
+      enqueueLong(`Restore ${vm.name}`, async () => {
+        // The node is the one that the user has confirmed, even if the cluster would now choose another.
+        const restored = await post(backup, { ...options, node: vm.node });
+        putVm(restored.vm);
+        return restoredText(restored);
+      }),
+  });
+}
+
+/** @param {Backup} backup of a VM */
+export function askToRestore(backup) {
+  const name = backup.vm ?? "";
+  const beside = { value: "beside", label: "Beside it, as a copy" };
+  const options = store.vms.some((vm) => vm.name === name)
+    ? [beside, { value: "over", label: "Over it, in its place" }]
+    : [
+        { value: "again", label: "With its own name and identity" },
+        { ...beside, label: "As a copy with a new identity" },
+      ];
+  ask({
+    title: `Restore ${name}`,
+    text: `The backup was made ${madeAt(backup, store.now)}. The next step shows what will happen.`,
+    fields: [
+      { name: "how", label: "Restore it", kind: "select", options },
+      {
+        name: "to",
+        label: "Name of the copy",
+        value: copyName(name, store.vms),
+        hint: "Used only for a copy, which gets its own identity.",
+      },
+      nodeField(),
+      { name: "pool", label: "Pool", hint: "Optional. By default each disk gets the pool that it had." },
+      { name: "stopped", label: "Leave it stopped", kind: "check" },
+    ],
+    submit: "Show the plan",
+    async run(values) {
+      const chosen = restoreQuery(values);
+      askToConfirm(backup, chosen, await post(backup, { ...chosen, dry_run: "true" }));
+    },
+  });
+}

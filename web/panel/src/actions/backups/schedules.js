@@ -1,0 +1,96 @@
+// Adding, changing and ending schedules of backups, and their table.
+import { send } from "../../api/client.js";
+import { scheduleFor } from "../../logic/backup-forms.js";
+import { scheduleSubject } from "../../logic/backups.js";
+import { CLUSTER_STATE } from "../../logic/coverage.js";
+import { ask } from "../../ui/dialog.js";
+import { table } from "../../ui/table.js";
+import { targetField, whyNoTarget, whyNot } from "./common.js";
+
+/** @param {BackupSchedule} schedule */
+const put = (schedule) => send("PUT", "/backup-schedules", schedule);
+
+/** @param {BackupSchedule} schedule @returns {Field[]} */
+const ruleFields = ({ every = "1d", keep = "7d,4w" }) => [
+  { name: "every", label: "Make one every", value: every, required: true, hint: "For example 1h, 1d or 1w." },
+  {
+    name: "keep",
+    label: "Keep",
+    value: keep,
+    required: true,
+    hint: "7d,4w keeps one for each of the last 7 days and 4 weeks. Other scheduled backups are deleted.",
+  },
+];
+
+/** @returns {Field[]} */
+const subjectFields = () => [
+  {
+    name: "what",
+    label: "Back up",
+    kind: "select",
+    options: [
+      { value: "all", label: "All VMs" },
+      { value: "labels", label: "VMs with these labels" },
+      ...(whyNot("admin") ? [] : [{ value: "cluster", label: CLUSTER_STATE }]),
+    ],
+    hint: "To schedule a single VM, use the tab Backups on its page.",
+  },
+  { name: "labels", label: "Labels", kind: "lines", hint: "One KEY=VALUE on each line." },
+];
+
+/** @param {readonly BackupTarget[] | undefined} targets @param {string} [vm] @returns {Action} */
+export function addSchedule(targets, vm) {
+  const run = () =>
+    ask({
+      title: vm ? `Schedule backups of ${vm}` : "Schedule backups",
+      text: "An existing schedule for the same VMs and target is replaced.",
+      fields: [...(vm ? [] : subjectFields()), targetField(targets ?? []), ...ruleFields({})],
+      submit: "Save the schedule",
+      run: ({ target, every, keep, ...values }) => put({ ...(vm ? { vm } : scheduleFor(values)), target, every, keep }),
+    });
+  return { label: "Add a schedule…", reason: whyNot("operator") || whyNoTarget(targets), run };
+}
+
+/** @param {BackupSchedule} schedule @returns {Action[]} */
+function scheduleActions(schedule) {
+  const { vm, labels, cluster, target } = schedule;
+  const which = `${scheduleSubject(schedule)} to ${target}`;
+  const reason = whyNot(cluster ? "admin" : "operator");
+  /** @type {Dialog} */
+  const edit = {
+    title: which,
+    fields: ruleFields(schedule),
+    submit: "Save the schedule",
+    run: ({ every, keep }) => put({ vm, labels, cluster, target, every, keep }),
+  };
+  /** @type {Dialog} */
+  const end = {
+    title: "End this schedule?",
+    text: "It makes no more backups.",
+    lines: [[scheduleSubject(schedule), `every ${schedule.every} to ${target}`]],
+    submit: "End the schedule",
+    cancel: "Keep it",
+    risk: true,
+    run: () => put({ vm, labels, cluster, target }),
+  };
+  return [
+    { label: "Edit…", name: `Edit the schedule: ${which}`, reason, run: () => ask(edit) },
+    { label: "End…", name: `End the schedule: ${which}`, reason, run: () => ask(end) },
+  ];
+}
+
+/** @param {() => readonly BackupSchedule[] | undefined} rows */
+export const scheduleTable = (rows) =>
+  table({
+    caption: "Schedules",
+    empty: "No backups are made automatically.",
+    rows,
+    key: ({ vm, labels, cluster, target }) => JSON.stringify([vm, labels, cluster, target]),
+    columns: [
+      { title: "For", cell: scheduleSubject },
+      { title: "Target", isLabelled: true, cell: ({ target }) => target },
+      { title: "Every", isLabelled: true, cell: ({ every }) => every },
+      { title: "Keep", isLabelled: true, cell: ({ keep }) => keep },
+    ],
+    actions: scheduleActions,
+  });

@@ -1,0 +1,76 @@
+// Where failures of backups are reported. The API hides the secret parts of the URLs, so forms cannot show them.
+import { send } from "../../api/client.js";
+import { enqueue } from "../../store/queue.js";
+import { resource } from "../../store/resource.js";
+import { whyNoChange, whyNotAllowed } from "../../store/store.js";
+import { ask } from "../../ui/dialog.js";
+import { table } from "../../ui/table.js";
+import { view } from "../../ui/view.js";
+import html from "./notify.html";
+
+/**
+ * `request` without values removes the channel.
+ * @typedef {{name: string, destination?: string, fields: Field[], request(values: Record<string, string>): NotifySettings}} Channel
+ */
+
+/** @param {NotifySettings} settings @returns {Channel[]} */
+const channels = ({ webhook, mail }) => [
+  {
+    name: "Webhook",
+    destination: webhook,
+    fields: [{ name: "url", label: "URL", required: true, hint: "It gets a POST with JSON." }],
+    request: ({ url = "" }) => ({ webhook: url }),
+  },
+  {
+    name: "Mail",
+    destination: mail && `${mail.to} through ${mail.server}`,
+    fields: [
+      {
+        name: "server",
+        label: "Server",
+        required: true,
+        hint: "smtp://HOST, smtp+starttls://USER:PASSWORD@HOST or smtps://USER:PASSWORD@HOST, optionally with a port.",
+      },
+      { name: "from", label: "From", value: mail?.from, required: true },
+      { name: "to", label: "To", value: mail?.to, required: true },
+    ],
+    request: ({ server = "", from = "", to = "" }) => ({ mail: { server, from, to } }),
+  },
+];
+
+/** @param {Channel} channel @returns {Action[]} */
+function channelActions({ name, destination, fields, request }) {
+  const reason = whyNoChange("admin");
+  const what = `notifications by ${name.toLowerCase()}`;
+  /** @param {Record<string, string>} values */
+  const run = (values) => send("PUT", "/notify", request(values));
+  const set = () => ask({ title: `Set up ${what}`, fields, submit: "Save", run });
+  const end = () => ask({ title: `End ${what}?`, submit: "End them", cancel: "Keep them", risk: true, run });
+  return [
+    { label: "Set up…", name: `Set up ${what}`, reason, run: set },
+    ...(destination ? [{ label: "End…", name: `End ${what}`, reason, run: end }] : []),
+  ];
+}
+
+export const notifications = view(html, (life) => {
+  /** @type {import("../../store/resource.js").Resource<NotifySettings>} */
+  const settings = resource(life, () => "/notify");
+  return {
+    settings,
+    test: () => ({
+      label: "Send a test",
+      reason: whyNotAllowed("admin") || (settings.value?.webhook || settings.value?.mail ? "" : "Nothing is set up."),
+      run: () => enqueue("Send a test notification", () => send("POST", "/notify/test").then(() => "It was sent.")),
+    }),
+    list: table({
+      caption: "Notifications",
+      rows: () => settings.value && channels(settings.value),
+      key: ({ name }) => name,
+      columns: [
+        { title: "By", cell: ({ name }) => name },
+        { title: "To", cell: ({ destination }) => destination ?? "Not set up" },
+      ],
+      actions: channelActions,
+    }),
+  };
+});

@@ -1,0 +1,86 @@
+// The table of backup targets. Its dialogs are loaded when they are first needed.
+import { enqueueLong, whyNot } from "../../actions/backups/common.js";
+import { send } from "../../api/client.js";
+import { age, count, sentence } from "../../logic/format.js";
+import { store, whyNotAllowed } from "../../store/store.js";
+import { table } from "../../ui/table.js";
+
+const dialogs = () => import("./target-dialogs.js");
+
+/** @param {readonly BackupTarget[] | undefined} targets @returns {Action} */
+export const addTarget = (targets) => ({
+  label: "Add a target…",
+  reason: whyNot("admin") || (targets ? "" : "The present targets are not known."),
+  run: async () => (await dialogs()).askToAdd(targets ?? []),
+});
+
+/** It needs no quorum: a cluster in trouble is when the sheet matters most. @param {BackupTarget} target @returns {Action} */
+export const sheetAction = (target) => ({
+  label: "Sheet",
+  name: `Sheet of ${target.name}`,
+  reason: whyNotAllowed("admin"),
+  run: async () => (await dialogs()).showSheet(target),
+});
+
+/** @param {string} name */
+async function prune(name) {
+  /** @type {BackupTarget} */
+  const { problem, backups, deleting } = await send("POST", `/backup-targets/${name}/prune`);
+  if (problem) throw new Error(problem);
+  return `It has ${count(backups, "backup")}${deleting ? `, and still keeps ${deleting} that were deleted` : ""}.`;
+}
+
+/** @param {BackupTarget} target @returns {Action[]} */
+function targetActions(target) {
+  const { name } = target;
+  const reason = whyNot("admin");
+  return [
+    sheetAction(target),
+    {
+      label: "Prune",
+      name: `Prune ${name}`,
+      reason: whyNot("operator"),
+      run: () => enqueueLong(`Prune ${name}`, () => prune(name)),
+    },
+    { label: "Edit…", name: `Edit ${name}`, reason, run: async () => (await dialogs()).askToEdit(target) },
+    { label: "Remove…", name: `Remove ${name}`, reason, run: async () => (await dialogs()).askToRemove(target) },
+  ];
+}
+
+/** @param {BackupTarget} target @returns {Piece} */
+function targetState({ problem, pruning, sheet_confirmed }) {
+  if (pruning) return { shape: "busy", text: `Pruning on ${pruning}` };
+  if (problem) return { shape: "failed", text: "Pruning failed" };
+  return sheet_confirmed ? { shape: "running", text: "Fine" } : { shape: "paused", text: "Sheet not confirmed" };
+}
+
+/** @param {() => readonly BackupTarget[] | undefined} rows */
+export function targetTable(rows) {
+  // Loaded now, so that they still open after the node has failed. A failure is reported when one is opened.
+  Promise.allSettled([dialogs()]);
+  return table({
+    caption: "Targets",
+    empty: "None yet. A target keeps encrypted backups in a directory, in an S3 bucket or on a restic REST server.",
+    rows,
+    key: ({ name }) => name,
+    columns: [
+      { title: "Name", cell: ({ name }) => name },
+      { title: "State", class: "lead", cell: targetState },
+      {
+        title: "Location",
+        cell: ({ location, problem }) => [location, problem ? { text: sentence(problem), class: "reason" } : ""],
+      },
+      {
+        title: "Backups",
+        isLabelled: true,
+        cell: ({ backups, deleting }) => (deleting ? `${backups}, and ${deleting} deleted` : backups),
+      },
+      {
+        title: "Pruned",
+        class: "mid nowrap",
+        cell: ({ pruned_at }) => (pruned_at ? `${age(pruned_at, store.now)} ago` : "Never"),
+      },
+    ],
+    actions: targetActions,
+  });
+}

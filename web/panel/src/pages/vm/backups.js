@@ -1,0 +1,56 @@
+// The backups of a VM, its last result, and the schedules that apply to it.
+import { backUp } from "../../actions/backups/create.js";
+import { backupActions } from "../../actions/backups/one.js";
+import { addSchedule, scheduleTable } from "../../actions/backups/schedules.js";
+import { whyNotAtOwner } from "../../actions/vms.js";
+import { query } from "../../logic/addresses.js";
+import { covers, lastResult, proofText } from "../../logic/backups.js";
+import { sentence } from "../../logic/format.js";
+import { memo } from "../../logic/memo.js";
+import { hasScope } from "../../logic/rights.js";
+import { resource } from "../../store/resource.js";
+import { store } from "../../store/store.js";
+import { backupTable } from "../../ui/backup-table.js";
+import { view } from "../../ui/view.js";
+import html from "./backups.html";
+
+/** @template T @typedef {import("../../store/resource.js").Resource<T>} Resource */
+
+/** @param {BackupStatus | undefined} status @returns {Cell} */
+function summary(status) {
+  if (!status) return "";
+  const proof = status.newest ? `. Last proven restore: ${proofText(status, store.now).toLowerCase()}.` : "";
+  return [lastResult(status), proof, status.failure ? { text: sentence(status.failure), class: "reason" } : ""];
+}
+
+/** @param {() => Vm} vm */
+export function backupsTab(vm) {
+  return view(html, (life) => {
+    const isScoped = hasScope(store.session);
+    /** @type {Resource<Backup[]>} */
+    const backups = resource(life, () => `/backups${query({ vm: vm().name })}`);
+    /** @type {Resource<BackupStatus[]>} */
+    const statuses = resource(life, () => "/backup-status");
+    /** @type {Resource<BackupTarget[]>} */
+    const targets = resource(life, () => (isScoped ? "" : "/backup-targets"));
+    /** @type {Resource<BackupSchedule[]>} */
+    const schedules = resource(life, () => (isScoped ? "" : "/backup-schedules"));
+    const status = memo(
+      () => [statuses.value, vm().name],
+      (all, name) => all?.find((entry) => entry.vm === name),
+    );
+    return {
+      isScoped,
+      backups,
+      statuses,
+      targets,
+      schedules,
+      status,
+      summary: () => summary(status()),
+      create: () => backUp(vm().name, targets.value, whyNotAtOwner(vm())),
+      schedule: () => addSchedule(targets.value, vm().name),
+      list: backupTable({ rows: () => backups.value, actions: backupActions, empty: "This VM has no backups." }),
+      scheduleList: scheduleTable(() => schedules.value?.filter((schedule) => covers(schedule, vm()))),
+    };
+  });
+}
