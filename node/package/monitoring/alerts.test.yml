@@ -20,6 +20,18 @@ tests:
     promql_expr_test:
       - { expr: count(ALERTS), eval_time: 119m, exp_samples: [] }
 
+  - name: only scheduled backups can be overdue
+    interval: 1m
+    input_series:
+      - { series: 'waifud_vm_backup_state{vm="db-1",state="overdue",scheduled="true"}', values: 1x400 }
+      - { series: 'waifud_vm_backup_state{vm="web-1",state="ok",scheduled="true"}', values: 1x400 }
+      - { series: 'waifud_vm_backup_state{vm="test-1",state="none",scheduled="false"}', values: 1x400 }
+    promql_expr_test:
+      - expr: count by (alertname, vm) (ALERTS{alertstate="firing"})
+        eval_time: 399m
+        exp_samples:
+          - { labels: '{alertname="WaifudBackupOverdue",vm="db-1"}', value: 1 }
+
   - name: each trouble raises its alert
     interval: 1m
     input_series:

@@ -78,6 +78,17 @@ groups:
           summary: Pool {{ $labels.pool }} on {{ or $labels.node $labels.instance }} is {{ $labels.health }}
           description: waifuctl doctor shows what that means for its VMs, and what to do.
 
+      - alert: WaifudBackupOverdue
+        expr: >-
+          waifud_vm_backup_state{scheduled="true", state!="ok"} == 1
+          or waifud_cluster_backup_state{scheduled="true", state!="ok"} == 1
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: Backups of {{ or $labels.vm "the cluster's state" }} are in the state {{ $labels.state }}
+          description: waifuctl backup status shows the last failure.
+
       - alert: WaifudCertificateExpires
         expr: waifud_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h
