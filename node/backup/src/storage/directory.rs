@@ -72,7 +72,8 @@ impl Directory {
         };
         self.make(parent)?;
         let mode = self.mode()?;
-        match DirBuilder::new().mode(mode).create(directory) {
+        // Without the set-group-ID bit, which systemd's RestrictSUIDSGID refuses. The kernel passes it on anyway.
+        match DirBuilder::new().mode(mode & 0o777).create(directory) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             Err(_) => {}
             Ok(()) => undo_umask(directory, mode),
