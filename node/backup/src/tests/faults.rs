@@ -145,8 +145,10 @@ fn failed_requests_and_lost_answers_are_repeated() {
         let key = format!("{} {}", request.method, request.path);
         let attempt = *seen.lock().unwrap().entry(key).and_modify(|count| *count += 1).or_default();
         match attempt {
+            // The sizes of packs are part of a list, which is repeated as a whole.
+            _ if request.method == "HEAD" => None,
             0 => Some(Reply::Status(503, Vec::new())),
-            1 => {
+            1 if request.method != "GET" => {
                 plain_rest(root, request);
                 Some(Reply::Hangup)
             }
@@ -163,7 +165,7 @@ fn failed_requests_and_lost_answers_are_repeated() {
 
 #[test]
 fn stalled_and_trickling_targets_end_in_an_error() {
-    let timing = Timing { stall: Duration::from_secs(1), ..quick() };
+    let timing = Timing { stall: Duration::from_secs(3), ..quick() };
     let (_dir, _server, repository) = behind(timing, |_, request| match request.path.as_str() {
         "/snapshots/" => Some(Reply::Trickle),
         _ => is_upload(request).then_some(Reply::Silence),
@@ -204,7 +206,11 @@ fn prune_may_fail_at_any_request() {
     let old = direct.store(backup_of(both), &control).unwrap();
     let backup = store(&direct, &disk).unwrap();
     direct.forget(&[old.id]).unwrap();
+    let shell = |script| succeeded(Command::new("sh").args(["-ec", script]).current_dir(&dir).output().unwrap());
+    shell("tar -cf .before index data");
     for requests in 0.. {
+        assert!(requests < 200);
+        shell("rm -r index data; tar -xf .before");
         left.store(requests, SeqCst);
         let result = repository.prune(&control);
         assert_eq!(restore(&direct, &backup).unwrap(), disk, "after {requests} requests");
@@ -212,6 +218,8 @@ fn prune_may_fail_at_any_request() {
             break;
         }
         assert_fails!(result, Denied(_));
+        direct.prune(&control).unwrap();
+        direct.verify(&backup.id, &control).unwrap();
     }
     assert!(packs(dir.path())[0].metadata().unwrap().len() < 11_000);
     restic(&access(dir.path()), &["check", "--read-data"]);

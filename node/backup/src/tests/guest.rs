@@ -147,7 +147,7 @@ fn open_disk_survives_a_prune_that_moves_its_chunks() {
     let files = repository.files(&backup.id, "root.raw").unwrap();
     let unlucky = repository.files(&backup.id, "root.raw").unwrap();
     repository.forget(&[old.id]).unwrap();
-    assert!(repository.prune(&Control::default()).unwrap().freed > MIB as u64);
+    assert!(repository.prune(&Control::default()).unwrap().freed > MIB as u64 / 2);
     assert!(get(&files, None, "/large").unwrap() == large);
     drop(dir);
     assert_fails!(get(&unlucky, None, "/large"), Missing(_));

@@ -114,7 +114,10 @@ fn converse(mut stream: TcpStream, answer: &dyn Fn(&Request) -> Reply) -> io::Re
     else {
         return Ok(());
     };
-    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")).map_or(0, |n| n.parse().unwrap());
+    let length = head
+        .iter()
+        .find_map(|line| line.strip_prefix("content-length: ").or(line.strip_prefix("Content-Length: ")))
+        .map_or(0, |n| n.parse().unwrap());
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
     match answer(&Request { method: method.to_owned(), path: path.to_owned(), body }) {

@@ -130,7 +130,10 @@ fn restore_reports_a_missing_file_and_a_failed_write() {
 
 #[tokio::test]
 async fn calls_work_from_the_blocking_threads_of_tokio() {
-    let (_dir, _, repository) = in_directory();
+    let (_dir, _, repository) = tokio::task::spawn_blocking(in_directory).await.unwrap();
     let moved = repository.clone();
-    tokio::task::spawn_blocking(move || store(&moved, b"data")).await.unwrap().unwrap();
+    let backup = tokio::task::spawn_blocking(move || store(&moved, b"data")).await.unwrap().unwrap();
+    assert_eq!(backup.size, 4);
+    // Dropping does not block.
+    drop(repository);
 }
