@@ -22,8 +22,8 @@ test=(chromium mmdebstrap e2fsprogs ovmf python3-venv redis-server shellcheck wi
 # For testing the Debian packages in containers. From the same suite as `virtual`, because a newer libvirt also installs its
 # suite's version of systemd.
 containers=(systemd-container gpg gpg-agent)
-# The programs that waifud is compared with.
-bench=(aria2 etcd-server iperf3 mktorrent nginx-light redis-server restic wireguard-go wireguard-tools)
+# The programs that waifud is compared with, and GNU time to measure them.
+bench=(aria2 etcd-server iperf3 mktorrent nginx-light redis-server restic time wireguard-go wireguard-tools)
 # Downloaded when the guest image is built, so apt must have a source for it.
 guest_kernel=linux-image-cloud-amd64
 backports_list=/etc/apt/sources.list.d/waifud-lab-backports.sources
