@@ -261,11 +261,11 @@ pub(crate) async fn reinit(context: &Context, args: &ReinitArgs) -> Result<(), F
     let preview = context.value(context.client.reinit_vm(name, template, true).await?);
     let from = format!("{}@{}", preview.template.name, preview.template.version.short());
     if args.dry_run {
-        context.hint(&format!("would recreate {name} from {from}; all data on its root disk would be lost"));
+        context.hint(&format!("would recreate {name} from {from}; its root disk would be replaced"));
         return context.out.list(&[preview]);
     }
     let question = format!(
-        "Recreate {name} on {} from {from}? All data on its root disk ({}) will be lost.",
+        "Recreate {name} on {} from {from}? Its root disk ({}) is replaced; since feature level 2, a snapshot keeps it for seven days.",
         preview.node, preview.disk
     );
     confirm::agree(context, &question).await?;

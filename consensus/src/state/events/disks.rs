@@ -18,6 +18,9 @@ use waifud_model::{
 /// records of its VMs by another command.
 const DELETIONS: [&str; 2] = ["delete_vm", "confirm_vm_gone"];
 
+/// The commands that show that a VM had its disks, even if it was never started.
+const HAD_DISKS: [&str; 2] = ["create_backup", "restore_backup"];
+
 /// The fields in events of a VM that are not part of its record.
 const BESIDE_THE_RECORD: [&str; 6] = ["snapshot", "schedule", "storage", "backup", "backup_schedule", "backup_failed"];
 
@@ -73,7 +76,10 @@ pub(in crate::state) fn was_used(view: View<'_>, vm: VmId, disk: Option<&DiskNam
     };
     let events = events(view, vm)?;
     let since = events.iter().rposition(came).unwrap_or(0);
-    Ok(events.iter().skip(since).any(|event| event.kind == EventKind::Started))
+    Ok(events
+        .iter()
+        .skip(since)
+        .any(|event| event.kind == EventKind::Started || HAD_DISKS.contains(&event.command.as_str())))
 }
 
 fn about<'a>(event: &'a Event, disk: &DiskName) -> impl Iterator<Item = &'a Change> + use<'a> {

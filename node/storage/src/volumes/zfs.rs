@@ -23,6 +23,9 @@ use waifud_model::{
     time::Timestamp,
 };
 
+/// How the name of a clone ends through which a snapshot is read.
+const READ: &str = "-read";
+
 /// The user property with the pool's id.
 const ID: &str = "waifud:pool";
 /// The properties that all datasets inherit. With `volmode=dev`, the host does not look at a guest's partitions.
@@ -216,7 +219,7 @@ impl Pool for ZfsPool {
     async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
         let found = self.find(Area::Live, vm, which, snapshot).await?;
         // A snapshot has no device, so it is read through a clone that counts as deleted.
-        let name = if snapshot.is_some() { self.old_name(Area::Live, vm) } else { found.name.clone() };
+        let name = if snapshot.is_some() { self.old_name(Area::Live, vm) + READ } else { found.name.clone() };
         if snapshot.is_some() {
             self.add_volume(vm, &name, &which.file(vm), Start::Clone(&found.name)).await?;
         }
@@ -240,7 +243,8 @@ impl Pool for ZfsPool {
             Err(VolumeError::NoDisk(_)) => {}
             found => self.discard(vm, &found?.name, &self.old_name(area, vm)).await?,
         }
-        self.destroy_old(area, vm).await
+        // A backup may still read its clone, which is then busy.
+        self.destroy_old(area, vm, |old| !old.ends_with(READ)).await
     }
 
     async fn remove_all(&self, area: Area, vm: VmId) -> Result<()> {
@@ -272,7 +276,7 @@ impl Pool for ZfsPool {
     }
 
     async fn tidy(&self, vm: VmId) -> Result<Option<(PathBuf, PathBuf)>> {
-        self.destroy_old(Area::Live, vm).await.map(|()| None)
+        self.destroy_old(Area::Live, vm, |_| true).await.map(|()| None)
     }
 
     /// The volume of an image is only a copy, which goes when the node has deleted the image.

@@ -63,7 +63,7 @@ async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {
     refused(&cluster, "backup verify db -N n2", "pack")?;
     notified("a backup of VM db is damaged").await?;
     shows(&cluster, "doctor", &format!("damaged backups: {}", first.short_id())).await?;
-    refused(&cluster, &format!("backup restore {} --as half -N n2", first.short_id()), "pack")?;
+    refused(&cluster, &format!("backup restore {} --as half -N n2", first.short_id()), "use another backup")?;
     assert_eq!(ctl(&cluster, "disk list --unclaimed -o name")?, "");
     ctl(&cluster, "backup create db")?;
     ctl(&cluster, "backup restore db --as whole -N n2")?;
@@ -119,7 +119,7 @@ async fn interrupted_backups_and_restores_leave_nothing_behind() -> Result<()> {
     add_target(&cluster, &targets, "nas", &format!("{dir} --rate 0"))?;
     ctl(&cluster, "backup create db")?;
     wait("its check", async || newest(&cluster).await.ok()?.verified_at).await?;
-    ctl(&cluster, "label db changed=yes")?;
+    assert!(cluster.waifuctl(2, &["label", "db", "changed=yes"])?.status.success());
 
     // A backup needs no quorum, and is listed later.
     [1, 3].into_iter().try_for_each(|node| cluster.daemon(node).kill9())?;
@@ -138,7 +138,8 @@ async fn interrupted_backups_and_restores_leave_nothing_behind() -> Result<()> {
     let has_disk = |cluster: &Cluster| {
         cluster.host(3).exec("ls", ["/var/lib/waifud/volumes"]).ok().map(|names| names.contains(".qcow2"))
     };
-    wait("the first disk", async || has_disk(&cluster)?.then_some(())).await?;
+    wait("the first disk", async || (has_disk(&cluster)? || request.is_finished()).then_some(())).await?;
+    anyhow::ensure!(!request.is_finished(), "{:?}", request.await);
     assert_eq!(task(&cluster, "restore", |_| true).await?.node, "n3");
     cluster.host(3).cut_power()?;
     assert!(request.await?.is_err());

@@ -23,12 +23,12 @@ async fn hourly_backups_are_restored_with_and_without_the_cluster() -> Result<()
         add_target(&cluster, &targets, name, location)?;
         ctl(&cluster, &format!("backup schedule -l env=prod --target {name} --every 1h --keep 2h"))?;
     }
-    ctl(&cluster, "backup schedule --cluster --target dir --every 1000w --keep 7d")?;
     shows(&cluster, "doctor", "recovery sheet of the target s3 is not confirmed").await?;
     ctl(&cluster, "backup target sheet s3 --yes")?;
     refused(&cluster, "backup create db", "several backup targets")?;
 
     let first = kept(&cluster, 3, |backup| backup.verified_at.is_some()).await?;
+    ctl(&cluster, "backup schedule --cluster --target dir --every 1000w --keep 7d")?;
     clock.advance(1)?;
     kept(&cluster, 6, |_| true).await?;
     clock.advance(1)?;

@@ -48,8 +48,9 @@ function ofChecks(reports) {
   /** @type {Map<string, {check: Check, nodes: string[]}>} */
   const groups = new Map();
   for (const { node, findings } of reports) {
-    // The cluster's advice already covers the quorum.
-    for (const check of findings.filter((f) => ["warning", "wrong"].includes(f.verdict) && f.check !== "quorum")) {
+    // The cluster's advice already covers the quorum, and `backupFindings` the coverage.
+    const own = findings.filter((f) => f.check !== "quorum" && f.topic !== "backup coverage");
+    for (const check of own.filter((f) => ["warning", "wrong"].includes(f.verdict))) {
       const key = `${check.check} ${check.seen}`;
       groups.set(key, { check, nodes: [...(groups.get(key)?.nodes ?? []), node] });
     }

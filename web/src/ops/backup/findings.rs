@@ -16,7 +16,7 @@ const NAMED: usize = 8;
 pub(crate) async fn of(app: &App, scope: &Scope) -> Vec<Finding> {
     let found =
         examine(app, scope).await.unwrap_or_else(|failure| vec![Finding::unknown(Check::Other, failure.to_string())]);
-    found.into_iter().map(|finding| finding.about("backups")).collect()
+    found.into_iter().map(|finding| if finding.topic.is_some() { finding } else { finding.about("backups") }).collect()
 }
 
 async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
@@ -91,7 +91,8 @@ fn coverage(all: &[BackupStatus]) -> Vec<Finding> {
         let seen = format!("the last backup failed: {names} ({why})");
         found.push(warning(seen, "a schedule tries again, at least every hour", "waifuctl backup status"));
     }
-    found
+    // The panel has its own view of these.
+    found.into_iter().map(|finding| finding.about("backup coverage")).collect()
 }
 
 fn of_target(BackupTarget { name, sheet_confirmed, problem, deleting, .. }: &BackupTarget) -> Vec<Finding> {

@@ -102,6 +102,32 @@ async fn copy_and_export_outlive_their_original() {
 }
 
 #[tokio::test]
+async fn snapshot_is_read_for_a_backup_and_written_to_any_pool() {
+    let node = Node::new();
+    let mut vm = node.vm().await;
+    node.write(&vm, 1, 1).await;
+    let snapshot = node.snapshot(&vm, 1).await.unwrap();
+    let (which, mut disk) = node.pools.open_snapshot(vm.id, &snapshot).await.unwrap().remove(0);
+    // Neither later writes nor a restore disturb the reader, and it does not hold them up.
+    node.write(&vm, 2, 2).await;
+    assert_eq!(node.restore(&mut vm, 1).await, [IMAGE, 1, 0, 0]);
+    let mut content = vec![0; usize::try_from(disk.size()).unwrap()];
+    for range in disk.data_ranges().unwrap() {
+        disk.read_exact_at(&mut content[range.start as usize..range.end as usize], range.start).unwrap();
+    }
+    assert!(disk.read_exact_at(&mut [0; 512], disk.size()).is_err());
+    disk.close().await.unwrap();
+    node.tidy(&vm).await.unwrap();
+    for pool in [tested(), PoolName::default()] {
+        let restored = planned();
+        let mut disk = node.pools.create_open(restored.id, &which, &pool, mib(1)).await.unwrap();
+        disk.write_all_at(&content, 0).and_then(|()| disk.flush()).unwrap();
+        disk.close().await.unwrap();
+        assert_eq!(node.read(&restored).await, [IMAGE, 1, 0, 0]);
+    }
+}
+
+#[tokio::test]
 async fn unclaimed_disk_is_found_at_start_and_can_be_attached() {
     let mut node = Node::new();
     let lost = node.vm().await;

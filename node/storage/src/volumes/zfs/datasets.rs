@@ -175,12 +175,14 @@ impl ZfsPool {
     }
 
     /// Destroys the deleted disks of a VM that nothing needs any more.
-    pub(super) async fn destroy_old(&self, area: Area, vm: VmId) -> Result<()> {
+    pub(super) async fn destroy_old(&self, area: Area, vm: VmId, may_go: fn(&str) -> bool) -> Result<()> {
         // ZFS destroys a deferred snapshot with its last clone, which may free another volume.
         loop {
             let all = self.ours(&self.home(area, vm)).await?;
             let is_free = |old: &&Dataset| !old.is_snapshot() && !all.iter().any(|other| old.contains(other));
-            let Some(old) = all.iter().filter(|found| found.leaf().starts_with(OLD)).find(is_free) else {
+            let Some(old) =
+                all.iter().filter(|found| found.leaf().starts_with(OLD) && may_go(&found.name)).find(is_free)
+            else {
                 return Ok(());
             };
             change(vm, &["destroy", &old.name]).await?;
