@@ -128,6 +128,7 @@ async fn interrupted_backups_and_restores_leave_nothing_behind() -> Result<()> {
     [1, 3].into_iter().try_for_each(|node| cluster.start_daemon(node))?;
     let backup = wait("the backup in the list", async || listed(&cluster, 3).await.ok()?.get(1).cloned()).await?;
 
+    shows(&cluster, "backup restore db -N n3 --dry-run", "db on n3").await?;
     // Reading the disks' data never ends while its pack is a pipe. The VM's description is in another pack.
     let pack = largest_pack(&cluster, &dir)?;
     fs::rename(&pack, targets.path("pack"))?;

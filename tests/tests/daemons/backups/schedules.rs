@@ -97,7 +97,9 @@ async fn on_empty_machines(targets: &BackupTargets) -> Result<()> {
             status.lost.is_some() && status.newest.as_ref().is_some_and(|newest| newest.target.as_str() == "dir")
         })
     };
-    assert_eq!(wait("the offer to restore", lost).await?.vm, Some("db".parse()?));
+    let offered = wait("the offer to restore", lost).await;
+    let shown = || [&["backup", "status"], &["show", "db"]].map(|line| cluster.waifuctl(2, line));
+    assert_eq!(offered.with_context(|| format!("{:?}", shown()))?.vm, Some("db".parse()?));
     let restored = cluster.waifuctl(2, &["backup", "restore", "--lost", "--from-node", "n2", "--yes"])?;
     assert!(restored.status.success(), "{restored:?}");
     check_content(&cluster, targets, 2, "db").await
