@@ -16,7 +16,7 @@ use axum::{
     body::{Body, to_bytes},
     extract::FromRequestParts,
 };
-use http::{HeaderMap, Method, Request, Response, request::Parts};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, request::Parts};
 use serde::de::DeserializeOwned;
 use std::{convert::Infallible, time::Duration};
 use tokio::sync::oneshot;
@@ -120,17 +120,29 @@ pub(crate) async fn at_node(
     headers: &HeaderMap,
     within: Duration,
 ) -> Result<Response<Body>, Failure> {
+    let request = Request::builder().method(method).uri(path).body(Body::empty());
+    send_to(app, caller, node, request.map_err(|_| Failure::Internal("a path is invalid"))?, headers, within).await
+}
+
+/// Like [`at_node`], for a request that may have a body. `headers` are those of the client's request.
+pub(crate) async fn send_to(
+    app: &App,
+    caller: &Caller,
+    node: &Node,
+    mut request: Request<Body>,
+    headers: &HeaderMap,
+    within: Duration,
+) -> Result<Response<Body>, Failure> {
     let silent = |why: String| Failure::Silent { node: node.name.clone(), why };
     if headers.contains_key(HOPS) {
         return Err(silent("two nodes disagree about which of them is responsible".to_owned()));
     }
-    let mut request = Request::builder().method(method).uri(path).header(HOPS, "1");
+    request.headers_mut().insert(HOPS, HeaderValue::from_static("1"));
     for name in [IDEMPOTENCY_KEY, "if-match"] {
         if let Some(value) = headers.get(name) {
-            request = request.header(name, value);
+            request.headers_mut().insert(name, value.clone());
         }
     }
-    let request = request.body(Body::empty()).map_err(|_| Failure::Internal("a path is invalid"))?;
     let mut observed = app.observer.observed();
     let goes_silent =
         async { observed.wait_for(|now| now.seen(node.id).is_some_and(|seen| !seen.alive)).await.is_ok() };

@@ -22,7 +22,7 @@ use std::{
     str::FromStr,
     sync::Arc,
 };
-pub use storage::{OwnSnapshot, OwnTask, PoolReadings, Requested, Storage, StorageError};
+pub use storage::{DiskBlock, DiskBlocks, OwnSnapshot, OwnTask, PoolReadings, Requested, Storage, StorageError};
 use tokio::sync::watch;
 use waifud_api::{
     cluster::StateDigest,

@@ -2,10 +2,15 @@
 
 use crate::jobs::{JobError, JobInfo, Jobs, SAFETY_KEPT_FOR};
 use async_trait::async_trait;
+use futures::TryStreamExt as _;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 use tokio_util::io::ReaderStream;
-use waifud_api::{snapshot as wire, task::Task};
+use waifud_api::{
+    import::{DiskFile, DiskFormat},
+    snapshot as wire,
+    task::Task,
+};
 use waifud_common::causes::chain;
 use waifud_model::{
     change::VmChange,
@@ -14,8 +19,11 @@ use waifud_model::{
     storage::DiskSet,
     vm::Vm,
 };
-use waifud_storage::volumes::{Snapshot, SnapshotKind, VolumeError, Volumes as _, Which};
-use waifud_web::ports::{OwnSnapshot, OwnTask, Requested, Storage, StorageError, Upload};
+use waifud_storage::{
+    images::FileFormat,
+    volumes::{DiskImportError, IncomingBlock, IncomingDisk, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which},
+};
+use waifud_web::ports::{DiskBlock, DiskBlocks, OwnSnapshot, OwnTask, Requested, Storage, StorageError, Upload};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
@@ -148,6 +156,33 @@ impl Storage for NodeStorage {
         to: (VmId, &VmName),
     ) -> Result<DiskSet, StorageError> {
         self.jobs().await?.copy(job.vm, job.by, from, to).await.map_err(failed)
+    }
+
+    async fn import(
+        &self,
+        vm: VmId,
+        disks: DiskSet,
+        files: Vec<DiskFile>,
+        blocks: DiskBlocks,
+    ) -> Result<(), StorageError> {
+        let disks = Which::all(&disks).into_iter().zip(files).map(|((which, pool, size), file)| {
+            let format = match file.format {
+                DiskFormat::Raw => FileFormat::Raw,
+                DiskFormat::Qcow2 => FileFormat::Qcow2,
+                DiskFormat::Vmdk => FileFormat::Vmdk,
+            };
+            IncomingDisk { which, pool, size, format, length: file.length }
+        });
+        let disks: Vec<_> = disks.collect();
+        let blocks = blocks.map_ok(|DiskBlock { file, offset, bytes }| IncomingBlock { disk: file, offset, bytes });
+        self.jobs().await?.pools.import_disks(vm, &disks, blocks).await.map_err(|error| match error {
+            DiskImportError::Volume(VolumeError::Reserve { .. } | VolumeError::NoSpace { .. }) => {
+                StorageError::Full(format!("the disks do not fit, so nothing was kept: {error}"))
+            }
+            DiskImportError::Volume(error) => failed(error),
+            DiskImportError::Check(_) => StorageError::Failed(chain(&error)),
+            DiskImportError::Upload(_) | DiskImportError::Refused { .. } => StorageError::BadFile(chain(&error)),
+        })
     }
 
     async fn discard(&self, copy: VmId) -> Result<(), StorageError> {

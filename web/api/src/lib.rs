@@ -24,6 +24,7 @@ pub mod exit;
 pub mod filter;
 pub mod headers;
 pub mod history;
+pub mod import;
 pub mod metrics;
 pub mod net;
 pub mod node;

@@ -88,6 +88,10 @@ pub const VM_SNAPSHOT: &str = "/api/v1/vms/{name}/snapshots/{snapshot}";
 pub const VM_RESTORE: &str = "/api/v1/vms/{name}/snapshots/{snapshot}/restore";
 /// `POST` creates a VM with copies of the disks.
 pub const VM_COPY: &str = "/api/v1/vms/{name}/copy";
+/// `POST` creates a VM from the files of its disks.
+pub const IMPORTS: &str = "/api/v1/imports";
+/// `POST` checks whether such a VM could be created.
+pub const IMPORT_PREVIEW: &str = "/api/v1/imports/preview";
 /// `POST` adds the root disk of a VM as a version.
 pub const TEMPLATE_FROM_VM: &str = "/api/v1/templates/{name}/from-vm";
 /// `GET` lists [`Schedule`](crate::snapshot::Schedule)s; `PUT` sets or ends one.

@@ -32,6 +32,7 @@ pub(crate) mod upstream;
 pub(crate) mod vm_change;
 pub(crate) mod vm_copy;
 pub(crate) mod vm_create;
+pub(crate) mod vm_import;
 pub(crate) mod vm_power;
 pub(crate) mod vm_undelete;
 

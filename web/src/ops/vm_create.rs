@@ -30,7 +30,7 @@ use waifud_model::{
     change,
     cloud_init::CloudInit,
     command::{Actor, Command, CreateVm},
-    hardware::{CpuModel, DISKS_MAX, DataDisk, Firmware, Hardware},
+    hardware::{Baseline, CpuModel, DISKS_MAX, DataDisk, Firmware, Hardware},
     ids::{Generation, NodeId, VmId},
     labels::Labels,
     level,
@@ -188,14 +188,23 @@ fn complete(plan: &mut Plan, request: &VmCreate, chosen: &Candidate, common: &Pl
     if spec.hardware.memory_max.is_none() && spec.hardware.cd.is_none() {
         spec.hardware.memory_max = placement::default_memory_max(spec.memory, &chosen.capacity, &chosen.reserved);
     }
+    choose_platform(&mut spec.hardware, &request.cpu_model, plan.placement.cpu, chosen, common);
+}
+
+/// Gives a new VM the CPU model and the machine type that all nodes have, unless others were requested.
+pub(super) fn choose_platform(
+    hardware: &mut Hardware,
+    requested: &CpuModel,
+    least: Option<Baseline>,
+    chosen: &Candidate,
+    common: &Platform,
+) {
     // A node without a model emulates its guests, or has not reported yet what it can do.
-    if let (true, Some(_), Some(model)) =
-        (request.cpu_model.is_unspecified(), &chosen.platform.cpu_model, &common.cpu_model)
-    {
-        spec.hardware.cpu_model = plan.placement.cpu.map_or_else(|| model.clone(), |least| model.at_least(least));
+    if let (true, Some(_), Some(model)) = (requested.is_unspecified(), &chosen.platform.cpu_model, &common.cpu_model) {
+        hardware.cpu_model = least.map_or_else(|| model.clone(), |least| model.at_least(least));
     }
-    if request.machine.is_newest() && chosen.capacity.arch == Arch::X86_64 {
-        spec.hardware.machine = common.machine;
+    if hardware.machine.is_newest() && chosen.capacity.arch == Arch::X86_64 {
+        hardware.machine = common.machine;
     }
 }
 

@@ -2,8 +2,10 @@
 
 use super::Upload;
 use async_trait::async_trait;
-use std::{collections::BTreeMap, fmt};
+use futures::stream::BoxStream;
+use std::{collections::BTreeMap, fmt, io};
 use waifud_api::{
+    import::DiskFile,
     snapshot::{Snapshot, VmDisks},
     task::Task,
 };
@@ -50,6 +52,15 @@ pub trait Storage: Send + Sync + fmt::Debug {
         to: (VmId, &VmName),
     ) -> Result<DiskSet, StorageError>;
 
+    /// Creates the disks of a new VM from `files`, which are in the order of the disks. Leaves nothing if it fails.
+    async fn import(
+        &self,
+        vm: VmId,
+        disks: DiskSet,
+        files: Vec<DiskFile>,
+        blocks: DiskBlocks,
+    ) -> Result<(), StorageError>;
+
     /// Deletes those disks, because the cluster has refused the VM.
     async fn discard(&self, copy: VmId) -> Result<(), StorageError>;
 
@@ -70,6 +81,20 @@ pub struct Requested {
     pub vm: VmId,
     /// The actor.
     pub by: Actor,
+}
+
+/// The data of imported files. It ends with an error if any is missing.
+pub type DiskBlocks = BoxStream<'static, io::Result<DiskBlock>>;
+
+/// A part of an imported file.
+#[derive(Debug)]
+pub struct DiskBlock {
+    /// The position of the file in the list.
+    pub file: usize,
+    /// Where it belongs in the file.
+    pub offset: u64,
+    /// Its content.
+    pub bytes: Vec<u8>,
 }
 
 /// A snapshot on this node.
@@ -114,6 +139,9 @@ pub enum StorageError {
     /// The present state of the VM or its pools does not allow it.
     #[error("{0}")]
     NotNow(String),
+    /// An imported file is damaged, incomplete or unsafe.
+    #[error("{0}")]
+    BadFile(String),
     /// The storage or the hypervisor failed.
     #[error("{0}")]
     Failed(String),

@@ -16,6 +16,9 @@ pub(super) fn words(vm: &VmName, error: &StorageError) -> Problem {
             .with_remedy("keep fewer, or move the disks to a pool on ZFS, XFS or btrfs: waifuctl disk move"),
         StorageError::Full(_) => other(409, "A pool has no room").with_remedy("waifuctl doctor"),
         StorageError::NotNow(_) => other(409, "This is not possible now").with_remedy(format!("waifuctl show {vm}")),
+        StorageError::BadFile(_) => {
+            problem(ProblemCode::BadImage).with_remedy("copy or export the VM again; nothing of this import was kept")
+        }
         StorageError::Failed(_) => problem(ProblemCode::Internal).with_remedy("waifuctl doctor"),
     }
 }

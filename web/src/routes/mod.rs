@@ -14,6 +14,7 @@ mod disks;
 mod doctor;
 mod events;
 mod health;
+mod imports;
 mod net;
 mod nodes;
 mod openapi;
@@ -48,6 +49,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(vm_verbs::resume))
         .routes(routes!(vm_verbs::rename))
         .routes(routes!(vm_verbs::reinit))
+        .routes(routes!(imports::preview))
         .routes(routes!(cloud_init::show, cloud_init::replace))
         .routes(routes!(snapshots::list_schedules, snapshots::set_schedule))
         .routes(routes!(templates::list))
@@ -95,6 +97,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(events::events))
         .layer(from_fn(conditional::layer))
         .routes(routes!(templates::add_version))
+        .routes(routes!(imports::import))
         .routes(routes!(console::console))
         .routes(routes!(console::vnc))
         .routes(routes!(console::logs))

@@ -179,11 +179,11 @@ pub(super) async fn configure(
     Ok(changed(StatusCode::OK, upstream::change::configure(&app, &Author::new(caller, key), name, body).await?))
 }
 
-fn is_bytes(headers: &HeaderMap) -> bool {
+pub(super) fn is_bytes(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == OCTET_STREAM)
 }
 
-fn upload(body: Body) -> Upload {
+pub(super) fn upload(body: Body) -> Upload {
     let chunks = stream::try_unfold(body.into_data_stream(), |mut body| async {
         match tokio::time::timeout(CHUNK_WITHIN, body.next()).await {
             Ok(chunk) => Ok(chunk.transpose().map_err(io::Error::other)?.map(|chunk| (chunk, body))),

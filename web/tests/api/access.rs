@@ -9,8 +9,14 @@ use waifud_model::token::Role;
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Paths on which an operator may make changes; all other changes need an admin.
-const OPERATORS: [&str; 5] =
-    ["/api/v1/snapshot-schedules", "/api/v1/vms", "/api/v1/templates", "/api/v1/catalog", "/api/v1/tasks"];
+const OPERATORS: [&str; 6] = [
+    "/api/v1/snapshot-schedules",
+    "/api/v1/vms",
+    "/api/v1/imports",
+    "/api/v1/templates",
+    "/api/v1/catalog",
+    "/api/v1/tasks",
+];
 
 /// Every operation that the API's OpenAPI document lists.
 async fn operations(cluster: &Cluster) -> Vec<(Method, String)> {

@@ -34,7 +34,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 89] = [
+const OPERATIONS: [(&str, &str, Rule); 91] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -68,6 +68,8 @@ const OPERATIONS: [(&str, &str, Rule); 89] = [
     ("put", "/api/v1/snapshot-schedules", Rule::InBody),
     ("post", "/api/v1/vms", Rule::InBody),
     ("post", "/api/v1/templates/{name}/from-vm", Rule::Forbidden),
+    ("post", "/api/v1/imports", Rule::Forbidden),
+    ("post", "/api/v1/imports/preview", Rule::Forbidden),
     ("get", "/api/v1/session", Rule::Readable),
     ("post", "/api/v1/session", Rule::Own),
     ("delete", "/api/v1/session", Rule::Own),

@@ -179,7 +179,8 @@ fn every_bus_gives_disks_and_drive_their_own_places() {
         <target dev="hda" bus="ide"/>
         <target dev="hdb" bus="ide"/>
         <target dev="hdd" bus="ide"/>
-    "#]].assert_eq(&[on(DiskBus::Scsi), on(DiskBus::Sata), ide].map(places).join("\n"));
+    "#]]
+    .assert_eq(&[on(DiskBus::Scsi), on(DiskBus::Sata), ide].map(places).join("\n"));
 }
 
 #[test]

@@ -29,7 +29,7 @@ pub(super) async fn convert(
         file = unpack(layout, limits, program, &file).await?;
     }
     if let Some(Wrapping::Foreign(format)) = wrapping_of(&file)? {
-        check_foreign(tool, limits, &file, format).await?;
+        check_foreign(tool, limits.max_virtual_size, &file, format).await?;
         return to_qcow2(layout, tool, limits, &file, format).await;
     }
     match look(file.to_path_buf(), limits.max_virtual_size).await?.format {
@@ -39,8 +39,13 @@ pub(super) async fn convert(
     }
 }
 
-/// Refuses an image that needs other files. Its conversion would copy them into the template.
-async fn check_foreign(tool: &QemuImg, limits: Limits, file: &Path, format: &str) -> Result<(), ImageError> {
+/// Refuses an image that needs other files. Its conversion would copy them into the result. Returns the size of its disk.
+pub(super) async fn check_foreign(
+    tool: &QemuImg,
+    max: ByteSize,
+    file: &Path,
+    format: &str,
+) -> Result<ByteSize, ImageError> {
     let info = report(tool, file, "info", &["-f", format]).await?;
     if let Some(backing) = info["backing-filename"].as_str() {
         return Err(Refusal::BackingFile(backing.to_owned()).into());
@@ -52,11 +57,10 @@ async fn check_foreign(tool: &QemuImg, limits: Limits, file: &Path, format: &str
         return Err(Refusal::ExternalData(None).into());
     }
     let size = ByteSize::bytes(info["virtual-size"].as_u64().unwrap_or(u64::MAX));
-    let max = limits.max_virtual_size;
     if size > max {
         return Err(Refusal::TooLarge { size, max }.into());
     }
-    check_complete(tool, file, format).await
+    check_complete(tool, file, format).await.map(|()| size)
 }
 
 /// A run of an image's data, from `qemu-img map`.
@@ -104,7 +108,7 @@ async fn to_qcow2(
     Ok(converted)
 }
 
-async fn report(tool: &QemuImg, file: &Path, command: &str, options: &[&str]) -> Result<Value, ImageError> {
+pub(super) async fn report(tool: &QemuImg, file: &Path, command: &str, options: &[&str]) -> Result<Value, ImageError> {
     Ok(run(tool, file, command, options).await?.json(command)?)
 }
 

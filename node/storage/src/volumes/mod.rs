@@ -27,7 +27,9 @@ mod zfs;
 pub use deleted::{Deleted, Record};
 pub use error::VolumeError;
 pub use names::Which;
-pub use pools::{DiskFile, Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot};
+pub use pools::{
+    DiskFile, DiskImportError, IncomingBlock, IncomingDisk, Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot,
+};
 pub use snapshot::{CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 
 use async_trait::async_trait;

@@ -1,11 +1,13 @@
 //! All pools of a node, and which of them has which disk.
 
 mod disks;
+mod import;
 mod inventory;
 mod moves;
 mod snapshots;
 mod status;
 
+pub use import::{DiskImportError, IncomingBlock, IncomingDisk};
 pub use inventory::DiskFile;
 pub use moves::Move;
 pub use snapshots::PreparedSnapshot;

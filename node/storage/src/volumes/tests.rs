@@ -3,6 +3,7 @@
 mod bench;
 pub(super) mod crashes;
 mod fixture;
+mod import;
 mod suite;
 mod trees;
 mod zfs;

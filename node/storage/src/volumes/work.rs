@@ -19,12 +19,17 @@ pub(super) struct Source {
 impl Source {
     /// Copies it durably into a volume that has only zeros.
     pub(super) async fn copy_to(&self, vm: VmId, target: &Volume) -> Result<()> {
-        let formats = ["-f", format_name(self.format), "-O", format_name(target.format)];
-        let options = ["-q", "-n", "--target-is-zero", "-t", "writeback"];
-        let arguments = [&options[..], &formats, &[utf8(&self.chain[0])?, utf8(&target.path)?]].concat();
-        qemu_img(vm, "convert", &arguments, &self.chain, &[&target.path]).await?;
-        on_thread(&target.path, |path| files::sync(path).map_err(at("write", path))).await
+        copy(vm, format_name(self.format), &self.chain, target).await
     }
+}
+
+/// As [`Source::copy_to`], for any format that QEMU knows.
+pub(super) async fn copy(vm: VmId, format: &str, chain: &[PathBuf], target: &Volume) -> Result<()> {
+    let formats = ["-f", format, "-O", format_name(target.format)];
+    let options = ["-q", "-n", "--target-is-zero", "-t", "writeback"];
+    let arguments = [&options[..], &formats, &[utf8(&chain[0])?, utf8(&target.path)?]].concat();
+    qemu_img(vm, "convert", &arguments, chain, &[&target.path]).await?;
+    on_thread(&target.path, |path| files::sync(path).map_err(at("write", path))).await
 }
 
 /// Runs `work` on a copy of `subject`, where it may wait for a disk.

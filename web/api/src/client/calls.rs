@@ -125,11 +125,15 @@ impl Client {
     }
 
     pub(super) fn json(&self, value: &impl Serialize) -> Result<Body, ClientError> {
+        self.json_bytes(value).map(Body::Json)
+    }
+
+    pub(super) fn json_bytes(&self, value: &impl Serialize) -> Result<bytes::Bytes, ClientError> {
         let fault = |e: serde_json::Error| ClientError::Protocol {
             endpoint: self.endpoint().clone(),
             what: format!("the request could not be serialized: {e}"),
         };
-        serde_json::to_vec(value).map(|json| Body::Json(json.into())).map_err(fault)
+        serde_json::to_vec(value).map(Into::into).map_err(fault)
     }
 
     /// Lists the VMs that match, by name.

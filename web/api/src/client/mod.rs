@@ -27,6 +27,7 @@ mod endpoint;
 mod error;
 mod events;
 mod history;
+mod import;
 mod net;
 mod newer;
 mod page;

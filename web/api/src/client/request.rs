@@ -42,6 +42,8 @@ pub(super) enum Body {
     Json(Bytes),
     /// Opened again for every attempt.
     Opened(Opener),
+    /// The same, with a length that is not known beforehand.
+    Streamed(Box<dyn Fn() -> reqwest::Body + Send + Sync>),
 }
 
 /// Opens the same body again.
@@ -53,6 +55,7 @@ impl std::fmt::Debug for Body {
             Self::Empty => f.write_str("Empty"),
             Self::Json(json) => write!(f, "Json({} bytes)", json.len()),
             Self::Opened(_) => f.write_str("Opened"),
+            Self::Streamed(_) => f.write_str("Streamed"),
         }
     }
 }
@@ -157,6 +160,7 @@ impl Client {
         builder = match &request.body {
             Body::Empty => builder,
             Body::Json(json) => builder.header(CONTENT_TYPE, "application/json").body(json.clone()),
+            Body::Streamed(open) => builder.header(CONTENT_TYPE, headers::OCTET_STREAM).body(open()),
             Body::Opened(open) => {
                 let (body, length) = open().await?;
                 builder

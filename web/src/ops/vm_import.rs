@@ -1,0 +1,176 @@
+//! Creates a VM from the disk files of another hypervisor.
+//!
+//! The owner creates the disks before the cluster records the VM, so it never exists without them. They are deleted
+//! again unless the cluster has recorded it, or may have.
+
+use super::{
+    place::{self, ClusterNodes},
+    propose::{self, Author, Done},
+    vm_change::{shown, vm_of, within_limits},
+    vm_create::choose_platform,
+};
+use crate::{
+    app::App,
+    caller::Caller,
+    ports::{DiskBlocks, draw},
+    problem::Failure,
+};
+use std::{net::Ipv4Addr, time::Duration};
+use tokio::time::{Instant, sleep};
+use waifud_api::{
+    import::{DiskFile, VmImport},
+    vm as wire,
+};
+use waifud_consensus::{Committed, ProposeError};
+use waifud_model::{
+    change,
+    command::{Command, CreateVm},
+    hardware::{CpuModel, DataDisk, Hardware},
+    ids::{Generation, VmId},
+    labels::Labels,
+    level,
+    name::PoolName,
+    node::Node,
+    placement::{self, Spread},
+    storage::DiskSet,
+    vm::{Desired, ImageRef, VmSpec},
+    vm_value,
+};
+
+/// How long finished disks wait for a quorum. An election or a restart must not undo hours of copying.
+const QUORUM_WITHIN: Duration = Duration::from_mins(1);
+/// The pause between two attempts in that time.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A VM that the cluster would accept now.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) create: CreateVm,
+    pub(crate) owner: Node,
+    pub(crate) placement: wire::Placement,
+}
+
+/// The VM of an earlier request with the same key.
+pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<wire::Vm>>, Failure> {
+    let Some(committed) = author.replay(&app.consensus).await? else { return Ok(None) };
+    shown(app, propose::expect(committed, vm_of)?).await.map(Some)
+}
+
+/// Chooses a node, and checks everything that does not depend on the content of the files.
+pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Result<Plan, Failure> {
+    // A missing quorum is better reported before the upload than after it.
+    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+    let mut spec = spec_of(import)?;
+    let request = placement::Request {
+        cpus: spec.cpus,
+        memory: spec.memory,
+        disk: spec.allocated_in(&PoolName::default()),
+        arch: import.arch,
+        cpu: spec.hardware.cpu_model.baseline(),
+        machine: spec.hardware.machine,
+        pin: import.node.clone(),
+        node_labels: Labels::default(),
+        bridges: spec.hardware.bridges.clone(),
+        spread: Spread::Prefer,
+    };
+    let nodes = app.consensus.read(|view| ClusterNodes::read(view)).await?;
+    let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
+    nodes.check_pools(app, &mut candidates, &spec).await?;
+    place::count_at_level(&mut candidates, level::SECOND, !import.stopped);
+    let decision = place::on_answering_node(app, &request, &mut candidates).await.map_err(Failure::Refused)?;
+    let node = decision.node;
+    if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == node) {
+        choose_platform(&mut spec.hardware, &import.cpu_model, None, chosen, &nodes.common_platform());
+    }
+    let create = CreateVm {
+        id: VmId::from_random(draw(app.random.as_ref())),
+        name: import.name.clone(),
+        node,
+        spec,
+        desired: if import.stopped { Desired::Stopped } else { Desired::Running },
+        past: None,
+    };
+    let tried = create.clone();
+    propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_create(&tried)).await?;
+    within_limits(app, caller, create.id, None, create.spec.clone()).await?;
+    let owner = app.consensus.read(move |view| view.node(node)).await?;
+    let owner = owner.ok_or(Failure::Internal("the chosen node is gone"))?;
+    Ok(Plan { create, owner, placement: place::wire(&decision) })
+}
+
+/// The VM gets no room to grow its memory: a guest without the balloon driver would keep all of it.
+fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
+    let disks = import.disks.iter().enumerate().map(|(slot, disk)| DataDisk {
+        name: disk.name.clone(),
+        slot: u8::try_from(slot).unwrap_or(u8::MAX),
+        size: disk.file.size,
+        born: Generation::FIRST,
+    });
+    let mut hardware = vm_value! {
+        Hardware {
+            memory_max: None,
+            disks: disks.collect(),
+            cd: None,
+            bridges: import.bridges.clone(),
+            neutral_uuid: true,
+            disk_pools: import.disks.iter().map(|disk| (disk.name.clone(), import.pool.clone())).collect(),
+            installed: false,
+        } copied hardware from import
+    };
+    if hardware.cpu_model.is_unspecified() {
+        hardware.cpu_model = CpuModel::default();
+    }
+    let plain = VmSpec::new(import.cpus, import.memory, import.root.size, ImageRef::none());
+    let mut spec = VmSpec { labels: import.labels.clone(), hardware, ..plain };
+    change::assign_pools(&mut spec, &Default::default())
+        .and_then(|()| change::check(&spec))
+        .map_err(Failure::rejected)?;
+    Ok(spec)
+}
+
+/// Creates the disks on this node, and then the VM. Must not be dropped half-way.
+pub(crate) async fn run(
+    app: &App,
+    author: &Author,
+    create: CreateVm,
+    files: Vec<DiskFile>,
+    blocks: DiskBlocks,
+) -> Result<Done<wire::Vm>, Failure> {
+    let (id, name) = (create.id, create.name.clone());
+    let failed = |error| Failure::Storage(name.clone(), error);
+    let disks = DiskSet::of(&create.record(Ipv4Addr::UNSPECIFIED, app.clock.now()));
+    app.storage.import(id, disks, files, blocks).await.map_err(failed)?;
+    let created = record(app, author, create).await.and_then(|committed| propose::expect(committed, vm_of));
+    let is_unused = match &created {
+        // A repeated request gets the VM of the first one.
+        Ok(done) => done.value.id != id,
+        Err(Failure::Propose(error)) => !matches!(error, ProposeError::Unknown),
+        Err(failure) => matches!(failure, Failure::Rejected { .. } | Failure::Linearize(_)),
+    };
+    if is_unused {
+        app.storage.discard(id).await.map_err(failed)?;
+    }
+    shown(app, created?).await
+}
+
+/// Proposes the VM, and tries again while there is no quorum. The key makes that safe.
+async fn record(app: &App, author: &Author, create: CreateVm) -> Result<Committed, Failure> {
+    let deadline = Instant::now() + QUORUM_WITHIN;
+    let mut may_be_recorded = false;
+    loop {
+        // A proposal to a leader that is gone has an unknown outcome, and the disks would have to stay.
+        let failure = match app.consensus.linearize(crate::LINEARIZE_WITHIN).await {
+            Ok(_) => match author.propose(&app.consensus, Command::CreateVm(Box::new(create.clone()))).await {
+                Err(failure @ Failure::Propose(_)) => failure,
+                decided => return decided,
+            },
+            Err(error) => Failure::Linearize(error),
+        };
+        may_be_recorded |= matches!(failure, Failure::Propose(ProposeError::Unknown));
+        if Instant::now() >= deadline {
+            return Err(if may_be_recorded { Failure::Propose(ProposeError::Unknown) } else { failure });
+        }
+        sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,34 @@
+//! What an import is refused for before its disks are read, and where it is sent.
+
+use crate::{
+    fixture::{Answer, Cluster, Node, node_id},
+    placement::raise_level,
+};
+use axum::body::Body;
+use http::Request;
+use waifud_api::paths::{IMPORT_PREVIEW, IMPORTS};
+
+const VM: &str = r#"{"name":"old","cpus":1,"memory":"64M","node":"n2","root":{"format":"raw","length":0,"size":"1G"}}"#;
+
+async fn import(node: &Node, vm: &str) -> Answer {
+    let body = Body::from([vm.as_bytes(), b"\n", &[0xff; 16]].concat());
+    node.call(Request::post(IMPORTS).header("content-type", "application/octet-stream").body(body).unwrap()).await
+}
+
+#[tokio::test]
+async fn import_is_checked_first_and_then_forwarded() {
+    let cluster = Cluster::start(3).await;
+    let node = &cluster.nodes[0];
+    assert!(import(node, VM).await.text().contains("older version"));
+    raise_level(node).await;
+    assert_eq!(node.post(IMPORT_PREVIEW, VM).await.json()["placement"]["node"], "n2");
+    for (vm, code) in [(VM.replace("1G", "900T"), "no_node_fits"), (VM.replace("raw", "vdi"), "invalid")] {
+        assert_eq!(node.post(IMPORT_PREVIEW, &vm).await.json()["code"], code);
+        assert_eq!(import(node, &vm).await.json()["code"], code);
+    }
+    let before = cluster.forwarded().len();
+    assert_eq!(import(node, VM).await.json()["detail"], "old: pool default is full");
+    // The first request asks whether the node answers.
+    assert_eq!(cluster.forwarded().into_iter().skip(before).map(|(to, _)| to).collect::<Vec<_>>(), [node_id(2); 2]);
+    assert_eq!(node.get("/api/v1/vms/old").await.status, 404);
+}
