@@ -3,8 +3,8 @@
 use crate::{
     commands::{
         self, apply, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec,
-        export, file, history, list, login, logs, net, node, panel, power, shell, show, snapshot, ssh, task, template,
-        token, top, undelete, vnc, wait,
+        export, file, history, import_file, list, login, logs, net, node, panel, power, shell, show, snapshot, ssh,
+        task, template, token, top, undelete, vnc, wait,
     },
     complete,
     options::Global,
@@ -59,6 +59,8 @@ pub(crate) enum Command {
     Snapshot(snapshot::Command),
     /// Create a VM with copies of another one's disks
     Copy(copy::Args),
+    /// Create a VM from the files of VMware, VirtualBox, Proxmox or QEMU
+    Import(Box<import_file::Args>),
     /// Show what running guests use: CPU, memory, disks, network
     Top(top::Args),
     /// Create and update VMs, templates and node labels from files

@@ -13,7 +13,7 @@
 //!   context   ca_file, checksum, confirm, context, documents, edit, endpoint, progress, secret, shell
 //!   output    console, output
 //!   views     complete, views, watch
-//!   wait      apply, image, wait
+//!   wait      apply, image, import, wait
 //!   commands  commands, help
 //!   cli       cli, dispatch
 //! ```
@@ -35,6 +35,7 @@ mod exit;
 mod guest;
 mod help;
 mod image;
+mod import;
 #[cfg(test)]
 mod layers;
 mod options;

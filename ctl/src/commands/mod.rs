@@ -27,6 +27,7 @@ pub(crate) mod export;
 pub(crate) mod file;
 pub(crate) mod history;
 mod host_disks;
+pub(crate) mod import_file;
 pub(crate) mod list;
 pub(crate) mod local;
 pub(crate) mod login;

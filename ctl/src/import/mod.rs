@@ -1,0 +1,180 @@
+//! Reads the files that other hypervisors leave of a VM, and sends its disks.
+//!
+//! The files are untrusted. A name in one of them is opened only through a `Package`, which keeps it within its own
+//! directory or archive. The node checks and converts qcow2 and whole vmdk files itself; all else is sent as raw data.
+//!
+//! ```text
+//!   .ova, .ovf ──► ovf ─────┐
+//!   .conf, .vma ─► proxmox ─┼─► Machine ─► plan ─► send ─► node
+//!   one disk ───────────────┘     └─ disk (vmdk, qcow2), vma
+//! ```
+
+mod disk;
+mod firmware;
+mod manifest;
+mod ovf;
+mod package;
+mod plan;
+mod proxmox;
+mod qcow2;
+mod send;
+mod span;
+#[cfg(test)]
+mod tests;
+mod vma;
+mod vmdk;
+mod xml;
+
+pub(crate) use plan::{Choices, Plan};
+pub(crate) use send::{Progress, blocks};
+
+use crate::exit::Failure;
+use disk::{Content, Disk};
+use package::Package;
+use span::Span;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
+use waifud_api::exit::Exit;
+use waifud_model::{
+    hardware::{CardModel, DiskBus, Firmware},
+    name::DiskName,
+    node::Arch,
+    size::ByteSize,
+    vm::Mac,
+};
+
+type Result<T> = std::result::Result<T, Failure>;
+
+/// The files that the user has named for some disks.
+pub(crate) type GivenDisks = BTreeMap<DiskName, PathBuf>;
+
+/// The note for a VM that had a TPM.
+const TPM: &str = "the TPM is not kept: a guest with BitLocker asks for its recovery key";
+
+/// What the files say about a VM.
+#[derive(Debug, Default)]
+pub(crate) struct Machine {
+    name: String,
+    cpus: Option<u32>,
+    memory: Option<ByteSize>,
+    firmware: Option<Firmware>,
+    arch: Option<Arch>,
+    /// The boot disk comes first.
+    disks: Vec<Disk>,
+    cards: Vec<Card>,
+    /// The Proxmox backup that has the data of the disks.
+    backup: Option<Span>,
+    /// What cannot be kept, and what else the user should know.
+    notes: Vec<String>,
+}
+
+/// A network card.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Card {
+    model: Device<CardModel>,
+    mac: Option<Mac>,
+}
+
+/// The controller of a disk, or the model of a card.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Device<T> {
+    /// Guests can have the same one here.
+    Same(T),
+    /// They cannot. This is its name.
+    Other(String),
+    /// The files do not say.
+    Unknown,
+}
+
+/// Reads `path` and the files that it names, except the data of disks. The digests of a manifest are checked.
+pub(crate) fn read(path: &Path, given: &GivenDisks) -> Result<Machine> {
+    let file = Span::open(path)?;
+    let mut machine = if vma::is_backup(&file)? {
+        proxmox::from_backup(file, given)?
+    } else {
+        read_unpacked(path, file.unpacked()?, given)?
+    };
+    for (name, path) in given {
+        if machine.disks.iter().all(|disk| disk.name != *name) {
+            machine.disks.push(Disk::given(name.clone(), path, Device::Unknown)?);
+        }
+    }
+    if machine.name.is_empty() {
+        machine.name = stem(path);
+    }
+    Ok(machine)
+}
+
+fn read_unpacked(path: &Path, file: Span, given: &GivenDisks) -> Result<Machine> {
+    let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    let mut machine = match extension.as_str() {
+        "conf" => return proxmox::from_config(&file, &Package::beside(path)?, given),
+        "ovf" => ovf::read(Package::beside(path)?, &file.name, &file)?,
+        _ if extension == "ova" || Package::is_archive(&file)? => {
+            let (package, name, descriptor) = Package::archive(&file)?;
+            ovf::read(package, &name, &descriptor)?
+        }
+        _ => one_disk(path, file)?,
+    };
+    for disk in &mut machine.disks {
+        if let Some(path) = given.get(&disk.name) {
+            *disk = Disk::given(disk.name.clone(), path, disk.controller.clone())?;
+        }
+    }
+    Ok(machine)
+}
+
+fn one_disk(path: &Path, file: Span) -> Result<Machine> {
+    let content = Content::given(path, file.clone())?;
+    if content.is_raw() {
+        // The first volume descriptor of ISO 9660 (ECMA-119, 8.1).
+        if file.has_at(0x8001, b"CD001")? {
+            return Err(file.refuse("this is a CD image", "waifuctl template add NAME --file FILE"));
+        }
+        if !file.has_at(510, &[0x55, 0xaa])? {
+            return Err(file.refuse(
+                "this is neither a VM nor a disk with a partition table",
+                "give an .ova, .ovf, .vmdk, .qcow2 or raw file, or a .conf or .vma of Proxmox",
+            ));
+        }
+    }
+    let notes = vmdk::later_snapshot(path).map(|snapshot| {
+        format!("{snapshot} looks like a snapshot of this disk; what the guest wrote since then is not imported")
+    });
+    let disk = Disk::new(numbered(1)?, content, Device::<DiskBus>::Unknown);
+    Ok(Machine { disks: vec![disk], notes: notes.into_iter().collect(), ..Machine::default() })
+}
+
+/// The name of a disk that has none, counted from one.
+fn numbered(number: usize) -> Result<DiskName> {
+    DiskName::new(format!("disk{number}")).map_err(|error| Failure::Usage(error.to_string()))
+}
+
+/// The name of a file without the extensions of its format and its compression.
+fn stem(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let name = [".gz", ".zst"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(&name);
+    name.rsplit_once('.').map_or(name, |(stem, _)| stem).to_owned()
+}
+
+/// The error for a file that cannot be imported.
+fn refuse(file: &str, why: impl std::fmt::Display, hint: impl Into<String>) -> Failure {
+    Failure::ended(Exit::Failed, format!("{file}: {why}"), hint)
+}
+
+/// The error for a file that is not what its format demands.
+fn damaged(file: &str, why: impl std::fmt::Display) -> Failure {
+    refuse(file, why, "copy or export it again")
+}
+
+/// The `count` bytes at `at` as a number with the lowest byte first. Bytes beyond the end count as zeros.
+fn little_endian(bytes: &[u8], at: usize, count: usize) -> u64 {
+    bytes.iter().skip(at).take(count).rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+}
+
+/// The same with the highest byte first. The caller has checked the length.
+fn big_endian(bytes: &[u8], at: usize, count: usize) -> u64 {
+    bytes.iter().skip(at).take(count).fold(0, |sum, byte| sum << 8 | u64::from(*byte))
+}

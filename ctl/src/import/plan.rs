@@ -1,0 +1,199 @@
+//! Decides what the new VM gets: what the user chose, or else what the files say, or else a guess with its reason.
+
+use super::{Device, Machine, Result, disk::Content, firmware, refuse};
+use crate::{exit::Failure, output::Details};
+use std::collections::BTreeMap;
+use waifud_api::import::{DiskFile, DiskFormat, NamedDiskFile, VmImport};
+use waifud_model::{
+    hardware::{CardMacs, CardModel, CpuModel, DiskBus, Firmware},
+    labels::Labels,
+    name::{BridgeName, DiskName, NodeName, PoolName, VmName},
+    size::ByteSize,
+    storage::ZFS_BLOCK,
+    vm_value,
+};
+
+/// What a VM gets whose files do not say it. Most systems boot with this.
+const CPUS: u32 = 2;
+const MEMORY: ByteSize = ByteSize::gib(2);
+const NOT_STATED: &str = "not in the files";
+const MIB: u64 = 1 << 20;
+const NAME_MAX: usize = 63;
+
+/// What the user has chosen.
+#[derive(Debug, Default)]
+pub(crate) struct Choices {
+    pub(crate) name: Option<VmName>,
+    pub(crate) cpus: Option<u32>,
+    pub(crate) memory: Option<ByteSize>,
+    pub(crate) firmware: Option<Firmware>,
+    pub(crate) disk_bus: Option<DiskBus>,
+    pub(crate) card_model: Option<CardModel>,
+    pub(crate) boot_disk: Option<DiskName>,
+    pub(crate) node: Option<NodeName>,
+    pub(crate) pool: PoolName,
+    pub(crate) bridges: Vec<BridgeName>,
+    pub(crate) macs: Option<CardMacs>,
+    pub(crate) labels: Labels,
+    pub(crate) stopped: bool,
+}
+
+/// What will be imported.
+#[derive(Debug, serde::Serialize)]
+pub(crate) struct Plan {
+    pub(crate) vm: VmImport,
+    /// The reason for each setting that was guessed.
+    guessed: BTreeMap<&'static str, String>,
+    /// What cannot be kept, and what else the user should know.
+    notes: Vec<String>,
+    /// One line for each disk.
+    #[serde(skip)]
+    disks: Vec<String>,
+}
+
+impl Plan {
+    /// Also puts the disks of `machine` into the order of the request.
+    pub(crate) fn new(machine: &mut Machine, choices: Choices) -> Result<Self> {
+        if let Some(name) = &choices.boot_disk {
+            let Some(boot) = machine.disks.iter().position(|disk| disk.name == *name) else {
+                let names: Vec<_> = machine.disks.iter().map(|disk| disk.name.as_str()).collect();
+                return Err(Failure::Usage(format!("there is no disk {name}, only {}", names.join(", "))));
+            };
+            machine.disks[..=boot].rotate_right(1);
+        }
+        let Some((boot, others)) = machine.disks.split_first() else {
+            return Err(refuse(&machine.name, "the VM has no disk", "add one with --disk NAME=FILE"));
+        };
+        let mut guessed = BTreeMap::new();
+        let cpus = decide(&mut guessed, "cpus", choices.cpus.or(machine.cpus), (CPUS, NOT_STATED.into()));
+        let memory = machine.memory.map(|memory| round_up(memory.as_bytes(), MIB));
+        let memory = decide(&mut guessed, "memory", choices.memory.or(memory), (MEMORY, NOT_STATED.into()));
+        let firmware = match choices.firmware.or(machine.firmware) {
+            Some(firmware) => firmware,
+            None => {
+                let (firmware, why) = firmware::guess(&boot.content.first_bytes()?);
+                decide(&mut guessed, "firmware", None, (firmware, why.into()))
+            }
+        };
+        // Guests from VMware and VirtualBox rarely have virtio's drivers, and those from QEMU mostly do.
+        let is_from_qemu =
+            machine.arch.is_none() && matches!(boot.content, Content::File(_, DiskFormat::Raw | DiskFormat::Qcow2, _));
+        let (bus, model) = if is_from_qemu { Default::default() } else { (DiskBus::Sata, CardModel::E1000) };
+        let controller = match &boot.controller {
+            Device::Same(DiskBus::Ide) if others.len() > DiskBus::IDE_SLOTS.into() => {
+                Device::Other(format!("IDE with {} disks", machine.disks.len()))
+            }
+            other => other.clone(),
+        };
+        let (same, why) = kept(&controller);
+        let disk_bus = decide(&mut guessed, "disk_bus", choices.disk_bus.or(same), (bus, why));
+        let (same, why) = kept(machine.cards.first().map_or(&Device::Unknown, |card| &card.model));
+        let card_model = decide(&mut guessed, "card_model", choices.card_model.or(same), (model, why));
+        // Only a named pool can be on ZFS. Elsewhere the size stays, because RAID and GPT keep data at a disk's end.
+        let unit = if choices.pool.is_default() { 512 } else { ZFS_BLOCK };
+        let file = |disk: &super::Disk| DiskFile {
+            format: disk.content.format(),
+            length: disk.content.length(),
+            size: round_up(disk.size.max(MIB), unit),
+        };
+        let macs = machine.cards.iter().take(choices.bridges.len()).map(|card| card.mac);
+        let macs = choices.macs.unwrap_or_else(|| macs.collect());
+        let vm = vm_value! {
+            VmImport {
+                name: choices.name.map_or_else(|| name_like(&machine.name), Ok)?,
+                cpus,
+                memory,
+                root: file(boot),
+                disks: others.iter().map(|disk| NamedDiskFile { name: disk.name.clone(), file: file(disk) }).collect(),
+                node: choices.node,
+                arch: machine.arch,
+                labels: choices.labels,
+                bridges: choices.bridges,
+                stopped: choices.stopped,
+            } default hardware
+        };
+        let cpu_model = CpuModel::unspecified();
+        let vm = VmImport { firmware, disk_bus, card_model, macs, cpu_model, pool: choices.pool, ..vm };
+        let disks = machine.disks.iter().zip(vm.files()).map(|(disk, file)| match &disk.content {
+            Content::File(source, ..) => format!("{}, {}, from {}", disk.name, file.size, source.name),
+            Content::Empty => format!("{}, {}, empty", disk.name, file.size),
+            Content::Extents(_) | Content::Backup(..) => format!("{}, {}", disk.name, file.size),
+        });
+        Ok(Self { notes: notes(machine, &vm), disks: disks.collect(), guessed, vm })
+    }
+
+    /// The plan for people. `place` names the node.
+    pub(crate) fn details(&self, place: &str) -> Details {
+        let vm = &self.vm;
+        let setting = |key: &str, value: &dyn std::fmt::Display| match self.guessed.get(key) {
+            Some(why) => format!("{value} (guessed: {why})"),
+            None => value.to_string(),
+        };
+        let bridges = vm.bridges.iter().enumerate().map(|(card, bridge)| match vm.macs.of(card) {
+            Some(mac) => format!("{bridge}, with the address {mac}"),
+            None => format!("{bridge}, with a new address"),
+        });
+        Details::default()
+            .with("name", &vm.name)
+            .with("node", place)
+            .with_some("pool", Some(&vm.pool).filter(|pool| !pool.is_default()))
+            .with("cpus", setting("cpus", &vm.cpus))
+            .with("memory", setting("memory", &vm.memory))
+            .with("firmware", setting("firmware", &vm.firmware))
+            .with("disk bus", setting("disk_bus", &vm.disk_bus))
+            .with("card model", setting("card_model", &vm.card_model))
+            .with_each("root disk", self.disks.iter().take(1))
+            .with_each("other disks", self.disks.iter().skip(1))
+            .with_each("networks", std::iter::once("the cluster's, on a new card".to_owned()).chain(bridges))
+            .with_each("notes", &self.notes)
+    }
+}
+
+/// The known value, or else the guess, whose reason is noted.
+fn decide<T>(
+    guessed: &mut BTreeMap<&'static str, String>,
+    key: &'static str,
+    known: Option<T>,
+    guess: (T, String),
+) -> T {
+    known.unwrap_or_else(|| {
+        guessed.insert(key, guess.1);
+        guess.0
+    })
+}
+
+/// The device if it can be kept, and otherwise the reason for a guess.
+fn kept<T: Copy>(device: &Device<T>) -> (Option<T>, String) {
+    match device {
+        Device::Same(same) => (Some(*same), String::new()),
+        Device::Other(name) => (None, format!("{name} is not available here")),
+        Device::Unknown => (None, NOT_STATED.to_owned()),
+    }
+}
+
+fn round_up(bytes: u64, unit: u64) -> ByteSize {
+    ByteSize::bytes(bytes.checked_next_multiple_of(unit).unwrap_or(u64::MAX))
+}
+
+/// The nearest valid name: `Web Server_1` becomes `web-server-1`.
+fn name_like(name: &str) -> Result<VmName> {
+    let words = name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let mut joined = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
+    joined.truncate(NAME_MAX);
+    VmName::new(joined.trim_end_matches('-')).map_err(|_| Failure::Usage(format!("{name:?} gives no name: use --name")))
+}
+
+fn notes(machine: &Machine, vm: &VmImport) -> Vec<String> {
+    let mut notes = machine.notes.clone();
+    for (number, card) in (1..).zip(&machine.cards).skip(vm.bridges.len()) {
+        let mac = card.mac.map(|mac| format!(" ({mac})")).unwrap_or_default();
+        notes.push(format!("network card {number}{mac} is not kept: each --bridge keeps one"));
+    }
+    if machine.disks.iter().any(|disk| disk.controller != machine.disks[0].controller) {
+        notes.push("all disks get the same bus, so the guest may see some under other names".to_owned());
+    }
+    if vm.firmware == Firmware::Uefi {
+        notes.push("UEFI's boot entries are not kept: the disk needs a boot loader in EFI/BOOT".to_owned());
+    }
+    notes
+}
