@@ -2,11 +2,13 @@
 
 mod contents;
 mod disks;
+mod import;
 mod inventory;
 mod moves;
 mod snapshots;
 mod status;
 
+pub use import::{DiskImportError, IncomingBlock, IncomingDisk};
 pub use inventory::DiskFile;
 pub use moves::Move;
 pub use snapshots::PreparedSnapshot;
