@@ -13,7 +13,7 @@ use waifud_api::{
     backup::{RecoverySheet, SheetError},
     time::Time,
 };
-use waifud_common::text::decode;
+use waifud_common::{causes::chain, text::decode};
 use waifud_node::{
     backups::fetch_state,
     config::Config,
@@ -100,6 +100,13 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     let file = fetched.as_ref().map_or(file.as_path(), |fetched| fetched.file.path());
     let Restored { node, is_new, kept } = daemon::restore(config, file, &password, name(config)?).await?;
     output::result(&format!("this machine is {} of the restored cluster", node.name));
+    if is_new {
+        match daemon::replace_default_pool(config, &node).await {
+            Ok(true) => output::result("its default pool starts empty"),
+            Ok(false) => {}
+            Err(error) => output::hint(&format!("its default pool cannot be used yet: {}", chain(&error))),
+        }
+    }
     let token = if is_new { " TOKEN" } else { "" };
     output::hint(&format!(
         "start it: systemctl start waifud\n\

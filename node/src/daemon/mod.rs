@@ -67,7 +67,7 @@ pub use nearby::own_address;
 pub use override_replay::OverrideReplay;
 pub use overrides::{Override, Overrides, OverridesError};
 pub use reconcile_ports::{NodeProposer, ReplicaIntent};
-pub use recover::{RecoverError, Restored, Stopped, restore};
+pub use recover::{RecoverError, Restored, Stopped, replace_default_pool, restore};
 pub use run::{RunError, run};
 pub use stop_guests::{StopGuestsError, StoppedGuests, stop_guests};
 pub use survivors::Survivor;

@@ -35,7 +35,12 @@ use waifud_gossip::{
     join::JoiningNode,
     peers::BindError,
 };
-use waifud_model::{command::Command, name::NodeName, node::Node};
+use waifud_model::{
+    command::Command,
+    name::{NodeName, PoolName},
+    node::Node,
+};
+use waifud_storage::volumes::{Pools, VolumeError};
 
 /// Why recovery failed. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -239,6 +244,15 @@ pub async fn restore(config: &Config, file: &Path, password: &str, name: NodeNam
     }
     drop(claimed);
     Ok(Restored { node, is_new: !is_member, kept })
+}
+
+/// Lets a machine that replaces `node` use its empty default pool, which would count as not mounted. Returns whether it was empty.
+///
+/// # Errors
+/// If the pool cannot be used.
+pub async fn replace_default_pool(config: &Config, node: &Node) -> Result<bool, VolumeError> {
+    let Some(record) = node.pools.get(&PoolName::default()) else { return Ok(false) };
+    Pools::open(&Layout::new(&config.node.data_dir).volumes(), None)?.replace_lost(&record.id).await
 }
 
 /// Starts a new history in the copy that is being prepared.

@@ -4,16 +4,21 @@ use super::{
     backup::{guests, shown},
     vm::node_names,
 };
-use crate::{app::App, ports::Observed, problem::Failure};
-use std::collections::BTreeMap;
+use crate::{
+    app::App,
+    ports::{Observed, PoolReadings},
+    problem::Failure,
+};
+use std::{collections::BTreeMap, sync::Arc};
 use waifud_api::backup::BackupStatus;
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
     backup::{self, Backup, BackupSchedule, FailedBackup},
     ids::{NodeId, VmId},
-    name::NodeName,
+    name::{NodeName, PoolName},
     observed::VmState,
     scope::Scope,
+    storage::PoolHealth,
     time::Timestamp,
     vm::{Phase, Vm},
 };
@@ -54,14 +59,15 @@ impl Context {
 /// The cluster's state, then the VMs by name. This includes VMs that only have backups, unless a user has deleted them.
 pub(crate) async fn all(app: &App, scope: &Scope) -> Result<Vec<BackupStatus>, Failure> {
     let (scope, observed, me, now) = (scope.clone(), app.observed(), app.node, app.clock.now());
-    Ok(app.consensus.read(move |view| read_all(view, &scope, &observed, me, now)).await?)
+    let observer = Arc::clone(&app.observer);
+    let lost = move |vm: &Vm| lost(vm, &observed, &observer.pools(vm.node), me);
+    Ok(app.consensus.read(move |view| read_all(view, &scope, lost, now)).await?)
 }
 
 fn read_all(
     view: &View<'_>,
     scope: &Scope,
-    observed: &Observed,
-    me: NodeId,
+    lost: impl Fn(&Vm) -> Option<String>,
     now: Timestamp,
 ) -> Result<Vec<BackupStatus>, ReadError> {
     let context = Context::read(view, now)?;
@@ -71,7 +77,7 @@ fn read_all(
     for (guest, vm) in guests(view)? {
         let own = backups.remove(&Some(guest)).unwrap_or_default();
         if vm.phase == Phase::Live && scope.has(&vm.spec.labels) {
-            let status = BackupStatus { lost: lost(&vm, observed, me), ..context.status(Some(&vm), &own) };
+            let status = BackupStatus { lost: lost(&vm), ..context.status(Some(&vm), &own) };
             found.insert(status.vm.clone(), status);
         }
     }
@@ -100,10 +106,14 @@ fn read_all(
     Ok(found.into_values().collect())
 }
 
-fn lost(vm: &Vm, observed: &Observed, me: NodeId) -> Option<String> {
+/// Why a VM cannot run where it is.
+fn lost(vm: &Vm, observed: &Observed, pools: &PoolReadings, me: NodeId) -> Option<String> {
     let status = super::vm_status(vm, observed.seen(vm.node));
+    let is_unavailable = |pool: &PoolName| pools.get(pool).is_some_and(|pool| pool.health == PoolHealth::Unavailable);
     if status.silent.is_some() && vm.node != me {
         Some("its node is silent".to_owned())
+    } else if let Some((pool, _)) = vm.spec.disks().find(|(pool, _)| is_unavailable(pool)) {
+        Some(format!("its pool {pool} is unavailable"))
     } else {
         (status.state == VmState::Failed).then(|| "it has failed".to_owned())
     }

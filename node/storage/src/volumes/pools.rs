@@ -105,6 +105,18 @@ impl Pools {
         Ok(self)
     }
 
+    /// Gives the default pool the id that it had on a lost machine, unless it has an id. Returns whether it did.
+    ///
+    /// # Errors
+    /// If its file system is not mounted, or cannot be written.
+    pub async fn replace_lost(&self, id: &str) -> Result<bool> {
+        let is_new = self.default.examine().await?.is_none();
+        if is_new {
+            self.default.initialise(id).await?;
+        }
+        Ok(is_new)
+    }
+
     /// The records of deleted VMs.
     #[must_use]
     pub fn deleted(&self) -> Deleted {
