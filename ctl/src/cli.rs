@@ -3,8 +3,8 @@
 use crate::{
     commands::{
         self, apply, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec,
-        export, file, history, list, login, logs, net, node, panel, power, shell, show, snapshot, ssh, task, template,
-        token, top, undelete, vnc, wait,
+        export, file, history, import_libvirt, list, login, logs, net, node, panel, power, release, shell, show,
+        snapshot, ssh, task, template, token, top, undelete, vnc, wait,
     },
     complete,
     options::Global,
@@ -59,6 +59,11 @@ pub(crate) enum Command {
     Snapshot(snapshot::Command),
     /// Create a VM with copies of another one's disks
     Copy(copy::Args),
+    /// Bring existing virtual machines into the cluster
+    #[command(subcommand)]
+    Import(Import),
+    /// Give a VM back to plain libvirt on its node
+    Release(release::Args),
     /// Show what running guests use: CPU, memory, disks, network
     Top(top::Args),
     /// Create and update VMs, templates and node labels from files
@@ -202,6 +207,13 @@ pub(crate) enum Command {
         #[arg(add = topics())]
         topic: Vec<String>,
     },
+}
+
+/// `import`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Import {
+    /// Take over libvirt domains of a node, with their disks where they are
+    Libvirt(import_libvirt::Args),
 }
 
 /// Completes the names of commands and help topics.

@@ -1,11 +1,11 @@
 //! Passes each parsed command line to its command.
 
 use crate::{
-    cli::{Cli, Command},
+    cli::{Cli, Command, Import},
     commands::{
         apply, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec, export,
-        file, history, list, local, login, logs, net, node, panel, power, shell, show, snapshot, ssh, task, template,
-        token, top, undelete, vnc, wait,
+        file, history, import_libvirt, list, local, login, logs, net, node, panel, power, release, shell, show,
+        snapshot, ssh, task, template, token, top, undelete, vnc, wait,
     },
     context::{Context, Ui},
     exit::Failure,
@@ -29,6 +29,8 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Snapshot(command) => snapshot::run(&context()?, command).await,
         Command::Top(args) => top::run(&context()?, &args).await,
         Command::Copy(args) => copy::run(&context()?, args).await,
+        Command::Import(Import::Libvirt(args)) => import_libvirt::run(&context()?, &args).await,
+        Command::Release(args) => release::run(&context()?, &args).await,
         Command::Undelete(args) => undelete::run(&context()?, &args).await,
         Command::Start(args) => power::start(&context()?, &args).await,
         Command::Stop(args) => power::stop(&context()?, &args).await,

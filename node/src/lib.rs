@@ -5,6 +5,7 @@ pub mod console;
 pub mod daemon;
 pub mod facts;
 pub mod hypervisor;
+mod import;
 mod jobs;
 pub mod names;
 pub mod net;

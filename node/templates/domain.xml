@@ -26,9 +26,14 @@
       <entry name="uuid">{{ spec.vm }}</entry>
     </system>
   </sysinfo>
-  <os{% if uefi %} firmware="efi"{% endif %}>
+  <os{% if uefi && loader.is_none() %} firmware="efi"{% endif %}>
     <type arch="{{ spec.arch }}" machine="{{ machine }}">hvm</type>
-    {%- if uefi && x86 %}
+    {%- if let Some(loader) = loader %}
+    <loader readonly="yes" type="pflash"{% if loader.secure %} secure="yes"{% endif %}>{{ loader.code }}</loader>
+    {%- if let Some(template) = loader.template %}
+    <nvram template="{{ template }}"/>
+    {%- endif %}
+    {%- else if uefi && x86 %}
     <firmware>
       <feature enabled="no" name="enrolled-keys"/>
       <feature enabled="no" name="secure-boot"/>
@@ -44,6 +49,18 @@
     {%- if x86 %}
     <apic/>
     {%- endif %}
+    {%- if let Some(loader) = loader %}
+    {%- if loader.secure %}
+    <smm state="on"/>
+    {%- endif %}
+    {%- endif %}
+    {%- if hyperv %}
+    <hyperv>
+      <relaxed state="on"/>
+      <vapic state="on"/>
+      <spinlocks state="on" retries="8191"/>
+    </hyperv>
+    {%- endif %}
   </features>
   {%- if let Some(model) = cpu_model %}
   <cpu mode="custom" match="exact">
@@ -55,7 +72,10 @@
   {%- else if let Some(mode) = cpu_mode %}
   <cpu mode="{{ mode }}"/>
   {%- endif %}
-  <clock offset="utc">
+  <clock offset="{% if spec.inherited.local_clock %}localtime{% else %}utc{% endif %}">
+    {%- if hyperv %}
+    <timer name="hypervclock" present="yes"/>
+    {%- endif %}
     {%- if x86 %}
     <timer name="rtc" tickpolicy="catchup"/>
     <timer name="pit" tickpolicy="delay"/>
@@ -94,6 +114,11 @@
     <controller type="scsi" index="0" model="virtio-scsi"/>
     {%- endif %}
     {{ cd|safe }}
+    {%- if bridges_first %}
+    {%- for card in cards %}
+    {{ card|safe }}
+    {%- endfor %}
+    {%- endif %}
     <interface type="network">
       <mac address="{{ spec.nic.mac }}"/>
       <source network="{{ spec.nic.network }}"/>
@@ -103,9 +128,11 @@
         <parameter name="IP" value="{{ spec.nic.ip }}"/>
       </filterref>
     </interface>
+    {%- if !bridges_first %}
     {%- for card in cards %}
     {{ card|safe }}
     {%- endfor %}
+    {%- endif %}
     <serial type="pty">
       <log file="{{ serial_log }}" append="on"/>
       <target port="0"/>

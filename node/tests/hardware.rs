@@ -97,6 +97,7 @@ impl Stage {
             cpu_model: CpuModel::default(),
             disk_bus: Default::default(),
             card_model: Default::default(),
+            inherited: Default::default(),
             disks: Vec::new(),
             cd: None,
             drive: Drive::Virtio,

@@ -80,6 +80,7 @@ fn spec(stage: &dyn Stage, seed: u8, generation: u64) -> DomainSpec {
         cpu_model: CpuModel::default(),
         disk_bus: Default::default(),
         card_model: Default::default(),
+        inherited: Default::default(),
         disks: Vec::new(),
         cd: None,
         drive: Drive::Plain,

@@ -10,8 +10,8 @@ use crate::{
     metrics::Metrics,
     ops::upstream::refresh::Upstreams,
     ports::{
-        CaGenerator, Clock, Disks, Doctor, Downloads, ForwardError, Forwarder, Images, JoinTokens, Observed, Observer,
-        Random, Storage, Tasks,
+        CaGenerator, Clock, Disks, Doctor, Domains, Downloads, ForwardError, Forwarder, Images, JoinTokens, Observed,
+        Observer, Random, Storage, Tasks,
     },
     rates::Rates,
     request_id,
@@ -47,6 +47,8 @@ pub struct App {
     pub disks: Arc<dyn Disks>,
     /// The snapshots and jobs of this node's VMs.
     pub storage: Arc<dyn Storage>,
+    /// This node's libvirt domains that are no VMs.
+    pub domains: Arc<dyn Domains>,
     /// This node's reconciler.
     pub tasks: Arc<dyn Tasks>,
     /// The consoles of this node's guests.

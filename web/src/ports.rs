@@ -4,6 +4,7 @@
 //! local reconciler ([`Tasks`]), the encoder of join tokens ([`JoinTokens`]), the wall clock and the source of
 //! randomness. No trait here may refer to QUIC, gossip or libvirt, so that tests can use small fakes.
 
+mod domains;
 mod downloads;
 mod images;
 mod storage;
@@ -13,6 +14,7 @@ use crate::caller::Caller;
 pub use crate::host_readings::{DiskSpace, HostReadings};
 use async_trait::async_trait;
 use axum::body::Body;
+pub use domains::{Domains, OwnDomain};
 pub use downloads::Downloads;
 pub use images::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
 use std::{

@@ -3,6 +3,7 @@
 
 use crate::{
     hardware::{BRIDGES_MAX, DISKS_MAX, DataDisk, DiskBus},
+    import::NEEDS_A_POOL,
     labels::LabelPatch,
     level,
     name::{BridgeName, DiskName, PoolName},
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Longest description, in bytes: one paragraph.
-const DESCRIPTION_MAX: usize = 1024;
+pub const DESCRIPTION_MAX: usize = 1024;
 
 /// A change to an optional value. `Option<Option<T>>` would not do: some encodings cannot tell its two empty cases
 /// apart.
@@ -136,6 +137,7 @@ impl VmChange {
             self.disk(&mut spec, vm, name, *size)?;
         }
         assign_pools(&mut spec, &self.disk_pools)?;
+        user_disks_keep_their_size(&vm.spec, &spec)?;
         check(&spec)?;
         Ok(spec)
     }
@@ -184,7 +186,7 @@ impl VmChange {
                 let born = vm.generation.next();
                 spec.hardware.disks.push(DataDisk { name: name.clone(), slot, size, born });
                 spec.hardware.disks.sort_by_key(|disk| disk.slot);
-                spec.hardware.disk_pools.insert(name.clone(), spec.hardware.pool.clone());
+                spec.hardware.disk_pools.insert(name.clone(), spec.hardware.pool_for_new_disks());
             }
             (None, None) => {
                 let names: Vec<_> = disks.iter().map(|disk| disk.name.as_str()).collect();
@@ -207,6 +209,17 @@ pub fn assign_pools(spec: &mut VmSpec, pools: &BTreeMap<DiskName, PoolName>) -> 
     spec.hardware.disk_pools.extend(pools.clone());
     spec.hardware.disk_pools.retain(|_, pool| !pool.is_default());
     Ok(())
+}
+
+fn user_disks_keep_their_size(before: &VmSpec, after: &VmSpec) -> Result<(), Reject> {
+    if after.hardware.pool.is_outside() && after.disk != before.disk {
+        return bad("disk", NEEDS_A_POOL);
+    }
+    let grows = |disk: &&DataDisk| before.hardware.disk(&disk.name).is_some_and(|old| old.size != disk.size);
+    match after.hardware.disks.iter().filter(grows).find(|disk| after.hardware.pool_of(&disk.name).is_outside()) {
+        Some(disk) => bad(format!("disks.{}", disk.name), NEEDS_A_POOL),
+        None => Ok(()),
+    }
 }
 
 fn grown(field: &str, have: ByteSize, wanted: ByteSize) -> Result<(), Reject> {

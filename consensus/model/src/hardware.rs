@@ -13,6 +13,7 @@ pub use macs::{CardMacs, is_bridge_mac};
 
 use crate::{
     ids::Generation,
+    import::{Imported, Inherited},
     name::{BridgeName, DiskName, PoolName},
     size::ByteSize,
     vm::{ImageRef, Mac},
@@ -50,6 +51,12 @@ crate::vm_struct! {
             /// Whether a VM without a template was installed from a CD. It keeps that type of CD drive.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub installed: bool,
+            /// The libvirt domain that it was. Since feature level 2.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub imported: Option<Box<Imported>>,
+            /// What it keeps of that domain's hardware. Since feature level 2.
+            #[serde(default, skip_serializing_if = "Inherited::is_empty")]
+            pub inherited: Inherited,
         }
     }
 }
@@ -59,7 +66,7 @@ impl Default for Hardware {
         crate::vm_value! {
             Self {
                 memory_max: None, disks: Vec::new(), cd: None, bridges: Vec::new(), neutral_uuid: false,
-                disk_pools: BTreeMap::new(), installed: false,
+                disk_pools: BTreeMap::new(), installed: false, imported: None, inherited: Inherited::default(),
             } default hardware
         }
     }
@@ -77,6 +84,18 @@ impl Hardware {
     pub fn pool_of(&self, disk: &DiskName) -> &PoolName {
         static DEFAULT: LazyLock<PoolName> = LazyLock::new(PoolName::default);
         self.disk_pools.get(disk).unwrap_or(&DEFAULT)
+    }
+
+    /// True if a disk is meant to stay outside the pools.
+    #[must_use]
+    pub fn has_user_disks(&self) -> bool {
+        self.pool.is_outside() || self.disk_pools.values().any(PoolName::is_outside)
+    }
+
+    /// The pool of a new data disk.
+    #[must_use]
+    pub fn pool_for_new_disks(&self) -> PoolName {
+        if self.pool.is_outside() { PoolName::default() } else { self.pool.clone() }
     }
 
     /// The lowest free slot.

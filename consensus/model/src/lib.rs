@@ -29,6 +29,7 @@ pub mod digest;
 pub mod event;
 pub mod hardware;
 pub mod ids;
+pub mod import;
 pub mod invariant;
 pub mod labels;
 pub mod level;

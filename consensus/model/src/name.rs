@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use std::{borrow::Borrow, fmt, str::FromStr};
 
 /// A DNS label (RFC 1123) has at most 63 octets.
-const LABEL_MAX: usize = 63;
+pub const LABEL_MAX: usize = 63;
 
 /// Why a text is not a valid name. The message states the rule and how to fix the name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -161,6 +161,19 @@ name!(
 
 impl PoolName {
     const DEFAULT: &str = "default";
+    const OUTSIDE: &str = "outside";
+
+    /// What stands in the place of a pool for a [user's disk](crate::import).
+    #[must_use]
+    pub fn outside() -> Self {
+        Self(Self::OUTSIDE.to_owned())
+    }
+
+    /// See [`Self::outside`].
+    #[must_use]
+    pub fn is_outside(&self) -> bool {
+        self.0 == Self::OUTSIDE
+    }
 
     /// True for the pool in the data directory, which every node has.
     #[must_use]

@@ -9,8 +9,9 @@ pub use history::{DiskHistory, DiskSet, Restore};
 pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget};
 
 use crate::{
+    command::CreateVm,
     ids::{Generation, NodeId, SnapshotId, VmId},
-    name::{PoolName, SnapshotName},
+    name::{DiskName, PoolName, SnapshotName},
     size::ByteSize,
     vm::VmSpec,
 };
@@ -106,7 +107,7 @@ pub fn misfit(
     before: Option<&VmSpec>,
     spec: &VmSpec,
 ) -> Option<String> {
-    spec.disks().filter(|(name, _)| !name.is_default()).find_map(|(name, size)| {
+    spec.disks().filter(|(name, _)| !name.is_default() && !name.is_outside()).find_map(|(name, size)| {
         let more =
             spec.allocated_in(name).saturating_sub(before.map_or(ByteSize::ZERO, |spec| spec.allocated_in(name)));
         // A VM keeps what it has, even if the pool has shrunk or is gone.
@@ -163,6 +164,31 @@ pub enum StorageCommand {
         /// What happened.
         event: StorageEvent,
     },
+    /// Creates a VM that takes over a libvirt domain of its node.
+    Import(Box<CreateVm>),
+    /// Deletes a VM, whose owner first makes a plain libvirt domain of it.
+    Release {
+        /// The VM.
+        vm: VmId,
+        /// Refuse unless the VM has this generation.
+        expect: Option<Generation>,
+    },
+    /// Deletes a VM at once, with the files of its disks outside the pools.
+    DeleteWithUserDisks {
+        /// The VM.
+        vm: VmId,
+        /// Refuse unless the VM has this generation.
+        expect: Option<Generation>,
+    },
+    /// Takes a data disk from a VM. Its owner keeps it.
+    Detach {
+        /// The VM.
+        vm: VmId,
+        /// The disk.
+        disk: DiskName,
+        /// Refuse unless the VM has this generation.
+        expect: Option<Generation>,
+    },
 }
 
 /// Something that a VM's owner does without a change of the record.
@@ -177,7 +203,7 @@ pub enum StorageEvent {
 }
 
 impl StorageCommand {
-    /// The VM that the command is about.
+    /// The VM that the command is about, if a token with a scope may send it.
     #[must_use]
     pub const fn vm(&self) -> Option<VmId> {
         match self {
@@ -186,6 +212,8 @@ impl StorageCommand {
             | Self::SetSchedule(Schedule { target: ScheduleTarget::Vm(vm), .. })
             | Self::DeleteSchedule(ScheduleTarget::Vm(vm)) => Some(*vm),
             Self::SetPools { .. } | Self::SetSchedule(_) | Self::DeleteSchedule(_) => None,
+            // These leave disks on the host that no quota counts, or reach its files.
+            Self::Import(_) | Self::Release { .. } | Self::DeleteWithUserDisks { .. } | Self::Detach { .. } => None,
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::{
     digest::Blake3,
     hardware::Hardware,
     ids::{Generation, NodeId, VmId},
+    import::Removal,
     labels::Labels,
     level,
     name::{PoolName, TemplateName, VmName},
@@ -52,6 +53,9 @@ pub struct Vm {
     /// While the VM is being deleted: delete its disks immediately instead of keeping them for a while.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub delete_now: bool,
+    /// While the VM is being deleted: what else happens. Since feature level 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removal: Option<Removal>,
     /// Its restores and recreations. Since feature level 2.
     #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
     pub history: DiskHistory,
@@ -64,6 +68,12 @@ impl Vm {
     #[must_use]
     pub fn instance_id(&self) -> String {
         cloud_init::instance_id(self.id, self.instance)
+    }
+
+    /// True while it is being given back to libvirt.
+    #[must_use]
+    pub const fn is_released(&self) -> bool {
+        matches!(self.removal, Some(Removal::Release { .. }))
     }
 
     /// The highest number that a life of its guest has had.

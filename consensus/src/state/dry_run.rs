@@ -29,6 +29,22 @@ impl View<'_> {
         answer(rules::vms::may_create(*self, create).map(drop))
     }
 
+    /// Whether a VM could take over a domain now.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn try_import(&self, create: &CreateVm) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::imports::may_import(*self, create).map(drop))
+    }
+
+    /// Whether a VM could be given back to libvirt now.
+    ///
+    /// # Errors
+    /// If the state cannot be read.
+    pub fn try_release(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::imports::may_release(*self, id, expect).map(drop))
+    }
+
     /// Whether the limits of the caller's token would allow the VM `id` to change from `before` to `after`. A new VM
     /// has no `before`.
     ///

@@ -10,6 +10,7 @@ mod dry_run;
 mod fixture;
 mod golden;
 mod history;
+mod imports;
 mod limits;
 mod property;
 mod reference;

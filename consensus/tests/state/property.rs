@@ -70,7 +70,7 @@ fn compare(log: &[Envelope]) -> Result<(Vec<Outcome>, Blake3), TestCaseError> {
 }
 
 /// Checks which disks were deleted on request. Those of a node that is removed by force do not count, nor those that a
-/// restore replaces. `disks` has `None` for a data disk that its VM still has.
+/// restore replaces or a user detaches. `disks` has `None` for a data disk that its VM still has.
 fn given_up(
     view: View<'_>,
     now: &ClusterState,
@@ -88,8 +88,10 @@ fn given_up(
     for ((id, disk), given_up) in disks {
         match (disk, now.vms.get(id)) {
             (None, record) => {
-                *given_up = record.map(|vm| vm.phase == Phase::Deleting).or(*given_up);
-                prop_assert_eq!(Some(view.was_deleted(*id).unwrap()), *given_up, "{:?}", id);
+                // A release is no deletion by itself.
+                *given_up = record.map_or(*given_up, |vm| (!vm.is_released()).then_some(vm.phase == Phase::Deleting));
+                let was_deleted = view.was_deleted(*id).unwrap();
+                prop_assert!(given_up.is_none_or(|wanted| wanted == was_deleted), "{:?}", id);
             }
             (Some((name, born)), Some(vm)) => {
                 let is_gone = vm.spec.hardware.disk(name).is_none_or(|disk| disk.born != *born);
@@ -122,7 +124,7 @@ fn agree(view: View<'_>, model: &Reference) -> TestCaseResult {
         prop_assert_eq!(reserved.cpus, counted.map(|vm| u64::from(vm.spec.cpus)).sum::<u64>());
         let qemu = ByteSize::mib(if model.is_second_level() { 80 * on.len() as u64 } else { 0 });
         prop_assert_eq!(reserved.memory, on.iter().map(|vm| vm.spec.memory_promised()).sum::<ByteSize>() + qemu);
-        prop_assert_eq!(reserved.disk, on.iter().map(|vm| vm.spec.disk_promised()).sum());
+        prop_assert_eq!(reserved.disk, on.iter().map(|vm| vm.spec.allocated_in(&Default::default())).sum());
         prop_assert_eq!(view.reserved_by_node().unwrap().get(&node.id).copied(), Some(reserved));
     }
     for vm in model.state.vms.values() {

@@ -278,6 +278,7 @@ fn commands() -> impl Strategy<Value = Command> {
         2 => Just(Command::RaiseFeatureLevel(2)),
         10 => crate::upstreams::commands(),
         10 => crate::storage::commands(),
+        4 => crate::imports::commands(),
         6 => (12..15_u8).prop_flat_map(|n| select(crate::sessions::one_of_each(n))),
     ]
 }

@@ -158,6 +158,7 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
     let (name, disk, size, done) = match command {
         DiskCommand::List { unclaimed, select } => return host_disks::list(context, unclaimed, &select).await,
         DiskCommand::Attach { name, disk, file } => return host_disks::attach(context, name, disk, &file).await,
+        DiskCommand::Detach { name, disk } => return host_disks::detach(context, &name, &disk).await,
         DiskCommand::Delete { files } => return host_disks::delete(context, &files).await,
         DiskCommand::Move(args) => return super::disk_move::run(context, args).await,
         DiskCommand::Add { name, disk, size, pool } => {
@@ -167,7 +168,7 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
                 let hint = format!("waifuctl disk grow {name} {disk} {}", word(size));
                 return Err(Failure::ended(Exit::Conflict, format!("{name} already has a disk {disk}"), hint));
             }
-            let done = (format!("has the disk {disk}"), format!("in the guest: /dev/disk/by-id/virtio-{disk}"));
+            let done = (format!("has the disk {disk}"), host_disks::in_guest(&there, &disk));
             (name, disk, Some(size), done)
         }
         DiskCommand::Grow { name, disk, size } => {
@@ -194,8 +195,14 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
         }
     };
     if size.is_none() && !dry {
-        confirm::agree(context, &format!("Remove disk {disk} of {name} and all data on it? This cannot be undone."))
-            .await?;
+        let pools = context.value(context.client.vm(&name).await?).hardware.disk_pools;
+        let question = match pools.get(&disk) {
+            Some(pool) if pool.is_outside() => {
+                format!("Remove disk {disk} of {name}? Its file or device is yours, and stays.")
+            }
+            _ => format!("Remove disk {disk} of {name} and all data on it? This cannot be undone."),
+        };
+        confirm::agree(context, &question).await?;
     }
     let update = VmUpdate { disks: BTreeMap::from([(disk, size)]), disk_pools, ..VmUpdate::default() };
     let change = Change { update, expect, dry_run: dry };

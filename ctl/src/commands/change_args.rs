@@ -236,6 +236,16 @@ pub(crate) enum DiskCommand {
         /// File name, as shown by `disk list --unclaimed`
         file: String,
     },
+    /// Take a disk from a VM and keep it, to attach it again later
+    #[command(before_help = "Examples:
+  waifuctl disk detach db-1 data")]
+    Detach {
+        /// The VM
+        #[arg(add = complete::vms())]
+        name: VmName,
+        /// The disk
+        disk: DiskName,
+    },
     /// Delete disks that no VM uses
     #[command(before_help = "Examples:
   waifuctl disk delete ec200000-0000-4000-8000-000000000001.qcow2")]

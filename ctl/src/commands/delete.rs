@@ -1,6 +1,6 @@
 //! `delete`: deletes VMs and their disks.
 
-use super::selection::Selection;
+use super::{selection::Selection, user_disks};
 use crate::{
     confirm,
     context::Context,
@@ -13,6 +13,8 @@ use waifud_api::{exit::Exit, vm::Vm};
 
 /// More VMs than this are listed one a line.
 const IN_LINE: usize = 4;
+/// The lines before it say what happens to the other disks.
+const IN_POOLS: &str = "all disks in pools";
 const ASKED_AT_ONCE: usize = 8;
 const SNAPSHOTS_WITHIN: Duration = Duration::from_secs(5);
 
@@ -37,6 +39,9 @@ pub(crate) struct Args {
     /// Delete the disks immediately; undelete is then impossible
     #[arg(long)]
     now: bool,
+    /// Also delete the files that an imported VM came with; implies --now for such a VM
+    #[arg(long)]
+    disks: bool,
 }
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
@@ -56,16 +61,22 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         }
     }
     list_snapshots(context, &vms).await;
+    for vm in &vms {
+        user_disks::before_delete(context, vm, args.disks).await;
+    }
+    let with_disks = |vm: &Vm| args.disks && vm.hardware.has_user_disks();
     if args.dry_run {
         return dry(context, vms, ends).await;
     }
     if !vms.is_empty() && !args.force {
-        confirm::agree(context, &question(&vms, args.now)).await?;
+        confirm::agree(context, &question(&vms, args.now || vms.iter().any(with_disks))).await?;
     }
     // Sends all requests before waiting for the first, so that the VMs are deleted at the same time.
     let mut asked = Vec::new();
     for vm in vms {
-        let answer = if args.now {
+        let answer = if with_disks(&vm) {
+            wait::accepted(context.client.delete_vm_with_disks(&vm.name)).await
+        } else if args.now {
             wait::accepted(context.client.delete_vm_now(&vm.name)).await
         } else {
             wait::accepted(context.client.delete_vm(&vm.name)).await
@@ -125,6 +136,9 @@ async fn dry(context: &Context, vms: Vec<Vm>, mut ends: Vec<Exit>) -> Result<(),
 
 /// `its disk`, or `its disks root, data and logs`.
 fn disks(vm: &Vm) -> String {
+    if vm.hardware.has_user_disks() {
+        return IN_POOLS.to_owned();
+    }
     let more: Vec<_> = vm.hardware.disks.keys().map(ToString::to_string).collect();
     if more.is_empty() { "its disk".to_owned() } else { format!("its root disk and {}", more.join(", ")) }
 }
@@ -135,7 +149,11 @@ fn named(vm: &Vm) -> String {
 
 fn question(vms: &[Vm], now: bool) -> String {
     let named: Vec<_> = vms.iter().map(named).collect();
-    let disks = if vms.len() == 1 { "its disk" } else { "their disks" };
+    let disks = match vms {
+        _ if vms.iter().any(|vm| vm.hardware.has_user_disks()) => IN_POOLS,
+        [_] => "its disk",
+        _ => "their disks",
+    };
     let undone = if now { "This cannot be undone." } else { "waifuctl undelete can bring them back for a while." };
     if vms.len() > IN_LINE {
         return format!("{}\nDelete these {} VMs with {disks}? {undone}", named.join("\n"), vms.len());

@@ -1,4 +1,4 @@
-//! `disk list`, `attach` and `delete`: the disk files on the nodes, whether or not a VM uses them.
+//! `disk list`, `attach`, `detach` and `delete`: the disk files on the nodes, whether or not a VM uses them.
 
 use crate::{
     confirm,
@@ -10,6 +10,7 @@ use crate::{
 use waifud_api::{
     disk::{AttachQuery, HostDisk, HostDisks},
     exit::Exit,
+    vm::Vm,
 };
 use waifud_model::name::{DiskName, VmName};
 
@@ -28,15 +29,47 @@ pub(crate) async fn attach(context: &Context, vm: VmName, disk: DiskName, file: 
     let all = context.value(context.client.disks().await?);
     let HostDisk { node, .. } = unused(&all, file)?;
     let to = AttachQuery { vm, disk };
-    let vm = context.value(wait::accepted(context.client.attach_disk(node, file, &to)).await?);
+    let mut vm = context.value(wait::accepted(context.client.attach_disk(node, file, &to)).await?);
     if context.wait {
-        wait::until(context, vm, Goal::Settled, |_| ()).await?;
+        vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
     } else {
         context.hint(&Goal::Settled.follow(&to.vm));
     }
-    let path = format!("in the guest: /dev/disk/by-id/virtio-{}", to.disk);
-    context.progress.done(&format!("{} has the disk {}", to.vm, to.disk), &path);
+    context.progress.done(&format!("{} has the disk {}", to.vm, to.disk), &in_guest(&vm, &to.disk));
+    wait::list_pending(context, &vm);
     Ok(())
+}
+
+/// How the guest finds a data disk.
+pub(super) fn in_guest(vm: &Vm, disk: &DiskName) -> String {
+    if vm.hardware.disk_bus.is_virtio() {
+        format!("in the guest: /dev/disk/by-id/virtio-{disk}")
+    } else {
+        format!("in the guest: the disk with the serial number {disk}")
+    }
+}
+
+pub(crate) async fn detach(context: &Context, name: &VmName, disk: &DiskName) -> Result<(), Failure> {
+    let before = context.value(context.client.disks().await?).disks;
+    let vm = context.value(wait::accepted(context.client.detach_disk(name, disk)).await?);
+    if !context.wait {
+        context.hint("when the guest has let go of it:  waifuctl disk list --unclaimed");
+        return Ok(());
+    }
+    let clock = context.progress.phase(&format!("detaching {disk} from {name}"));
+    let vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
+    let was_used = |file: &str| before.iter().any(|old| old.file == file && old.standing == HostDisk::USED);
+    let mut now = context.value(context.client.disks().await?).disks.into_iter();
+    let Some(kept) =
+        now.find(|kept| kept.vm_id == vm.id && kept.standing == HostDisk::UNCLAIMED && was_used(&kept.file))
+    else {
+        clock.done(&format!("{disk} is kept when the guest lets go of it"), "waifuctl disk list --unclaimed");
+        wait::list_pending(context, &vm);
+        return Ok(());
+    };
+    clock.done(&format!("{disk} is detached from {name}"), "");
+    context.hint(&format!("to attach it to a VM on {}:  waifuctl disk attach VM {disk} {}", vm.node, kept.file));
+    context.out.word(&kept, &kept.file)
 }
 
 pub(crate) async fn delete(context: &Context, files: &[String]) -> Result<(), Failure> {
@@ -44,9 +77,11 @@ pub(crate) async fn delete(context: &Context, files: &[String]) -> Result<(), Fa
     let selected = files.iter().map(|file| unused(&all, file)).collect::<Result<Vec<_>, _>>()?;
     let named: Vec<_> = selected.iter().map(|disk| format!("{} on {} ({})", disk.file, disk.node, disk.size)).collect();
     confirm::agree(context, &format!("Delete {}? This cannot be undone.", named.join(", "))).await?;
-    for HostDisk { node, file, .. } in selected {
+    for HostDisk { node, file, pool, .. } in selected {
         context.client.delete_disk(node, file).await?;
-        context.progress.done(&format!("{file} is deleted"), node.as_str());
+        let done =
+            if pool.is_outside() { "is forgotten; the file or device that it stood for stays" } else { "is deleted" };
+        context.progress.done(&format!("{file} {done}"), node.as_str());
     }
     Ok(())
 }

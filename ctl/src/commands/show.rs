@@ -45,7 +45,11 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     context.out.check::<Vm>()?;
     let vm = context.value(context.client.vm(&args.name).await?);
     if !args.watch {
-        return context.out.one(&vm, |style| details(&vm, style));
+        context.out.one(&vm, |style| details(&vm, style))?;
+        if !context.out.has_format() {
+            super::user_disks::show(context, &vm).await;
+        }
+        return Ok(());
     }
     let id = vm.id;
     let fetch = async || match context.client.vm(&args.name).await {

@@ -6,6 +6,7 @@ pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod disk;
 pub(crate) mod doctor;
+mod domain;
 pub(crate) mod event;
 pub(crate) mod history;
 pub(crate) mod net;

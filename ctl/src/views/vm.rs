@@ -192,6 +192,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with_some("card model", Some(vm.hardware.card_model).filter(|model| !model.is_virtio()))
         .with_each("bridges", &vm.hardware.bridges)
         .with_some("bridge macs", Some(&vm.hardware.macs).filter(|macs| !macs.is_empty()))
+        .with_some("imported from", vm.hardware.imported_from.as_ref())
         .with("template", template(vm, style))
         .with_each("labels", labels)
         .with("restart", restart(vm))

@@ -41,6 +41,9 @@ fn one(table: &DeTable<'_>) -> Result<PoolSettings, String> {
         return Err(unknown(&format!("of kind {kind} has no key {key:?}"), key, keys.into_iter()));
     }
     let name: PoolName = needed("name")?.parse().map_err(|error| format!("name: {error}"))?;
+    if name.is_outside() {
+        return Err("name: outside stands for the disks of imported VMs; choose another name".to_owned());
+    }
     if name.is_default() {
         return Err("name: default is the pool in [node] data_dir; choose another name".to_owned());
     }

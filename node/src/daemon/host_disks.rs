@@ -64,7 +64,7 @@ impl NodeDisks {
         let disks = if pools.statuses().await.iter().any(is_full) { pools.deleted_disks().await? } else { Vec::new() };
         for (id, record) in all {
             let mut is_due = self.left(record.run_time, run_time).is_zero();
-            for disk in disks.iter().filter(|disk| disk.vm == id) {
+            for disk in disks.iter().filter(|disk| disk.vm == id && !disk.pool.is_outside()) {
                 is_due |= is_full(&pools.status(&disk.pool).await?);
             }
             // If the deletion was just undone, the VM gets its disks back.
@@ -115,6 +115,8 @@ impl Disks for NodeDisks {
         let mut found = Vec::new();
         for (disk, owner) in self.unused_disks.examine().await? {
             let why = owner.why_unused(disk.is_kept);
+            let why =
+                why.map(|why| if disk.pool.is_outside() { format!("{why}; {}", disk.path.display()) } else { why });
             // The snapshots of a VM have a list of their own.
             if disk.which.is_none() && why.is_none() {
                 continue;

@@ -19,6 +19,7 @@ mod clock;
 mod console_ports;
 mod copies;
 mod doctor;
+mod domain_ports;
 mod guest_services;
 mod guests;
 mod history;

@@ -12,6 +12,7 @@ use super::{
     console_ports::GuestConsoles,
     copies,
     doctor::NodeDoctor,
+    domain_ports::DomainsProbe,
     guest_services, history,
     host_disks::NodeDisks,
     https,
@@ -278,6 +279,7 @@ impl LocalNode {
         tracker.spawn(self.disks(config).keep(stop.clone()));
         doctor.add_probe(Arc::new(self.disks(config).unused_disks));
         doctor.add_probe(pools);
+        doctor.add_probe(Arc::new(DomainsProbe(self.storage.clone())));
         tasks.attach(workload.reconciler(), workload.overrides());
         let logs = SerialLogs::new(layout.serial());
         agents.attach(workload.hypervisor());
@@ -333,6 +335,7 @@ impl LocalNode {
             upstreams: Arc::new(Upstreams::new(config.images.catalog.clone(), config.images.refresh_every)),
             disks: Arc::new(self.disks(config)),
             storage: Arc::new(self.storage.clone()),
+            domains: Arc::new(self.storage.clone()),
             tasks: Arc::new(tasks.clone()),
             consoles: Arc::new(consoles.clone()),
             agents: Arc::new(agents.clone()),

@@ -1,11 +1,11 @@
 //! Gives the web crate the snapshots and jobs of this node's VMs.
 
-use crate::jobs::{JobError, JobInfo, Jobs, SAFETY_KEPT_FOR};
+use crate::jobs::{JobError, JobInfo, Jobs, SAFETY_KEPT_FOR, why_undeletable};
 use async_trait::async_trait;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 use tokio_util::io::ReaderStream;
-use waifud_api::{snapshot as wire, task::Task};
+use waifud_api::{domain::OutsideDisk, snapshot as wire, task::Task};
 use waifud_common::causes::chain;
 use waifud_model::{
     change::VmChange,
@@ -39,16 +39,20 @@ impl NodeStorage {
     }
 }
 
-fn failed(error: impl Into<JobError>) -> StorageError {
+pub(super) fn failed(error: impl Into<JobError>) -> StorageError {
     let error = error.into();
     let kind = match error {
         JobError::NameTaken(_) => StorageError::NameTaken,
         JobError::TooMany | JobError::Volume(VolumeError::LongChain(_)) => StorageError::TooMany,
-        JobError::Volume(VolumeError::Reserve { .. } | VolumeError::NoSpace { .. }) => StorageError::Full,
+        JobError::Volume(
+            VolumeError::Reserve { .. } | VolumeError::NoSpace { .. } | VolumeError::NoRoomToHandOver { .. },
+        ) => StorageError::Full,
         JobError::Cancelled
         | JobError::Deleted
         | JobError::NotReady
         | JobError::BeingRestored
+        | JobError::DomainInTheWay(_)
+        | JobError::Volume(VolumeError::Outside)
         | JobError::Volume(VolumeError::Unavailable { .. } | VolumeError::NoSnapshot(_) | VolumeError::NoDisk(_)) => {
             StorageError::NotNow
         }
@@ -111,7 +115,12 @@ impl Storage for NodeStorage {
         let disks = disks.filter_map(|(which, _, size)| {
             Some(wire::Disk { name: which.name().cloned(), pool: places.remove(&which)?, size })
         });
-        Ok(wire::VmDisks { disks: disks.collect(), problem: jobs.problem_of(vm) })
+        let mut outside = Vec::new();
+        for (which, disk) in jobs.pools.user_disks(vm.id).await.map_err(failed)? {
+            let undeletable = why_undeletable(disk.path.clone().into()).await.map_err(failed)?.map(str::to_owned);
+            outside.push(OutsideDisk { name: which.name().cloned(), path: disk.path, undeletable });
+        }
+        Ok(wire::VmDisks { disks: disks.collect(), outside, problem: jobs.problem_of(vm) })
     }
 
     async fn snapshots(&self, vm: VmId) -> Result<Vec<OwnSnapshot>, StorageError> {

@@ -9,6 +9,7 @@ use std::{net::Ipv4Addr, path::PathBuf};
 use waifud_model::{
     hardware::{CardModel, CpuModel, DiskBus, Firmware, Q35},
     ids::{Generation, VmId},
+    import::Inherited,
     name::{BridgeName, DiskName, VmName},
     node::Arch,
     size::ByteSize,
@@ -59,6 +60,8 @@ pub struct DomainSpec {
     pub disk_bus: DiskBus,
     /// The model of all network cards.
     pub card_model: CardModel,
+    /// The hardware that an imported guest keeps. Its chipset is in [`Self::machine`].
+    pub inherited: Inherited,
     /// Disks other than the root disk.
     pub disks: Vec<ExtraDisk>,
     /// The image in the CD drive, which always exists; an absolute path.

@@ -2,7 +2,7 @@
 //!
 //! The input is a [`DomainSpec`], which is plain data. The output is [`Domain`]s, the observed states, and
 //! [`DomainEvent`]s, which are only hints to check a state again and may be lost. A domain without our mark, or with
-//! the mark of another cluster, is never listed and never touched. No libvirt type leaves this module, and nothing
+//! the mark of another cluster, is never listed and never touched through that trait. No libvirt type leaves this module, and nothing
 //! here decides *whether* a guest may run: that is the job of `reconcile`.
 //!
 //! ```text
@@ -13,6 +13,7 @@
 
 pub mod agent;
 mod domain;
+mod element;
 mod error;
 pub mod fake;
 mod hanging;
@@ -28,6 +29,7 @@ pub use domain::{
     Accel, Card, Cpus, Disk, DiskCache, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, Drive,
     ExtraDisk, Health, Machine, Memory, Nic, OffReason, PauseReason, Smbios, Usage,
 };
+pub(crate) use element::Element;
 pub use error::{Cause, HypervisorError};
 pub use hanging::switch_off_hanging;
 pub use libvirt::{BlockJob, Libvirt, LibvirtConfig};

@@ -17,6 +17,7 @@ use std::path::Path;
 use waifud_model::{
     hardware::{CpuModel, DiskBus, Firmware},
     ids::{ClusterId, VmId},
+    import::Loader,
     node::Arch,
 };
 
@@ -70,6 +71,12 @@ struct DomainXml<'a> {
     machine: String,
     x86: bool,
     uefi: bool,
+    /// The build of the UEFI firmware, if libvirt must not choose one.
+    loader: Option<&'a Loader>,
+    hyperv: bool,
+    /// Whether the cards on bridges come before the cluster's. Guests name cards by their places, so the first card of an
+    /// imported guest usually keeps its name.
+    bridges_first: bool,
     /// The number of PCI Express ports.
     ports: usize,
     root: DiskXml<'a>,
@@ -149,6 +156,7 @@ pub fn domain_xml(
         ip: spec.nic.ip,
     };
     let (cpu_model, cpu_features) = if kind == DomainType::Test { (None, Vec::new()) } else { cpu(&spec.cpu_model) };
+    let uefi = spec.firmware == Firmware::Uefi || spec.arch == Arch::Aarch64;
     let template = DomainXml {
         spec,
         mark: mark.to_xml(),
@@ -168,7 +176,10 @@ pub fn domain_xml(
             Machine::Virt => "virt".to_owned(),
         },
         x86: spec.arch == Arch::X86_64,
-        uefi: spec.firmware == Firmware::Uefi || spec.arch == Arch::Aarch64,
+        uefi,
+        loader: spec.inherited.loader.as_ref().filter(|_| uefi),
+        hyperv: spec.inherited.hyperv && kind == DomainType::Kvm,
+        bridges_first: !spec.inherited.bridges.is_empty(),
         ports: ports(spec),
         root: DiskXml::root(vm, &spec.disk, spec.disk_bus)?,
         disks: spec.disks.iter().map(|extra| DiskXml::data(vm, extra, spec.disk_bus)).collect::<Result<_, _>>()?,

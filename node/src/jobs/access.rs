@@ -41,7 +41,7 @@ impl Jobs {
             used.insert(pool.clone());
         }
         self.pools.check(vm.id, &used).await?;
-        for pool in &used {
+        for pool in used.iter().filter(|pool| !pool.is_outside()) {
             let status = self.pools.status(pool).await?;
             if status.health == PoolHealth::Full {
                 return Ok(Some(format!(
@@ -55,6 +55,11 @@ impl Jobs {
     }
 
     async fn obstacle(&self, vm: &Vm, queue: &Queue) -> Option<Obstacle> {
+        match self.take_over(vm, queue).await {
+            Ok(None) => {}
+            Ok(Some(why)) => return Some(Obstacle::Import(why)),
+            Err(error) => return Some(Obstacle::Unavailable(chain(&error))),
+        }
         let full = match tokio::time::timeout(CHECK_WITHIN, self.check(vm, queue)).await {
             Ok(Ok(full)) => full,
             Ok(Err(error)) => return Some(Obstacle::Unavailable(chain(&error))),
@@ -71,6 +76,7 @@ impl Jobs {
 #[async_trait]
 impl DiskJobs for Jobs {
     async fn access(&self, id: VmId, vm: Option<&Vm>) -> DiskAccess {
+        let is_released = vm.is_some_and(Vm::is_released);
         let vm = vm.filter(|vm| vm.phase == Phase::Live);
         let queue = self.queue(id);
         let guard = Some(Arc::clone(&queue.disks).lock_owned().await);
@@ -90,8 +96,23 @@ impl DiskJobs for Jobs {
             }
             std::mem::take(&mut state.job_ran)
         };
-        let Some(vm) = vm else { return DiskAccess { guard, obstacle: None, job_ran } };
-        DiskAccess { guard, obstacle: self.obstacle(vm, &queue).await, job_ran }
+        let mut access = DiskAccess { guard, job_ran, ..DiskAccess::default() };
+        let looked = match vm {
+            Some(vm) => {
+                access.obstacle = self.obstacle(vm, &queue).await;
+                self.pools.user_disks(id).await.map_err(JobError::from)
+            }
+            // Only the running guest shows which files an interrupted move has left it with.
+            None if is_released && queue.transfer.try_lock().is_ok() => {
+                self.settle(id).await.map(|()| Default::default())
+            }
+            None => return access,
+        };
+        match looked {
+            Ok(disks) => access.user_disks = disks.into_values().map(|disk| disk.path.into()).collect(),
+            Err(error) => access.obstacle = Some(Obstacle::Unavailable(chain(&error))),
+        }
+        access
     }
 
     async fn interrupt(&self, vm: VmId) -> bool {
@@ -125,6 +146,10 @@ impl DiskJobs for Jobs {
             tokio::task::spawn_blocking(write).await??;
         }
         Ok(self.pools.forget_variables(vm.id, vm.disk_life).await?)
+    }
+
+    async fn hand_over(&self, vm: &Vm) -> std::result::Result<(), DiskJobError> {
+        Ok(self.before_removal(vm).await?)
     }
 
     async fn changed(&self) -> VmId {

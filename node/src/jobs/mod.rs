@@ -8,19 +8,23 @@
 //!   API ────► requests ─┐            ┌─► snapshots ─► freeze
 //!                       ├─► queue ───┤
 //!   timer ──► upkeep ───┘      ▲     └─► transfers (merge, move)
-//!   reconcile ─► access ───────┘
+//!   reconcile ─► access ───────┴─► takeover, removal ─► release
 //! ```
 
 mod access;
 mod freeze;
 mod queue;
+mod release;
+mod removal;
 mod requests;
 mod retention;
 mod snapshots;
+mod takeover;
 mod transfers;
 mod upkeep;
 
 pub(crate) use queue::JobInfo;
+pub(crate) use removal::why_undeletable;
 pub(crate) use retention::SAFETY_KEPT_FOR;
 
 use crate::{
@@ -32,7 +36,7 @@ use rand::random;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
 use tokio::sync::Notify;
@@ -42,6 +46,7 @@ use waifud_model::{
     command::Command,
     ids::VmId,
     name::SnapshotName,
+    size::ByteSize,
     storage::{CHAINED_SNAPSHOTS_MAX, StorageCommand, StorageEvent},
     vm::{Phase, Vm},
 };
@@ -74,13 +79,27 @@ pub(crate) enum JobError {
     TooMany,
     #[error("the guest stopped copying its disk: it was switched off, or a write failed")]
     BrokenOff,
+    #[error("libvirt's domain {0} has the name or the UUID that the VM would get; rename or undefine it with virsh")]
+    DomainInTheWay(String),
+    #[error("the disk was enlarged to {0} outside waifud; give it that size with waifuctl resize or disk grow")]
+    Enlarged(ByteSize),
+}
+
+/// Works on a file of the host, where that may wait for a disk.
+async fn on_file<T: Send + 'static>(
+    path: PathBuf,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T> {
+    let file = path.clone();
+    let done = tokio::task::spawn_blocking(move || work(&file)).await;
+    done.unwrap_or_else(|error| Err(error.into())).map_err(|error| JobError::File(path, error))
 }
 
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Jobs {
     pub(crate) pools: Arc<Pools>,
-    hypervisor: Arc<Libvirt>,
+    pub(crate) hypervisor: Arc<Libvirt>,
     consensus: Handle,
     proposer: Arc<dyn Proposer>,
     /// A directory with an empty file for each guest that may be frozen.

@@ -63,6 +63,8 @@ pub(super) struct State {
     /// There is no upkeep before this time, unless the VM is changed.
     pub(super) rests_until: Option<Instant>,
     pub(super) problem: Option<String>,
+    /// When the domain that the VM takes over was last asked to shut down.
+    pub(super) asked_domain: Option<Instant>,
 }
 
 impl Queue {

@@ -61,6 +61,9 @@ impl Wanted {
 impl Jobs {
     /// Takes a snapshot of the VM as it is. `expiring` snapshots will be deleted afterwards, so they do not count.
     pub(super) async fn take(&self, job: &Job, wanted: Wanted, expiring: usize) -> Result<Snapshot> {
+        if self.record(job.vm).await?.spec.hardware.has_user_disks() {
+            return Err(VolumeError::Outside.into());
+        }
         let (_disks, vm) = job.cancellable(self.ready(job)).await??;
         let others = self.pools.snapshots(vm.id).await?;
         if let Some(repeated) = others.iter().find(|other| other.id == wanted.id && !other.incomplete) {
@@ -68,6 +71,9 @@ impl Jobs {
         }
         let counts = |kind| matches!(kind, SnapshotKind::Manual | SnapshotKind::Scheduled);
         for pool in self.pools.places(vm.id).await?.values() {
+            if pool.is_outside() {
+                return Err(VolumeError::Outside.into());
+            }
             let status = self.pools.status(pool).await?;
             let is_here = |other: &&Snapshot| Which::all(&other.disks).iter().any(|(_, there, _)| there == pool);
             let count = others.iter().filter(|other| counts(other.kind)).filter(is_here).count();
@@ -110,15 +116,19 @@ impl Jobs {
         if let Some(live) = self.hypervisor.find(vm).await?.and_then(|domain| domain.live) {
             snapshot.disks.firmware = live.firmware;
         }
-        let path = self.hypervisor.variables_file(vm).await?;
-        let variables = files::if_exists(tokio::fs::read(&path).await).map_err(|error| JobError::File(path, error))?;
-        let variables =
-            self.pools.waiting_variables(vm, snapshot.disks.disk_life).await?.or(variables).unwrap_or_default();
+        let variables = self.variables(vm, snapshot.disks.disk_life).await?;
         let taken = self.switch(vm, &mut snapshot, variables).await;
         if taken.is_err() {
             self.pools.delete_snapshot(vm, snapshot.id).await?;
         }
         taken.map(|()| snapshot)
+    }
+
+    /// The UEFI variables that belong to a root disk; empty if there are none.
+    pub(super) async fn variables(&self, vm: VmId, life: u32) -> Result<Vec<u8>> {
+        let path = self.hypervisor.variables_file(vm).await?;
+        let variables = files::if_exists(tokio::fs::read(&path).await).map_err(|error| JobError::File(path, error))?;
+        Ok(self.pools.waiting_variables(vm, life).await?.or(variables).unwrap_or_default())
     }
 
     async fn switch(&self, vm: VmId, snapshot: &mut Snapshot, variables: Vec<u8>) -> Result<()> {
@@ -162,7 +172,10 @@ impl Jobs {
             match self.capture(vm.id, Wanted { id, name: None, kind }.after(&others, disks)?).await {
                 // A damaged disk is a reason for a restore, so it must not prevent one.
                 Err(JobError::Volume(
-                    error @ (VolumeError::Truncated { .. } | VolumeError::Foreign { .. } | VolumeError::LongChain(_)),
+                    error @ (VolumeError::Truncated { .. }
+                    | VolumeError::Foreign { .. }
+                    | VolumeError::LongChain(_)
+                    | VolumeError::Outside),
                 )) => {
                     self.pools.keep_disk(vm.id, &root).await?;
                     self.report(

@@ -64,10 +64,17 @@ impl Jobs {
         let disks = queue.lock_disks().await;
         self.settle(vm).await?;
         let mut places = self.pools.places(vm).await?;
-        let misplaced = Which::all(&DiskSet::of(&self.record(vm).await?))
-            .into_iter()
-            .find_map(|(which, to, _)| places.remove(&which).filter(|from| *from != to).map(|from| (which, from, to)));
-        let Some((which, from, to)) = misplaced else { return Ok(Transferred::Nothing) };
+        let misplaced = Which::all(&DiskSet::of(&self.record(vm).await?)).into_iter().find_map(|(which, to, size)| {
+            places.remove(&which).filter(|from| *from != to).map(|from| (which, from, to, size))
+        });
+        let Some((which, from, to, size)) = misplaced else { return Ok(Transferred::Nothing) };
+        if from.is_outside() {
+            // A disk in a pool that is larger than its record would keep the VM from starting.
+            let real = self.pools.size(vm, &which).await?;
+            if real > size {
+                return Err(JobError::Enlarged(real));
+            }
+        }
         let job = Job::new(
             queue,
             vm,

@@ -3,7 +3,7 @@
 
 use super::plan::Obstacle;
 use async_trait::async_trait;
-use std::{error::Error, fmt::Debug};
+use std::{collections::BTreeSet, error::Error, fmt::Debug, path::PathBuf};
 use tokio::sync::OwnedMutexGuard;
 use waifud_model::{ids::VmId, vm::Vm};
 
@@ -19,6 +19,8 @@ pub struct DiskAccess {
     pub obstacle: Option<Obstacle>,
     /// Whether a job has had access since the last call.
     pub job_ran: bool,
+    /// The disks of the VM that are outside the pools.
+    pub user_disks: BTreeSet<PathBuf>,
 }
 
 /// See the module.
@@ -41,6 +43,11 @@ pub trait DiskJobs: Send + Sync + Debug {
 
     /// Gives the domain the UEFI variables of the snapshot that its root disk was created from, once. Its guest is off.
     async fn install_variables(&self, _vm: &Vm) -> Result<(), DiskJobError> {
+        Ok(())
+    }
+
+    /// Does what [`Step::HandOver`](super::Step::HandOver) says. The guest is off.
+    async fn hand_over(&self, _vm: &Vm) -> Result<(), DiskJobError> {
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use crate::{
 };
 use std::path::PathBuf;
 use waifud_model::{
-    cloud_init::Datasource,
+    cloud_init::{CloudInit, Datasource},
     hardware::{DiskBus, bridge_mac},
     node::Arch,
     vm::Vm,
@@ -53,6 +53,7 @@ const NO_CLOUD_BEFORE: &str = "ds=nocloud-net;s=http://169.254.169.254/";
 /// `dscheck_NoCloud`, `ec2_identify_platform`, `dscheck_OpenStack`).
 pub(super) fn smbios(vm: &Vm) -> Smbios {
     let (manufacturer, product, serial) = match vm.spec.cloud_init.datasource {
+        _ if hides_datasource(vm) => ("waifud", "waifud VM", String::new()),
         // If the serial number named a seed URL, cloud-init would ignore the seed disk when it sets up the network.
         Datasource::NoCloud if vm.spec.cloud_init.network_config.is_some() => ("waifud", "waifud VM", String::new()),
         Datasource::NoCloud => ("waifud", "waifud VM", NO_CLOUD.to_owned()),
@@ -63,8 +64,17 @@ pub(super) fn smbios(vm: &Vm) -> Smbios {
     Smbios { manufacturer: manufacturer.to_owned(), product: product.to_owned(), serial }
 }
 
+/// True for an imported guest until a user gives it cloud-init data. Its cloud-init would take a new data source for a new
+/// machine, and replace its host keys, its host name and its network configuration.
+fn hides_datasource(vm: &Vm) -> bool {
+    vm.spec.hardware.imported.is_some() && vm.spec.image.is_none() && vm.spec.cloud_init == CloudInit::default()
+}
+
 fn system_uuid(vm: &Vm) -> Option<uuid::Uuid> {
-    (vm.spec.hardware.neutral_uuid && vm.spec.cloud_init.datasource != Datasource::Ec2).then(|| vm.id.neutral_uuid())
+    let hardware = &vm.spec.hardware;
+    let neutral = hardware.neutral_uuid.then(|| vm.id.neutral_uuid());
+    let uuid = hardware.imported.as_ref().map(|imported| imported.uuid).or(neutral);
+    uuid.filter(|_| vm.spec.cloud_init.datasource != Datasource::Ec2)
 }
 
 /// Whether a guest with these SMBIOS values uses the data source of `vm`.
@@ -108,6 +118,7 @@ impl DomainDefaults {
             machine: match vm.spec.hardware.machine.0 {
                 _ if vm.spec.hardware.disk_bus == DiskBus::Ide && self.arch == Arch::X86_64 => Machine::Pc,
                 Some(version) if self.arch == Arch::X86_64 => Machine::Q35Version(version),
+                None if vm.spec.hardware.inherited.old_chipset => Machine::Pc,
                 _ => Machine::usual(self.arch),
             },
             agent: true,
@@ -118,6 +129,7 @@ impl DomainDefaults {
             cpu_model: vm.spec.hardware.cpu_model.clone(),
             disk_bus: vm.spec.hardware.disk_bus,
             card_model: vm.spec.hardware.card_model,
+            inherited: vm.spec.hardware.inherited.clone(),
             disks: files.disks,
             cd: files.cd,
             drive: files.drive,
@@ -163,6 +175,16 @@ mod tests {
         assert!(system_uuid(&vm).is_some_and(|uuid| !uuid.to_string().starts_with("ec2")));
         vm.spec.cloud_init.datasource = Datasource::Ec2;
         assert_eq!(system_uuid(&vm), None);
+    }
+
+    #[test]
+    fn imported_guest_keeps_its_uuid_and_sees_no_datasource() {
+        let mut vm = samples::vm(2);
+        vm.spec = crate::import::samples::spec(crate::import::samples::WINDOWS);
+        assert_eq!(system_uuid(&vm).unwrap().to_string(), "de679f8c-860c-495c-ab94-170f583e32f9");
+        assert_eq!(smbios(&vm).serial, "");
+        vm.spec.cloud_init.ssh_keys.push("ssh-ed25519 AAAA".to_owned());
+        assert_eq!(smbios(&vm).serial, NO_CLOUD);
     }
 
     #[test]

@@ -135,9 +135,13 @@ impl Executor {
                     _ => self.volumes.set_aside(id, desired.map(|desired| &desired.vm)).await?,
                 }
             }
+            (Step::HandOver, Some(desired)) => self.jobs.hand_over(&desired.vm).await?,
             (Step::SaveReplaced, Some(desired)) => self.jobs.save_replaced(&desired.vm).await?,
             // That step has deleted the disks that a restore replaces.
             (Step::RemoveDisk(disk), _) if self.volumes.find_data(id, disk).await?.is_none() => {}
+            (Step::RemoveDisk(disk), Some(desired)) if is_detached(&desired.vm, disk) => {
+                self.volumes.keep_data(id, disk).await?;
+            }
             (Step::RemoveDisk(disk), _) if intent.was_removed(id, disk).await? => {
                 self.volumes.remove_data(id, disk).await?;
             }
@@ -199,7 +203,9 @@ impl Executor {
                 let mode = if vm.desired == Desired::Paused { StartMode::Paused } else { StartMode::Run };
                 self.hypervisor.start(id, vm.generation, mode).await?;
             }
-            (Step::Adjust(Adjust::Detach(slot)), Some(_)) if !may_detach(id, *slot, seen, intent).await? => {
+            (Step::Adjust(Adjust::Detach(slot)), Some(desired))
+                if !may_detach(&desired.vm, *slot, seen, intent).await? =>
+            {
                 let why = Cause::new("nobody removed this disk: the cluster's state may be older than the disk");
                 return Err(HypervisorError::NotLive { vm: id, what: "disks", why }.into());
             }
@@ -323,15 +329,19 @@ impl Executor {
     }
 }
 
-/// False if the slot holds one of our disks that no user removed.
-async fn may_detach(vm: VmId, slot: u8, seen: &Observed, intent: &dyn Intent) -> Result<bool, StepError> {
+/// False if the slot holds one of our disks that no user removed or detached.
+async fn may_detach(vm: &Vm, slot: u8, seen: &Observed, intent: &dyn Intent) -> Result<bool, StepError> {
     let live = seen.domain.iter().filter_map(|domain| domain.live.as_ref()).flat_map(|live| &live.disks);
     let there = live.filter(|disk| disk.slot == Some(slot)).map(|disk| &disk.path);
     let known = seen.disks.iter().find(|(_, path)| there.clone().any(|there| there == *path)).map(|(disk, _)| disk);
-    if let Some(disk) = known.or(Disks::named(vm, there).data.keys().next()) {
-        return Ok(intent.was_removed(vm, disk).await?);
+    if let Some(disk) = known.or(Disks::named(vm.id, there).data.keys().next()) {
+        return Ok(is_detached(vm, disk) || intent.was_removed(vm.id, disk).await?);
     }
     Ok(true)
+}
+
+fn is_detached(vm: &Vm, disk: &DataVolume) -> bool {
+    vm.history.detached.iter().any(|detached| *disk == detached.into())
 }
 
 fn disk_in(vm: &Vm, slot: u8) -> Option<&DataDisk> {

@@ -132,10 +132,10 @@ impl Task {
             // This shows the other nodes that the owner knows the VM.
             self.shared.statuses.record_state(self.id, VmState::Pending, Some(desired.vm.generation));
         }
-        let DiskAccess { guard: _guard, obstacle, job_ran } =
+        let DiskAccess { guard: _guard, obstacle, job_ran, user_disks } =
             self.shared.executor.jobs.access(self.id, desired.map(|desired| &desired.vm)).await;
         let seen = match self.in_time(self.shared.executor.observe(self.id, desired)).await {
-            Ok(seen) => Observed { obstacle, ..seen },
+            Ok(seen) => Observed { obstacle, user_disks, ..seen },
             Err(error) => return self.failed(None, &error, desired),
         };
         match desired {
@@ -210,7 +210,8 @@ impl Task {
                 shared.reports.gone(self.id, generation);
             }
             // A download may take long, but does not count towards the limit: it needs nothing that the other steps compete for.
-            Step::EnsureImage | Step::EnsureCd => {
+            // Nor does a copy of disks.
+            Step::EnsureImage | Step::EnsureCd | Step::HandOver => {
                 let fetch = shared.executor.execute(step, self.id, desired, seen, &*shared.intent);
                 let Some(fetched) = self.unless_changed(fetch).await else { return Ok(false) };
                 fetched?;

@@ -15,6 +15,7 @@ mod foreign;
 mod foreign_changes;
 mod guest;
 mod hardware;
+mod import;
 mod incidents;
 mod killed;
 mod laptop;

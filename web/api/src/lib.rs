@@ -19,6 +19,7 @@ pub mod console;
 pub mod disk;
 pub mod doctor;
 pub mod document;
+pub mod domain;
 pub mod event;
 pub mod exit;
 pub mod filter;

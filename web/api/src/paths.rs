@@ -133,6 +133,14 @@ pub const DISK: &str = "/api/v1/disks/{node}/{file}";
 /// `POST` attaches a disk that no VM uses to a VM (query [`AttachQuery`](crate::disk::AttachQuery)) and gives the
 /// [`Vm`](crate::vm::Vm).
 pub const DISK_ATTACH: &str = "/api/v1/disks/{node}/{file}/attach";
+/// `POST` detaches a data disk and gives the [`Vm`](crate::vm::Vm).
+pub const DISK_DETACH: &str = "/api/v1/vms/{name}/disks/{disk}/detach";
+/// `GET` gives a list of [`Domain`](crate::domain::Domain).
+pub const DOMAINS: &str = "/api/v1/domains";
+/// `POST` takes over a domain and gives the [`Vm`](crate::vm::Vm).
+pub const DOMAIN_IMPORT: &str = "/api/v1/domains/{node}/{uuid}/import";
+/// `POST` gives a VM back to libvirt, with the answer [`Release`](crate::domain::Release).
+pub const VM_RELEASE: &str = "/api/v1/vms/{name}/release";
 /// `POST` restores a deleted VM and gives the [`Vm`](crate::vm::Vm).
 pub const VM_UNDELETE: &str = "/api/v1/vms/{name}/undelete";
 /// `GET` gives [`CloudDefaults`](crate::cloud_init::CloudDefaults), to operators; `PUT` replaces them and gives a

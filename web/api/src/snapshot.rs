@@ -53,6 +53,9 @@ pub struct Disk {
 pub struct VmDisks {
     /// The disks that have been created.
     pub disks: Vec<Disk>,
+    /// The places of those that are in no pool. `disks` has them in the pool `outside`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outside: Vec<crate::domain::OutsideDisk>,
     /// Why a move, a merge or a scheduled snapshot fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

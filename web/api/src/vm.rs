@@ -138,6 +138,9 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             #[schema(value_type = Vec<String>)]
             pub bridges: Vec<BridgeName>,
+            /// The name of the libvirt domain that it has taken over.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub imported_from: Option<String>,
         }
     }
 }
@@ -145,7 +148,7 @@ vm_struct! {
 impl Default for Hardware {
     fn default() -> Self {
         vm_value! {
-            Self { memory_max: None, disks: BTreeMap::new(), disk_pools: BTreeMap::new(), cd: None, bridges: Vec::new(), } default hardware
+            Self { memory_max: None, disks: BTreeMap::new(), disk_pools: BTreeMap::new(), cd: None, bridges: Vec::new(), imported_from: None, } default hardware
         }
     }
 }
@@ -164,6 +167,12 @@ impl Vm {
 }
 
 impl Hardware {
+    /// True if it has disks outside the pools.
+    #[must_use]
+    pub fn has_user_disks(&self) -> bool {
+        self.pool.is_outside() || self.disk_pools.values().any(PoolName::is_outside)
+    }
+
     /// Its plain settings: names and texts.
     #[must_use]
     pub fn settings(&self) -> Vec<(&'static str, String)> {
@@ -292,6 +301,8 @@ pub(crate) mod tests {
               "firmware": "bios",
               "cpu_model": "host",
               "pool": "default",
+              "disk_bus": "virtio",
+              "card_model": "virtio",
               "ssh_keys": [
                 "ssh-ed25519 AAAA me"
               ],

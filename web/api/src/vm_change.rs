@@ -140,6 +140,9 @@ pub struct DeleteQuery {
     /// Delete the disks immediately, so that the deletion cannot be undone.
     #[serde(default)]
     pub now: bool,
+    /// Also delete the files of disks outside the pools. This implies `now`, and is only for administrators.
+    #[serde(default)]
+    pub disks: bool,
 }
 
 /// The query of `PATCH /vms/{name}`.

@@ -48,7 +48,8 @@ pub(crate) async fn run(
         ));
     };
     let size = app.disks.room(&file).await.map_err(Failure::Disks)?;
-    let disk_pools = (found.pool != vm.spec.hardware.pool).then(|| (disk.clone(), found.pool)).into_iter().collect();
+    let disk_pools =
+        (found.pool != vm.spec.hardware.pool_for_new_disks()).then(|| (disk.clone(), found.pool)).into_iter().collect();
     let change = VmChange { disk_pools, disks: BTreeMap::from([(disk.clone(), Some(size))]), ..VmChange::default() };
     let spec = change.applied(&vm).map_err(|reject| about(&vm, reject))?;
     let Some(added) = spec.hardware.disks.iter().find(|known| known.name == disk && known.born == vm.generation.next())

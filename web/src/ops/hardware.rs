@@ -8,6 +8,7 @@ use waifud_model::{
     change::VmChange,
     hardware::{Baseline, CpuModel, Firmware, MachineType},
     level,
+    name::{DiskName, PoolName},
     node::Arch,
     placement::{NodeRejection, PlacementError, lacking_hardware},
     template::TemplateVersion,
@@ -46,6 +47,11 @@ pub(super) async fn check_image(app: &App, vm: &Vm, version: &TemplateVersion) -
 pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Result<(), Failure> {
     let has = &vm.spec.hardware;
     let root = change.pool.as_ref().unwrap_or(&has.pool);
+    let leaves_pool = |(name, pool): (&DiskName, &PoolName)| pool.is_outside() && !has.pool_of(name).is_outside();
+    if (root.is_outside() && !has.pool.is_outside()) || change.disk_pools.iter().any(leaves_pool) {
+        let why = "outside is no pool: it stands for the disks that imported VMs came with".to_owned();
+        return Err(Failure::Field { field: "pool", why });
+    }
     let added = change.disks.iter().filter(|(name, size)| size.is_some() && has.disk(name).is_none());
     let added = added.map(|(name, _)| change.disk_pools.get(name).unwrap_or(root));
     let moved = change.disk_pools.iter().filter(|(name, pool)| has.pool_of(name) != *pool).map(|(_, pool)| pool);

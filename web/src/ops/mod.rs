@@ -11,6 +11,7 @@ pub(crate) mod console_open;
 pub(crate) mod disk_attach;
 pub(crate) mod disk_delete;
 mod documents;
+pub(crate) mod domains;
 mod hardware;
 pub(crate) mod https_ca_change;
 pub(crate) mod join_token_create;

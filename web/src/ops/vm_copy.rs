@@ -62,6 +62,7 @@ pub(crate) async fn to_vm(
         spec.cloud_init.network_config = None;
         spec.hardware.macs = CardMacs::default();
         spec.hardware.neutral_uuid = true;
+        spec.hardware.imported = None;
         spec.hardware.installed =
             version.as_ref().map_or(spec.hardware.installed, |version| version.format == ImageFormat::Iso);
         let desired = if query.stopped { Desired::Stopped } else { Desired::Running };

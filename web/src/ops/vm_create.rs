@@ -219,6 +219,8 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
             neutral_uuid: false,
             disk_pools: request.disks.keys().map(|name| (name.clone(), request.pool.clone())).collect(),
             installed: false,
+            imported: None,
+            inherited: Default::default(),
         } copied hardware from request
     };
     if hardware.cpu_model.is_unspecified() {

@@ -13,7 +13,8 @@ use serde_json::{Map, Value, json};
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 10] = [
+const LIVE: [&str; 11] = [
+    "/api/v1/domains",
     "/api/v1/session",
     "/api/v1/vms/{name}/usage",
     "/api/v1/vms/{name}/disks",
@@ -94,8 +95,10 @@ impl Operation<'_> {
         match status {
             401 | 403 | 429 => !self.is_public(),
             400 => !self.is_public(),
-            404 => self.writes || self.path.contains('{'),
-            409 | 502 => self.writes || ["/snapshots", "/disks", "/usage"].iter().any(|end| self.path.ends_with(end)),
+            404 => self.writes || self.path.contains('{') || self.path.ends_with("/domains"),
+            409 | 502 => {
+                self.writes || ["/snapshots", "/disks", "/usage", "/domains"].iter().any(|end| self.path.ends_with(end))
+            }
             412 => self.changes_one(),
             408 | 413 | 415 => self.has_body,
             422 => self.writes || self.has_body,

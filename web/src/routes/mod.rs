@@ -12,6 +12,7 @@ mod console;
 mod describe;
 mod disks;
 mod doctor;
+mod domains;
 mod events;
 mod health;
 mod net;
@@ -48,6 +49,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(vm_verbs::resume))
         .routes(routes!(vm_verbs::rename))
         .routes(routes!(vm_verbs::reinit))
+        .routes(routes!(domains::detach))
         .routes(routes!(cloud_init::show, cloud_init::replace))
         .routes(routes!(snapshots::list_schedules, snapshots::set_schedule))
         .routes(routes!(templates::list))
@@ -107,6 +109,9 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(disks::delete))
         .routes(routes!(disks::attach))
         .routes(routes!(disks::undelete))
+        .routes(routes!(domains::list))
+        .routes(routes!(domains::import))
+        .routes(routes!(domains::release))
         .routes(routes!(snapshots::disks))
         .routes(routes!(snapshots::list, snapshots::create))
         .routes(routes!(snapshots::delete))

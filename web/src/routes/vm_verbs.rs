@@ -10,7 +10,7 @@ use crate::{
     lookup::look_up_newest,
     merge_patch::without,
     ops::{
-        Author, vm_change,
+        Author, domains, vm_change,
         vm_power::{self, PowerChange, Powered},
     },
     problem::Failure,
@@ -29,7 +29,7 @@ use waifud_api::{
         DeleteQuery, DryRunQuery, GraceQuery, ReinitQuery, VmRename, VmUpdate, VmUpdateAnswer, VmUpdatePreview,
     },
 };
-use waifud_model::{name::VmName, vm::Desired};
+use waifud_model::{name::VmName, token::Role, vm::Desired};
 
 /// Change a VM's configuration, as a JSON merge patch.
 ///
@@ -69,7 +69,7 @@ pub(super) async fn update(
 /// Delete a VM.
 ///
 /// The VM is shown in phase *deleting* until its node has deleted it. Its disks are kept for a while, so that the
-/// deletion can be undone.
+/// deletion can be undone. Disks outside the pools stay, unless `disks` is given.
 #[utoipa::path(delete, path = "/api/v1/vms/{name}", tag = "vms", operation_id = "delete_vm",
     params(("name" = String, Path), DeleteQuery),
     responses((status = 202, body = Vm),
@@ -83,11 +83,19 @@ pub(super) async fn delete(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
+    if query.disks && caller.role < Role::Admin {
+        return Err(Failure::NotAllowed { needed: Role::Admin, role: caller.role });
+    }
     if query.dry_run {
-        let vm = vm_change::preview_delete(&app, &caller.scope, name, expect, query.now).await?;
+        let vm = vm_change::preview_delete(&app, &caller.scope, name, expect, query.now || query.disks).await?;
         return Ok(tagged(vm.generation, Json(vm).into_response()));
     }
-    let done = vm_change::delete(&app, &Author::new(caller, key), name, expect, query.now).await?;
+    let author = Author::new(caller, key);
+    let done = if query.disks {
+        domains::delete_with_disks(&app, &author, name, expect).await?
+    } else {
+        vm_change::delete(&app, &author, name, expect, query.now).await?
+    };
     Ok(vm_changed(StatusCode::ACCEPTED, done))
 }
 

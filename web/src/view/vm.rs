@@ -116,6 +116,7 @@ fn hardware(hardware: &Hardware) -> WireHardware {
             disk_pools: pooled.map(|disk| (disk.name.clone(), hardware.pool_of(&disk.name).clone())).collect(),
             cd: hardware.cd.as_ref().map(image),
             bridges: hardware.bridges.clone(),
+            imported_from: hardware.imported.as_ref().map(|imported| imported.domain.clone()),
         } copied hardware from hardware
     }
 }

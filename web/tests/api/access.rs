@@ -49,7 +49,8 @@ async fn roles_limit_every_operation() {
     for (method, path) in operations(&cluster).await {
         // Every caller may sign its own browsers in and out.
         let reads = method == Method::GET || path.starts_with("/api/v1/session");
-        let secrets = path.ends_with("tokens") || path.ends_with("audit");
+        // Domains name paths of their host.
+        let secrets = ["tokens", "audit", "domains"].iter().any(|end| path.ends_with(end));
         let documents = path.ends_with("cloud-init");
         // Viewers may not see a guest's output, and a console gives access to the guest.
         let consoles = ["/console", "/vnc", "/logs", "/file"].iter().any(|end| path.ends_with(end));
@@ -62,6 +63,7 @@ async fn roles_limit_every_operation() {
         );
         let operator = node.call_as(Role::Operator, json(method.clone(), &path, "{}")).await.status;
         let may = reads && !secrets || OPERATORS.iter().any(|prefix| path.starts_with(prefix));
+        let may = may && !path.ends_with("/release");
         assert_eq!(operator == StatusCode::FORBIDDEN, !may, "operator {method} {path}");
     }
 }

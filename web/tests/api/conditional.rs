@@ -42,7 +42,8 @@ fn filled(path: &str) -> String {
         Some("net") => "laptop",
         _ => "",
     };
-    let filled = path.replace("{name}", name).replace("{kind}", "vm").replace("{snapshot}", "good");
+    let filled =
+        path.replace("{name}", name).replace("{kind}", "vm").replace("{snapshot}", "good").replace("{disk}", "a");
     assert!(!filled.contains('{') && !filled.contains("//"), "this test has no object for {path}");
     filled
 }
@@ -127,6 +128,7 @@ async fn all_json_endpoints_support_if_none_match() {
         [
             "/api/v1/catalog/{name}/check",
             "/api/v1/disks",
+            "/api/v1/domains",
             "/api/v1/nodes/{name}/doctor",
             "/api/v1/session",
             "/api/v1/tasks",

@@ -34,7 +34,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 89] = [
+const OPERATIONS: [(&str, &str, Rule); 93] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -112,6 +112,10 @@ const OPERATIONS: [(&str, &str, Rule); 89] = [
     ("delete", "/api/v1/disks/{node}/{file}", Rule::Forbidden),
     ("post", "/api/v1/disks/{node}/{file}/attach", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/undelete", Rule::Forbidden),
+    ("post", "/api/v1/vms/{name}/release", Rule::Forbidden),
+    ("post", "/api/v1/vms/{name}/disks/{disk}/detach", Rule::Forbidden),
+    ("get", "/api/v1/domains", Rule::Forbidden),
+    ("post", "/api/v1/domains/{node}/{uuid}/import", Rule::Forbidden),
     ("get", "/api/v1/cluster/cloud-init", Rule::Forbidden),
     ("put", "/api/v1/cluster/cloud-init", Rule::Forbidden),
     ("get", "/api/v1/cluster/join-tokens", Rule::Forbidden),

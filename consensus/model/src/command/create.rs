@@ -74,6 +74,7 @@ impl CreateVm {
             grace: None,
             power_at: None,
             delete_now: false,
+            removal: None,
             history: past.map(|past| past.history.clone()).unwrap_or_default(),
             created_at,
         }

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 
 /// How many replacements of its disks a VM remembers for an owner that has not carried them out yet.
 const REPLACED_MAX: usize = 8;
+/// How many detached disks a VM remembers. Earlier ones are kept too, but only as long as the VM.
+const DETACHED_MAX: usize = 64;
 
 /// The disks of a VM at one moment, and the settings that belong to their content. A snapshot brings all of it back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,13 +90,24 @@ pub struct DiskHistory {
     pub restore: Option<Restore>,
     /// What the VM had before its last restores and recreations, oldest first. The owner keeps it as snapshots.
     pub replaced: Vec<DiskSet>,
+    /// The data disks that users have detached, oldest first. They outlast the VM.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub detached: Vec<DataDisk>,
 }
 
 impl DiskHistory {
-    /// True if the VM was not restored or recreated since feature level 2.
+    /// True if the VM was not restored or recreated since feature level 2, and no disk was detached.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Remembers a disk that is being detached.
+    pub fn detach(&mut self, disk: DataDisk) {
+        if self.detached.len() == DETACHED_MAX {
+            self.detached.remove(0);
+        }
+        self.detached.push(disk);
     }
 
     /// Remembers disks that are being replaced.

@@ -8,6 +8,7 @@ mod cas;
 mod changes;
 mod cloud_init;
 mod cluster;
+mod imports;
 mod net_peers;
 mod nodes;
 mod power;

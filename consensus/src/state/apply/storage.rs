@@ -7,7 +7,7 @@ use super::{
         rules::{storage as rules, vms},
         stop::Stop,
     },
-    Work, changes,
+    Work, changes, imports,
     vms::subject,
 };
 use waifud_model::{
@@ -32,6 +32,10 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
         }
         StorageCommand::SetSchedule(schedule) => set_schedule(work, &schedule.target, Some(schedule)),
         StorageCommand::DeleteSchedule(target) => set_schedule(work, target, None),
+        StorageCommand::Import(create) => imports::import(work, create),
+        StorageCommand::Release { vm, expect } => imports::release(work, *vm, *expect),
+        StorageCommand::DeleteWithUserDisks { vm, expect } => imports::delete_with_disks(work, *vm, *expect),
+        StorageCommand::Detach { vm, disk, expect } => imports::detach(work, *vm, disk, *expect),
         StorageCommand::Record { vm, event } => {
             work.caller.operator_or_node()?;
             let vm = vms::find(work.view, *vm)?;

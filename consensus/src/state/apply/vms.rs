@@ -4,6 +4,7 @@ use super::{
     super::{differences::diff, events::Changes, rows, rows::Word, rules, stop::Stop},
     Work,
 };
+use std::net::Ipv4Addr;
 use waifud_model::{
     command::{CreateVm, Reply},
     event::{EventKind, Subject},
@@ -21,12 +22,19 @@ pub(super) fn subject(vm: &Vm) -> Subject {
 pub(super) fn create(work: &mut Work<'_>, create: &CreateVm) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let ip = rules::vms::may_create(work.view, create)?;
+    add(work, create, ip)
+}
+
+/// Writes a new VM that a rule has allowed.
+pub(super) fn add(work: &mut Work<'_>, create: &CreateVm, ip: Ipv4Addr) -> Result<Reply, Stop> {
     let mut vm = create.record(ip, work.now);
     vm.power_at = (work.level >= level::SECOND).then_some(work.now);
     rows::vm::insert(work.db, &vm)?;
     let mut changes = created_changes(&vm);
     if create.past.is_some() {
         changes = changes.set("undeleted", true);
+    } else if let Some(imported) = &vm.spec.hardware.imported {
+        changes = changes.text("imported", &imported.domain);
     }
     work.events.add(subject(&vm), EventKind::Created, changes)?;
     Ok(Reply::Vm(Box::new(vm)))

@@ -15,7 +15,7 @@ use waifud_model::{
 };
 
 /// The commands that delete a VM on request, and that confirm the deletion. Removing a node by force deletes the
-/// records of its VMs by another command.
+/// records of its VMs by another command. A release counts only once it is confirmed: until then, the disks are needed.
 const DELETIONS: [&str; 2] = ["delete_vm", "confirm_vm_gone"];
 
 /// The fields in events of a VM that are not part of its record.
@@ -25,7 +25,8 @@ const BESIDE_THE_RECORD: [&str; 3] = ["snapshot", "schedule", "storage"];
 fn events(view: View<'_>, vm: VmId) -> Result<Vec<Event>, ReadError> {
     let subject = Some(BySubject::Keys(vec![SubjectKey::Vm(vm)]));
     let mut events = view.events(&EventQuery { subject, ..EventQuery::first(u32::MAX) })?;
-    let created = events.iter().rposition(|event| event.command == "create_vm").unwrap_or(0);
+    let created =
+        events.iter().rposition(|event| matches!(event.command.as_str(), "create_vm" | "import_vm")).unwrap_or(0);
     Ok(events.split_off(created))
 }
 

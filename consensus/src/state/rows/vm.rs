@@ -15,6 +15,7 @@ use waifud_model::{
     digest::Blake3,
     hardware::Hardware,
     ids::{Generation, NodeId, VmId},
+    import::Removal,
     labels::Labels,
     name::{TemplateName, VmName},
     storage::DiskHistory,
@@ -52,6 +53,8 @@ waifud_model::vm_struct! {
             power_at: Option<Timestamp>,
             #[serde(default, skip_serializing_if = "Not::not")]
             delete_now: bool,
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            removal: Option<Removal>,
             #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
             history: DiskHistory,
             /// The documents' digests and sizes. They are stored in addition, so that lists need not read and hash
@@ -108,7 +111,7 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
     let spec = vm_value! {
         VmSpec { cpus, memory, disk, image, cloud_init, labels, hardware, } copied general from more
     };
-    let More { disk_life, reboots, grace, power_at, delete_now, history, .. } = more;
+    let More { disk_life, reboots, grace, power_at, delete_now, removal, history, .. } = more;
     let vm = Vm {
         id,
         name,
@@ -125,6 +128,7 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
         grace,
         power_at,
         delete_now,
+        removal,
         history,
         created_at,
     };
@@ -201,6 +205,7 @@ fn more(vm: &Vm) -> Result<Vec<u8>, Stop> {
             grace: vm.grace,
             power_at: vm.power_at,
             delete_now: vm.delete_now,
+            removal: vm.removal,
             history: vm.history.clone(),
             user_data, network_config,
         } copied general from spec

@@ -9,6 +9,7 @@
 pub(super) mod cas;
 pub(super) mod cloud_init;
 pub(super) mod cluster;
+pub(super) mod imports;
 pub(super) mod limits;
 pub(super) mod net_peers;
 pub(super) mod nodes;

@@ -77,7 +77,9 @@ fn check_values(id: VmId, spec: &VmSpec, node: &Node) -> Result<(), Reject> {
     if spec.disk == ByteSize::ZERO || !spec.disk.as_bytes().is_multiple_of(SECTOR) {
         return bad("disk", format!("{} bytes given; a multiple of {SECTOR} is needed", spec.disk.as_bytes()));
     }
-    if let Some(bridge) = spec.hardware.bridges.iter().find(|bridge| !node.capacity.bridges.contains(bridge)) {
+    let is_allowed =
+        |bridge| node.capacity.bridges.contains(bridge) || spec.hardware.inherited.bridges.contains(bridge);
+    if let Some(bridge) = spec.hardware.bridges.iter().find(|bridge| !is_allowed(bridge)) {
         return Err(Reject::NoSuchBridge { node: node.id, bridge: bridge.clone() });
     }
     check_cloud_init(&spec.cloud_init)

@@ -2,7 +2,7 @@
 
 use super::{
     super::{rows::named, view::View},
-    RuleError, bad, next, specification,
+    RuleError, bad, imports, next, specification,
     vms::{self, Edit},
 };
 use waifud_model::{
@@ -31,6 +31,7 @@ pub(in crate::state) fn may_restore(
     if before.spec.protected {
         return Err(Reject::Protected(id).into());
     }
+    imports::all_in_pools(&before.spec)?;
     let born = before.generation.next();
     let mut spec = disks.applied(before.spec.clone(), born);
     // The owner keeps the image for the snapshot, even if its version was deleted.

@@ -1,6 +1,6 @@
 //! Rules for creating, changing and deleting VMs.
 
-use super::{super::view::View, RuleError, next, specification};
+use super::{super::view::View, RuleError, imports, next, specification};
 use std::net::Ipv4Addr;
 use waifud_model::{
     change::{self, VmChange},
@@ -31,6 +31,12 @@ pub(in crate::state) fn find(view: View<'_>, id: VmId) -> Result<Vm, RuleError> 
 ///
 /// This function reaches every check for new VMs.
 pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm) -> Result<Ipv4Addr, RuleError> {
+    imports::may_create(view, create)?;
+    may_add(view, create)
+}
+
+/// The checks that imports share with other new VMs.
+pub(super) fn may_add(view: View<'_>, create: &CreateVm) -> Result<Ipv4Addr, RuleError> {
     if view.vm(create.id)?.is_some() {
         return Err(Reject::IdTaken(create.id.to_string()).into());
     }
@@ -105,6 +111,7 @@ pub(in crate::state) fn may_recreate(
     if before.spec.protected {
         return Err(Reject::Protected(id).into());
     }
+    imports::all_in_pools(&before.spec)?;
     let mut after = before.clone();
     after.spec.image = image.clone();
     specification::images_exist(view, &after.spec)?;

@@ -21,10 +21,11 @@ use waifud_model::{
 pub(super) fn amounts(spec: &VmSpec, takes_cpus: bool) -> [(Resource, u64); 3] {
     let memory = spec.hardware.memory_max.map_or(spec.memory, |most| most.max(spec.memory));
     let disks: u64 = spec.hardware.disks.iter().map(|disk| disk.size.as_bytes()).sum();
+    let root = if spec.hardware.pool.is_outside() { 0 } else { spec.disk.as_bytes() };
     [
         (Resource::Cpus, if takes_cpus { spec.cpus.into() } else { 0 }),
         (Resource::Memory, memory.as_bytes()),
-        (Resource::Disk, spec.disk.as_bytes() + disks),
+        (Resource::Disk, root + disks),
     ]
 }
 
@@ -96,6 +97,9 @@ impl Reference {
         if before.spec.protected {
             return Err(Reject::Protected(id));
         }
+        if before.spec.hardware.pool.is_outside() {
+            return Err(bad("pool"));
+        }
         let mut vm = before.clone();
         vm.spec.image = image.clone();
         (vm.instance, vm.disk_life) = (vm.instance.max(vm.history.highest_instance) + 1, vm.disk_life + 1);
@@ -155,6 +159,9 @@ impl Reference {
                     disks.sort_by_key(|disk| disk.slot);
                 }
             }
+        }
+        if vm.spec.hardware.pool.is_outside() && vm.spec.disk != before.spec.disk {
+            return Err(bad("disk"));
         }
         self.sizes(&vm, &vm.spec)?;
         self.images(&vm.spec)?;

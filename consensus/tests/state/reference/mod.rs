@@ -3,6 +3,7 @@
 
 mod cas;
 mod changes;
+mod imports;
 mod net_peers;
 mod nodes;
 mod scope;

@@ -24,6 +24,10 @@ impl Reference {
             _ if !self.is_second_level() => Err(bad("storage")),
             (_, StorageCommand::SetPools { node, .. }) => Ok((None, Some(*node))),
             (Who::Node(_), StorageCommand::Record { vm, .. }) => Ok((None, Some(self.vm(*vm)?.node))),
+            (
+                _,
+                StorageCommand::Import(_) | StorageCommand::Release { .. } | StorageCommand::DeleteWithUserDisks { .. },
+            ) => Ok((Some(Role::Admin), None)),
             _ => Ok((Some(Role::Operator), None)),
         }
     }
@@ -43,6 +47,10 @@ impl Reference {
             }
             StorageCommand::SetSchedule(schedule) => self.schedule(&schedule.target, Some(schedule)),
             StorageCommand::DeleteSchedule(target) => self.schedule(target, None),
+            StorageCommand::Import(create) => self.import(create),
+            StorageCommand::Release { vm, expect } => self.remove(*vm, *expect, true),
+            StorageCommand::DeleteWithUserDisks { vm, expect } => self.remove(*vm, *expect, false),
+            StorageCommand::Detach { vm, disk, expect } => self.detach(*vm, disk, *expect),
             StorageCommand::Record { vm, event } => match (self.vm(*vm)?, event) {
                 (vm, StorageEvent::SnapshotDeleted(_)) if vm.spec.protected => Err(Reject::Protected(vm.id)),
                 (vm, _) => Ok(self.put(vm, EventKind::Changed)),
@@ -53,6 +61,9 @@ impl Reference {
     fn restore(&mut self, before: &Vm, snapshot: SnapshotId, disks: &DiskSet) -> Result<Reply, Reject> {
         if before.spec.protected {
             return Err(Reject::Protected(before.id));
+        }
+        if before.spec.hardware.pool.is_outside() {
+            return Err(bad("pool"));
         }
         let (disk_life, born) = (before.disk_life + 1, Generation(before.generation.0 + 1));
         let mut vm = Vm { disk_life, instance: disks.instance, ..before.clone() };

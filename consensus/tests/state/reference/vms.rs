@@ -75,6 +75,7 @@ impl Reference {
             grace: None,
             power_at: self.is_second_level().then_some(self.state.log_time),
             delete_now: false,
+            removal: None,
             created_at: self.state.log_time,
         };
         Ok(self.put(vm, EventKind::Created))

@@ -214,6 +214,8 @@ fn vm_details_and_yaml() {
           firmware: bios
           cpu_model: host
           pool: default
+          disk_bus: virtio
+          card_model: virtio
           ssh_keys:
           - ssh-ed25519 AAAA me
           - ssh-rsa BBBB you

@@ -106,6 +106,7 @@ fn spec() -> DomainSpec {
         cpu_model: CpuModel::default(),
         disk_bus: Default::default(),
         card_model: Default::default(),
+        inherited: Default::default(),
         disks: Vec::new(),
         cd: None,
         drive: Drive::Plain,

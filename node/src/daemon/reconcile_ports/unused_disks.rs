@@ -62,12 +62,12 @@ impl Owner {
         }
     }
 
-    /// Why no VM uses one of its disks. None if a VM does. `is_kept`: the VM uses another disk instead.
+    /// Why no VM uses one of its disks. None if a VM does. `is_kept`: the disk was detached or replaced.
     pub(in crate::daemon) fn why_unused(&self, is_kept: bool) -> Option<String> {
         Some(match self {
             Self::Deleted => return None,
             Self::Here(_) if !is_kept => return None,
-            Self::Here(name) => format!("VM {name} uses another disk in its place"),
+            Self::Here(name) => format!("VM {name} no longer uses it"),
             Self::Elsewhere(name) => format!("VM {name} is on another node"),
             Self::Unknown(Some(name)) => format!("last known as VM {name}"),
             Self::Unknown(None) => "of an unknown VM".to_owned(),
@@ -160,7 +160,7 @@ mod tests {
         let found = judge(&unused(&[owned(1, false), owned(1, true), owned(2, false), owned(4, false)]));
         assert_eq!(
             found.seen,
-            "3 disks that no VM of this node uses take 3 GiB: /volumes/1.qcow2 (1 GiB, VM web-1 uses another disk in its place), \
+            "3 disks that no VM of this node uses take 3 GiB: /volumes/1.qcow2 (1 GiB, VM web-1 no longer uses it), \
              /volumes/2.qcow2 (1 GiB, last known as VM web-1), /volumes/4.qcow2 (1 GiB, of an unknown VM)"
         );
         assert!(found.remedy.is_some_and(|remedy| remedy.contains("qemu-img convert -O qcow2 /volumes/1.qcow2")));

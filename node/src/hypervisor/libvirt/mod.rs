@@ -9,6 +9,7 @@
 //!             ├── lane "stop"    suspend, shut down, stop, undefine    ├──> libvirtd
 //!             ├── lane "agent"   calls of the agents in guests         │
 //!             ├── lane "disks"   snapshots, merges and moves           │
+//!             ├── lane "foreign" imports and releases                  │
 //!             ├── lane "console" serial ports and screens ─────────────┤
 //!   event_loop (one a process): events, keep-alive, lost connections ──┘
 //! ```
@@ -22,6 +23,7 @@ pub mod event_loop;
 mod explain;
 mod ffi;
 mod files;
+mod foreign;
 mod lane;
 mod live;
 mod measure;
@@ -30,6 +32,7 @@ mod session;
 mod state;
 
 pub use block_jobs::BlockJob;
+pub(crate) use foreign::{DomainDetails, ForeignChange, ForeignDomain};
 
 use super::{
     Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, Health, Hypervisor,
@@ -109,6 +112,8 @@ pub struct Libvirt {
     console: OnceCell<Lane>,
     /// For snapshots, merges and moves, which a frozen or paused guest may be waiting for.
     disks: OnceCell<Lane>,
+    /// For imports and releases. The disks of other domains may be on storage that hangs.
+    foreign: OnceCell<Lane>,
     marks: Marks,
     /// How many CPUs those guests use that do not use all they have.
     used_cpus: Mutex<BTreeMap<VmId, u32>>,
@@ -154,6 +159,7 @@ impl Libvirt {
             console,
             marks,
             disks: OnceCell::new(),
+            foreign: OnceCell::new(),
             used_cpus,
             config,
             events,

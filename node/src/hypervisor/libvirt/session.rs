@@ -81,7 +81,7 @@ impl Marked {
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) connection: Connection,
-    cluster: ClusterId,
+    pub(super) cluster: ClusterId,
     /// libvirt's mock driver supports only its own domain type, and fewer flags.
     pub(super) mock: bool,
     marks: Marks,

@@ -27,8 +27,8 @@ const LAN_FILTER: &str = "no-mac-spoofing";
 /// How the host's name for a card with a chosen MAC address begins.
 pub(crate) const CARD_TAP: &str = "wfc";
 
-fn is_device(path: &Path, format: ImageFormat) -> bool {
-    format == ImageFormat::Raw && path.starts_with("/dev")
+fn is_device(path: &Path) -> bool {
+    path.starts_with("/dev") && !path.starts_with("/dev/shm")
 }
 
 /// The XML of a disk that a running guest copies another one to. libvirt reads only its source and format.
@@ -119,7 +119,7 @@ impl<'a> DiskXml<'a> {
         let target = format!("{}{letter}", prefix(bus));
         Ok(Self {
             path: path(vm, field, &disk.path)?,
-            kind: if is_device(&disk.path, disk.format) { ("block", "dev") } else { ("file", "file") },
+            kind: if is_device(&disk.path) { ("block", "dev") } else { ("file", "file") },
             format: match disk.format {
                 ImageFormat::Qcow2 => "qcow2",
                 ImageFormat::Raw | ImageFormat::Iso => "raw",

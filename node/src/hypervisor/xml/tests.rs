@@ -43,6 +43,7 @@ fn spec() -> DomainSpec {
         cpu_model: CpuModel::default(),
         disk_bus: Default::default(),
         card_model: Default::default(),
+        inherited: Default::default(),
         disks: Vec::new(),
         cd: None,
         drive: Drive::Plain,
@@ -179,7 +180,8 @@ fn every_bus_gives_disks_and_drive_their_own_places() {
         <target dev="hda" bus="ide"/>
         <target dev="hdb" bus="ide"/>
         <target dev="hdd" bus="ide"/>
-    "#]].assert_eq(&[on(DiskBus::Scsi), on(DiskBus::Sata), ide].map(places).join("\n"));
+    "#]]
+    .assert_eq(&[on(DiskBus::Scsi), on(DiskBus::Sata), ide].map(places).join("\n"));
 }
 
 #[test]

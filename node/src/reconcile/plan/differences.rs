@@ -5,7 +5,10 @@ use super::{
     Adjust, Attempt, GuestTimeouts, Observed, Recent,
     prepare::{named, path_of},
 };
-use crate::{hypervisor::Live, reconcile::domain_spec};
+use crate::{
+    hypervisor::{Live, LiveDisk},
+    reconcile::domain_spec,
+};
 use std::{fmt, time::Duration};
 use waifud_model::{
     hardware::DiskBus,
@@ -186,11 +189,14 @@ fn memory(vm: &Vm, live: &Live, found: &mut Found) {
 
 fn disks(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {
     let plugged = |slot: Option<u8>| live.disks.iter().find(move |disk| disk.slot == slot);
+    let grow = |disk: &LiveDisk, size| match seen.user_disks.contains(&disk.path) {
+        true => at_start("the disk grows when it has moved into its pool"),
+        false => Way::Now(Adjust::Grow(disk.slot, size)),
+    };
     if let Some(root) = plugged(None)
         && root.size < vm.spec.disk
     {
-        let grow = Way::Now(Adjust::Grow(None, vm.spec.disk));
-        found.add(Waiting::Disks, "disk", root.size, vm.spec.disk, grow);
+        found.add(Waiting::Disks, "disk", root.size, vm.spec.disk, grow(root, vm.spec.disk));
     }
     for (slot, disk) in live.disks.iter().filter_map(|disk| Some((disk.slot?, disk))) {
         let is_at = |d| path_of(d, seen).or(named(d, seen)) == Some(&disk.path);
@@ -214,8 +220,7 @@ fn disks(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {
                 found.add(Waiting::Disks, field, "none", disk.size, why);
             }
             Some(there) if there.size < disk.size => {
-                let grow = Way::Now(Adjust::Grow(Some(disk.slot), disk.size));
-                found.add(Waiting::Disks, field, there.size, disk.size, grow);
+                found.add(Waiting::Disks, field, there.size, disk.size, grow(there, disk.size));
             }
             Some(_) => {}
         }

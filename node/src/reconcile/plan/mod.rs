@@ -10,6 +10,7 @@
 //!            paused    as running, but started paused, or Suspend ────────────────────────────────────► paused
 //!            stopped   Shutdown ─ (grace) ─ ForceStop ────────────────────────────────────────────────► stopped
 //!            deleting  ForceStop ─ RemoveVolumes ─ ReleaseAddress ─ Undefine ─ ConfirmGone ───────────► gone
+//!            release   Shutdown ─ (grace) ─ ForceStop ─ HandOver ─ as deleting ───────────────────────► gone
 //! ```
 //!
 //! A domain is redefined before every start, which undoes changes by other tools before they take effect.
@@ -28,7 +29,7 @@ pub(in crate::reconcile) use step::missing_disk;
 pub use step::{Adjust, Hold, Step};
 
 use crate::hypervisor::{Domain, DomainState, OffReason};
-use remove::remove;
+use remove::{delete, remove};
 use run::keep_running;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,6 +66,8 @@ pub struct Observed {
     pub reserved: bool,
     /// Why its storage does not let it run.
     pub obstacle: Option<Obstacle>,
+    /// Its disks outside the pools, which must not grow.
+    pub user_disks: BTreeSet<PathBuf>,
 }
 
 impl Observed {
@@ -191,7 +194,7 @@ pub fn plan(desired: Option<&Vm>, seen: &Observed, recent: &Recent, timeouts: &G
         return if recent.reported_gone && seen.is_nothing() && !seen.reserved {
             Plan::hold(VmState::Deleting, Hold::Reported)
         } else {
-            remove(seen, true)
+            delete(vm, seen, recent, timeouts)
         };
     }
     if let Some(Domain { defined: Some(domain), state, .. }) = seen.domain

@@ -47,6 +47,9 @@ pub enum Step {
     ReportNotStarted,
     /// Undefine the domain.
     Undefine,
+    /// Give away what must outlast a VM that is being deleted: its detached disks, and everything if it is released. If it
+    /// was asked for, delete its disks outside the pools instead.
+    HandOver,
     /// Remove all disks of the VM.
     RemoveVolumes,
     /// Release the address.
@@ -66,6 +69,7 @@ impl Step {
                 | Self::RemoveDisk(_)
                 | Self::RemoveOldRoots
                 | Self::RemoveVolumes
+                | Self::HandOver
                 | Self::Adjust(Adjust::Grow(..) | Adjust::Attach(_) | Adjust::Detach(_))
         )
     }
@@ -125,7 +129,12 @@ pub enum Hold {
     DiskMissing(DiskName, PathBuf),
     /// A pool is unavailable or full, as this text explains.
     Storage(String),
+    /// The domain that the VM takes over is still there, as this text explains.
+    Import(String),
 }
+
+/// How often to look at a domain that is being taken over: its events name no VM.
+const IMPORTED_AGAIN: Duration = Duration::from_secs(1);
 
 /// How often to look for a missing disk: no event reports that its file system was mounted.
 const MOUNTED_AGAIN: Duration = Duration::from_secs(10);
@@ -141,6 +150,7 @@ impl Hold {
             | Self::Adjusting(after)
             | Self::DiskError(after) => Some(*after),
             Self::RootMissing(_) | Self::DiskMissing(..) | Self::Storage(_) => Some(MOUNTED_AGAIN),
+            Self::Import(_) => Some(IMPORTED_AGAIN),
             Self::Busy | Self::Reported | Self::Behind { .. } | Self::MovedAway => None,
         }
     }
@@ -173,6 +183,7 @@ impl fmt::Display for Step {
             Self::ReportShutDown => "reporting that the guest shut itself down",
             Self::ReportNotStarted => "reporting that the guest was not started with its host",
             Self::Undefine => "removing the domain",
+            Self::HandOver => "handing over the disks",
             Self::RemoveVolumes => "removing the disks",
             Self::ReleaseAddress => "releasing the address",
             Self::ConfirmGone => "reporting that the VM is deleted",
@@ -234,7 +245,7 @@ impl fmt::Display for Hold {
             Self::MovedAway => f.write_str(
                 "the guest was moved to another host by another tool and may run there; move it back, or delete the VM",
             ),
-            Self::Storage(why) => f.write_str(why),
+            Self::Storage(why) | Self::Import(why) => f.write_str(why),
             Self::RootMissing(path) => f.write_str(&missing_disk(None, path.as_deref())),
             Self::DiskMissing(name, path) => f.write_str(&missing_disk(Some(name), Some(path))),
         }

@@ -139,6 +139,27 @@ pub enum VolumeError {
         /// What is wrong with it.
         why: String,
     },
+    /// It needs a disk in a pool.
+    #[error("{}", waifud_model::import::NEEDS_A_POOL)]
+    Outside,
+    /// A disk outside the pools cannot be used for this.
+    #[error("{path} cannot be used: {why}", path = path.display())]
+    Unusable {
+        /// Its file or device.
+        path: PathBuf,
+        /// The reason and the remedy.
+        why: String,
+    },
+    /// The disks of a VM that is given back to libvirt do not fit into its directory.
+    #[error("copies of the disks need {needed} in {dir}, which has {free} free beyond a reserve", dir = dir.display())]
+    NoRoomToHandOver {
+        /// The directory.
+        dir: PathBuf,
+        /// The space that the copies may take.
+        needed: ByteSize,
+        /// The space that they may use.
+        free: ByteSize,
+    },
     /// `zfs` failed.
     #[error("zfs {command} failed: {said}")]
     Zfs {

@@ -6,6 +6,7 @@
 //!
 //! ```text
 //!   Pools (which disk is where; ids, reserve, deleted VMs) ──> Pool ──┬── dir: trees of qcow2 files
+//!                                                                     ├── outside: the disks of imported VMs
 //!                                                                     └── zfs: volumes and their clones
 //! ```
 
@@ -15,6 +16,7 @@ mod dir;
 mod error;
 pub mod fake;
 mod names;
+mod outside;
 mod pool;
 mod pools;
 mod records;
@@ -27,7 +29,8 @@ mod zfs;
 pub use deleted::{Deleted, Record};
 pub use error::VolumeError;
 pub use names::Which;
-pub use pools::{DiskFile, Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot};
+pub use outside::backing_files;
+pub use pools::{DiskFile, DomainNote, Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot};
 pub use snapshot::{CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 
 use async_trait::async_trait;

@@ -1,11 +1,13 @@
 //! All pools of a node, and which of them has which disk.
 
 mod disks;
+mod handover;
 mod inventory;
 mod moves;
 mod snapshots;
 mod status;
 
+pub use handover::DomainNote;
 pub use inventory::DiskFile;
 pub use moves::Move;
 pub use snapshots::PreparedSnapshot;
@@ -15,6 +17,7 @@ use super::{
     Deleted, Volume, VolumeError, Which,
     dir::{DirPool, create_dir},
     error::at,
+    outside::Outside,
     pool::Pool,
     records::{Records, VmRecords},
     work::{Result, on_thread},
@@ -25,7 +28,7 @@ use status::WatchedPool;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, LazyLock},
 };
 use waifud_model::{
     ids::{ClusterId, VmId},
@@ -42,6 +45,8 @@ pub struct Pools {
     default: DirPool,
     dir: PathBuf,
     records: Records,
+    /// It is not among `all`, because it has no room, no id and no status.
+    outside: Outside,
 }
 
 /// The disks that a VM uses.
@@ -72,13 +77,14 @@ impl Pools {
     pub fn open(dir: &Path, reserve: Option<ByteSize>) -> Result<Self> {
         create_dir(dir)?;
         let records = Records::open(dir)?;
+        let outside = Outside::new(dir);
         let images = dir.with_file_name("images");
         let dir = dir.canonicalize().map_err(at("find", dir))?;
         let default = DirPool::new(dir.clone(), images.canonicalize().unwrap_or(images));
         let settings =
             PoolSettings { name: PoolName::default(), kind: PoolKind::Dir, place: dir.display().to_string(), reserve };
         let watched = WatchedPool::new(settings, Box::new(default.clone()), records.clone());
-        Ok(Self { all: [(PoolName::default(), watched)].into(), default, dir, records })
+        Ok(Self { all: [(PoolName::default(), watched)].into(), default, dir, records, outside })
     }
 
     /// Adds the named pools. `recorded` has the ids from the node's record, for a node that has lost its own notes.
@@ -120,7 +126,10 @@ impl Pools {
     pub async fn status(&self, name: &PoolName) -> Result<PoolStatus> {
         let unknown = || VolumeError::Unavailable {
             pool: name.clone(),
-            why: "this node's configuration has no such [[pool]]".to_owned(),
+            why: match name.is_outside() {
+                true => "it only stands for the disks that imported VMs came with".to_owned(),
+                false => "this node's configuration has no such [[pool]]".to_owned(),
+            },
         };
         self.all.get(name).ok_or_else(unknown)?.status().await.available()
     }
@@ -145,13 +154,25 @@ impl Pools {
     }
 
     async fn pool(&self, name: &PoolName) -> Result<&dyn Pool> {
+        if name.is_outside() {
+            return Ok(&self.outside);
+        }
         self.status(name).await?;
         Ok(&*self.all[name].pool)
     }
 
+    /// The pools that can be used now, and last the disks outside them.
     async fn available(&self) -> Vec<(&PoolName, &dyn Pool)> {
+        static OUTSIDE: LazyLock<PoolName> = LazyLock::new(PoolName::outside);
         let all = self.all.iter().zip(self.statuses().await);
-        all.filter_map(|((name, watched), status)| status.available().ok().map(|_| (name, &*watched.pool))).collect()
+        let usable =
+            all.filter_map(|((name, watched), status)| status.available().ok().map(|_| (name, &*watched.pool)));
+        usable.chain([(&*OUTSIDE, &self.outside as &dyn Pool)]).collect()
+    }
+
+    /// True if no pool is missing in the result of [`Self::available`].
+    fn are_all(&self, available: &[(&PoolName, &dyn Pool)]) -> bool {
+        available.len() > self.all.len()
     }
 
     /// Changes the records of a disk.

@@ -8,10 +8,11 @@
 //!   <pool>.pool            the id of a pool
 //!   <vm>.<snapshot>.uefi   the UEFI variables of a snapshot
 //!   <disk>.uefi            those for a root disk that has not been started yet
+//!   <vm>.original.xml, …   see `DomainNote`
 //! ```
 
 use super::{
-    Which,
+    DomainNote, Which,
     error::at,
     work::{Result, crash_point, names_in, unlink},
 };
@@ -98,7 +99,10 @@ impl Records {
     }
 
     pub(super) fn forget_all(&self, vm: VmId) -> Result<()> {
-        self.names(vm)?.iter().try_for_each(|name| unlink(&self.0, name))
+        let mut names = self.names(vm)?;
+        // Without this note, what is left of the others would begin the release again.
+        names.sort_by_key(|name| name.ends_with(DomainNote::Released.ending()));
+        names.iter().try_for_each(|name| unlink(&self.0, name))
     }
 
     pub(super) fn set_moving(&self, vm: VmId, which: &Which, pools: Option<[PoolName; 2]>) -> Result<()> {
@@ -133,11 +137,11 @@ impl Records {
         pools.transpose().map_err(|error| at("read", &self.0.join(name))(std::io::Error::other(error)))
     }
 
-    fn read(&self, name: &str) -> Result<Option<Vec<u8>>> {
+    pub(super) fn read(&self, name: &str) -> Result<Option<Vec<u8>>> {
         files::read(&self.0.join(name)).map_err(at("read", &self.0))
     }
 
-    fn write(&self, name: &str, content: &[u8]) -> Result<()> {
+    pub(super) fn write(&self, name: &str, content: &[u8]) -> Result<()> {
         files::replace(&self.0.join(name), content).map_err(at("write", &self.0))
     }
 

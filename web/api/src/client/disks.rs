@@ -57,7 +57,7 @@ impl Client {
 }
 
 /// Escapes `file`, so that it always stays a single segment of the path.
-fn escaped(path: &str, node: &NodeName, file: &str) -> String {
+pub(super) fn escaped(path: &str, node: &NodeName, file: &str) -> String {
     let bytes = file.bytes().map(|byte| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' => char::from(byte).to_string(),
         // A segment that is only `.` or `..` would change the path.

@@ -23,6 +23,7 @@ mod cloud_init;
 mod console;
 mod disks;
 mod doctor;
+mod domains;
 mod endpoint;
 mod error;
 mod events;

@@ -151,7 +151,11 @@ impl Volumes for Pools {
         let place =
             |pool: &PoolName| PathBuf::from(self.all.get(pool).map_or(pool.as_str(), |known| &known.settings.place));
         let missing = located.records.made.iter().filter(|(which, _)| !located.disks.contains_key(which));
-        Ok(missing.map(|(which, pool)| (which.clone(), place(pool).join(which.file(vm)))).collect())
+        let outside = self.user_disks(vm).await?;
+        let path = |which: &Which, pool| {
+            outside.get(which).map_or_else(|| place(pool).join(which.file(vm)), |disk| PathBuf::from(&disk.path))
+        };
+        Ok(missing.map(|(which, pool)| (which.clone(), path(which, pool))).collect())
     }
 
     async fn remove_old_lives(&self, vm: VmId, keep: u32) -> Result<()> {
@@ -219,11 +223,7 @@ impl Volumes for Pools {
                 self.note(which, move |records, which| records.add_unknown(vm, which, &name)).await?;
             }
         }
-        if pools.len() == self.all.len() {
-            on_thread(&self.deleted(), move |deleted| deleted.end(vm)).await
-        } else {
-            Ok(())
-        }
+        if self.are_all(&pools) { on_thread(&self.deleted(), move |deleted| deleted.end(vm)).await } else { Ok(()) }
     }
 
     async fn remove(&self, vm: VmId) -> Result<()> {

@@ -122,7 +122,7 @@ impl Pools {
         for (_, pool) in &pools {
             pool.remove_all(Area::Deleted, vm).await?;
         }
-        if pools.len() < self.all.len() {
+        if !self.are_all(&pools) {
             return Ok(());
         }
         on_thread(&self.records, move |records| records.forget_all(vm)).await?;

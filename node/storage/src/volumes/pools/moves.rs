@@ -35,6 +35,7 @@ impl Pools {
         self.drop_copies(vm).await?;
         let (pool, volume) = self.locate(vm).await?.take(vm, which)?;
         let source = self.pool(&pool).await?;
+        let status = self.status(to).await?;
         let target = self.pool(to).await?;
         if let Some(other) = target.contents(vm).await?.disks.remove(which) {
             return Err(VolumeError::Foreign {
@@ -45,9 +46,8 @@ impl Pools {
         let size = source.size(vm, which).await?;
         self.check_room_for(vm, which, to, size).await?;
         // A guest's QEMU cannot see the holes of a zvol, and writes them as data.
-        let status = self.status(to).await?;
-        let kinds = (self.status(&pool).await?.settings.kind, status.settings.kind);
-        if kinds == (PoolKind::Zfs, PoolKind::Dir) && source.check_closed(vm, which).await.is_err() {
+        let is_zfs = self.all.get(&pool).is_some_and(|from| from.settings.kind == PoolKind::Zfs);
+        if is_zfs && status.settings.kind == PoolKind::Dir && source.check_closed(vm, which).await.is_err() {
             status.check_room(ByteSize::bytes(size))?;
         }
         self.note_place(vm, which, &pool).await?;

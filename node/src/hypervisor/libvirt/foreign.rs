@@ -1,0 +1,224 @@
+//! Domains that are not waifud's: listing them, and the few changes that an import or a release needs.
+//!
+//! The caller must have an administrator's request for the domain that it changes. A domain with the mark of any cluster is
+//! never changed here.
+
+use super::{
+    Libvirt,
+    explain::is,
+    ffi::{Handle, statistics},
+    session::{Result, Session, failed},
+    state::domain_state,
+};
+use crate::hypervisor::{Cause, DomainState, Element, HypervisorError, Mark, mark::NAMESPACE};
+use std::collections::BTreeMap;
+use uuid::Uuid;
+use virt::{
+    error::{Error, ErrorNumber},
+    sys,
+};
+use waifud_model::{ids::VmId, size::ByteSize};
+
+const READ: &str = "read a domain";
+
+/// A domain that does not belong to this cluster.
+#[derive(Debug, Clone)]
+pub(crate) struct ForeignDomain {
+    pub(crate) name: String,
+    pub(crate) uuid: Uuid,
+    /// Its definition, with passwords.
+    pub(crate) xml: Element,
+    pub(crate) state: DomainState,
+    /// False if it has no definition, and so ends with its guest.
+    pub(crate) persistent: bool,
+    pub(crate) autostart: bool,
+    /// Whether its memory is saved, for the next start.
+    pub(crate) saved: bool,
+    /// Whether it has the mark of another cluster.
+    pub(crate) marked: bool,
+    /// The files and devices of its disks, by libvirt's names for the disks.
+    pub(crate) paths: BTreeMap<String, String>,
+}
+
+/// What libvirt knows about a domain besides its definition.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct DomainDetails {
+    /// The size of each disk in [`ForeignDomain::paths`], or why it is unknown.
+    pub(crate) sizes: BTreeMap<String, std::result::Result<ByteSize, String>>,
+    /// The bridges of the libvirt networks that it uses, if they have one.
+    pub(crate) bridges: BTreeMap<String, String>,
+    pub(crate) snapshots: u32,
+}
+
+/// A change of a foreign domain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ForeignChange {
+    Resume,
+    /// Press its power button.
+    ShutDown,
+    /// Remove its definition. Its disks, UEFI variables and TPM stay.
+    Undefine,
+    Autostart(bool),
+    Start,
+}
+
+impl Session {
+    /// None for a domain of this cluster, and for one that was removed meanwhile.
+    fn read_foreign(&self, handle: &Handle) -> Result<Option<ForeignDomain>> {
+        let read = || -> std::result::Result<_, Error> {
+            let xml = handle.xml_desc(sys::VIR_DOMAIN_XML_INACTIVE | sys::VIR_DOMAIN_XML_SECURE)?;
+            let persistent = handle.is_persistent()?;
+            let kept = if persistent { (handle.autostart()?, handle.has_managed_save(0)?) } else { (false, false) };
+            Ok((xml, handle.name()?, handle.uuid()?, handle.state()?, persistent, kept))
+        };
+        let (xml, name, uuid, (state, reason), persistent, (autostart, saved)) = match read() {
+            Err(error) if is(&error, ErrorNumber::NoDomain) => return Ok(None),
+            other => other.map_err(|error| failed(READ, &error))?,
+        };
+        let xml = Element::parse(&xml).map_err(|source| HypervisorError::Failed { what: READ, source })?;
+        let metadata = xml.find("metadata").into_iter().flat_map(|metadata| &metadata.children);
+        let mark = metadata.map(Element::to_string).find(|entry| entry.contains(NAMESPACE));
+        if mark.as_deref().and_then(|mark| Mark::parse(mark).ok()).is_some_and(|mark| mark.cluster == self.cluster) {
+            return Ok(None);
+        }
+        let disks = xml.find("devices").into_iter().flat_map(|devices| devices.all("disk"));
+        let paths = disks.filter_map(|disk| Some((disk.get("target@dev")?.to_owned(), self.path_of(disk)?))).collect();
+        let (state, marked) = (domain_state(state, reason), mark.is_some());
+        Ok(Some(ForeignDomain { name, uuid, xml, state, persistent, autostart, saved, marked, paths }))
+    }
+
+    /// None for a disk on the network, and for a volume that libvirt cannot find now.
+    fn path_of(&self, disk: &Element) -> Option<String> {
+        if let Some(path) = disk.get("source@file").or(disk.get("source@dev")) {
+            return Some(path.to_owned());
+        }
+        let pool = self.connection.lookup_storage_pool_by_name(disk.get("source@pool")?).ok()?;
+        pool.lookup_storage_vol_by_name(disk.get("source@volume")?).ok()?.path().ok()
+    }
+
+    fn foreign(&self, uuid: Uuid) -> Result<Option<(Handle, ForeignDomain)>> {
+        let handle = match self.connection.lookup_domain_by_uuid(uuid) {
+            Err(error) if is(&error, ErrorNumber::NoDomain) => return Ok(None),
+            found => Handle::new(found.map_err(|error| failed(READ, &error))?),
+        };
+        Ok(self.read_foreign(&handle)?.map(|domain| (handle, domain)))
+    }
+
+    /// None if there is no such network, or if it is not a plain Linux bridge.
+    fn bridge_of(&self, network: &str) -> Result<Option<String>> {
+        let xml = match self.connection.lookup_network_by_name(network).and_then(|network| network.xml_desc(0)) {
+            Err(error) if is(&error, ErrorNumber::NoNetwork) => return Ok(None),
+            found => found.map_err(|error| failed("read a network", &error))?,
+        };
+        let xml = Element::parse(&xml).map_err(|source| HypervisorError::Failed { what: "read a network", source })?;
+        let is_plain = ["virtualport", "vlan"].iter().all(|name| xml.find(name).is_none());
+        Ok(xml.get("bridge@name").filter(|_| is_plain).map(str::to_owned))
+    }
+
+    fn details(&self, uuid: Uuid) -> Result<DomainDetails> {
+        let Some((handle, domain)) = self.foreign(uuid)? else { return Ok(DomainDetails::default()) };
+        let size = |target: &str| match handle.block_info(target, 0) {
+            Ok(info) => Ok(ByteSize::bytes(info.capacity)),
+            Err(error) => Err(error.message().to_owned()),
+        };
+        let mut details = DomainDetails {
+            sizes: domain.paths.keys().map(|target| (target.clone(), size(target))).collect(),
+            snapshots: handle.num_snapshots(0).map_err(|error| failed(READ, &error))?,
+            ..DomainDetails::default()
+        };
+        let cards = domain.xml.find("devices").into_iter().flat_map(|devices| devices.all("interface"));
+        for network in cards.filter_map(|card| card.get("source@network")) {
+            details.bridges.extend(self.bridge_of(network)?.map(|bridge| (network.to_owned(), bridge)));
+        }
+        Ok(details)
+    }
+
+    fn change_foreign(&self, uuid: Uuid, change: ForeignChange) -> Result<()> {
+        let what = "change a domain";
+        let Some((handle, domain)) = self.foreign(uuid)? else { return Ok(()) };
+        if domain.marked {
+            return Err(HypervisorError::Failed { what, source: Cause::new("it belongs to another cluster") });
+        }
+        let undefine = sys::VIR_DOMAIN_UNDEFINE_SNAPSHOTS_METADATA
+            | sys::VIR_DOMAIN_UNDEFINE_CHECKPOINTS_METADATA
+            | sys::VIR_DOMAIN_UNDEFINE_KEEP_NVRAM
+            | sys::VIR_DOMAIN_UNDEFINE_KEEP_TPM;
+        let done = match (change, domain.state.is_active()) {
+            (ForeignChange::Resume, true) => handle.resume(),
+            (ForeignChange::ShutDown, true) => handle.shutdown_flags(sys::VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN),
+            (ForeignChange::Undefine, false) => handle.undefine_flags(undefine),
+            (ForeignChange::Start, false) => handle.create(),
+            (ForeignChange::Autostart(on), _) => handle.set_autostart(on),
+            _ => Ok(()),
+        };
+        match done {
+            // The guest has stopped by itself meanwhile.
+            Err(_) if domain.state.is_active() && handle.is_active().is_ok_and(|active| !active) => Ok(()),
+            other => other.map_err(|error| failed(what, &error)),
+        }
+    }
+}
+
+impl Libvirt {
+    /// All domains that do not belong to this cluster, by name.
+    pub(crate) async fn foreign_domains(&self) -> Result<Vec<ForeignDomain>> {
+        let list = |session: &Session| {
+            let all = statistics(&session.connection, sys::VIR_DOMAIN_STATS_STATE, 0);
+            let mut domains = Vec::new();
+            for record in all.map_err(|error| failed("list the domains", &error))? {
+                let ours = super::session::vm_of(record.uuid).map(|vm| session.remembered(vm, &record.handle));
+                if ours.transpose()?.flatten().is_none() {
+                    domains.extend(session.read_foreign(&record.handle)?);
+                }
+            }
+            domains.sort_by(|a, b| a.name.cmp(&b.name));
+            Ok(domains)
+        };
+        self.on_foreign_lane(list).await
+    }
+
+    /// One of them.
+    pub(crate) async fn foreign_domain(&self, uuid: Uuid) -> Result<Option<ForeignDomain>> {
+        self.on_foreign_lane(move |session| Ok(session.foreign(uuid)?.map(|(_, domain)| domain))).await
+    }
+
+    /// Asks libvirt about the disks and networks of a foreign domain.
+    pub(crate) async fn foreign_details(&self, uuid: Uuid) -> Result<DomainDetails> {
+        self.on_foreign_lane(move |session| session.details(uuid)).await
+    }
+
+    /// Whether libvirt has this network, with a bridge.
+    pub(crate) async fn has_network(&self, name: &'static str) -> Result<bool> {
+        self.on_foreign_lane(move |session| Ok(session.bridge_of(name)?.is_some())).await
+    }
+
+    /// Changes a foreign domain. Nothing happens if it is gone, or if its guest's state does not allow the change.
+    pub(crate) async fn change_foreign(&self, uuid: Uuid, change: ForeignChange) -> Result<()> {
+        self.on_foreign_lane(move |session| session.change_foreign(uuid, change)).await
+    }
+
+    /// Defines a domain without a mark.
+    pub(crate) async fn define_foreign(&self, xml: String) -> Result<()> {
+        self.on_foreign_lane(move |session| {
+            let defined = session.connection.define_domain_xml(&xml).map(Handle::new);
+            defined.map(drop).map_err(|error| failed("define a domain", &error))
+        })
+        .await
+    }
+
+    /// The definition of a VM's own domain, if it has one.
+    pub(crate) async fn definition(&self, vm: VmId) -> Result<Option<String>> {
+        self.on_foreign_lane(move |session| match session.ours(vm) {
+            Err(HypervisorError::NoDomain(_)) => Ok(None),
+            found => found?.0.xml_desc(sys::VIR_DOMAIN_XML_INACTIVE).map(Some).map_err(|error| failed(READ, &error)),
+        })
+        .await
+    }
+
+    async fn on_foreign_lane<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Session) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.rare_lane("foreign", &self.foreign).await?.call("work on other domains", self.config.change, work).await
+    }
+}

@@ -1,0 +1,77 @@
+//! The network cards of a foreign domain, as cards of a VM on bridges. A card in a libvirt network stays on that network's
+//! bridge, so the guest keeps its address.
+
+use super::Findings;
+use crate::{
+    hypervisor::{Element, libvirt::DomainDetails},
+    net::NETWORK,
+};
+use waifud_model::{
+    hardware::{BRIDGES_MAX, CardModel, Hardware},
+    name::BridgeName,
+    vm::Mac,
+};
+
+pub(super) fn read(devices: &Element, details: &DomainDetails, hardware: &mut Hardware, found: &mut Findings) {
+    // Without a model, QEMU emulates this one.
+    let model = |card: &Element| card.get("model@type").unwrap_or("rtl8139").to_owned();
+    hardware.card_model = match devices.find("interface").map(model) {
+        Some(model) if !model.starts_with("virtio") => model.parse().unwrap_or(CardModel::E1000),
+        _ => CardModel::Virtio,
+    };
+    let mut macs = Vec::new();
+    for card in devices.all("interface") {
+        let name = card.get("mac@address").unwrap_or_default();
+        let bridge = match bridge(card, details) {
+            Ok(_) if macs.len() == BRIDGES_MAX => Err(format!("is one more than {BRIDGES_MAX}")),
+            other => other,
+        };
+        match bridge {
+            Ok(bridge) => hardware.bridges.push(bridge),
+            Err(why) => {
+                found.losses.push(format!("its network card {name}, which {why}"));
+                continue;
+            }
+        }
+        macs.push(name.parse::<Mac>().ok());
+        if !model(card).starts_with("virtio") || !hardware.card_model.is_virtio() {
+            let changed = Some(model(card)).filter(|had| *had != hardware.card_model.to_string());
+            found
+                .changes
+                .extend(changed.map(|had| format!("its card {name} is {} instead of {had}", hardware.card_model)));
+        }
+        for (setting, what) in [("filterref", "filter"), ("bandwidth", "rate limit"), ("port", "isolation")] {
+            found.losses.extend(card.find(setting).map(|_| format!("the {what} of its card {name}")));
+        }
+    }
+    hardware.macs = macs.into_iter().collect();
+    hardware.inherited.bridges.clone_from(&hardware.bridges);
+    found.changes.push("it gets one more network card, in the cluster's network".to_owned());
+    if !hardware.bridges.is_empty() {
+        let limits = "on bridges it can send only from its own MAC addresses, and is a DHCP server or IPv6 router only with \
+                      [network] guest_routers";
+        found.changes.push(limits.to_owned());
+    }
+}
+
+/// The error continues "its network card, which".
+fn bridge(card: &Element, details: &DomainDetails) -> Result<BridgeName, String> {
+    if card.find("virtualport").is_some() || card.find("vlan").is_some() {
+        return Err("needs Open vSwitch or a VLAN tag".to_owned());
+    }
+    if card.get("link@state") == Some("down") {
+        return Err("is disconnected".to_owned());
+    }
+    let bridge = match (card.get("@type").unwrap_or_default(), card.get("source@network")) {
+        ("network", Some(NETWORK)) => {
+            return Err("is in the cluster's network, where waifud assigns addresses".to_owned());
+        }
+        ("network", Some(network)) => details
+            .bridges
+            .get(network)
+            .ok_or_else(|| format!("is in network {network}, and that has no plain bridge"))?,
+        ("bridge", _) => card.get("source@bridge").unwrap_or_default(),
+        (other, _) => return Err(format!("is not on a bridge but of the type {other}")),
+    };
+    bridge.parse().map_err(|error| format!("is on a bridge that waifud cannot name: {error}"))
+}
