@@ -5,12 +5,18 @@ use crate::{
     room::Room,
     volumes::{
         Volume, VolumeError, Which,
+        dir::create_dir,
         error::at,
         pool::Area,
         work::{Result, on_thread, qemu_img, utf8},
     },
 };
-use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+};
 use waifud_common::files;
 use waifud_model::{ids::VmId, import::UserDisk, name::PoolName, size::ByteSize, template::ImageFormat};
 
@@ -84,6 +90,9 @@ impl Pools {
     pub async fn check_room_to_hand_over(&self, vm: VmId, disks: &[Which], dir: &Path) -> Result<()> {
         let mut located = self.locate(vm).await?;
         let inventory = self.inventory().await?;
+        // A directory that does not exist yet will be on the file system of the one above it.
+        let existing = |dir: &PathBuf| Ok(dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir).to_owned());
+        let dir: &Path = &on_thread(&dir.to_owned(), existing).await?;
         let mut needed = ByteSize::ZERO;
         for which in disks {
             let (pool, volume) = located.take(vm, which)?;
@@ -125,6 +134,7 @@ impl Pools {
         pool.check_closed(vm, which).await?;
         let source = pool.read(vm, which, None).await?;
         let dir = path.parent().unwrap_or(&path).to_owned();
+        on_thread(&dir, |dir| if dir.exists() { Ok(()) } else { create_dir(dir) }).await?;
         if let (ImageFormat::Qcow2, [only]) = (source.format, &source.chain[..]) {
             // No link is possible to another file system. A copy has the same result, or reports what else is wrong.
             if on_thread(&(only.clone(), path.clone()), |(only, path)| Ok(fs::hard_link(only, path).is_ok())).await? {
