@@ -3,7 +3,7 @@
 use crate::{
     commands::{
         self, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit, events,
-        exec, export, file, history, import_file, list, login, logs, net, node, notify, panel, power, shell, show,
+        exec, export, file, history, import, list, login, logs, net, node, notify, panel, power, release, shell, show,
         snapshot, ssh, task, template, token, top, undelete, vnc, wait,
     },
     complete,
@@ -65,8 +65,10 @@ pub(crate) enum Command {
     Notify(notify::Command),
     /// Create a VM with copies of another one's disks
     Copy(copy::Args),
-    /// Create a VM from the files of VMware, VirtualBox, Proxmox or QEMU
-    Import(Box<import_file::Args>),
+    /// Bring existing virtual machines into the cluster
+    Import(Box<import::Args>),
+    /// Give a VM back to plain libvirt on its node
+    Release(release::Args),
     /// Show what running guests use: CPU, memory, disks, network
     Top(top::Args),
     /// Create and update VMs, templates and node labels from files

@@ -4,7 +4,7 @@ use crate::{
     cli::{Cli, Command},
     commands::{
         apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec,
-        export, file, history, import_file, list, local, login, logs, net, node, notify, panel, power, shell, show,
+        export, file, history, import, list, local, login, logs, net, node, notify, panel, power, release, shell, show,
         snapshot, ssh, task, template, token, top, undelete, vnc, wait,
     },
     context::{Context, Ui},
@@ -31,7 +31,8 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Notify(command) => notify::run(&context()?, command).await,
         Command::Top(args) => top::run(&context()?, &args).await,
         Command::Copy(args) => copy::run(&context()?, args).await,
-        Command::Import(args) => import_file::run(&context()?, *args).await,
+        Command::Import(args) => import::run(&context()?, *args).await,
+        Command::Release(args) => release::run(&context()?, &args).await,
         Command::Undelete(args) => undelete::run(&context()?, &args).await,
         Command::Start(args) => power::start(&context()?, &args).await,
         Command::Stop(args) => power::stop(&context()?, &args).await,

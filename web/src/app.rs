@@ -10,8 +10,8 @@ use crate::{
     metrics::Metrics,
     ops::upstream::refresh::Upstreams,
     ports::{
-        Backups, CaGenerator, Clock, Disks, Doctor, Downloads, ForwardError, Forwarder, Images, JoinTokens, Observed,
-        Observer, Random, Storage, Tasks,
+        Backups, CaGenerator, Clock, Disks, Doctor, Domains, Downloads, ForwardError, Forwarder, Images, JoinTokens,
+        Observed, Observer, Random, Storage, Tasks,
     },
     rates::Rates,
     request_id,
@@ -49,6 +49,8 @@ pub struct App {
     pub storage: Arc<dyn Storage>,
     /// This node's part in backups.
     pub backups: Arc<dyn Backups>,
+    /// This node's libvirt domains that are no VMs.
+    pub domains: Arc<dyn Domains>,
     /// This node's reconciler.
     pub tasks: Arc<dyn Tasks>,
     /// The consoles of this node's guests.

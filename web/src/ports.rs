@@ -5,6 +5,7 @@
 //! randomness. No trait here may refer to QUIC, gossip or libvirt, so that tests can use small fakes.
 
 mod backups;
+mod domains;
 mod downloads;
 mod images;
 mod storage;
@@ -15,6 +16,7 @@ pub use crate::host_readings::{DiskSpace, HostReadings};
 use async_trait::async_trait;
 use axum::body::Body;
 pub use backups::{Backups, BackupsError};
+pub use domains::{Domains, OwnDomain};
 pub use downloads::Downloads;
 pub use images::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
 use std::{

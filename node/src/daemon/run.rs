@@ -14,6 +14,7 @@ use super::{
     console_ports::GuestConsoles,
     copies,
     doctor::NodeDoctor,
+    domain_ports::DomainsProbe,
     guest_services, history,
     host_disks::NodeDisks,
     https,
@@ -291,6 +292,7 @@ impl LocalNode {
         tracker.spawn(self.disks(config).keep(stop.clone()));
         doctor.add_probe(Arc::new(self.disks(config).unused_disks));
         doctor.add_probe(pools);
+        doctor.add_probe(Arc::new(DomainsProbe(self.storage.clone())));
         tasks.attach(workload.reconciler(), workload.overrides());
         let logs = SerialLogs::new(layout.serial());
         agents.attach(workload.hypervisor());
@@ -347,6 +349,7 @@ impl LocalNode {
             disks: Arc::new(self.disks(config)),
             storage: Arc::new(self.storage.clone()),
             backups: Arc::new(self.backups.clone()),
+            domains: Arc::new(self.storage.clone()),
             tasks: Arc::new(tasks.clone()),
             consoles: Arc::new(consoles.clone()),
             agents: Arc::new(agents.clone()),

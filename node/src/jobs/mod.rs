@@ -8,22 +8,26 @@
 //!   API ────► requests ─┐            ┌─► snapshots ─► freeze
 //!                       ├─► queue ───┤
 //!   timer ──► upkeep ───┘      ▲     └─► transfers (merge, move)
-//!   reconcile ─► access ───────┤
-//!   backups ───► reading ──────┘
+//!   backups ───► reading ──────┤
+//!   reconcile ─► access ───────┴─► takeover, removal ─► release
 //! ```
 
 mod access;
 mod freeze;
 mod queue;
 mod reading;
+mod release;
+mod removal;
 mod requests;
 mod retention;
 mod snapshots;
+mod takeover;
 mod transfers;
 mod upkeep;
 
 pub(crate) use queue::JobInfo;
 pub(crate) use reading::Moment;
+pub(crate) use removal::why_undeletable;
 pub(crate) use retention::SAFETY_KEPT_FOR;
 
 use crate::{
@@ -35,7 +39,7 @@ use rand::random;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
 use tokio::sync::Notify;
@@ -45,6 +49,7 @@ use waifud_model::{
     command::Command,
     ids::VmId,
     name::SnapshotName,
+    size::ByteSize,
     storage::{CHAINED_SNAPSHOTS_MAX, StorageCommand, StorageEvent},
     vm::{Phase, Vm},
 };
@@ -77,6 +82,20 @@ pub(crate) enum JobError {
     TooMany,
     #[error("the guest stopped copying its disk: it was switched off, or a write failed")]
     BrokenOff,
+    #[error("libvirt's domain {0} has the name or the UUID that the VM would get; rename or undefine it with virsh")]
+    DomainInTheWay(String),
+    #[error("the disk was enlarged to {0} outside waifud; give it that size with waifuctl resize or disk grow")]
+    Enlarged(ByteSize),
+}
+
+/// Works on a file of the host, where that may wait for a disk.
+async fn on_file<T: Send + 'static>(
+    path: PathBuf,
+    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T> {
+    let file = path.clone();
+    let done = tokio::task::spawn_blocking(move || work(&file)).await;
+    done.unwrap_or_else(|error| Err(error.into())).map_err(|error| JobError::File(path, error))
 }
 
 /// See the module.

@@ -14,6 +14,7 @@ mod console;
 mod describe;
 mod disks;
 mod doctor;
+mod domains;
 mod events;
 mod health;
 mod imports;
@@ -52,6 +53,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(vm_verbs::rename))
         .routes(routes!(vm_verbs::reinit))
         .routes(routes!(imports::preview))
+        .routes(routes!(domains::detach))
         .routes(routes!(cloud_init::show, cloud_init::replace))
         .routes(routes!(snapshots::list_schedules, snapshots::set_schedule))
         .routes(routes!(backups::list))
@@ -120,6 +122,9 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(disks::delete))
         .routes(routes!(disks::attach))
         .routes(routes!(disks::undelete))
+        .routes(routes!(domains::list))
+        .routes(routes!(domains::import))
+        .routes(routes!(domains::release))
         .routes(routes!(snapshots::disks))
         .routes(routes!(snapshots::list, snapshots::create))
         .routes(routes!(snapshots::delete))

@@ -1,6 +1,6 @@
 //! Rules for creating, changing and deleting VMs.
 
-use super::{super::view::View, RuleError, next, specification};
+use super::{super::view::View, RuleError, imports, next, specification};
 use std::net::Ipv4Addr;
 use waifud_model::{
     change::{self, VmChange},
@@ -32,6 +32,12 @@ pub(in crate::state) fn find(view: View<'_>, id: VmId) -> Result<Vm, RuleError> 
 ///
 /// This function reaches every check for new VMs.
 pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm, now: Timestamp) -> Result<Vm, RuleError> {
+    imports::may_create(view, create)?;
+    may_add(view, create, now)
+}
+
+/// The checks that imports share with other new VMs.
+pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Result<Vm, RuleError> {
     if view.vm(create.id)?.is_some() {
         return Err(Reject::IdTaken(create.id.to_string()).into());
     }
@@ -112,6 +118,7 @@ pub(in crate::state) fn may_recreate(
     if before.spec.protected {
         return Err(Reject::Protected(id).into());
     }
+    imports::all_in_pools(&before.spec)?;
     let mut after = before.clone();
     after.spec.image = image.clone();
     specification::images_exist(view, &after.spec)?;

@@ -7,18 +7,19 @@ use crate::{
 };
 use expect_test::expect;
 use proptest::prelude::*;
+use std::collections::BTreeMap;
 use waifud_api::{
     cloud_init::CloudInit,
     user_data::{UserDataIn, UserDataInfo},
-    vm::Vm,
+    vm::{TemplateRef, Vm},
 };
 use waifud_model::{
-    cloud_init::UserData,
+    cloud_init::{Datasource, Imds, UserData},
     digest::{Blake3, Sha256},
     hardware::Firmware,
     labels::Labels,
     size::ByteSize,
-    vm::RestartPolicy,
+    vm::{Desired, RestartPolicy},
 };
 
 /// Ordinary text, and values that are difficult in YAML and TOML.

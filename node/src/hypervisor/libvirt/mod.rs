@@ -9,6 +9,7 @@
 //!             ├── lane "stop"    suspend, shut down, stop, undefine    ├──> libvirtd
 //!             ├── lane "agent"   calls of the agents in guests         │
 //!             ├── lane "disks"   snapshots, merges and moves           │
+//!             ├── lane "foreign" imports and releases                  │
 //!             ├── lane "console" serial ports and screens ─────────────┤
 //!   event_loop (one a process): events, keep-alive, lost connections ──┘
 //! ```
@@ -22,6 +23,7 @@ pub mod event_loop;
 mod explain;
 mod ffi;
 mod files;
+mod foreign;
 mod lane;
 mod live;
 mod measure;
@@ -31,6 +33,7 @@ mod state;
 mod trial;
 
 pub use block_jobs::BlockJob;
+pub(crate) use foreign::{DomainDetails, ForeignChange, ForeignDomain};
 pub(crate) use trial::TrialState;
 
 use super::{
@@ -111,6 +114,8 @@ pub struct Libvirt {
     console: OnceCell<Lane>,
     /// For snapshots, merges and moves, which a frozen or paused guest may be waiting for.
     disks: OnceCell<Lane>,
+    /// For imports and releases. The disks of other domains may be on storage that hangs.
+    foreign: OnceCell<Lane>,
     marks: Marks,
     /// How many CPUs those guests use that do not use all they have.
     used_cpus: Mutex<BTreeMap<VmId, u32>>,
@@ -156,6 +161,7 @@ impl Libvirt {
             console,
             marks,
             disks: OnceCell::new(),
+            foreign: OnceCell::new(),
             used_cpus,
             config,
             events,

@@ -6,6 +6,7 @@
 //!
 //! ```text
 //!   Pools (which disk is where; ids, reserve, deleted VMs) ──> Pool ──┬── dir: trees of qcow2 files
+//!                                                                     ├── outside: the disks of imported VMs
 //!                                                                     └── zfs: volumes and their clones
 //! ```
 
@@ -16,6 +17,7 @@ mod error;
 pub mod fake;
 mod names;
 mod nbd;
+mod outside;
 mod pool;
 mod pools;
 mod records;
@@ -29,8 +31,10 @@ pub use deleted::{Deleted, Record};
 pub use error::VolumeError;
 pub use names::Which;
 pub use nbd::OpenDisk;
+pub use outside::backing_files;
 pub use pools::{
-    DiskFile, DiskImportError, IncomingBlock, IncomingDisk, Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot,
+    DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Move, PoolSettings, PoolStatus, Pools,
+    PreparedSnapshot,
 };
 pub use snapshot::{CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 

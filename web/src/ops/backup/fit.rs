@@ -47,6 +47,7 @@ const PLATFORM: Concession = (
 const BRIDGES: Concession = (
     |spec| {
         spec.hardware.bridges.clear();
+        spec.hardware.inherited.bridges.clear();
         spec.hardware.macs = CardMacs::default();
     },
     "it has no network cards on bridges, because no node could give it those; add them with waifuctl set --bridge",
@@ -106,6 +107,11 @@ async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeNam
     let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
     nodes.check_pools(app, &mut candidates, spec).await?;
     place::count_at_level(&mut candidates, level::SECOND, wishes.starts);
+    let mut bridges = spec.hardware.bridges.clone();
+    // On its own node, an imported VM may stay on bridges that the node does not offer.
+    if pin.is_some() && pin == wishes.preferred.as_ref() {
+        bridges.retain(|bridge| !spec.hardware.inherited.bridges.contains(bridge));
+    }
     let request = Request {
         cpus: spec.cpus,
         memory: spec.memory_promised(),
@@ -115,7 +121,7 @@ async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeNam
         machine: spec.hardware.machine,
         pin: pin.cloned(),
         node_labels: Labels::default(),
-        bridges: spec.hardware.bridges.clone(),
+        bridges,
         spread: Spread::Prefer,
     };
     place::on_answering_node(app, &request, &mut candidates).await.map_err(Failure::Refused)

@@ -90,6 +90,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     let mut spec = was.spec.clone();
     spec.image = ImageRef::none();
     spec.hardware.neutral_uuid = true;
+    spec.hardware.imported = None;
     if !has_cd && spec.hardware.cd.take().is_some() {
         notes.push("its CD drive is empty, because the cluster does not have that image".to_owned());
     }

@@ -1,7 +1,7 @@
 //! `import FILE`: creates a VM from the files of another hypervisor.
 
-use super::shared_args::FirmwareArg;
 use crate::{
+    commands::shared_args::FirmwareArg,
     complete, confirm,
     context::Context,
     exit::Failure,
@@ -10,7 +10,12 @@ use crate::{
     views::{placement::reasons, vm::details},
     wait::{self, Goal},
 };
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::sync::mpsc;
 use waifud_api::{
     client::ClientError,
@@ -27,14 +32,8 @@ use waifud_model::{
 
 /// See the module.
 #[derive(Debug, clap::Args)]
-#[command(before_help = "Examples:
-  waifuctl import appliance.ova --dry-run
-  waifuctl import web.vmdk --name web-1 -c 4 -m 8G --disk data=web_1.vmdk
-  waifuctl import vzdump-qemu-100.vma.zst --bridge br0
-  waifuctl import /etc/pve/qemu-server/100.conf --disk scsi0=/dev/pve/vm-100-disk-0")]
-pub(crate) struct Args {
-    /// An .ova or .ovf, a vmdk, qcow2 or raw disk, or a .conf or .vma of Proxmox
-    file: PathBuf,
+#[group(skip)]
+pub(super) struct Args {
     /// Name of the VM [default: from the files]
     #[arg(short, long)]
     name: Option<VmName>,
@@ -112,7 +111,7 @@ fn given_disk(text: &str) -> Result<(DiskName, PathBuf), String> {
     Ok((name.parse().map_err(|error: NameError| error.to_string())?, path.into()))
 }
 
-pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
+pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<(), Failure> {
     let given: import::GivenDisks = args.disk.iter().cloned().collect();
     if given.len() < args.disk.len() {
         return Err(Failure::Usage("--disk names the same disk twice".to_owned()));
@@ -133,8 +132,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
         labels: Labels::try_from(labels).map_err(|error| Failure::Usage(error.to_string()))?,
         stopped: args.no_start,
     };
-    let reading = context.progress.phase(&format!("checking {}", args.file.display()));
-    let mut machine = import::read(&args.file, &given)?;
+    let reading = context.progress.phase(&format!("checking {}", file.display()));
+    let mut machine = import::read(file, &given)?;
     let plan = Plan::new(&mut machine, choices)?;
     drop(reading);
     let placement = context.value(context.client.preview_import(&plan.vm).await?).placement;
