@@ -371,6 +371,12 @@ fn digest_covers_every_table() {
     bench.done(publish.clone());
     bench.done(entry.clone());
     bench.done(crate::storage::one_of_each(1, true).remove(0));
+    let of_backups = crate::backups::one_of_each();
+    let [target, _, notify, schedule, fail, record, ..] = &of_backups[..] else { panic!("too few commands") };
+    bench.done(create(0, 0));
+    for (actor, command) in [target, notify, schedule, record, fail] {
+        bench.by(actor.clone(), command.clone()).unwrap();
+    }
     let digest = || View::new(&bench.db).digest().unwrap();
     let before = digest();
     for table in waifud_consensus::state::TABLES {

@@ -9,7 +9,9 @@ use waifud_model::token::Role;
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Paths on which an operator may make changes; all other changes need an admin.
-const OPERATORS: [&str; 6] = [
+const OPERATORS: [&str; 8] = [
+    "/api/v1/backups/",
+    "/api/v1/backup-schedules",
     "/api/v1/snapshot-schedules",
     "/api/v1/vms",
     "/api/v1/imports",
@@ -55,11 +57,11 @@ async fn roles_limit_every_operation() {
     for (method, path) in operations(&cluster).await {
         // Every caller may sign its own browsers in and out.
         let reads = method == Method::GET || path.starts_with("/api/v1/session");
-        // Domains name paths of their host.
-        let secrets = ["tokens", "audit", "domains"].iter().any(|end| path.ends_with(end));
+        // Domains name paths of their host, and the address of a webhook may contain a key.
+        let secrets = ["tokens", "audit", "domains", "sheet", "notify"].iter().any(|end| path.ends_with(end));
         let documents = path.ends_with("cloud-init");
         // Viewers may not see a guest's output, and a console gives access to the guest.
-        let consoles = ["/console", "/vnc", "/logs", "/file"].iter().any(|end| path.ends_with(end));
+        let consoles = ["/console", "/vnc", "/logs", "/file", "/directory"].iter().any(|end| path.ends_with(end));
         let downloads = path.ends_with("/check");
         let viewer = node.call_as(Role::Viewer, json(method.clone(), &path, "{}")).await.status;
         assert_eq!(

@@ -126,6 +126,9 @@ async fn all_json_endpoints_support_if_none_match() {
     assert_eq!(
         left,
         [
+            "/api/v1/backup-targets/{name}/sheet",
+            "/api/v1/backups/{id}",
+            "/api/v1/backups/{id}/directory",
             "/api/v1/catalog/{name}/check",
             "/api/v1/disks",
             "/api/v1/domains",

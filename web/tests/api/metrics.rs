@@ -5,7 +5,13 @@ use crate::{
     vms::web_1,
 };
 use http::HeaderValue;
-use waifud_model::{command::Actor, scope::Scope, token::Role};
+use waifud_model::{
+    backup::{Access, BackupCommand},
+    command::{Actor, Command},
+    level,
+    scope::Scope,
+    token::Role,
+};
 use waifud_web::Caller;
 
 /// The files in the package that refer to metrics.
@@ -52,6 +58,13 @@ async fn alerts_and_dashboard_use_existing_metrics() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     web_1(node, "n1", node).await;
+    // Without a target there are no metrics of backups.
+    let (location, password) = ("/mnt/nas".to_owned(), "secret".to_owned());
+    let access = Box::new(Access { location, password, user: None, secret: None, region: None, ca: None });
+    let target =
+        BackupCommand::SetTarget { name: "nas".parse().unwrap(), access, repository: "r1".to_owned(), rate: None };
+    node.propose_as(Actor::Node(node_id(1)), "level", Command::RaiseFeatureLevel(level::SECOND)).await;
+    node.propose_as(Actor::Local { node: node_id(1), uid: 0 }, "target", Command::Backup(target)).await;
     let answer = node.get("/metrics?cluster=true").await;
     let metrics = answer.text();
     let words = USERS.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_lowercase() && c != '_'));

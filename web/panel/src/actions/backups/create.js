@@ -4,7 +4,7 @@ import { query } from "../../logic/addresses.js";
 import { shortId, subjectOf } from "../../logic/backups.js";
 import { size } from "../../logic/format.js";
 import { ask } from "../../ui/dialog.js";
-import { enqueueLong, targetField, whyNoTarget, whyNotFor } from "./common.js";
+import { enqueueLong, targetField, whyNoTarget, whyNotFor } from "./rights-and-fields.js";
 
 /**
  * It asks only if there are several targets.

@@ -5,7 +5,7 @@ import { sentence } from "../../logic/format.js";
 import { enqueue, newLane } from "../../store/queue.js";
 import { putVm, store } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
-import { whyNot } from "./common.js";
+import { whyNot } from "./rights-and-fields.js";
 
 const LANE = newLane(1);
 

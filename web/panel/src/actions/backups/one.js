@@ -4,8 +4,8 @@ import { query } from "../../logic/addresses.js";
 import { madeAt, shortId } from "../../logic/backups.js";
 import { store } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
-import { enqueueLong, nodeField, whyNotFor } from "./common.js";
 import { askToRestore } from "./restore.js";
+import { enqueueLong, nodeField, whyNotFor } from "./rights-and-fields.js";
 
 /** @type {Field[]} */
 const BOOT_FIELDS = [

@@ -6,7 +6,7 @@ import { madeAt, restoredText, shortId } from "../../logic/backups.js";
 import { sentence } from "../../logic/format.js";
 import { putVm, store } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
-import { enqueueLong, nodeField } from "./common.js";
+import { enqueueLong, nodeField } from "./rights-and-fields.js";
 
 /** @param {Backup} backup @param {Record<string, string>} options @returns {Promise<Restored>} */
 const post = (backup, options) => send("POST", `/backups/${backup.id}/restore${query(options)}`);

@@ -5,7 +5,7 @@ import { scheduleSubject } from "../../logic/backups.js";
 import { CLUSTER_STATE } from "../../logic/coverage.js";
 import { ask } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
-import { targetField, whyNoTarget, whyNot } from "./common.js";
+import { targetField, whyNoTarget, whyNot } from "./rights-and-fields.js";
 
 /** @param {BackupSchedule} schedule */
 const put = (schedule) => send("PUT", "/backup-schedules", schedule);

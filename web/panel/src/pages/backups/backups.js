@@ -1,7 +1,8 @@
 // Backups: what needs a decision, the targets, the schedules, and the last result of each VM.
-import { whyNotFor } from "../../actions/backups/common.js";
+
 import { backUp } from "../../actions/backups/create.js";
 import { restoreLost } from "../../actions/backups/lost.js";
+import { whyNotFor } from "../../actions/backups/rights-and-fields.js";
 import { addSchedule, scheduleTable } from "../../actions/backups/schedules.js";
 import { query } from "../../logic/addresses.js";
 import { deadNodes, hasTrouble, lastResult, proofText, subjectOf } from "../../logic/backups.js";

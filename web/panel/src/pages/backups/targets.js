@@ -1,5 +1,5 @@
 // The table of backup targets. Its dialogs are loaded when they are first needed.
-import { enqueueLong, whyNot } from "../../actions/backups/common.js";
+import { enqueueLong, whyNot } from "../../actions/backups/rights-and-fields.js";
 import { send } from "../../api/client.js";
 import { age, count, sentence } from "../../logic/format.js";
 import { store, whyNotAllowed } from "../../store/store.js";
