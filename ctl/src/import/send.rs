@@ -79,7 +79,7 @@ impl Sender<'_> {
             disk.content.visit(&mut |at, data| self.add(file, at, data))?;
         }
         if let Some(backup) = &machine.backup {
-            vma::visit(backup, &mut |id, at, data| match devices.get(&id) {
+            vma::visit(backup, |id, at, data| match devices.get(&id) {
                 Some(file) => self.add(*file, at, data),
                 None => self.keep_alive(),
             })?;

@@ -57,7 +57,7 @@ pub(super) fn is_backup(file: &Span) -> Result<bool> {
 }
 
 /// Calls `visit` with the id of a device, an offset and the data there, for all clusters of all disks.
-pub(super) fn visit(file: &Span, visit: &mut dyn FnMut(u8, u64, &[u8]) -> Result<()>) -> Result<()> {
+pub(super) fn visit(file: &Span, mut visit: impl FnMut(u8, u64, &[u8]) -> Result<()>) -> Result<()> {
     let mut reader = Reader { file, stream: file.stream()? };
     let header = reader.header()?;
     // The memory of a running guest is no disk, and may have any length.

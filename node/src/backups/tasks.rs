@@ -20,9 +20,12 @@ const TICK: Duration = Duration::from_millis(250);
 /// How long a cancelled call is waited for. One on a mount that hangs never ends.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
 
+/// A task, who has started it, and what cancels it.
+type Entry = (Task, Option<Actor>, CancellationToken);
+
 /// The running tasks.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Tasks(Arc<Mutex<Vec<(Task, Option<Actor>, CancellationToken)>>>);
+pub(super) struct Tasks(Arc<Mutex<Vec<Entry>>>);
 
 /// A task, which is listed until this is dropped.
 #[derive(Debug)]

@@ -74,7 +74,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
         bridges: spec.hardware.bridges.clone(),
         spread: Spread::Prefer,
     };
-    let nodes = app.consensus.read(|view| ClusterNodes::read(view)).await?;
+    let nodes = app.consensus.read(ClusterNodes::read).await?;
     let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
     nodes.check_pools(app, &mut candidates, &spec).await?;
     place::count_at_level(&mut candidates, level::SECOND, !import.stopped);
