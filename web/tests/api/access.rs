@@ -71,7 +71,7 @@ async fn roles_limit_every_operation() {
         );
         let operator = node.call_as(Role::Operator, json(method.clone(), &path, "{}")).await.status;
         let may = reads && !secrets || OPERATORS.iter().any(|prefix| path.starts_with(prefix));
-        let may = may && !path.ends_with("/release");
+        let may = may && !path.ends_with("/release") || path.ends_with("/prune");
         assert_eq!(operator == StatusCode::FORBIDDEN, !may, "operator {method} {path}");
     }
 }
