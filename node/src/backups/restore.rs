@@ -21,7 +21,7 @@ use waifud_model::{
     storage::DiskSet,
     vm::Vm,
 };
-use waifud_storage::volumes::{Volumes as _, Which};
+use waifud_storage::volumes::{DomainNote, Volumes as _, Which};
 
 /// How often a restore checks that its pool still has the reserve that running guests need.
 const ROOM_AGAIN: Duration = Duration::from_millis(250);
@@ -49,6 +49,10 @@ impl Backups {
         let task = self.begin("restore", object(backup), format!("as VM {}", vm.name), Some(by));
         let written = async {
             self.write_disks(&task, backup, vm).await?;
+            // The guest keeps the traits of its former domain. That domain may exist again, and must not be taken over.
+            if vm.spec.hardware.imported.is_some() {
+                self.node.jobs.pools.set_domain_note(vm.id, DomainNote::TakenOver, String::new()).await?;
+            }
             self.note(vm.id, false).await
         };
         let written = written.await;

@@ -34,7 +34,7 @@ pub(crate) struct ReleasePlan {
 fn identity(vm: &Vm) -> (&str, Uuid) {
     match &vm.spec.hardware.imported {
         Some(imported) => (&imported.domain, imported.uuid),
-        None => (vm.name.as_str(), vm.id.neutral_uuid()),
+        None => (vm.name.as_str(), vm.guest_id().neutral_uuid()),
     }
 }
 

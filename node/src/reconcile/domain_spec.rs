@@ -72,7 +72,7 @@ fn hides_datasource(vm: &Vm) -> bool {
 
 fn system_uuid(vm: &Vm) -> Option<uuid::Uuid> {
     let hardware = &vm.spec.hardware;
-    let neutral = hardware.neutral_uuid.then(|| vm.id.neutral_uuid());
+    let neutral = hardware.neutral_uuid.then(|| vm.guest_id().neutral_uuid());
     let uuid = hardware.imported.as_ref().map(|imported| imported.uuid).or(neutral);
     uuid.filter(|_| vm.spec.cloud_init.datasource != Datasource::Ec2)
 }
@@ -175,6 +175,16 @@ mod tests {
         assert!(system_uuid(&vm).is_some_and(|uuid| !uuid.to_string().starts_with("ec2")));
         vm.spec.cloud_init.datasource = Datasource::Ec2;
         assert_eq!(system_uuid(&vm), None);
+    }
+
+    #[test]
+    fn restored_guest_keeps_its_uuid() {
+        let (mut was, mut restored) = (samples::vm(2), samples::vm(3));
+        was.spec.hardware.neutral_uuid = true;
+        restored.spec = was.spec.clone();
+        assert_ne!(system_uuid(&restored), system_uuid(&was));
+        restored.history.identity = Some(waifud_model::storage::Identity { id: was.id, mac: was.mac });
+        assert_eq!(system_uuid(&restored), system_uuid(&was));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::fs;
 use waifud_model::observed::VmState;
 use waifud_tests::{
     cluster::{Cluster, WITH_GUESTS, wait},
-    lab::{Lab, tiny_image},
+    lab::{BackupTargets, Lab, tiny_image},
 };
 
 const MAC: &str = "52:54:00:12:34:56";
@@ -166,6 +166,7 @@ async fn stopped(cluster: &Cluster) -> Result<()> {
     for disk in ["root", "files"] {
         ctl(cluster, 1, &["disk", "move", "office", disk, "--pool", "default"])?;
     }
+    restored_as_it_was(cluster, &id).await?;
     ctl(cluster, 1, &["snapshot", "create", "office"])?;
     ctl(cluster, 1, &["disk", "detach", "office", "files"])?;
 
@@ -185,4 +186,23 @@ async fn stopped(cluster: &Cluster) -> Result<()> {
         "only the originals are left"
     );
     Ok(())
+}
+
+/// A restored VM shows its guest the same machine: the system UUID, the firmware, the old bridge, and no datasource.
+async fn restored_as_it_was(cluster: &Cluster, id: &str) -> Result<()> {
+    let targets = BackupTargets::new()?;
+    let machine = |id: &str| -> Result<Vec<String>> {
+        let xml = virsh(cluster.host(2), &["dumpxml", id])?;
+        let parts = ["type=1,uuid=", "<loader", "<mac ", "<source bridge", "ds=nocloud"];
+        Ok(xml.lines().filter(|line| parts.iter().any(|part| line.contains(part))).map(str::to_owned).collect())
+    };
+    let before = machine(id)?;
+    assert_eq!(before.len(), 5, "{before:?}");
+    ctl(cluster, 1, &["backup", "target", "add", "nas", &targets.text("nas"), "--yes"])?;
+    ctl(cluster, 1, &["backup", "create", "office"])?;
+    ctl(cluster, 1, &["backup", "restore", "office", "--yes"])?;
+    let restored = until(&cluster.client(1), "office", VmState::Stopped).await?.id.to_string();
+    assert_ne!(restored, id);
+    assert_eq!(machine(&restored)?, before);
+    ctl(cluster, 1, &["backup", "target", "remove", "nas", "--yes"]).map(drop)
 }

@@ -115,7 +115,9 @@ fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
             bridges: import.bridges.clone(),
             neutral_uuid: true,
             disk_pools: import.disks.iter().map(|disk| (disk.name.clone(), import.pool.clone())).collect(),
-            installed: false, imported: None, inherited: Default::default(),
+            installed: false,
+            imported: None,
+            inherited: Default::default(),
         } copied hardware from import
     };
     if hardware.cpu_model.is_unspecified() {

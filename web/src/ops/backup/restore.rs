@@ -90,7 +90,6 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     let mut spec = was.spec.clone();
     spec.image = ImageRef::none();
     spec.hardware.neutral_uuid = true;
-    spec.hardware.imported = None;
     if !has_cd && spec.hardware.cd.take().is_some() {
         notes.push("its CD drive is empty, because the cluster does not have that image".to_owned());
     }
@@ -112,6 +111,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     }
     if query.to.is_some() {
         spec.protected = false;
+        spec.hardware.imported = None;
         spec.hardware.macs = CardMacs::default();
         if spec.cloud_init.network_config.take().is_some() {
             notes.push("it has no network-config, because that of the original may name its addresses".to_owned());
