@@ -4,7 +4,7 @@ use super::{
     doctor::Probe,
     storage_ports::{NodeStorage, failed},
 };
-use crate::import::{Findings, Host, Reading};
+use crate::import::{Findings, Reading};
 use async_trait::async_trait;
 use waifud_api::{
     doctor::{Check, Finding},
@@ -20,8 +20,7 @@ const SHOWN: usize = 10;
 #[async_trait]
 impl Domains for NodeStorage {
     async fn list(&self, node: &Node, only: Option<&str>) -> Result<Vec<OwnDomain>, StorageError> {
-        let host = Host { arch: node.capacity.arch, threads: node.capacity.threads };
-        let found = self.jobs().await?.importable(host, only).await.map_err(failed)?;
+        let found = self.jobs().await?.importable(node, only).await.map_err(failed)?;
         let own = found.into_iter().map(|(domain, Reading { name, spec, findings })| {
             let Findings { changes, losses, obstacles } = findings;
             let disks = spec.hardware.imported.iter().flat_map(|imported| imported.disks());

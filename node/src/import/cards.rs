@@ -1,18 +1,24 @@
 //! The network cards of a foreign domain, as cards of a VM on bridges. A card in a libvirt network stays on that network's
 //! bridge, so the guest keeps its address.
 
-use super::Findings;
+use super::{Findings, Host};
 use crate::{
     hypervisor::{Element, libvirt::DomainDetails},
     net::NETWORK,
 };
 use waifud_model::{
-    hardware::{BRIDGES_MAX, CardModel, Hardware},
+    hardware::{BRIDGES_MAX, CardModel, Hardware, is_bridge_mac},
     name::BridgeName,
     vm::Mac,
 };
 
-pub(super) fn read(devices: &Element, details: &DomainDetails, hardware: &mut Hardware, found: &mut Findings) {
+pub(super) fn read(
+    devices: &Element,
+    details: &DomainDetails,
+    host: Host,
+    hardware: &mut Hardware,
+    found: &mut Findings,
+) {
     // Without a model, QEMU emulates this one.
     let model = |card: &Element| card.get("model@type").unwrap_or("rtl8139").to_owned();
     hardware.card_model = match devices.find("interface").map(model) {
@@ -33,7 +39,15 @@ pub(super) fn read(devices: &Element, details: &DomainDetails, hardware: &mut Ha
                 continue;
             }
         }
-        macs.push(name.parse::<Mac>().ok());
+        // A VM that was released has such addresses, and waifud may have given them to another VM since.
+        let is_reserved = |mac: &mut Mac| {
+            is_bridge_mac(*mac) || *mac == Mac::of(mac.last_octets()) && host.cidr.contains(&mac.last_octets())
+        };
+        let mut mac = name.parse::<Mac>().ok();
+        if mac.take_if(is_reserved).is_some() {
+            found.changes.push(format!("its card {name} gets another MAC address, because waifud assigns this one"));
+        }
+        macs.push(mac);
         if !model(card).starts_with("virtio") || !hardware.card_model.is_virtio() {
             let changed = Some(model(card)).filter(|had| *had != hardware.card_model.to_string());
             found

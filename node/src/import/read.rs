@@ -61,6 +61,8 @@ const USUAL_PARTS: [&str; 20] = [
 pub(crate) struct Host {
     pub(crate) arch: Arch,
     pub(crate) threads: u32,
+    /// The cluster's network. The MAC addresses that belong to it are reserved.
+    pub(crate) cidr: ipnet::Ipv4Net,
 }
 
 /// The VM that a domain would become.
@@ -92,7 +94,7 @@ pub(crate) fn read(domain: &ForeignDomain, details: &DomainDetails, host: Host) 
     let empty = Element::default();
     let devices = xml.find("devices").unwrap_or(&empty);
     disks::read(domain, details, &mut spec, &mut found);
-    cards::read(devices, details, &mut spec.hardware, &mut found);
+    cards::read(devices, details, host, &mut spec.hardware, &mut found);
     others(xml, devices, &mut found);
     Reading { name: vm_name(&domain.name), spec, findings: found }
 }

@@ -41,6 +41,14 @@ fn usual_domains_become_vms() {
 }
 
 #[test]
+fn card_of_a_released_vm_gets_another_address() {
+    let chosen = spec(DEBIAN).hardware.macs.of(0).unwrap().to_string();
+    let Reading { spec, findings, .. } = reading(&domain(&DEBIAN.replace(&chosen, "52:54:0a:4d:00:03")));
+    assert!(spec.hardware.macs.is_empty() && spec.hardware.bridges.len() == 1);
+    assert!(findings.changes.iter().any(|change| change.contains("52:54:0a:4d:00:03 gets another")));
+}
+
+#[test]
 fn disks_that_cannot_be_kept_prevent_the_import() {
     let source = "<source file='/var/lib/libvirt/images/debian11.qcow2'/>";
     let cases = [

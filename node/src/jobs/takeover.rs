@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use waifud_common::{causes::chain, files};
 use waifud_model::{
     import::{Imported, UserDisk},
+    node::Node,
     template::ImageFormat,
     vm::Vm,
 };
@@ -103,7 +104,9 @@ impl Jobs {
     }
 
     /// The foreign domains of this node, or only the one with this UUID, each with the VM that it would become.
-    pub(crate) async fn importable(&self, host: Host, only: Option<&str>) -> Result<Vec<(ForeignDomain, Reading)>> {
+    pub(crate) async fn importable(&self, node: &Node, only: Option<&str>) -> Result<Vec<(ForeignDomain, Reading)>> {
+        let cidr = self.consensus.read(|view| view.cluster()).await?.ok_or(JobError::NotReady)?.cidr;
+        let host = Host { arch: node.capacity.arch, threads: node.capacity.threads, cidr };
         let mut domains = self.hypervisor.foreign_domains().await?;
         let mut users = BTreeMap::<_, Vec<_>>::new();
         for domain in &domains {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # guests.sh: package-test.sh runs this inside the machine after first.sh has created a cluster. It starts a guest and checks
-# that the guest survives a restart, an upgrade and a hanging daemon.
+# that it can be backed up, and survives a restart, an upgrade and a hanging daemon.
 #
 # Each check is on its own line, because `set -e` ignores failures before && and after !.
 set -euo pipefail
@@ -18,6 +18,18 @@ runs() { [ "$(waifuctl ls --columns name,status)" = "$(printf 'one\trunning')" ]
 guest() { pgrep --full 'qemu-system.*guest=ec2'; }
 pid=$(guest)
 daemon() { systemctl show -P MainPID waifud; }
+
+# The sandbox also allows backups, restores and imports, and giving a VM back.
+waifuctl backup target add nas /srv/backups --yes > /dev/null
+waifuctl backup create one
+waifuctl backup verify one
+waifuctl backup restore one --as two --no-start --yes
+waifuctl release two --yes
+waifuctl import libvirt two --yes
+waifuctl delete two --disks --yes
+[ -z "$(ls /var/lib/libvirt/images)" ]
+waifuctl import /root/tiny.qcow2 --name three --memory 256M --no-start --yes
+waifuctl delete three --now --yes
 
 # After a restart and after an upgrade, the daemon is a new process and the guest is the same.
 before=$(daemon)
