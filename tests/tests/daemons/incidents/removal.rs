@@ -13,8 +13,11 @@ fn remove(cluster: &Cluster, at: usize, name: &str, more: &str) -> Result<(bool,
     Ok((output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned()))
 }
 
-fn removed(cluster: &Cluster, at: usize, name: &str) -> Result<()> {
-    let (done, printed) = remove(cluster, at, name, "--yes")?;
+/// Tries again while the vote cannot move yet, as the message advises: a node that has just started may need longer.
+async fn removed(cluster: &Cluster, at: usize, name: &str) -> Result<()> {
+    let is_busy = |(_, printed): &(bool, String)| printed.contains("[busy]");
+    let attempt = async || Some(remove(cluster, at, name, "--yes")).filter(|end| !end.as_ref().is_ok_and(is_busy));
+    let (done, printed) = wait(&format!("the vote of {name} to move"), attempt).await??;
     ensure!(done, "{name} was not removed: {printed}");
     Ok(())
 }
@@ -47,10 +50,10 @@ async fn cluster_shrinks_from_four_nodes_to_one() -> Result<()> {
     cluster.daemon(1).kill9()?;
     sees_all_but(&cluster, 4, &["n1"]).await?;
     ensure!(cluster.waifuctl(4, &["cluster", "token", "create"])?.status.success());
-    removed(&cluster, 4, "n2")?;
+    removed(&cluster, 4, "n2").await?;
     let tokens = cluster.client(4).join_tokens().await?.value;
     ensure!(tokens.is_empty(), "the removed machine may know these join tokens, so they must be deleted: {tokens:?}");
-    removed(&cluster, 4, "n1")?;
+    removed(&cluster, 4, "n1").await?;
     cluster.daemon(2).kill9()?;
     accept_changes(&cluster, &[3, 4], "two").await?;
 
@@ -68,7 +71,7 @@ async fn cluster_shrinks_from_four_nodes_to_one() -> Result<()> {
     cluster.start_daemon(other)?;
     sees_all_but(&cluster, voter, &[]).await?;
 
-    removed(&cluster, voter, &voter_name)?;
+    removed(&cluster, voter, &voter_name).await?;
     cluster.daemon(voter).kill9()?;
     accept_changes(&cluster, &[other], "one").await?;
     let left: Vec<_> = cluster.status(other).await?.members.into_iter().map(|member| member.name.to_string()).collect();
