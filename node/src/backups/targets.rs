@@ -4,14 +4,18 @@ use super::{Backups, Result, blocking};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
+    time::Duration,
 };
-use tokio::sync::Mutex as Turn;
+use tokio::{sync::Mutex as Turn, time::timeout};
 use waifud_backup::Repository;
 use waifud_common::{causes::chain, mutex::lock};
 use waifud_model::{
     backup::{Access, Target},
     name::TargetName,
 };
+
+/// The result of an attempt to reach a target.
+type Reached = std::result::Result<(), String>;
 
 /// What this node has of each target.
 #[derive(Debug, Default)]
@@ -21,8 +25,8 @@ pub(super) struct Targets(Mutex<BTreeMap<TargetName, Arc<Known>>>);
 pub(super) struct Known {
     /// Deriving the key from the password takes a second and 128 MiB, so the open repository is kept.
     open: Turn<Option<(Access, Repository)>>,
-    /// The result of the last attempt to reach it.
-    reached: Mutex<Option<std::result::Result<(), String>>>,
+    /// From the last attempt that has ended.
+    reached: Mutex<Option<Reached>>,
     /// Held during a backup or a weekly check, so that the target's rate is a limit for the whole node.
     pub(super) turn: Turn<()>,
     /// Held while this node prunes it.
@@ -71,17 +75,22 @@ impl Backups {
         Ok(repository)
     }
 
-    /// Tries to reach a target now.
-    pub(crate) async fn probe(&self, target: &Target) {
+    /// Tries to reach a target. If that takes longer than `within`, only an earlier failure is known: an earlier success
+    /// says nothing about a target that hangs now.
+    pub(crate) async fn reach(self: &Arc<Self>, target: &Target, within: Duration) -> Option<Reached> {
+        let known = self.targets.of(&target.name);
         // An attempt that is under way may hang on a mount, and others would only pile up behind it.
-        let is_busy = self.targets.of(&target.name).open.try_lock().is_err();
-        if !is_busy && let Err(error) = self.repository(target).await {
-            tracing::warn!(target = %target.name, error = chain(&error), "could not reach a backup target");
-        }
+        let has_ended = if known.open.try_lock().is_err() {
+            timeout(within, known.open.lock()).await.is_ok()
+        } else {
+            timeout(within, tokio::spawn(Arc::clone(self).probe(target.clone()))).await.is_ok()
+        };
+        lock(&known.reached).clone().filter(|reached| has_ended || reached.is_err())
     }
 
-    /// The result of the last attempt to reach a target.
-    pub(crate) fn reached(&self, name: &TargetName) -> Option<std::result::Result<(), String>> {
-        lock(&self.targets.of(name).reached).clone()
+    async fn probe(self: Arc<Self>, target: Target) {
+        if let Err(error) = self.repository(&target).await {
+            tracing::warn!(target = %target.name, error = chain(&error), "could not reach a backup target");
+        }
     }
 }

@@ -26,7 +26,7 @@ use waifud_web::ports::{self, BackupsError, Upload};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
-/// How long the doctor waits for a target. After that, the last attempt counts.
+/// How long the doctor waits for a target.
 const PROBE_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Empty until the pools are open.
@@ -72,11 +72,7 @@ impl ports::Backups for NodeBackups {
     }
 
     async fn reach(&self, target: &Target) -> Option<Result<(), String>> {
-        let backups = self.0.get()?;
-        let (this, asked) = (Arc::clone(backups), target.clone());
-        let probe = tokio::spawn(async move { this.probe(&asked).await });
-        tokio::time::timeout(PROBE_WITHIN, probe).await.ok();
-        backups.reached(&target.name)
+        self.0.get()?.reach(target, PROBE_WITHIN).await
     }
 
     async fn sync(&self, target: &Target) -> Result<(), BackupsError> {

@@ -84,7 +84,15 @@ async fn broken_targets_are_reported_and_nothing_is_lost() -> Result<()> {
 
     ctl(&cluster, "delete db --now --yes")?;
     assert_eq!(listed(&cluster, 1).await?.len(), 3);
-    Ok(())
+
+    // Opening a pipe hangs like a dead NFS server. The first doctor starts an attempt, and the second finds it under way.
+    shows(&cluster, "doctor", "the target nas answers").await?;
+    cluster.host(2).exec("sh", ["-ec", &format!("cd {dir}; mkfifo pipe; mv pipe config")])?;
+    for _ in 0..2 {
+        let (_, found) = attempt(&cluster, "doctor")?;
+        assert!(!found.contains("the target nas answers"), "{found}");
+    }
+    shows(&cluster, "doctor", "the target nas has not answered").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
