@@ -116,13 +116,20 @@ impl Jobs {
             }
             None => {
                 let own = parse(&self.hypervisor.definition(vm.id).await?.ok_or(JobError::NotReady)?)?;
-                let keeps_card =
-                    hardware.bridges.is_empty() && self.hypervisor.has_network(PlainDomain::NETWORK).await?;
+                let network = PlainDomain::NETWORK;
+                let keeps_card = hardware.bridges.is_empty() && self.hypervisor.has_network(network).await?;
                 changes.push("the domain gets the hardware that the VM has now, with an empty CD drive".to_owned());
                 changes.push(match keeps_card {
-                    true => format!("its network card moves to libvirt's network {}", PlainDomain::NETWORK),
+                    true => format!("its network card moves to libvirt's network {network}"),
                     false => "it loses its card in the cluster's network".to_owned(),
                 });
+                // Debian defines this network, but does not start it.
+                if keeps_card && !self.hypervisor.is_network_active(network).await? {
+                    changes.push(format!(
+                        "that network is not active, so the domain cannot start; first run `virsh net-start {network}` \
+                         on the node"
+                    ));
+                }
                 PlainDomain::of_own(own, identity(vm), &unique(vm), keeps_card)
             }
         };

@@ -3,7 +3,7 @@
 use super::{
     guest::{Guest, virsh},
     shell::Shell,
-    support::{ctl, refused, until},
+    support::{ctl, refused, says, until},
 };
 use anyhow::{Context as _, Result, ensure};
 use std::fs;
@@ -25,14 +25,6 @@ fn sh(cluster: &Cluster, command: &str) -> Result<String> {
     cluster
         .host(2)
         .exec("sh", ["-ec", &format!("mkdir -p /var/lib/libvirt/images; cd /var/lib/libvirt/images; {command}")])
-}
-
-/// The stderr of a `waifuctl` that succeeds.
-fn says(cluster: &Cluster, arguments: &[&str]) -> Result<String> {
-    let output = cluster.waifuctl(1, arguments)?;
-    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.success(), "{arguments:?}: {stderr}");
-    Ok(stderr)
 }
 
 /// Waits until the guest serves its page in libvirt's network, and opens its shell. It has that address only with its MAC.

@@ -3,7 +3,7 @@
 use super::{
     foreign::Foreign,
     guest::Guest,
-    support::{ctl, three_with_tiny, until},
+    support::{ctl, says, three_with_tiny, until},
 };
 use anyhow::Result;
 use std::{fs, time::Instant};
@@ -27,6 +27,7 @@ async fn vm_is_created_stopped_started_and_deleted() -> Result<()> {
     assert_eq!(guest.boots(&cluster), 1, "{}", guest.serial(&cluster));
     the_image_was_copied(&cluster, &vm)?;
     the_domain_is_as_designed(&cluster, &guest)?;
+    release_warns_of_an_inactive_network(&cluster, &guest)?;
 
     it_shuts_down_cleanly(&cluster, &guest).await?;
     ctl(&cluster, 1, &["start", "web-1"])?;
@@ -67,6 +68,14 @@ fn the_domain_is_as_designed(cluster: &Cluster, guest: &Guest) -> Result<()> {
         assert!(xml.contains(&part), "{part} is not in {xml}");
     }
     Ok(())
+}
+
+fn release_warns_of_an_inactive_network(cluster: &Cluster, guest: &Guest) -> Result<()> {
+    let plan = || says(cluster, &["release", &guest.name, "--dry-run"]);
+    assert!(plan()?.contains("virsh net-start default"));
+    guest.virsh(cluster, &["net-start", "default"])?;
+    assert!(!plan()?.contains("virsh net-start default"));
+    guest.virsh(cluster, &["net-destroy", "default"]).map(drop)
 }
 
 /// The guest shuts down by its power button within the grace period.

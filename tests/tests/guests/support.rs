@@ -47,6 +47,14 @@ pub(crate) fn ctl(cluster: &Cluster, node: usize, arguments: &[&str]) -> Result<
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// The stderr of a `waifuctl` that succeeds.
+pub(crate) fn says(cluster: &Cluster, arguments: &[&str]) -> Result<String> {
+    let output = cluster.waifuctl(1, arguments)?;
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(output.status.success(), "{arguments:?}: {stderr}");
+    Ok(stderr)
+}
+
 /// Prints a measurement. No test asserts it, because durations depend on the machine.
 #[expect(clippy::print_stdout, reason = "for whoever runs the test to see it, with --nocapture")]
 pub(crate) fn print_measurement(text: &str) {

@@ -192,6 +192,15 @@ impl Libvirt {
         self.on_foreign_lane(move |session| Ok(session.bridge_of(name)?.is_some())).await
     }
 
+    /// Whether a network runs. A guest with a card in it does not start otherwise.
+    pub(crate) async fn is_network_active(&self, name: &'static str) -> Result<bool> {
+        self.on_foreign_lane(move |session| {
+            let is_active = session.connection.lookup_network_by_name(name).and_then(|network| network.is_active());
+            is_active.map_err(|error| failed("read a network", &error))
+        })
+        .await
+    }
+
     /// Changes a foreign domain. Nothing happens if it is gone, or if its guest's state does not allow the change.
     pub(crate) async fn change_foreign(&self, uuid: Uuid, change: ForeignChange) -> Result<()> {
         self.on_foreign_lane(move |session| session.change_foreign(uuid, change)).await
