@@ -13,6 +13,7 @@ use crate::{
     storage::DiskHistory,
     time::Timestamp,
 };
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::{fmt, net::Ipv4Addr, ops::Not, str::FromStr};
 
@@ -312,6 +313,12 @@ impl Mac {
     pub const fn of(ip: Ipv4Addr) -> Self {
         let [a, b, c, d] = ip.octets();
         Self([0x52, 0x54, a, b, c, d])
+    }
+
+    /// Whether a VM in this network has this MAC, or may get it.
+    #[must_use]
+    pub fn belongs_to(self, network: Ipv4Net) -> bool {
+        self == Self::of(self.last_octets()) && network.contains(&self.last_octets())
     }
 
     /// The last four octets, which [`Self::of`] takes from an address.

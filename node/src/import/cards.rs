@@ -40,11 +40,8 @@ pub(super) fn read(
             }
         }
         // A VM that was released has such addresses, and waifud may have given them to another VM since.
-        let is_reserved = |mac: &mut Mac| {
-            is_bridge_mac(*mac) || *mac == Mac::of(mac.last_octets()) && host.cidr.contains(&mac.last_octets())
-        };
         let mut mac = name.parse::<Mac>().ok();
-        if mac.take_if(is_reserved).is_some() {
+        if mac.take_if(|mac| is_bridge_mac(*mac) || mac.belongs_to(host.cidr)).is_some() {
             found.changes.push(format!("its card {name} gets another MAC address, because waifud assigns this one"));
         }
         macs.push(mac);

@@ -13,7 +13,7 @@ use waifud_model::{
     size::ByteSize,
     storage,
     template::{ImageFormat, TemplateVersion},
-    vm::{Desired, ImageRef, Mac, VmSpec},
+    vm::{Desired, ImageRef, VmSpec},
 };
 
 /// Linux kernels with a distribution's initrd do not boot with less; small unikernels do.
@@ -56,8 +56,7 @@ fn macs_are_free(view: View<'_>, id: VmId, spec: &VmSpec) -> Result<(), RuleErro
     let others = view.vms_brief()?;
     let taken =
         || others.iter().filter(|other| other.vm.id != id).flat_map(|other| other.vm.spec.hardware.macs.chosen());
-    let is_reserved = |mac: Mac| mac == Mac::of(mac.last_octets()) && cluster.cidr.contains(&mac.last_octets());
-    match spec.hardware.macs.chosen().find(|mac| is_reserved(*mac) || taken().any(|other| other == *mac)) {
+    match spec.hardware.macs.chosen().find(|mac| mac.belongs_to(cluster.cidr) || taken().any(|other| other == *mac)) {
         Some(mac) => Ok(bad("macs", format!("{mac} belongs to another network card of the cluster"))?),
         None => Ok(()),
     }
