@@ -21,9 +21,15 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use bytes::Bytes;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, StatusCode, header};
-use std::io;
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _},
     sync::oneshot,
@@ -87,12 +93,17 @@ pub(super) async fn import(
     let plan = vm_import::plan(&app, &caller, &import).await?;
     if plan.owner.id != app.node {
         let (rest, buffered) = body.into_inner_with_chunk();
+        let is_broken_off = Arc::new(AtomicBool::new(false));
+        let noticed = Arc::clone(&is_broken_off);
+        let rest = rest.inspect_err(move |_| noticed.store(true, Relaxed));
         let body = stream::iter([Bytes::from(line)].into_iter().chain(buffered).map(Ok)).chain(rest);
         let mut request = Request::new(Body::from_stream(body));
         *request.method_mut() = parts.method;
         *request.uri_mut() = http::Uri::from_static(paths::IMPORTS);
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(OCTET_STREAM));
-        return owner::send_to(&app, &caller, &plan.owner, request, &parts.headers, WHILE_ALIVE).await;
+        let answer = owner::send_to(&app, &caller, &plan.owner, request, &parts.headers, WHILE_ALIVE).await;
+        // A body that the client does not finish is not the owner's fault.
+        return answer.map_err(|failure| if is_broken_off.load(Relaxed) { Failure::BrokenOff } else { failure });
     }
     // If the client leaves, the work must still delete the disks, or complete the VM.
     let (sender, answer) = oneshot::channel();
@@ -134,7 +145,6 @@ fn blocks(body: Reader) -> DiskBlocks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::TryStreamExt as _;
 
     async fn read(body: &[u8]) -> io::Result<Vec<(usize, u64, Vec<u8>)>> {
         let chunks: Vec<_> = body.chunks(5).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();

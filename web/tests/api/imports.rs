@@ -5,13 +5,18 @@ use crate::{
     placement::raise_level,
 };
 use axum::body::Body;
+use futures::stream;
 use http::Request;
+use std::io;
 use waifud_api::paths::{IMPORT_PREVIEW, IMPORTS};
 
 const VM: &str = r#"{"name":"old","cpus":1,"memory":"64M","node":"n2","root":{"format":"raw","length":0,"size":"1G"}}"#;
 
 async fn import(node: &Node, vm: &str) -> Answer {
-    let body = Body::from([vm.as_bytes(), b"\n", &[0xff; 16]].concat());
+    send(node, Body::from([vm.as_bytes(), b"\n", &[0xff; 16]].concat())).await
+}
+
+async fn send(node: &Node, body: Body) -> Answer {
     node.call(Request::post(IMPORTS).header("content-type", "application/octet-stream").body(body).unwrap()).await
 }
 
@@ -31,4 +36,14 @@ async fn import_is_checked_first_and_then_forwarded() {
     // The first request asks whether the node answers.
     assert_eq!(cluster.forwarded().into_iter().skip(before).map(|(to, _)| to).collect::<Vec<_>>(), [node_id(2); 2]);
     assert_eq!(node.get("/api/v1/vms/old").await.status, 404);
+}
+
+#[tokio::test]
+async fn broken_upload_is_not_blamed_on_the_owner() {
+    let cluster = Cluster::start(3).await;
+    let node = &cluster.nodes[0];
+    raise_level(node).await;
+    let body = Body::from_stream(stream::iter([Ok(format!("{VM}\n")), Err(io::Error::other("the client left"))]));
+    let answer = send(node, body).await.json();
+    assert_eq!(answer["detail"], "the connection closed before the end of the body");
 }
