@@ -101,7 +101,8 @@ pub struct BackupStatus {
     /// Why the last attempt for a target failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
-    /// Why the VM may need a restore: its node is silent, it has failed, or the cluster does not have it.
+    /// Why the VM may need a restore: its node is silent, a pool of it is unavailable, it has failed, or the cluster does
+    /// not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<String>,
 }
