@@ -302,6 +302,9 @@ pub struct Usage {
     pub vm: VmId,
     /// The CPU time of all its CPUs since the guest started, in nanoseconds.
     pub cpu_ns: u64,
+    /// The longest time that one of its CPUs has waited for a CPU of the host, in nanoseconds. Zero if the host's kernel
+    /// does not count it.
+    pub waited_ns: u64,
     /// The current number of CPUs.
     pub cpus: u32,
     /// The memory that the guest's kernel could not give to another program, as its balloon driver reported within

@@ -259,6 +259,7 @@ impl Hypervisor for FakeHypervisor {
             .map(|(vm, guest)| Usage {
                 vm: *vm,
                 cpu_ns: u64::try_from(guest.started_at.elapsed().as_nanos() / 100).unwrap_or(u64::MAX),
+                waited_ns: 0,
                 cpus: 1,
                 memory: Some(ByteSize::bytes(guest.memory().as_bytes() / 2)),
                 traffic: [Some(0); 4],

@@ -5,7 +5,7 @@
 //! serial port, and then keeps one CPU busy forever. This module switches such a guest off, so that the VM's restart
 //! policy applies, as after any crash.
 
-use super::Hypervisor;
+use super::{Hypervisor, Usage};
 use crate::console::SerialLogs;
 use std::{
     collections::BTreeMap,
@@ -26,6 +26,8 @@ struct Suspect {
     end: u64,
     /// The total CPU time of the guest.
     cpu: Duration,
+    /// How long it has waited for a CPU of the host.
+    waited: Duration,
     at: Instant,
 }
 
@@ -59,15 +61,22 @@ async fn look(hypervisor: &dyn Hypervisor, logs: &SerialLogs) -> BTreeMap<VmId, 
         Vec::new()
     });
     let at = Instant::now();
-    let suspect = |end: &u64, cpu_ns| Suspect { end: *end, cpu: Duration::from_nanos(cpu_ns), at };
-    usage.iter().filter_map(|usage| Some((usage.vm, suspect(hanging.get(&usage.vm)?, usage.cpu_ns)))).collect()
+    let suspect = |end: &u64, usage: &Usage| Suspect {
+        end: *end,
+        cpu: Duration::from_nanos(usage.cpu_ns),
+        waited: Duration::from_nanos(usage.waited_ns),
+        at,
+    };
+    usage.iter().filter_map(|usage| Some((usage.vm, suspect(hanging.get(&usage.vm)?, usage)))).collect()
 }
 
 /// True if the guest has written nothing since the last check and has used a CPU at least half of the time. A kernel
 /// spins in a loop after a panic; a healthy guest that merely displays an old panic on its console does not.
+/// The time in which a busy host gave it no CPU does not count.
 fn hangs(before: &Suspect, now: &Suspect) -> bool {
     let used = now.cpu.saturating_sub(before.cpu);
-    before.end == now.end && used * 2 >= now.at.duration_since(before.at)
+    let offered = now.at.duration_since(before.at).saturating_sub(now.waited.saturating_sub(before.waited));
+    before.end == now.end && used * 2 > offered
 }
 
 #[cfg(test)]
@@ -77,12 +86,22 @@ mod tests {
     #[test]
     fn only_busy_and_silent_guest_hangs() {
         let begun = Instant::now();
-        let suspect =
-            |end, cpu_s, at_s| Suspect { end, cpu: Duration::from_secs(cpu_s), at: begun + Duration::from_secs(at_s) };
+        let suspect = |end, cpu_s, at_s| Suspect {
+            end,
+            cpu: Duration::from_secs(cpu_s),
+            waited: Duration::ZERO,
+            at: begun + Duration::from_secs(at_s),
+        };
         let before = suspect(900, 20, 0);
         assert!(hangs(&before, &suspect(900, 29, 10)));
         assert!(!hangs(&before, &suspect(900, 21, 10)), "idle");
         assert!(!hangs(&before, &suspect(950, 29, 10)), "it still writes");
         assert!(!hangs(&before, &suspect(900, 1, 10)), "restarted");
+
+        let kept_waiting =
+            |cpu_s, waited_s| Suspect { waited: Duration::from_secs(waited_s), ..suspect(900, cpu_s, 10) };
+        assert!(hangs(&before, &kept_waiting(22, 8)), "it spins on a busy host");
+        assert!(!hangs(&before, &kept_waiting(21, 4)), "idle on a busy host");
+        assert!(!hangs(&before, &kept_waiting(20, 10)), "it did not run at all");
     }
 }

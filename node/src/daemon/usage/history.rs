@@ -77,7 +77,14 @@ mod tests {
 
     fn used(seconds: u64, cpus: u32) -> Usage {
         let traffic = [Some(seconds * 3000), None, Some(0), Some(0)];
-        Usage { vm: VmId::from_random([1; 16]), cpu_ns: seconds * 1_000_000_000, cpus, memory: None, traffic }
+        Usage {
+            vm: VmId::from_random([1; 16]),
+            cpu_ns: seconds * 1_000_000_000,
+            waited_ns: 0,
+            cpus,
+            memory: None,
+            traffic,
+        }
     }
 
     #[test]

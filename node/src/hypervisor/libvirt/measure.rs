@@ -33,11 +33,12 @@ impl Session {
                 continue;
             }
             let cpus = u32::try_from(times.len()).unwrap_or(u32::MAX);
+            let waited_ns = (0..most).filter_map(|n| record.get(&format!("vcpu.{n}.delay"))).max().unwrap_or(0);
             let traffic = [("block", "rd"), ("block", "wr"), ("net", "rx"), ("net", "tx")].map(|(kind, way)| {
                 let devices = 0..record.get(&format!("{kind}.count"))?;
                 devices.filter_map(|n| record.get(&format!("{kind}.{n}.{way}.bytes"))).reduce(u64::saturating_add)
             });
-            used.push(Usage { vm, cpu_ns: times.iter().sum(), cpus, memory: memory(&record, now), traffic });
+            used.push(Usage { vm, cpu_ns: times.iter().sum(), waited_ns, cpus, memory: memory(&record, now), traffic });
         }
         used.sort_by_key(|usage| usage.vm);
         Ok(used)
