@@ -39,20 +39,22 @@ pub(crate) async fn tiny(cluster: &Cluster, name: &str, node: &str, more: &[&str
     Ok(guest)
 }
 
+/// Runs `waifuctl` against a node, where it must succeed, and returns its stdout and stderr.
+fn outputs(cluster: &Cluster, node: usize, arguments: &[&str]) -> Result<(String, String)> {
+    let output = cluster.waifuctl(node, arguments)?;
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    ensure!(output.status.success(), "waifuctl {} failed ({}): {stderr}", arguments.join(" "), output.status);
+    Ok((String::from_utf8_lossy(&output.stdout).into_owned(), stderr))
+}
+
 /// Runs `waifuctl` against a node and returns its stdout.
 pub(crate) fn ctl(cluster: &Cluster, node: usize, arguments: &[&str]) -> Result<String> {
-    let output = cluster.waifuctl(node, arguments)?;
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "waifuctl {} failed ({}): {stderr}", arguments.join(" "), output.status);
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    outputs(cluster, node, arguments).map(|(stdout, _)| stdout)
 }
 
 /// The stderr of a `waifuctl` that succeeds.
 pub(crate) fn says(cluster: &Cluster, arguments: &[&str]) -> Result<String> {
-    let output = cluster.waifuctl(1, arguments)?;
-    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    ensure!(output.status.success(), "{arguments:?}: {stderr}");
-    Ok(stderr)
+    outputs(cluster, 1, arguments).map(|(_, stderr)| stderr)
 }
 
 /// Prints a measurement. No test asserts it, because durations depend on the machine.
