@@ -71,7 +71,22 @@ async fn domains_are_taken_over_and_given_back() -> Result<()> {
     let now = virsh(cluster.host(2), &["dumpxml", "--inactive", SHOP])?;
     let without_disks = |xml: &str| xml.lines().filter(|line| !line.contains("<source file")).collect::<String>();
     assert_eq!(without_disks(&now), without_disks(&definition));
-    stopped(&cluster).await
+    stopped(&cluster).await?;
+    volume_of_a_stopped_domain_has_its_size(&cluster)
+}
+
+fn volume_of_a_stopped_domain_has_its_size(cluster: &Cluster) -> Result<()> {
+    let script = format!(
+        "virsh -c qemu:///system pool-create-as shelf dir --target /var/lib/libvirt/shelf --build
+        virsh -c qemu:///system vol-create-as shelf box.qcow2 24M --format qcow2
+        {INSTALL} --name box --disk vol=shelf/box.qcow2 --network none --print-xml > box.xml
+        sed -i 's/type=\"file\"/type=\"volume\"/; s/<source file=.*/<source pool=\"shelf\" volume=\"box.qcow2\"\\/>/' box.xml
+        virsh -c qemu:///system define box.xml"
+    );
+    sh(cluster, &script)?;
+    let plan = says(cluster, &["import", "libvirt", "--node", "n2", "box", "--dry-run"])?;
+    ensure!(plan.contains("24 MiB"), "{plan}");
+    Ok(())
 }
 
 fn install(cluster: &Cluster) -> Result<()> {

@@ -130,7 +130,7 @@ impl Subject<'_> {
     fn grow(&self, slot: Option<u8>, size: ByteSize) -> Result<()> {
         let Some(disk) = self.guest.disk(slot) else { return Err(self.refuse("it has no such disk")) };
         let target = &disk.target.dev;
-        let have = self.handle.block_info(target, 0).map_err(|e| self.explain(&e))?.capacity;
+        let have = self.handle.capacity(target).map_err(|e| self.explain(&e))?;
         // Round up to whole sectors.
         let size = size.as_bytes().next_multiple_of(512);
         if size < have {

@@ -1,5 +1,5 @@
 //! The libvirt calls for which the `virt` crate has no usable wrapper: lifecycle events, lost connections, bulk
-//! statistics (its wrapper leaks every record), a domain's state (its wrapper drops the error), a screen (its wrapper
+//! statistics (its wrapper leaks every record), a domain's state and a disk's size (its wrappers drop the error), a screen (its wrapper
 //! returns a bare number), block jobs and unplugging (it has none), and closing (its `Drop` panics). All `unsafe`
 //! code for libvirt is in this file, and it makes no decisions.
 
@@ -143,9 +143,16 @@ impl Handle {
         let result = unsafe { sys::virDomainGetState(self.0.as_ptr(), &mut state, &mut reason, 0) };
         if result < 0 { Err(Error::last_error()) } else { Ok((state.cast_unsigned(), reason.cast_unsigned())) }
     }
-}
 
-impl Handle {
+    /// The size of a disk as the guest sees it, in bytes.
+    pub(super) fn capacity(&self, disk: &str) -> Result<u64, Error> {
+        let disk = CString::new(disk)?;
+        let mut info = sys::virDomainBlockInfo { capacity: 0, allocation: 0, physical: 0 };
+        // SAFETY: the handle, the text and `info` are valid for the call.
+        checked(unsafe { sys::virDomainGetBlockInfo(self.0.as_ptr(), disk.as_ptr(), &mut info, 0) })?;
+        Ok(info.capacity)
+    }
+
     /// A new connection to the domain's first screen. It skips the password, because the caller is already
     /// authorised.
     pub(super) fn screen(&self) -> Result<OwnedFd, Error> {

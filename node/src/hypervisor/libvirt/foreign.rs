@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 use virt::{
     error::{Error, ErrorNumber},
+    storage_vol::StorageVol,
     sys,
 };
 use waifud_model::{ids::VmId, size::ByteSize};
@@ -92,8 +93,12 @@ impl Session {
         if let Some(path) = disk.get("source@file").or(disk.get("source@dev")) {
             return Some(path.to_owned());
         }
+        self.volume_of(disk)?.path().ok()
+    }
+
+    fn volume_of(&self, disk: &Element) -> Option<StorageVol> {
         let pool = self.connection.lookup_storage_pool_by_name(disk.get("source@pool")?).ok()?;
-        pool.lookup_storage_vol_by_name(disk.get("source@volume")?).ok()?.path().ok()
+        pool.lookup_storage_vol_by_name(disk.get("source@volume")?).ok()
     }
 
     fn foreign(&self, uuid: Uuid) -> Result<Option<(Handle, ForeignDomain)>> {
@@ -117,9 +122,19 @@ impl Session {
 
     fn details(&self, uuid: Uuid) -> Result<DomainDetails> {
         let Some((handle, domain)) = self.foreign(uuid)? else { return Ok(DomainDetails::default()) };
-        let size = |target: &str| match handle.block_info(target, 0) {
-            Ok(info) => Ok(ByteSize::bytes(info.capacity)),
-            Err(error) => Err(error.message().to_owned()),
+        let size = |target: &str| {
+            // libvirt 11.3 cannot measure a volume through a stopped domain.
+            let of_volume = |error| {
+                let mut disks = domain.xml.find("devices").into_iter().flat_map(|devices| devices.all("disk"));
+                let volume =
+                    disks.find(|disk| disk.get("target@dev") == Some(target)).and_then(|disk| self.volume_of(disk));
+                Ok(volume.ok_or(error)?.info()?.capacity)
+            };
+            handle
+                .capacity(target)
+                .or_else(of_volume)
+                .map(ByteSize::bytes)
+                .map_err(|error: Error| error.message().to_owned())
         };
         let mut details = DomainDetails {
             sizes: domain.paths.keys().map(|target| (target.clone(), size(target))).collect(),
