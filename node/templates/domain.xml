@@ -35,7 +35,7 @@
     {%- if let Some(template) = loader.template %}
     <nvram template="{{ template }}"/>
     {%- endif %}
-    {%- else if uefi && x86 %}
+    {%- else if uefi %}
     <firmware>
       <feature enabled="no" name="enrolled-keys"/>
       <feature enabled="no" name="secure-boot"/>
@@ -108,6 +108,8 @@
     <disk type="file" device="disk">
       <driver name="qemu" type="raw"/>
       <source file="{{ seed }}"/>
+      {#- Otherwise virt-aa-helper opens the file to look for a backing file, which AppArmor denies for this name. #}
+      <backingStore/>
       <target dev="{{ seed_target }}" bus="virtio"/>
       <readonly/>
     </disk>

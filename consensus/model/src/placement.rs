@@ -175,6 +175,8 @@ pub enum NodeRejection {
     Dead,
     /// It is excluded from placement.
     Cordoned,
+    /// The VM has a CPU model or a machine type of x86, and the node is of another architecture.
+    NotX86,
     /// It cannot run the image.
     Arch {
         /// What the node is.
@@ -253,6 +255,7 @@ impl fmt::Display for NodeRejection {
             Self::Pool(why) => f.write_str(why),
             Self::Dead => f.write_str("is not reachable"),
             Self::Cordoned => f.write_str("is cordoned"),
+            Self::NotX86 => f.write_str("is not x86_64, which the VM's CPU model or machine type needs"),
             Self::Arch { has, wanted } => write!(f, "is {has}, the image is for {wanted}"),
             Self::Machine(wanted) => write!(f, "has a QEMU that is too old for the machine type {wanted}"),
             Self::Cpu { wanted } => write!(f, "has a CPU without all features of {wanted}, which the VM needs"),
@@ -345,7 +348,7 @@ fn obstacle(request: &Request, candidate: &Candidate) -> Option<NodeRejection> {
     if let Some(wanted) = request.arch.filter(|wanted| *wanted != capacity.arch) {
         return Some(NodeRejection::Arch { has: capacity.arch, wanted });
     }
-    if let Some(why) = lacking_hardware(&candidate.platform, request.cpu, request.machine) {
+    if let Some(why) = lacking_hardware(capacity.arch, &candidate.platform, request.cpu, request.machine) {
         return Some(why);
     }
     if let Some((key, value)) =
@@ -420,7 +423,15 @@ fn scores(request: &Request, fit: &[&Candidate]) -> Vec<Score> {
 
 /// Why a node cannot provide this CPU or this machine type. What it has not reported is no reason.
 #[must_use]
-pub fn lacking_hardware(node: &Platform, cpu: Option<Baseline>, machine: MachineType) -> Option<NodeRejection> {
+pub fn lacking_hardware(
+    arch: Arch,
+    node: &Platform,
+    cpu: Option<Baseline>,
+    machine: MachineType,
+) -> Option<NodeRejection> {
+    if arch != Arch::X86_64 && (cpu.is_some() || !machine.is_newest()) {
+        return Some(NodeRejection::NotX86);
+    }
     if let Some(wanted) = cpu
         && node.cpu_model.as_ref().is_some_and(|has| has.baseline() < cpu)
     {

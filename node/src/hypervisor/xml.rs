@@ -63,7 +63,7 @@ struct DomainXml<'a> {
     /// Whether to leave out the mark and all network cards.
     trial: bool,
     kind: &'static str,
-    /// The mode of `<cpu>`, if the domain type has one. On KVM, libvirt picks the closest named model, so that the
+    /// The mode of `<cpu>`, if the domain type has one. On x86 with KVM, libvirt picks the closest named model, so that the
     /// guest can migrate to another host; host-passthrough would tie it to this one, and aborts on some nested hosts.
     cpu_mode: Option<&'static str>,
     /// A named CPU model, used instead of `cpu_mode`.
@@ -179,6 +179,8 @@ fn template<'a>(
         mark: mark.to_xml(),
         kind: kind.as_str(),
         cpu_mode: match kind {
+            // libvirt has no host model for Arm (`virQEMUCapsInitCPUModel`).
+            DomainType::Kvm if spec.arch == Arch::Aarch64 => Some("host-passthrough"),
             DomainType::Kvm => Some("host-model"),
             DomainType::Qemu => Some("maximum"),
             DomainType::Test => None,

@@ -100,8 +100,7 @@ impl DomainDefaults {
             vm: vm.id,
             generation: vm.generation,
             title: vm.name.clone(),
-            // CPUs can be added while the guest runs. Each possible CPU costs it some memory, so the maximum is four times.
-            cpus: Cpus { current, most: self.threads.min(current.saturating_mul(4)).max(current) },
+            cpus: Cpus { current, most: self.most_cpus(current) },
             // Until its balloon driver runs, a guest can use all memory it boots with, so that amount is allocated to it.
             memory: Memory { current: vm.spec.memory, most: vm.spec.memory_promised() },
             disk: files.root.into(),
@@ -138,6 +137,16 @@ impl DomainDefaults {
         }
     }
 
+    /// How many CPUs a running guest can get. Each possible CPU costs it some memory, so the maximum is four times.
+    fn most_cpus(&self, current: u32) -> u32 {
+        match self.arch {
+            // libvirt refuses more than 255 without an IOMMU (`qemuValidateDomainVCpuTopology`).
+            Arch::X86_64 => self.threads.min(current.saturating_mul(4)).min(255).max(current),
+            // QEMU cannot add CPUs to a running Arm guest.
+            Arch::Aarch64 => current,
+        }
+    }
+
     /// The logs of the guests' consoles.
     #[must_use]
     pub fn logs(&self) -> SerialLogs {
@@ -150,6 +159,14 @@ mod tests {
     use super::*;
     use crate::reconcile::samples;
     use waifud_model::cloud_init::UserData;
+
+    #[test]
+    fn spare_cpus_stay_within_libvirts_limits() {
+        let most = |arch, current| {
+            DomainDefaults { accel: Accel::Kvm, arch, threads: 384, console_dir: PathBuf::new() }.most_cpus(current)
+        };
+        assert_eq!([most(Arch::X86_64, 2), most(Arch::X86_64, 64), most(Arch::Aarch64, 4)], [8, 255, 4]);
+    }
 
     #[test]
     fn smbios_selects_the_cloud_init_datasource() {

@@ -97,6 +97,7 @@ async fn check_on_owner(
         .filter(|wanted| *wanted != has)
         .map(|wanted| NodeRejection::Arch { has, wanted });
     let why = other_arch.or(lacking_hardware(
+        has,
         &owner.platform.unwrap_or_default(),
         version.map_or(model.baseline(), |version| least_cpu(model, version)),
         machine,

@@ -7,6 +7,7 @@ use std::{net::Ipv4Addr, path::PathBuf};
 use waifud_model::{
     hardware::CpuModel,
     ids::{Generation, VmId},
+    import::Inherited,
     size::ByteSize,
     template::ImageFormat,
     time::Timestamp,
@@ -96,32 +97,19 @@ fn kvm_domain() {
     expect_file!["goldens/kvm.xml"].assert_eq(&xml(&spec(), Some(&before)));
 }
 
+/// A VM as new clusters of such machines create it, with UEFI and with the features of an imported Windows.
 #[test]
-fn baseline_is_made_from_a_model_that_libvirt_knows() {
-    let spec = DomainSpec {
-        cpu_model: "x86-64-v2-AES.spec-ctrl".parse().unwrap(),
+fn kvm_domains_on_intel_and_amd() {
+    let on = |cpu_model: &str| DomainSpec {
+        cpu_model: cpu_model.parse().unwrap(),
         machine: Machine::Q35Version(waifud_model::hardware::Q35::parse("pc-q35-7.2").unwrap()),
+        system_uuid: Some(spec().vm.neutral_uuid()),
+        firmware: Firmware::Uefi,
+        inherited: Inherited { hyperv: true, ..Inherited::default() },
         ..spec()
     };
-    let xml = xml(&spec, None);
-    let (_, rest) = xml.split_once("<cpu ").unwrap();
-    let (cpu, _) = rest.split_once("  </cpu>").unwrap();
-    expect_test::expect![[r#"
-        mode="custom" match="exact">
-            <model fallback="forbid">qemu64</model>
-            <feature policy="disable" name="svm"/>
-            <feature policy="require" name="cx16"/>
-            <feature policy="require" name="lahf_lm"/>
-            <feature policy="require" name="pni"/>
-            <feature policy="require" name="popcnt"/>
-            <feature policy="require" name="sse4.1"/>
-            <feature policy="require" name="sse4.2"/>
-            <feature policy="require" name="ssse3"/>
-            <feature policy="require" name="aes"/>
-            <feature policy="optional" name="spec-ctrl"/>
-    "#]]
-    .assert_eq(cpu);
-    assert!(xml.contains(r#"<type arch="x86_64" machine="pc-q35-7.2">hvm</type>"#), "{xml}");
+    expect_file!["goldens/kvm-intel.xml"].assert_eq(&xml(&on("x86-64-v3.pcid.spec-ctrl.stibp.ssbd.md-clear"), None));
+    expect_file!["goldens/kvm-amd.xml"].assert_eq(&xml(&on("x86-64-v2-AES.ibpb.stibp.ssbd"), None));
 }
 
 #[test]
@@ -198,12 +186,11 @@ fn emulated_domain_on_pc_chipset() {
 }
 
 #[test]
-fn arm_domain() {
-    let mut spec = spec();
-    spec.accel = Accel::Tcg;
-    spec.arch = Arch::Aarch64;
-    spec.machine = Machine::usual(Arch::Aarch64);
-    expect_file!["goldens/aarch64.xml"].assert_eq(&xml(&spec, None));
+fn arm_domains() {
+    let cpus = Cpus { current: 2, most: 2 };
+    let arm = DomainSpec { arch: Arch::Aarch64, machine: Machine::usual(Arch::Aarch64), cpus, ..spec() };
+    expect_file!["goldens/kvm-arm.xml"].assert_eq(&xml(&arm, None));
+    expect_file!["goldens/aarch64.xml"].assert_eq(&xml(&DomainSpec { accel: Accel::Tcg, ..arm }, None));
 }
 
 #[test]

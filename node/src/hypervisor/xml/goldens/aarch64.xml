@@ -7,7 +7,7 @@
   </metadata>
   <memory unit="KiB">4194304</memory>
   <currentMemory unit="KiB">2097152</currentMemory>
-  <vcpu placement="static" current="2">4</vcpu>
+  <vcpu placement="static" current="2">2</vcpu>
   <sysinfo type="smbios">
     <system>
       <entry name="manufacturer">waifud</entry>
@@ -18,6 +18,10 @@
   </sysinfo>
   <os firmware="efi">
     <type arch="aarch64" machine="virt">hvm</type>
+    <firmware>
+      <feature enabled="no" name="enrolled-keys"/>
+      <feature enabled="no" name="secure-boot"/>
+    </firmware>
     <boot dev="hd"/>
     <boot dev="cdrom"/>
     <smbios mode="sysinfo"/>

@@ -93,6 +93,7 @@
     <disk type="file" device="disk">
       <driver name="qemu" type="raw"/>
       <source file="/volumes/a.seed"/>
+      <backingStore/>
       <target dev="vdz" bus="virtio"/>
       <readonly/>
     </disk>

@@ -53,6 +53,7 @@
     <disk type="file" device="disk">
       <driver name="qemu" type="raw"/>
       <source file="/var/lib/waifud/volumes/a.seed"/>
+      <backingStore/>
       <target dev="vdz" bus="virtio"/>
       <readonly/>
     </disk>
