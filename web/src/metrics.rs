@@ -116,6 +116,8 @@ pub(crate) struct Gauges {
     pub(crate) own_vms: BTreeMap<String, i64>,
     /// The names of this node's VMs that should run and do not.
     pub(crate) down: Vec<String>,
+    /// The names of this node's VMs whose last scheduled snapshot, merge or move has failed.
+    pub(crate) upkeep_failed: Vec<String>,
     /// The backups of the cluster's state and of this node's VMs.
     pub(crate) backups: Vec<BackupStatus>,
     /// Readings of this node's host.
@@ -140,6 +142,14 @@ fn by_state(counts: &BTreeMap<impl AsRef<str>, i64>) -> Family<InState, Gauge> {
     let family = Family::<InState, Gauge>::default();
     for (state, count) in counts {
         family.get_or_create(&InState { state: state.as_ref().to_owned() }).set(*count);
+    }
+    family
+}
+
+fn by_vm(names: &[String]) -> Family<OfVm, Gauge> {
+    let family = Family::<OfVm, Gauge>::default();
+    for vm in names {
+        family.get_or_create(&OfVm { vm: vm.clone() }).set(1);
     }
     family
 }
@@ -210,11 +220,9 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     now.register("cluster_nodes", "Nodes as this one hears them", by_state(&gauges.nodes));
     now.register("cluster_voters", "Voters as this node hears them", by_state(&gauges.voters));
     now.register("vms", "VMs of this node by observed state", by_state(&gauges.own_vms));
-    let down = Family::<OfVm, Gauge>::default();
-    for vm in &gauges.down {
-        down.get_or_create(&OfVm { vm: vm.clone() }).set(1);
-    }
-    now.register("vm_down", "1 for each VM of this node that should run and does not", down);
+    now.register("vm_down", "1 for each VM of this node that should run and does not", by_vm(&gauges.down));
+    let help = "1 for each VM of this node whose last scheduled snapshot, merge or move has failed";
+    now.register("vm_disk_upkeep_failed", help, by_vm(&gauges.upkeep_failed));
     register_host(&mut now, &gauges.host);
     if !gauges.backups.is_empty() {
         register_backups(&mut now, &gauges.backups);

@@ -78,6 +78,16 @@ groups:
           summary: Pool {{ $labels.pool }} on {{ or $labels.node $labels.instance }} is {{ $labels.health }}
           description: waifuctl doctor shows what that means for its VMs, and what to do.
 
+      - alert: WaifudDiskUpkeepFails
+        expr: waifud_vm_disk_upkeep_failed == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: A merge, a move or a scheduled snapshot of VM {{ $labels.vm }} keeps failing
+          description: >-
+            If files cannot be merged, the VM's snapshots and backups fail later too. waifuctl doctor shows the cause.
+
       - alert: WaifudBackupOverdue
         expr: >-
           waifud_vm_backup_state{scheduled="true", state!="ok"} == 1

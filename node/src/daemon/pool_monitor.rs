@@ -1,7 +1,7 @@
 //! Watches this node's pools, and reports them to reconcile, the other nodes, the node's record and the doctor.
 
 use super::{doctor::Probe, upkeep::complete_record};
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, Problem};
 use async_trait::async_trait;
 use std::{
     sync::{Arc, Mutex},
@@ -16,11 +16,12 @@ use waifud_model::{
     command::Command,
     ids::NodeId,
     level,
+    name::VmName,
     node::Node,
     size::ByteSize,
     storage::{NodePools, PoolHealth, PoolReading, PoolRecord, StorageCommand},
 };
-use waifud_storage::volumes::PoolStatus;
+use waifud_storage::volumes::{CHAIN_MAX, PoolStatus};
 use waifud_web::ports::PoolReadings;
 
 /// The key in gossip for the readings, as JSON.
@@ -167,6 +168,22 @@ fn judge(pool: &PoolStatus) -> Finding {
     }
 }
 
+fn judge_upkeep(vm: &VmName, Problem { cause, is_merge }: Problem) -> Finding {
+    let seen = format!("VM {vm}: {cause}");
+    if !is_merge {
+        let means = "a scheduled snapshot or a move fails, and is retried every minute";
+        return Finding::warning(Check::Other, seen, means, format!("waifuctl snapshot list {vm}"));
+    }
+    let means = format!(
+        "deleted snapshots keep their files; when a disk has {CHAIN_MAX}, its snapshots and backups fail. The merge is retried \
+         every minute"
+    );
+    let remedy = format!(
+        "remove the cause; if only the running guest is in the way: waifuctl stop {vm}, and start it when this is gone"
+    );
+    Finding::warning(Check::Other, seen, means, remedy)
+}
+
 #[async_trait]
 impl Probe for PoolMonitor {
     fn topic(&self) -> &'static str {
@@ -186,11 +203,9 @@ impl Probe for PoolMonitor {
         }));
         let me = self.me;
         match self.consensus.read(move |view| view.vms_on(me)).await {
-            Ok(vms) => findings.extend(vms.iter().filter_map(|vm| {
-                let seen = format!("VM {}: {}", vm.name, self.jobs.problem_of(vm)?);
-                let means = "a scheduled snapshot, a merge or a move fails, and is retried every minute";
-                Some(Finding::warning(Check::Other, seen, means, format!("waifuctl snapshot list {}", vm.name)))
-            })),
+            Ok(vms) => {
+                findings.extend(vms.iter().filter_map(|vm| Some(judge_upkeep(&vm.name, self.jobs.problem_of(vm)?))))
+            }
             Err(error) => findings.push(Finding::unknown(Check::Other, chain(&error))),
         }
         findings.into_iter().map(|finding| finding.about(self.topic())).collect()

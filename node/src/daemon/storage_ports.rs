@@ -129,7 +129,7 @@ impl Storage for NodeStorage {
             let undeletable = why_undeletable(disk.path.clone().into()).await.map_err(failed)?.map(str::to_owned);
             outside.push(OutsideDisk { name: which.name().cloned(), path: disk.path, undeletable });
         }
-        Ok(wire::VmDisks { disks: disks.collect(), outside, problem: jobs.problem_of(vm) })
+        Ok(wire::VmDisks { disks: disks.collect(), outside, problem: jobs.problem_of(vm).map(|problem| problem.cause) })
     }
 
     async fn snapshots(&self, vm: VmId) -> Result<Vec<OwnSnapshot>, StorageError> {
@@ -202,6 +202,10 @@ impl Storage for NodeStorage {
     async fn export(&self, job: Requested, from: Option<SnapshotId>) -> Result<Upload, StorageError> {
         let file = self.jobs().await?.export(job.vm, job.by, from).await.map_err(failed)?;
         Ok(Box::pin(ReaderStream::with_capacity(tokio::fs::File::from_std(file), PIECE)))
+    }
+
+    fn upkeep_has_failed(&self, vm: &Vm) -> bool {
+        self.0.get().is_some_and(|jobs| jobs.problem_of(vm).is_some())
     }
 
     fn tasks(&self) -> Vec<OwnTask> {

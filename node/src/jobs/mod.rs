@@ -25,7 +25,7 @@ mod takeover;
 mod transfers;
 mod upkeep;
 
-pub(crate) use queue::JobInfo;
+pub(crate) use queue::{JobInfo, Problem};
 pub(crate) use reading::Moment;
 pub(crate) use removal::why_undeletable;
 pub(crate) use retention::SAFETY_KEPT_FOR;
@@ -82,6 +82,8 @@ pub(crate) enum JobError {
     TooMany,
     #[error("the guest stopped copying its disk: it was switched off, or a write failed")]
     BrokenOff,
+    #[error("could not merge two files of a disk")]
+    Merge(#[source] Box<Self>),
     #[error("libvirt's domain {0} has the name or the UUID that the VM would get; rename or undefine it with virsh")]
     DomainInTheWay(String),
     #[error("the disk was enlarged to {0} outside waifud; give it that size with waifuctl resize or disk grow")]
@@ -140,7 +142,7 @@ impl Jobs {
     }
 
     /// Why the last upkeep of a VM failed, unless its record has changed since.
-    pub(crate) fn problem_of(&self, vm: &Vm) -> Option<String> {
+    pub(crate) fn problem_of(&self, vm: &Vm) -> Option<Problem> {
         let queue = self.queue(vm.id);
         let state = queue.state();
         state.problem.clone().filter(|_| state.generation == Some(vm.generation))

@@ -36,6 +36,14 @@ pub(crate) struct JobInfo {
     pub(crate) cancel: CancellationToken,
 }
 
+/// Why the upkeep of a VM has failed.
+#[derive(Debug, Clone)]
+pub(crate) struct Problem {
+    pub(crate) cause: String,
+    /// False for a scheduled snapshot or a move.
+    pub(crate) is_merge: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// Held by the job that runs. The others get it in the order in which they came.
@@ -64,7 +72,7 @@ pub(super) struct State {
     pub(super) in_upkeep: bool,
     /// There is no upkeep before this time, unless the VM is changed.
     pub(super) rests_until: Option<Instant>,
-    pub(super) problem: Option<String>,
+    pub(super) problem: Option<Problem>,
     /// When the domain that the VM takes over was last asked to shut down.
     pub(super) asked_domain: Option<Instant>,
 }

@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 use waifud_model::{ids::VmId, storage::DiskSet};
-use waifud_storage::volumes::{GuestStep, VolumeError, Which};
+use waifud_storage::volumes::{GuestStep, Merge, VolumeError, Which};
 
 /// The first and the longest pause between two looks at a guest's job.
 const FIRST_LOOK: Duration = Duration::from_millis(20);
@@ -40,16 +40,30 @@ impl Jobs {
         Ok(())
     }
 
-    /// Frees what deleted snapshots have left, with one merge at most.
-    pub(super) async fn merge_one(&self, vm: VmId) -> Result<Transferred> {
-        let queue = self.queue(vm);
-        let disks = queue.lock_disks().await;
-        self.record(vm).await?;
-        self.settle(vm).await?;
-        let Some(merge) = self.pools.tidy(vm).await? else { return Ok(Transferred::Nothing) };
-        self.pools.check_room_to_merge(&merge).await?;
-        let job = Job::new(queue, vm, "merge", format!("two files in pool {}", merge.pool));
-        let closed = self.pools.merge_closed(vm, &merge);
+    /// Frees what deleted snapshots have left. After a merge has failed it does the others, and then returns that error.
+    pub(super) async fn merge_all(&self, vm: VmId) -> Result<Transferred> {
+        let mut failed = Vec::new();
+        let mut result = Ok(Transferred::Nothing);
+        loop {
+            let disks = self.queue(vm).lock_disks().await;
+            self.record(vm).await?;
+            self.settle(vm).await?;
+            let Some(merge) = self.pools.tidy(vm, &failed).await? else { return result };
+            match self.merge(vm, disks, &merge).await {
+                Ok(Transferred::One | Transferred::Nothing) => {}
+                end @ (Ok(Transferred::Interrupted) | Err(JobError::Cancelled)) => return end,
+                Err(error) => {
+                    result = result.and(Err(JobError::Merge(Box::new(error))));
+                    failed.push(merge);
+                }
+            }
+        }
+    }
+
+    async fn merge(&self, vm: VmId, disks: OwnedMutexGuard<()>, merge: &Merge) -> Result<Transferred> {
+        self.pools.check_room_to_merge(merge).await?;
+        let job = Job::new(self.queue(vm), vm, "merge", format!("two files in pool {}", merge.pool));
+        let closed = self.pools.merge_closed(vm, merge);
         self.transfer(
             &job,
             disks,

@@ -3,7 +3,7 @@
 
 use super::{
     JobError, Jobs, Result,
-    queue::{Job, Queue},
+    queue::{Job, Problem, Queue},
     retention,
     snapshots::Wanted,
     transfers::Transferred,
@@ -94,16 +94,24 @@ impl Jobs {
         let turn = queue.turn.lock().await;
         queue.state().needs_upkeep = false;
         self.thaw(vm).await;
-        let (rest, problem) = match self.work(vm).await {
-            Ok(Transferred::Interrupted) => (Some(TICK), None),
+        let scheduled = self.follow_schedule(vm).await;
+        // Merges and moves wait for a backup, whose end asks for upkeep again.
+        let must_wait = queue.reading.try_lock().is_err();
+        let transferred = if must_wait { Ok(Transferred::Nothing) } else { self.merge_and_move(vm).await };
+        // The failure of a merge comes first, because it may be the cause of the other one.
+        let (rest, problem) = match transferred.and_then(|end| scheduled.map(|()| end)) {
+            Ok(Transferred::Interrupted) => (Some(TICK), queue.state().problem.clone()),
+            Ok(_) if must_wait => (None, queue.state().problem.clone()),
             Ok(_) | Err(JobError::Deleted) => (None, None),
             Err(JobError::Cancelled) => (Some(AFTER_CANCEL), None),
-            Err(error) => (Some(ROUND), Some(chain(&error))),
+            Err(error) => {
+                (Some(ROUND), Some(Problem { cause: chain(&error), is_merge: matches!(error, JobError::Merge(_)) }))
+            }
         };
         {
             let mut state = queue.state();
-            if let (None, Some(problem)) = (&state.problem, &problem) {
-                self.report(vm, format!("a scheduled snapshot, a merge or a move failed and is retried: {problem}"));
+            if let (None, Some(Problem { cause, .. })) = (&state.problem, &problem) {
+                self.report(vm, format!("a scheduled snapshot, a merge or a move failed and is retried: {cause}"));
             }
             state.problem = problem;
             state.needs_upkeep |= rest.is_some();
@@ -117,12 +125,7 @@ impl Jobs {
     }
 
     /// Each part is tried even if another one fails, because it may free the room that the other one needs.
-    async fn work(&self, vm: VmId) -> Result<Transferred> {
-        let scheduled = self.follow_schedule(vm).await;
-        // The end of the backup asks for upkeep again.
-        if self.queue(vm).reading.try_lock().is_err() {
-            return scheduled.map(|()| Transferred::Nothing);
-        }
+    async fn merge_and_move(&self, vm: VmId) -> Result<Transferred> {
         let merged = self.expire_and_merge(vm).await;
         if matches!(merged, Ok(Transferred::Interrupted)) {
             return merged;
@@ -130,7 +133,7 @@ impl Jobs {
         loop {
             match self.move_one(vm).await? {
                 Transferred::One => {}
-                end => return scheduled.and(merged).map(|_| end),
+                end => return merged.map(|_| end),
             }
         }
     }
@@ -158,10 +161,8 @@ impl Jobs {
         let all = self.pools.snapshots(vm).await?;
         self.expire(vm, retention::expired(&all, SystemClock.now(), self.pools.deleted().run_time())).await?;
         loop {
-            match self.merge_one(vm).await? {
-                Transferred::One => continue,
-                Transferred::Interrupted => return Ok(Transferred::Interrupted),
-                Transferred::Nothing => {}
+            if self.merge_all(vm).await? == Transferred::Interrupted {
+                return Ok(Transferred::Interrupted);
             }
             let early = retention::crowded_out(&self.pools.snapshots(vm).await?, self.pools.longest_chain(vm).await?);
             if self.expire(vm, Vec::from_iter(early)).await? == 0 {

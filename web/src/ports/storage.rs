@@ -67,6 +67,9 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// The root disk of a snapshot, or of the VM as it is, as an image.
     async fn export(&self, job: Requested, from: Option<SnapshotId>) -> Result<Upload, StorageError>;
 
+    /// Whether the last scheduled snapshot, merge or move of a VM has failed.
+    fn upkeep_has_failed(&self, vm: &Vm) -> bool;
+
     /// The jobs that run or wait.
     fn tasks(&self) -> Vec<OwnTask>;
 

@@ -48,6 +48,9 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
             if is_down(vm, state) && scope.has(&vm.spec.labels) {
                 gauges.down.push(vm.name.to_string());
             }
+            if app.storage.upkeep_has_failed(vm) && scope.has(&vm.spec.labels) {
+                gauges.upkeep_failed.push(vm.name.to_string());
+            }
         }
     }
     for node in &nodes {

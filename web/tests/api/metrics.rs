@@ -65,6 +65,7 @@ async fn alerts_and_dashboard_use_existing_metrics() {
         BackupCommand::SetTarget { name: "nas".parse().unwrap(), access, repository: "r1".to_owned(), rate: None };
     node.propose_as(Actor::Node(node_id(1)), "level", Command::RaiseFeatureLevel(level::SECOND)).await;
     node.propose_as(Actor::Local { node: node_id(1), uid: 0 }, "target", Command::Backup(target)).await;
+    node.post("/api/v1/vms", r#"{"name":"stuck","template":"tiny","labels":{"upkeep":"fails"}}"#).await;
     let answer = node.get("/metrics?cluster=true").await;
     let metrics = answer.text();
     let words = USERS.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_lowercase() && c != '_'));

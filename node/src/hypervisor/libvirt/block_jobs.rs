@@ -2,6 +2,7 @@
 
 use super::{
     Libvirt,
+    apparmor::Profile,
     ffi::Handle,
     live::{Description, Source, Target},
     session::{Result, Session, refused},
@@ -33,6 +34,16 @@ pub struct BlockJob {
 #[derive(Deserialize)]
 struct Domain {
     devices: Devices,
+    #[serde(default)]
+    seclabel: Vec<SecurityLabel>,
+}
+
+#[derive(Deserialize)]
+struct SecurityLabel {
+    #[serde(rename = "@model", default)]
+    model: String,
+    /// libvirt names it only if it writes the guest's rules itself.
+    imagelabel: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -55,6 +66,7 @@ struct Disk {
 struct Mirror {
     #[serde(rename = "@ready", default)]
     ready: String,
+    source: Option<Source>,
 }
 
 impl Disk {
@@ -73,6 +85,8 @@ struct Guest {
     vm: VmId,
     handle: Handle,
     disks: Vec<Disk>,
+    /// None without AppArmor.
+    profile: Option<Profile>,
 }
 
 impl Guest {
@@ -81,7 +95,9 @@ impl Guest {
         let Some(handle) = session.active(WHAT, vm)?.filter(|_| !session.mock) else { return Ok(None) };
         let xml = handle.xml_desc(0).map_err(|error| refused(WHAT, vm, &error))?;
         let domain: Domain = quick_xml::de::from_str(&xml).map_err(|error| cannot(vm, error))?;
-        Ok(Some(Self { vm, handle, disks: domain.devices.disk }))
+        let confined = domain.seclabel.iter().find(|label| label.model == "apparmor");
+        let profile = confined.and_then(|label| label.imagelabel.as_deref()).map(Profile::of);
+        Ok(Some(Self { vm, handle, disks: domain.devices.disk, profile }))
     }
 
     fn checked<T>(&self, result: std::result::Result<T, Error>) -> Result<T> {
@@ -98,7 +114,13 @@ impl Guest {
             GuestStep::Switch(pairs) => self.switch(pairs),
             GuestStep::Commit(Merge { top, base, .. }) => {
                 let disk = self.disk_with(top)?;
-                let top = (disk.chain().next() != Some(top)).then(|| top.to_string_lossy());
+                // QEMU also writes the name of the base into the file above the top.
+                let above = disk.chain().take_while(|file| file != top).last();
+                if let Some(profile) = &self.profile {
+                    let written: Vec<_> = above.into_iter().chain([base.as_path()]).collect();
+                    profile.prepare_merge(&written).map_err(|error| cannot(self.vm, error))?;
+                }
+                let top = above.map(|_| top.to_string_lossy());
                 self.handle.commit(disk.name(), top.as_deref(), &base.to_string_lossy())
             }
             GuestStep::Mirror { from, to } => {
@@ -127,12 +149,19 @@ impl Guest {
             .map(drop)
     }
 
-    fn job(&self) -> Result<Option<(&str, BlockJob)>> {
+    /// After a pivot to a file that AppArmor denies, all writes of the guest would fail.
+    fn may_pivot(&self, disk: &Disk) -> Result<bool> {
+        let target = disk.mirror.as_ref().and_then(|mirror| mirror.source.as_ref()?.file.as_deref());
+        let Some((profile, target)) = self.profile.as_ref().zip(target) else { return Ok(true) };
+        profile.allows_writing(target).map_err(|error| cannot(self.vm, error))
+    }
+
+    fn job(&self) -> Result<Option<(&Disk, BlockJob)>> {
         for disk in &self.disks {
             if let Some((done, total)) = self.checked(self.handle.block_job(disk.name()))? {
                 let is_ready = disk.mirror.as_ref().is_some_and(|mirror| mirror.ready == "yes");
                 return Ok(Some((
-                    disk.name(),
+                    disk,
                     BlockJob { done: ByteSize::bytes(done), total: ByteSize::bytes(total), is_ready },
                 )));
             }
@@ -162,10 +191,11 @@ impl Libvirt {
         Ok(self.with_guest(vm, |guest| Ok(guest.job()?.map(|(_, job)| job))).await?.flatten())
     }
 
-    /// Ends the merge or copy of a guest, if it has one. With `pivot` the guest changes to its target.
+    /// Ends the merge or copy of a guest, if it has one. With `pivot` the guest changes to its target, if it may write there.
     pub async fn end_block_job(&self, vm: VmId, pivot: bool) -> Result<()> {
         let end = move |guest: &Guest| {
-            guest.job()?.map_or(Ok(()), |(disk, _)| guest.checked(guest.handle.end_block_job(disk, pivot)))
+            let Some((disk, _)) = guest.job()? else { return Ok(()) };
+            guest.checked(guest.handle.end_block_job(disk.name(), pivot && guest.may_pivot(disk)?))
         };
         self.with_guest(vm, end).await.map(drop)
     }

@@ -7,7 +7,7 @@ use virt::error::{Error, ErrorNumber};
 const REMEDIES: [(&str, &str); 10] = [
     ("Failed to connect socket", "is libvirtd running? `systemctl start libvirtd`"),
     ("authentication unavailable", "waifud has to run as root"),
-    ("Permission denied", "libvirt's user or AppArmor profile may not read that file"),
+    ("Permission denied", "libvirt's user or AppArmor profile may not use that file"),
     ("Network not found", "the guests' network is not set up on this node yet"),
     ("cannot set up guest memory", "this node has too little free memory"),
     ("Unable to find any firmware", "UEFI needs a firmware for guests: `apt install ovmf` (on Arm `qemu-efi-aarch64`)"),

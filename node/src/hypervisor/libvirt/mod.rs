@@ -16,6 +16,7 @@
 
 mod adjust;
 mod agent;
+mod apparmor;
 mod block_jobs;
 mod cpus;
 mod crash_reason;

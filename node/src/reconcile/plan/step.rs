@@ -71,6 +71,8 @@ impl Step {
                 | Self::RemoveVolumes
                 | Self::HandOver
                 | Self::Adjust(Adjust::Grow(..) | Adjust::Attach(_) | Adjust::Detach(_))
+                // libvirt then rewrites the guest's AppArmor rules, without the target of a merge or move.
+                | Self::Adjust(Adjust::Cd)
         )
     }
 }

@@ -8,7 +8,7 @@ mod tree;
 mod vm_files;
 
 use super::{
-    Snapshot, Volume, VolumeError, Which,
+    Merge, Snapshot, Volume, VolumeError, Which,
     base::{Base, header},
     deleted::{DELETED, remove_if_empty},
     error::at,
@@ -305,10 +305,12 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn tidy(&self, vm: VmId) -> Result<Option<(PathBuf, PathBuf)>> {
-        on_thread(&self.files(vm), |files| {
+    async fn tidy(&self, vm: VmId, failed: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>> {
+        let avoided: BTreeSet<_> = failed.iter().flat_map(|merge| [merge.top.clone(), merge.base.clone()]).collect();
+        on_thread(&self.files(vm), move |files| {
             files.collect_garbage()?;
-            Ok(files.change(|tree| Ok(tree.begin_merge()))?.map(|(top, base)| (files.path(&top), files.path(&base))))
+            let next = files.change(|tree| Ok(tree.begin_merge(|name| avoided.contains(&files.path(name)))))?;
+            Ok(next.map(|(top, base)| (files.path(&top), files.path(&base))))
         })
         .await
     }

@@ -129,7 +129,9 @@ pub enum VolumeError {
     #[error("snapshot {0} is missing on this node; restore another one")]
     NoSnapshot(SnapshotId),
     /// Another snapshot would make a guest unable to start.
-    #[error("a disk consists of {0} files, which is the limit; delete a snapshot, and wait until it is merged")]
+    #[error(
+        "a disk consists of {0} files, which is the limit; delete a snapshot, and wait until it is merged. waifuctl doctor shows merges that fail"
+    )]
     LongChain(usize),
     /// The file that says which file is which disk cannot be used.
     #[error("the snapshot tree {path} {why}; restore it together with the VM's disks", path = path.display())]

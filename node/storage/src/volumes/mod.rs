@@ -36,7 +36,7 @@ pub use pools::{
     DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Move, PoolSettings, PoolStatus, Pools,
     PreparedSnapshot,
 };
-pub use snapshot::{CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
+pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 
 use async_trait::async_trait;
 use std::{

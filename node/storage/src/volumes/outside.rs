@@ -9,7 +9,7 @@
 //! Only these notes are ever changed here. Removing a disk forgets it, and leaves the user's file.
 
 use super::{
-    Snapshot, Volume, VolumeError, Which,
+    Merge, Snapshot, Volume, VolumeError, Which,
     base::{Base, header},
     deleted::DELETED,
     error::at,
@@ -268,7 +268,7 @@ impl Pool for Outside {
         Ok(())
     }
 
-    async fn tidy(&self, _: VmId) -> Result<Option<(PathBuf, PathBuf)>> {
+    async fn tidy(&self, _: VmId, _: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>> {
         Ok(None)
     }
 }

@@ -1,7 +1,7 @@
 //! What every kind of pool provides. A pool knows only its own disks, and is used only while it has the right id.
 
 use super::{
-    Snapshot, Volume, Which,
+    Merge, Snapshot, Volume, Which,
     base::Base,
     work::{Result, Source},
 };
@@ -146,7 +146,8 @@ pub(super) trait Pool: Send + Sync + Debug {
     async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()>;
 
     /// Frees what only deleted disks and snapshots of a VM needed. If that takes a merge, it returns the top and the base.
-    async fn tidy(&self, vm: VmId) -> Result<Option<(PathBuf, PathBuf)>>;
+    /// That merge has no file in common with those that have `failed`.
+    async fn tidy(&self, vm: VmId, failed: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>>;
 
     /// Copies the data of a closed file into the one below it. [`Self::settle`] completes the merge.
     async fn commit(&self, _vm: VmId, _top: &Path) -> Result<()> {

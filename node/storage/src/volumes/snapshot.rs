@@ -13,7 +13,7 @@ use waifud_model::{
 /// With more files than this in a disk's chain, including the image, older safety snapshots should be deleted.
 pub const CHAIN_MERGE_FROM: usize = 16;
 /// The longest chain. libvirt 11.3 cannot start a guest on more than 25 files: its JSON parser limits the nesting.
-pub(super) const CHAIN_MAX: usize = 20;
+pub const CHAIN_MAX: usize = 20;
 
 /// All disks of a VM at one moment. Each pool with one of the disks stores this description.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ mod datasets;
 mod tool;
 
 use super::{
-    Snapshot, Volume, VolumeError, Which,
+    Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
     pool::{Area, Contents, Examined, Item, Origin, Pool},
     work::{Result, Source, names_in, on_thread, unique},
@@ -275,7 +275,7 @@ impl Pool for ZfsPool {
         Ok(())
     }
 
-    async fn tidy(&self, vm: VmId) -> Result<Option<(PathBuf, PathBuf)>> {
+    async fn tidy(&self, vm: VmId, _: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>> {
         self.destroy_old(Area::Live, vm, |_| true).await.map(|()| None)
     }
 

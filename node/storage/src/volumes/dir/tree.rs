@@ -88,9 +88,10 @@ impl Tree {
     }
 
     /// Marks the next merge, and returns it. One that has begun comes first, because other files may already refer to its base.
-    pub(super) fn begin_merge(&mut self) -> Option<(String, String)> {
-        let (top, base) =
-            self.merges().min_by_key(|(top, _)| (!self.files[*top].unsettled, self.chain(top).count()))?;
+    /// For the same reason, no merge may use the top or the base of one that has failed: those files are `avoided`.
+    pub(super) fn begin_merge(&mut self, avoided: impl Fn(&str) -> bool) -> Option<(String, String)> {
+        let possible = self.merges().filter(|(top, base)| !avoided(top) && !avoided(base));
+        let (top, base) = possible.min_by_key(|(top, _)| (!self.files[*top].unsettled, self.chain(top).count()))?;
         let merge = (top.to_owned(), base.to_owned());
         self.files.get_mut(&merge.0)?.unsettled = true;
         Some(merge)

@@ -156,12 +156,12 @@ impl Pools {
         on_thread(&self.records, move |records| records.set_variables(variables_of(vm, id), None)).await
     }
 
-    /// Frees what only deleted snapshots and finished steps needed, and returns the next merge. [`Self::settle`] must have
-    /// been called after the last step.
-    pub async fn tidy(&self, vm: VmId) -> Result<Option<Merge>> {
+    /// Frees what only deleted snapshots and finished steps needed, and returns the next merge that does not depend on
+    /// those that have `failed`. [`Self::settle`] must have been called after the last step.
+    pub async fn tidy(&self, vm: VmId, failed: &[Merge]) -> Result<Option<Merge>> {
         self.drop_copies(vm).await?;
         for (name, pool) in self.available().await {
-            if let Some((top, base)) = pool.tidy(vm).await? {
+            if let Some((top, base)) = pool.tidy(vm, failed).await? {
                 return Ok(Some(Merge { pool: name.clone(), top, base }));
             }
         }

@@ -1,4 +1,4 @@
-//! Measures the creation of a disk: `tests/lab/pools.sh --bench`.
+//! Measures the creation of a disk: `tests/lab/pools.sh bench`.
 
 use super::fixture::{Node, planned, run};
 use std::{

@@ -168,7 +168,7 @@ impl Node {
     }
 
     pub(super) async fn tidy(&self, vm: &Vm) -> Result<()> {
-        while let Some(merge) = self.pools.tidy(vm.id).await? {
+        while let Some(merge) = self.pools.tidy(vm.id, &[]).await? {
             self.pools.merge_closed(vm.id, &merge).await?;
             self.pools.settle(vm.id, &[merge.base].into()).await?;
         }

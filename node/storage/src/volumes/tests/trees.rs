@@ -1,6 +1,6 @@
 //! What holds only for pools of files.
 
-use super::fixture::{IMAGE, Node, run, tested};
+use super::fixture::{IMAGE, Node, id, run, tested};
 use crate::volumes::{VolumeError, Volumes as _};
 use std::fs;
 use waifud_model::storage::DiskSet;
@@ -24,6 +24,34 @@ async fn chain_ends_at_twenty_files_unless_there_are_reflinks() {
 }
 
 #[tokio::test]
+async fn failed_merge_holds_back_only_its_neighbours() {
+    let node = Node::new();
+    let vm = node.vm().await;
+    for number in 1..=5 {
+        node.write(&vm, 1 + number % 3, number as u8).await;
+        node.snapshot(&vm, number).await.unwrap();
+    }
+    // With reflinks, a snapshot is a copy and leaves nothing to merge. A snapshot that is given up leaves a layer everywhere.
+    for _ in 0..3 {
+        node.pools.prepare_snapshot(vm.id, DiskSet::of(&vm)).await.unwrap();
+    }
+    for number in 1..=5 {
+        node.pools.delete_snapshot(vm.id, id(number)).await.unwrap();
+    }
+    let failed = [node.pools.tidy(vm.id, &[]).await.unwrap().unwrap()];
+    while let Some(merge) = node.pools.tidy(vm.id, &failed).await.unwrap() {
+        assert!([&merge.top, &merge.base].iter().all(|file| ![&failed[0].top, &failed[0].base].contains(file)));
+        node.pools.merge_closed(vm.id, &merge).await.unwrap();
+        node.pools.settle(vm.id, &[merge.base].into()).await.unwrap();
+    }
+    // Its two files, and one for all that was above and all that was below them.
+    assert!(node.stored().len() <= 4, "{:?}", node.stored());
+    assert_eq!(node.read(&vm).await, [IMAGE, 3, 4, 5]);
+    node.tidy(&vm).await.unwrap();
+    assert_eq!((node.stored().len(), node.read(&vm).await), (1, [IMAGE, 3, 4, 5]));
+}
+
+#[tokio::test]
 async fn guest_that_did_not_switch_keeps_its_file() {
     let node = Node::new();
     let vm = node.vm().await;
@@ -31,7 +59,7 @@ async fn guest_that_did_not_switch_keeps_its_file() {
     node.pools.prepare_snapshot(vm.id, DiskSet::of(&vm)).await.unwrap();
     assert!(node.pools.is_unsettled(vm.id).await.unwrap());
     node.pools.settle(vm.id, &[before[0].path.clone()].into()).await.unwrap();
-    assert_eq!(node.pools.tidy(vm.id).await.unwrap(), None);
+    assert_eq!(node.pools.tidy(vm.id, &[]).await.unwrap(), None);
     assert_eq!((node.volumes(&vm).await, node.stored().len()), (before, 1));
 }
 
