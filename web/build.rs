@@ -1,36 +1,54 @@
-//! Finds the built panel, or puts a stub page in its place, so that a build needs no npm.
+//! Finds the panel for rust-embed, and names its directory in `WAIFUD_PANEL_DIR`.
 //!
-//! In: `panel/dist`, made by `npm run build` in `panel/`. Out: `WAIFUD_PANEL_DIR` for rust-embed. With
-//! `WAIFUD_REQUIRE_PANEL` set (releases, CI) the stub is refused.
+//! It is `panel/dist` if that was built. Otherwise, as after `cargo install --git`, npm builds it from a copy of its sources.
+//! If that fails too, a stub page takes its place, and `waifuctl doctor` says what to install.
 
-use std::{env, error::Error, fs, path::PathBuf};
+use std::{
+    env,
+    error::Error,
+    fs, io,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 const STUB: &str = include_str!("src/panel/stub.html");
+const SOURCES: [&str; 5] = ["build.mjs", "package.json", "package-lock.json", "src", "tsconfig.json"];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=src/panel/stub.html");
-    println!("cargo::rerun-if-env-changed=WAIFUD_REQUIRE_PANEL");
-    let built = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("panel/dist");
     // Cargo watches it for the panel to appear. A path that is not there would have everything built again each time;
     // where it cannot be made, the sources are read-only and no panel will appear.
-    if fs::create_dir_all(&built).is_ok() {
+    if fs::create_dir_all("panel/dist").is_ok() {
         println!("cargo::rerun-if-changed=panel/dist");
     }
-    let dir = if built.join("index.html").is_file() {
-        built
-    } else if env::var_os("WAIFUD_REQUIRE_PANEL").is_some() {
-        return Err(
-            "panel/dist/index.html is missing: run `npm ci --ignore-scripts && npm run build` in web/panel".into()
-        );
-    } else {
-        println!(
-            "cargo::warning=the panel is not built, a stub page takes its place: run `npm ci --ignore-scripts && npm run build` in web/panel"
-        );
-        let stub = PathBuf::from(env::var("OUT_DIR")?).join("panel");
-        fs::create_dir_all(&stub)?;
-        fs::write(stub.join("index.html"), STUB)?;
-        stub
-    };
-    println!("cargo::rustc-env=WAIFUD_PANEL_DIR={}", dir.display());
+    let mut panel = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("panel");
+    if !panel.join("dist/index.html").is_file() {
+        panel = PathBuf::from(env::var("OUT_DIR")?).join("panel");
+        SOURCES.iter().for_each(|source| println!("cargo::rerun-if-changed=panel/{source}"));
+        if let Err(error) = build(&panel) {
+            println!("cargo::warning=waifud gets no web panel, because npm could not build it: {error}");
+            println!("cargo::rustc-env=WAIFUD_PANEL_IS_STUB=1");
+            fs::create_dir_all(panel.join("dist"))?;
+            fs::write(panel.join("dist/index.html"), STUB)?;
+        }
+    }
+    println!("cargo::rustc-env=WAIFUD_PANEL_DIR={}", panel.join("dist").display());
     Ok(())
+}
+
+/// Builds the panel in `dir`, because a build script must not write to the sources.
+fn build(dir: &Path) -> io::Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
+    fs::create_dir(dir)?;
+    run(Command::new("cp").current_dir("panel").arg("-R").args(SOURCES).arg(dir))?;
+    run(Command::new("npm").current_dir(dir).args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]))?;
+    run(Command::new("npm").current_dir(dir).args(["run", "build"]))
+}
+
+fn run(command: &mut Command) -> io::Result<()> {
+    let output = command.output()?;
+    // A warning of cargo is one line.
+    let errors = String::from_utf8_lossy(&output.stderr).replace('\n', " ");
+    if output.status.success() { Ok(()) } else { Err(io::Error::other(errors)) }
 }

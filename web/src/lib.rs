@@ -54,6 +54,7 @@ pub use finder::{FindError, Finder};
 pub use metrics::Metrics;
 pub use ops::level_raise::keep as keep_feature_level;
 pub use ops::upstream::{keep as keep_templates, refresh::Upstreams};
+pub use panel::HAS_PANEL;
 pub use rates::Rates;
 pub use view::apply_document;
 

@@ -19,6 +19,9 @@ use rust_embed::{Embed, EmbeddedFile};
 #[folder = "$WAIFUD_PANEL_DIR"]
 struct Files;
 
+/// False if npm could not build the panel, so that a stub page is served in its place.
+pub const HAS_PANEL: bool = option_env!("WAIFUD_PANEL_IS_STUB").is_none();
+
 const PAGE: &str = "index.html";
 
 /// Files with a digest in their name never change. The page that refers to them is always revalidated.

@@ -1,5 +1,6 @@
 //! The command line's arguments: the commands, and a flag for every setting, generated from the table that the file's parser uses.
 
+use super::documents::UNITS;
 use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource, value_parser};
 use std::path::PathBuf;
 use waifud_node::config::{Config, DEFAULT_FILE, Given, KEYS, LoadError, Place, load};
@@ -131,6 +132,22 @@ pub(super) fn command() -> Command {
                 )
                 .after_help(
                     "Example:\n  systemctl stop waifud\n  waifud restore cluster.age      # or: waifud restore recovery-sheet.txt\n  systemctl start waifud",
+                ),
+        )
+        .subcommand(
+            Command::new("unit")
+                .about("Print a systemd unit for this program, if it was not installed from a package")
+                .arg(
+                    Arg::new("unit")
+                        .value_name("NAME")
+                        .required(true)
+                        .value_parser(UNITS.map(|(name, _)| name))
+                        .help("a node needs both services; zfs.conf is a drop-in for nodes with a ZFS pool"),
+                )
+                .after_help(
+                    "Example:\n  waifud unit waifud.service > /etc/systemd/system/waifud.service\n  \
+                     waifud unit waifud-guests.service > /etc/systemd/system/waifud-guests.service\n  \
+                     systemctl daemon-reload",
                 ),
         )
         .subcommand(

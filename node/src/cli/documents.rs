@@ -1,6 +1,6 @@
-//! Generates shell completions and manual pages for packages, from the command line's definition.
+//! Generates the files that are installed with the program: shell completions, manual pages and systemd units.
 //!
-//! In: the shell, or a directory. Out: a script on stdout, or pages of section 8 in the directory. Must not read any file.
+//! In: the shell, a unit's name, or a directory. Out: a script or a unit on stdout, or pages of section 8 in the directory. Must not read any file.
 
 use super::args;
 use clap::{ArgMatches, Command};
@@ -14,6 +14,13 @@ use std::{
 /// The manual section for administration commands.
 const SECTION: &str = "8";
 
+/// The package's files for systemd, by name.
+pub(super) const UNITS: [(&str, &str); 3] = [
+    ("waifud.service", include_str!("../../package/waifud.service")),
+    ("waifud-guests.service", include_str!("../../package/waifud-guests.service")),
+    ("zfs.conf", include_str!("../../package/zfs.conf")),
+];
+
 /// Why a document could not be written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DocumentError {
@@ -26,8 +33,11 @@ pub(super) enum DocumentError {
         source: io::Error,
     },
     /// Standard output cannot be written.
-    #[error("the script cannot be printed")]
+    #[error("could not write to standard output")]
     Stdout(#[from] io::Error),
+    /// The units cannot name this program.
+    #[error("systemd cannot use the path of this program; install it in /usr/local/bin")]
+    Program,
 }
 
 /// Writes the requested document. None if the command is another one.
@@ -35,8 +45,26 @@ pub(super) fn write(matches: &ArgMatches) -> Option<Result<(), DocumentError>> {
     match matches.subcommand()? {
         ("completions", of) => of.get_one("shell").copied().map(completions),
         ("manpage", of) => of.get_one::<PathBuf>("dir").map(|dir| manpage(dir)),
+        ("unit", of) => UNITS
+            .iter()
+            .find(|(name, _)| of.get_one("unit").is_some_and(|asked: &String| asked == name))
+            .map(|(_, text)| {
+                let program = std::env::current_exe().map_err(|_| DocumentError::Program)?;
+                Ok(io::stdout().write_all(unit(text, &program)?.as_bytes())?)
+            }),
         _ => None,
     }
+}
+
+/// A unit of the package, for a program at another path.
+fn unit(text: &str, program: &Path) -> Result<String, DocumentError> {
+    // systemd gives spaces, quotes, `%` and `$` a meaning, and the services have their own temporary directories.
+    let is_plain = |path: &&str| path.chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c));
+    let is_visible = !program.starts_with("/tmp") && !program.starts_with("/var/tmp");
+    let program = program.to_str().filter(|path| is_visible && is_plain(path)).ok_or(DocumentError::Program)?;
+    let text = text.replace("=/usr/bin/waifud ", &format!("={program} "));
+    // These pages come with the package.
+    Ok(text.split_inclusive('\n').filter(|line| !line.starts_with("Documentation=")).collect())
 }
 
 fn completions(shell: clap_complete::Shell) -> Result<(), DocumentError> {
@@ -80,6 +108,17 @@ fn render(page: Command) -> io::Result<Vec<u8>> {
 mod tests {
     use super::*;
     use clap_complete::Shell;
+
+    #[test]
+    fn units_name_the_program_where_it_is() {
+        let [daemon, guests, _] = UNITS.map(|(_, text)| unit(text, "/root/.cargo/bin/waifud".as_ref()).unwrap());
+        assert!(daemon.contains("\nExecStart=/root/.cargo/bin/waifud run\n"), "{daemon}");
+        assert!(guests.contains("\nExecStop=/root/.cargo/bin/waifud stop-guests\n"), "{guests}");
+        assert!(!(daemon + &guests).contains("/usr/bin/waifud"));
+        for unusable in ["/home/a b/waifud", "/opt/100%/waifud", "/tmp/waifud"] {
+            assert!(matches!(unit(UNITS[0].1, unusable.as_ref()), Err(DocumentError::Program)), "{unusable}");
+        }
+    }
 
     #[test]
     fn every_command_has_a_completion_and_a_page() {

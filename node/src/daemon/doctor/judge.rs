@@ -135,6 +135,16 @@ pub(super) fn kvm(accel: Accel) -> Finding {
     }
 }
 
+pub(super) fn missing_panel() -> Finding {
+    Finding::warning(
+        Check::Other,
+        "this waifud was built without the web panel, because npm was missing or failed",
+        "browsers get only a notice from this node; the API and waifuctl work",
+        "apt install npm, repeat your cargo install with --force, and systemctl restart waifud",
+    )
+    .about("panel")
+}
+
 pub(super) fn routes(cluster: Ipv4Net, missing: &[&str], conflicts: &[UsedNetwork]) -> Finding {
     let check = Check::Routes;
     if !missing.is_empty() {

@@ -204,6 +204,7 @@ impl Doctor for NodeDoctor {
         let kvm = judge::kvm(self.accel);
         let mut findings = vec![self.clock(), self.disk(), libvirt, kvm, routes, names, self.certificates(), cache];
         findings.extend(probed);
+        findings.extend((!waifud_web::HAS_PANEL).then(judge::missing_panel));
         tracing::debug!(at = clock::now().0, ?findings, "examined this node");
         findings
     }
