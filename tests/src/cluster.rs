@@ -62,11 +62,12 @@ impl Cluster {
         Self::start_with(lab, count, settings, Vec::new(), None).await
     }
 
-    /// As [`Self::start`], with the programs of a released version until [`Self::upgrade`] is called.
+    /// As [`Self::start`], with the released programs in `WAIFUD_RELEASED` until [`Self::upgrade`] is called.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn start_released(lab: Lab, settings: &str, programs: PathBuf) -> Result<Self> {
+    pub async fn start_released(lab: Lab, settings: &str) -> Result<Self> {
+        let programs = std::env::var_os("WAIFUD_RELEASED").context("run this with tests/lab/upgrade.sh")?.into();
         let count = lab.hosts().len();
         Self::start_with(lab, count, settings, Vec::new(), Some((programs, BTreeSet::new()))).await
     }
@@ -76,12 +77,23 @@ impl Cluster {
     /// # Errors
     /// When the old daemon does not end, or the new one does not answer.
     pub fn upgrade(&mut self, index: usize, settings: &str) -> Result<()> {
+        self.configure(index, settings)?;
+        self.released.iter_mut().for_each(|(_, upgraded)| upgraded.extend([index]));
+        self.restart(index)
+    }
+
+    /// Undoes [`Self::upgrade`].
+    ///
+    /// # Errors
+    /// As that.
+    pub fn downgrade(&mut self, index: usize) -> Result<()> {
+        self.released.iter_mut().for_each(|(_, upgraded)| upgraded.retain(|other| *other != index));
+        self.restart(index)
+    }
+
+    fn restart(&mut self, index: usize) -> Result<()> {
         if self.daemons[index - 1].as_mut().is_some_and(Process::is_running) {
             self.daemon(index).terminate(SOON)?;
-        }
-        self.configure(index, settings)?;
-        if let Some((_, upgraded)) = &mut self.released {
-            upgraded.insert(index);
         }
         self.start_daemon(index)
     }
@@ -136,12 +148,12 @@ impl Cluster {
         cluster.settle().await
     }
 
-    /// Starts daemons on hosts whose data directories belong to an existing cluster.
+    /// Starts daemons on hosts whose data directories belong to an existing cluster. They all read this clock.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub async fn resume(lab: Lab, settings: &str) -> Result<Self> {
-        let mut cluster = Self { daemons: Vec::new(), environment: Vec::new(), released: None, lab };
+    pub async fn resume(lab: Lab, settings: &str, clock: &ShiftedClock) -> Result<Self> {
+        let mut cluster = Self { daemons: Vec::new(), environment: clock.environment(), released: None, lab };
         for index in 1..=cluster.lab.hosts().len() {
             cluster.configure(index, settings)?;
             cluster.start_daemon(index)?;

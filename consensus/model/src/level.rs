@@ -9,12 +9,14 @@ use crate::{command::Command, settings, vm::Console};
 /// What the first release supports.
 pub const FIRST: u32 = 1;
 
-/// VMs record the time of their last power command, and a deletion can be undone. This level is open until the next
-/// release: all changes to the format before then belong to it.
+/// VMs record the time of their last power command, and a deletion can be undone: what version 0.2 supports.
 pub const SECOND: u32 = 2;
 
+/// This level is open until version 0.3 is released: all changes to `apply` and the log before then belong to it.
+pub const THIRD: u32 = 3;
+
 /// The newest level that this build supports.
-pub const NEWEST: u32 = SECOND;
+pub const NEWEST: u32 = THIRD;
 
 impl Command {
     /// The level from which the log may hold this command. There is no wildcard, so every new command must state its

@@ -27,10 +27,18 @@ impl ShiftedClock {
     /// # Errors
     /// When there is no C compiler.
     pub fn new(lab: &Lab) -> Result<Self> {
+        Self::after(lab, now()?)
+    }
+
+    /// A clock at the beginning of the hour after this second since 1970, which may be in the past.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn after(lab: &Lab, second: u64) -> Result<Self> {
         let library = lab.library("shifted-clock")?;
         let file = library.with_extension("seconds");
         fs::write(&file, [0; 8])?;
-        let mut clock = Self { library, file, hour: now()? / HOUR_S };
+        let mut clock = Self { library, file, hour: second / HOUR_S };
         clock.advance(1)?;
         Ok(clock)
     }
@@ -41,7 +49,7 @@ impl ShiftedClock {
     /// When its file cannot be written.
     pub fn advance(&mut self, hours: u64) -> Result<()> {
         self.hour += hours;
-        let seconds = (self.hour * HOUR_S).saturating_sub(now()?);
+        let seconds = (self.hour * HOUR_S).cast_signed() - now()?.cast_signed();
         Ok(File::options().write(true).open(&self.file)?.write_all_at(&seconds.to_ne_bytes(), 0)?)
     }
 

@@ -2,7 +2,7 @@
 
 use super::support::{key, label, small, with_template};
 use anyhow::{Context, Result, ensure};
-use std::{collections::BTreeSet, path::PathBuf};
+use std::collections::BTreeSet;
 use tokio::task::JoinSet;
 use waifud_api::node::{NodeRole, NodeUpdate};
 use waifud_model::{labels::LabelPatch, level};
@@ -21,14 +21,14 @@ const WRITERS: usize = 100;
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a build of the released version; tests/lab/upgrade.sh runs it"]
 async fn rolling_upgrade_from_the_released_version() -> Result<()> {
-    let released = PathBuf::from(std::env::var_os("WAIFUD_RELEASED").context("run this with tests/lab/upgrade.sh")?);
-    let cluster = Cluster::start_released(Lab::plain(NODES)?, WITHOUT_GUESTS, released).await?;
+    let cluster = Cluster::start_released(Lab::plain(NODES)?, WITHOUT_GUESTS).await?;
     let mut cluster = with_template(cluster).await?;
     for index in 1..=NODES {
         let name = format!("old-{index}");
         cluster.client(index).create_vm(&small(&name), &key(&name)).await?;
     }
     let status = cluster.status(1).await?;
+    let released = status.members[0].version.clone().context("no version")?;
     let learner = status.members.iter().position(|member| member.role == NodeRole::Learner).context("no learner")? + 1;
     let voter = (1..=NODES).find(|index| *index != learner).context("no voter")?;
     let absent = [learner, voter];
@@ -48,7 +48,7 @@ async fn rolling_upgrade_from_the_released_version() -> Result<()> {
         cluster.client(*index).create_vm(&small(&name), &key(&name)).await?;
         cluster.client(online[0]).start_vm(&name.parse()?).await?;
         if let Some(next) = online.get(count + 1) {
-            let obstacle = format!("n{next}: it runs 0.1.0");
+            let obstacle = format!("n{next}: it runs {released}");
             wait(&obstacle, async || {
                 let early = cluster.waifuctl(*index, &["cluster", "upgrade", "--yes"]).ok()?;
                 assert_eq!(early.status.code(), Some(7), "the upgrade must be refused: {early:?}");
@@ -83,7 +83,7 @@ async fn returns_with_old_version(cluster: &mut Cluster, index: usize, witness: 
     let needs = format!("needs waifud {}", env!("CARGO_PKG_VERSION"));
     ensure!(String::from_utf8_lossy(&listed.stdout).contains(&needs), "{listed:?}");
     let old = cluster.status(index).await?;
-    ensure!(old.feature_level == level::FIRST, "the old version has applied new entries: {old:?}");
+    ensure!(old.feature_level < level::NEWEST, "the old version has applied new entries: {old:?}");
     label(cluster, witness, index)?;
     cluster.upgrade(index, settings)?;
     same_state(cluster, &[index, witness]).await

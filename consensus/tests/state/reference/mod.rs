@@ -318,11 +318,11 @@ impl Reference {
             Command::RaiseFeatureLevel(wanted) => {
                 let cluster = self.state.cluster.as_mut().unwrap();
                 // Other tests cover the levels that halt a build.
-                if (cluster.feature_level, *wanted) != (1, 2) {
+                if !matches!((cluster.feature_level, *wanted), (1, 2) | (2, 3)) {
                     return Err(Reject::BadFeatureLevel { wanted: *wanted, current: cluster.feature_level });
                 }
-                cluster.feature_level = 2;
-                for vm in self.state.vms.values_mut() {
+                cluster.feature_level = *wanted;
+                for vm in self.state.vms.values_mut().filter(|_| *wanted == 2) {
                     vm.power_at = Some(now);
                 }
                 Ok(self.done(Subject::Cluster, EventKind::Changed))

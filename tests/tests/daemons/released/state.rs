@@ -1,22 +1,36 @@
 //! The stored state of an earlier release still works.
 
-use super::{api, releases, text};
+use super::{api, disks, releases, text, unpack};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
+use waifud_api::event::Event;
 use waifud_consensus::state::{View, open};
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS},
-    lab::Lab,
+    lab::{Lab, ShiftedClock},
 };
+
+/// The fields of a node that depend on the machine that runs the test, and on the moment.
+const OF_THE_MACHINE: &[&str] = &[
+    "alive", "since", "role", "version", "capacity", "reserved", "vms", "size", "free", "used", "threads", "kvm",
+    "machine", "health",
+];
 
 /// The file with the released output of `waifuctl`, the arguments that produce it, and the fields that change by themselves.
 const LISTS: [(&str, &[&str], &[&str]); 5] = [
     ("list.json", &["list"], &["status"]),
-    ("node-list.json", &["node", "list"], &["alive", "since", "role", "version", "capacity", "reserved", "vms"]),
+    ("node-list.json", &["node", "list"], OF_THE_MACHINE),
     ("template-list.json", &["template", "list"], &["nodes", "vms"]),
     ("net-peer-list.json", &["net", "peer", "list"], &[]),
     ("token-list.json", &["token", "list"], &[]),
+];
+
+/// The lists of releases that have snapshots and backups.
+const STORAGE_LISTS: [(&str, &[&str]); 3] = [
+    ("snapshot-list-full.json", &["snapshot", "list", "full"]),
+    ("backup-list.json", &["backup", "list"]),
+    ("backup-target-list.json", &["backup", "target", "list"]),
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -24,39 +38,49 @@ async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
     for release in releases()? {
         let lab = Lab::plain(3)?;
         for host in lab.hosts() {
-            let data = host.path("/var/lib/waifud");
-            fs::create_dir_all(&data)?;
-            let archive = release.join("state").join(format!("{}.tar.zst", host.name()));
-            let unpacked = Command::new("tar")
-                .args(["--zstd", "--extract", "--file"])
-                .arg(archive)
-                .arg("-C")
-                .arg(&data)
-                .status()?;
-            ensure!(unpacked.success(), "tar failed");
+            unpack(&release, host.name(), &host.path("/var/lib/waifud"))?;
         }
         let status: Value = serde_json::from_str(&text(&release, "state/cluster-status.json")?)?;
         let digest = digest(&lab.host(1).path("/var/lib/waifud/cluster/raft"))?;
         ensure!(status["state"]["digest"] == digest.as_str(), "today's digest of the released state is {digest}");
 
-        let cluster = Cluster::resume(lab, WITHOUT_GUESTS).await?;
-        for (file, arguments, observed) in LISTS {
-            let answer = cluster.waifuctl(2, &[arguments, &["-o", "json"]].concat())?;
-            let today: Value = serde_json::from_slice(&answer.stdout).context(file)?;
-            let mut released: Vec<Value> = serde_json::from_str(&text(&release, &format!("state/{file}"))?)?;
-            // The VM that was being deleted no longer exists.
-            released.retain(|object| object["phase"] != "deleting");
-            let released = Value::Array(released);
-            same(&released, &today, observed).context(file)?;
+        // Certificates, deleted VMs and some snapshots expire.
+        let events: Vec<Event> = serde_json::from_str(&text(&release, "state/events.json")?)?;
+        let clock = ShiftedClock::after(&lab, events.last().context("no events")?.at.0.0 / 1000)?;
+        let repository = disks::mount_repository(&lab, &release)?;
+        let cluster = Cluster::resume(lab, WITHOUT_GUESTS, &clock).await?;
+        for list in LISTS {
+            compare_list(&cluster, &release, list)?;
         }
         let exported = cluster.waifuctl(3, &["export", "--all", "--with-user-data"])?;
         ensure!(exported.status.success(), "{}", String::from_utf8_lossy(&exported.stderr));
         // Documents name the model `host`, because a new VM without a model gets another one.
-        let exported = String::from_utf8(exported.stdout)?.replace("cpu_model: host\n", "");
-        assert_eq!(exported, text(&release, "state/export.yaml")?);
+        let [exported, released] = [String::from_utf8(exported.stdout)?, text(&release, "state/export.yaml")?];
+        let added = if released.contains("cpu_model") { "" } else { "cpu_model: host\n" };
+        assert_eq!(exported.replace(added, ""), released);
         api::compare(&cluster, &release)?;
+        if repository.is_some() {
+            for (file, arguments) in STORAGE_LISTS {
+                compare_list(&cluster, &release, (file, arguments, &[]))?;
+            }
+            disks::are_whole(&cluster).await?;
+        }
     }
     Ok(())
+}
+
+fn compare_list(
+    cluster: &Cluster,
+    release: &Path,
+    (file, arguments, observed): (&str, &[&str], &[&str]),
+) -> Result<()> {
+    let answer = cluster.waifuctl(2, &[arguments, &["-o", "json"]].concat())?;
+    let today: Value = serde_json::from_slice(&answer.stdout).with_context(|| format!("{file}: {answer:?}"))?;
+    let mut released: Vec<Value> = serde_json::from_str(&text(release, &format!("state/{file}"))?)?;
+    // The VM that was being deleted no longer exists.
+    released.retain(|object| object["phase"] != "deleting");
+    let released = Value::Array(released);
+    same(&released, &today, observed).with_context(|| file.to_owned())
 }
 
 /// Computed on a copy, because opening the state may change its tables.
