@@ -11,10 +11,7 @@ use std::{
     },
     time::{Duration, SystemTime},
 };
-use tokio::{
-    io::AsyncWriteExt as _,
-    time::{Instant, timeout},
-};
+use tokio::{io::AsyncWriteExt as _, time::timeout};
 use waifud_gossip::{
     Peer,
     identity::{Ca, Identity, NodeKey},
@@ -48,23 +45,19 @@ fn simultaneous_dials_work() {
 }
 
 #[test]
-fn unreachable_peer_fails_within_a_second() {
+fn unreachable_peer_fails_before_anything_is_sent() {
     let cluster = Cluster::new();
     let one = cluster.member(1);
     let (dead, ..) = cluster.member(2).kill();
-    let start = Instant::now();
     let first = one.echo(dead).unwrap_err();
-    let took = start.elapsed();
     assert!(matches!(first, PeerError::Unreachable { .. }) && first.never_sent(), "{first}");
-    assert!(took < DIAL_TIMEOUT + Duration::from_millis(500), "{took:?}");
-    // Many simultaneous callers share one dial and its result.
+    // Simultaneous callers share one dial and its result. With a dial for each in turn, they would miss the deadline.
     let outcomes = one.block(async {
-        let start = Instant::now();
-        let calls = (0..50).map(|_| one.peers.open(dead, Protocol::Api));
-        (futures::future::join_all(calls).await, start.elapsed())
+        let calls =
+            (0..2 * DEADLINE.div_duration_f64(DIAL_TIMEOUT) as usize).map(|_| one.peers.open(dead, Protocol::Api));
+        timeout(DEADLINE, futures::future::join_all(calls)).await.unwrap()
     });
-    assert!(outcomes.0.iter().all(|outcome| matches!(outcome, Err(PeerError::Unreachable { .. }))));
-    assert!(outcomes.1 < DIAL_TIMEOUT + Duration::from_millis(500), "{:?}", outcomes.1);
+    assert!(outcomes.iter().all(|outcome| matches!(outcome, Err(PeerError::Unreachable { .. }))));
 }
 
 #[test]
@@ -87,8 +80,8 @@ fn restarted_peer_is_reached_before_idle_timeout() {
     let one = cluster.member(1);
     let two = cluster.member(2);
     assert_eq!(one.echo(id(2)), echo_of(id(1)));
+    let mut old = one.block(one.peers.open(id(2), Protocol::Api)).unwrap();
     let (node, key, addr) = two.kill();
-    let start = Instant::now();
     let back = Node::bind(&cluster, node, key, addr);
     // The first request on the old connection is answered with a reset. A later one uses a new connection.
     let short = Duration::from_millis(500);
@@ -96,7 +89,8 @@ fn restarted_peer_is_reached_before_idle_timeout() {
         let call = one.peers.call(id(2), Protocol::Api, Bytes::from_static(b"ping"), short, 100);
         one.block(call) == echo_of(id(1))
     });
-    assert!(start.elapsed() < Duration::from_secs(4), "{:?}", start.elapsed());
+    let error = one.block(old.recv.read_to_end(100)).unwrap_err();
+    assert!(!format!("{error:?}").contains("TimedOut"), "{error:?}");
     assert_eq!(back.echo(id(1)), echo_of(id(2)));
 }
 
@@ -117,10 +111,9 @@ fn removed_node_is_disconnected_at_once() {
     let (one, two) = (&nodes[&1], &nodes[&2]);
     let mut dialled = one.block(one.peers.open(id(2), Protocol::Api)).unwrap();
     assert_eq!(two.echo(id(3)), echo_of(id(2)));
-    let start = Instant::now();
     cluster.remove(id(2));
     let error = one.block(dialled.recv.read_to_end(100)).unwrap_err();
-    assert!(start.elapsed() < Duration::from_secs(2), "closed, not timed out: {error}");
+    assert!(format!("{error:?}").contains("Closed"), "{error:?}");
     assert_eq!(one.echo(id(2)), Err(PeerError::Unknown(id(2))));
     assert_eq!(one.echo(id(3)), echo_of(id(1)), "the others go on");
 }

@@ -7,7 +7,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stdout, missing_docs, unreachable_pub)]
 
-#[path = "../tests/lab/mod.rs"]
+#[path = "../tests/mesh/lab.rs"]
 mod lab;
 
 use std::io::{Read, Write};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use lab::{Host, Wire, eventually, installed, interface};
+use lab::{Host, Wire, eventually, interface};
 use waifud_mesh::{Mesh, MeshConfig, UserspaceMesh};
 
 const OURS: &str = "waifud-mesh";
@@ -210,4 +210,11 @@ fn main() {
             println!("  median of ours is {:.2} times that of {program}", median(&results[0]) / median(theirs));
         }
     }
+}
+
+fn installed(program: &str) -> bool {
+    std::process::Command::new("sh")
+        .args(["-c", &format!("command -v {program}")])
+        .output()
+        .is_ok_and(|output| output.status.success())
 }

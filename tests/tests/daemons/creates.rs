@@ -5,7 +5,7 @@ use anyhow::Result;
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
 use waifud_api::{client::ClientError, problem::ProblemCode};
-use waifud_tests::cluster::{SOON, wait};
+use waifud_tests::cluster::{Cluster, SOON, wait};
 
 const CREATES: usize = 100;
 
@@ -66,7 +66,7 @@ async fn killing_the_leader_loses_no_acknowledged_vm() -> Result<()> {
     states_are_equal(&cluster).await
 }
 
-async fn states_are_equal(cluster: &waifud_tests::cluster::Cluster) -> Result<()> {
+async fn states_are_equal(cluster: &Cluster) -> Result<()> {
     wait("equal states", async || {
         let mut states = BTreeSet::new();
         for index in 1..=3 {
@@ -79,8 +79,14 @@ async fn states_are_equal(cluster: &waifud_tests::cluster::Cluster) -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_creates_with_one_name_yield_one_vm() -> Result<()> {
+async fn creates_through_different_nodes_agree() -> Result<()> {
     let cluster = three_with_template().await?;
+    all_nodes_return_the_same_vm_list(&cluster).await?;
+    concurrent_creates_with_one_name_yield_one_vm(&cluster).await?;
+    idempotency_key_of_another_request_is_rejected(&cluster).await
+}
+
+async fn concurrent_creates_with_one_name_yield_one_vm(cluster: &Cluster) -> Result<()> {
     let (one, two) = (cluster.client(2), cluster.client(3));
     let (request, first, second) = (small("twin"), key("one"), key("two"));
     let (a, b) = tokio::join!(one.create_vm(&request, &first), two.create_vm(&request, &second));
@@ -96,9 +102,7 @@ async fn concurrent_creates_with_one_name_yield_one_vm() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn idempotency_key_of_another_request_is_rejected() -> Result<()> {
-    let cluster = three_with_template().await?;
+async fn idempotency_key_of_another_request_is_rejected(cluster: &Cluster) -> Result<()> {
     cluster.client(1).create_vm(&small("first"), &key("k")).await?;
     let other = cluster.client(2).create_vm(&small("second"), &key("k")).await;
     let Err(error @ ClientError::Problem(_)) = other else { panic!("it must be refused: {other:?}") };
@@ -107,9 +111,7 @@ async fn idempotency_key_of_another_request_is_rejected() -> Result<()> {
 }
 
 /// The JSON output is the same from every node, byte for byte.
-#[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_return_the_same_vm_list() -> Result<()> {
-    let cluster = three_with_template().await?;
+async fn all_nodes_return_the_same_vm_list(cluster: &Cluster) -> Result<()> {
     for n in 0..5 {
         cluster.client(1 + n % 3).create_vm(&small(&format!("vm-{n}")), &key(&format!("k{n}"))).await?;
     }

@@ -1,8 +1,9 @@
-//! Invalid peers on the cluster's port: random data, a node of another cluster, and joins with a bad token. All are rejected, and the
+//! Invalid peers on the cluster's port: old TLS, random data, a node of another cluster, and joins with a bad token. All are rejected, and the
 //! cluster keeps working.
 
 use super::support::{key, small, three_with_template};
 use anyhow::Result;
+use std::process::Stdio;
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS},
     lab::Lab,
@@ -18,8 +19,29 @@ for i in range(200):
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn random_datagrams_are_ignored() -> Result<()> {
+async fn cluster_works_beside_invalid_peers() -> Result<()> {
     let cluster = three_with_template().await?;
+    only_tls_1_3_is_spoken(&cluster)?;
+    random_datagrams_are_ignored(&cluster).await?;
+    node_of_another_cluster_cannot_connect(&cluster).await
+}
+
+fn only_tls_1_3_is_spoken(cluster: &Cluster) -> Result<()> {
+    let address = format!("{}:7443", cluster.host(1).address());
+    let greet = |version: &str| {
+        let mut command = cluster.host(1).command("openssl");
+        command.args(["s_client", "-connect", &address, "-brief", version]).stdin(Stdio::null()).output()
+    };
+    let accepted = greet("-tls1_3")?;
+    let stderr = String::from_utf8_lossy(&accepted.stderr);
+    assert!(stderr.contains("TLSv1.3"), "{stderr}");
+    let refused = greet("-tls1_2")?;
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && stderr.contains("alert protocol version"), "{stderr}");
+    Ok(())
+}
+
+async fn random_datagrams_are_ignored(cluster: &Cluster) -> Result<()> {
     let before = cluster.status(1).await?;
     cluster.host(2).exec("python3", ["-c", NOISE, &cluster.host(1).address().to_string()])?;
     cluster.client(1).create_vm(&small("still-here"), &key("k")).await?;
@@ -30,9 +52,7 @@ async fn random_datagrams_are_ignored() -> Result<()> {
 }
 
 /// A node of another cluster has the same name and configuration as a member, but not its key.
-#[tokio::test(flavor = "multi_thread")]
-async fn node_of_another_cluster_cannot_connect() -> Result<()> {
-    let cluster = three_with_template().await?;
+async fn node_of_another_cluster_cannot_connect(cluster: &Cluster) -> Result<()> {
     let other = Cluster::start(Lab::plain(1)?, WITHOUT_GUESTS).await?;
     // Its whole state is copied to a host of the first cluster, and a second daemon is started there with it.
     let stolen = other.host(1).path("/var/lib/waifud/cluster");
@@ -63,7 +83,7 @@ async fn node_of_another_cluster_cannot_connect() -> Result<()> {
     waifud_tests::lab::eventually("the foreign node", waifud_tests::cluster::SOON, || {
         std::os::unix::net::UnixStream::connect(host.path("/run/waifud/stranger.sock")).ok()
     })?;
-    cluster.client(1).create_vm(&small("still-here"), &key("k")).await?;
+    cluster.client(1).create_vm(&small("also-here"), &key("k2")).await?;
     let after = cluster.status(1).await?;
     assert_eq!(before.members.len(), after.members.len());
     assert!(stranger.is_running());

@@ -55,7 +55,7 @@ async fn debian_applies_its_documents_and_obeys_its_agent() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+#[ignore = "takes minutes; tests/lab/test.sh incidents runs it"]
 async fn debian_applies_documents_from_each_datasource() -> Result<()> {
     let bench = Bench::start(&debian_image()?).await?;
     for cases in OTHERS {
@@ -70,7 +70,7 @@ async fn debian_applies_documents_from_each_datasource() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+#[ignore = "takes minutes; tests/lab/test.sh incidents runs it"]
 async fn copy_gets_a_new_identity_and_a_restore_does_not() -> Result<()> {
     let bench = Bench::start(&debian_image()?).await?;
     let cluster = &bench.cluster;
@@ -105,7 +105,7 @@ const WITH_MIRROR: &str = "#cloud-config\n\
     runcmd: ['false']\n";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+#[ignore = "takes minutes; tests/lab/test.sh incidents runs it"]
 async fn debian_13_gets_the_agent_if_a_mirror_answers() -> Result<()> {
     let bench = Bench::start(&debian_13_image()?).await?;
     let cluster = &bench.cluster;

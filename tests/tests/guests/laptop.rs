@@ -1,15 +1,12 @@
 //! A machine that is not a node joins the mesh with standard tools only: `wg-quick` and the configuration that `waifuctl` prints, with
 //! WireGuard in the kernel or `wireguard-go`.
 
-use super::{
-    guest::Guest,
-    support::{ctl, three_of, tiny},
-};
+use super::{guest::Guest, support::ctl};
 use anyhow::{Context, Result};
 use std::fs;
 use waifud_tests::{
     cluster::{Cluster, SOON},
-    lab::{Host, Lab, eventually},
+    lab::{Host, eventually},
 };
 
 /// The host that is not a node.
@@ -17,32 +14,28 @@ const LAPTOP: usize = 4;
 /// A directory that belongs to the laptop alone.
 const DIRECTORY: &str = "/var/lib/libvirt";
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mesh_peer_reaches_all_guests_but_no_node_api() -> Result<()> {
-    let cluster = three_of(Lab::new(LAPTOP)?, "").await?;
-    let (left, right) = tokio::try_join!(tiny(&cluster, "left", "n1", &[]), tiny(&cluster, "right", "n2", &[]))?;
-    let guests = [left, right];
+pub(crate) fn mesh_peer_reaches_all_guests_but_no_node_api(cluster: &Cluster, guests: [&Guest; 2]) -> Result<()> {
     let laptop = cluster.host(LAPTOP);
     assert!(guests.iter().all(|guest| !reaches(laptop, &guest.ip, guest)), "the laptop is not a peer yet");
 
-    let gateways = join_mesh(&cluster, laptop)?;
-    for guest in &guests {
+    let gateways = join_mesh(cluster, laptop)?;
+    for guest in guests {
         eventually(&format!("{} by its address", guest.name), SOON, || {
             reaches(laptop, &guest.ip, guest).then_some(())
         })?;
         let name = format!("{}.waifu.internal", guest.name);
         eventually(&format!("{} by its name", guest.name), SOON, || reaches(laptop, &name, guest).then_some(()))?;
     }
-    node_apis_are_not_reached(&cluster, laptop, &gateways);
+    node_apis_are_not_reached(cluster, laptop, &gateways);
 
-    ctl(&cluster, 2, &["net", "peer", "delete", "laptop"])?;
-    for guest in &guests {
+    ctl(cluster, 2, &["net", "peer", "delete", "laptop"])?;
+    for guest in guests {
         eventually(&format!("{} out of reach", guest.name), SOON, || {
             (!reaches(laptop, &guest.ip, guest)).then_some(())
         })?;
     }
     // The nodes themselves still reach the guests.
-    assert!(reaches(cluster.host(3), &guests[0].ip, &guests[0]), "a node still reaches guests");
+    assert!(reaches(cluster.host(3), &guests[0].ip, guests[0]), "a node still reaches guests");
     Ok(())
 }
 

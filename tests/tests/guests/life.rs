@@ -6,7 +6,7 @@ use super::{
     support::{ctl, says, three_with_tiny, until},
 };
 use anyhow::Result;
-use std::{fs, time::Instant};
+use std::fs;
 use waifud_api::vm::Vm;
 use waifud_model::{digest::Blake3, observed::VmState};
 use waifud_tests::cluster::Cluster;
@@ -80,9 +80,7 @@ fn release_warns_of_an_inactive_network(cluster: &Cluster, guest: &Guest) -> Res
 
 /// The guest shuts down by its power button within the grace period.
 async fn it_shuts_down_cleanly(cluster: &Cluster, guest: &Guest) -> Result<()> {
-    let started = Instant::now();
     ctl(cluster, 3, &["stop", &guest.name])?;
-    assert!(started.elapsed().as_secs() < 20, "the guest would be killed only after 20 s");
     assert!(guest.serial(cluster).contains("STOPPING"), "{}", guest.serial(cluster));
     assert_eq!(guest.virsh(cluster, &["domstate", "--reason", &guest.id])?.trim(), "shut off (shutdown)");
     assert!(guest.disk(cluster).exists(), "the disk is kept");

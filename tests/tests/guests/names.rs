@@ -4,37 +4,35 @@
 use super::{
     guest::Guest,
     shell::Shell,
-    support::{ctl, print_measurement, three_of, tiny},
+    support::{ctl, print_measurement},
 };
 use anyhow::{Context, Result};
 use std::{net::Ipv4Addr, time::Instant};
 use waifud_tests::{
     cluster::{Cluster, SOON},
-    lab::{Host, Lab, Process, eventually},
+    lab::{Host, Process, eventually},
 };
 
 /// A name outside the cluster, and its address.
 const EXTERNAL: (&str, &str) = ("www.example.test", "192.0.2.77");
 
-#[tokio::test(flavor = "multi_thread")]
-async fn vm_name_resolves_everywhere_until_the_vm_is_deleted() -> Result<()> {
-    let lab = Lab::new(3)?;
-    let external = lab.host(1).address();
-    let _resolver = resolver(lab.host(1))?;
-    let mut cluster = three_of(lab, &format!("[network]\ndns = [\"{external}\"]\n")).await?;
-    let gateways = gateways(&cluster).await?;
-    let asker = tiny(&cluster, "asker", "n3", &[]).await?;
-    let mut shell = Shell::open(&cluster, &asker)?;
+/// n1 must run [`resolver`], and be the cluster's DNS server. The guest is on n3; the other daemons are killed at the end.
+pub(crate) async fn vm_name_resolves_everywhere_until_it_is_deleted(
+    cluster: &mut Cluster,
+    asker: &Guest,
+) -> Result<()> {
+    let gateways = gateways(cluster).await?;
+    let mut shell = Shell::open(cluster, asker)?;
 
-    other_names_are_forwarded(&cluster, &gateways, &mut shell)?;
-    let target = new_name_resolves_at_once(&cluster, &gateways, &mut shell).await?;
-    address_resolves_to_the_name(&cluster, &gateways, &mut shell, target)?;
-    name_is_deleted_with_its_vm(&cluster, &gateways, &mut shell)?;
-    lookups_need_no_peers(&mut cluster, &gateways, &mut shell, &asker)
+    other_names_are_forwarded(cluster, &gateways, &mut shell)?;
+    let target = new_name_resolves_at_once(cluster, &gateways, &mut shell).await?;
+    address_resolves_to_the_name(cluster, &gateways, &mut shell, target)?;
+    name_is_deleted_with_its_vm(cluster, &gateways, &mut shell)?;
+    lookups_need_no_peers(cluster, &gateways, &mut shell, asker)
 }
 
 /// An external DNS server that knows [`EXTERNAL`].
-fn resolver(host: &Host) -> Result<Process> {
+pub(crate) fn resolver(host: &Host) -> Result<Process> {
     let address = host.address().to_string();
     let (name, answer) = EXTERNAL;
     let arguments = [
@@ -61,7 +59,7 @@ async fn gateways(cluster: &Cluster) -> Result<Vec<String>> {
         let node = net.nodes.iter().find(|node| node.node.as_str() == host.name());
         node.map(|node| node.gateway.to_string()).with_context(|| format!("{} has no subnet", host.name()))
     };
-    cluster.lab().hosts().iter().map(of).collect()
+    cluster.lab().hosts().iter().take(3).map(of).collect()
 }
 
 /// Queries the DNS server of each node on that node, until the output of `drill` contains the expected text.

@@ -1,13 +1,13 @@
-//! What a guest can and cannot reach, tested from its own shell.
+//! What a guest can and cannot reach, tested from its own shell. The steps of `laptop` and `names` use the same cluster and guests.
 
 use super::{
     guest::Guest,
+    laptop, names,
     shell::Shell,
-    support::{ctl, three_of, until},
+    support::{three_of, tiny},
 };
 use anyhow::{Context, Result};
 use std::time::Duration;
-use waifud_model::observed::VmState;
 use waifud_tests::{
     cluster::{Cluster, SOON},
     lab::{Host, Lab, Process, eventually},
@@ -19,20 +19,27 @@ const OUTSIDE: &str = "198.51.100.1";
 const STRANGER: usize = 4;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn guest_reaches_the_outside_but_not_its_host() -> Result<()> {
-    let cluster = three_of(Lab::new(STRANGER)?, "").await?;
-    ctl(&cluster, 1, &["create", "-t", "tiny", "-n", "inside", "-m", "256M", "-N", "n2"])?;
-    let guest = Guest::of(&cluster, &until(&cluster.client(1), "inside", VmState::Running).await?)?;
-    guest.serves(&cluster).await?;
-    let mut shell = Shell::open(&cluster, &guest)?;
+async fn guests_laptops_and_names_share_one_network() -> Result<()> {
+    let lab = Lab::new(STRANGER)?;
+    let _resolver = names::resolver(lab.host(1))?;
+    let settings = format!("[network]\ndns = [\"{}\"]\n", lab.host(1).address());
+    let mut cluster = three_of(lab, &settings).await?;
+    let (inside, asker) = tokio::try_join!(tiny(&cluster, "inside", "n2", &[]), tiny(&cluster, "asker", "n3", &[]))?;
+    guest_reaches_the_outside_but_not_its_host(&cluster, &inside)?;
+    laptop::mesh_peer_reaches_all_guests_but_no_node_api(&cluster, [&inside, &asker])?;
+    names::vm_name_resolves_everywhere_until_it_is_deleted(&mut cluster, &asker).await
+}
+
+fn guest_reaches_the_outside_but_not_its_host(cluster: &Cluster, guest: &Guest) -> Result<()> {
+    let mut shell = Shell::open(cluster, guest)?;
     assert_eq!(shell.run("hostname")?.output, "inside");
 
-    the_outside_is_reached(&cluster, &guest, &mut shell)?;
-    the_host_is_not_reached(&cluster, &guest, &mut shell)?;
-    other_nodes_are_not_reached(&cluster, &mut shell)?;
-    docker_does_not_cut_guests_off(&cluster, &guest, &mut shell)?;
-    spoofed_source_address_is_dropped(&guest, &mut shell)?;
-    dhcp_server_in_a_guest_is_blocked(&cluster, &guest, &mut shell)
+    the_outside_is_reached(cluster, guest, &mut shell)?;
+    the_host_is_not_reached(cluster, guest, &mut shell)?;
+    other_nodes_are_not_reached(cluster, &mut shell)?;
+    docker_does_not_cut_guests_off(cluster, guest, &mut shell)?;
+    spoofed_source_address_is_dropped(guest, &mut shell)?;
+    dhcp_server_in_a_guest_is_blocked(cluster, guest, &mut shell)
 }
 
 fn gateway(guest: &Guest) -> Result<String> {

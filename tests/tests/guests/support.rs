@@ -9,12 +9,15 @@ use waifud_tests::{
     lab::{Lab, tiny_image},
 };
 
+/// Adds the template `tiny` on n1.
+pub(crate) fn with_tiny(cluster: Cluster) -> Result<Cluster> {
+    ctl(&cluster, 1, &["template", "add", "tiny", "--file", tiny_image()?.to_str().context("the path is not UTF-8")?])?;
+    Ok(cluster)
+}
+
 /// One daemon that runs guests, and the template `tiny`.
 pub(crate) async fn one_with_tiny(lab: Lab) -> Result<Cluster> {
-    let image = tiny_image()?;
-    let cluster = Cluster::start(lab, WITH_GUESTS).await?;
-    ctl(&cluster, 1, &["template", "add", "tiny", "--file", image.to_str().context("the path is not UTF-8")?])?;
-    Ok(cluster)
+    with_tiny(Cluster::start(lab, WITH_GUESTS).await?)
 }
 
 /// Three daemons that run guests, and the template `tiny`, added on n1.
@@ -24,10 +27,7 @@ pub(crate) async fn three_with_tiny() -> Result<Cluster> {
 
 /// Like [`three_with_tiny`], on the first three hosts of this lab and with additional settings.
 pub(crate) async fn three_of(lab: Lab, settings: &str) -> Result<Cluster> {
-    let image = tiny_image()?;
-    let cluster = Cluster::start_on(lab, 3, &format!("{WITH_GUESTS}{settings}")).await?;
-    ctl(&cluster, 1, &["template", "add", "tiny", "--file", image.to_str().context("the path is not UTF-8")?])?;
-    Ok(cluster)
+    with_tiny(Cluster::start_on(lab, 3, &format!("{WITH_GUESTS}{settings}")).await?)
 }
 
 /// Creates a VM on this node through n1, with additional arguments, and waits until its guest serves its page.

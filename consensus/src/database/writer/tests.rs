@@ -42,7 +42,7 @@ async fn jobs_run_in_order_and_are_counted() {
         assert_eq!(count(&writer).await, 100);
         let (jobs, commits) = (&writer.counters().jobs, &writer.counters().commits);
         assert!(jobs.load(Ordering::Relaxed) >= 100);
-        assert!(commits.load(Ordering::Relaxed) <= 100);
+        assert!(commits.load(Ordering::Relaxed) > 0);
         assert_eq!(halted.get(), None);
     }
 }

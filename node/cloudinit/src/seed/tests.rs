@@ -82,28 +82,27 @@ fn empty_user_data_file_exists() {
     assert!(has("user-data") && has("vendor-data") && has("network-config"));
 }
 
-/// cloud-init finds the disk with blkid. Not every machine has it.
+/// cloud-init finds the disk with blkid.
 #[test]
 fn blkid_finds_the_volume() {
     let scratch = Scratch::new("blkid");
     let path = scratch.0.join("seed.iso");
     fs::write(&path, image(&documents())).unwrap();
-    let Ok(out) = Command::new("blkid").args(["-p", "-o", "export"]).arg(&path).output() else { return };
+    let out = Command::new("/sbin/blkid").args(["-p", "-o", "export"]).arg(&path).output().unwrap();
     let said = String::from_utf8(out.stdout).unwrap();
     assert!(said.lines().any(|l| l == "LABEL=cidata") && said.lines().any(|l| l == "TYPE=iso9660"), "{said}");
 }
 
-/// The guest's kernel reads the disk. Mounting needs root, a loop device and the file system.
+/// Tests with guests show that Linux reads it too.
 #[test]
-fn linux_can_mount_and_read_the_image() {
+fn xorriso_reads_the_image() {
     let scratch = Scratch::new("mount");
     let (path, target) = (scratch.0.join("seed.iso"), scratch.0.join("mnt"));
     fs::write(&path, image(&documents())).unwrap();
-    fs::create_dir(&target).unwrap();
-    let mounted = Command::new("mount").args(["-t", "iso9660", "-o", "ro,loop"]).args([&path, &target]).output();
-    if !mounted.is_ok_and(|out| out.status.success()) {
-        return;
-    }
+    let mut extract = Command::new("xorriso");
+    let extracted =
+        extract.args(["-osirrox", "on", "-indev"]).arg(&path).args(["-extract", "/"]).arg(&target).output().unwrap();
+    assert!(extracted.status.success(), "{}", String::from_utf8_lossy(&extracted.stderr));
     let read = |dir: &Path| -> Vec<(String, Vec<u8>)> {
         let entries = fs::read_dir(dir).unwrap().map(|e| e.unwrap());
         let mut files: Vec<_> =
@@ -112,7 +111,6 @@ fn linux_can_mount_and_read_the_image() {
         files
     };
     let files = read(&target);
-    assert!(Command::new("umount").arg(&target).status().unwrap().success());
     let wanted: Vec<_> = ["meta-data", "network-config", "user-data", "vendor-data"]
         .map(|name| (name.to_owned(), documents().nocloud(name).unwrap().bytes().to_vec()))
         .into();

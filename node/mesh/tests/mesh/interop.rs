@@ -3,7 +3,7 @@
 
 use std::process::{Child, Stdio};
 
-use crate::lab::{Host, Wire, echo, eventually, installed, reach, status_of, transfer};
+use crate::lab::{Host, Wire, echo, eventually, reach, status_of, transfer};
 
 /// Another implementation on one of our hosts, with the same address plan.
 struct Stock {
@@ -48,10 +48,6 @@ impl Drop for Stock {
 }
 
 fn works_with(program: &str, arguments: &[&str]) {
-    if !installed(program) || !installed("wg") {
-        println!("{program} or wg is not installed; skipped");
-        return;
-    }
     let wire = Wire::new();
     let (ours, theirs) = (Host::new(&wire, 1), Host::new(&wire, 2));
     let (mesh, _link) = ours.start(&[&theirs]);
@@ -80,6 +76,7 @@ fn wireguard_go() {
 }
 
 #[test]
+#[ignore = "needs boringtun-cli; tests/lab/test.sh boringtun installs it"]
 fn boringtun_cli() {
     works_with("boringtun-cli", &["-f", "--disable-drop-privileges"]);
 }

@@ -2,11 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stdout, missing_docs, unreachable_pub)]
 
-#[path = "../lab/mod.rs"]
-mod lab;
-
 mod hosts;
 mod interop;
+mod kernel;
+mod lab;
 mod metadata;
 mod peers;
 mod traffic;

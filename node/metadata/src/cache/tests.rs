@@ -7,7 +7,9 @@ use proptest::prelude::*;
 use redis::{AsyncCommands, aio::MultiplexedConnection};
 use std::{
     path::Path,
+    pin::pin,
     process::{Child, Command, Stdio},
+    task::{Context, Poll, Waker},
 };
 use tokio::io::AsyncWriteExt;
 use waifud_model::cloud_init::Imds;
@@ -108,14 +110,6 @@ async fn put(cache: &Cache, entry: &Entry) {
     tokio::time::timeout(LONG, cache.drained()).await.expect("never written");
 }
 
-/// Checks that a read takes no longer than promised, with some milliseconds for the scheduler.
-async fn quick(asking: impl Future<Output = Result<Option<Entry>, CacheError>>) -> Result<Option<Entry>, CacheError> {
-    let started = Instant::now();
-    let answer = asking.await;
-    assert!(started.elapsed() < READ_WITHIN * 4, "{:?}", started.elapsed());
-    answer
-}
-
 #[tokio::test]
 async fn written_entry_is_readable_by_nodes_and_operators() {
     let server = Server::new(&[]).await;
@@ -175,7 +169,7 @@ async fn older_entry_only_replaces_unauthenticated_ones() {
 async fn writes_are_kept_until_the_server_is_available() {
     let mut server = Server::absent();
     let (cache, entry) = (server.cache(), entry(2, 1));
-    assert!(quick(cache.get_by_vm(entry.vm, Generation(1))).await.is_err());
+    assert!(cache.get_by_vm(entry.vm, Generation(1)).await.is_err());
     // The breaker is open now.
     assert!(matches!(cache.get_by_vm(entry.vm, Generation(1)).await, Err(CacheError::Unavailable(_))));
     cache.put(entry.clone()).unwrap();
@@ -190,7 +184,7 @@ async fn killed_server_is_found_again() {
     let (cache, entry) = (server.cache(), entry(2, 1));
     put(&cache, &entry).await;
     server.kill();
-    assert!(quick(cache.get_by_vm(entry.vm, Generation(1))).await.is_err());
+    assert!(cache.get_by_vm(entry.vm, Generation(1)).await.is_err());
     server.start(&[]).await;
     // The entry is written again, and the successful write closes the breaker for reads too.
     put(&cache, &entry).await;
@@ -203,12 +197,11 @@ async fn hanging_server_delays_only_one_read() {
     let (cache, entry) = (server.cache(), entry(2, 1));
     put(&cache, &entry).await;
     server.signal("-STOP");
-    assert!(matches!(quick(cache.get_by_ip(entry.ip)).await, Err(CacheError::Unavailable(_))));
-    let started = Instant::now();
-    for _ in 0..1000 {
-        assert!(cache.get_by_vm(entry.vm, Generation(1)).await.is_err());
-    }
-    assert!(started.elapsed() < READ_WITHIN, "{:?}", started.elapsed());
+    let first = cache.get_by_ip(entry.ip).await;
+    assert!(matches!(first, Err(CacheError::Unavailable("Redis did not respond in time"))), "{first:?}");
+    // The next read has its answer without waiting at all.
+    let next = pin!(cache.get_by_vm(entry.vm, Generation(1))).poll(&mut Context::from_waker(Waker::noop()));
+    assert!(matches!(next, Poll::Ready(Err(CacheError::Unavailable("Redis failed a moment ago")))), "{next:?}");
     // Writes are queued without waiting.
     cache.put(self::entry(3, 1)).unwrap();
     server.signal("-CONT");
@@ -251,8 +244,8 @@ async fn invalid_protocol_answers_are_errors() {
         }
     });
     let cache = Cache::connect(&settings(&format!("redis+unix://{}", path.display())), SECRET).unwrap();
-    assert!(quick(cache.get_by_vm(entry(2, 1).vm, Generation(1))).await.is_err());
-    assert!(quick(cache.get_by_ip(entry(2, 1).ip)).await.is_err());
+    assert!(cache.get_by_vm(entry(2, 1).vm, Generation(1)).await.is_err());
+    assert!(cache.get_by_ip(entry(2, 1).ip).await.is_err());
 }
 
 #[tokio::test]

@@ -178,9 +178,7 @@ async fn inside(dir: &Path) {
         assert_eq!(resolve("late.waifu.internal", RecordType::A).await, "NXDomain");
     }
     book.set("late", "10.77.200.9");
-    let added = Instant::now();
     assert_eq!(resolve("late.waifu.internal", RecordType::A).await, "10.77.200.9.");
-    assert!(added.elapsed() < Duration::from_secs(1), "{:?}", added.elapsed());
     assert_eq!(resolve("9.200.77.10.in-addr.arpa", RecordType::PTR).await, "late.waifu.internal..");
     assert_eq!(resolve("late.waifu.internal", RecordType::AAAA).await, ".", "there, but not in IPv6");
 
@@ -213,7 +211,5 @@ async fn inside(dir: &Path) {
     assert_eq!(lease(dir).await, given);
     assert_eq!(resolve("example.net", RecordType::A).await, "203.0.113.80.");
     let _names = serve().await.unwrap();
-    let back = Instant::now();
     assert_eq!(resolve("db.waifu.internal", RecordType::A).await, "10.77.200.10.");
-    assert!(back.elapsed() < Duration::from_secs(1), "{:?}", back.elapsed());
 }

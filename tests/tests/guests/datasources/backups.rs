@@ -25,7 +25,7 @@ while True:
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+#[ignore = "takes minutes; tests/lab/test.sh incidents runs it"]
 async fn database_and_identity_survive_the_loss_of_the_node() -> Result<()> {
     let mut targets = BackupTargets::new()?;
     let bench = Bench::start(&debian_image()?).await?;

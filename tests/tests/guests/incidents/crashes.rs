@@ -21,7 +21,7 @@ use waifud_tests::{
 const TIMEOUT: Duration = Duration::from_mins(5);
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+#[ignore = "takes minutes; tests/lab/test.sh incidents runs it"]
 async fn crashed_guest_is_restarted_and_the_reason_reported() -> Result<()> {
     let cluster = one_with_tiny(Lab::new(1)?).await?;
     let guest = tiny(&cluster, "web-1", "n1", &["--add-disk", "data=50M"]).await?;
@@ -37,7 +37,7 @@ async fn console_opens_with_additional_disks(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+#[ignore = "takes minutes; tests/lab/test.sh incidents runs it"]
 async fn guest_with_a_wrong_address_is_reported() -> Result<()> {
     let cluster = one_with_tiny(Lab::new(1)?).await?;
     let guest = tiny(&cluster, "web-1", "n1", &[]).await?;

@@ -133,7 +133,7 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
 
 /// An image is deleted, the disks' file system is not mounted at boot, a disk is truncated, and all data moves to another directory.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+#[ignore = "takes minutes; tests/lab/test.sh incidents runs it"]
 async fn guests_recover_from_missing_images_and_disks() -> Result<()> {
     let (mut cluster, guest) = one_with("web-1").await?;
     an_image_is_deleted(&cluster, &guest).await?;

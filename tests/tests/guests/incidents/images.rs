@@ -32,7 +32,7 @@ async fn new_template_survives_the_loss_of_its_first_node() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+#[ignore = "takes minutes; tests/lab/test.sh incidents runs it"]
 async fn images_in_use_are_kept_and_restored() -> Result<()> {
     let mut cluster = three_with_tiny().await?;
     let guest = tiny(&cluster, "web-1", "n2", &[]).await?;

@@ -12,7 +12,7 @@ use waifud_tests::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; tests/lab/incidents.sh runs it"]
+#[ignore = "takes minutes; tests/lab/test.sh incidents runs it"]
 async fn doctor_reports_mesh_problems_and_moved_nodes_stay_reachable() -> Result<()> {
     let cluster = three_of(Lab::new(3)?, "").await?;
     let guest = tiny(&cluster, "web", "n3", &[]).await?;

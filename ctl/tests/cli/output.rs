@@ -1,15 +1,6 @@
 //! Tests of output formats: the JSON that `waifuctl` creates itself matches its help text, and colours are only used when wanted.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
-use fake::{Fake, ended, ok, refuse, vm, waifuctl};
+use crate::fake::{Fake, ended, ok, refuse, vm, waifuctl};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use waifud_api::problem::ProblemCode;

@@ -1,16 +1,7 @@
 //! Tests of `waifuctl net`: the WireGuard configuration, its file, and that private keys are never sent.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
+use crate::fake::{Fake, ok, refuse};
 use expect_test::expect;
-use fake::{Fake, ok, refuse};
 use http::Response;
 use http_body_util::Full;
 use serde_json::{Value, json};
@@ -94,32 +85,26 @@ async fn private_key_stays_in_the_configuration() {
     .assert_eq(&ended.err);
     let requests = requests.lock().unwrap();
     assert!(!requests[0].to_string().contains(&private));
-    if let Some(public) = wg_pubkey(&private) {
-        assert_eq!(requests[0]["key"], public);
-    }
+    assert_eq!(requests[0]["key"], wg_pubkey(&private));
     wg_quick_takes(&ended.out);
 }
 
-/// The public key according to `wg pubkey`, if it is installed.
-fn wg_pubkey(private: &str) -> Option<String> {
-    let mut wg = Command::new("wg").arg("pubkey").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+/// The public key according to `wg pubkey`.
+fn wg_pubkey(private: &str) -> String {
+    let mut wg = Command::new("wg").arg("pubkey").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     wg.stdin.take().unwrap().write_all(private.as_bytes()).unwrap();
     let output = wg.wait_with_output().unwrap();
     assert!(output.status.success());
-    Some(String::from_utf8(output.stdout).unwrap().trim().to_owned())
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
-/// Checks the file with `wg-quick strip`, if it is installed. Needs root.
+/// Checks the file with `wg-quick strip`. It insists on root, which a user namespace provides.
 fn wg_quick_takes(config: &str) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("waifu.conf");
     fs::write(&path, config).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-    let root = std::os::unix::fs::MetadataExt::uid(&fs::metadata("/proc/self").unwrap()) == 0;
-    if !root || !std::path::Path::new("/usr/bin/wg-quick").exists() {
-        return;
-    }
-    let stripped = Command::new("wg-quick").arg("strip").arg(&path).output().unwrap();
+    let stripped = Command::new("unshare").args(["--map-root-user", "wg-quick", "strip"]).arg(&path).output().unwrap();
     assert!(stripped.status.success(), "{}", String::from_utf8_lossy(&stripped.stderr));
     let stripped = String::from_utf8(stripped.stdout).unwrap();
     assert!(stripped.contains("AllowedIPs = 10.77.1.0/24") && !stripped.contains("PostUp"), "{stripped}");

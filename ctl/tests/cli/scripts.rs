@@ -1,16 +1,7 @@
 //! Tests of the output and exit codes that scripts depend on, against fake servers.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
+use crate::fake::{Fake, created, ended, ok, problem, refuse, vm, waifuctl};
 use expect_test::expect;
-use fake::{Fake, created, ended, ok, problem, refuse, vm, waifuctl};
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
@@ -342,10 +333,10 @@ async fn ctrl_c_says_that_the_operation_continues() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(fake::DEADLINE, waits).await.expect("it polls");
+    tokio::time::timeout(crate::fake::DEADLINE, waits).await.expect("it polls");
     let pid = child.id().unwrap().to_string();
     assert!(std::process::Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
-    let status = tokio::time::timeout(fake::DEADLINE, child.wait()).await.unwrap().unwrap();
+    let status = tokio::time::timeout(crate::fake::DEADLINE, child.wait()).await.unwrap().unwrap();
     while let Some(line) = err.next_line().await.unwrap() {
         printed = format!("{printed}\n{line}");
     }
@@ -419,7 +410,7 @@ async fn followed_events_are_one_line_each() {
     let mut child = fake.command(&["events", "--follow", "-o", "json"]).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     for expected in ["1.0", "2.0"] {
-        let line = tokio::time::timeout(fake::DEADLINE, lines.next_line()).await.unwrap().unwrap().unwrap();
+        let line = tokio::time::timeout(crate::fake::DEADLINE, lines.next_line()).await.unwrap().unwrap().unwrap();
         assert_eq!(serde_json::from_str::<Value>(&line).unwrap()["id"], expected);
     }
     child.kill().await.unwrap();
@@ -433,6 +424,6 @@ async fn closed_pipe_is_not_a_failure() {
     let mut out = child.stdout.take().unwrap();
     out.read_exact(&mut first).await.unwrap();
     drop(out);
-    let ended: fake::Ended = child.wait_with_output().await.unwrap().into();
+    let ended: crate::fake::Ended = child.wait_with_output().await.unwrap().into();
     assert_eq!((ended.code, ended.err.as_str()), (0, ""));
 }

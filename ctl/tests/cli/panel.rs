@@ -1,16 +1,7 @@
 //! Tests `waifuctl panel` like a browser: the link works for one browser, which can then use the API.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
+use crate::fake::{Fake, ok};
 use bytes::Bytes;
-use fake::{Fake, ok};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper_util::rt::TokioIo;
@@ -46,11 +37,11 @@ async fn only_the_browser_with_the_link_can_use_the_api() {
             page.headers_mut().insert("set-cookie", "session=node".parse().unwrap());
             page
         }
-        _ => fake::refuse(waifud_api::problem::ProblemCode::NoSuchEndpoint),
+        _ => crate::fake::refuse(waifud_api::problem::ProblemCode::NoSuchEndpoint),
     });
     let mut child = fake.command(&["panel", "--no-open"]).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-    let link = tokio::time::timeout(fake::DEADLINE, lines.next_line()).await.unwrap().unwrap().unwrap();
+    let link = tokio::time::timeout(crate::fake::DEADLINE, lines.next_line()).await.unwrap().unwrap().unwrap();
     let (address, path) = link.strip_prefix("http://").unwrap().split_once('/').unwrap();
 
     let (shut, _) = ask(address, Request::get("/api/v1/cluster"), "").await;

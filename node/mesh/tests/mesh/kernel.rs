@@ -1,14 +1,10 @@
-//! The kernel's WireGuard. Needs root, `ip` and a kernel that has it: `cargo test -p waifud-mesh --test kernel -- --ignored`.
-
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stdout, missing_docs, unreachable_pub)]
-
-mod lab;
+//! The kernel's WireGuard. Needs root, `ip` and a kernel that has it: `tests/lab/kernel-wireguard.sh` runs it.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use crate::lab::{Host, Wire, echo, interface, reach, status_of, transfer};
 use bytes::Bytes;
-use lab::{Host, Wire, echo, interface, reach, status_of, transfer};
 use waifud_mesh::{
     KernelMesh, Kind, METADATA_ADDRESS, Mesh, MeshConfig, PeerConfig, PrivateKey, host, kernel_available,
 };
@@ -133,7 +129,7 @@ fn guests_keep_their_address_at_the_metadata_service() {
     });
     guest.run(|| {
         let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
-        socket.set_read_timeout(Some(lab::TIMEOUT)).unwrap();
+        socket.set_read_timeout(Some(crate::lab::TIMEOUT)).unwrap();
         socket.send_to(b"who am I", (METADATA_ADDRESS, 80)).unwrap();
         socket.recv(&mut [0; 64]).unwrap();
     });

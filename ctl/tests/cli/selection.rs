@@ -1,16 +1,7 @@
 //! Tests of commands for many VMs, which are selected by patterns and labels, and of commands that scripts can repeat.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
+use crate::fake::{Fake, created, ended, ok, problem, refuse, vm};
 use expect_test::expect;
-use fake::{Fake, created, ended, ok, problem, refuse, vm};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,

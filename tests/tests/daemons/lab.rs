@@ -126,8 +126,8 @@ fn power_loss_keeps_only_files() -> Result<()> {
     Ok(())
 }
 
-const NETWORK: &str = include_str!("lab/network.xml");
-const DOMAIN: &str = include_str!("lab/domain.xml");
+const NETWORK: &str = include_str!("../../lab/network.xml");
+const DOMAIN: &str = include_str!("../../lab/domain.xml");
 
 #[test]
 fn guest_boots_and_survives_libvirtd_restart() -> Result<()> {

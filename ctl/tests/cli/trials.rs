@@ -1,16 +1,7 @@
 //! Tests `--dry-run` of destructive commands: the cluster only checks the request, and the exit code is that of the real command.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
+use crate::fake::{Fake, Reply, ok, problem, refuse, vm};
 use expect_test::expect;
-use fake::{Fake, Reply, ok, problem, refuse, vm};
 use http::StatusCode;
 use serde_json::json;
 use waifud_api::problem::{Problem, ProblemCode};

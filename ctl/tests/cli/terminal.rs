@@ -1,16 +1,7 @@
 //! Tests on a real terminal (tmux): progress with running clocks, progress bars, tables that are redrawn in place, and Ctrl-C.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
+use crate::fake::{DEADLINE, Fake, created, ok, refuse, vm, waifuctl};
 use expect_test::expect;
-use fake::{DEADLINE, Fake, created, ok, refuse, vm, waifuctl};
 use serde_json::json;
 use std::{
     path::PathBuf,
@@ -30,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A terminal of 90 by 20 cells in which one command runs.
 struct Screen {
-    dir: TempDir,
+    _dir: TempDir,
     socket: PathBuf,
 }
 
@@ -44,7 +35,7 @@ impl Screen {
             "trap : INT; env -i TERM=tmux-256color NO_COLOR=1 LANG=C.UTF-8 WAIFU_HOST={endpoint} {} {words}; echo \"ended with $?\"; cat",
             env!("CARGO_BIN_EXE_waifuctl")
         );
-        let screen = Self { dir, socket };
+        let screen = Self { _dir: dir, socket };
         let started = screen.tmux(&["-f", "/dev/null", "new-session", "-d", "-x", "90", "-y", "20", &line]);
         assert!(started.status.success(), "{}", String::from_utf8_lossy(&started.stderr));
         screen

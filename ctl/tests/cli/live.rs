@@ -1,16 +1,7 @@
 //! Tests of `--watch`, waiting and following, also when a node fails; of shell completion, `ssh` and `doctor`.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
+use crate::fake::{DEADLINE, Fake, Reply, created, ended, https, ok, refuse, vm, waifuctl};
 use expect_test::expect;
-use fake::{DEADLINE, Fake, Reply, created, ended, https, ok, refuse, vm, waifuctl};
 use http_body_util::Full;
 use serde_json::{Value, json};
 use std::{
@@ -19,7 +10,6 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
 };
 use tokio::{
     io::{AsyncBufRead, AsyncBufReadExt as _, BufReader, Lines},
@@ -162,7 +152,8 @@ async fn wait_continues_at_the_next_node() {
     tokio::time::timeout(DEADLINE, waits).await.expect("it polls the first node");
     dead.store(true, Ordering::Relaxed);
     first.die();
-    let done: fake::Ended = tokio::time::timeout(DEADLINE, child.wait_with_output()).await.unwrap().unwrap().into();
+    let done: crate::fake::Ended =
+        tokio::time::timeout(DEADLINE, child.wait_with_output()).await.unwrap().unwrap().into();
     assert_eq!((done.code, done.out.as_str()), (0, "web-1\n"), "{}", done.err);
     let moved = format!("{} is unreachable; going on at {}\n", first.endpoint(), second.endpoint());
     assert_eq!(done.err.matches(&moved).count(), 1, "{}", done.err);
@@ -204,12 +195,11 @@ async fn followed_events_survive_a_node_failure() {
     child.kill().await.unwrap();
 }
 
-/// The completions that the shell gets, and how long they took.
-async fn completed(command: &mut tokio::process::Command) -> (String, Duration) {
-    let start = Instant::now();
+/// The completions that the shell gets.
+async fn completed(command: &mut tokio::process::Command) -> String {
     let done = tokio::time::timeout(DEADLINE, command.output()).await.unwrap().unwrap();
     assert!(done.stderr.is_empty(), "it prints no errors: {}", String::from_utf8_lossy(&done.stderr));
-    (String::from_utf8(done.stdout).unwrap(), start.elapsed())
+    String::from_utf8(done.stdout).unwrap()
 }
 
 fn asking(words: &[&str]) -> tokio::process::Command {
@@ -231,25 +221,25 @@ async fn object_names_are_completed() {
         }])),
         _ => refuse(ProblemCode::NoSuchEndpoint),
     });
-    let (output, _) = completed(asking(&["cluster", "token", "revoke", "00"]).env("WAIFU_HOST", fake.endpoint())).await;
+    let output = completed(asking(&["cluster", "token", "revoke", "00"]).env("WAIFU_HOST", fake.endpoint())).await;
     assert_eq!(output, "0000000000000001");
     for verb in ["show", "ip", "ssh", "delete", "edit", "wait"] {
-        let (output, _) = completed(asking(&[verb, "we"]).env("WAIFU_HOST", fake.endpoint())).await;
+        let output = completed(asking(&[verb, "we"]).env("WAIFU_HOST", fake.endpoint())).await;
         assert_eq!(output, "web-1\nweb-2", "{verb}");
     }
-    let (output, _) = completed(&mut asking(&["-H", &fake.endpoint(), "show", "d"])).await;
+    let output = completed(&mut asking(&["-H", &fake.endpoint(), "show", "d"])).await;
     assert_eq!(output, "db-1", "--host is used");
-    let (output, _) = completed(&mut asking(&["node", "list", "--columns", "name,addr"])).await;
+    let output = completed(&mut asking(&["node", "list", "--columns", "name,addr"])).await;
     assert_eq!(output, "name,address");
-    let (output, _) = completed(&mut asking(&["node", "unc"])).await;
+    let output = completed(&mut asking(&["node", "unc"])).await;
     assert_eq!(output, "uncordon");
-    let (output, _) = completed(asking(&["show", ""]).env("WAIFU_HOST", fake.endpoint())).await;
+    let output = completed(asking(&["show", ""]).env("WAIFU_HOST", fake.endpoint())).await;
     assert_eq!(output, "db-1\nweb-1\nweb-2", "options are not suggested in place of a name");
-    let (output, _) = completed(&mut asking(&["show", "--wa"])).await;
+    let output = completed(&mut asking(&["show", "--wa"])).await;
     assert_eq!(output, "--watch");
-    let (output, _) = completed(&mut asking(&["create", "-t", "tiny", ""])).await;
+    let output = completed(&mut asking(&["create", "-t", "tiny", ""])).await;
     assert!(output.contains("--memory"), "nothing else can follow: {output}");
-    let (output, _) = completed(&mut asking(&["help", "ex"])).await;
+    let output = completed(&mut asking(&["help", "ex"])).await;
     assert_eq!(output, "export\nexec\nexit-codes");
 }
 
@@ -258,13 +248,14 @@ async fn completion_does_not_wait_for_a_dead_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("api.sock");
     // It accepts connections but never answers.
-    let _silent = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    let silent = std::os::unix::net::UnixListener::bind(&socket).unwrap();
     let host = format!("unix:{}", socket.display());
-    let (output, took) = completed(asking(&["show", "we"]).env("WAIFU_HOST", host)).await;
+    let output = completed(asking(&["show", "we"]).env("WAIFU_HOST", host)).await;
     assert_eq!(output, "");
-    // The limit is 300 ms, but a busy machine may add to it. The client's own timeout would be 10 s.
-    assert!(took < Duration::from_secs(5), "{took:?}");
-    let (output, _) = completed(asking(&["show", "we"]).env("WAIFU_HOST", "nonsense")).await;
+    // After its own timeout, the client would have connected again.
+    silent.set_nonblocking(true).unwrap();
+    assert!(silent.incoming().take_while(Result::is_ok).count() <= 1);
+    let output = completed(asking(&["show", "we"]).env("WAIFU_HOST", "nonsense")).await;
     assert_eq!(output, "");
 }
 

@@ -107,13 +107,6 @@ pub fn run(words: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-pub fn installed(program: &str) -> bool {
-    Command::new("sh")
-        .args(["-c", &format!("command -v {program}")])
-        .output()
-        .is_ok_and(|output| output.status.success())
-}
-
 /// The network that connects the machines.
 #[derive(Debug)]
 pub struct Wire {

@@ -2,8 +2,6 @@
 //! default; the lab runs them on a real libvirt with QEMU. `WAIFUD_TEST_LIBVIRT_URI` names it, `WAIFUD_TEST_TINY` the image and
 //! `WAIFUD_TEST_LIBVIRT_NETWORK` the network. The test creates and removes the bridge that it needs.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking, helpers included")]
-
 use std::{net::Ipv4Addr, path::Path, process::Command, time::Duration};
 use tempfile::TempDir;
 use tokio::{

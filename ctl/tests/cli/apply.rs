@@ -1,19 +1,8 @@
 //! Tests of `waifuctl apply` and `waifuctl export` against a fake cluster.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod cluster;
-mod fake;
-mod schema;
-
-use cluster::{Cluster, Files, version};
+use crate::cluster::{Cluster, Files, version};
+use crate::fake::{Fake, ended, waifuctl};
 use expect_test::expect;
-use fake::{Fake, ended, waifuctl};
 use http::Method;
 use serde_json::{Value, json};
 use std::{fs, path::Path};
@@ -387,7 +376,7 @@ async fn documentation_examples_apply() {
 #[tokio::test]
 async fn documentation_examples_match_the_schema() {
     let schema: Value = serde_json::from_str(&ended(waifuctl(&["apply", "--schema"])).await.out).unwrap();
-    let faults = |document: &Value| schema::faults(&schema, &schema, document, "");
+    let faults = |document: &Value| crate::schema::faults(&schema, &schema, document, "");
     let mut documents: Vec<Value> = Vec::new();
     for text in examples("yaml") {
         documents.extend(serde_saphyr::from_multiple::<Value>(&text).unwrap());

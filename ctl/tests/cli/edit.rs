@@ -1,17 +1,8 @@
 //! Tests of `waifuctl edit` and `waifuctl cluster cloud-init`: the user's text must never be lost, and another user's changes must
 //! never be overwritten unseen.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
+use crate::fake::{Ended, documents::Store, ended};
 use expect_test::expect;
-use fake::{Ended, documents::Store, ended};
 use serde_json::json;
 use std::{
     fs,

@@ -1,16 +1,7 @@
 //! Tests of contexts, login and defaults: which CA is pinned, where files are stored, and which servers get a token.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    dead_code,
-    reason = "a test that cannot go on must end; the fake is shared"
-)]
-
-mod fake;
-
+use crate::fake::{Ended, Fake, Reply, ended, https, ok, problem, vm, waifuctl};
 use expect_test::expect;
-use fake::{Ended, Fake, Reply, ended, https, ok, problem, vm, waifuctl};
 use http::request::Parts;
 use serde_json::json;
 use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};

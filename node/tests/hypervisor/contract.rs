@@ -2,8 +2,6 @@
 //! runs, a real libvirt with QEMU. `WAIFUD_TEST_LIBVIRT_URI` names the latter, and `WAIFUD_TEST_LIBVIRT_NETWORK` its guests' network
 //! (`default` if unset).
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking, helpers included")]
-
 use async_trait::async_trait;
 use std::{
     fs::File,

@@ -1,0 +1,18 @@
+//! Tests of the program `waifuctl` against fake servers.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers panic like the tests that call them")]
+
+mod apply;
+mod cluster;
+mod contexts;
+mod edit;
+mod fake;
+mod live;
+mod net;
+mod output;
+mod panel;
+mod schema;
+mod scripts;
+mod selection;
+mod terminal;
+mod trials;
