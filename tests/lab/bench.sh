@@ -20,7 +20,7 @@ tests/lab/install.sh --for bench
 if [[ " $* " == *" --only backup "* || " $* " != *" --only"* ]]; then
 	if [ "$profile" = dev ]; then
 		# With the whole workspace, so that the dependencies have the features that the tests were built with.
-		[ -n "${WAIFUD_LAB_BUILT:-}" ] || cargo build --quiet --locked --workspace --example beside_restic
+		cargo build --quiet --locked --workspace --example beside_restic
 		"${CARGO_TARGET_DIR:-target}/debug/examples/beside_restic" --smoke
 	else
 		cargo run --quiet --locked --profile "$profile" --package waifud-backup --example beside_restic

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# build.sh [--panel]: builds the panel and the programs for the demonstration and the tests, and prints the directory of the
+# build.sh [--panel]: builds the panel and the programs for the tests, and prints the directory of the
 # programs. With --panel, it builds only the panel.
 #
 # It uses the development profile and also builds one test program, so that cargo selects the same crate features as for all
@@ -17,7 +17,7 @@ if stale "$panel/node_modules/.package-lock.json" "$panel/package-lock.json"; th
 	npm --prefix "$panel" ci --ignore-scripts --no-audit --no-fund --loglevel=error >&2
 fi
 if stale "$panel/dist/index.html" "$panel/src" "$panel/build.mjs" "$panel/package-lock.json"; then
-	npm --prefix "$panel" run --silent build >&2
+	npm --prefix "$panel" run --silent build > /dev/null
 fi
 [ "${1:-}" != --panel ] || exit 0
 

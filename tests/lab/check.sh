@@ -3,6 +3,5 @@
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
-cargo fmt --all --check
-cargo clippy --workspace --all-targets --locked --quiet -- -D warnings
+tests/lab/lint.sh
 cargo test --workspace --locked --quiet --lib --test tidy --test state --test api --test cli

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# contract.sh: checks what waifud and other programs assume about each other.
+# contract.sh openapi|alerts|libvirt: checks what waifud and other programs assume about each other.
 #
 # The tools of others must understand waifud's OpenAPI document and its alert rules. And waifud's assumptions about libvirt are
 # checked against a real libvirtd with QEMU, on a host of the lab: these are ignored tests of waifud-node, which stop libvirtd
@@ -13,9 +13,9 @@ generator=0.29.1
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 cd "$here/../.."
-tools=$(realpath -m "${CARGO_TARGET_DIR:-target}")/tools
+. "$here/cache.sh"
 
-lab=contract
+lab=contract-$$
 as_root=
 [ "$EUID" = 0 ] || as_root="sudo --preserve-env env PATH=$PATH"
 hosts() { $as_root "$here/hosts.sh" "$1" --name "$lab" "${@:2}"; }
@@ -58,16 +58,20 @@ held() {
 		cargo test --workspace --locked "$@" -- --ignored --test-threads=1 --skip volumes::
 }
 
-openapi
-alerts
+libvirt() {
+	trap 'hosts down' EXIT
+	hosts up 1
+	WAIFUD_TEST_TINY=$("$here/tiny-image.sh")
+	export WAIFUD_TEST_TINY WAIFUD_TEST_LIBVIRTD_PID_FILE=/run/libvirt/libvirtd.pid
+	export WAIFUD_TEST_LIBVIRT_URI=qemu:///system WAIFUD_TEST_LIBVIRT_NETWORK=guests
+	# These tests create and remove waifud's own network, which cannot exist together with the next one.
+	held --lib
+	# The network for the guests of the following tests.
+	hosts exec n1 virsh --quiet net-create "$here/network.xml"
+	held --test hypervisor
+}
 
-trap 'hosts down' EXIT
-hosts up 1
-WAIFUD_TEST_TINY=$("$here/tiny-image.sh")
-export WAIFUD_TEST_TINY WAIFUD_TEST_LIBVIRTD_PID_FILE=/run/libvirt/libvirtd.pid
-export WAIFUD_TEST_LIBVIRT_URI=qemu:///system WAIFUD_TEST_LIBVIRT_NETWORK=guests
-# These tests create and remove waifud's own network, which cannot exist together with the next one.
-held --lib
-# The network for the guests of the following tests.
-hosts exec n1 virsh --quiet net-create "$here/../tests/lab/network.xml"
-held --test hypervisor --test hardware
+case "${1:-}" in
+openapi | alerts | libvirt) "$1" ;;
+*) sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
+esac

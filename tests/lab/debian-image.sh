@@ -8,12 +8,12 @@
 # emulated CPUs: a small initramfs, one SSH host key, no periodic jobs. The console is the serial port. With debian/from-disk
 # as its first process, the guest runs a single program: see kernel-wireguard.sh.
 #
-# Packages come from this machine's apt sources. The image is cached under target/lab/images by the hash of its recipe, which
+# Packages come from this machine's apt sources. The image is cached by the hash of its recipe, which
 # includes this file; OUT, if given, gets a copy. No loop devices are needed, because both file systems are filled offline.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
-images=$here/../../target/lab/images
+. "$here/cache.sh"
 release=bookworm
 packages=(linux-image-cloud-amd64 initramfs-tools zstd systemd-sysv systemd-resolved libnss-resolve udev dbus netplan.io
 	iproute2 iputils-ping openssh-server sudo cloud-init cloud-guest-utils python3 curl ca-certificates
@@ -39,7 +39,7 @@ masked=(apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all
 die() { echo "debian-image: $*" >&2 && exit 1; }
 
 recipe() {
-	cat "${BASH_SOURCE[0]}" "$here"/debian/* "$here/kernel-options"
+	cat "${BASH_SOURCE[0]}" "$here"/debian/{90_lab.cfg,from-disk,initramfs.conf,mirror.sh,modules,syslinux.cfg} "$here/kernel-options"
 	apt-cache policy "${versioned[@]}" | grep -E '^[a-z]|Candidate'
 }
 
@@ -90,7 +90,7 @@ for tool in mmdebstrap sfdisk mkfs.vfat mke2fs mcopy syslinux qemu-img; do
 	command -v "$tool" > /dev/null || die "$tool is missing; run tests/lab/install.sh --for test"
 done
 
-mkdir -p "$images" && images=$(realpath "$images")
+mkdir -p "$images"
 image=$images/$release-$(recipe | sha256sum | cut -c1-16).qcow2
 # Only one process builds the image, because parallel tests request it at the same time.
 exec 9> "$images/.lock-$release" && flock 9

@@ -13,7 +13,7 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 self=$here/$(basename "${BASH_SOURCE[0]}")
 lab=/run/waifud-lab/demo
 nodes=(n1 n2 n3)
-programs=${CARGO_TARGET_DIR:-$here/../../target}/debug
+programs=${CARGO_TARGET_DIR:-$here/../../target}/demo
 
 die() { echo "demo: $*" >&2 && exit 1; }
 step() { printf '\n[%3d s] %s\n' "$SECONDS" "$*"; }
@@ -62,10 +62,13 @@ make_cluster() {
 up() {
 	step "packages"
 	"$here/install.sh" --for demo
-	step "build (some minutes the first time)"
-	programs=$("$here/build.sh")
-	step "a guest image made from Debian's kernel and busybox"
-	local image
+	step "build (about four minutes the first time), and a guest image made from Debian's kernel and busybox"
+	local image helper
+	"$here/tiny-image.sh" > /dev/null &
+	helper=$!
+	"$here/build.sh" --panel
+	cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --profile demo --package waifud-node --package waifuctl
+	wait $helper
 	image=$("$here/tiny-image.sh")
 	step "${#nodes[@]} hosts"
 	hosts up ${#nodes[@]}

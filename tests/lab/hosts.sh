@@ -37,7 +37,8 @@ private=(etc/libvirt etc/waifud run/dbus run/libvirt run/tailscale run/waifud
 # What libvirtd has learnt about QEMU. Each new host would start QEMU several times to learn it again. libvirtd checks
 # whether these files are still valid.
 capabilities=var/cache/libvirt/qemu/capabilities
-known_capabilities=$here/../../target/lab/capabilities
+. "$here/cache.sh"
+known_capabilities=$cache/capabilities
 
 # Matches the command line of a `run` process.
 supervises='hosts.sh run '

@@ -22,7 +22,7 @@ base=(systemd-sysv dbus iproute2 procps curl openssh-client nftables zstd)
 die() { echo "install-walk: $*" >&2 && exit 1; }
 step() { printf '\n[%3d s] %s\n' "$SECONDS" "$*"; }
 
-[ "$EUID" = 0 ] || exec sudo --preserve-env=CARGO_TARGET_DIR env "PATH=$PATH" "$self" "$@"
+[ "$EUID" = 0 ] || exec sudo --preserve-env env "PATH=$PATH" "$self" "$@"
 PATH=$PATH:/usr/sbin:/sbin
 for tool in mmdebstrap systemd-nspawn; do
 	command -v "$tool" > /dev/null || die "$tool is missing; run tests/lab/install.sh --for test"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# install.sh [--for demo|test|bench]: installs the Debian packages that the build and the demonstration, the tests or the
-# benchmarks need, on a Debian 12 that has only Rust. Prints nothing if nothing is missing.
+# install.sh [--for demo|test|bench|arm]: installs the Debian packages that the build and the demonstration, the tests, the
+# benchmarks or an arm64 guest need, on a Debian 12 that has only Rust. Prints nothing if nothing is missing.
 #
 # It starts no services, because every host of the lab runs its own libvirtd.
 set -euo pipefail
@@ -18,12 +18,14 @@ panel=(nodejs npm)
 # chromium tests the panel; mmdebstrap builds the guest with cloud-init; Python runs schemathesis. The others are tools that
 # operators use with waifud: a cache, a WireGuard peer, SSH, a terminal, compressors, file systems, backups.
 test=(chromium mmdebstrap e2fsprogs ovmf python3-venv redis-server shellcheck wireguard-go wireguard-tools openssh-client openssl ldnsutils tmux
-	bzip2 xz-utils zstd btrfs-progs xfsprogs rclone restic virtinst)
+	bzip2 xz-utils zstd btrfs-progs xfsprogs rclone restic virtinst xorriso)
 # For testing the Debian packages in containers. From the same suite as `virtual`, because a newer libvirt also installs its
 # suite's version of systemd.
 containers=(systemd-container gpg gpg-agent)
 # The programs that waifud is compared with, and GNU time to measure them.
 bench=(aria2 etcd-server iperf3 mktorrent nginx-light redis-server restic time wireguard-go wireguard-tools)
+# From the same suite as `virtual`.
+arm=(qemu-system-arm qemu-efi-aarch64)
 # Downloaded when the guest image is built, so apt must have a source for it.
 guest_kernel=linux-image-cloud-amd64
 backports_list=/etc/apt/sources.list.d/waifud-lab-backports.sources
@@ -35,6 +37,7 @@ wanted() { # PURPOSE
 	# If Node.js was installed from another source, Debian's packages conflict with it.
 	command -v node > /dev/null && command -v npm > /dev/null || printf '%s\n' "${panel[@]}"
 	[ "$1" != test ] || printf '%s\n' "${test[@]}" "${containers[@]}"
+	[ "$1" != arm ] || printf '%s\n' "${arm[@]}" mmdebstrap
 	[ "$1" != bench ] || printf '%s\n' "${bench[@]}"
 }
 
@@ -98,7 +101,7 @@ install() { # PACKAGES...
 	if needs_backports "$@"; then
 		add_backports
 		# The other packages come from the release and are installed first; apt then upgrades those that the newer ones need.
-		mapfile -t release < <(printf '%s\n' "$@" | grep -Fxv -f <(printf '%s\n' "${virtual[@]}" "${containers[@]}"))
+		mapfile -t release < <(printf '%s\n' "$@" | grep -Fxv -f <(printf '%s\n' "${virtual[@]}" "${containers[@]}" "${arm[@]}"))
 		[ ${#release[@]} = 0 ] || apt install --no-install-recommends "${release[@]}"
 		set -- --target-release "$(codename)-backports" "$@"
 	fi
@@ -111,7 +114,7 @@ case "${1:-}" in
 "") ;;
 *) sed -n '2,/^set -/s/^# \{0,1\}//p' "$self" >&2 && exit 2 ;;
 esac
-[[ $purpose =~ ^(demo|test|bench)$ ]] || die "--for demo, test or bench"
+[[ $purpose =~ ^(demo|test|bench|arm)$ ]] || die "--for demo, test, bench or arm"
 
 mapfile -t packages < <(missing "$purpose")
 if [ ${#packages[@]} = 0 ] && knows_the_kernel; then exit 0; fi

@@ -15,8 +15,8 @@ patience=600
 image=$(tests/lab/debian-image.sh)
 work=$(mktemp -d -p "$(dirname "$image")") && trap 'rm -rf "$work"' EXIT
 
-program=$(cargo test --quiet --locked --package waifud-mesh --test kernel --no-run --message-format=json |
-	jq --raw-output 'select(.target.name? == "kernel" and .executable != null) | .executable')
+program=$(cargo test --quiet --locked --workspace --test mesh --no-run --message-format=json |
+	jq --raw-output 'select(.target.name? == "mesh" and .executable != null) | .executable')
 [ -x "$program" ] || { echo "kernel-wireguard: the test program was not built" >&2 && exit 1; }
 cp "$program" "$work/kernel"
 cat > "$work/run" <<'RUN'

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# moto.sh: prints the path of moto_server, the S3 server of the backup tests. If it is not in PATH, it is installed below
-# target/tools, with only the Python packages that S3 needs.
+# moto.sh: prints the path of moto_server, the S3 server of the backup tests. If it is not in PATH, it is installed in the
+# cache, with only the Python packages that S3 needs.
 set -euo pipefail
 
 version=5.2.7
 
 if command -v moto_server; then exit 0; fi
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
-dir=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/tools/moto-$version
+. "$(dirname "${BASH_SOURCE[0]}")/cache.sh"
+dir=$tools/moto-$version
 mkdir -p "$(dirname "$dir")"
 exec 9> "$dir.lock"
 flock 9

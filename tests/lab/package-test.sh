@@ -22,7 +22,7 @@ patience=240
 
 die() { echo "package-test: $*" >&2 && exit 1; }
 
-[ "$EUID" = 0 ] || exec sudo --preserve-env=CARGO_TARGET_DIR env "PATH=$PATH" "$0" "$@"
+[ "$EUID" = 0 ] || exec sudo --preserve-env env "PATH=$PATH" "$0" "$@"
 PATH=$PATH:/usr/sbin:/sbin
 own=$(dpkg --print-architecture)
 arch=$own

@@ -15,6 +15,7 @@ set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 root=$(realpath "$here/../..")
+. "$here/cache.sh"
 cargo_deb_version=3.8.0
 declare -A gnu=([amd64]=x86_64-linux-gnu [arm64]=aarch64-linux-gnu)
 declare -A triple=([amd64]=x86_64-unknown-linux-gnu [arm64]=aarch64-unknown-linux-gnu)
@@ -36,16 +37,17 @@ done
 [ -n "$repository" ] || [ ${#signing[@]} = 0 ] || die "--key and --url belong to --repository DIR"
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
 out=$(realpath -m "${1:-$target/package}")
-stage=$target/package-stage/$arch
+mkdir -p "$target"
+stage=$(mktemp -d -p "$target") && trap 'rm -rf "$stage"' EXIT
 sysroot=$target/lab/sysroot-$arch
 laid=$stage/$([ "$arch" = "$own" ] || echo "${triple[$arch]}/")release
 musl=${triple[$arch]/gnu/musl}
-cargo_deb=$target/tools/bin/cargo-deb
+cargo_deb=$tools/bin/cargo-deb
 
 # A debug build is enough, because cargo-deb runs for a second. Without its lzma feature, it uses the machine's xz.
 tool() {
 	[ "$("$cargo_deb" --version 2> /dev/null)" = $cargo_deb_version ] ||
-		cargo install --quiet --locked --debug --no-default-features --root "$target/tools" cargo-deb@$cargo_deb_version
+		cargo install --quiet --locked --debug --no-default-features --root "$tools" cargo-deb@$cargo_deb_version
 }
 
 # Checks for Rust's standard library for a target and installs it with rustup if possible.
@@ -85,12 +87,12 @@ cross() {
 
 # Builds the programs, and this machine's versions of them, which generate the manual pages and completions.
 build() {
-	WAIFUD_REQUIRE_PANEL=1 "$here/build.sh" > /dev/null
+	"$here/build.sh" > /dev/null
 	programs=$target/debug
 	[ -z "$dev" ] || [ "$arch" != "$own" ] || return 0
 	# The cross settings must not affect the build above, which is for this machine.
 	[ "$arch" = "$own" ] || cross
-	WAIFUD_REQUIRE_PANEL=1 cargo build --quiet --locked --profile "${dev:-release}" --manifest-path "$root/Cargo.toml" \
+	cargo build --quiet --locked --profile "${dev:-release}" --manifest-path "$root/Cargo.toml" \
 		--target "${triple[$arch]}" --package waifud-node --package waifuctl
 	programs=$target/${triple[$arch]}/$([ -n "$dev" ] && echo debug || echo release)
 }
@@ -98,7 +100,7 @@ build() {
 # Puts the files that [package.metadata.deb] of node/ and ctl/ lists where cargo-deb expects them.
 lay_out() {
 	local program
-	rm -rf "$stage" && mkdir -p "$laid" "$out"
+	mkdir -p "$laid" "$out"
 	for program in waifud waifuctl; do
 		stripped "$programs/$program" "$laid/$program"
 		"$target/debug/$program" manpage "$laid/$program.man"
@@ -120,7 +122,7 @@ stripped() { # FROM TO
 
 deb() { # DIRECTORY
 	local options=(--no-build --no-strip --deb-revision "" --output "$out") made
-	[ -z "$dev" ] || options+=(--fast)
+	[ -z "$dev" ] || options+=(--fast --compress-type gz --compress-system)
 	[ "$arch" = "$own" ] || options+=(--target "${triple[$arch]}")
 	# The dependencies of a foreign program cannot be detected here, so the other architecture has its own list.
 	[ "$arch" = amd64 ] || options+=(--variant "$arch")

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# pools.sh [--quick | --bench | --guest]: runs the contract suite of the pools on XFS and btrfs, and on ZFS in a guest. `cargo test`
-# runs it on the file system of /tmp. Uses sudo if it is not run as root.
+# pools.sh WHAT: tests the pools where `cargo test` cannot, which uses the file system of /tmp. Uses sudo if it is not run as root.
 #
-#   --quick    on ZFS, leave out the five tests that take minutes each on an emulated CPU
-#   --bench    measure the creation of a disk instead
-#   --guest    run waifud and a VM inside the guest with ZFS instead (zfs/walk.sh)
+#   files          the contract suite on XFS and btrfs
+#   zfs [--quick]  the same on ZFS, in an emulated machine; --quick leaves out the five tests that take minutes each there
+#   bench          measures the creation of a disk on all three
+#   guest          waifud and a VM in the machine with ZFS (zfs/walk.sh)
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -12,13 +12,16 @@ cd "$here/../.."
 as_root=
 [ "$EUID" = 0 ] || as_root=sudo
 
+[[ ${1:-} = @(files|zfs|bench|guest) ]] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
 work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT
 mkdir "$work/payload" "$work/mount"
 
-if [ "${1:-}" = --guest ]; then
+if [ "$1" = guest ]; then
 	programs=$("$here/build.sh")
-	ln -s "$programs"/{waifud,waifuctl} "$PWD"/node/package/{*.service,zfs.conf} "$here"/zfs/{init,walk.sh} "$work/payload"
-	$as_root "$here/zfs-host.sh" "$work/payload"
+	ln -s "$programs"/{waifud,waifuctl} "$PWD"/node/package/{*.service,zfs.conf} "$work/payload"
+	ln -s "$here/debian/systemd-init" "$work/payload/init"
+	ln -s "$here/zfs/walk.sh" "$work/payload/run"
+	"$here/machine.sh" zfs "$work/payload"
 	exit
 fi
 
@@ -30,15 +33,16 @@ files='tests::suite tests::crashes tests::trees'
 zfs='--include-ignored tests::suite tests::crashes tests::zfs tests::import::all_formats'
 slow=(merge_below_two_branches move_leaves_one_whole_disk restore_is_continued snapshots_are_deleted_in_any_order
 	two_hundred_clones)
-case "${1:-}" in
---bench) files='--ignored --nocapture tests::bench' && zfs=$files ;;
---quick)
+case "$*" in
+bench) files='--ignored --nocapture tests::bench' && zfs=$files ;;
+'zfs --quick')
 	zfs+=$(printf ' --skip %s' "${slow[@]}")
 	echo "pools: left out on ZFS, run them without --quick: ${slow[*]}"
 	;;
 esac
 
 for kind in xfs btrfs; do
+	[ "$1" != zfs ] || break
 	echo "pools: $kind"
 	truncate --size=1G "$work/$kind"
 	# The mount and its loop device end with the namespace.
@@ -46,8 +50,9 @@ for kind in xfs btrfs; do
 		WAIFUD_TEST_POOL=$work/mount $work/payload/storage $files"
 done
 
+[ "$1" != files ] || exit 0
 echo "pools: zfs"
 cp "$here/zfs/prepare.sh" "$work/payload"
 printf '#!/bin/sh -e\n./prepare.sh\nWAIFUD_TEST_POOL=tank ./storage --color=never %s\n' "$zfs" > "$work/payload/run"
 chmod 755 "$work/payload/run"
-$as_root "$here/zfs-host.sh" "$work/payload"
+"$here/machine.sh" zfs "$work/payload"

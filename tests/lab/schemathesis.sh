@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# schemathesis.sh install              installs the tool under target/tools
+# schemathesis.sh install              installs the tool in the cache
 # schemathesis.sh run URL TOKEN CA     tests a node's API with valid and invalid requests generated from its OpenAPI document
 #
 # It fails if the server returns a status, header, media type or body that the document does not describe, returns an internal
@@ -12,7 +12,8 @@ version=4.32.5
 examples=${EXAMPLES:-15}
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
-tools=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}")/tools/schemathesis-$version
+. "$here/cache.sh"
+tools+=/schemathesis-$version
 
 install() {
 	[ ! -x "$tools/bin/schemathesis" ] || return 0

@@ -1,38 +1,151 @@
 #!/usr/bin/env bash
-# test.sh [ARGS]: installs the tests' dependencies, builds, and runs all tests. ARGS are passed to cargo test.
+# test.sh: installs what the tests need, builds, and runs suites of suites.sh. It ends with their times, and names the others.
 #
-# Tests with real daemons create hosts from namespaces, which needs root. For other users, cargo runs without sudo and only
-# the test programs run with it. contract.sh and pools.sh run at the same time, unless ARGS select tests.
+#   test.sh             the quick suites: all tests that need no hosts, some seeds, real daemons and a real guest
+#   test.sh SUITE...    these suites
+#   test.sh --due       the slow suites whose inputs have changed since they last passed
+#   test.sh --ci        the lints, all suites that always run, and the slow ones that are due
+#   test.sh --all       the lints and all suites, which takes hours
+#   test.sh -- ARGS     cargo test with these arguments
+#
+# A slow suite that passes is recorded in passed.txt; commit that file. Tests create hosts from namespaces, which needs root. For
+# other users, cargo runs without sudo and only the test programs run with it.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 cd "$here/../.."
+passed=tests/lab/passed.txt
+# With --ci, no slow suite begins that would end later than this.
+ci_minutes=80
 
-tests/lab/install.sh --for test
-# Tests would otherwise wait for the images. If building one fails here, the test that needs it tries again and reports why.
-if [ $# = 0 ] && [ "$EUID" = 0 ]; then { tests/lab/tiny-image.sh && tests/lab/zfs-image.sh && tests/lab/debian-image.sh; } > /dev/null 2>&1 & fi
-tests/lab/build.sh --panel
-[ $# != 0 ] || cargo test --workspace --locked --no-run --quiet
-tests/lab/build.sh > /dev/null
+names=()
+declare -A tier minutes inputs hash left_out
+suite() { names+=("$1") && tier[$1]=$2 && minutes[$1]=$3 && inputs[$1]=${*:4}; } # NAME TIER MINUTES INPUT...
+. "$here/cache.sh"
+. "$here/suites.sh"
+
+hash_of() { # SUITE
+	local paths
+	read -ra paths <<< "${common_inputs[*]} ${inputs[$1]}"
+	{
+		rustc --version && declare -f "$1" | tr -d '[:space:]' &&
+			git ls-files --error-unmatch --cached --others --exclude-standard -- "${paths[@]}" | LC_ALL=C sort --unique |
+			while read -r file; do [ ! -e "$file" ] || echo "$file"; done | xargs --delimiter='\n' sha256sum
+	} | sha256sum | cut -c1-32
+}
+
+# Sets `chosen`, and the reason in `left_out` for every other suite.
+choose() {
+	local name tiers=''
+	case "${1:-}" in
+	'') tiers=quick ;;
+	--due) tiers=slow ;;
+	--ci) tiers='quick always slow' ;;
+	--all) tiers='quick always slow release' ;;
+	--) ;;
+	*) for name; do [ -n "${tier[$name]:-}" ] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" && echo "Suites: ${names[*]}" && exit 2; } >&2; done ;;
+	esac
+	for name in "${names[@]}"; do
+		if [[ " $tiers " != *" ${tier[$name]} "* && " $* " != *" $name "* ]]; then
+			left_out[$name]="tier ${tier[$name]}, up to ${minutes[$name]} min"
+			continue
+		fi
+		[ "${tier[$name]}" != slow ] || hash[$name]=$(hash_of "$name")
+		if [[ ${1:-} = --@(due|ci) ]] && grep -qx "$name ${hash[$name]:-}" $passed; then
+			left_out[$name]="its inputs are those with which it last passed"
+		else
+			chosen+=("$name")
+		fi
+	done
+}
+
+# Runs a function, prints its output when it has ended, and adds a line to the table. CPU time is counted by a cgroup, because
+# the processes of a host are killed with it and nothing waits for them.
+measure() { # FUNCTION
+	local began=$SECONDS result=ok cpu=- group
+	group=$(findmnt --noheadings --first-only --types cgroup2 --output TARGET || true)$(sed -n 's/^0:://p' /proc/self/cgroup)/waifud-$$-$1
+	[ -e "${group%/*}/cgroup.procs" ] && mkdir "$group" 2> /dev/null || group=''
+	echo "=== $1 begins"
+	(
+		[ -z "$group" ] || echo $BASHPID > "$group/cgroup.procs"
+		"$1"
+	) < /dev/null > "$work/$1.log" 2>&1 &
+	wait $! || result=FAILED
+	if [ -n "$group" ]; then
+		cpu=$(awk '$1 == "usage_usec" { print int($2 / 1e6) }' "$group/cpu.stat")
+		find "$group" -depth -type d -delete || true
+	fi
+	! grep -q '^test result:' "$work/$1.log" || grep -q '^test result: .* [1-9][0-9]* passed' "$work/$1.log" || result='FAILED: no test ran'
+	flock "$work" sh -c 'echo "=== $1: $2"; cat "$3"' - "$1" "$result" "$work/$1.log"
+	printf '%-16s %7d %7s  %s\n' "$1" $((SECONDS - began)) "$cpu" "$result" >> "$work/table"
+	[ "$result" != ok ] || [ -z "${hash[$1]:-}" ] || record "$1"
+}
+
+record() { # SUITE
+	[ "$(hash_of "$1")" = "${hash[$1]}" ] || { echo "$1 is not recorded: its inputs changed while it ran" && return; }
+	flock "$work" sh -c 'sed -i "/^$2 /d" "$1" && echo "$2 $3" >> "$1" && LC_ALL=C sort -o "$1" "$1"' - $passed "$1" "${hash[$1]}"
+}
+
+# Runs those of the suites that no other worker has taken.
+worker() { # SUITE...
+	local name
+	for name; do
+		mkdir "$work/$name" 2> /dev/null || continue
+		if [[ $mode = --ci && ${tier[$name]} = slow ]] && [ $((SECONDS / 60 + ${minutes[$name]})) -gt $ci_minutes ]; then
+			printf '%-16s %7s %7s  FAILED: no time left. Run tests/lab/test.sh %s, and commit %s\n' "$name" - - "$name" $passed >> "$work/table"
+		else
+			measure "$name"
+		fi
+	done
+}
+
+install() { tests/lab/install.sh --for test; }
+
+build() {
+	tests/lab/build.sh --panel
+	cargo build --quiet --locked --workspace --bins --tests
+}
+
+lints() { tests/lab/lint.sh; }
+
+report() {
+	local name
+	printf '\n%-16s %7s %7s\n' suite seconds CPU
+	awk '{ print; cpu += $3 } END { printf "%-16s %7d %7s\n", "all", '$SECONDS', cpu ? cpu : "-" }' "$work/table"
+	[ ${#left_out[@]} = 0 ] || printf '\nLeft out; tests/lab/test.sh NAME runs one, and --all runs all:\n'
+	for name in "${names[@]}"; do [ -z "${left_out[$name]:-}" ] || printf '  %-16s %s\n' "$name" "${left_out[$name]}"; done
+	echo
+	awk '/^test result:/ { passed += $4; failed += $6 } END { printf "%d passed, %d failed\n", passed, failed }' "$work"/*.log
+	! grep FAILED "$work/table"
+}
+
+mode=${1:-}
+chosen=()
+choose "$@"
 if [ "$EUID" != 0 ]; then
 	sudo --validate
 	export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="sudo --preserve-env env PATH=$PATH"
 fi
-
 # More threads than CPUs, because most tests wait for guests and hosts.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
-status=0
-beside=()
-output=$(mktemp -d)
-if [ $# = 0 ]; then
-	# These mostly wait for guests, so they run beside the other tests. Their output follows.
-	tests/lab/contract.sh > "$output/contract" 2>&1 &
-	beside+=($!)
-	tests/lab/pools.sh --quick > "$output/pools" 2>&1 &
-	beside+=($!)
+if [ "$mode" = -- ]; then
+	install && tests/lab/build.sh > /dev/null && cargo_test "${@:2}"
+	exit
 fi
-cargo test --workspace --locked --no-fail-fast "$@" || status=$?
-for pid in "${beside[@]}"; do wait "$pid" || status=$?; done
-find "$output" -type f -exec cat {} +
-rm -r "$output"
-exit "$status"
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+# Background jobs of a script ignore Ctrl-C.
+trap 'trap - INT && kill 0' INT
+for step in install build; do
+	measure $step
+	! grep -q FAILED "$work/table" || exit 1
+done
+[[ $mode != --@(ci|all) ]] || measure lints
+export WAIFUD_LAB_BUILT=1
+serial=()
+for name in "${chosen[@]}"; do [[ " ${parallel[*]} " = *" $name "* ]] || serial+=("$name"); done
+worker "${serial[@]}" &
+worker "${chosen[@]}"
+wait
+report

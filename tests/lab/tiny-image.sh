@@ -5,12 +5,12 @@
 # DHCP, serves a page with name and address on port 80, shuts down at the power button, and has a shell on its serial port.
 # It writes "READY <uptime> <name> <address>" to that port once it is reachable.
 #
-# The image is cached under target/lab/images by the hash of its recipe, which includes this file; OUT, if given, gets a copy.
+# The image is cached by the hash of its recipe, which includes this file; OUT, if given, gets a copy.
 # Neither root nor loop devices are needed, because a FAT partition can be filled offline.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
-images=$here/../../target/lab/images
+. "$here/cache.sh"
 kernel_package=linux-image-cloud-amd64
 # The modules that tiny/rc loads, and their dependencies.
 modules=(virtio_pci virtio_blk virtio_net virtio_balloon button evdev virtio_scsi sr_mod isofs
@@ -72,7 +72,7 @@ for tool in busybox cpio sfdisk mkfs.vfat mcopy syslinux qemu-img; do
 done
 PATH=$PATH:/usr/sbin:/sbin
 
-mkdir -p "$images" && images=$(realpath "$images")
+mkdir -p "$images"
 package=$(kernel)
 image=$images/tiny-$(recipe "$package" | sha256sum | cut -c1-16).qcow2
 # Only one process builds the image, because parallel tests request it at the same time.

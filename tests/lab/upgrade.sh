@@ -1,20 +1,15 @@
 #!/usr/bin/env bash
-# upgrade.sh [COMMIT]: upgrades a cluster from a released version (415722a) to this one, node by node, with real builds of
-# both. Two nodes are off during the upgrade and return with the old version.
+# upgrade.sh [COMMIT...]: upgrades clusters from each released version to this one, node by node, with real builds of both.
 #
-# The old version is built once, which takes minutes. Run this before a release.
+# In one cluster, two nodes are off meanwhile and return with the old version. In another one a guest runs, with snapshots,
+# backups and schedules, and the nodes go back to the old version once.
 set -euo pipefail
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
-commit=${1:-415722a}
-released=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")/released/$commit
-
-if [ ! -x "$released/debug/waifud" ]; then
-	source=$(mktemp -d)
-	trap 'rm -rf "$source"' EXIT
-	git -C "$root" archive "$commit" | tar --extract --directory "$source"
-	CARGO_TARGET_DIR=$released cargo build --quiet --locked --manifest-path "$source/Cargo.toml" --workspace --bins
-fi
-"$root/tests/lab/build.sh" > /dev/null
-WAIFUD_RELEASED=$released/debug cargo test --locked --manifest-path "$root/Cargo.toml" --workspace --test daemons -- \
-	--ignored --nocapture mixed::
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+[ $# != 0 ] || set -- tests/released/*
+for release; do
+	echo "upgrade: from ${release##*/}"
+	WAIFUD_RELEASED=$(tests/lab/released.sh "${release##*/}")
+	export WAIFUD_RELEASED
+	cargo test --quiet --locked --workspace --no-fail-fast --test daemons --test guests -- --ignored mixed:: releases::
+done

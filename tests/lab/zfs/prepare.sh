@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs in the guest of zfs-host.sh: starts udev, and creates the zpools `tank` and `wide` in memory.
+# Runs in machine.sh's machine with ZFS: starts udev, and creates the zpools `tank` and `wide` in memory.
 set -euo pipefail
 
 # The other rules probe each new volume, which takes long on an emulated CPU.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs in the guest of zfs-host.sh: takes a running VM through snapshots, moves and a copy on ZFS, with waifud under its
+# Runs in machine.sh's machine with ZFS: takes a running VM through snapshots, moves and a copy on ZFS, with waifud under its
 # own systemd unit. Linux takes many minutes to boot in an emulator inside an emulator, so the guest only halts, and its
 # QEMU writes for it.
 set -euo pipefail
@@ -32,6 +32,10 @@ has_pool() { [[ $(ctl node show n1) = *"fast (zfs): $1"* ]]; }
 has_volumes() { [ "$(zfs list -H -t volume -o name | grep -vc /images/ || true)" = "$1" ]; }
 
 step "a node with a pool"
+install waifud waifuctl /usr/bin
+install -m 644 waifud.service waifud-guests.service /etc/systemd/system
+install -D -m 644 zfs.conf /etc/systemd/system/waifud.service.d/zfs.conf
+systemctl daemon-reload
 ip link add lan type bridge
 ip address add 192.0.2.1/24 dev lan
 ip link set lan up

@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# lint.sh: formatting and lints of Rust, shell and JavaScript, links in the documentation of the code, and the licences of
+# dependencies. All of them run, whatever fails, so that one run shows all there is to mend.
+set -euo pipefail
+
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+. tests/lab/cache.sh
+cargo_deny_version=0.19.0
+
+# Without hints: strings in single quotes are meant for other shells.
+scripts() {
+	find . \( -path ./target -o -name node_modules \) -prune -o \( -name '*.sh' -o -path ./.ci/run -o -path '*/stock/run' \) -print0 |
+		xargs -0 shellcheck --severity=warning --external-sources --source-path=tests/lab:tests/lab/stock
+}
+
+dependencies() {
+	local dir=$tools/cargo-deny-$cargo_deny_version
+	# Compiling it takes two minutes, so the build of conda-forge is preferred.
+	[ -x "$dir/bin/cargo-deny" ] ||
+		micromamba create --quiet --yes --prefix "$dir" --channel conda-forge cargo-deny=$cargo_deny_version ||
+		cargo install --quiet --locked --debug --root "$dir" cargo-deny@$cargo_deny_version
+	# It reads the crates of all platforms, and the builds fetch those of this one.
+	cargo fetch --quiet --locked && "$dir/bin/cargo-deny" --offline --locked --log-level error check bans licenses sources
+}
+
+failed=()
+cargo fmt --all --check || failed+=(format)
+scripts || failed+=(scripts)
+{ tests/lab/build.sh --panel && npm --prefix web/panel run --silent check; } || failed+=(panel)
+dependencies || failed+=(dependencies)
+cargo clippy --workspace --all-targets --locked --quiet -- -D warnings || failed+=(clippy)
+RUSTDOCFLAGS='-D warnings' cargo doc --workspace --locked --no-deps --quiet || failed+=(documentation)
+[ ${#failed[@]} = 0 ] || { echo "lint: failed: ${failed[*]}" >&2 && exit 1; }

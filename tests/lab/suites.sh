@@ -1,0 +1,116 @@
+#!/usr/bin/env bash
+# Sourced by test.sh: the table of suites. A line has a suite's name, its tier, the minutes that it takes at most on a new machine
+# with two cores, and its inputs as paths for git. The function below it runs the suite, in the repository's top directory.
+#
+#   quick     runs by default, and in CI
+#   always    runs in CI
+#   slow      runs in CI if its inputs, its function or these common inputs have changed since it last passed
+#   release   runs only by name, or with --all
+# shellcheck disable=SC2034,SC2154
+set -euo pipefail
+
+common_inputs=(Cargo.lock Cargo.toml tests/lab/{build,cache,install}.sh)
+machine=(tests/lab/{machine.sh,machine-image.sh,kernel-options,debian})
+hosts=(tests/lab/hosts.sh tests/src/{lab,cluster.rs})
+
+# These keep all cores busy, so only one of them runs at a time.
+parallel=(unit sample simulation daemons guests incidents)
+
+# With the whole workspace, because cargo would compile the dependencies again with other features for one crate.
+cargo_test() { cargo test --workspace --locked --no-fail-fast "$@"; }
+
+suite unit quick 8
+unit() {
+	local programs
+	mapfile -t programs < <(cargo metadata --no-deps --format-version 1 | jq --raw-output \
+		'[.packages[].targets[] | select(.kind == ["test"]).name] - ["daemons", "guests", "simulation"] | "--test=" + .[]')
+	cargo_test --lib --bins "${programs[@]}"
+}
+
+suite sample quick 3
+sample() {
+	cargo_test --test daemons --test guests -- creates:: life::
+	"$(tests/lab/build.sh)/waifud-sim" --seeds 4 --first 1000
+}
+
+suite guests always 20
+guests() { cargo_test --test guests -- --skip life:: --skip datasources:: --skip panel::; }
+
+suite daemons always 10
+daemons() { cargo_test --test daemons -- --skip creates:: --skip openapi::; }
+
+suite simulation always 5
+simulation() { cargo_test --test simulation; }
+
+suite alerts always 1
+alerts() { tests/lab/contract.sh alerts; }
+
+suite zfs slow 30 node/storage/src/volumes tests/lab/{pools.sh,zfs/prepare.sh} "${machine[@]}"
+zfs() { tests/lab/pools.sh zfs --quick; }
+
+stock_inputs=(node/{Cargo.toml,package,storage/src,templates} node/src/{hypervisor,jobs} tests/lab/{package.sh,stock,stock.sh} "${machine[@]}")
+suite stock_12 slow 20 "${stock_inputs[@]}"
+stock_12() { tests/lab/stock.sh bookworm short; }
+
+suite stock_13 slow 20 "${stock_inputs[@]}"
+stock_13() { tests/lab/stock.sh trixie short; }
+
+suite libvirt slow 15 node/src/{hypervisor,net,reconcile} node/{storage/src,templates,tests} tests/lab/{contract.sh,hosts.sh,'tiny*'}
+libvirt() { tests/lab/contract.sh libvirt; }
+
+suite pools slow 5 node/storage/src/volumes tests/lab/pools.sh
+pools() { tests/lab/pools.sh files; }
+
+suite upgrade slow 30 consensus/{model/src,src} gossip/src node/{backup,storage}/src node/src/backups tests/released \
+	tests/lab/{released,upgrade}.sh tests/tests/{daemons/mixed,guests/releases}.rs
+upgrade() { tests/lab/upgrade.sh; }
+
+suite debian slow 15 node/{cloudinit,metadata}/src node/templates node/src/{hypervisor,jobs/freeze.rs,net,reconcile/domain_spec.rs} \
+	tests/lab/{debian,debian-image.sh,kernel-options} 'tests/tests/guests/datasources*'
+debian() { cargo_test --test guests datasources::; }
+
+suite browser slow 15 web/{api/src,panel,src} tests/tests/guests/panel.rs
+browser() { cargo_test --test guests panel::; }
+
+suite openapi slow 10 web/{api/src,src} web/tests/api/{generated_client.py,openapi.rs} tests/lab/{contract.sh,'schemathesis.*'} \
+	tests/tests/daemons/openapi.rs
+openapi() {
+	tests/lab/contract.sh openapi
+	cargo_test --test daemons openapi::
+}
+
+suite packages slow 10 {ctl,node}/Cargo.toml node/{package,docs/waifud.example.toml} node/src/{cli,daemon} 'tests/lab/package*'
+packages() { tests/lab/package-test.sh; }
+
+suite bench slow 10 node/backup/examples tests/lab/bench.sh tests/src/{bench,bin/waifud-bench.rs} "${hosts[@]}"
+bench() { tests/lab/bench.sh --smoke; }
+
+suite boringtun slow 5 node/mesh
+boringtun() {
+	cargo install --quiet --debug --root "$tools" boringtun-cli@0.7.1
+	PATH=$tools/bin:$PATH cargo_test --test mesh boringtun_cli -- --ignored
+}
+
+suite whole_stock_12 release 90
+whole_stock_12() { tests/lab/stock.sh bookworm; }
+
+suite whole_stock_13 release 90
+whole_stock_13() { tests/lab/stock.sh trixie; }
+
+suite incidents release 50
+incidents() { cargo_test --test guests --test daemons -- --ignored incidents:: datasources::; }
+
+suite whole_zfs release 60
+whole_zfs() {
+	tests/lab/pools.sh zfs
+	tests/lab/pools.sh guest
+}
+
+suite kernel_wireguard release 10
+kernel_wireguard() { tests/lab/kernel-wireguard.sh; }
+
+suite arm_guest release 10
+arm_guest() { tests/lab/arm-guest.sh; }
+
+suite install_walk release 10
+install_walk() { tests/lab/install-walk.sh; }
