@@ -72,10 +72,10 @@ async fn domains_are_taken_over_and_given_back() -> Result<()> {
     let without_disks = |xml: &str| xml.lines().filter(|line| !line.contains("<source file")).collect::<String>();
     assert_eq!(without_disks(&now), without_disks(&definition));
     stopped(&cluster).await?;
-    volume_of_a_stopped_domain_has_its_size(&cluster)
+    volume_of_a_stopped_domain_has_its_size(&cluster).await
 }
 
-fn volume_of_a_stopped_domain_has_its_size(cluster: &Cluster) -> Result<()> {
+async fn volume_of_a_stopped_domain_has_its_size(cluster: &Cluster) -> Result<()> {
     let script = format!(
         "virsh -c qemu:///system pool-create-as shelf dir --target /var/lib/libvirt/shelf --build
         virsh -c qemu:///system vol-create-as shelf box.qcow2 24M --format qcow2
@@ -84,8 +84,8 @@ fn volume_of_a_stopped_domain_has_its_size(cluster: &Cluster) -> Result<()> {
         virsh -c qemu:///system define box.xml"
     );
     sh(cluster, &script)?;
-    let plan = says(cluster, &["import", "libvirt", "--node", "n2", "box", "--dry-run"])?;
-    ensure!(plan.contains("24 MiB"), "{plan}");
+    ctl(cluster, 1, &["import", "libvirt", "--node", "n2", "box", "--yes"])?;
+    assert_eq!(cluster.client(1).vm(&"box".parse()?).await?.value.disk.as_bytes(), 24 << 20);
     Ok(())
 }
 
