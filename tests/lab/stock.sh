@@ -2,7 +2,7 @@
 # stock.sh bookworm|trixie [PART...]: installs the Debian packages on a stock Debian 12 or 13 with AppArmor, in an emulated machine,
 # and uses every operation on a running VM. Uses sudo if it is not run as root.
 #
-# PARTs are functions of stock/run. Without any, it runs all; `short` is what CI runs. It fails on any denial by AppArmor and on any
+# PARTs are functions of stock/run. Without any, it runs all; CI begins with `short`. It fails on any denial by AppArmor and on any
 # finding of waifuctl doctor that it does not expect.
 set -euo pipefail
 

@@ -53,7 +53,7 @@ suite stock_12 slow 20 "${stock_inputs[@]}"
 stock_12() { tests/lab/stock.sh bookworm short; }
 
 suite stock_13 slow 20 "${stock_inputs[@]}"
-stock_13() { tests/lab/stock.sh trixie short; }
+stock_13() { tests/lab/stock.sh trixie short failing_merge check; }
 
 suite libvirt slow 15 node/src/{hypervisor,net,reconcile} node/{storage/src,templates,tests} tests/lab/{contract.sh,hosts.sh,'tiny*'}
 libvirt() { tests/lab/contract.sh libvirt; }

@@ -3,13 +3,14 @@
 //! In: the shell, a unit's name, or a directory. Out: a script or a unit on stdout, or pages of section 8 in the directory. Must not read any file.
 
 use super::args;
-use clap::{ArgMatches, Command};
+use clap::{ArgMatches, Command, parser::ValueSource};
 use clap_mangen::Man;
 use std::{
     fs,
     io::{self, Write as _},
     path::{Path, PathBuf},
 };
+use waifud_node::config::DEFAULT_FILE;
 
 /// The manual section for administration commands.
 const SECTION: &str = "8";
@@ -38,6 +39,9 @@ pub(super) enum DocumentError {
     /// The units cannot name this program.
     #[error("systemd cannot use the path of this program; install it in /usr/local/bin")]
     Program,
+    /// An option that only the other commands use.
+    #[error("a unit does not contain --{0}; the service reads its settings from {DEFAULT_FILE}")]
+    Setting(String),
 }
 
 /// Writes the requested document. None if the command is another one.
@@ -45,15 +49,20 @@ pub(super) fn write(matches: &ArgMatches) -> Option<Result<(), DocumentError>> {
     match matches.subcommand()? {
         ("completions", of) => of.get_one("shell").copied().map(completions),
         ("manpage", of) => of.get_one::<PathBuf>("dir").map(|dir| manpage(dir)),
-        ("unit", of) => UNITS
-            .iter()
-            .find(|(name, _)| of.get_one("unit").is_some_and(|asked: &String| asked == name))
-            .map(|(_, text)| {
-                let program = std::env::current_exe().map_err(|_| DocumentError::Program)?;
-                Ok(io::stdout().write_all(unit(text, &program)?.as_bytes())?)
-            }),
+        ("unit", of) => Some(print_unit(of)),
         _ => None,
     }
+}
+
+fn print_unit(matches: &ArgMatches) -> Result<(), DocumentError> {
+    let mut typed = matches.ids().filter(|id| matches.value_source(id.as_str()) == Some(ValueSource::CommandLine));
+    if let Some(option) = typed.find(|id| id.as_str() != "unit") {
+        return Err(DocumentError::Setting(option.to_string()));
+    }
+    let program = std::env::current_exe().map_err(|_| DocumentError::Program)?;
+    let mut asked =
+        UNITS.iter().filter(|(name, _)| matches.get_one::<String>("unit").is_some_and(|asked| asked == name));
+    asked.try_for_each(|(_, text)| Ok(io::stdout().write_all(unit(text, &program)?.as_bytes())?))
 }
 
 /// A unit of the package, for a program at another path.
@@ -118,6 +127,12 @@ mod tests {
         for unusable in ["/home/a b/waifud", "/opt/100%/waifud", "/tmp/waifud"] {
             assert!(matches!(unit(UNITS[0].1, unusable.as_ref()), Err(DocumentError::Program)), "{unusable}");
         }
+    }
+
+    #[test]
+    fn unit_refuses_settings() {
+        let matches = args::command().get_matches_from(["waifud", "unit", "waifud.service", "--data-dir", "/data"]);
+        assert!(matches!(write(&matches), Some(Err(DocumentError::Setting(option))) if option == "data-dir"));
     }
 
     #[test]

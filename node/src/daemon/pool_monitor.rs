@@ -168,18 +168,21 @@ fn judge(pool: &PoolStatus) -> Finding {
     }
 }
 
-fn judge_upkeep(vm: &VmName, Problem { cause, is_merge }: Problem) -> Finding {
+fn judge_upkeep(vm: &VmName, Problem { cause, is_merge }: Problem, is_at_limit: bool) -> Finding {
     let seen = format!("VM {vm}: {cause}");
     if !is_merge {
         let means = "a scheduled snapshot or a move fails, and is retried every minute";
         return Finding::warning(Check::Other, seen, means, format!("waifuctl snapshot list {vm}"));
     }
+    let remedy = format!(
+        "remove the cause; if only the running guest is in the way: waifuctl stop {vm}, and start it when this is gone"
+    );
+    if is_at_limit {
+        return Finding::wrong(Check::Other, seen, "its snapshots and backups fail until files are merged", remedy);
+    }
     let means = format!(
         "deleted snapshots keep their files; when a disk has {CHAIN_MAX}, its snapshots and backups fail. The merge is retried \
          every minute"
-    );
-    let remedy = format!(
-        "remove the cause; if only the running guest is in the way: waifuctl stop {vm}, and start it when this is gone"
     );
     Finding::warning(Check::Other, seen, means, remedy)
 }
@@ -204,7 +207,10 @@ impl Probe for PoolMonitor {
         let me = self.me;
         match self.consensus.read(move |view| view.vms_on(me)).await {
             Ok(vms) => {
-                findings.extend(vms.iter().filter_map(|vm| Some(judge_upkeep(&vm.name, self.jobs.problem_of(vm)?))))
+                for (vm, problem) in vms.iter().filter_map(|vm| Some((vm, self.jobs.problem_of(vm)?))) {
+                    let is_at_limit = self.jobs.pools.longest_chain(vm.id).await.is_ok_and(|files| files >= CHAIN_MAX);
+                    findings.push(judge_upkeep(&vm.name, problem, is_at_limit));
+                }
             }
             Err(error) => findings.push(Finding::unknown(Check::Other, chain(&error))),
         }

@@ -52,7 +52,9 @@ pub(super) fn failed(error: impl Into<JobError>) -> StorageError {
     let error = error.into();
     let kind = match error {
         JobError::NameTaken(_) => StorageError::NameTaken,
-        JobError::TooMany | JobError::Volume(VolumeError::LongChain(_)) => StorageError::TooMany,
+        JobError::TooMany | JobError::Unmerged(_) | JobError::Volume(VolumeError::LongChain(_)) => {
+            StorageError::TooMany
+        }
         JobError::Volume(
             VolumeError::Reserve { .. } | VolumeError::NoSpace { .. } | VolumeError::NoRoomToHandOver { .. },
         ) => StorageError::Full,
@@ -120,8 +122,11 @@ impl Storage for NodeStorage {
     async fn disks(&self, vm: &Vm) -> Result<wire::VmDisks, StorageError> {
         let jobs = self.jobs().await?;
         let mut places = jobs.pools.places(vm.id).await.map_err(failed)?;
-        let disks = Which::all(&DiskSet::of(vm)).into_iter();
-        let disks = disks.filter_map(|(which, _, size)| {
+        let disks = Which::all(&DiskSet::of(vm));
+        // A client that follows a move takes any problem for its failure.
+        let is_moving = disks.iter().any(|(which, pool, _)| places.get(which) != Some(pool));
+        let problem = jobs.problem_of(vm).filter(|problem| !(problem.is_merge && is_moving));
+        let disks = disks.into_iter().filter_map(|(which, _, size)| {
             Some(wire::Disk { name: which.name().cloned(), pool: places.remove(&which)?, size })
         });
         let mut outside = Vec::new();
@@ -129,7 +134,7 @@ impl Storage for NodeStorage {
             let undeletable = why_undeletable(disk.path.clone().into()).await.map_err(failed)?.map(str::to_owned);
             outside.push(OutsideDisk { name: which.name().cloned(), path: disk.path, undeletable });
         }
-        Ok(wire::VmDisks { disks: disks.collect(), outside, problem: jobs.problem_of(vm).map(|problem| problem.cause) })
+        Ok(wire::VmDisks { disks: disks.collect(), outside, problem: problem.map(|problem| problem.cause) })
     }
 
     async fn snapshots(&self, vm: VmId) -> Result<Vec<OwnSnapshot>, StorageError> {

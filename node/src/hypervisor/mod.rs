@@ -32,6 +32,7 @@ pub use domain::{
 pub(crate) use element::Element;
 pub use error::{Cause, HypervisorError};
 pub use hanging::switch_off_hanging;
+pub(crate) use libvirt::read_only_rules;
 pub use libvirt::{BlockJob, Libvirt, LibvirtConfig};
 pub use live::{Adjustment, Boot, Live, LiveCard, LiveDisk, StartMode};
 pub use mark::Mark;

@@ -84,7 +84,8 @@ impl DiskJobs for Jobs {
             let mut state = queue.state();
             let generation = vm.map(|vm| vm.generation);
             if std::mem::replace(&mut state.generation, generation) != generation {
-                state.needs_upkeep |= state.problem.take().is_some();
+                state.needs_upkeep |= state.problem.is_some();
+                state.problem.take_if(|problem| !problem.is_merge || generation.is_none());
                 state.rests_until = None;
             }
             for job in &state.jobs {

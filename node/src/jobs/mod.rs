@@ -53,7 +53,7 @@ use waifud_model::{
     storage::{CHAINED_SNAPSHOTS_MAX, StorageCommand, StorageEvent},
     vm::{Phase, Vm},
 };
-use waifud_storage::volumes::{Pools, VolumeError};
+use waifud_storage::volumes::{CHAIN_MAX, Pools, VolumeError};
 
 type Result<T> = std::result::Result<T, JobError>;
 
@@ -84,6 +84,10 @@ pub(crate) enum JobError {
     BrokenOff,
     #[error("could not merge two files of a disk")]
     Merge(#[source] Box<Self>),
+    #[error(
+        "a disk has reached the limit of {CHAIN_MAX} files, because merges fail; deleting snapshots does not help: {0}"
+    )]
+    Unmerged(String),
     #[error("libvirt's domain {0} has the name or the UUID that the VM would get; rename or undefine it with virsh")]
     DomainInTheWay(String),
     #[error("the disk was enlarged to {0} outside waifud; give it that size with waifuctl resize or disk grow")]
@@ -141,11 +145,11 @@ impl Jobs {
         lock(&self.queues).values().flat_map(|queue| queue.state().jobs.clone()).collect()
     }
 
-    /// Why the last upkeep of a VM failed, unless its record has changed since.
+    /// Why the last upkeep of a VM failed. A change of its record may have mended anything but a merge.
     pub(crate) fn problem_of(&self, vm: &Vm) -> Option<Problem> {
         let queue = self.queue(vm.id);
         let state = queue.state();
-        state.problem.clone().filter(|_| state.generation == Some(vm.generation))
+        state.problem.clone().filter(|problem| problem.is_merge || state.generation == Some(vm.generation))
     }
 
     /// Lets reconcile look at all VMs, because a pool has changed.

@@ -1,6 +1,6 @@
 //! Takes and deletes snapshots.
 
-use super::{JobError, Jobs, Result, queue::Job};
+use super::{JobError, Jobs, Problem, Result, queue::Job};
 use crate::hypervisor::Hypervisor as _;
 use std::time::Duration;
 use tokio::{sync::OwnedMutexGuard, time::Instant};
@@ -85,7 +85,12 @@ impl Jobs {
             }
         }
         self.wake(vm.id);
-        self.capture(vm.id, wanted.after(&others, DiskSet::of(&vm))?).await
+        match (self.capture(vm.id, wanted.after(&others, DiskSet::of(&vm))?).await, self.problem_of(&vm)) {
+            (Err(JobError::Volume(VolumeError::LongChain(_))), Some(Problem { cause, is_merge: true })) => {
+                Err(JobError::Unmerged(cause))
+            }
+            (taken, _) => taken,
+        }
     }
 
     /// Waits until the VM has the disks of its record, and no earlier root disk.

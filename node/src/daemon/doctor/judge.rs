@@ -135,6 +135,16 @@ pub(super) fn kvm(accel: Accel) -> Finding {
     }
 }
 
+pub(super) fn read_only_rules(directory: &str) -> Finding {
+    Finding::warning(
+        Check::Other,
+        format!("{directory} is read-only for waifud"),
+        "the deleted snapshots of running VMs cannot be merged, so their backups will fail in the end",
+        format!("systemctl edit waifud, add ReadWritePaths=-{directory} below [Service], and systemctl restart waifud"),
+    )
+    .about("AppArmor")
+}
+
 pub(super) fn missing_panel() -> Finding {
     Finding::warning(
         Check::Other,

@@ -11,7 +11,7 @@ use super::{clock, layout::Layout};
 use crate::{
     config::Config,
     facts::Facts,
-    hypervisor::{Accel, Hypervisor},
+    hypervisor::{Accel, Hypervisor, read_only_rules},
     net::{MESH, conflicting},
 };
 use async_trait::async_trait;
@@ -204,6 +204,7 @@ impl Doctor for NodeDoctor {
         let kvm = judge::kvm(self.accel);
         let mut findings = vec![self.clock(), self.disk(), libvirt, kvm, routes, names, self.certificates(), cache];
         findings.extend(probed);
+        findings.extend(read_only_rules().map(judge::read_only_rules));
         findings.extend((!waifud_web::HAS_PANEL).then(judge::missing_panel));
         tracing::debug!(at = clock::now().0, ?findings, "examined this node");
         findings

@@ -4,6 +4,10 @@
 //! deny rule wins, so the merge fails (libvirt 9.0 to 12.0). This module removes the deny rules that are in the way. It
 //! never grants anything and loads no profile: libvirt does both when the merge begins, and restores the rules at its end.
 
+use nix::{
+    errno::Errno,
+    unistd::{AccessFlags, access},
+};
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -12,6 +16,12 @@ use std::{
 use waifud_common::files;
 
 const DIRECTORY: &str = "/etc/apparmor.d/libvirt";
+
+/// The directory of the guests' rules, if AppArmor is on and this process cannot change them.
+pub(crate) fn read_only_rules() -> Option<&'static str> {
+    let is_on = fs::read("/sys/module/apparmor/parameters/enabled").is_ok_and(|enabled| enabled.starts_with(b"Y"));
+    (is_on && access(DIRECTORY, AccessFlags::W_OK) == Err(Errno::EROFS)).then_some(DIRECTORY)
+}
 
 /// The file with the rules of one guest.
 #[derive(Debug)]

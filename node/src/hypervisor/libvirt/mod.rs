@@ -33,6 +33,7 @@ mod session;
 mod state;
 mod trial;
 
+pub(crate) use apparmor::read_only_rules;
 pub use block_jobs::BlockJob;
 pub(crate) use foreign::{DomainDetails, ForeignChange, ForeignDomain};
 pub(crate) use trial::TrialState;
