@@ -62,7 +62,7 @@ make_cluster() {
 up() {
 	step "packages"
 	"$here/install.sh" --for demo
-	step "build (about four minutes the first time), and a guest image made from Debian's kernel and busybox"
+	step "build (about five minutes the first time), and a guest image made from Debian's kernel and busybox"
 	local image helper
 	"$here/tiny-image.sh" > /dev/null &
 	helper=$!
