@@ -112,7 +112,7 @@ async fn upload_to_a_full_disk_names_the_cause() -> Result<()> {
     assert!(!output.status.success() && stderr.contains("space"), "{stderr}");
     let left = cluster.host(1).exec("find", [images, "-type", "f"])?;
     assert_eq!(left.trim(), "", "the incomplete file is deleted");
-    cluster.host(1).exec("umount", [images])?;
+    cluster.host(1).exec("umount", ["--lazy", images])?;
     let again = cluster.waifuctl(1, &["template", "add", "disk", "--file", text(&good)])?;
     assert!(again.status.success(), "{}", String::from_utf8_lossy(&again.stderr));
     Ok(())

@@ -94,12 +94,13 @@ async fn a_route_overlaps_the_vm_range(cluster: &Cluster) -> Result<()> {
     has_verdict(cluster, "routes", "well").await.map(drop)
 }
 
-/// Mounts a small file system over the data directory for a moment. The daemon keeps using the files that it has open.
+/// Mounts a small file system over the data directory for a moment. The daemon keeps using the files that it has open, and may have
+/// opened others there by the time that it is unmounted.
 async fn the_disk_is_full(cluster: &Cluster) -> Result<()> {
     let dir = "/var/lib/waifud";
     cluster.host(2).exec("mount", ["-t", "tmpfs", "-o", "size=64m", "tmpfs", dir])?;
     let finding = has_verdict(cluster, "disk", "wrong").await;
-    cluster.host(2).exec("umount", [dir])?;
+    cluster.host(2).exec("umount", ["--lazy", dir])?;
     let finding = finding?;
     assert!(finding.seen.contains("64 MiB") && finding.seen.contains(dir), "{finding:?}");
     has_verdict(cluster, "disk", "well").await.map(drop)

@@ -73,7 +73,7 @@ async fn fills_up(cluster: &Cluster, guest: &Guest) -> Result<()> {
 
 async fn not_mounted_at_boot(cluster: &mut Cluster, guest: &Guest) -> Result<()> {
     cluster.host(2).cut_power()?;
-    on_owner(cluster, "umount fast")?;
+    on_owner(cluster, "umount --lazy fast")?;
     cluster.boot(2)?;
     shows(cluster, &["node", "show", "n2"], "fast (dir): unavailable").await?;
     for arguments in [&["show", "web"][..], &["doctor"]] {

@@ -98,7 +98,7 @@ async fn address_is_reserved_once_dnsmasq_runs(cluster: &mut Cluster) -> Result<
         cluster.daemon(1).log().contains("could not restore the guests' DHCP and DNS server").then_some(())
     })?;
     let host = cluster.host(1);
-    host.exec("umount", ["/usr/sbin/dnsmasq"])?;
+    host.exec("umount", ["--lazy", "/usr/sbin/dnsmasq"])?;
     let late = Guest::of(cluster, &until(&client, "late", VmState::Running).await?)?;
     late.serves(cluster).await?;
     assert!(virsh(host, &["net-dumpxml", "waifud"])?.contains(&late.ip));
