@@ -9,12 +9,9 @@ use crate::{
     private_key,
     progress::Progress,
 };
-use std::{
-    io::Read as _,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 use waifud_api::{client::ClientError, problem::Problem, user_data::UserDataIn};
-use waifud_common::text::unix_lines;
+use waifud_common::{files, text::unix_lines};
 use waifud_model::cloud_init::{
     Datasource, Imds,
     ssh_keys::{SshKeyError, is_public_key, read as public_keys},
@@ -134,9 +131,7 @@ pub(crate) fn is_stdin(path: &Path) -> bool {
 
 fn document(path: &Path) -> Result<UserDataIn, Failure> {
     let bytes = if is_stdin(path) {
-        let mut bytes = Vec::new();
-        std::io::stdin().lock().read_to_end(&mut bytes).map_err(|source| Failure::Io { what: "stdin", source })?;
-        bytes
+        files::read_input(path, files::SMALL_MIB).map_err(|source| Failure::Io { what: "stdin", source })?
     } else {
         read(path)?
     };

@@ -10,10 +10,11 @@ use crate::{
 };
 use std::{
     env,
+    fs::File,
     path::{Path, PathBuf},
 };
 use waifud_api::client::{Client, Config, Endpoint};
-use waifud_common::text::decode;
+use waifud_common::{files, text::decode};
 
 /// The endpoints, and the credentials for them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,9 +119,11 @@ impl Target {
     }
 }
 
-/// Reads a file of the user.
+/// Reads a small file of the user.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path).map_err(|source| Failure::File { path: path.display().to_string(), source })
+    File::open(path)
+        .and_then(|file| files::read_limited(file, files::SMALL_MIB))
+        .map_err(|source| Failure::File { path: path.display().to_string(), source })
 }
 
 /// Reads a text file of the user, in the encodings in which editors save it.
@@ -178,6 +181,13 @@ mod tests {
             read_text(file.path()).unwrap_err().to_string().ends_with("line 2 is not UTF-8: save the file as UTF-8")
         );
         assert_eq!(read_pem(file.path()).unwrap(), b"a\nK\xe4se");
+    }
+
+    #[test]
+    fn large_file_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(2 << 20).unwrap();
+        assert!(read(file.path()).is_err_and(|error| error.to_string().contains("limit of 1 MiB")));
     }
 
     fn shown(target: &Target) -> String {

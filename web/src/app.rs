@@ -71,6 +71,8 @@ pub struct App {
     pub metrics: Arc<Metrics>,
     /// The rate limiter for HTTPS.
     pub rates: Arc<Rates>,
+    /// The VMs that this node has placed, and the cluster has not recorded yet.
+    pub placing: Arc<crate::Placing>,
     /// How long all nodes must run a new version before the cluster uses its features. A node that has been silent for
     /// this long is not waited for.
     pub upgrade_after: Duration,

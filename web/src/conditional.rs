@@ -2,28 +2,33 @@
 //! again.
 //!
 //! ```text
-//!   one VM                      "3-5f…"      its generation, and the digest of the answer
-//!   one node, template, peer    "r5f…-81…"   the digest of its desired state, and that of the answer
-//!   cloud-init, and changes     "3", "r5f…"  only the first part
-//!   everything else             W/"5f…"      the digest of the answer
+//!   one VM                      "3-ec2…-5f…"     its generation, its id, and the digest of the answer
+//!   one node, template, peer    "r5f…-81…"       the digest of its desired state, and that of the answer
+//!   cloud-init, and changes     "3-ec2…", "r5f…" without the digest of the answer
+//!   everything else                 W/"5f…"      the digest of the answer
 //! ```
 //!
 //! `If-None-Match` compares the whole tag, so a client that polls an object also sees its observed state change.
-//! `If-Match` compares only the first part. Otherwise every observation between reading and writing would refuse a
+//! `If-Match` ignores the digest of the answer. Otherwise every observation between reading and writing would refuse a
 //! change.
 
-use crate::{app::App, problem::Failure};
+use crate::{app::App, problem::Failure, view::find_vm, vm_ref::VmRef};
 use axum::{
     body::{Body, to_bytes},
-    extract::{FromRequestParts, Path as AxumPath, Request},
+    extract::{FromRequestParts, Request},
     middleware::Next,
     response::{IntoResponse, Response},
 };
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
 use serde::Serialize;
 use std::{fmt, time::Duration};
+use waifud_api::headers::VM_ID;
 use waifud_consensus::Handle;
-use waifud_model::{digest::Blake3, ids::Generation, name::VmName};
+use waifud_model::{
+    digest::Blake3,
+    ids::{Generation, VmId},
+    scope::Scope,
+};
 
 /// How long a change waits until the replica has applied all acknowledged writes.
 const CATCH_UP: Duration = Duration::from_secs(1);
@@ -76,6 +81,20 @@ fn desired(tag: &str) -> &str {
     tag.split_once('-').map_or(tag, |(desired, _)| desired)
 }
 
+/// What the tags of a VM begin with. The id keeps them from matching a later VM with its name.
+pub(crate) fn of_vm(id: VmId, generation: Generation) -> String {
+    format!("{generation}-{}", id.get().simple())
+}
+
+fn vm_in(tag: &str) -> Option<VmId> {
+    tag.split('-').nth(1)?.parse().ok()
+}
+
+/// The VMs whose tags `If-Match` has. Empty if a tag fits any VM.
+pub(crate) fn vms_in_if_match(headers: &HeaderMap) -> Result<Vec<VmId>, Failure> {
+    Ok(if_match(headers)?.iter().flatten().map(|tag| vm_in(tag)).collect::<Option<_>>().unwrap_or_default())
+}
+
 /// The generation in `If-Match`. `None` if the header is absent or `*`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IfMatch(pub(crate) Option<Generation>);
@@ -90,30 +109,28 @@ impl FromRequestParts<App> for IfMatch {
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Failure> {
         let Some(tags) = if_match(&parts.headers)? else { return Ok(Self(None)) };
-        let mut generations: Vec<_> = tags.iter().filter_map(|tag| desired(tag).parse().ok()).map(Generation).collect();
-        generations.sort_unstable();
-        if generations.len() > 1
-            && let Some(now) = current(parts, app).await?
-            && generations.contains(&now)
-        {
-            return Ok(Self(Some(now)));
+        let generation = |tag: &String| desired(tag).parse().ok().map(Generation);
+        if tags.len() > 1 || (parts.headers.contains_key(VM_ID) && tags.iter().any(|tag| vm_in(tag).is_some())) {
+            let (vm, now) = current(parts, app).await?;
+            let own = tags.iter().filter(|tag| vm_in(tag).is_none_or(|id| vm.is_none_or(|vm| vm == id)));
+            let best = own.filter_map(generation).max_by_key(|asked| (Some(*asked) == now, *asked));
+            return Ok(Self(Some(best.unwrap_or(Self::FOREIGN))));
         }
-        Ok(Self(Some(generations.pop().unwrap_or(Self::FOREIGN))))
+        Ok(Self(Some(tags.first().and_then(generation).unwrap_or(Self::FOREIGN))))
     }
 }
 
-/// The generation of the request's VM, or else of the cluster's cloud-init defaults. The state machine compares only
+/// The request's VM and its generation, or else that of the cluster's cloud-init defaults. The state machine compares only
 /// one generation, so this chooses among several.
-async fn current(parts: &mut Parts, app: &App) -> Result<Option<Generation>, Failure> {
+async fn current(parts: &mut Parts, app: &App) -> Result<(Option<VmId>, Option<Generation>), Failure> {
     // Without a quorum, a VM's power can still be changed.
     if let Err(error) = app.consensus.linearize(CATCH_UP).await {
         tracing::debug!(%error, "a generation is chosen by what this node knows");
     }
-    let name = AxumPath::<String>::from_request_parts(parts, app).await;
-    let vm = name.ok().and_then(|AxumPath(name)| VmName::new(name).ok());
+    let vm = VmRef::from_request_parts(parts, app).await.ok();
     let read = app.consensus.read(move |view| match &vm {
-        Some(name) => Ok(view.vm_by_name(name)?.map(|vm| vm.generation)),
-        None => Ok(Some(view.cloud_defaults()?.generation)),
+        Some(vm) => Ok(find_vm(view, &Scope::default(), vm)?.ok().map(|(vm, _)| (vm.id, vm.generation)).unzip()),
+        None => Ok((None, Some(view.cloud_defaults()?.generation))),
     });
     Ok(read.await?)
 }
@@ -210,14 +227,30 @@ fn put(headers: &mut HeaderMap, tag: String) {
     }
 }
 
+/// The client library of the first release reads the whole tag as the generation.
+fn is_first_release(headers: &HeaderMap) -> bool {
+    headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"waifud-api/0.1."))
+}
+
+/// The layer that takes the ids of VMs out of the tags for that library.
+pub(crate) async fn for_first_release(request: Request, next: Next) -> Response {
+    let wants_generation = is_first_release(request.headers());
+    let mut response = next.run(request).await;
+    if wants_generation
+        && let Ok(Some(tags)) = tags(response.headers(), header::ETAG)
+        && let Some(of_vm) = tags.iter().find(|tag| vm_in(tag).is_some())
+    {
+        tag(response.headers_mut(), desired(of_vm));
+    }
+    response
+}
+
 /// The layer around JSON routes. It adds an `ETag` to every answer to a read, and answers 304 if the client already
 /// has it.
 pub(crate) async fn layer(request: Request, next: Next) -> Response {
     let known = known(request.headers());
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    // The client library of the first release reads the whole tag as the generation.
-    let agent = request.headers().get(header::USER_AGENT);
-    let wants_generation = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"waifud-api/0.1."));
+    let wants_generation = is_first_release(request.headers());
     let response = next.run(request).await;
     let json = |kind: &HeaderValue| kind.to_str().is_ok_and(|kind| kind.ends_with("json"));
     if !reads || response.status() != StatusCode::OK || !response.headers().get(header::CONTENT_TYPE).is_some_and(json)
@@ -231,7 +264,7 @@ pub(crate) async fn layer(request: Request, next: Next) -> Response {
             return Failure::Internal("an answer is incomplete").into_response();
         };
         match parts.extensions.remove::<Shown>() {
-            Some(Shown(desired)) if wants_generation => put(&mut parts.headers, format!("\"{desired}\"")),
+            Some(Shown(desired)) if wants_generation => tag(&mut parts.headers, self::desired(&desired)),
             Some(Shown(desired)) => put(&mut parts.headers, format!("\"{desired}-{}\"", short(&bytes))),
             None => tag_whole(&mut parts.headers, &Whole::of(&bytes)),
         }

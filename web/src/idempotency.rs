@@ -18,6 +18,7 @@ use http::{HeaderMap, Method, Uri, header, request::Parts};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 use utoipa::PartialSchema;
+use waifud_api::vm::VmCreate;
 use waifud_model::{
     command::{Origin, RequestKey},
     digest::Blake3,
@@ -61,6 +62,24 @@ impl<T: DeserializeOwned + PartialSchema> FromRequest<App> for KeyedJson<T> {
     async fn from_request(request: Request, app: &App) -> Result<Self, Failure> {
         let (key, bytes, _) = keyed(request, app).await?;
         Ok(Self { key, body: parse(&bytes)? })
+    }
+}
+
+/// The same for a new VM, and whether it names the machine type `newest`, which [`VmCreate`] cannot tell from none.
+#[derive(Debug)]
+pub(crate) struct KeyedVm(pub(crate) KeyedJson<VmCreate>, pub(crate) bool);
+
+impl FromRequest<App> for KeyedVm {
+    type Rejection = Failure;
+
+    async fn from_request(request: Request, app: &App) -> Result<Self, Failure> {
+        #[derive(serde::Deserialize)]
+        struct Named {
+            machine: String,
+        }
+        let (key, bytes, _) = keyed(request, app).await?;
+        let is_newest = serde_json::from_slice(&bytes).is_ok_and(|named: Named| named.machine == "newest");
+        Ok(Self(KeyedJson { key, body: parse(&bytes)? }, is_newest))
     }
 }
 

@@ -11,6 +11,7 @@ use crate::{
     ports::{ForwardError, OwnerDetails},
     problem::Failure,
     request_id, view,
+    vm_ref::{self, VmRef},
 };
 use axum::{
     body::{Body, to_bytes},
@@ -20,15 +21,11 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, request::Parts};
 use serde::de::DeserializeOwned;
 use std::{convert::Infallible, time::Duration};
 use tokio::sync::oneshot;
-use waifud_api::{headers::IDEMPOTENCY_KEY, paths, vm as wire};
-use waifud_model::{
-    ids::NodeId,
-    level,
-    name::{NodeName, VmName},
-    node::Node,
-    observed::VmState,
-    vm::Vm,
+use waifud_api::{
+    headers::{IDEMPOTENCY_KEY, VM_ID},
+    paths, vm as wire,
 };
+use waifud_model::{ids::NodeId, level, name::NodeName, node::Node, observed::VmState, vm::Vm};
 
 /// The header of a forwarded request.
 pub(crate) const HOPS: &str = "waifu-hops";
@@ -86,21 +83,24 @@ impl OwnerRequest {
 
     /// Forwards the request, or does the `work` if this node is the owner. The work goes on if the client leaves.
     pub(crate) async fn answer<F>(
-        self,
+        mut self,
         caller: &Caller,
-        name: VmName,
+        name: VmRef,
         work: impl FnOnce(App, Vm) -> F,
     ) -> Result<Response<Body>, Failure>
     where
         F: Future<Output = Result<Response<Body>, Failure>> + Send + 'static,
     {
         let app = self.app.clone();
-        // A client may have changed the VM through another node just now. Without a quorum, this node's copy counts.
-        app.consensus.linearize(TIMEOUT).await.ok();
+        // A client may have changed the VM through another node just now. For writes, a layer has waited already.
+        if self.method.is_safe() {
+            app.consensus.linearize(TIMEOUT).await.ok();
+        }
         let scope = caller.scope.clone();
         let (vm, owner) =
             app.consensus.read(move |view| view::find_vm(view, &scope, &name)).await?.map_err(Failure::Missing)?;
         app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+        self.path = vm_ref::for_owner(&app, &vm, &self.path, &mut self.headers);
         self.answer_on(caller, Some(owner), |app| work(app, vm)).await
     }
 
@@ -168,7 +168,7 @@ pub(crate) async fn send_to(
         return Err(silent("two nodes disagree about which of them is responsible".to_owned()));
     }
     request.headers_mut().insert(HOPS, HeaderValue::from_static("1"));
-    for name in [IDEMPOTENCY_KEY, "if-match"] {
+    for name in [IDEMPOTENCY_KEY, VM_ID, "if-match"] {
         if let Some(value) = headers.get(name) {
             request.headers_mut().insert(name, value.clone());
         }

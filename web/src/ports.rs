@@ -15,7 +15,7 @@ use crate::caller::Caller;
 pub use crate::host_readings::{DiskSpace, HostReadings};
 use async_trait::async_trait;
 use axum::body::Body;
-pub use backups::{Backups, BackupsError};
+pub use backups::{Backups, BackupsError, WantedRepository};
 pub use domains::{Domains, OwnDomain};
 pub use downloads::Downloads;
 pub use images::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
@@ -244,6 +244,9 @@ pub trait Disks: Send + Sync + fmt::Debug {
     ///
     /// If the file still has its old name.
     async fn rename(&self, file: &str, vm: VmId, disk: &DataDisk) -> Result<String, DisksError>;
+
+    /// Takes a file that was deleted or attached out of the detached disks of its VM, which count in quotas.
+    async fn forget_detached(&self, _vm: VmId, _file: &str) {}
 
     /// Undoes [`Self::rename`].
     ///

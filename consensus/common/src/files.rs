@@ -5,7 +5,7 @@
 
 use std::{
     fs::{self, DirBuilder, File, Permissions},
-    io::{self, Write},
+    io::{self, Read, Write},
     os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
@@ -13,6 +13,9 @@ use tempfile::NamedTempFile;
 
 /// How the names of unfinished files begin. A crash may leave such a file; the owner of a directory may delete it.
 pub const UNFINISHED: &str = ".new-";
+
+/// The limit, in MiB, for a secret, a certificate or another small file that a user gives.
+pub const SMALL_MIB: u64 = 1;
 
 /// Only the owner may enter a private directory.
 const PRIVATE: u32 = 0o700;
@@ -110,6 +113,32 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     if_exists(fs::read(path))
 }
 
+/// The content of a file that a user names, or of standard input for `-`.
+///
+/// # Errors
+/// As [`read_limited`], or if the file cannot be opened.
+pub fn read_input(path: &Path, limit_mib: u64) -> io::Result<Vec<u8>> {
+    if path.as_os_str() == "-" {
+        read_limited(io::stdin().lock(), limit_mib)
+    } else {
+        read_limited(File::open(path)?, limit_mib)
+    }
+}
+
+/// Reads to the end, but at most one byte past the limit. Pipes and devices have no size that could be checked first.
+///
+/// # Errors
+/// If the source cannot be read, or is larger than the limit.
+pub fn read_limited(source: impl Read, limit_mib: u64) -> io::Result<Vec<u8>> {
+    let limit = limit_mib << 20;
+    let mut bytes = Vec::new();
+    if source.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
+        let message = format!("it is larger than the limit of {limit_mib} MiB; check that it is the right file");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
+}
+
 /// Removes a file. Returns false if it did not exist.
 ///
 /// # Errors
@@ -203,5 +232,12 @@ mod tests {
     fn file_system_without_directory_sync_is_accepted() {
         sync(Path::new("/proc/self")).unwrap();
         assert!(sync(Path::new("/proc/self/absent")).is_err());
+    }
+
+    #[test]
+    fn input_over_the_limit_is_refused_not_cut() {
+        assert_eq!(read_limited(io::repeat(0).take(1 << 20), 1).unwrap().len(), 1 << 20);
+        let error = read_limited(io::repeat(0), 1).unwrap_err();
+        assert!(error.to_string().contains("limit of 1 MiB"), "{error}");
     }
 }

@@ -21,6 +21,9 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
+/// The [damage](Proof::damage) of a backup that its target no longer has.
+pub const VANISHED: &str = "it has vanished from its target, and waifud did not delete it";
+
 /// The beginning of a backup's id, as restic shows it.
 #[must_use]
 pub fn short_id(id: Sha256) -> String {

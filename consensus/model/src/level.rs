@@ -4,7 +4,7 @@
 //! enter the log before the cluster's feature level shows that all nodes support it. Levels are raised by a command,
 //! one at a time, and never lowered.
 
-use crate::{command::Command, settings, vm::Console};
+use crate::{backup::BackupCommand, command::Command, settings, storage::StorageCommand, vm::Console};
 
 /// What the first release supports.
 pub const FIRST: u32 = 1;
@@ -24,6 +24,9 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {
+            Self::Storage(StorageCommand::Retain(..) | StorageCommand::ForgetDetached(..))
+            | Self::Backup(BackupCommand::Keep(_)) => THIRD,
+            Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.history.deletion.is_some()) => THIRD,
             Self::SetPower { asked: Some(_), .. }
             | Self::DeleteVm { now: true, .. }
             | Self::DeleteDisk { .. }

@@ -126,6 +126,12 @@ impl Usage {
         Self { vms: 1, cpus: spec.cpus.into(), memory: spec.memory_promised(), disk: spec.disk_promised() }
     }
 
+    /// The same with disks that were detached.
+    #[must_use]
+    pub fn and_disks(self, size: ByteSize) -> Self {
+        Self { disk: self.disk + size, ..self }
+    }
+
     const fn amount(self, quantity: Quantity) -> u64 {
         match quantity {
             Quantity::Vms => self.vms,

@@ -1,5 +1,6 @@
 //! Names that users give. Only the constructor creates them, so a value of these types is always valid.
 
+use crate::ids::VmId;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use std::{borrow::Borrow, fmt, str::FromStr};
 
@@ -249,6 +250,13 @@ impl FromStr for BridgeName {
 impl<'de> Deserialize<'de> for BridgeName {
     fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
         Self::new(String::deserialize(d)?).map_err(D::Error::custom)
+    }
+}
+
+/// The text of an id is a valid name, and can stand wherever a name does.
+impl From<VmId> for VmName {
+    fn from(id: VmId) -> Self {
+        Self(id.to_string())
     }
 }
 

@@ -3,13 +3,16 @@
 //! The snapshots themselves are known only to a VM's owner. The state has the schedules and the requests to restore.
 
 mod history;
+mod retention;
 mod schedule;
 
-pub use history::{DiskHistory, DiskSet, Identity, Restore};
+pub use history::{Deletion, DiskHistory, DiskSet, Identity, Restore};
+pub use retention::{EARLIER_RULE_LASTS, Retention, RuleChange, Series};
 pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget};
 
 use crate::{
     command::CreateVm,
+    hardware::DataDisk,
     ids::{Generation, NodeId, SnapshotId, VmId},
     name::{DiskName, PoolName, SnapshotName},
     size::ByteSize,
@@ -22,6 +25,12 @@ use std::{collections::BTreeMap, fmt};
 pub const CHAINED_SNAPSHOTS_MAX: usize = 14;
 /// The block size of ZFS volumes. Their size is a multiple of it.
 pub const ZFS_BLOCK: u64 = 16 << 10;
+
+/// Whether a pool is so full that the disks of deleted VMs are not kept in it. False if its size is unknown.
+#[must_use]
+pub const fn keeps_no_deleted(free: ByteSize, size: ByteSize) -> bool {
+    free.as_bytes() < size.as_bytes() / 10
+}
 
 /// How a pool stores disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,6 +198,10 @@ pub enum StorageCommand {
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
     },
+    /// Records the present retention rule of some snapshots or backups. Since feature level 3.
+    Retain(Series, RuleChange),
+    /// A node reports that a disk which was detached from its VM has been deleted or attached. Since feature level 3.
+    ForgetDetached(VmId, DataDisk),
 }
 
 /// Something that a VM's owner does without a change of the record.
@@ -210,7 +223,9 @@ impl StorageCommand {
             Self::Restore { vm, .. }
             | Self::Record { vm, .. }
             | Self::SetSchedule(Schedule { target: ScheduleTarget::Vm(vm), .. })
-            | Self::DeleteSchedule(ScheduleTarget::Vm(vm)) => Some(*vm),
+            | Self::DeleteSchedule(ScheduleTarget::Vm(vm))
+            | Self::Retain(Series { vm: Some(vm), target: None }, _) => Some(*vm),
+            Self::Retain(..) | Self::ForgetDetached(..) => None,
             Self::SetPools { .. } | Self::SetSchedule(_) | Self::DeleteSchedule(_) => None,
             // These leave disks on the host that no quota counts, or reach its files.
             Self::Import(_) | Self::Release { .. } | Self::DeleteWithUserDisks { .. } | Self::Detach { .. } => None,

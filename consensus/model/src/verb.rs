@@ -63,6 +63,8 @@ impl Command {
             Self::Storage(StorageCommand::Release { .. }) => "release_vm",
             Self::Storage(StorageCommand::DeleteWithUserDisks { .. }) => "delete_vm",
             Self::Storage(StorageCommand::Detach { .. }) => "detach_disk",
+            Self::Storage(StorageCommand::Retain(..)) => "record_retention",
+            Self::Storage(StorageCommand::ForgetDetached(..)) => "forget_detached_disk",
             Self::DeleteTemplate { .. } => "delete_template",
             Self::ReportVmEvents(_) => "report_vm_events",
             Self::RaiseFeatureLevel(_) => "raise_feature_level",

@@ -77,6 +77,12 @@ impl Vm {
         self.history.identity.map_or(self.id, |identity| identity.id)
     }
 
+    /// Its name, or the one that it had when it was deleted.
+    #[must_use]
+    pub fn last_name(&self) -> &VmName {
+        self.history.deletion.as_ref().map_or(&self.name, |deletion| &deletion.name)
+    }
+
     /// True while it is being given back to libvirt.
     #[must_use]
     pub const fn is_released(&self) -> bool {

@@ -16,7 +16,7 @@ pub struct Table {
 }
 
 /// All replicated tables, referenced ones first. `raft` is not one of them, because it belongs to this node only.
-pub const TABLES: [Table; 21] = [
+pub const TABLES: [Table; 22] = [
     Table { name: "clock", key: "one", since: level::FIRST },
     Table { name: "cluster", key: "one", since: level::FIRST },
     Table { name: "nodes", key: "id", since: level::FIRST },
@@ -38,6 +38,7 @@ pub const TABLES: [Table; 21] = [
     Table { name: "backup_failures", key: "name", since: level::SECOND },
     Table { name: "notify", key: "name", since: level::SECOND },
     Table { name: "backups", key: "id", since: level::SECOND },
+    Table { name: "retentions", key: "name", since: level::THIRD },
 ];
 
 /// BLAKE3 over all rows in key order. Everything of variable length is preceded by its length, so that different

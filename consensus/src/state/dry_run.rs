@@ -68,7 +68,7 @@ impl View<'_> {
     ) -> Result<Result<(), Reject>, ReadError> {
         let Actor::Token(token) = caller else { return Ok(Ok(())) };
         let Some(ApiToken { scope, limits: Some(limits), .. }) = self.api_token(*token)? else { return Ok(Ok(())) };
-        answer(rules::limits::allow(*self, (&scope, &limits), id, before, after))
+        answer(rules::limits::allow(*self, (&scope, &limits), id, before, after, Default::default()))
     }
 
     /// A VM as it would be after a change, still at its old generation, and the list of changes; or why the change is

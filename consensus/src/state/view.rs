@@ -70,7 +70,7 @@ impl<'a> View<'a> {
     }
 
     /// The cluster's feature level; zero before it is initialised.
-    pub(super) fn level(&self) -> Result<u32, ReadError> {
+    pub fn level(&self) -> Result<u32, ReadError> {
         let level =
             self.one("SELECT feature_level FROM cluster", [], |row| Cells::of("cluster", row).plain::<u32>())?;
         Ok(level.unwrap_or(0))

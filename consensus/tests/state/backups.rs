@@ -8,11 +8,12 @@ use waifud_model::{
     },
     command::{Actor, Command, CreateVm, PreservedState},
     digest::Sha256,
+    hardware::DataDisk,
     ids::Generation,
     invariant,
     name::TargetName,
     size::ByteSize,
-    storage::{DiskHistory, Identity, ScheduleTarget},
+    storage::{DiskHistory, Identity, RuleChange, ScheduleTarget, Series, StorageCommand},
     time::Timestamp,
     vm::{Desired, Mac, Vm},
 };
@@ -218,4 +219,72 @@ fn inherited_mac_is_never_given_out_twice() {
     bench.done(Command::Backup(restore(&was, 2, 0, None)));
     let second = record(&bench, 2);
     assert_eq!((second.mac, second.guest_id()), (Mac::of(second.ip), second.id));
+}
+
+fn at_third_level() -> Bench {
+    let mut bench = bench();
+    bench.by(node(0), Command::RaiseFeatureLevel(3)).unwrap();
+    bench
+}
+
+/// Deletes VM 0, and returns the command that undoes it.
+fn delete(bench: &mut Bench) -> CreateVm {
+    bench.done(Command::DeleteVm { vm: vm_id(0), expect: None, now: false });
+    CreateVm { past: Some(PreservedState::from(&record(bench, 0))), ..vm(0, 0) }
+}
+
+#[test]
+fn undelete_brings_schedules_back_although_the_name_was_taken_meanwhile() {
+    let mut bench = at_third_level();
+    bench.done(Command::Backup(schedule()));
+    let schedules = bench.view().backup_schedules().unwrap();
+    let undo = delete(&mut bench);
+    bench.done(Command::CreateVm(Box::new(CreateVm { name: vm_name(0), ..vm(1, 1) })));
+    let leaving = record(&bench, 0);
+    assert_eq!((&leaving.name, leaving.last_name()), (&vm_id(0).into(), &vm_name(0)));
+    bench.by(node(0), Command::ConfirmVmGone { vm: vm_id(0) }).unwrap();
+    assert_eq!(bench.view().backup_schedules().unwrap(), []);
+    bench.done(Command::CreateVm(Box::new(CreateVm { name: vm_name(2), ..undo })));
+    assert_eq!(bench.view().backup_schedules().unwrap(), schedules);
+    assert_eq!(record(&bench, 0).last_name(), &vm_name(2));
+}
+
+#[test]
+fn undeleted_vm_does_not_share_the_guest_of_a_restored_one() {
+    let mut bench = at_third_level();
+    by_node(&mut bench, 0, BackupCommand::Record(Box::new(backup(1)))).unwrap();
+    let was = record(&bench, 0);
+    let undo = delete(&mut bench);
+    bench.by(node(0), Command::ConfirmVmGone { vm: vm_id(0) }).unwrap();
+    bench.done(Command::Backup(restore(&was, 1, 0, None)));
+    bench.done(Command::CreateVm(Box::new(CreateVm { name: vm_name(2), ..undo })));
+    assert_eq!(record(&bench, 1).guest_id(), vm_id(0));
+    assert_ne!(record(&bench, 0).guest_id(), vm_id(0));
+    assert_eq!(bench.view().backup(id(1)).unwrap().unwrap().of.unwrap().vm, vm_id(1), "its fate counts for --lost");
+}
+
+#[test]
+fn backup_is_not_restored_over_another_guest() {
+    let mut bench = at_third_level();
+    by_node(&mut bench, 0, BackupCommand::Record(Box::new(backup(1)))).unwrap();
+    let was = record(&bench, 0);
+    delete(&mut bench);
+    bench.done(Command::CreateVm(Box::new(CreateVm { name: vm_name(0), ..vm(1, 1) })));
+    assert!(bench.refused(Command::Backup(restore(&was, 2, 1, Some(1)))).contains("of another VM"));
+}
+
+#[test]
+fn commands_of_the_third_level_keep_their_bytes() {
+    let mut bench = at_third_level();
+    bench.done(Command::Backup(schedule()));
+    let disk = DataDisk { name: "data".parse().unwrap(), slot: 0, size: ByteSize::gib(1), born: Generation::FIRST };
+    let commands = [
+        Command::Backup(BackupCommand::Keep(id(1))),
+        Command::Storage(StorageCommand::Retain(Series { vm: Some(vm_id(0)), target: Some(nas()) }, RuleChange::Now)),
+        Command::Storage(StorageCommand::ForgetDetached(vm_id(0), disk)),
+        Command::CreateVm(Box::new(delete(&mut bench))),
+    ];
+    assert!(commands.iter().all(|command| command.level() == 3));
+    let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");
+    expect_test::expect_file!["golden/third.txt"].assert_eq(&lines.concat());
 }

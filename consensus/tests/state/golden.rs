@@ -227,6 +227,6 @@ fn released_entries_give_the_released_digest() {
     assert_eq!(digest, "098b38050074d376c1758ca45296f08d13df691352d3d9c256abfa1952b1e971");
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

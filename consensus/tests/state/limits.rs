@@ -13,6 +13,7 @@ use waifud_model::{
     reject::Reject,
     scope::Scope,
     size::ByteSize,
+    storage::{DiskSet, StorageCommand},
     token::{ApiToken, Role},
     vm::{Desired, VmSpec},
 };
@@ -169,4 +170,22 @@ fn token_event_contains_its_limits() {
     let fields = events[0].changes.iter().map(|change| format!("{}={}", change.field, change.new.as_deref().unwrap()));
     let fields = fields.collect::<Vec<_>>().join(", ");
     assert!(fields.ends_with("scope.env=prod, bridges=dmz lan, quota.cpus=8, quota.memory=32 GiB"), "{fields}");
+}
+
+#[test]
+fn disk_that_a_restore_detaches_counts_until_it_is_gone() {
+    let mut bench = bench(Quota { disk: Some(ByteSize::gib(11)), ..Quota::default() }, &[]);
+    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(3)).unwrap();
+    bench.by(bearer(), create(0, 0)).unwrap();
+    let record = |bench: &Bench| bench.view().vm(vm_id(0)).unwrap().unwrap();
+    let (disks, name) = (Box::new(DiskSet::of(&record(&bench))), "empty".parse().unwrap());
+    let restore = StorageCommand::Restore { vm: vm_id(0), snapshot: Default::default(), name, disks, expect: None };
+    let disks = [("data".parse().unwrap(), Some(ByteSize::gib(1)))].into();
+    let add = change(0, VmChange { disks, ..VmChange::default() });
+    bench.by(bearer(), add.clone()).unwrap();
+    bench.by(bearer(), Command::Storage(restore)).unwrap();
+    assert!(refused(&mut bench, add.clone()).contains("11 GiB in use"));
+    let forget = StorageCommand::ForgetDetached(vm_id(0), record(&bench).history.detached.remove(0));
+    bench.by(Actor::Node(node_id(0)), Command::Storage(forget)).unwrap();
+    bench.by(bearer(), add).unwrap();
 }

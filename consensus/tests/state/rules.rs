@@ -378,6 +378,7 @@ fn digest_covers_every_table() {
     for (actor, command) in [target, notify, schedule, record, fail] {
         bench.by(actor.clone(), command.clone()).unwrap();
     }
+    crate::ahead::fill_tables(&mut bench);
     let digest = || View::new(&bench.db).digest().unwrap();
     let before = digest();
     for table in waifud_consensus::state::TABLES {

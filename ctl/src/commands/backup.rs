@@ -18,14 +18,14 @@ use crate::{
     wait,
 };
 use choice::{Choice, FileChoice};
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 use waifud_api::{
     backup::{Backup, BackupFileQuery, BackupQuery, BackupsQuery, VerifyQuery},
     client::{Answer, ClientError},
     exit::Exit,
 };
 use waifud_model::{
-    backup::Coverage,
+    backup::{Coverage, VANISHED},
     labels::Label,
     name::{DiskName, NodeName, TargetName, VmName},
 };
@@ -107,11 +107,22 @@ pub(crate) enum Command {
   waifuctl backup delete 5f0c21ab")]
     Delete {
         /// The backups: VM@WHEN, or ids
-        #[arg(required = true, value_name = "VM@WHEN")]
+        #[arg(required_unless_present = "vanished", value_name = "VM@WHEN")]
         backups: Vec<Choice>,
+        /// All backups that have vanished from their targets
+        #[arg(long, conflicts_with = "backups")]
+        vanished: bool,
         /// Only show what would be deleted
         #[arg(long)]
         dry_run: bool,
+    },
+    /// Keep a scheduled backup from expiring
+    #[command(before_help = "Examples:
+  waifuctl backup keep db-1@2d")]
+    Keep {
+        /// The backup: VM, VM@WHEN, or an id
+        #[arg(value_name = "VM[@WHEN]", add = complete::vms())]
+        backup: Choice,
     },
     /// List a directory in a backup
     #[command(before_help = "Examples:
@@ -196,7 +207,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Verify(args) => verify(context, args).await,
         Command::Restore(args) => restore::run(context, args).await,
-        Command::Delete { backups, dry_run } => delete(context, &backups, dry_run).await,
+        Command::Delete { backups, vanished, dry_run } => delete(context, &backups, vanished, dry_run).await,
+        Command::Keep { backup } => {
+            let id = backup.find(context).await?.id;
+            let kept = context.value(wait::accepted(context.client.keep_backup(id)).await?);
+            context.progress.done(&format!("{} is kept", label(&kept)), "until you delete it");
+            Ok(())
+        }
         Command::Ls(files) => {
             let (backup, query) = files.find(context).await?;
             context.out.list(&context.value(context.client.backup_directory(backup.id, &query).await?))
@@ -245,8 +262,19 @@ async fn create(context: &Context, vm: Option<&VmName>, query: &BackupQuery) -> 
 }
 
 async fn list(context: &Context, vm: Option<VmName>) -> Result<(), Failure> {
-    context.out.list(&context.value(context.client.backups(&BackupsQuery { vm: vm.clone() }).await?))?;
+    let backups = context.value(context.client.backups(&BackupsQuery { vm: vm.clone() }).await?);
+    context.out.list(&backups)?;
     let mut all = context.value(context.client.backup_status().await?);
+    let present: BTreeSet<_> = all.iter().filter(|status| status.lost.is_none()).map(|status| &status.vm).collect();
+    let earlier: Vec<_> =
+        backups.iter().filter(|backup| backup.former && present.contains(&backup.vm)).map(label).collect();
+    if !earlier.is_empty() {
+        let more = if earlier.len() > NAMED { ", …" } else { "" };
+        context.hint(&format!(
+            "of an earlier VM with that name: {}{more}",
+            earlier[..earlier.len().min(NAMED)].join(", ")
+        ));
+    }
     all.retain(|status| vm.is_none() || status.vm == vm);
     let gaps = [
         (Coverage::None, "no backup"),
@@ -295,9 +323,14 @@ fn end(context: &Context, result: Result<(), Failure>, count: usize) -> Result<E
     }
 }
 
-async fn delete(context: &Context, choices: &[Choice], dry_run: bool) -> Result<(), Failure> {
+async fn delete(context: &Context, choices: &[Choice], vanished: bool, dry_run: bool) -> Result<(), Failure> {
     let all = context.value(context.client.backups(&BackupsQuery::default()).await?);
     let mut backups = choices.iter().map(|choice| choice.exactly(&all)).collect::<Result<Vec<_>, _>>()?;
+    backups.extend(all.into_iter().filter(|backup| vanished && backup.damage.as_deref() == Some(VANISHED)));
+    if backups.is_empty() {
+        context.hint("no backup has vanished");
+        return Ok(());
+    }
     backups.sort_by_key(|backup| backup.id);
     backups.dedup_by_key(|backup| backup.id);
     let named = backups.iter().map(label).collect::<Vec<_>>().join(", ");

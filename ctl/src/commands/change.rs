@@ -266,6 +266,8 @@ pub(crate) async fn rename(context: &Context, args: &RenameArgs) -> Result<(), F
 pub(crate) async fn reinit(context: &Context, args: &ReinitArgs) -> Result<(), Failure> {
     let (name, template) = (&args.name, args.template.as_ref());
     let preview = context.value(context.client.reinit_vm(name, template, true).await?);
+    context.client.follow(&preview);
+    let name = &preview.name.clone();
     let from = format!("{}@{}", preview.template.name, preview.template.version.short());
     if args.dry_run {
         context.hint(&format!("would recreate {name} from {from}; its root disk would be replaced"));

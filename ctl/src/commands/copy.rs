@@ -35,7 +35,11 @@ pub(super) fn original(text: &str) -> Result<FromVmQuery, NameError> {
 }
 
 pub(crate) async fn run(context: &Context, Args { from, new, no_start, dry_run }: Args) -> Result<(), Failure> {
-    if context.value(context.client.vm(&from.vm).await?).network_config.is_some() {
+    let original = context.value(context.client.vm(&from.vm).await?);
+    if !original.labels.is_empty() {
+        context.hint(&format!("{new} gets the labels of {}, so schedules by label cover it too", from.vm));
+    }
+    if original.network_config.is_some() {
         context.hint(&format!("{new} gets no network-config, because that of {} may name its addresses", from.vm));
     }
     let clock = context.progress.phase(&format!("copying {} to {new}", from.vm));

@@ -49,13 +49,20 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     let mut ends = selected.ends;
     // Reports unknown names and protected VMs before asking for confirmation or deleting anything.
     let mut vms = Vec::new();
+    let mut is_final = args.now;
     for name in &selected.names {
+        // Only the answer to a write, even to its dry run, is sure about a VM that is missing.
         let found = match context.client.vm(name).await {
-            Ok(answer) if answer.value.protected && !args.dry_run => context.client.preview_delete(name).await,
-            found => found,
+            Ok(answer) if args.dry_run => Ok(answer),
+            Err(error) if !wait::is_missing(&error) => Err(error),
+            _ => context.client.preview_delete(name).await,
         };
         match found.map_err(Failure::from) {
-            Ok(answer) => vms.push(context.value(answer)),
+            Ok(answer) => {
+                is_final |= !answer.freshness.warnings.is_empty();
+                context.client.follow(&answer.value);
+                vms.push(context.value(answer));
+            }
             Err(failure) if args.selection.allows(context, name, &failure) => ends.push(Exit::Done),
             Err(failure) => ends.push(exit::report(&failure, context.terminal)),
         }
@@ -69,7 +76,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         return dry(context, vms, ends).await;
     }
     if !vms.is_empty() && !args.force {
-        confirm::agree(context, &question(&vms, args.now || vms.iter().any(with_disks))).await?;
+        confirm::agree(context, &question(&vms, is_final || vms.iter().any(with_disks))).await?;
     }
     // Sends all requests before waiting for the first, so that the VMs are deleted at the same time.
     let mut asked = Vec::new();
@@ -102,7 +109,11 @@ async fn list_snapshots(context: &Context, vms: &[Vm]) {
         ASKED_AT_ONCE,
         async |vm| {
             let snapshots = context.client.snapshots(&vm.name).await.map(|answer| answer.value).unwrap_or_default();
-            let names: Vec<_> = snapshots.iter().map(|snapshot| snapshot.name.as_str()).collect();
+            let names: Vec<_> = snapshots
+                .iter()
+                .filter(|snapshot| snapshot.kind != "temporary")
+                .map(|snapshot| snapshot.name.as_str())
+                .collect();
             if !names.is_empty() {
                 context.hint(&format!("these snapshots go with {}: {}", vm.name, names.join(", ")));
             }

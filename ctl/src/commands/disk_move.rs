@@ -93,7 +93,7 @@ pub(super) async fn run(context: &Context, mut args: Args) -> Result<(), Failure
 
 /// Waits until the move is done, has failed, or was cancelled.
 async fn follow(context: &Context, args: &Args, clock: &Phase) -> Result<Answer<VmDisks>, ClientError> {
-    let name = &args.name;
+    let (name, mut is_first) = (&args.name, true);
     loop {
         let now = context.client.vm_disks(name).await?;
         if args.is_done(&now.value)
@@ -107,6 +107,17 @@ async fn follow(context: &Context, args: &Args, clock: &Phase) -> Result<Answer<
                 context.client.tasks().await?.value.iter().find(|task| task.object == format!("vm/{name}"))
         {
             clock.doing(&format!("{} {}: {}", running.kind, running.detail, task::progress(running)));
+        }
+        if std::mem::take(&mut is_first)
+            && context
+                .client
+                .tasks()
+                .await?
+                .value
+                .iter()
+                .any(|task| task.kind == "backup" && task.object == format!("vm/{name}"))
+        {
+            context.hint(&format!("the move begins when the backup of {name} has ended: waifuctl task list"));
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

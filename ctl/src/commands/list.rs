@@ -5,8 +5,10 @@ use crate::{
     complete,
     context::Context,
     exit::Failure,
+    views::deleted::DeletedVm,
     watch::{self, Snapshot},
 };
+use waifud_api::disk::HostDisks;
 use waifud_api::{
     client::Endpoint,
     filter::{Filter, Term},
@@ -38,6 +40,9 @@ pub(crate) struct Args {
     /// Keep running and show changes: in place on a terminal, otherwise one line for each
     #[arg(short, long)]
     watch: bool,
+    /// List the deleted VMs that undelete can bring back
+    #[arg(long, conflicts_with_all = ["node", "label", "status", "watch"])]
+    deleted: bool,
 }
 
 fn state(text: &str) -> Result<VmState, String> {
@@ -59,6 +64,9 @@ impl Args {
 }
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
+    if args.deleted {
+        return deleted(context, &args.filter).await;
+    }
     let filter = args.filter()?;
     context.out.check::<Vm>()?;
     if args.watch {
@@ -115,6 +123,19 @@ async fn hidden(context: &Context, filter: &Filter, shown: usize) -> usize {
     // The status counts all VMs, for every token. Without an answer, nothing is known to be hidden.
     let all = context.client.cluster().await.ok().map(|answer| answer.value.vms as usize);
     all.zip(visible).map_or(0, |(all, visible)| all.saturating_sub(visible))
+}
+
+/// `list --deleted`
+async fn deleted(context: &Context, words: &[String]) -> Result<(), Failure> {
+    context.out.check::<DeletedVm>()?;
+    let HostDisks { disks, silent } = context.value(context.client.disks().await?);
+    let mut all = DeletedVm::of(disks);
+    all.retain(|vm| words.iter().all(|word| waifud_api::filter::names(word, vm.name.as_str())));
+    context.out.list(&all)?;
+    for node in silent {
+        context.hint(&format!("{node} does not answer, so its deleted VMs are missing here"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ pub(crate) mod notify;
 pub(crate) mod panel;
 pub(crate) mod power;
 pub(crate) mod release;
+mod retention;
 mod revoke;
 mod selection;
 mod shared_args;

@@ -25,6 +25,8 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(context: &Context, Args { name, dry_run }: &Args) -> Result<(), Failure> {
     let Release { vm, domain, changes } = context.value(context.client.release_vm(name, true).await?);
+    context.client.follow(&vm);
+    let name = &vm.name.clone();
     let runs = vm.desired != Desired::Stopped;
     context.hint(&format!("{name} becomes the libvirt domain {domain} on {}", vm.node));
     changes.iter().for_each(|change| context.hint(&format!("  {change}")));

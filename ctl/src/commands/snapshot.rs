@@ -1,5 +1,6 @@
 //! `snapshot`: takes, lists, restores, deletes and schedules snapshots.
 
+use super::retention::{expire_now, set_rule};
 use super::selection::{Selection, VmWord, labels};
 use crate::{
     complete, confirm,
@@ -9,7 +10,11 @@ use crate::{
     views::snapshot::SnapshotRow,
     wait::{self, Goal},
 };
-use waifud_api::snapshot::Schedule;
+use waifud_api::{
+    client::{Answer, ClientError},
+    snapshot::{Expiring, Schedule},
+    vm::Vm,
+};
 use waifud_model::{
     labels::Label,
     name::{SnapshotName, VmName},
@@ -61,6 +66,16 @@ pub(crate) enum Command {
     #[command(before_help = "Examples:
   waifuctl snapshot delete web-1 before-upgrade")]
     Delete(Delete),
+    /// Keep a scheduled or before- snapshot from expiring
+    #[command(before_help = "Examples:
+  waifuctl snapshot keep web-1 auto-20260301-000000")]
+    Keep {
+        /// The VM
+        #[arg(add = complete::vms())]
+        vm: VmName,
+        /// The snapshot
+        name: SnapshotName,
+    },
     /// Take snapshots regularly; without options, list the schedules
     #[command(before_help = "Examples:
   waifuctl snapshot schedule web-1 --every 1d --keep 7d,4w
@@ -102,9 +117,12 @@ pub(crate) struct ScheduleArgs {
     /// Keep the newest snapshot of each of so many hours, days, weeks and months: 24h,7d,4w,6mo
     #[arg(long, value_name = "RULE", requires = "every")]
     keep: Option<Keep>,
-    /// End the schedule; its snapshots stay
+    /// End the schedule; its snapshots stay, unless another schedule covers the VM
     #[arg(long, requires = "target", conflicts_with_all = ["every", "keep"])]
     off: bool,
+    /// Let a smaller rule delete snapshots now, instead of after seven days
+    #[arg(long, requires = "target")]
+    now: bool,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
@@ -125,6 +143,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Restore { vm, name, dry_run } => restore(context, &vm, &name, dry_run).await,
         Command::Delete(args) => delete(context, args).await,
+        Command::Keep { vm, name } => {
+            wait::job(context, context.client.keep_snapshot(&vm, &name)).await?;
+            context.progress.done(&format!("{vm}@{name} is kept"), "until you delete it");
+            Ok(())
+        }
         Command::Schedule(args) => schedule(context, args).await,
     }
 }
@@ -158,8 +181,9 @@ async fn create(
 }
 
 async fn restore(context: &Context, vm: &VmName, name: &SnapshotName, dry_run: bool) -> Result<(), Failure> {
-    let after = context.value(context.client.restore_snapshot(vm, name, true).await?);
     let before = context.value(context.client.vm(vm).await?);
+    let vm = &before.name;
+    let after = context.value(context.client.restore_snapshot(vm, name, true).await?);
     for disk in before.hardware.disks.keys().filter(|disk| !after.hardware.disks.contains_key(*disk)) {
         context.hint(&format!(
             "the snapshot has no disk {disk}, so a restore detaches it: waifuctl disk list --unclaimed"
@@ -183,6 +207,10 @@ async fn restore(context: &Context, vm: &VmName, name: &SnapshotName, dry_run: b
 }
 
 async fn delete(context: &Context, Delete { vm, names, if_exists, dry_run }: Delete) -> Result<(), Failure> {
+    let vm = match context.client.vm(&vm).await {
+        Err(error) if wait::is_missing(&error) => vm,
+        found => found?.value.name,
+    };
     let mut rows = Vec::new();
     for name in &names {
         match context.client.delete_snapshot(&vm, name, true).await {
@@ -211,29 +239,32 @@ async fn delete(context: &Context, Delete { vm, names, if_exists, dry_run }: Del
 
 async fn schedule(
     context: &Context,
-    ScheduleArgs { vm, label, every, keep, off }: ScheduleArgs,
+    ScheduleArgs { vm, label, every, keep, off, now }: ScheduleArgs,
 ) -> Result<(), Failure> {
     let wanted = Schedule { vm, labels: labels(label)?, every, keep };
     if let Some((every, keep)) = every.zip(keep) {
-        context.value(wait::accepted(context.client.set_schedule(&wanted)).await?);
+        set_rule(context, context.client.set_schedule(&wanted), now).await?;
         context.progress.done(&format!("{} has a schedule", wanted.name()), &format!("every {every}, keep {keep}"));
-        return Ok(());
+    } else if off {
+        set_rule(context, context.client.set_schedule(&wanted), now).await?;
+        let others = schedules_of(context, &wanted).await?;
+        let fate = if others.is_empty() { "its snapshots stay" } else { "" };
+        context.progress.done(&format!("{} has no schedule of its own", wanted.name()), fate);
+        others.iter().for_each(|other| context.hint(&format!("the schedule for {} still applies", other.name())));
+    } else if !now {
+        return context.out.list(&schedules_of(context, &wanted).await?);
     }
+    if now { expire_now(context, context.client.expire_snapshots_now(&wanted), "snapshots").await } else { Ok(()) }
+}
+
+async fn schedules_of(context: &Context, wanted: &Schedule) -> Result<Vec<Schedule>, Failure> {
     let mut all = context.value(context.client.schedules().await?);
     match &wanted.vm {
         Some(name) => {
-            let has = context.value(context.client.vm(name).await?).labels;
-            all.retain(|schedule| schedule.vm.as_ref().map_or(has.contains_all(&schedule.labels), |vm| vm == name));
+            let Vm { name, labels, .. } = context.value(context.client.vm(name).await?);
+            all.retain(|schedule| schedule.vm.as_ref().map_or(labels.contains_all(&schedule.labels), |vm| *vm == name));
         }
         None => all.retain(|schedule| schedule.labels.contains_all(&wanted.labels)),
     }
-    if !off {
-        return context.out.list(&all);
-    }
-    context.value(wait::accepted(context.client.set_schedule(&wanted)).await?);
-    context.progress.done(&format!("{} has no schedule of its own", wanted.name()), "its snapshots stay");
-    for other in all.iter().filter(|other| other.name() != wanted.name()) {
-        context.hint(&format!("the schedule for {} still applies", other.name()));
-    }
-    Ok(())
+    Ok(all)
 }

@@ -53,6 +53,10 @@ In a pipe and without -o: full values separated by tabs, without a header; sizes
   waifuctl ls -o json | jq -r '.[] | select(.status.pending) | .name'
   waifuctl ls --columns name,ip,labels
 
+In csv, a cell that a spreadsheet would take for a formula gets an apostrophe in front: one that begins with =, +, @, a
+tab or CR, or with - unless it is a number or - alone. On a terminal, csv and name show control characters as spaces;
+name always shows line ends as spaces. json has the exact values.
+
 The JSON is described by /api/v1/openapi.json. Fields may be added, but are never renamed or removed. A missing field
 means that the value is unknown.
 
@@ -197,6 +201,7 @@ Filters select what is listed. If there are several terms, all must match:
   status=running     with this last known state: pending, fetching, preparing, running, paused, stopping, stopped,
                      crashed, failed, deleting, unknown (its node is silent)
   template=debian-12 created from this template
+  id=ec2b1f0e-…      has this id
   label.env=prod     with this label
   label.env=prod,team=web   with both labels; a comma is part of a value unless another label follows it
   web                with a name that contains this text

@@ -127,7 +127,7 @@ impl Span {
     /// All of a text file. Bytes in an unknown encoding are replaced, because they are mostly in descriptions.
     pub(super) fn text(&self) -> Result<String> {
         if self.len > TEXT_MAX {
-            return Err(self.damaged("it is too large for a description of a VM"));
+            return Err(self.damaged("a description of a VM has at most 16 MiB"));
         }
         let bytes = self.read_at(0, self.len)?;
         let text = waifud_common::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));

@@ -65,8 +65,8 @@ impl Out {
         match self.format {
             Some(Format::Json) => data::json(&rows),
             Some(Format::Yaml) => data::yaml(&rows),
-            Some(Format::Name) => Ok(rows.iter().map(|row| row.name() + "\n").collect()),
-            Some(Format::Csv) => table::csv(rows, &self.columns, style),
+            Some(Format::Name) => Ok(rows.iter().map(|row| table::name_line(row, self.terminal.out)).collect()),
+            Some(Format::Csv) => table::csv(rows, &self.columns, style, self.terminal.out),
             Some(Format::Wide) => table::aligned(rows, true, &self.columns, style),
             Some(Format::Table) => table::aligned(rows, false, &self.columns, style),
             None if self.terminal.out => table::aligned(rows, false, &self.columns, style),
@@ -149,8 +149,8 @@ impl Out {
         match self.format {
             Some(Format::Json) => stdout(&data::json_line(row)?),
             Some(Format::Yaml) => stdout(&format!("---\n{}", data::yaml(row)?)),
-            Some(Format::Csv) => stdout(&table::csv_line(row, &self.columns, &self.style)?),
-            Some(Format::Name) => stdout(&(row.name() + "\n")),
+            Some(Format::Csv) => stdout(&table::csv_line(row, &self.columns, &self.style, self.terminal.out)?),
+            Some(Format::Name) => stdout(&table::name_line(row, self.terminal.out)),
             Some(Format::Table | Format::Wide) | None => {
                 let style = Style { now: now(), ..self.style };
                 stdout(&table::plain(std::slice::from_ref(row), &self.columns, &style)?)

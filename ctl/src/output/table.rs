@@ -183,11 +183,17 @@ pub(super) fn plain<R: Row>(rows: &[R], names: &[String], style: &Style) -> Resu
     Ok(rows.iter().map(line).collect())
 }
 
+/// The line of `-o name`. A guest's file may have any character in its name.
+pub(super) fn name_line(row: &impl Row, on_terminal: bool) -> String {
+    let name = if on_terminal { printable(&row.name()) } else { row.name().replace(['\r', '\n'], " ") };
+    name + "\n"
+}
+
 /// CSV with all columns, full values and a header.
-pub(super) fn csv<R: Row>(rows: &[R], names: &[String], style: &Style) -> Result<String, Failure> {
+pub(super) fn csv<R: Row>(rows: &[R], names: &[String], style: &Style, on_terminal: bool) -> Result<String, Failure> {
     let mut text = csv_head::<R>(names)?;
     for row in rows {
-        text.push_str(&csv_line(row, names, style)?);
+        text.push_str(&csv_line(row, names, style, on_terminal)?);
     }
     Ok(text)
 }
@@ -199,14 +205,25 @@ pub(super) fn csv_head<R: Row>(names: &[String]) -> Result<String, Failure> {
 }
 
 /// One line of CSV, with full values.
-pub(super) fn csv_line<R: Row>(row: &R, names: &[String], style: &Style) -> Result<String, Failure> {
+pub(super) fn csv_line<R: Row>(row: &R, names: &[String], style: &Style, on_terminal: bool) -> Result<String, Failure> {
     let cells = row.cells(&Style { human: false, ..*style });
-    let fields: Vec<_> = chosen::<R>(true, names)?.into_iter().map(|n| csv_field(&cells[n].text)).collect();
+    let fields: Vec<_> =
+        chosen::<R>(true, names)?.into_iter().map(|n| csv_field(&cells[n].text, on_terminal)).collect();
     Ok(fields.join(",") + "\r\n")
 }
 
-fn csv_field(text: &str) -> String {
-    if text.contains(['"', ',', '\r', '\n']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text.to_owned() }
+fn csv_field(text: &str, on_terminal: bool) -> String {
+    let mut text = if is_formula(text) { format!("'{text}") } else { text.to_owned() };
+    if on_terminal {
+        text = printable(&text);
+    }
+    if text.contains(['"', ',', '\r', '\n']) { format!("\"{}\"", text.replace('"', "\"\"")) } else { text }
+}
+
+/// Whether a spreadsheet would evaluate the cell. `-` alone is our placeholder for no value.
+fn is_formula(text: &str) -> bool {
+    let is_value = text == "-" || text.parse::<f64>().is_ok_and(f64::is_finite);
+    text.starts_with(['=', '+', '@', '\t', '\r']) || (text.starts_with('-') && !is_value)
 }
 
 #[cfg(test)]
@@ -254,12 +271,33 @@ mod tests {
             name,age,note
             cat,3,"says ""hi"", softly"
         "#]]
-        .assert_eq(&csv(&PETS[..1], &[], &STYLE).unwrap().replace('\r', ""));
+        .assert_eq(&csv(&PETS[..1], &[], &STYLE, false).unwrap().replace('\r', ""));
     }
 
     #[test]
     fn unknown_column_lists_the_known_ones() {
         let error = aligned(&PETS, false, &["colour".to_owned()], &STYLE).unwrap_err();
         expect![[r#"there is no column "colour"; the columns are name, age, note"#]].assert_eq(&error.to_string());
+    }
+
+    #[test]
+    fn control_characters_reach_no_terminal_and_split_no_name() {
+        let pet = Pet("a\nb\u{1b}c", 1);
+        assert_eq!(name_line(&pet, true), "a b c\n");
+        assert_eq!(name_line(&pet, false), "a b\u{1b}c\n");
+        let line = |on_terminal| csv_line(&pet, &["name".to_owned()], &STYLE, on_terminal).unwrap();
+        assert_eq!(line(true), "a b c\r\n");
+        assert_eq!(line(false), "\"a\nb\u{1b}c\"\r\n");
+    }
+
+    #[test]
+    fn formulas_in_csv_become_text() {
+        for formula in ["=1+1", "+1", "@a", "\t=1", "-1+1", "-inf"] {
+            assert_eq!(csv_field(formula, false), format!("'{formula}"));
+        }
+        assert_eq!(csv_field("\r=1", false), "\"'\r=1\"");
+        for value in ["-", "-1", "-1.5", "a=b", ""] {
+            assert_eq!(csv_field(value, false), value);
+        }
     }
 }

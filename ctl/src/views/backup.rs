@@ -5,7 +5,11 @@ use crate::{
     time::clock,
 };
 use waifud_api::backup::{Backup, BackupEntry, BackupSchedule, BackupStatus, BackupTarget};
-use waifud_model::{backup::Coverage, name::VmName, scope::Scope};
+use waifud_model::{
+    backup::{Coverage, VANISHED},
+    name::VmName,
+    scope::Scope,
+};
 
 /// Stands for the cluster's state where a VM is expected. No VM has such a name.
 const CLUSTER: &str = "(cluster)";
@@ -30,6 +34,7 @@ fn time(backup: &Backup, style: &Style) -> String {
 fn state(backup: &Backup) -> Cell {
     let (text, tone) = match backup {
         Backup { deleting: true, .. } => ("deleting", Tone::Warn),
+        Backup { damage: Some(damage), .. } if damage == VANISHED => ("vanished", Tone::Bad),
         Backup { damage: Some(_), .. } => ("damaged", Tone::Bad),
         Backup { booted_at: Some(_), .. } => ("booted", Tone::Good),
         Backup { verified_at: Some(_), .. } => ("verified", Tone::Good),
@@ -78,7 +83,10 @@ impl Row for Backup {
 }
 
 pub(crate) fn details(backup: &Backup, style: &Style) -> Details {
-    let remedy = "make a new backup, which stores the damaged data again; verify the others; then delete this one";
+    let remedy = match backup.damage.as_deref() {
+        Some(VANISHED) => "find out who deleted it; then: waifuctl backup delete --vanished",
+        _ => "make a new backup, which stores the damaged data again; verify the others; then delete this one",
+    };
     Details::default()
         .with("id", backup.id)
         .with("vm", whose(backup.vm.as_ref()))

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod catalog;
 pub(crate) mod change;
 pub(crate) mod cluster;
+pub(crate) mod deleted;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 mod domain;

@@ -149,6 +149,7 @@ async fn watch(
     timeout: Duration,
     mut seen: impl FnMut(&Vm),
 ) -> Result<Vm, Failure> {
+    context.client.follow(&vm);
     let start = Instant::now();
     let deadline = start + timeout;
     let before = (vm.desired, vm.generation);
@@ -212,7 +213,7 @@ async fn watch(
             // A broken event stream is ignored; polling continues.
             () = next_event(&mut events, &vm) => {}
         }
-        let looked = context.client.vm(&vm.name).await.inspect(|answer| context.show_warnings(&answer.freshness));
+        let looked = read_again(context, &vm).await.inspect(|answer| context.show_warnings(&answer.freshness));
         if looked.is_ok() && *context.client.endpoint() != host {
             let before = std::mem::replace(&mut host, context.client.endpoint().clone());
             context.hint(&format!("{before} is unreachable; going on at {host}"));
@@ -227,6 +228,15 @@ async fn watch(
             Err(ClientError::Unreachable(_)) if Instant::now() < deadline => {}
             Err(error) => return Err(error.into()),
         }
+    }
+}
+
+/// Reads a VM even if it was renamed. Nodes before version 0.3 know no ids, and then report it as missing.
+async fn read_again(context: &Context, vm: &Vm) -> Result<Answer<Vm>, ClientError> {
+    match context.client.vm(&vm.name).await {
+        Ok(answer) if answer.value.id == vm.id => Ok(answer),
+        Err(error) if !is_missing(&error) => Err(error),
+        by_name => context.client.vm(&vm.id.into()).await.or(by_name),
     }
 }
 

@@ -142,14 +142,17 @@ async fn delete_without_terminal_needs_yes() {
     expect![[r#"
         error: Delete web-1 on n2 (10 GiB) with its disk? waifuctl undelete can bring them back for a while. There is no terminal to ask on: use --yes to confirm
     "#]].assert_eq(&ended.err);
-    assert_eq!(fake.asked(), ["GET /api/v1/vms/web-1", "GET /api/v1/vms/web-1/snapshots"]);
+    assert_eq!(
+        fake.asked(),
+        ["GET /api/v1/vms/web-1", "DELETE /api/v1/vms/web-1?dry_run=true", "GET /api/v1/vms/web-1/snapshots"]
+    );
 }
 
 #[tokio::test]
 async fn deleting_several_vms_reports_each_result() {
     let gone = AtomicUsize::new(0);
     let fake = Fake::serve(move |line, _| match line {
-        "GET /api/v1/vms/nope" => refuse(ProblemCode::NoSuchVm),
+        "GET /api/v1/vms/nope" | "DELETE /api/v1/vms/nope?dry_run=true" => refuse(ProblemCode::NoSuchVm),
         "DELETE /api/v1/vms/web-1" => {
             gone.store(1, Ordering::Relaxed);
             let mut leaving = vm("web-1", "running");

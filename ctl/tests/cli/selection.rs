@@ -40,7 +40,7 @@ fn cluster(names: &[&str]) -> Fake {
                     vm[field] = value.clone();
                 }
             }
-            ("DELETE", "") => {
+            ("DELETE", "") if head.uri.query() != Some("dry_run=true") => {
                 let mut leaving = vms.remove(name).unwrap();
                 leaving["phase"] = json!("deleting");
                 return ok(leaving);
@@ -90,7 +90,8 @@ async fn destructive_actions_on_a_selection_ask_once() {
     let force = fake.run(&["stop", "--force", "a-*"]).await;
     assert_eq!(force.code, 2);
     assert!(force.err.contains("Power off a-1, a-2, a-3, a-4, a-5?"), "{}", force.err);
-    assert!(fake.asked().iter().all(|line| line.starts_with("GET ")), "{:?}", fake.asked());
+    let is_harmless = |line: &String| line.starts_with("GET ") || line.ends_with("?dry_run=true");
+    assert!(fake.asked().iter().all(is_harmless), "{:?}", fake.asked());
     let deleted = fake.run(&["rm", "-f", "a-*"]).await;
     assert_eq!((deleted.code, deleted.err.matches("is deleted").count()), (0, 5), "{}", deleted.err);
     assert_eq!(fake.run(&["ls", "-o", "name"]).await.out, "b\n");

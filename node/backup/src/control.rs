@@ -23,6 +23,7 @@ pub struct Control {
     /// Flags that stop only a part of the operation; see [`Self::part`].
     parts: Vec<Arc<AtomicBool>>,
     deadline: Option<Instant>,
+    is_patient: bool,
 }
 
 #[derive(Debug, Default)]
@@ -33,6 +34,10 @@ struct Shared {
     rate: Option<u64>,
     /// The time until which earlier reads have used up the rate.
     used_until: Mutex<Option<Instant>>,
+    /// Whether the target answered the request that ended last.
+    answered: AtomicBool,
+    /// When the operation's lock on the repository expires, if it holds one.
+    lock_expires: Mutex<Option<Instant>>,
 }
 
 impl Control {
@@ -43,6 +48,13 @@ impl Control {
             shared: Arc::new(Shared { rate: rate.filter(|rate| *rate > 0), ..Shared::default() }),
             ..Self::default()
         }
+    }
+
+    /// Makes the operation repeat a failed request for up to 15 minutes, so that it survives the restart of a NAS or a
+    /// router. This begins once the target has answered, so a target that is down from the start still fails quickly.
+    #[must_use]
+    pub fn patient(self) -> Self {
+        Self { is_patient: true, ..self }
     }
 
     /// Makes the running operation, and every later one, end with [`BackupError::Cancelled`].
@@ -77,6 +89,21 @@ impl Control {
             return Err(BackupError::Unreachable("the backup target did not answer in time".to_owned()));
         }
         Ok(())
+    }
+
+    pub(crate) fn set_answered(&self, answered: bool) {
+        self.shared.answered.store(answered, Relaxed);
+    }
+
+    pub(crate) fn set_lock_expiry(&self, expires: Option<Instant>) {
+        *lock(&self.shared.lock_expires) = expires;
+    }
+
+    /// How much longer a failed request may be repeated, at most until `end`; none if only the short retries apply.
+    pub(crate) fn patience_left(&self, end: Instant) -> Option<Duration> {
+        // A write or a deletion that was begun under a lock must not arrive after others take that lock for stale.
+        let end = lock(&self.shared.lock_expires).map_or(end, |expires| expires.min(end));
+        end.checked_duration_since(Instant::now()).filter(|_| self.is_patient && self.shared.answered.load(Relaxed))
     }
 
     pub(crate) fn begin(&self, total: u64) {

@@ -2,7 +2,10 @@
 //!
 //! The URL of a webhook and of a mail server is a secret, so errors show only its host.
 
-use std::time::Duration;
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket},
+    time::Duration,
+};
 
 use lettre::{
     SmtpTransport, Transport,
@@ -113,11 +116,30 @@ pub fn mail(server_url: &str, from: &str, to: &str, message: &Message) -> Result
         .port(port)
         .tls(tls)
         .timeout(Some(DEADLINE))
-        .hello_name(ClientId::Domain(gethostname::gethostname().to_string_lossy().into_owned()));
+        .hello_name(hello_name(gethostname::gethostname().to_string_lossy().into_owned(), &host, port));
     if let Some(credentials) = credentials {
         transport = transport.credentials(credentials);
     }
     transport.build().send(&mail).map(drop).map_err(|error| failed(&error))
+}
+
+/// EHLO takes a full host name, or else the address from which the server is reached (RFC 5321, 4.1.4).
+fn hello_name(own_name: String, host: &str, port: u16) -> ClientId {
+    if own_name.contains('.') {
+        return ClientId::Domain(own_name);
+    }
+    // Connecting a UDP socket selects the address, and sends nothing.
+    let own_address = |server: SocketAddr| {
+        let any = if server.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect(server).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    };
+    match (host, port).to_socket_addrs().into_iter().flatten().find_map(own_address) {
+        Some(IpAddr::V4(address)) => ClientId::Ipv4(address),
+        Some(IpAddr::V6(address)) => ClientId::Ipv6(address),
+        None => ClientId::Domain(own_name),
+    }
 }
 
 fn webhook_url(text: &str) -> Result<Url, NotifyError> {
@@ -192,12 +214,25 @@ impl Server {
             ("", Some(_)) | (_, None) => return Err(invalid()),
             (user, Some(password)) => Some(Credentials::new(decode(user)?, decode(password)?)),
         };
-        let local = host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
+        let local = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
         if credentials.is_some() && security == Security::None && !local {
             return Err(NotifyError::Invalid(
                 "smtp:// would send the password unencrypted; use smtp+starttls:// or smtps://".to_owned(),
             ));
         }
         Ok(Self { host, port: url.port().unwrap_or(port), security, credentials })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn greeting_has_a_full_name_or_an_address() {
+        let server = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let port = server.local_addr().unwrap().port();
+        let greeting = |name: &str| hello_name(name.to_owned(), "127.0.0.1", port).to_string();
+        assert_eq!(["n1.example.org", "n1"].map(greeting), ["n1.example.org", "[127.0.0.1]"]);
     }
 }

@@ -16,6 +16,8 @@ use crate::{
 pub struct Pruned {
     /// By how many bytes the data in the repository shrank.
     pub freed: u64,
+    /// Whether the target had no room to rewrite the partly used packs, so that their unused data remains.
+    pub is_cramped: bool,
 }
 
 impl Repository {
@@ -36,17 +38,19 @@ impl Repository {
             lock.confirm(control)?;
             self.unlocked().prune(self.storage(), lock.holder(), repack, control)
         };
+        let mut is_cramped = false;
         // Deleting whole packs comes first, because it makes the room that repacking needs.
         if pass(false).map_err(|error| self.name_damaged_backup(error, control))? {
             match pass(true) {
                 Err(error @ BackupError::Full(_)) => {
                     tracing::warn!(%error, "partly used packs could not be rewritten");
+                    is_cramped = true;
                     pass(false)?;
                 }
                 result => drop(result?),
             }
         }
-        Ok(Pruned { freed: before.saturating_sub(self.size_of_packs(control)?) })
+        Ok(Pruned { freed: before.saturating_sub(self.size_of_packs(control)?), is_cramped })
     }
 
     /// The exclusive lock, if the target allows deleting. Otherwise the lock itself might stay and stop all backups.

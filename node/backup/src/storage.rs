@@ -28,6 +28,9 @@ pub(crate) const UNFINISHED: &str = "-tmp-";
 /// A transfer with fewer bytes per second counts as stalled.
 const SLOWEST: f64 = 8192.0;
 
+/// The longest pause between two attempts, unless the server asks for a longer one.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
 /// The kinds of files in a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -69,6 +72,8 @@ pub(crate) struct Timing {
     pub(crate) stall: Duration,
     /// The pause before the first retry. Each further pause is four times as long.
     pub(crate) pause: Duration,
+    /// How long a request of a [`Control::patient`] is repeated.
+    pub(crate) patience: Duration,
     /// How often a lock is written again.
     pub(crate) refresh: Duration,
     /// How long a lock is relied on after it was written.
@@ -80,6 +85,8 @@ impl Default for Timing {
         Self {
             stall: Duration::from_secs(60),
             pause: Duration::from_millis(250),
+            // A lock that was due for a refresh when the target went away is still valid after this time.
+            patience: Duration::from_mins(15),
             refresh: Duration::from_mins(5),
             // Others take a lock for stale after 30 minutes. The difference allows for their clocks.
             lock_valid: Duration::from_mins(22),
@@ -108,16 +115,25 @@ trait Backend: Send + Sync {
     async fn remove(&self, kind: Kind, name: &str, watchdog: Watchdog) -> Result<()>;
 }
 
-/// The deadline of one request, which moves forward as bytes are transferred.
+/// What a server's answer means for a repetition of the request.
+#[derive(Debug, Clone, Copy, Default)]
+struct Advice {
+    /// Waiting does not help if the target is full.
+    may_be_full: bool,
+    retry_after: Duration,
+}
+
+/// The deadline of one request, which moves forward as bytes are transferred, and the advice of its last answer.
 #[derive(Debug, Clone)]
 pub(crate) struct Watchdog {
     stall: Duration,
     deadline: Arc<Mutex<Instant>>,
+    advice: Arc<Mutex<Advice>>,
 }
 
 impl Watchdog {
     fn new(stall: Duration) -> Self {
-        Self { stall, deadline: Arc::new(Mutex::new(Instant::now() + stall)) }
+        Self { stall, deadline: Arc::new(Mutex::new(Instant::now() + stall)), advice: Arc::default() }
     }
 
     fn moved(&self, bytes: usize) {
@@ -202,7 +218,7 @@ impl Storage {
         control: &Control,
         request: impl Fn(Watchdog, bool) -> BoxFuture<'a, Result<T>>,
     ) -> Result<T> {
-        // Packs are moved by long jobs, which should survive the restart of a server. For the rest, a person may wait.
+        // The short retries. Packs are moved only by long jobs; for the rest, a person may wait.
         let most = if kind == Kind::Pack { 5 } else { 4 };
         let begun = Instant::now();
         let mut pause = self.timing.pause;
@@ -211,15 +227,21 @@ impl Storage {
             control.check()?;
             let watchdog = Watchdog::new(self.timing.stall);
             let result = runtime()?.block_on(self.watch(request(watchdog.clone(), attempt > 1), &watchdog, control));
-            let patient = attempt == 1 || (attempt < most && begun.elapsed() < self.timing.stall);
+            let advice = *lock(&watchdog.advice);
+            let patience = control.patience_left(begun + self.timing.patience).filter(|_| !advice.may_be_full);
+            let again = patience.is_some() || attempt == 1 || (attempt < most && begun.elapsed() < self.timing.stall);
             match result {
-                Err(BackupError::Unreachable(cause)) if patient && control.check().is_ok() => {
+                Err(BackupError::Unreachable(cause)) if again && control.check().is_ok() => {
                     tracing::debug!(cause, attempt, "a request to a backup target is repeated");
                 }
-                result => return result,
+                result => {
+                    control.set_answered(!matches!(result, Err(BackupError::Unreachable(_) | BackupError::Cancelled)));
+                    return result;
+                }
             }
-            control.wait_until(Instant::now() + pause)?;
-            pause *= 4;
+            let wait = patience.map_or(pause, |left| pause.max(advice.retry_after).min(left));
+            control.wait_until(Instant::now() + wait)?;
+            pause = (pause * 4).min(PAUSE_MAX);
             attempt += 1;
         }
     }

@@ -4,6 +4,7 @@ mod faults;
 mod guest;
 mod locks;
 mod notify;
+mod retries;
 mod servers;
 mod sources;
 mod targets;

@@ -2,12 +2,15 @@
 
 use super::{Backups, Error, Result, blocking, catalog, tasks::Running};
 use crate::reconcile::ProposeFailure;
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::Instant;
-use waifud_backup::BackupError;
+use waifud_backup::{BackupError, Pruned};
 use waifud_common::causes::chain;
 use waifud_model::{
-    backup::{Backup, BackupCommand, Target},
+    backup::{Backup, BackupCommand, Target, VANISHED, Verdict},
     command::Actor,
     digest::Sha256,
     ids::NodeId,
@@ -17,23 +20,55 @@ use waifud_model::{
 const BATCH: usize = 200;
 /// How long the daily prune waits for running backups. New ones wait for it meanwhile.
 const WAITS_FOR: Duration = Duration::from_mins(10);
+const CURRENT_WITHIN: Duration = Duration::from_secs(2);
 const LOCKED_AGAIN: Duration = Duration::from_secs(20);
 
 impl Backups {
-    /// Adds the backups that the list lacks, and drops those that the target no longer has.
+    /// Adds the backups that the list lacks, and reports those that the target has lost.
     pub(crate) async fn sync(&self, target: &Target) -> Result<()> {
         // The list is read first, so that a backup that is made meanwhile does not seem to be gone.
-        let listed: BTreeSet<_> = self.listed(target).await?.iter().map(|backup| backup.id).collect();
+        let before: BTreeSet<_> = self.listed(target).await?.iter().map(|backup| backup.id).collect();
         let repository = self.repository(target).await?;
         let stored = blocking(move || repository.list()).await?;
         let there: BTreeSet<Sha256> = stored.iter().filter_map(|stored| stored.id.parse().ok()).collect();
+        // Another node may have deleted a backup meanwhile, which it has recorded before.
+        self.node
+            .consensus
+            .linearize(CURRENT_WITHIN)
+            .await
+            .map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
+        let mut listed = self.listed(target).await?;
+        let has_vanished = |backup: &Backup| backup.proof.damage.as_deref() == Some(VANISHED);
+        let is_over = |backup: &mut Backup| match there.contains(&backup.id) {
+            true => has_vanished(backup) && !backup.deleted,
+            false => backup.deleted,
+        };
+        // One that has returned is listed anew.
+        let over: Vec<_> = listed.extract_if(.., is_over).map(|backup| backup.id).collect();
+        self.drop_records(target, over.clone()).await?;
+
         let records = stored.iter().filter_map(|stored| catalog::record(stored, &target.name, self.node.cluster));
-        let found: Vec<_> = records.filter(|backup| !listed.contains(&backup.id)).collect();
+        let mut found: Vec<_> =
+            records.filter(|backup| !before.contains(&backup.id) || over.contains(&backup.id)).collect();
+        found.sort_by_key(|backup| backup.order);
         for found in found.chunks(BATCH) {
             self.propose(BackupCommand::Sync { target: target.name.clone(), found: found.to_vec(), gone: Vec::new() })
                 .await?;
         }
-        self.drop_records(target, listed.difference(&there).copied().collect()).await
+        listed.retain(|backup| before.contains(&backup.id) && !there.contains(&backup.id) && !has_vanished(backup));
+        // If the list lacked later backups of a guest, it is older than the target, or another cluster writes there. Then a
+        // schedule that it does not know has let the earlier ones expire.
+        let latest: BTreeMap<_, _> = found.iter().map(|backup| (backup.guest(), backup.order)).collect();
+        let has_expired = |backup: &mut Backup| latest.get(&backup.guest()).is_some_and(|order| *order > backup.order);
+        self.drop_records(target, listed.extract_if(.., has_expired).map(|backup| backup.id).collect()).await?;
+        for backup in &listed {
+            self.propose(BackupCommand::Verify(backup.id, Verdict::Damaged(VANISHED.to_owned()))).await?;
+        }
+        if let Some(last) = listed.last() {
+            let why = format!("{} backups are gone from the target, and waifud did not delete them", listed.len());
+            self.notify("has vanished", last.of.as_ref().map(|of| &of.name), &target.name, &why).await;
+        }
+        Ok(())
     }
 
     /// Removes deleted backups from a target: all, or those with these ids. Their space stays in use until it is pruned.
@@ -52,7 +87,7 @@ impl Backups {
     }
 
     /// Does all of that under a claim. Without `by`, this is the daily prune.
-    pub(crate) async fn prune(&self, target: &Target, by: Option<Actor>) -> Result<()> {
+    pub(crate) async fn prune(&self, target: &Target, by: Option<Actor>) -> Result<Pruned> {
         let known = self.targets.of(&target.name);
         let replaces = target.pruning.claim;
         if replaces.is_some_and(|holder| self.is_pruning(holder, target)) {
@@ -69,7 +104,8 @@ impl Backups {
         }
         let pruned = self.free_space(&task, target, Instant::now() + patience).await;
         let problem = pruned.as_ref().err().map(|error| chain(error));
-        pruned.and(self.propose(BackupCommand::Release { target: target.name.clone(), problem }).await)
+        let released = self.propose(BackupCommand::Release { target: target.name.clone(), problem }).await;
+        pruned.and_then(|pruned| released.map(|()| pruned))
     }
 
     /// Whether the holder of a claim still works.
@@ -81,7 +117,7 @@ impl Backups {
         }
     }
 
-    async fn free_space(&self, task: &Running, target: &Target, until: Instant) -> Result<()> {
+    async fn free_space(&self, task: &Running, target: &Target, until: Instant) -> Result<Pruned> {
         task.cancellable(self.sync(target)).await??;
         task.cancellable(self.forget(target, None)).await??;
         loop {
@@ -91,8 +127,9 @@ impl Backups {
                     task.cancellable(tokio::time::sleep(LOCKED_AGAIN)).await?;
                 }
                 pruned => {
-                    tracing::info!(target = %target.name, freed = pruned?.freed, "pruned a backup target");
-                    return Ok(());
+                    let pruned = pruned?;
+                    tracing::info!(target = %target.name, freed = pruned.freed, "pruned a backup target");
+                    return Ok(pruned);
                 }
             }
         }

@@ -90,7 +90,7 @@ impl Backups {
         }
         let id = backup.id.to_string();
         if let Some(variables) = blocking(move || repository.read(&id, catalog::VARIABLES)).await? {
-            pools.set_waiting_variables(vm.id, variables).await?;
+            pools.set_waiting_variables(vm.id, 1, Some(variables)).await?;
         }
         Ok(())
     }

@@ -1,18 +1,22 @@
 //! Opens the repositories of targets, and remembers whether this node can reach them.
 
 use super::{Backups, Result, blocking};
+use std::path::Path;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{sync::Mutex as Turn, time::timeout};
-use waifud_backup::Repository;
+use waifud_backup::{BackupError, Repository};
 use waifud_common::{causes::chain, mutex::lock};
 use waifud_model::{
     backup::{Access, Target},
     name::TargetName,
+    size::ByteSize,
 };
+use waifud_storage::mounts;
+use waifud_web::ports::WantedRepository;
 
 /// The result of an attempt to reach a target.
 type Reached = std::result::Result<(), String>;
@@ -48,11 +52,17 @@ pub(super) fn access(Access { location, password, user, secret, region, ca }: Ac
     waifud_backup::Access { location, password, user, secret, region, ca }
 }
 
-/// Opens the repository at a location, and returns its id and whether it was created. With `id`, it must be that one.
-pub(crate) async fn open_or_create(wanted: Access, id: Option<String>) -> Result<(String, bool)> {
-    let open = move || match id {
-        Some(id) => Ok((Repository::open(&access(wanted), Some(&id))?, false)),
-        None => Repository::open_or_create(&access(wanted)),
+/// Opens the repository at a location, and returns its id and whether it was created.
+pub(crate) async fn open_or_create(at: Access, wanted: WantedRepository) -> Result<(String, bool)> {
+    let open = move || {
+        if at.location.starts_with('/') {
+            mounts::check(Path::new(&at.location)).map_err(|error| BackupError::Location(error.to_string()))?;
+        }
+        match wanted {
+            WantedRepository::WithId(id) => Ok((Repository::open(&access(at), Some(&id))?, false)),
+            WantedRepository::Existing => Ok((Repository::open(&access(at), None)?, false)),
+            WantedRepository::Any => Repository::open_or_create(&access(at)),
+        }
     };
     blocking(open).await.map(|(repository, created)| (repository.id(), created))
 }
@@ -86,6 +96,15 @@ impl Backups {
             timeout(within, tokio::spawn(Arc::clone(self).probe(target.clone()))).await.is_ok()
         };
         lock(&known.reached).clone().filter(|reached| has_ended || reached.is_err())
+    }
+
+    /// The free space and the size of a directory that has just been reached.
+    pub(crate) async fn room(&self, target: &Target) -> Option<(ByteSize, ByteSize)> {
+        let location = Some(target.access.location.clone()).filter(|location| location.starts_with('/'))?;
+        let found =
+            tokio::task::spawn_blocking(move || nix::sys::statvfs::statvfs(location.as_str())).await.ok()?.ok()?;
+        let bytes = |blocks: u64| ByteSize::bytes(blocks.saturating_mul(found.fragment_size()));
+        Some((bytes(found.blocks_available()), bytes(found.blocks())))
     }
 
     async fn probe(self: Arc<Self>, target: Target) {

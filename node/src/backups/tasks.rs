@@ -109,7 +109,7 @@ pub(super) async fn controlled<T: Send + 'static>(
     progress: impl Fn(ByteSize, ByteSize),
     work: impl FnOnce(&Control) -> std::result::Result<T, BackupError> + Send + 'static,
 ) -> Result<T> {
-    let control = Control::new(rate.map(ByteSize::as_bytes));
+    let control = Control::new(rate.map(ByteSize::as_bytes)).patient();
     let guard = CancelOnDrop(control.clone());
     let mut call = std::pin::pin!(blocking(move || work(&control)));
     let mut cancelled_at = None;

@@ -17,7 +17,7 @@ use waifud_model::{
     backup::{self, BackupCommand, BackupSchedule, Target},
     ids::VmId,
     name::TargetName,
-    storage::{Interval, Keep},
+    storage::{Interval, Keep, Series},
     vm::{Phase, Vm},
 };
 
@@ -146,7 +146,12 @@ impl Backups {
             let rules = BackupSchedule::combined(schedules, vm.as_ref());
             let id = vm.as_ref().map(|vm| vm.id);
             for target in targets.iter() {
-                let (name, rule) = (&target.name, rules.get(&target.name).copied());
+                let (name, mut rule) = (&target.name, rules.get(&target.name).copied());
+                if let Some((_, keep)) = &mut rule {
+                    let is_costly = !backup::expired(&all, name, *keep).is_empty();
+                    let series = Series { vm: id, target: Some(name.clone()) };
+                    *keep = self.node.jobs.rule_in_force(series, *keep, is_costly).await?;
+                }
                 let due = |duty| Due { duty, target: target.clone(), vm: vm.clone(), rule };
                 if rule.is_some_and(|(every, keep)| {
                     backup::is_due(&all, name, every, now) || !backup::expired(&all, name, keep).is_empty()
@@ -172,7 +177,7 @@ impl Backups {
             (Duty::Schedule(_), None) => Ok(()),
             (Duty::Verify(_), _) => self.check_weekly(vm.as_ref(), target).await,
             (Duty::Sync, _) => self.sync(target).await,
-            (Duty::Prune, _) => self.prune(target, None).await,
+            (Duty::Prune, _) => self.prune(target, None).await.map(drop),
         };
         match done {
             // The pause ends with a new round, which finds what follows from this work.

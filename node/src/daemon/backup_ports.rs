@@ -20,14 +20,16 @@ use waifud_model::{
     digest::Sha256,
     ids::TaskId,
     node::Arch,
+    size::ByteSize,
     vm::Vm,
 };
-use waifud_web::ports::{self, BackupsError, Upload};
+use waifud_web::ports::{self, BackupsError, Upload, WantedRepository};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
 /// How long the doctor waits for a target.
 const PROBE_WITHIN: Duration = Duration::from_millis(1500);
+const ROOM_WITHIN: Duration = Duration::from_millis(300);
 
 /// Empty until the pools are open.
 #[derive(Debug, Clone, Default)]
@@ -67,8 +69,18 @@ impl From<Error> for BackupsError {
 
 #[async_trait]
 impl ports::Backups for NodeBackups {
-    async fn open_target(&self, access: Access, id: Option<String>) -> Result<(String, bool), BackupsError> {
-        Ok(backups::open_or_create(access, id).await?)
+    async fn open_target(&self, access: Access, wanted: WantedRepository) -> Result<(String, bool), BackupsError> {
+        let is_wanted = wanted == WantedRepository::Existing;
+        match backups::open_or_create(access, wanted).await {
+            Err(error @ Error::Repository(BackupError::Missing(_))) if is_wanted => {
+                Err(BackupsError::Missing(chain(&error)))
+            }
+            opened => Ok(opened?),
+        }
+    }
+
+    async fn room(&self, target: &Target) -> Option<(ByteSize, ByteSize)> {
+        tokio::time::timeout(ROOM_WITHIN, self.0.get()?.room(target)).await.ok()?
     }
 
     async fn reach(&self, target: &Target) -> Option<Result<(), String>> {
@@ -83,8 +95,9 @@ impl ports::Backups for NodeBackups {
         Ok(self.get().await?.forget(target, Some(vec![id])).await?)
     }
 
-    async fn prune(&self, target: &Target, by: Actor) -> Result<(), BackupsError> {
-        Ok(self.get().await?.prune(target, Some(by)).await?)
+    async fn prune(&self, target: &Target, by: Actor) -> Result<(ByteSize, bool), BackupsError> {
+        let pruned = self.get().await?.prune(target, Some(by)).await?;
+        Ok((ByteSize::bytes(pruned.freed), pruned.is_cramped))
     }
 
     async fn create(&self, vm: Option<&Vm>, target: &Target, by: Actor) -> Result<(Backup, bool), BackupsError> {

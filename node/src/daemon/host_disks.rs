@@ -5,19 +5,28 @@
 
 use super::reconcile_ports::UnusedDisks;
 use async_trait::async_trait;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use waifud_api::disk::HostDisk;
-use waifud_model::{hardware::DataDisk, ids::VmId, name::NodeName, size::ByteSize, vm::Vm};
+use waifud_model::{
+    command::Command,
+    hardware::DataDisk,
+    ids::VmId,
+    name::NodeName,
+    size::ByteSize,
+    storage::{DiskSet, StorageCommand, keeps_no_deleted},
+    vm::Vm,
+};
 use waifud_storage::volumes::{Deleted, DiskFile, PoolStatus, Pools, VolumeError, Which};
 use waifud_web::ports::{Disks, DisksError};
 
 /// How often to check for deleted VMs whose disks are due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-
-/// While less than this share (one tenth) of the file system is free, disks of deleted VMs are deleted early.
-const FREE_SHARE: u64 = 10;
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -103,9 +112,8 @@ impl NodeDisks {
     }
 }
 
-/// Whether disks of deleted VMs must be deleted early to free space. False if the free space is unknown.
 fn is_full(pool: &PoolStatus) -> bool {
-    pool.room.free.as_bytes() < pool.room.all.as_bytes() / FREE_SHARE
+    keeps_no_deleted(pool.room.free, pool.room.all)
 }
 
 #[async_trait]
@@ -137,7 +145,30 @@ impl Disks for NodeDisks {
         }
         let (run_time, records) =
             self.with_deleted(|deleted| Ok((deleted.run_time(), BTreeMap::from_iter(deleted.list()?)))).await?;
-        for disk in self.pools().await?.deleted_disks().await? {
+        let mut deleted = self.pools().await?.deleted_disks().await?;
+        // Without these, a VM whose pool is away would seem to be gone.
+        let here: BTreeSet<_> = deleted.iter().map(|disk| disk.vm).collect();
+        for vm in records.values().filter_map(|record| record.vm.as_ref()).filter(|vm| !here.contains(&vm.id)) {
+            let (id, pools) = (vm.id, self.pools().await?);
+            let is_back = self.unused_disks.consensus.read(move |view| view.vm(id)).await?.is_some();
+            for (which, pool, _) in Which::all(&DiskSet::of(vm)) {
+                if !is_back && !pool.is_outside() && pools.status(&pool).await.is_err() {
+                    let (path, size, changed_at) = Default::default();
+                    let which = Some(which);
+                    deleted.push(DiskFile {
+                        vm: id,
+                        which,
+                        pool,
+                        path,
+                        size,
+                        changed_at,
+                        is_kept: false,
+                        is_deleted: true,
+                    });
+                }
+            }
+        }
+        for disk in deleted {
             let record = records.get(&disk.vm);
             found.push(HostDisk {
                 node: node.clone(),
@@ -147,7 +178,7 @@ impl Disks for NodeDisks {
                 changed_at: record.map_or(disk.changed_at, |record| record.deleted_at).into(),
                 standing: HostDisk::DELETED.to_owned(),
                 vm_id: disk.vm,
-                vm: record.and_then(|record| Some(record.vm.as_ref()?.name.clone())),
+                vm: record.and_then(|record| Some(record.vm.as_ref()?.last_name().clone())),
                 why: Some("its VM was deleted".to_owned()),
                 deleted_at: record.map(|record| record.deleted_at.into()),
                 kept_seconds: record.map(|record| self.left(record.run_time, run_time).as_secs()),
@@ -174,6 +205,21 @@ impl Disks for NodeDisks {
         let name = Which::Data(disk.into()).file(vm);
         self.rename_back(file, &name).await?;
         Ok(name)
+    }
+
+    async fn forget_detached(&self, vm: VmId, file: &str) {
+        let forget = async {
+            let record = self.unused_disks.consensus.read(move |view| view.vm(vm)).await?;
+            let mut detached = record.into_iter().flat_map(|record| record.history.detached);
+            if let Some(disk) = detached.find(|disk| Which::Data(disk.into()).file(vm) == file) {
+                let command = Command::Storage(StorageCommand::ForgetDetached(vm, disk));
+                self.unused_disks.storage.jobs().await?.proposer.propose(&format!("detached/{file}"), command).await?;
+            }
+            Ok::<_, DisksError>(())
+        };
+        if let Err(error) = forget.await {
+            tracing::warn!(%vm, file, error = &*error, "a disk that is no longer detached stays in its VM's record");
+        }
     }
 
     async fn rename_back(&self, renamed: &str, file: &str) -> Result<(), DisksError> {

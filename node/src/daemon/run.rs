@@ -360,6 +360,7 @@ impl LocalNode {
             random: Arc::new(SystemRandom),
             metrics: Arc::new(Metrics::default()),
             rates: Arc::default(),
+            placing: Arc::default(),
             upgrade_after: config.cluster.upgrade_after,
             digests: Arc::new(DigestCache::default()),
         }

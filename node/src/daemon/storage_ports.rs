@@ -160,6 +160,10 @@ impl Storage for NodeStorage {
         self.jobs().await?.delete_snapshot(job.vm, job.by, id).await.map_err(failed)
     }
 
+    async fn keep_snapshot(&self, job: Requested, id: SnapshotId) -> Result<OwnSnapshot, StorageError> {
+        self.jobs().await?.keep_snapshot(job.vm, job.by, id).await.map(snapshot).map_err(failed)
+    }
+
     async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError> {
         self.jobs().await?.pin(vm, id).await.map_err(failed)
     }

@@ -146,7 +146,7 @@ impl DiskJobs for Jobs {
             };
             tokio::task::spawn_blocking(write).await??;
         }
-        Ok(self.pools.forget_variables(vm.id, vm.disk_life).await?)
+        Ok(self.pools.set_waiting_variables(vm.id, vm.disk_life, None).await?)
     }
 
     async fn hand_over(&self, vm: &Vm) -> std::result::Result<(), DiskJobError> {

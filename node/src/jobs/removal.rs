@@ -14,8 +14,18 @@ impl Jobs {
         match vm.removal {
             Some(Removal::Release { start }) => self.release(vm, start).await,
             Some(Removal::WithUserDisks) => self.delete_user_disks(vm).await,
-            None => Ok(()),
+            None if vm.delete_now => Ok(()),
+            None => self.keep_variables(vm).await,
         }
+    }
+
+    /// Keeps the UEFI variables for the case that the deletion is undone. libvirt deletes them with the domain.
+    async fn keep_variables(&self, vm: &Vm) -> Result<()> {
+        if self.hypervisor.find(vm.id).await?.is_none() {
+            return Ok(());
+        }
+        let variables = Some(self.variables(vm.id, vm.disk_life).await?).filter(|variables| !variables.is_empty());
+        Ok(self.pools.set_waiting_variables(vm.id, vm.disk_life, variables).await?)
     }
 
     /// Gives each detached disk the id of no VM, because everything with this VM's id goes with it.

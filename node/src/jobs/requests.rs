@@ -31,6 +31,12 @@ impl Jobs {
         self.in_turn(&job, self.remove(&job, id)).await
     }
 
+    /// Keeps a snapshot from expiring.
+    pub(crate) async fn keep_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId) -> Result<Snapshot> {
+        let job = Job::new(self.queue(vm), vm, "snapshot", "keep".to_owned()).by(by);
+        self.in_turn(&job, self.make_manual(&job, id)).await
+    }
+
     /// Keeps a snapshot from being deleted while its restore is proposed.
     pub(crate) async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<()> {
         *self.queue(vm.id).pinned.lock().await = Some((id, Instant::now(), vm.disk_life));

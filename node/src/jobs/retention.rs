@@ -6,7 +6,7 @@ use waifud_model::{
     storage::{Interval, Keep},
     time::Timestamp,
 };
-use waifud_storage::volumes::{CHAIN_MERGE_FROM, Snapshot, SnapshotKind};
+use waifud_storage::volumes::{Snapshot, SnapshotKind};
 
 /// How long the state before a restore or recreation is kept.
 pub(crate) const SAFETY_KEPT_FOR: Duration = Duration::from_hours(7 * 24);
@@ -43,10 +43,10 @@ pub(super) fn expired(all: &[Snapshot], now: Timestamp, run_time: u64) -> Vec<Sn
     all.iter().filter(is_over).map(|snapshot| snapshot.id).collect()
 }
 
-/// The safety snapshot that has to go early because a chain is too long. The newest one stays.
-pub(super) fn crowded_out(all: &[Snapshot], chain: usize) -> Option<SnapshotId> {
-    let mut safety = all.iter().filter(|snapshot| matches!(snapshot.kind, SnapshotKind::Safety { .. }));
-    safety.next().filter(|_| chain > CHAIN_MERGE_FROM && safety.next().is_some()).map(|oldest| oldest.id)
+/// The safety snapshot that has to go early because it makes a chain too long. The newest one stays.
+pub(super) fn crowded_out<'a>(all: &'a [Snapshot], crowding: &[SnapshotId]) -> Option<&'a Snapshot> {
+    let safety = all.iter().rev().filter(|snapshot| matches!(snapshot.kind, SnapshotKind::Safety { .. }));
+    safety.skip(1).filter(|snapshot| crowding.contains(&snapshot.id)).last()
 }
 
 #[cfg(test)]
@@ -96,9 +96,8 @@ mod tests {
     #[test]
     fn long_chain_costs_only_older_safety_snapshots() {
         let all = daily(&[Manual, Safety { run_time: 0 }, Safety { run_time: 0 }]);
-        assert_eq!(
-            [crowded_out(&all, 16), crowded_out(&all, 17), crowded_out(&all[..2], 20)],
-            [None, Some(all[1].id), None]
-        );
+        let ids: Vec<_> = all.iter().map(|snapshot| snapshot.id).collect();
+        assert_eq!(crowded_out(&all, &ids), Some(&all[1]));
+        assert_eq!([crowded_out(&all, &ids[..1]), crowded_out(&all[..2], &ids)], [None, None]);
     }
 }

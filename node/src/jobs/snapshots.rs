@@ -58,6 +58,11 @@ impl Wanted {
     }
 }
 
+/// Whether such snapshots count towards [`CHAINED_SNAPSHOTS_MAX`].
+const fn counts(kind: SnapshotKind) -> bool {
+    matches!(kind, SnapshotKind::Manual | SnapshotKind::Scheduled)
+}
+
 impl Jobs {
     /// Takes a snapshot of the VM as it is. `expiring` snapshots will be deleted afterwards, so they do not count.
     pub(super) async fn take(&self, job: &Job, wanted: Wanted, expiring: usize) -> Result<Snapshot> {
@@ -69,20 +74,17 @@ impl Jobs {
         if let Some(repeated) = others.iter().find(|other| other.id == wanted.id && !other.incomplete) {
             return Ok(repeated.clone());
         }
-        let counts = |kind| matches!(kind, SnapshotKind::Manual | SnapshotKind::Scheduled);
         for pool in self.pools.places(vm.id).await?.values() {
             if pool.is_outside() {
                 return Err(VolumeError::Outside.into());
             }
             let status = self.pools.status(pool).await?;
-            let is_here = |other: &&Snapshot| Which::all(&other.disks).iter().any(|(_, there, _)| there == pool);
-            let count = others.iter().filter(|other| counts(other.kind)).filter(is_here).count();
-            if status.chains_snapshots && counts(wanted.kind) && count >= CHAINED_SNAPSHOTS_MAX + expiring {
-                return Err(JobError::TooMany);
-            }
             if wanted.kind == SnapshotKind::Scheduled {
                 status.check_room(Default::default())?;
             }
+        }
+        if counts(wanted.kind) {
+            self.check_count(vm.id, &others, expiring).await?;
         }
         self.wake(vm.id);
         match (self.capture(vm.id, wanted.after(&others, DiskSet::of(&vm))?).await, self.problem_of(&vm)) {
@@ -194,19 +196,38 @@ impl Jobs {
         self.remove_restored_over(vm, &saved).await
     }
 
-    /// Deletes the data disks in `saved` that a restore has replaced. One that was added since the snapshot stays, even if it
-    /// has the name of an earlier one.
+    /// Deletes the data disks in `saved` that a restore has replaced.
     async fn remove_restored_over(&self, vm: &Vm, saved: &[DiskSet]) -> Result<()> {
         let Some(restore) = vm.history.restore else { return Ok(()) };
         let all = self.pools.snapshots(vm.id).await?;
-        for part in
-            all.iter().filter(|snapshot| snapshot.id == restore.snapshot).flat_map(|snapshot| &snapshot.disks.data)
-        {
-            for set in saved {
-                let same_name = set.data.iter().find(|old| old.name == part.name && old.born < restore.born);
-                if let Some(old) = same_name.filter(|old| old.born == part.born || Some(old.born) == set.restored) {
-                    self.pools.remove_data(vm.id, &old.into()).await?;
-                }
+        let Some(snapshot) = all.iter().find(|snapshot| snapshot.id == restore.snapshot) else { return Ok(()) };
+        for set in saved {
+            for old in set.data.iter().filter(|old| old.born < restore.born && snapshot.disks.replaces(old, set)) {
+                self.pools.remove_data(vm.id, &old.into()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a snapshot a manual one.
+    pub(super) async fn make_manual(&self, job: &Job, id: SnapshotId) -> Result<Snapshot> {
+        let _disks = job.cancellable(job.queue.lock_disks()).await?;
+        let snapshot = self.pools.snapshot(job.vm, id).await?;
+        if !counts(snapshot.kind) {
+            self.check_count(job.vm, &self.pools.snapshots(job.vm).await?, 0).await?;
+        }
+        let snapshot = Snapshot { kind: SnapshotKind::Manual, ..snapshot };
+        self.pools.describe(job.vm, &snapshot).await?;
+        Ok(snapshot)
+    }
+
+    /// Refuses one more snapshot where the number is limited. `expiring` ones do not count.
+    async fn check_count(&self, vm: VmId, others: &[Snapshot], expiring: usize) -> Result<()> {
+        for pool in self.pools.places(vm).await?.values() {
+            let is_here = |other: &&Snapshot| Which::all(&other.disks).iter().any(|(_, there, _)| there == pool);
+            let count = others.iter().filter(|other| counts(other.kind)).filter(is_here).count();
+            if count >= CHAINED_SNAPSHOTS_MAX + expiring && self.pools.status(pool).await?.chains_snapshots {
+                return Err(JobError::TooMany);
             }
         }
         Ok(())

@@ -16,8 +16,10 @@ use waifud_common::{
     mutex::lock,
 };
 use waifud_model::{
+    command::Command,
     ids::{NodeId, SnapshotId, VmId},
-    storage::Schedule,
+    level,
+    storage::{DiskSet, Keep, Retention, RuleChange, Schedule, Series, StorageCommand},
 };
 use waifud_storage::volumes::SnapshotKind;
 
@@ -143,6 +145,8 @@ impl Jobs {
         let Some((every, keep)) = Schedule::combined(&schedules, &self.record(vm).await?) else { return Ok(()) };
         let all = self.pools.snapshots(vm).await?;
         let now = SystemClock.now();
+        let is_costly = !retention::beyond(&all, keep, None).is_empty();
+        let keep = self.rule_in_force(Series { vm: Some(vm), target: None }, keep, is_costly).await?;
         let mut taken = Ok(());
         if retention::is_due(&all, every, now) {
             let job = Job::new(self.queue(vm), vm, "snapshot", format!("every {every}"));
@@ -157,6 +161,24 @@ impl Jobs {
         self.expire(vm, retention::beyond(&self.pools.snapshots(vm).await?, keep, None)).await.and(taken)
     }
 
+    /// What is kept now of snapshots or backups whose schedules say `keep`. Has that rule recorded if it is new.
+    pub(crate) async fn rule_in_force(&self, series: Series, keep: Keep, is_costly: bool) -> Result<Keep> {
+        if self.consensus.applied().borrow().level < level::THIRD {
+            return Ok(keep);
+        }
+        let key = series.clone();
+        let known = self.consensus.read(move |view| view.retention(&key)).await?;
+        let change = if is_costly { RuleChange::Costly } else { RuleChange::Usual };
+        if known.as_ref().is_none_or(|known| known.keep != keep) && self.consensus.status().borrow().is_led {
+            let command = Command::Storage(StorageCommand::Retain(series.clone(), change));
+            if let Err(error) = self.proposer.propose(&format!("storage/{}", rand::random::<u64>()), command).await {
+                tracing::info!(?series, %error, "could not record a retention rule; the earlier one stays in force");
+            }
+        }
+        let now = SystemClock.now();
+        Ok(Retention::after(known, series, keep, change, now).in_force(now))
+    }
+
     pub(super) async fn expire_and_merge(&self, vm: VmId) -> Result<Transferred> {
         let all = self.pools.snapshots(vm).await?;
         self.expire(vm, retention::expired(&all, SystemClock.now(), self.pools.deleted().run_time())).await?;
@@ -164,10 +186,13 @@ impl Jobs {
             if self.merge_all(vm).await? == Transferred::Interrupted {
                 return Ok(Transferred::Interrupted);
             }
-            let early = retention::crowded_out(&self.pools.snapshots(vm).await?, self.pools.longest_chain(vm).await?);
-            if self.expire(vm, Vec::from_iter(early)).await? == 0 {
+            let all = self.pools.snapshots(vm).await?;
+            let crowding = self.pools.crowding(vm, &DiskSet::of(&self.record(vm).await?)).await?;
+            let Some(early) = retention::crowded_out(&all, &crowding) else { return Ok(Transferred::Nothing) };
+            if self.expire(vm, vec![early.id]).await? == 0 {
                 return Ok(Transferred::Nothing);
             }
+            self.report(vm, format!("snapshot {} was deleted early, because a disk has too many files", early.name));
         }
     }
 

@@ -274,12 +274,16 @@ impl Task {
         let guest = Guest { started: domain.and_then(|domain| domain.since), cloud_init_done, waits: plan.waits() };
         let needs_restart =
             |desired: &DesiredVm| domain.is_some_and(|seen| seen.state.is_active() && needs_restart(&desired.vm, seen));
-        let is_behind = seen.obstacle.is_some() || desired.is_some_and(needs_restart);
-        let generation = if plan.hold.is_some() && plan.state == VmState::Running && is_behind {
+        let is_behind = (seen.obstacle.is_some() && plan.hold.is_some()) || desired.is_some_and(needs_restart);
+        let generation = if plan.state == VmState::Running && is_behind {
             // The guest runs, but a change is still outstanding, so it does not satisfy the record's generation.
             domain.and_then(|domain| domain.started)
         } else {
-            generation_of(desired, plan)
+            // The status so far may have the record's generation, although the VM does not satisfy it yet.
+            let is_new = statuses.get(self.id).is_some_and(|status| status.observation.state == VmState::Pending);
+            let earlier =
+                desired.filter(|_| is_new).map(|desired| Generation(desired.vm.generation.0.saturating_sub(1)));
+            generation_of(desired, plan).or(earlier)
         };
         statuses.record_guest(self.id, plan.state, generation, guest);
         let died = domain.filter(|_| plan.state == VmState::Crashed).and_then(|domain| domain.died.clone());

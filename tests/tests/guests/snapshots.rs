@@ -47,6 +47,9 @@ async fn uefi_variables_are_restored(cluster: &Cluster) -> Result<()> {
     ctl(cluster, 3, &["snapshot", "restore", "efi", "one", "--yes"])?;
     assert_eq!(until(&cluster.client(3), "efi", VmState::Stopped).await?.hardware.firmware, Firmware::Uefi);
     assert!(fs::read(&file)? == variables);
+    ctl(cluster, 1, &["delete", "efi", "--yes"])?;
+    ctl(cluster, 1, &["undelete", "efi"])?;
+    assert!(fs::read(&file)? == variables);
     ctl(cluster, 1, &["delete", "efi", "--now", "--yes"]).map(drop)
 }
 

@@ -69,6 +69,17 @@ pub struct AttachQuery {
     pub disk: DiskName,
 }
 
+/// The query of `POST /vms/{name}/undelete`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct UndeleteQuery {
+    /// The name that the VM gets, instead of the one that it had.
+    #[serde(default, rename = "as", skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub to: Option<VmName>,
+}
+
 impl HostDisk {
     /// [`Self::standing`] of a disk that a VM uses.
     pub const USED: &str = "used";

@@ -7,6 +7,7 @@
 use crate::vm::Vm;
 use std::{fmt, str::FromStr};
 use waifud_model::{
+    ids::VmId,
     labels::Label,
     name::{NodeName, TemplateName},
     observed::VmState,
@@ -34,6 +35,8 @@ pub enum Term {
     Label(Label),
     /// `web`: the VM's name contains this text. `web-*`: it matches this pattern.
     Name(String),
+    /// `id=ec2…`: the VM has this id.
+    Id(VmId),
 }
 
 /// Why a text is not a valid filter.
@@ -46,7 +49,7 @@ pub enum FilterError {
     #[error("a \" is missing in the filter")]
     Quote,
     /// The key is unknown.
-    #[error("{0:?} cannot be filtered by; there are node, status, template and label.<key>")]
+    #[error("{0:?} cannot be filtered by; there are id, node, status, template and label.<key>")]
     Key(String),
     /// The value is invalid.
     #[error("{key}: {why}")]
@@ -80,6 +83,7 @@ impl Filter {
             Term::Status(state) if vm.status.silent.is_some() => *state == VmState::Unknown,
             Term::Status(state) => vm.status.state == *state,
             Term::Template(template) => vm.template.name == *template,
+            Term::Id(id) => vm.id == *id,
             Term::Label(label) => vm.labels.has(label),
             Term::Name(part) => names(part, vm.name.as_str()),
         })
@@ -135,6 +139,7 @@ fn value<T: FromStr<Err: fmt::Display>>(key: &str, text: &str) -> Result<T, Filt
 fn term(word: String) -> Result<Term, FilterError> {
     let Some((key, text)) = word.split_once('=') else { return Ok(Term::Name(word)) };
     match key {
+        "id" => value(key, text).map(Term::Id),
         "node" => value(key, text).map(Term::Node),
         "status" => value(key, text).map(Term::Status).map_err(|_| FilterError::Value {
             key: key.to_owned(),
@@ -163,6 +168,7 @@ impl fmt::Display for Term {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (key, text) = match self {
             Self::Node(node) => ("node=".to_owned(), node.to_string()),
+            Self::Id(id) => ("id=".to_owned(), id.to_string()),
             Self::Status(state) => ("status=".to_owned(), state.to_string()),
             Self::Template(template) => ("template=".to_owned(), template.to_string()),
             Self::Label(label) => (format!("label.{}=", label.key), label.value.clone()),

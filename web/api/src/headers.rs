@@ -40,6 +40,10 @@ pub const CONSISTENCY: &str = "waifu-consistency";
 /// warnings.
 pub const UNCHECKED: &str = "waifu-unchecked";
 
+/// Request: the id of the VM that the request is meant for. If the name in its path belongs to another VM, it is refused
+/// with [`Stale`](crate::problem::ProblemCode::Stale).
+pub const VM_ID: &str = "waifu-vm-id";
+
 /// Upload of an image: the name of its file, which may show the system in it.
 pub const FILE_NAME: &str = "waifu-file-name";
 
@@ -47,7 +51,7 @@ pub const FILE_NAME: &str = "waifu-file-name";
 pub const REQUEST_ID: &str = "x-request-id";
 
 /// Answer: identifies the answer. For a VM and for the cluster's cloud-init defaults, it begins with the generation:
-/// `"3"`, or `"3-5f0c…"` if the answer also contains observations.
+/// `"3"`, or `"3-…"` if more follows.
 pub const ETAG: &str = "etag";
 
 /// Request: refuse with [`Stale`](crate::problem::ProblemCode::Stale) unless the object is at the generation of this

@@ -96,6 +96,10 @@ pub const IMPORT_PREVIEW: &str = "/api/v1/imports/preview";
 pub const TEMPLATE_FROM_VM: &str = "/api/v1/templates/{name}/from-vm";
 /// `GET` lists [`Schedule`](crate::snapshot::Schedule)s; `PUT` sets or ends one.
 pub const SCHEDULES: &str = "/api/v1/snapshot-schedules";
+/// `POST`: let smaller retention rules of snapshots take effect now.
+pub const SCHEDULES_NOW: &str = "/api/v1/snapshot-schedules/now";
+/// `POST`: keep a snapshot from expiring.
+pub const VM_SNAPSHOT_KEEP: &str = "/api/v1/vms/{name}/snapshots/{snapshot}/keep";
 /// `GET` gives a [`UsageHistory`](crate::usage::UsageHistory).
 pub const VM_USAGE: &str = "/api/v1/vms/{name}/usage";
 /// `GET` gives the caller's [`Session`](crate::session::Session); `POST` signs a browser in, `DELETE` (204) out.
@@ -196,6 +200,10 @@ pub const CLUSTER_BACKUPS: &str = "/api/v1/cluster/backups";
 pub const BACKUP_STATUS: &str = "/api/v1/backup-status";
 /// `GET` lists [`BackupSchedule`](crate::backup::BackupSchedule)s; `PUT` sets or ends one.
 pub const BACKUP_SCHEDULES: &str = "/api/v1/backup-schedules";
+/// `POST`: let smaller retention rules of backups take effect now.
+pub const BACKUP_SCHEDULES_NOW: &str = "/api/v1/backup-schedules/now";
+/// `POST`: keep a backup from expiring.
+pub const BACKUP_KEEP: &str = "/api/v1/backups/{id}/keep";
 /// `GET` lists [`BackupTarget`](crate::backup::BackupTarget)s.
 pub const BACKUP_TARGETS: &str = "/api/v1/backup-targets";
 /// `PUT` takes a [`BackupTargetSet`](crate::backup::BackupTargetSet) and gives the target; `DELETE` (204).

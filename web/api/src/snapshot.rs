@@ -127,3 +127,10 @@ pub struct FromVmQuery {
     #[param(value_type = Option<String>)]
     pub snapshot: Option<SnapshotName>,
 }
+
+/// What smaller retention rules delete now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Expiring {
+    /// The number of snapshots or backups, without those of silent nodes.
+    pub count: u64,
+}

@@ -22,15 +22,11 @@ pub use port::{Attached, ConsoleError, Consoles, FromViewer, Line, Log, ToViewer
 pub(crate) use session::{Reader, screen, serial};
 pub(crate) use tunnel::{pass_on, pass_whole};
 
-use crate::{app::App, caller::Caller, lookup::look_up, problem::Failure, view};
+use crate::{app::App, caller::Caller, lookup::look_up, problem::Failure, view, vm_ref::VmRef};
 use axum::extract::{FromRequestParts as _, ws::WebSocketUpgrade};
 use http::{HeaderMap, header, request::Parts};
 use std::time::Duration;
-use waifud_model::{
-    ids::NodeId,
-    name::{NodeName, VmName},
-    vm::Vm,
-};
+use waifud_model::{ids::NodeId, name::NodeName, vm::Vm};
 
 /// How long the owner's hypervisor may take to open a console. This is less than [`OWNER_WITHIN`], so that the owner's
 /// error message still arrives.
@@ -47,7 +43,7 @@ pub(crate) struct Place {
 /// Finds a VM and its owner.
 ///
 /// If the VM does not exist or is outside the caller's scope, or if its owner is silent.
-pub(crate) async fn find(app: &App, caller: &Caller, name: VmName) -> Result<Place, Failure> {
+pub(crate) async fn find(app: &App, caller: &Caller, name: VmRef) -> Result<Place, Failure> {
     let scope = caller.scope.clone();
     let found = look_up(app, move |view| view::find_vm(view, &scope, &name)).await?;
     let (vm, node) = found.map_err(Failure::Missing)?;

@@ -40,7 +40,8 @@ pub(crate) struct Reader {
     app: App,
     actor: Actor,
     scope: Scope,
-    vm: VmId,
+    /// None for a reader without a scope whose data needs no VM.
+    vm: Option<VmId>,
 }
 
 /// The reason why a session ends, which is sent to the viewer.
@@ -62,9 +63,9 @@ enum End {
 
 impl Reader {
     /// A viewer of a VM, whose permission is checked against this node's replica.
-    pub(crate) fn new(app: &App, caller: Caller, vm: VmId) -> Self {
+    pub(crate) fn new(app: &App, caller: Caller, vm: impl Into<Option<VmId>>) -> Self {
         let Caller { actor, scope, .. } = caller;
-        Self { app: app.clone(), actor, scope, vm }
+        Self { app: app.clone(), actor, scope, vm: vm.into() }
     }
 
     /// Returns when the viewer loses permission, or when the VM is deleted.
@@ -86,6 +87,7 @@ impl Reader {
     async fn ended(&self, consensus: &Handle) -> Option<End> {
         let (Self { actor, scope, vm, .. }, now) = (self.clone(), self.app.clock.now());
         let look = move |view: &View<'_>| {
+            let Some(vm) = vm else { return Ok((!may_look(view, &actor, now)?).then_some(End::Forbidden)) };
             if !may_look(view, &actor, now)? || !view.sees(&scope, &SubjectKey::Vm(vm))? {
                 return Ok(Some(End::Forbidden));
             }

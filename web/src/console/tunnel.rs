@@ -19,10 +19,7 @@ use tokio::{
     io::{AsyncWriteExt as _, ReadHalf, WriteHalf, copy, split},
     time::timeout,
 };
-use waifud_model::{
-    ids::NodeId,
-    name::{NodeName, VmName},
-};
+use waifud_model::{ids::NodeId, name::NodeName, vm::Vm};
 
 /// The headers that are forwarded to the owner.
 const PASSED: [HeaderName; 9] = [
@@ -47,7 +44,7 @@ const LINGER: Duration = Duration::from_secs(5);
 pub(crate) async fn pass_on(
     app: &App,
     caller: &Caller,
-    vm: VmName,
+    vm: Vm,
     owner: (NodeId, NodeName),
     request: Request,
 ) -> Result<Response, Failure> {
@@ -62,17 +59,20 @@ pub(crate) async fn pass_on(
 pub(crate) async fn pass_whole(
     app: &App,
     caller: &Caller,
-    vm: VmName,
+    vm: Vm,
     (owner, node): (NodeId, NodeName),
     mut request: Request,
     within: Option<Duration>,
 ) -> Result<Response, Failure> {
     let viewer = request.extensions_mut().remove::<OnUpgrade>();
     let (parts, body) = request.into_parts();
-    let mut passed = http::Request::builder().method(parts.method).uri(
-        // The connection to the peer needs a path, even if the client sent an absolute URI.
-        parts.uri.path_and_query().map_or("/", |path| path.as_str()),
-    );
+    // The connection to the peer needs a path, even if the client sent an absolute URI.
+    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+    let mut headers = http::HeaderMap::new();
+    let path = crate::vm_ref::for_owner(app, &vm, path, &mut headers);
+    let mut passed = http::Request::builder().method(parts.method).uri(path);
+    passed.headers_mut().into_iter().for_each(|passed| passed.extend(headers.clone()));
+    let vm = vm.name;
     for name in &PASSED {
         for value in parts.headers.get_all(name) {
             passed = passed.header(name, value);

@@ -8,13 +8,13 @@ use super::{
     propose::{self, Author, Done},
     vm_change::find,
 };
-use crate::{app::App, conditional::IfMatch, extract::Unchecked, problem::Failure};
+use crate::{app::App, conditional::IfMatch, extract::Unchecked, problem::Failure, vm_ref::VmRef};
 use waifud_api::cloud_init as wire;
 use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit},
     command::{Command, Reply, SetCloudDefaults, SetCloudInit},
+    ids::VmId,
     level,
-    name::VmName,
     scope::Scope,
     vm::Vm,
 };
@@ -23,12 +23,12 @@ use waifud_model::{
 pub(crate) async fn set(
     app: &App,
     author: &Author,
-    name: VmName,
+    name: VmRef,
     settings: wire::CloudInit,
     rerun: bool,
     unchecked: Unchecked,
     expect: IfMatch,
-) -> Result<Done<wire::CloudInitSaved>, Failure> {
+) -> Result<Done<(VmId, wire::CloudInitSaved)>, Failure> {
     let cloud_init = model(settings);
     let found = find(app, &author.scope, name).await?;
     let warnings = documents::of_vm(&cloud_init, found.as_ref().ok().map(|(vm, _)| &vm.spec.cloud_init), unchecked)?;
@@ -43,26 +43,26 @@ pub(crate) async fn set(
         Reply::Vm(vm) => Some(*vm),
         _ => None,
     })?;
-    Ok(done.map(|vm| saved(&vm, warnings)))
+    Ok(done.map(|vm| (vm.id, saved(&vm, warnings))))
 }
 
 /// Checks whether [`set`] would succeed, using this node's copy of the state.
 pub(crate) async fn preview(
     app: &App,
     scope: &Scope,
-    name: VmName,
+    name: VmRef,
     settings: wire::CloudInit,
     rerun: bool,
     unchecked: Unchecked,
     expect: IfMatch,
-) -> Result<wire::CloudInitSaved, Failure> {
+) -> Result<(VmId, wire::CloudInitSaved), Failure> {
     let cloud_init = model(settings);
     let found = find(app, scope, name).await?;
     let warnings = documents::of_vm(&cloud_init, found.as_ref().ok().map(|(vm, _)| &vm.spec.cloud_init), unchecked)?;
     let (vm, _) = found.map_err(Failure::Missing)?;
     let set = SetCloudInit { vm: vm.id, cloud_init, rerun, expect: expect.0 };
     propose::dry_run(&app.consensus, scope, level::FIRST, move |view| view.try_set_cloud_init(&set)).await?;
-    Ok(saved(&vm, warnings))
+    Ok((vm.id, saved(&vm, warnings)))
 }
 
 /// Replaces the cloud-init defaults of the cluster.

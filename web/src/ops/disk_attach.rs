@@ -35,7 +35,7 @@ pub(crate) async fn run(
     if record.id != app.node {
         return at_node(app, caller, &record, Method::POST, path.to_owned(), headers, WHILE_ALIVE).await;
     }
-    let (vm, owner) = find(app, &author.scope, vm).await?.map_err(Failure::Missing)?;
+    let (vm, owner) = find(app, &author.scope, vm.into()).await?.map_err(Failure::Missing)?;
     let refuse = |why: String| Err(Failure::Field { field: "file", why });
     if vm.node != app.node {
         return refuse(format!("it is on {node}, and {} on {owner}: a VM's disks are on its node", vm.name));
@@ -59,7 +59,10 @@ pub(crate) async fn run(
     let renamed = app.disks.rename(&file, vm.id, added).await.map_err(Failure::Disks)?;
     let command = Command::ChangeVm { vm: vm.id, change: Box::new(change), expect: Some(vm.generation) };
     match author.propose(&app.consensus, command).await {
-        Ok(committed) => Ok(vm_changed(StatusCode::OK, shown(app, expect(committed, vm_of)?).await?)),
+        Ok(committed) => {
+            app.disks.forget_detached(found.vm_id, &file).await;
+            Ok(vm_changed(StatusCode::OK, shown(app, expect(committed, vm_of)?).await?))
+        }
         Err(failure) => {
             if matches!(failure, Failure::Rejected { .. }) {
                 app.disks.rename_back(&renamed, &file).await.map_err(Failure::Disks)?;

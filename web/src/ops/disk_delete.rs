@@ -27,17 +27,16 @@ pub(crate) async fn run(
         return at_node(app, caller, &record, Method::DELETE, path.to_owned(), headers, WORK_WITHIN).await;
     }
     let disks = view::own_disks(app).await?;
-    match disks.iter().find(|disk| disk.file == file).map(|disk| disk.standing.as_str()) {
-        None => return Err(Failure::Field { field: "file", why: format!("there is no disk {file} on {node}") }),
-        Some(HostDisk::USED) => {
-            return Err(Failure::Field {
-                field: "file",
-                why: "a VM uses it: waifuctl disk remove, or delete".to_owned(),
-            });
+    let refuse = |why| Err(Failure::Field { field: "file", why });
+    let vm = match disks.iter().find(|disk| disk.file == file) {
+        None => return refuse(format!("there is no disk {file} on {node}")),
+        Some(disk) if disk.standing == HostDisk::USED => {
+            return refuse("a VM uses it: waifuctl disk remove, or delete".to_owned());
         }
-        Some(_) => {}
-    }
+        Some(disk) => disk.vm_id,
+    };
     author.propose(&app.consensus, Command::DeleteDisk { node: record.id, disk: file.clone() }).await?;
     app.disks.delete(&file).await.map_err(Failure::Disks)?;
+    app.disks.forget_detached(vm, &file).await;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -11,6 +11,7 @@ use crate::{
     conditional::IfMatch,
     ports::{OwnDomain, draw},
     problem::Failure,
+    vm_ref::VmRef,
 };
 use std::net::Ipv4Addr;
 use waifud_api::{
@@ -21,7 +22,7 @@ use waifud_model::{
     command::{Command, CreateVm},
     ids::VmId,
     level,
-    name::{DiskName, VmName},
+    name::DiskName,
     node::Node,
     storage::StorageCommand,
     vm::{Desired, Vm},
@@ -105,7 +106,7 @@ pub(crate) async fn release(
 pub(crate) async fn delete_with_disks(
     app: &App,
     author: &Author,
-    name: VmName,
+    name: VmRef,
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
     commit(app, author, name, |vm| {
@@ -117,7 +118,7 @@ pub(crate) async fn delete_with_disks(
 pub(crate) async fn detach(
     app: &App,
     author: &Author,
-    (name, disk): (VmName, DiskName),
+    (name, disk): (VmRef, DiskName),
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
     commit(app, author, name, |vm| Command::Storage(StorageCommand::Detach { vm: vm.id, disk, expect: expect.0 })).await

@@ -18,7 +18,7 @@ use waifud_model::{
     level,
     name::PoolName,
     node::{Node, Platform},
-    placement::{self, Candidate, Decision, NodeRejection, PlacementError, QEMU_MEMORY, Reserved, place},
+    placement::{Candidate, Decision, NodeRejection, PlacementError, QEMU_MEMORY, Reserved},
     scope::Scope,
     size::ByteSize,
     storage::{self, PoolHealth, PoolReading},
@@ -143,11 +143,11 @@ pub(crate) fn count_at_level(candidates: &mut [Candidate], feature_level: u32, s
 /// Chooses a node that answers. One that has just been switched off may still count as alive.
 pub(crate) async fn on_answering_node(
     app: &App,
-    request: &placement::Request,
     candidates: &mut [Candidate],
+    place: impl Fn(&[Candidate]) -> Result<Decision, PlacementError>,
 ) -> Result<Decision, PlacementError> {
     loop {
-        let decision = place(request, candidates)?;
+        let decision = place(candidates)?;
         if decision.node == app.node || answers(app, decision.node).await {
             return Ok(decision);
         }
@@ -257,7 +257,7 @@ mod tests {
             let mut candidates = [candidate(NodeId::from_random(1), true)];
             count_at_level(&mut candidates, feature_level, starts);
             let [Candidate { capacity, reserved, .. }] = &candidates;
-            placement::shortages(capacity, reserved, 1, memory, ByteSize::gib(1)).is_empty()
+            waifud_model::placement::shortages(capacity, reserved, 1, memory, ByteSize::gib(1)).is_empty()
         };
         assert!(fits(level::SECOND, false, ByteSize::gib(1)));
         assert!(!fits(level::SECOND, true, ByteSize::gib(1)) && !fits(level::FIRST, false, ByteSize::gib(1)));

@@ -17,6 +17,7 @@ use waifud_model::{
     digest::Blake3,
     reject::Reject,
     scope::Scope,
+    vm::Phase,
 };
 
 /// The author of a command and the request's key, which make a command an
@@ -114,6 +115,11 @@ impl Author {
                 );
                 Ok(Ok(committed))
             }
+            Err(ProposeError::Rejected { reject: Reject::UnknownActor, .. })
+                if !matches!(self.actor, Actor::Token(_)) =>
+            {
+                Err(Failure::Removed)
+            }
             Err(ProposeError::Rejected { index, reject }) => {
                 tracing::info!(index, "the cluster rejected a command");
                 Ok(Err(reject))
@@ -185,6 +191,7 @@ fn names(view: &View<'_>, scope: &Scope, reject: &Reject) -> Result<Names, ReadE
         names.bridges = node.capacity.bridges;
     }
     if let Some(vm) = vms.map(|id| view.vm(id)).transpose()?.flatten().filter(|vm| scope.has(&vm.spec.labels)) {
+        names.is_deleting = vm.phase == Phase::Deleting;
         names.vms.insert(vm.id, vm.name);
     }
     Ok(names)

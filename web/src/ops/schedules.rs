@@ -10,9 +10,12 @@ use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
     command::Command,
     labels::Labels,
+    name::PoolName,
+    node::Node,
     reject::Reject,
     scope::Scope,
     storage::{CHAINED_SNAPSHOTS_MAX, Schedule, ScheduleTarget, StorageCommand},
+    vm::Vm,
 };
 
 /// The schedules of the VMs in a scope, and all schedules by label.
@@ -32,24 +35,32 @@ pub(crate) fn list(view: &View<'_>, scope: &Scope) -> Result<Vec<wire::Schedule>
     Ok(found)
 }
 
-pub(crate) async fn set(app: &App, author: &Author, request: wire::Schedule) -> Result<Done<wire::Schedule>, Failure> {
-    let refuse = |field, why: &str| Err(Failure::Field { field, why: why.to_owned() });
-    let target = match (request.vm.clone(), request.labels.is_empty()) {
+/// The VMs that a request is about.
+pub(crate) async fn vms_of(app: &App, scope: &Scope, request: &wire::Schedule) -> Result<ScheduleTarget, Failure> {
+    match (request.vm.clone(), request.labels.is_empty()) {
         (Some(name), true) => {
-            ScheduleTarget::Vm(vm_change::find(app, &author.scope, name).await?.map_err(Failure::Missing)?.0.id)
+            Ok(ScheduleTarget::Vm(vm_change::find(app, scope, name.into()).await?.map_err(Failure::Missing)?.0.id))
         }
-        // The check below would name VMs outside the scope.
-        (None, false) if !author.scope.is_whole() => return Err(Failure::rejected(Reject::VmsOnly)),
-        (None, false) => ScheduleTarget::Labels(request.labels.clone()),
-        _ => return refuse("vm", "give either a VM or labels"),
-    };
+        // The check of its size would name VMs outside the scope.
+        (None, false) if !scope.is_whole() => Err(Failure::rejected(Reject::VmsOnly)),
+        (None, false) => Ok(ScheduleTarget::Labels(request.labels.clone())),
+        _ => Err(Failure::Field { field: "vm", why: "give either a VM or labels".to_owned() }),
+    }
+}
+
+pub(crate) async fn set(
+    app: &App,
+    author: &Author,
+    target: ScheduleTarget,
+    request: wire::Schedule,
+) -> Result<Done<wire::Schedule>, Failure> {
     let command = match (request.every, request.keep) {
         (Some(every), Some(keep)) => {
             let schedule = Schedule { target, every, keep };
             StorageCommand::SetSchedule(app.consensus.read(move |view| check(view, schedule)).await??)
         }
         (None, None) => StorageCommand::DeleteSchedule(target),
-        _ => return refuse("keep", "give it together with every"),
+        _ => return Err(Failure::Field { field: "keep", why: "give it together with every".to_owned() }),
     };
     propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, |_| Some(request))
 }
@@ -61,10 +72,8 @@ fn check(view: &View<'_>, new: Schedule) -> Result<Result<Schedule, Failure>, Re
     all.push(new.clone());
     let nodes = view.nodes()?;
     for vm in view.vms_brief()?.iter().map(|brief| &brief.vm).filter(|vm| new.target.includes(vm)) {
-        let owner = nodes.iter().find(|node| node.id == vm.node);
-        let is_chained = |pool| owner.and_then(|node| node.pools.get(pool)).is_none_or(|pool| pool.chains_snapshots);
         if let Some((_, keep)) = Schedule::combined(&all, vm).filter(|(_, keep)| keep.most() > CHAINED_SNAPSHOTS_MAX)
-            && let Some((pool, _)) = vm.spec.disks().find(|(pool, _)| is_chained(*pool))
+            && let Some(pool) = chained_pool(&nodes, vm)
         {
             let why = format!(
                 "{keep} needs {} snapshots, and a VM can have {CHAINED_SNAPSHOTS_MAX} in pool {pool}",
@@ -74,4 +83,12 @@ fn check(view: &View<'_>, new: Schedule) -> Result<Result<Schedule, Failure>, Re
         }
     }
     Ok(Ok(new))
+}
+
+/// A pool of the VM in which the number of snapshots is limited.
+pub(super) fn chained_pool<'a>(nodes: &[Node], vm: &'a Vm) -> Option<&'a PoolName> {
+    let owner = nodes.iter().find(|node| node.id == vm.node);
+    let is_chained =
+        |pool: &&PoolName| owner.and_then(|node| node.pools.get(*pool)).is_none_or(|pool| pool.chains_snapshots);
+    vm.spec.disks().map(|(pool, _)| pool).find(is_chained)
 }

@@ -18,9 +18,9 @@ use waifud_model::{
     digest::Blake3,
     ids::{SnapshotId, TaskId},
     level,
-    name::SnapshotName,
+    name::{PoolName, SnapshotName},
     reject::Reject,
-    storage::{StorageCommand, StorageEvent},
+    storage::{PoolHealth, StorageCommand, StorageEvent},
     vm::Vm,
 };
 
@@ -72,6 +72,19 @@ pub(crate) async fn create(
     Ok((Done::unchanged(&app.consensus, taken), recorded.is_ok()))
 }
 
+/// Refuses the snapshot of a running job.
+fn lasting(vm: &Vm, found: OwnSnapshot) -> Result<OwnSnapshot, Failure> {
+    let why = format!("a backup or a copy uses snapshot {}, and deletes it when it ends", found.shown.name);
+    if found.shown.kind == "temporary" { Err(of(vm)(StorageError::NotNow(why))) } else { Ok(found) }
+}
+
+/// Keeps a snapshot from expiring.
+pub(crate) async fn keep(app: &App, author: &Author, vm: &Vm, name: SnapshotName) -> Result<Done<Snapshot>, Failure> {
+    let found = lasting(vm, find_complete(app, vm, &name).await?)?;
+    let kept = app.storage.keep_snapshot(job(author, vm), found.id).await.map_err(of(vm))?;
+    Ok(Done::unchanged(&app.consensus, kept.shown))
+}
+
 /// Deletes a snapshot after the cluster has recorded the request.
 pub(crate) async fn delete(
     app: &App,
@@ -80,7 +93,15 @@ pub(crate) async fn delete(
     name: SnapshotName,
     dry_run: bool,
 ) -> Result<Done<Snapshot>, Failure> {
-    let found = find(app, vm, &name).await?;
+    let found = lasting(vm, find(app, vm, &name).await?)?;
+    let readings = app.observer.pools(app.node);
+    let is_away = |pool: &&PoolName| readings.get(*pool).is_some_and(|pool| pool.health == PoolHealth::Unavailable);
+    if let Some(pool) = found.shown.disks.iter().map(|disk| &disk.pool).find(is_away).filter(|_| !found.shown.complete)
+    {
+        return Err(of(vm)(StorageError::NotNow(format!(
+            "a part of snapshot {name} is in pool {pool}, which is unavailable"
+        ))));
+    }
     if !dry_run {
         author.propose(&app.consensus, record(vm, StorageEvent::SnapshotDeleted(name))).await?;
         app.storage.delete_snapshot(job(author, vm), found.id).await.map_err(of(vm))?;

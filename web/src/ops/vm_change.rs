@@ -16,6 +16,7 @@ use crate::{
     lookup::look_up,
     problem::{Failure, Missing, Names},
     view,
+    vm_ref::VmRef,
 };
 use waifud_api::{
     template::TemplateSelector,
@@ -28,9 +29,10 @@ use waifud_model::{
     ids::VmId,
     labels::Labels,
     level,
-    name::{NodeName, VmName},
+    name::{NodeName, PoolName, VmName},
     reject::Reject,
     scope::Scope,
+    storage::keeps_no_deleted,
     vm::{ImageRef, Vm, VmSpec},
     vm_value,
 };
@@ -39,7 +41,7 @@ use waifud_model::{
 pub(crate) async fn reboot(
     app: &App,
     author: &Author,
-    name: VmName,
+    name: VmRef,
     grace: Option<u32>,
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
@@ -60,7 +62,7 @@ pub(super) fn checked(grace: Option<u32>) -> Result<Option<u32>, Failure> {
 pub(crate) async fn rename(
     app: &App,
     author: &Author,
-    name: VmName,
+    name: VmRef,
     new: VmName,
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
@@ -71,7 +73,7 @@ pub(crate) async fn rename(
 pub(crate) async fn reinit(
     app: &App,
     author: &Author,
-    name: VmName,
+    name: VmRef,
     template: Option<TemplateSelector>,
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
@@ -89,7 +91,7 @@ pub(crate) async fn reinit(
 pub(crate) async fn preview_reinit(
     app: &App,
     scope: &Scope,
-    name: VmName,
+    name: VmRef,
     template: Option<TemplateSelector>,
     expect: IfMatch,
 ) -> Result<wire::Vm, Failure> {
@@ -108,14 +110,14 @@ pub(crate) const NO_IMAGE: &str =
 async fn fresh_image(
     app: &App,
     scope: &Scope,
-    name: &VmName,
+    name: &VmRef,
     template: Option<TemplateSelector>,
 ) -> Result<(Vm, NodeName, ImageRef), Failure> {
     let (vm, node) = find(app, scope, name.clone()).await?.map_err(Failure::Missing)?;
     if template.is_none() && vm.spec.image.is_none() {
         return Err(Failure::Field {
             field: "template",
-            why: format!("{name} has none, so name one to recreate it from"),
+            why: format!("{} has none, so name one to recreate it from", vm.name),
         });
     }
     let selector = template.unwrap_or_else(|| vm.spec.image.template.clone().into());
@@ -128,18 +130,29 @@ async fn fresh_image(
 pub(crate) async fn delete(
     app: &App,
     author: &Author,
-    name: VmName,
+    name: VmRef,
     expect: IfMatch,
     now: bool,
 ) -> Result<Done<wire::Vm>, Failure> {
     commit(app, author, name, |vm| Command::DeleteVm { vm: vm.id, expect: expect.0, now }).await
 }
 
+/// Why the deletion of a VM cannot be undone, although its disks are not deleted at once.
+pub(crate) async fn why_final(app: &App, vm: &wire::Vm) -> Result<Option<String>, Failure> {
+    let id = vm.id;
+    let Some(vm) = app.consensus.read(move |view| view.vm(id)).await? else { return Ok(None) };
+    let readings = app.observer.pools(vm.node);
+    let is_full = |pool: &&PoolName| readings.get(*pool).is_some_and(|pool| keeps_no_deleted(pool.free, pool.size));
+    Ok(vm.spec.disks().map(|(pool, _)| pool).find(is_full).map(|pool| {
+        format!("less than a tenth of pool {pool} is free, so the deletion of {} cannot be undone", vm.name)
+    }))
+}
+
 /// Checks whether [`delete`] would succeed.
 pub(crate) async fn preview_delete(
     app: &App,
     scope: &Scope,
-    name: VmName,
+    name: VmRef,
     expect: IfMatch,
     now: bool,
 ) -> Result<wire::Vm, Failure> {
@@ -159,7 +172,7 @@ pub(super) fn about(vm: &Vm, reject: Reject) -> Failure {
 pub(crate) async fn update(
     app: &App,
     author: &Author,
-    name: VmName,
+    name: VmRef,
     update: VmUpdate,
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
@@ -186,7 +199,7 @@ fn fit_memory_max(app: &App, change: &mut VmChange, vm: &Vm) {
 pub(crate) async fn preview_update(
     app: &App,
     caller: &Caller,
-    name: VmName,
+    name: VmRef,
     update: VmUpdate,
     expect: IfMatch,
 ) -> Result<VmUpdatePreview, Failure> {
@@ -231,7 +244,7 @@ async fn resolved(app: &App, update: VmUpdate) -> Result<VmChange, Failure> {
 }
 
 /// Finds a VM in the scope.
-pub(super) async fn find(app: &App, scope: &Scope, name: VmName) -> Result<Result<(Vm, NodeName), Missing>, Failure> {
+pub(super) async fn find(app: &App, scope: &Scope, name: VmRef) -> Result<Result<(Vm, NodeName), Missing>, Failure> {
     let scope = scope.clone();
     look_up(app, move |view| view::find_vm(view, &scope, &name)).await
 }
@@ -257,7 +270,7 @@ pub(super) async fn within_limits(
 pub(super) async fn commit(
     app: &App,
     author: &Author,
-    name: VmName,
+    name: VmRef,
     command: impl FnOnce(&Vm) -> Command,
 ) -> Result<Done<wire::Vm>, Failure> {
     let committed = match find(app, &author.scope, name).await? {
@@ -284,5 +297,7 @@ pub(super) async fn shown(app: &App, done: Done<Vm>) -> Result<Done<wire::Vm>, F
 pub(super) async fn owner_name(app: &App, vm: &Vm) -> Result<NodeName, Failure> {
     let owner = vm.node;
     let node = app.consensus.read(move |view| view.node(owner)).await?;
-    Ok(node.ok_or(Failure::Internal("a VM's owner is not a node"))?.name)
+    // The answer to a repeated request may be about a node that was removed since.
+    node.map_or_else(|| NodeName::new(owner.to_string()), |node| Ok(node.name))
+        .map_err(|_| Failure::Internal("the id of a node is no name"))
 }

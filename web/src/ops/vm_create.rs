@@ -12,6 +12,7 @@ use super::{
     documents,
     hardware::{self, least_cpu},
     place::{self, ClusterNodes},
+    placing::Turn,
     propose::{self, Author, Done},
     vm_change::{owner_name, vm_of, within, within_limits},
 };
@@ -48,11 +49,11 @@ use waifud_model::{
 /// state, so more than two are rarely needed. The limit only ends an unlucky race.
 const TRIES: usize = 4;
 
-/// Creates a VM.
+/// Creates a VM. `wants_newest_machine` tells a request for that machine type from one for none.
 pub(crate) async fn run(
     app: &App,
     author: &Author,
-    request: VmCreate,
+    (request, wants_newest_machine): (VmCreate, bool),
     unchecked: Unchecked,
 ) -> Result<Done<VmCreated>, Failure> {
     let warnings = documents::of_vm(&cloud_init_of(&request), None, unchecked)?;
@@ -61,19 +62,23 @@ pub(crate) async fn run(
     loop {
         tries -= 1;
         let observed = app.observed();
-        let (mut plan, decision) = match decide(app, &author.actor, &observed, &request).await {
+        let turn = app.placing.begin(VmId::from_random(draw(app.random.as_ref())));
+        let (mut plan, decision) = match decide(app, &author.actor, &observed, &request, &turn).await {
             Ok(decided) => decided,
             Err(failure) => {
                 let done = propose::expect(author.replay_or(&app.consensus, failure).await?, vm_of)?;
                 return replayed(app, done, &observed, warnings).await;
             }
         };
+        if wants_newest_machine {
+            plan.spec.hardware.machine = request.machine;
+        }
         // Other requests compete for the capacity, and headroom must not be the reason for a refusal.
         if tries + 1 < TRIES {
             plan.spec.hardware.memory_max = request.memory_max;
         }
         let has_headroom = plan.spec.hardware.memory_max != request.memory_max;
-        let command = Command::CreateVm(Box::new(create(app, &request, plan.spec, decision.node)?));
+        let command = Command::CreateVm(Box::new(create(app, turn.vm, &request, plan.spec, decision.node)?));
         match author.try_propose(&app.consensus, command).await? {
             Ok(committed) => {
                 let done = propose::expect(committed, vm_of)?;
@@ -103,10 +108,11 @@ pub(crate) async fn preview(
 ) -> Result<PlacementPreview, Failure> {
     let warnings = documents::of_vm(&cloud_init_of(&request), None, unchecked)?;
     within(&caller.scope, &request.labels)?;
-    let (plan, decision) = decide(app, &caller.actor, &app.observed(), &request).await?;
+    let turn = app.placing.begin(VmId::from_random(draw(app.random.as_ref())));
+    let (plan, decision) = decide(app, &caller.actor, &app.observed(), &request, &turn).await?;
     let ImageRef { template, version } = plan.spec.image.clone();
     let disk = plan.spec.disk;
-    let create = create(app, &request, plan.spec, decision.node)?;
+    let create = create(app, turn.vm, &request, plan.spec, decision.node)?;
     let (id, spec) = (create.id, create.spec.clone());
     let level = settings::level_of(&spec);
     propose::dry_run(&app.consensus, &caller.scope, level, move |view| view.try_create(&create)).await?;
@@ -120,13 +126,13 @@ pub(crate) async fn preview(
 }
 
 /// Builds the command that creates the VM.
-fn create(app: &App, request: &VmCreate, spec: VmSpec, node: NodeId) -> Result<CreateVm, Failure> {
+fn create(app: &App, id: VmId, request: &VmCreate, spec: VmSpec, node: NodeId) -> Result<CreateVm, Failure> {
     let name = match &request.name {
         Some(name) => name.clone(),
         None => generated_name(app.random.as_ref())?,
     };
     Ok(CreateVm {
-        id: VmId::from_random(draw(app.random.as_ref())),
+        id,
         name,
         node,
         spec,
@@ -141,6 +147,7 @@ async fn decide(
     actor: &Actor,
     observed: &Observed,
     request: &VmCreate,
+    turn: &Turn<'_>,
 ) -> Result<(Plan, Decision), Failure> {
     let (selector, cd) = (request.template.clone(), request.cd.clone());
     let found = look_up(app, move |view| {
@@ -159,7 +166,7 @@ async fn decide(
     nodes.check_pools(app, &mut candidates, &plan.spec).await?;
     place::ignore_small_image(&mut candidates, &version);
     place::count_at_level(&mut candidates, level, request.start);
-    let placed = place::on_answering_node(app, &plan.placement, &mut candidates).await;
+    let placed = place::on_answering_node(app, &mut candidates, |all| turn.place(&plan.placement, all)).await;
     let decision = placed.map_err(Failure::Refused)?;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == decision.node) {
         complete(&mut plan, request, chosen, &common, level);

@@ -78,7 +78,9 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
     let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
     nodes.check_pools(app, &mut candidates, &spec).await?;
     place::count_at_level(&mut candidates, level::SECOND, !import.stopped);
-    let decision = place::on_answering_node(app, &request, &mut candidates).await.map_err(Failure::Refused)?;
+    let decision = place::on_answering_node(app, &mut candidates, |all| waifud_model::placement::place(&request, all))
+        .await
+        .map_err(Failure::Refused)?;
     let node = decision.node;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == node) {
         choose_platform(&mut spec.hardware, &import.cpu_model, None, chosen, &nodes.common_platform());

@@ -12,7 +12,10 @@ use super::{
     propose::{Author, Done},
     vm_change::{about, checked, commit, find},
 };
-use crate::{app::App, caller::Caller, conditional::IfMatch, owner::HOPS, ports::PowerError, problem::Failure, view};
+use crate::{
+    app::App, caller::Caller, conditional::IfMatch, owner::HOPS, ports::PowerError, problem::Failure, view,
+    vm_ref::VmRef,
+};
 use axum::body::Body;
 use http::{HeaderMap, Request, Response, header};
 use std::time::Duration;
@@ -20,7 +23,6 @@ use waifud_api::{headers, paths, vm as wire};
 use waifud_consensus::ProposeError;
 use waifud_model::{
     command::Command,
-    name::VmName,
     observed::VmState,
     reject::Reject,
     vm::{Desired, RestartPolicy, Vm},
@@ -59,7 +61,7 @@ pub(crate) async fn power(
     author: &Author,
     caller: &Caller,
     headers: &HeaderMap,
-    name: VmName,
+    name: VmRef,
     change: PowerChange,
     expect: IfMatch,
 ) -> Result<Powered, Failure> {
@@ -139,7 +141,7 @@ async fn pass_on(
     };
     let query = grace.filter(|_| desired == Desired::Stopped).map(|seconds| format!("?grace={seconds}"));
     let uri = format!("{}{}", paths::vm(path, &vm.name), query.unwrap_or_default());
-    let mut request = Request::post(uri).header(HOPS, "1");
+    let mut request = Request::post(uri).header(HOPS, "1").header(headers::VM_ID, vm.id.to_string());
     for name in [headers::IDEMPOTENCY_KEY, headers::IF_MATCH, header::ACCEPT.as_str()] {
         if let Some(value) = given.get(name) {
             request = request.header(name, value);

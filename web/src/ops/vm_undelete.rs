@@ -1,7 +1,7 @@
 //! Restores a deleted VM. Its node keeps the disks and the record for a while, and creates the VM again as it was.
 
 use super::{
-    propose::{Author, expect},
+    propose::{self, Author, expect},
     vm_change::{shown, vm_of},
 };
 use crate::{
@@ -10,55 +10,94 @@ use crate::{
     problem::Failure,
     routes::vm_changed,
     view,
+    vm_ref::VmRef,
 };
 use axum::response::Response;
 use http::{HeaderMap, Method, StatusCode};
 use waifud_api::{
     disk::{HostDisk, HostDisks},
+    headers::VM_ID,
     paths,
+    problem::ProblemCode,
 };
+use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
     command::{Command, CreateVm, PreservedState},
+    level,
     name::VmName,
+    reject::Reject,
+    vm::{ImageRef, Vm},
 };
 
 pub(crate) async fn run(
     app: &App,
     author: &Author,
     caller: &crate::Caller,
-    name: VmName,
-    headers: &HeaderMap,
+    (wanted, to): (VmRef, Option<VmName>),
+    (path, mut headers): (&str, HeaderMap),
 ) -> Result<Response, Failure> {
-    let HostDisks { disks, silent } = if headers.contains_key(HOPS) {
+    if let Some(committed) = author.replay(&app.consensus).await? {
+        return Ok(vm_changed(StatusCode::CREATED, shown(app, expect(committed, vm_of)?).await?));
+    }
+    let HostDisks { mut disks, silent } = if headers.contains_key(HOPS) {
         HostDisks { disks: view::own_disks(app).await?, silent: Vec::new() }
     } else {
         view::all_disks(app, caller).await?
     };
-    let deleted =
-        disks.into_iter().filter(|disk| disk.standing == HostDisk::DELETED && disk.vm.as_ref() == Some(&name));
+    disks.retain(|disk| disk.standing == HostDisk::DELETED && disk.vm.is_some());
+    disks.sort_by_key(|disk| disk.deleted_at);
     // If several deleted VMs had this name, the one deleted last is restored.
-    let Some(last) = deleted.max_by_key(|disk| disk.deleted_at) else {
-        return Err(Failure::NotKept { name, silent });
+    let named = disks.iter().rfind(|disk| disk.vm.as_ref() == Some(&wanted.name) && wanted.allows(disk.vm_id));
+    let by_id = || disks.iter().find(|disk| Some(disk.vm_id) == wanted.id() && wanted.allows(disk.vm_id));
+    let Some(HostDisk { node, vm: Some(name), vm_id: id, .. }) = named.or_else(by_id).cloned() else {
+        return Err(Failure::NotKept { name: wanted.name, silent });
     };
-    let node = last.node.clone();
-    let node =
-        crate::lookup::look_up(app, move |view| view::find_node(view, &node)).await?.map_err(Failure::Missing)?;
+    let node = app.consensus.read(move |view| view::find_node(view, &node)).await?.map_err(Failure::Missing)?;
     if node.id != app.node {
-        return at_node(app, caller, &node, Method::POST, paths::vm(paths::VM_UNDELETE, &name), headers, WORK_WITHIN)
-            .await;
+        let mut path = path.to_owned();
+        if app.observed().seen(node.id).is_none_or(|seen| seen.level.level < level::THIRD) {
+            let last = disks.iter().rfind(|disk| disk.node == node.name && disk.vm.as_ref() == Some(&name));
+            if to.is_some() || last.is_some_and(|last| last.vm_id != id) {
+                let detail =
+                    format!("{} runs a version that restores only the last {name}, under that name", node.name);
+                let remedy = format!("upgrade waifud on {}", node.name);
+                return Err(Failure::Conflict { code: ProblemCode::Invalid, detail, remedy });
+            }
+            path = paths::vm(paths::VM_UNDELETE, &name);
+        }
+        headers.extend(id.to_string().parse().map(|id| (http::HeaderName::from_static(VM_ID), id)));
+        return at_node(app, caller, &node, Method::POST, path, &headers, WORK_WITHIN).await;
     }
     // The retention time restarts, so that the disks are not deleted during the restore.
-    let Some(was) = app.disks.renew(last.vm_id).await.map_err(Failure::Disks)? else {
+    let Some(was) = app.disks.renew(id).await.map_err(Failure::Disks)? else {
         return Err(Failure::NotKept { name, silent });
     };
-    let command = Command::CreateVm(Box::new(CreateVm {
-        id: was.id,
-        name,
-        node: node.id,
-        past: Some(PreservedState::from(&was)),
-        desired: was.desired,
-        spec: was.spec,
-    }));
-    let committed = author.propose(&app.consensus, command).await?;
-    Ok(vm_changed(StatusCode::CREATED, shown(app, expect(committed, vm_of)?).await?))
+    let was = Vm { name: to.unwrap_or(name), node: node.id, ..was };
+    let create = app.consensus.read(move |view| comeback(view, was)).await?;
+    match author.try_propose(&app.consensus, Command::CreateVm(Box::new(create))).await? {
+        Ok(committed) => Ok(vm_changed(StatusCode::CREATED, shown(app, expect(committed, vm_of)?).await?)),
+        Err(Reject::VmNameTaken { name, .. }) => Err(Failure::Conflict {
+            code: ProblemCode::NameTaken,
+            detail: format!("there is a VM \"{name}\" already"),
+            remedy: format!("restore the deleted one under another name: waifuctl undelete {id} --as NAME"),
+        }),
+        Err(reject) => Err(propose::rejected(&app.consensus, &author.scope, reject).await),
+    }
+}
+
+/// The command that records a VM again, with the disks that its node has. The node keeps the image of the root disk even
+/// if its template was deleted.
+pub(super) fn comeback(view: &View<'_>, mut was: Vm) -> Result<CreateVm, ReadError> {
+    let (spec, level) = (&mut was.spec, view.level()?);
+    let is_gone = |image: &ImageRef| view.template_version(&image.template, image.version).map(|found| found.is_none());
+    if level >= level::SECOND && !spec.image.is_none() && is_gone(&spec.image)? {
+        spec.hardware.installed |= spec.hardware.cd.as_ref() == Some(&spec.image);
+        spec.image = ImageRef::none();
+    }
+    if spec.hardware.cd.as_ref().map(is_gone).transpose()? == Some(true) {
+        spec.hardware.cd = None;
+    }
+    was.history.deletion.take_if(|_| level < level::THIRD);
+    let past = Some(PreservedState::from(&was));
+    Ok(CreateVm { id: was.id, name: was.name, node: was.node, past, desired: was.desired, spec: was.spec })
 }

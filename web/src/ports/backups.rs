@@ -13,17 +13,23 @@ use waifud_model::{
     digest::Sha256,
     ids::TaskId,
     node::Arch,
+    size::ByteSize,
     vm::Vm,
 };
 
 /// Calls with an actor are tasks. They may take hours, and must not be dropped half-way.
 #[async_trait]
 pub trait Backups: Send + Sync + fmt::Debug {
-    /// Opens the repository with this id, or without one opens or creates any. Returns its id and whether it is new.
-    async fn open_target(&self, access: Access, id: Option<String>) -> Result<(String, bool), BackupsError>;
+    /// Opens a repository. Returns its id and whether it is new.
+    async fn open_target(&self, access: Access, wanted: WantedRepository) -> Result<(String, bool), BackupsError>;
 
     /// Whether this node can reach a target; none if that is not known within a moment.
     async fn reach(&self, target: &Target) -> Option<Result<(), String>>;
+
+    /// The free space and the size of a target, if it is a directory that answers within a moment.
+    async fn room(&self, _target: &Target) -> Option<(ByteSize, ByteSize)> {
+        None
+    }
 
     /// Makes the list of backups match a target.
     async fn sync(&self, target: &Target) -> Result<(), BackupsError>;
@@ -31,8 +37,9 @@ pub trait Backups: Send + Sync + fmt::Debug {
     /// Removes a deleted backup from its target.
     async fn forget(&self, target: &Target, id: Sha256) -> Result<(), BackupsError>;
 
-    /// Does both for all backups of a target, and frees their space.
-    async fn prune(&self, target: &Target, by: Actor) -> Result<(), BackupsError>;
+    /// Does both for all backups of a target, and frees their space. Returns how much, and whether more could be freed
+    /// if the target had room.
+    async fn prune(&self, target: &Target, by: Actor) -> Result<(ByteSize, bool), BackupsError>;
 
     /// Backs up a VM of this node, or the cluster's state. Also returns whether the cluster has recorded the backup.
     async fn create(&self, vm: Option<&Vm>, target: &Target, by: Actor) -> Result<(Backup, bool), BackupsError>;
@@ -69,6 +76,17 @@ pub trait Backups: Send + Sync + fmt::Debug {
 
     /// Ends such a task at the next safe point.
     fn cancel(&self, id: TaskId);
+}
+
+/// Which repository a location must have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WantedRepository {
+    /// If it has none, one is created.
+    Any,
+    /// If it has none, the error is [`BackupsError::Missing`].
+    Existing,
+    /// The one with this id.
+    WithId(String),
 }
 
 /// Why something about backups was not done, as text for users.

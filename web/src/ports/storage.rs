@@ -41,6 +41,9 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// Deletes a snapshot.
     async fn delete_snapshot(&self, job: Requested, id: SnapshotId) -> Result<(), StorageError>;
 
+    /// Makes a snapshot a manual one.
+    async fn keep_snapshot(&self, job: Requested, id: SnapshotId) -> Result<OwnSnapshot, StorageError>;
+
     /// Keeps a snapshot from being deleted while its restore is proposed.
     async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError>;
 

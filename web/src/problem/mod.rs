@@ -166,6 +166,12 @@ pub(crate) enum Failure {
     /// The cluster is not initialised.
     #[error("not initialised")]
     NotInitialised,
+    /// This node is no longer a member.
+    #[error("this node was removed")]
+    Removed,
+    /// The request contradicts the state, in a way that has no code of its own.
+    #[error("{detail}")]
+    Conflict { code: ProblemCode, detail: String, remedy: String },
     /// An image could not be imported.
     #[error("the image could not be imported")]
     Import(#[source] ImportError),
@@ -218,6 +224,8 @@ pub(crate) struct Names {
     pub(crate) vms: BTreeMap<VmId, VmName>,
     /// The bridges that VMs may use on the node.
     pub(crate) bridges: Vec<BridgeName>,
+    /// Whether the VM is being deleted.
+    pub(crate) is_deleting: bool,
 }
 
 impl Names {
@@ -285,6 +293,9 @@ impl Failure {
             Self::Agent { vm, error } => agent_problem(vm, error),
             Self::NotInitialised => Problem::new(ProblemCode::NotInitialised, "this node is in no cluster yet")
                 .with_remedy("waifud init, or waifud join TOKEN"),
+            Self::Removed => Problem::new(ProblemCode::Halted, "this node was removed from its cluster")
+                .with_remedy("ask another node"),
+            Self::Conflict { code, detail, remedy } => Problem::new(*code, detail).with_remedy(remedy),
             Self::SecretShown => Problem::new(
                 ProblemCode::KeyReused,
                 "an earlier request with this Idempotency-Key made the token, and its secret is shown only once",
@@ -307,7 +318,7 @@ impl Failure {
 fn not_kept(name: &VmName, silent: &[NodeName]) -> Problem {
     let problem =
         Problem::new(ProblemCode::NoSuchVm, format!("no deleted VM \"{name}\" is kept on the nodes that answer"));
-    let remedy = "waifuctl disk list --unclaimed shows what is kept";
+    let remedy = "waifuctl list --deleted shows what is kept";
     match silent {
         [] => problem.with_remedy(remedy),
         _ => {
@@ -396,7 +407,17 @@ impl IntoResponse for Failure {
             let error = &self as &dyn std::error::Error;
             tracing::warn!(code = problem.code.as_str(), error, "request failed");
         }
-        respond(problem)
+        let is_from_replica = match &self {
+            Self::Missing(Missing::Task(_)) => false,
+            Self::Missing(_) | Self::Refused(_) | Self::Changed { .. } | Self::NotKept { .. } => true,
+            Self::Rejected { .. } | Self::Backups(_) => problem.status == StatusCode::NOT_FOUND,
+            _ => false,
+        };
+        let mut response = respond(problem);
+        if is_from_replica {
+            response.extensions_mut().insert(crate::refusal::FromReplica);
+        }
+        response
     }
 }
 

@@ -16,6 +16,8 @@ use waifud_model::{
 pub(crate) enum Missing {
     /// No VM has this name. `similar` is a VM and its node.
     Vm { name: VmName, similar: Option<(VmName, NodeName)> },
+    /// The name belongs to another VM than the expected one, or that one has another name.
+    OtherVm(VmName),
     /// No node has this name.
     Node { name: NodeName, similar: Option<NodeName> },
     /// No template has this name.
@@ -39,6 +41,10 @@ pub(super) fn missing(missing: &Missing) -> Problem {
             let guess = similar.as_ref().map(|(vm, node)| format!("; did you mean \"{vm}\" on {node}?"));
             Problem::new(ProblemCode::NoSuchVm, format!("no VM \"{name}\"{}", guess.unwrap_or_default()))
                 .with_remedy("waifuctl list")
+        }
+        Missing::OtherVm(name) => {
+            Problem::new(ProblemCode::Stale, format!("{name} is no longer the name of the VM that this was meant for"))
+                .with_remedy(format!("waifuctl history {name} shows what has happened"))
         }
         Missing::Node { name, similar } => {
             Problem::new(ProblemCode::NoSuchNode, format!("no node \"{name}\"{}", meant(similar.as_ref())))

@@ -22,7 +22,7 @@ pub(super) fn words(reject: &Reject, names: &Names) -> Problem {
         Reject::NotAllowed { needed } => Problem::new(ProblemCode::NotAllowed, format!("this needs the role {needed}"))
             .with_remedy(format!("use a token of role {needed}: waifuctl token create --role {needed}")),
         Reject::VmsOnly => {
-            let detail = "the token is for some VMs only, and this is about more than those";
+            let detail = "the token is for some VMs only, and this request needs a token for all of them";
             Problem::new(ProblemCode::NotAllowed, detail).with_remedy("use a token without a scope")
         }
         Reject::OutsideScope { scope } => {
@@ -107,6 +107,11 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
         Reject::VmNameTaken { name, holder, .. } if !names.vms.contains_key(holder) => {
             Problem::new(ProblemCode::NameTaken, format!("there is a VM \"{name}\" already"))
                 .with_remedy("choose another name")
+        }
+        Reject::VmNameTaken { name, node, .. } if names.is_deleting => {
+            let node = names.node(*node);
+            Problem::new(ProblemCode::NameTaken, format!("VM \"{name}\" keeps its name until {node} has removed it"))
+                .with_remedy(format!("choose another name, or see that {node} is on"))
         }
         Reject::VmNameTaken { name, node, .. } => {
             let node = names.node(*node);

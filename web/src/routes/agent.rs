@@ -5,12 +5,13 @@ use crate::{
     app::App,
     caller::VmOperator,
     console::{self, Place, Reader, pass_whole},
-    extract::{Path, Query},
+    extract::Query,
     idempotency,
     lookup::look_up,
     ops::{agent, console_open},
     problem::Failure,
     view,
+    vm_ref::VmRef,
 };
 use axum::{
     body::{Body, to_bytes},
@@ -27,7 +28,7 @@ use waifud_api::{
     headers::OCTET_STREAM,
     problem::Problem,
 };
-use waifud_model::{name::VmName, size::ByteSize, vm::Console};
+use waifud_model::{size::ByteSize, vm::Console};
 
 /// The largest request: the largest input in base64, and the largest arguments with escapes.
 const REQUEST_MAX: ByteSize = ByteSize::mib(16);
@@ -53,12 +54,12 @@ const HEARTBEAT: Duration = Duration::from_secs(5);
 pub(super) async fn exec(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     request: Request,
 ) -> Result<Response, Failure> {
     let Place { vm, elsewhere } = console::find(&app, &caller, name).await?;
     if let Some(owner) = elsewhere {
-        return pass_whole(&app, &caller, vm.name, owner, request, Some(START_WITHIN)).await;
+        return pass_whole(&app, &caller, vm, owner, request, Some(START_WITHIN)).await;
     }
     let output = agent::exec(&app, &caller, &vm, command(request).await?).await?;
     // A command can outlive the caller's permission, so it is checked again while the command runs.
@@ -76,7 +77,7 @@ pub(super) async fn exec(
 pub(super) async fn announce_shell(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
 ) -> Result<StatusCode, Failure> {
     let scope = caller.scope.clone();
     let (vm, _) = look_up(&app, move |view| view::find_vm(view, &scope, &name)).await?.map_err(Failure::Missing)?;
@@ -119,13 +120,13 @@ fn lines(output: BoxStream<'static, ExecOutput>) -> impl Stream<Item = Result<By
 pub(super) async fn read_file(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<FileQuery>,
     request: Request,
 ) -> Result<Response, Failure> {
     let Place { vm, elsewhere } = console::find(&app, &caller, name).await?;
     if let Some(owner) = elsewhere {
-        return pass_whole(&app, &caller, vm.name, owner, request, Some(START_WITHIN)).await;
+        return pass_whole(&app, &caller, vm, owner, request, Some(START_WITHIN)).await;
     }
     let contents = agent::read(&app, &caller, &vm, query).await?;
     let reader = Reader::new(&app, caller, vm.id);
@@ -140,7 +141,7 @@ pub(super) async fn read_file(
 }
 
 /// Ends the contents with an error when `forbidden` completes. After a normal end, a part would look like the file.
-fn broken_off_by(
+pub(super) fn broken_off_by(
     contents: BoxStream<'static, io::Result<Bytes>>,
     forbidden: impl Future<Output: Send> + Send,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send {
@@ -165,13 +166,13 @@ fn broken_off_by(
 pub(super) async fn write_file(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<FileQuery>,
     request: Request,
 ) -> Result<Response, Failure> {
     let Place { vm, elsewhere } = console::find(&app, &caller, name).await?;
     if let Some(owner) = elsewhere {
-        return pass_whole(&app, &caller, vm.name, owner, request, None).await;
+        return pass_whole(&app, &caller, vm, owner, request, None).await;
     }
     agent::write(&app, &caller, &vm, query, request.into_body()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

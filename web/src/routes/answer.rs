@@ -35,8 +35,12 @@ pub(super) fn part<T: Listed + Serialize>(Page { items, next }: Page<T>) -> Resp
 
 /// The response to a change of a VM, with its `ETag`.
 pub(crate) fn vm_changed(status: StatusCode, done: Done<Vm>) -> Response {
-    let generation = done.value.generation;
-    tagged(generation, changed(status, done))
+    tagged(conditional::of_vm(done.value.id, done.value.generation), changed(status, done))
+}
+
+/// The same for an answer that no command has led to.
+pub(super) fn vm_unchanged(vm: Vm) -> Response {
+    tagged(conditional::of_vm(vm.id, vm.generation), Json(vm).into_response())
 }
 
 /// Adds the `ETag` header to the answer to a change, or to one without observations.

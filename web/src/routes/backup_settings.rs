@@ -4,11 +4,12 @@ use super::answer::{changed, gone, uncached, with_warning};
 use crate::{
     app::App,
     caller::{Admin, Operator, WholeViewer},
-    extract::Path,
+    extract::{Path, Query},
     idempotency::{Keyed, KeyedJson},
     ops::{
         Author, Done,
         backup::{self, settings},
+        retention::{self, Kinds},
     },
     owner::OwnerRequest,
     problem::Failure,
@@ -21,8 +22,9 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode, header};
 use waifud_api::{
-    backup::{BackupSchedule, BackupTarget, BackupTargetSet, NotifySettings, RecoverySheet},
+    backup::{BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, NotifySettings, RecoverySheet},
     problem::Problem,
+    snapshot::Expiring,
 };
 use waifud_model::name::TargetName;
 
@@ -36,17 +38,18 @@ pub(super) async fn targets(_: WholeViewer, State(app): State<App>) -> Result<Re
 /// Add a target, or change how it is reached. An empty location gets a new repository; the backups in an existing one are
 /// listed.
 #[utoipa::path(put, path = "/api/v1/backup-targets/{name}", tag = "backups", operation_id = "set_backup_target",
-    params(("name" = String, Path)), request_body = BackupTargetSet,
+    params(("name" = String, Path), BackupTargetQuery), request_body = BackupTargetSet,
     responses((status = 200, body = BackupTarget), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn set_target(
     Admin(caller): Admin,
     request: OwnerRequest,
     Path(name): Path<TargetName>,
+    Query(query): Query<BackupTargetQuery>,
     KeyedJson { key, body }: KeyedJson<BackupTargetSet>,
 ) -> Result<Response, Failure> {
     let author = Author::new(caller.clone(), key);
     let work = async move |app| {
-        let (done, warning) = settings::set_target(&app, &author, name, body).await?;
+        let (done, warning) = settings::set_target(&app, &author, name, body, query.existing).await?;
         Ok(with_warning(warning, changed(StatusCode::OK, done)))
     };
     request.answer_on(&caller, None, work).await
@@ -102,8 +105,11 @@ pub(super) async fn prune(
 ) -> Result<Response, Failure> {
     let by = caller.actor.clone();
     let work = async move |app: App| {
-        app.backups.prune(&backup::target(&app, Some(name.clone())).await?, by).await?;
-        Ok(changed(StatusCode::OK, settings::shown(&app, Done::unchanged(&app.consensus, ()), name).await?))
+        let (freed, is_cramped) = app.backups.prune(&backup::target(&app, Some(name.clone())).await?, by).await?;
+        let done = settings::shown(&app, Done::unchanged(&app.consensus, ()), name).await?;
+        let warning = "the target has no room to rewrite partly used files; free some space there, and prune again";
+        let done = done.map(|target| BackupTarget { freed: Some(freed), ..target });
+        Ok(with_warning(is_cramped.then(|| warning.to_owned()), changed(StatusCode::OK, done)))
     };
     request.answer_on(&caller, None, work).await
 }
@@ -123,7 +129,25 @@ pub(super) async fn set_schedule(
     State(app): State<App>,
     KeyedJson { key, body }: KeyedJson<BackupSchedule>,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, settings::set_schedule(&app, &Author::new(caller, key), body).await?))
+    let (vms, target) = settings::subject_of(&app, &body).await?;
+    let author = Author::new(caller.clone(), key);
+    let done = settings::set_schedule(&app, &author, (vms.clone(), target.clone()), body).await?;
+    Ok(with_warning(
+        retention::warning(&app, &caller, vms, Kinds::Backups(target)).await,
+        changed(StatusCode::OK, done),
+    ))
+}
+
+/// Let the smaller retention rules of a schedule's VMs take effect now, instead of after seven days.
+#[utoipa::path(post, path = "/api/v1/backup-schedules/now", tag = "backups", operation_id = "expire_backups_now",
+    request_body = BackupSchedule, responses((status = 200, body = Expiring), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn expire_now(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    KeyedJson { body, .. }: KeyedJson<BackupSchedule>,
+) -> Result<Response, Failure> {
+    let (vms, target) = settings::subject_of(&app, &body).await?;
+    Ok(changed(StatusCode::OK, retention::expire_now(&app, &caller, vms, Kinds::Backups(target)).await?))
 }
 
 /// Show who is notified when a backup fails.

@@ -1,9 +1,13 @@
 //! Backups: making, listing, checking, restoring and deleting them, and the files in them.
 
-use super::answer::{changed, gone, uncached, with_warning};
+use super::{
+    agent::broken_off_by,
+    answer::{changed, gone, uncached, with_warning},
+};
 use crate::{
     app::App,
     caller::{Admin, Operator, Viewer, WholeViewer},
+    console::Reader,
     extract::{Path, Query},
     idempotency::Keyed,
     ops::{
@@ -13,6 +17,7 @@ use crate::{
     owner::OwnerRequest,
     problem::Failure,
     view,
+    vm_ref::VmRef,
 };
 use axum::{
     Json,
@@ -29,7 +34,7 @@ use waifud_api::{
     headers::OCTET_STREAM,
     problem::Problem,
 };
-use waifud_model::{digest::Sha256, name::VmName};
+use waifud_model::digest::Sha256;
 
 /// List the backups, oldest first. No target is asked.
 #[utoipa::path(get, path = "/api/v1/backups", tag = "backups", operation_id = "list_backups", params(BackupsQuery),
@@ -64,7 +69,7 @@ pub(super) async fn show(_: WholeViewer, State(app): State<App>, Path(id): Path<
 pub(super) async fn create(
     Operator(caller): Operator,
     request: OwnerRequest,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<BackupQuery>,
 ) -> Result<Response, Failure> {
     let who = caller.clone();
@@ -101,6 +106,19 @@ pub(super) async fn delete(
     let found = backup::find_for(&app, &caller, id).await?;
     let (done, warning) = backup::delete(&app, &Author::new(caller, key), found).await?;
     Ok(with_warning(warning, gone(done)))
+}
+
+/// Keep a backup from expiring. It becomes a manual one.
+#[utoipa::path(post, path = "/api/v1/backups/{id}/keep", tag = "backups", operation_id = "keep_backup", params(("id" = String, Path)),
+    responses((status = 200, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn keep(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(id): Path<Sha256>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let found = backup::find_for(&app, &caller, id).await?;
+    Ok(changed(StatusCode::OK, backup::keep(&app, &Author::new(caller, key), &found).await?))
 }
 
 /// Read and check all data of a backup, or boot it for a test. The answer comes when that is done.
@@ -195,6 +213,8 @@ pub(super) async fn file(
     let found = backup::find_for(&app, &caller, id).await?;
     let (size, bytes) = app.backups.file(&found, query).await?;
     backup::note_reading(&app, &caller, &found).await;
+    let reader = Reader::new(&app, caller, None);
+    let bytes = broken_off_by(bytes, async move { reader.forbidden().await });
     let headers = [
         (header::CONTENT_TYPE, OCTET_STREAM.to_owned()),
         (header::CONTENT_LENGTH, size.to_string()),

@@ -5,13 +5,14 @@ use super::answer::{changed, tagged, uncached};
 use crate::{
     app::App,
     caller::{Admin, Operator, VmOperator},
-    conditional::IfMatch,
-    extract::{Path, Query, Unchecked},
+    conditional::{self, IfMatch},
+    extract::{Query, Unchecked},
     idempotency::KeyedJson,
     lookup::look_up,
     ops::{Author, cloud_init_set},
     problem::Failure,
     view,
+    vm_ref::VmRef,
 };
 use axum::{
     Json,
@@ -23,7 +24,6 @@ use waifud_api::{
     cloud_init::{CloudDefaults, CloudInit, CloudInitQuery, CloudInitSaved},
     problem::Problem,
 };
-use waifud_model::name::VmName;
 
 /// Show the cloud-init settings of a VM, including its user-data.
 #[utoipa::path(get, path = "/api/v1/vms/{name}/cloud-init", tag = "vms", operation_id = "show_cloud_init",
@@ -32,12 +32,12 @@ use waifud_model::name::VmName;
 pub(super) async fn show(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
 ) -> Result<Response, Failure> {
     let found = look_up(&app, move |view| view::find_vm(view, &caller.scope, &name)).await?;
     let (vm, _) = found.map_err(Failure::Missing)?;
     let shown = Json(view::cloud_init(vm.spec.cloud_init)).into_response();
-    Ok(uncached(tagged(vm.generation, shown)))
+    Ok(uncached(tagged(conditional::of_vm(vm.id, vm.generation), shown)))
 }
 
 /// Replace the cloud-init settings of a VM.
@@ -51,19 +51,21 @@ pub(super) async fn show(
 pub(super) async fn replace(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<CloudInitQuery>,
     expect: IfMatch,
     unchecked: Unchecked,
     KeyedJson { key, body }: KeyedJson<CloudInit>,
 ) -> Result<Response, Failure> {
     if query.dry_run {
-        let checked = cloud_init_set::preview(&app, &caller.scope, name, body, query.rerun, unchecked, expect).await?;
-        return Ok(tagged(checked.generation, Json(checked).into_response()));
+        let (id, checked) =
+            cloud_init_set::preview(&app, &caller.scope, name, body, query.rerun, unchecked, expect).await?;
+        return Ok(tagged(conditional::of_vm(id, checked.generation), Json(checked).into_response()));
     }
     let author = Author::new(caller, key);
     let done = cloud_init_set::set(&app, &author, name, body, query.rerun, unchecked, expect).await?;
-    Ok(tagged(done.value.generation, changed(StatusCode::OK, done)))
+    let (id, saved) = &done.value;
+    Ok(tagged(conditional::of_vm(*id, saved.generation), changed(StatusCode::OK, done.map(|(_, saved)| saved))))
 }
 
 /// Show the cloud-init defaults, which apply to all VMs in addition to their own settings.

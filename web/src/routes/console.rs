@@ -4,9 +4,10 @@ use crate::{
     app::App,
     caller::VmOperator,
     console::{self, HYPERVISOR_WITHIN, Place, Reader, Viewer, pass_on},
-    extract::{Path, Query},
+    extract::Query,
     ops::console_open,
     problem::Failure,
+    vm_ref::VmRef,
 };
 use axum::{
     body::Body,
@@ -37,14 +38,14 @@ const FRAME_MAX: usize = 1 << 20;
 pub(super) async fn console(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<ConsoleQuery>,
     request: Request,
 ) -> Result<Response, Failure> {
     console::wants_websocket(request.headers())?;
     let Place { vm, elsewhere } = console::find(&app, &caller, name).await?;
     if let Some(owner) = elsewhere {
-        return pass_on(&app, &caller, vm.name, owner, request).await;
+        return pass_on(&app, &caller, vm, owner, request).await;
     }
     let socket = console::upgrade(&mut request.into_parts().0).await?;
     let ConsoleQuery { take, read_only, replay } = query;
@@ -69,13 +70,13 @@ pub(super) async fn console(
 pub(super) async fn vnc(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     request: Request,
 ) -> Result<Response, Failure> {
     console::wants_websocket(request.headers())?;
     let Place { vm, elsewhere } = console::find(&app, &caller, name).await?;
     if let Some(owner) = elsewhere {
-        return pass_on(&app, &caller, vm.name, owner, request).await;
+        return pass_on(&app, &caller, vm, owner, request).await;
     }
     let socket = console::upgrade(&mut request.into_parts().0).await?;
     let line = opened(&vm.name, app.consoles.screen(vm.id)).await?;
@@ -93,7 +94,7 @@ pub(super) async fn vnc(
 pub(super) async fn logs(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<LogsQuery>,
     request: Request,
 ) -> Result<Response, Failure> {
@@ -105,7 +106,7 @@ pub(super) async fn logs(
     }
     let Place { vm, elsewhere } = console::find(&app, &caller, name).await?;
     if let Some(owner) = elsewhere {
-        return pass_on(&app, &caller, vm.name, owner, request).await;
+        return pass_on(&app, &caller, vm, owner, request).await;
     }
     let log = opened(&vm.name, app.consoles.log(vm.id, query)).await?;
     let headers = [

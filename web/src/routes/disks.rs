@@ -3,24 +3,22 @@
 use crate::{
     app::App,
     caller::{Admin, Operator, Viewer},
-    extract::{Pair, Path, Query},
+    extract::{Pair, Query},
     idempotency::Keyed,
     ops::{Author, disk_attach, disk_delete, vm_undelete},
     owner::HOPS,
     problem::Failure,
     view,
+    vm_ref::VmRef,
 };
 use axum::{Json, extract::State, response::Response};
 use http::{HeaderMap, Uri};
 use waifud_api::{
-    disk::{AttachQuery, HostDisks},
+    disk::{AttachQuery, HostDisks, UndeleteQuery},
     problem::Problem,
     vm::Vm,
 };
-use waifud_model::{
-    name::{NodeName, VmName},
-    reject::Reject,
-};
+use waifud_model::{name::NodeName, reject::Reject};
 
 /// List all disks, including those of deleted VMs and those that no VM uses.
 #[utoipa::path(get, path = "/api/v1/disks", tag = "disks", operation_id = "list_disks",
@@ -74,14 +72,19 @@ pub(super) async fn attach(
 }
 
 /// Restore a deleted VM while its disks are still kept.
-#[utoipa::path(post, path = "/api/v1/vms/{name}/undelete", tag = "vms", params(("name" = String, Path)),
+///
+/// A name stands for the VM that was deleted last under it. `GET /disks` has the ids.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/undelete", tag = "vms", params(("name" = String, Path), UndeleteQuery),
     responses((status = 201, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn undelete(
     Operator(caller): Operator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
+    Query(query): Query<UndeleteQuery>,
+    uri: Uri,
     headers: HeaderMap,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    vm_undelete::run(&app, &Author::new(caller.clone(), key), &caller, name, &headers).await
+    let path = uri.path_and_query().map_or_else(|| uri.path(), |path| path.as_str());
+    vm_undelete::run(&app, &Author::new(caller.clone(), key), &caller, (name, query.to), (path, headers)).await
 }

@@ -3,10 +3,10 @@
 
 use crate::{
     app::App,
-    caller::Viewer,
+    caller::{Caller, Viewer},
     extract::Path,
     lookup::look_up,
-    ops::{backup, upstream::refresh},
+    ops::{backup, retention, upstream::refresh},
     owner::at_node,
     problem::Failure,
     view,
@@ -18,8 +18,12 @@ use axum::{
 };
 use http::{HeaderMap, Method};
 use std::time::Duration;
-use waifud_api::{doctor::NodeReport, paths, problem::Problem};
-use waifud_model::name::NodeName;
+use waifud_api::{
+    doctor::{Check, Finding, NodeReport},
+    paths,
+    problem::Problem,
+};
+use waifud_model::{name::NodeName, token::Role};
 
 /// How long the other node may take. It checks libvirt, Redis and name resolution in parallel, for at most two
 /// seconds.
@@ -37,9 +41,14 @@ pub(super) async fn report(
 ) -> Result<Response, Failure> {
     let record = look_up(&app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
     if record.id == app.node {
-        let (mut findings, of_backups) = tokio::join!(app.doctor.examine(), backup::findings::of(&app, &caller.scope));
+        let (mut findings, of_backups, of_retention) = tokio::join!(
+            app.doctor.examine(),
+            backup::findings::of(&app, &caller.scope),
+            retention::findings(&app, &caller)
+        );
+        findings.retain(|finding| may_see(&caller, finding));
         findings.extend(refresh::findings(&app).await);
-        findings.extend(of_backups);
+        findings.extend(of_backups.into_iter().chain(of_retention));
         let version = app.version.to_owned();
         return Ok(
             Json(NodeReport { node: record.name, at: app.clock.now().into(), version, findings }).into_response()
@@ -47,4 +56,12 @@ pub(super) async fn report(
     }
     let path = paths::node(paths::NODE_DOCTOR, &record.name);
     at_node(&app, &caller, &record, Method::GET, path, &headers, TIMEOUT).await
+}
+
+/// Only administrators may list the domains of other programs. A scope gets only the checks that never name a VM.
+fn may_see(caller: &Caller, finding: &Finding) -> bool {
+    if !caller.scope.is_whole() {
+        return !matches!(finding.check, Check::Other | Check::Dns);
+    }
+    caller.role == Role::Admin || finding.topic.as_deref() != Some("domains")
 }

@@ -5,13 +5,14 @@ use crate::{
     app::App,
     caller::{Admin, Operator},
     conditional::IfMatch,
-    extract::{Pair, Path, Query},
+    extract::{Pair, Query},
     idempotency::Keyed,
     lookup::look_up,
     ops::{Author, domains},
     owner::{OwnerRequest, WHILE_ALIVE, at_node},
     problem::Failure,
     view,
+    vm_ref::{VmPart, VmRef},
 };
 use axum::{
     Json,
@@ -27,7 +28,7 @@ use waifud_api::{
 };
 use waifud_model::{
     level,
-    name::{DiskName, NodeName, VmName},
+    name::{DiskName, NodeName},
     node::Node,
 };
 
@@ -90,7 +91,7 @@ pub(super) async fn import(
 pub(super) async fn release(
     Admin(caller): Admin,
     request: OwnerRequest,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(DryRunQuery { dry_run }): Query<DryRunQuery>,
     expect: IfMatch,
     Keyed(key): Keyed,
@@ -110,7 +111,7 @@ pub(super) async fn release(
 pub(super) async fn detach(
     Operator(caller): Operator,
     State(app): State<App>,
-    Pair(disk): Pair<VmName, DiskName>,
+    VmPart(disk): VmPart<DiskName>,
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {

@@ -33,7 +33,7 @@ mod vms;
 
 pub(crate) use answer::vm_changed;
 
-use crate::{app::App, conditional, freshness, layers, view::VmList};
+use crate::{app::App, conditional, freshness, layers, refusal, view::VmList};
 use axum::{Router, extract::DefaultBodyLimit, middleware::from_fn, middleware::from_fn_with_state};
 use std::sync::Arc;
 use utoipa::OpenApi as _;
@@ -56,6 +56,9 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(domains::detach))
         .routes(routes!(cloud_init::show, cloud_init::replace))
         .routes(routes!(snapshots::list_schedules, snapshots::set_schedule))
+        .routes(routes!(snapshots::expire_now))
+        .routes(routes!(backup_settings::expire_now))
+        .routes(routes!(backups::keep))
         .routes(routes!(backups::list))
         .routes(routes!(backups::status))
         .routes(routes!(backup_settings::targets))
@@ -97,6 +100,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(tasks::list))
         .routes(routes!(tasks::show, tasks::cancel))
         .layer(DefaultBodyLimit::max(crate::BODY_LIMIT_BYTES))
+        .layer(from_fn_with_state(app.clone(), refusal::confirm_after))
         .layer(from_fn_with_state(app.clone(), freshness::layer))
         .layer(from_fn(layers::deadline));
     // Transfers and streams have no deadline.
@@ -128,6 +132,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(snapshots::disks))
         .routes(routes!(snapshots::list, snapshots::create))
         .routes(routes!(snapshots::delete))
+        .routes(routes!(snapshots::keep))
         .routes(routes!(snapshots::restore))
         .routes(routes!(snapshots::copy))
         .routes(routes!(snapshots::to_template))
@@ -141,6 +146,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(backup_settings::prune))
         .routes(routes!(backup_settings::test_notify))
         .layer(DefaultBodyLimit::disable())
+        .layer(from_fn_with_state(app.clone(), refusal::confirm_before))
         .layer(from_fn_with_state(app.clone(), freshness::layer));
     let public = OpenApiRouter::default().routes(routes!(health::healthz)).routes(routes!(health::readyz));
     OpenApiRouter::with_openapi(openapi::Document::openapi()).merge(quick).merge(lasting).merge(public)
@@ -154,6 +160,7 @@ pub(crate) fn router(app: App) -> Router {
         .layer(axum::Extension(openapi::Rendered::of(&document)))
         .layer(axum::Extension(schema::Apply::default()))
         .layer(axum::Extension(Arc::new(VmList::default())))
+        .layer(from_fn(conditional::for_first_release))
         .fallback(crate::panel::serve)
         .layer(from_fn_with_state(app.clone(), layers::observed))
         .with_state(app)

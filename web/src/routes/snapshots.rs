@@ -1,15 +1,20 @@
 //! Snapshots, their schedules, and copies.
 
-use super::answer::{changed, vm_changed, warned};
+use super::answer::{changed, vm_changed, warned, with_warning};
 use crate::{
     app::App,
     caller::{Operator, Viewer, VmOperator},
     conditional::IfMatch,
-    extract::{Pair, Path, Query},
+    extract::{Path, Query},
     idempotency::{Keyed, KeyedJson},
-    ops::{Author, schedules, snapshots, vm_copy},
+    ops::{
+        Author,
+        retention::{self, Kinds},
+        schedules, snapshots, vm_copy,
+    },
     owner::OwnerRequest,
     problem::Failure,
+    vm_ref::{VmPart, VmRef},
 };
 use axum::{
     Json,
@@ -19,23 +24,19 @@ use axum::{
 use http::StatusCode;
 use waifud_api::{
     problem::Problem,
-    snapshot::{CopyQuery, FromVmQuery, Schedule, Snapshot, SnapshotQuery, VmDisks},
+    snapshot::{CopyQuery, Expiring, FromVmQuery, Schedule, Snapshot, SnapshotQuery, VmDisks},
     template::TemplateVersion,
     vm::Vm,
     vm_change::DryRunQuery,
 };
-use waifud_model::name::{SnapshotName, TemplateName, VmName};
+use waifud_model::name::{SnapshotName, TemplateName};
 
 /// Show in which pools a VM's disks are now.
 #[utoipa::path(get, path = "/api/v1/vms/{name}/disks", tag = "disks", operation_id = "show_vm_disks",
     params(("name" = String, Path)),
     responses((status = 200, body = VmDisks),
         (status = "4XX", body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn disks(
-    Viewer(caller): Viewer,
-    request: OwnerRequest,
-    Path(name): Path<VmName>,
-) -> Result<Response, Failure> {
+pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
     let work = async |app: App, vm| Ok(Json(app.storage.disks(&vm).await.map_err(snapshots::of(&vm))?).into_response());
     request.answer(&caller, name, work).await
 }
@@ -45,11 +46,7 @@ pub(super) async fn disks(
     params(("name" = String, Path)),
     responses((status = 200, body = Vec<Snapshot>),
         (status = "4XX", body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn list(
-    Viewer(caller): Viewer,
-    request: OwnerRequest,
-    Path(name): Path<VmName>,
-) -> Result<Response, Failure> {
+pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
     let answer = request.answer(&caller, name, async |app, vm| {
         let all = app.storage.snapshots(vm.id).await.map_err(snapshots::of(&vm))?;
         Ok(Json(all.into_iter().map(|snapshot| snapshot.shown).collect::<Vec<_>>()).into_response())
@@ -67,7 +64,7 @@ pub(super) async fn list(
 pub(super) async fn create(
     VmOperator(caller): VmOperator,
     request: OwnerRequest,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<SnapshotQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
@@ -92,7 +89,7 @@ pub(super) async fn create(
 pub(super) async fn delete(
     VmOperator(caller): VmOperator,
     request: OwnerRequest,
-    Pair((name, snapshot)): Pair<VmName, SnapshotName>,
+    VmPart((name, snapshot)): VmPart<SnapshotName>,
     Query(query): Query<DryRunQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
@@ -100,6 +97,22 @@ pub(super) async fn delete(
     let work = async move |app, vm| {
         Ok(changed(StatusCode::OK, snapshots::delete(&app, &author, &vm, snapshot, query.dry_run).await?))
     };
+    request.answer(&caller, name, work).await
+}
+
+/// Keep a snapshot from expiring. It becomes a manual one.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/snapshots/{snapshot}/keep", tag = "disks", operation_id = "keep_snapshot",
+    params(("name" = String, Path), ("snapshot" = String, Path)),
+    responses((status = 200, body = Snapshot),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn keep(
+    VmOperator(caller): VmOperator,
+    request: OwnerRequest,
+    VmPart((name, snapshot)): VmPart<SnapshotName>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let author = Author::new(caller.clone(), key);
+    let work = async move |app, vm| Ok(changed(StatusCode::OK, snapshots::keep(&app, &author, &vm, snapshot).await?));
     request.answer(&caller, name, work).await
 }
 
@@ -113,7 +126,7 @@ pub(super) async fn delete(
 pub(super) async fn restore(
     VmOperator(caller): VmOperator,
     request: OwnerRequest,
-    Pair((name, snapshot)): Pair<VmName, SnapshotName>,
+    VmPart((name, snapshot)): VmPart<SnapshotName>,
     Query(query): Query<DryRunQuery>,
     expect: IfMatch,
     Keyed(key): Keyed,
@@ -134,7 +147,7 @@ pub(super) async fn restore(
 pub(super) async fn copy(
     VmOperator(caller): VmOperator,
     request: OwnerRequest,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<CopyQuery>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
@@ -161,7 +174,7 @@ pub(super) async fn to_template(
     let work = async move |app, vm| {
         Ok(changed(StatusCode::CREATED, vm_copy::to_template(&app, &author, &vm, snapshot, name).await?))
     };
-    request.answer(&caller, vm, work).await
+    request.answer(&caller, vm.into(), work).await
 }
 
 /// List the schedules of snapshots.
@@ -181,5 +194,24 @@ pub(super) async fn set_schedule(
     State(app): State<App>,
     KeyedJson { key, body }: KeyedJson<Schedule>,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, schedules::set(&app, &Author::new(caller, key), body).await?))
+    let vms = schedules::vms_of(&app, &caller.scope, &body).await?;
+    let done = schedules::set(&app, &Author::new(caller.clone(), key), vms.clone(), body).await?;
+    Ok(with_warning(
+        retention::warning(&app, &caller, Some(vms), Kinds::Snapshots).await,
+        changed(StatusCode::OK, done),
+    ))
+}
+
+/// Let the smaller retention rules of a schedule's VMs take effect now, instead of after seven days.
+#[utoipa::path(post, path = "/api/v1/snapshot-schedules/now", tag = "disks", operation_id = "expire_snapshots_now",
+    request_body = Schedule,
+    responses((status = 200, body = Expiring),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn expire_now(
+    VmOperator(caller): VmOperator,
+    State(app): State<App>,
+    KeyedJson { body, .. }: KeyedJson<Schedule>,
+) -> Result<Response, Failure> {
+    let vms = schedules::vms_of(&app, &caller.scope, &body).await?;
+    Ok(changed(StatusCode::OK, retention::expire_now(&app, &caller, Some(vms), Kinds::Snapshots).await?))
 }

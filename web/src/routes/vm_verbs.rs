@@ -1,20 +1,23 @@
 //! `/vms/{name}/…`: operations on an existing VM.
 
-use super::answer::{tagged, vm_changed, warned};
+use super::answer::{tagged, vm_changed, vm_unchanged, warned, with_warning};
 use crate::{
     app::App,
     caller::VmOperator,
-    conditional::IfMatch,
-    extract::{Path, Query},
+    conditional::{self, IfMatch},
+    extract::Query,
     idempotency::{Keyed, KeyedJson, KeyedPatch},
     lookup::look_up_newest,
     merge_patch::without,
     ops::{
-        Author, domains, vm_change,
+        Author, domains,
+        retention::{self, Kinds},
+        vm_change,
         vm_power::{self, PowerChange, Powered},
     },
     problem::Failure,
     view,
+    vm_ref::VmRef,
 };
 use axum::{
     Json,
@@ -29,7 +32,7 @@ use waifud_api::{
         DeleteQuery, DryRunQuery, GraceQuery, ReinitQuery, VmRename, VmUpdate, VmUpdateAnswer, VmUpdatePreview,
     },
 };
-use waifud_model::{name::VmName, token::Role, vm::Desired};
+use waifud_model::{storage::ScheduleTarget, token::Role, vm::Desired};
 
 /// Change a VM's configuration, as a JSON merge patch.
 ///
@@ -46,7 +49,7 @@ use waifud_model::{name::VmName, token::Role, vm::Desired};
 pub(super) async fn update(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<DryRunQuery>,
     expect: IfMatch,
     KeyedPatch { key, mut body, removes_labels }: KeyedPatch<VmUpdate>,
@@ -60,10 +63,13 @@ pub(super) async fn update(
     }
     if query.dry_run {
         let preview: VmUpdatePreview = vm_change::preview_update(&app, &caller, name, body, expect).await?;
-        return Ok(tagged(preview.vm.generation, Json(preview).into_response()));
+        return Ok(tagged(conditional::of_vm(preview.vm.id, preview.vm.generation), Json(preview).into_response()));
     }
-    let done = vm_change::update(&app, &Author::new(caller, key), name, body, expect).await?;
-    Ok(vm_changed(StatusCode::OK, done))
+    let keeps_labels = body.labels == Default::default();
+    let done = vm_change::update(&app, &Author::new(caller.clone(), key), name, body, expect).await?;
+    let vms = Some(ScheduleTarget::Vm(done.value.id));
+    let warning = if keeps_labels { None } else { retention::warning(&app, &caller, vms, Kinds::Both).await };
+    Ok(with_warning(warning, vm_changed(StatusCode::OK, done)))
 }
 
 /// Delete a VM.
@@ -78,7 +84,7 @@ pub(super) async fn update(
 pub(super) async fn delete(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<DeleteQuery>,
     expect: IfMatch,
     Keyed(key): Keyed,
@@ -88,7 +94,8 @@ pub(super) async fn delete(
     }
     if query.dry_run {
         let vm = vm_change::preview_delete(&app, &caller.scope, name, expect, query.now || query.disks).await?;
-        return Ok(tagged(vm.generation, Json(vm).into_response()));
+        let warning = vm_change::why_final(&app, &vm).await?.filter(|_| !query.now);
+        return Ok(with_warning(warning, vm_unchanged(vm)));
     }
     let author = Author::new(caller, key);
     let done = if query.disks {
@@ -96,7 +103,8 @@ pub(super) async fn delete(
     } else {
         vm_change::delete(&app, &author, name, expect, query.now).await?
     };
-    Ok(vm_changed(StatusCode::ACCEPTED, done))
+    let warning = vm_change::why_final(&app, &done.value).await?.filter(|_| !query.now);
+    Ok(with_warning(warning, vm_changed(StatusCode::ACCEPTED, done)))
 }
 
 /// Start a VM, or resume it if it is paused.
@@ -105,7 +113,7 @@ pub(super) async fn delete(
 pub(super) async fn start(
     operator: VmOperator,
     app: State<App>,
-    name: Path<VmName>,
+    name: VmRef,
     headers: HeaderMap,
     expect: IfMatch,
     key: Keyed,
@@ -121,7 +129,7 @@ pub(super) async fn start(
 pub(super) async fn stop(
     operator: VmOperator,
     app: State<App>,
-    name: Path<VmName>,
+    name: VmRef,
     Query(query): Query<GraceQuery>,
     headers: HeaderMap,
     expect: IfMatch,
@@ -137,7 +145,7 @@ pub(super) async fn stop(
 pub(super) async fn pause(
     operator: VmOperator,
     app: State<App>,
-    name: Path<VmName>,
+    name: VmRef,
     headers: HeaderMap,
     expect: IfMatch,
     key: Keyed,
@@ -151,7 +159,7 @@ pub(super) async fn pause(
 pub(super) async fn resume(
     operator: VmOperator,
     app: State<App>,
-    name: Path<VmName>,
+    name: VmRef,
     headers: HeaderMap,
     expect: IfMatch,
     key: Keyed,
@@ -164,7 +172,7 @@ pub(super) async fn resume(
 async fn power(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     headers: HeaderMap,
     expect: IfMatch,
     Keyed(key): Keyed,
@@ -173,7 +181,7 @@ async fn power(
     let author = Author::new(caller.clone(), key);
     Ok(match vm_power::power(&app, &author, &caller, &headers, name, change, expect).await? {
         Powered::Agreed(done) => vm_changed(StatusCode::OK, *done),
-        Powered::Alone(vm) => warned(vm_power::ALONE, tagged(vm.generation, Json(vm).into_response())),
+        Powered::Alone(vm) => warned(vm_power::ALONE, vm_unchanged(*vm)),
         Powered::Passed(answer) => answer,
     })
 }
@@ -184,7 +192,7 @@ async fn power(
 pub(super) async fn reboot(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<GraceQuery>,
     expect: IfMatch,
     Keyed(key): Keyed,
@@ -200,7 +208,7 @@ pub(super) async fn reboot(
 pub(super) async fn rename(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     expect: IfMatch,
     KeyedJson { key, body }: KeyedJson<VmRename>,
 ) -> Result<Response, Failure> {
@@ -217,7 +225,7 @@ pub(super) async fn rename(
 pub(super) async fn reinit(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     Query(query): Query<ReinitQuery>,
     expect: IfMatch,
     Keyed(key): Keyed,
@@ -226,7 +234,7 @@ pub(super) async fn reinit(
         let vm = vm_change::preview_reinit(&app, &caller.scope, name, query.template, expect).await?;
         let image = crate::view::stored_image(&app.consensus, vm.template.clone()).await?;
         let is_available = app.observed().has_image(image);
-        let shown = tagged(vm.generation, Json(vm).into_response());
+        let shown = vm_unchanged(vm);
         return Ok(if is_available { shown } else { warned(vm_change::NO_IMAGE, shown) });
     }
     let author = Author::new(caller, key);

@@ -5,13 +5,14 @@ use crate::{
     app::App,
     caller::{Viewer, VmOperator},
     conditional,
-    extract::{Path, Query, Unchecked},
-    idempotency::KeyedJson,
+    extract::{Query, Unchecked},
+    idempotency::{KeyedJson, KeyedVm},
     lookup::look_up,
     ops::{Author, vm_create},
     owner,
     problem::Failure,
     view::{self, VmList},
+    vm_ref::VmRef,
 };
 use axum::{
     Extension, Json,
@@ -27,7 +28,6 @@ use waifud_api::{
     problem::Problem,
     vm::{PlacementPreview, Vm, VmCreate, VmCreateQuery, VmCreated, VmListQuery},
 };
-use waifud_model::name::VmName;
 
 /// List the VMs of the cluster, by name. A token with a scope sees only the VMs in its scope.
 #[utoipa::path(get, path = "/api/v1/vms", tag = "vms", operation_id = "list_vms", params(VmListQuery),
@@ -65,14 +65,15 @@ pub(super) async fn create(
     State(app): State<App>,
     Query(query): Query<VmCreateQuery>,
     unchecked: Unchecked,
-    KeyedJson { key, body }: KeyedJson<VmCreate>,
+    KeyedVm(KeyedJson { key, body }, wants_newest_machine): KeyedVm,
 ) -> Result<Response, Failure> {
     if query.dry_run {
         return Ok(Json(vm_create::preview(&app, &caller, body, unchecked).await?).into_response());
     }
-    let done = vm_create::run(&app, &Author::new(caller, key), body, unchecked).await?;
-    let (path, generation) = (paths::vm(paths::VM, &done.value.vm.name), done.value.vm.generation);
-    Ok(tagged(generation, located(&path, changed(StatusCode::CREATED, done))))
+    let done = vm_create::run(&app, &Author::new(caller, key), (body, wants_newest_machine), unchecked).await?;
+    let vm = &done.value.vm;
+    let (path, tag) = (paths::vm(paths::VM, &vm.name), conditional::of_vm(vm.id, vm.generation));
+    Ok(tagged(tag, located(&path, changed(StatusCode::CREATED, done))))
 }
 
 /// Show one VM, with the details that only its owner knows, such as the last error.
@@ -81,7 +82,7 @@ pub(super) async fn create(
 pub(super) async fn show(
     Viewer(caller): Viewer,
     State(app): State<App>,
-    Path(name): Path<VmName>,
+    name: VmRef,
     headers: HeaderMap,
 ) -> Result<Response, Failure> {
     let scope = caller.scope.clone();
@@ -90,5 +91,5 @@ pub(super) async fn show(
     let mut vm_shown = view::vm(&vm, node, &app.observed());
     view::hide_document_digests(&app.consensus, &caller, &mut vm_shown).await?;
     owner::complete(&app, &caller, &headers, &vm, &mut vm_shown).await;
-    Ok(shown(vm_shown.generation, Json(vm_shown).into_response()))
+    Ok(shown(conditional::of_vm(vm.id, vm.generation), Json(vm_shown).into_response()))
 }

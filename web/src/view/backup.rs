@@ -14,7 +14,7 @@ use waifud_model::{
     name::{NodeName, VmName},
     scope::Scope,
     storage::ScheduleTarget,
-    vm::Vm,
+    vm::{Phase, Vm},
 };
 
 /// A VM as a document for `waifuctl apply`, with its user-data.
@@ -40,8 +40,8 @@ pub(crate) fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
     wire::Backup {
         id,
         target,
-        former: of.is_some() && vm.is_none(),
-        vm: of.map(|of| vm.map_or(of.name, |vm| vm.name.clone())),
+        former: of.is_some() && vm.is_none_or(|vm| vm.phase == Phase::Deleting),
+        vm: of.map(|of| vm.map_or(of.name, |vm| vm.last_name().clone())),
         node,
         created_at: at.into(),
         scheduled,
@@ -65,10 +65,13 @@ pub(crate) fn one(view: &View<'_>, backup: Backup) -> Result<wire::Backup, ReadE
 /// The backups that a scope may see, oldest first: with a scope, those of its VMs.
 pub(crate) fn list(view: &View<'_>, scope: &Scope, name: Option<&VmName>) -> Result<Vec<wire::Backup>, ReadError> {
     let guests = guests(view)?;
+    let is_named = |shown: &wire::Backup, vm: Option<&Vm>| {
+        name.is_none_or(|name| shown.vm.as_ref() == Some(name) || vm.is_some_and(|vm| *name == vm.id.into()))
+    };
     let visible = |backup: Backup| {
         let vm = backup.guest().and_then(|guest| guests.get(&guest));
         let is_visible = scope.is_whole() || vm.is_some_and(|vm| scope.has(&vm.spec.labels));
-        Some(shown(backup, vm)).filter(|shown| is_visible && name.is_none_or(|name| shown.vm.as_ref() == Some(name)))
+        Some(shown(backup, vm)).filter(|shown| is_visible && is_named(shown, vm))
     };
     Ok(view.backups()?.into_iter().filter_map(visible).collect())
 }
@@ -91,6 +94,7 @@ pub(crate) fn targets(view: &View<'_>) -> Result<Vec<wire::BackupTarget>, ReadEr
             pruning: pruning.claim.and_then(|node| nodes.get(&node).cloned()),
             pruned_at: pruning.pruned_at.map(Into::into),
             problem: pruning.problem,
+            freed: None,
         }
     };
     Ok(view.backup_targets()?.into_iter().map(shown).collect())

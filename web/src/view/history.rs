@@ -30,6 +30,9 @@ pub(crate) fn history(
     let living = living(view, object)?;
     let mut known: BTreeSet<SubjectKey> = view.named(object.kind(), object.name())?.into_iter().collect();
     known.extend(living.as_ref().map(SubjectKey::from));
+    if known.is_empty() && object.kind() == SubjectKind::Vm {
+        known.extend(object.name().parse().ok().map(SubjectKey::Vm));
+    }
     let mut keys = Vec::new();
     for key in known {
         if view.sees(&caller.scope, &key)? {

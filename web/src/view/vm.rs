@@ -3,6 +3,7 @@
 use crate::{
     ports::{NodeSeen, Observed},
     problem::Missing,
+    vm_ref::VmRef,
 };
 use std::collections::BTreeMap;
 use waifud_api::{
@@ -21,17 +22,30 @@ use waifud_model::{
     vm_value,
 };
 
-/// Finds a VM and its owner's name. If it does not exist, the error suggests the most similar name. VMs outside the
-/// scope are neither found nor suggested.
+/// Finds a VM and its owner's name. A name that looks like an id wins, unless that id is the expected one. If the VM
+/// does not exist, the error suggests the most similar name. VMs outside the scope are neither found nor suggested.
 pub(crate) fn find(
     view: &View<'_>,
     scope: &Scope,
-    name: &VmName,
+    wanted: &VmRef,
 ) -> Result<Result<(Vm, NodeName), Missing>, ReadError> {
-    if let Some(vm) = view.vm_by_name(name)?.filter(|vm| scope.has(&vm.spec.labels))
+    let name = &wanted.name;
+    let visible = |vm: Option<Vm>| vm.filter(|vm| scope.has(&vm.spec.labels));
+    let found = match (visible(view.vm_by_name(name)?), wanted.id()) {
+        (named, Some(id)) if named.is_none() || wanted.expected.contains(&id) => visible(view.vm(id)?),
+        (named, _) => named,
+    };
+    let mut is_other = found.is_some();
+    if let Some(vm) = found.filter(|vm| wanted.allows(vm.id))
         && let Some(node) = view.node(vm.node)?
     {
         return Ok(Ok((vm, node.name)));
+    }
+    for id in &wanted.expected {
+        is_other |= visible(view.vm(*id)?).is_some();
+    }
+    if is_other {
+        return Ok(Err(Missing::OtherVm(name.clone())));
     }
     let (names, vms) = (node_names(view)?, names(view, scope)?);
     let similar = nearest(name.as_str(), vms.iter().map(|(vm, _)| vm.as_str()))

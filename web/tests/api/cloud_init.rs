@@ -126,7 +126,10 @@ async fn stale_etag_prevents_replacing_documents() {
     )
     .await;
     let shown = node.get(PATH).await;
-    assert_eq!((shown.header("etag"), shown.header("cache-control")), ("\"1\"", "no-store"));
+    assert_eq!(
+        (shown.header("etag"), shown.header("cache-control")),
+        ("\"1-ec200001000040048000000100000004\"", "no-store")
+    );
     expect![[r##"
         200
         {
@@ -142,11 +145,11 @@ async fn stale_etag_prevents_replacing_documents() {
 
     let next = value!({ "user_data": "#cloud-config\npackages: [vim]\n", "network_config": "version: 2\nethernets: {nic: {dhcp4: true}}\n" });
     let checked = node.call(put(&format!("{PATH}?dry_run=true&rerun=true"), Some("\"1\""), &next)).await;
-    assert_eq!(checked.header("etag"), "\"1\"");
+    assert_eq!(checked.header("etag"), "\"1-ec200001000040048000000100000004\"");
     let kept = node.call(put(PATH, Some("\"1\""), &next)).await;
-    assert_eq!(kept.header("etag"), "\"2\"");
+    assert_eq!(kept.header("etag"), "\"2-ec200001000040048000000100000004\"");
     let rerun = node.call(put(&format!("{PATH}?rerun=true"), Some("\"2\""), &next)).await;
-    assert_eq!(rerun.header("etag"), "\"3\"");
+    assert_eq!(rerun.header("etag"), "\"3-ec200001000040048000000100000004\"");
     assert!(rerun.header("waifu-index").parse::<u64>().unwrap() > 0);
     expect![[r#"
         200

@@ -32,7 +32,7 @@ async fn dry_run_refuses_what_the_change_refuses() {
     let node = &cluster.nodes[0];
     web_1(node, "n1", node).await;
     let protected = node.call(json(Method::PATCH, "/api/v1/vms/web-1", r#"{"protected":true}"#)).await;
-    assert_eq!(protected.header("etag"), "\"2\"");
+    assert_eq!(protected.header("etag"), "\"2-ec200001000040048000000100000004\"");
 
     let changes = [
         (Method::PATCH, "", r#"{"cpus":64}"#),

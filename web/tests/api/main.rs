@@ -14,6 +14,7 @@ mod events;
 mod fixture;
 mod history;
 mod https_ca;
+mod ids;
 mod imports;
 mod large_bodies;
 mod limits;

@@ -126,6 +126,12 @@ async fn doctor_findings_are_available_through_any_node() {
               "remedy": "make room",
               "seen": "0 B of 100 GiB free",
               "verdict": "wrong"
+            },
+            {
+              "check": "other",
+              "seen": "VM payroll has all its disks",
+              "topic": "disks",
+              "verdict": "well"
             }
           ],
           "node": "n2",

@@ -1,6 +1,6 @@
 //! Tokens whose scope covers only some VMs: what each API operation allows and shows to them.
 
-use crate::fixture::{Answer, Cluster, DEADLINE, Node, get, json, read_stream};
+use crate::fixture::{Answer, Cluster, DEADLINE, FOREIGN_VM, Node, get, json, read_stream};
 use axum::{Router, body::Body, middleware::from_fn_with_state};
 use expect_test::expect;
 use http::{Method, Request, Response, StatusCode};
@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use tower::ServiceExt;
 use waifud_api::vm::Vm;
 use waifud_model::{
+    command::{Actor, Command},
     ids::Generation,
     observed::{VmObservation, VmState},
     vm::Desired,
@@ -34,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 116] = [
+const OPERATIONS: [(&str, &str, Rule); 120] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -59,6 +60,7 @@ const OPERATIONS: [(&str, &str, Rule); 116] = [
     ("post", "/api/v1/vms/{name}/snapshots", Rule::Vm("")),
     ("delete", "/api/v1/vms/{name}/snapshots/{snapshot}", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/snapshots/{snapshot}/restore", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/snapshots/{snapshot}/keep", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/copy", Rule::Vm("")),
     ("get", "/api/v1/history/{kind}/{name}", Rule::Vm("")),
     ("delete", "/api/v1/vms/{name}", Rule::Vm("")),
@@ -66,6 +68,7 @@ const OPERATIONS: [(&str, &str, Rule); 116] = [
     ("get", "/api/v1/events", Rule::Lists),
     ("get", "/api/v1/snapshot-schedules", Rule::Lists),
     ("put", "/api/v1/snapshot-schedules", Rule::InBody),
+    ("post", "/api/v1/snapshot-schedules/now", Rule::InBody),
     ("post", "/api/v1/vms", Rule::InBody),
     ("post", "/api/v1/templates/{name}/from-vm", Rule::Forbidden),
     ("post", "/api/v1/imports", Rule::Forbidden),
@@ -104,6 +107,8 @@ const OPERATIONS: [(&str, &str, Rule); 116] = [
     ("post", "/api/v1/backup-targets/{name}/prune", Rule::Forbidden),
     ("get", "/api/v1/backup-schedules", Rule::Forbidden),
     ("put", "/api/v1/backup-schedules", Rule::Forbidden),
+    ("post", "/api/v1/backup-schedules/now", Rule::Forbidden),
+    ("post", "/api/v1/backups/{id}/keep", Rule::Forbidden),
     ("get", "/api/v1/notify", Rule::Forbidden),
     ("put", "/api/v1/notify", Rule::Forbidden),
     ("post", "/api/v1/notify/test", Rule::Forbidden),
@@ -229,7 +234,7 @@ async fn vm_outside_the_scope_is_not_found() {
     crate::placement::raise_level(node).await;
     let bearer = Bearer::of(node, "operator").await;
     make(node, "web-1", "web").await;
-    make(node, "db-1", "db").await;
+    let other = make(node, "db-1", "db").await.id.to_string();
     let document = node.get("/api/v1/openapi.json").await.json();
     for (method, template, rule) in OPERATIONS {
         let Rule::Vm(body) = rule else { continue };
@@ -250,6 +255,11 @@ async fn vm_outside_the_scope_is_not_found() {
             assert_eq!(outside.status, StatusCode::NOT_FOUND, "{method} {template}{query}: {}", outside.text());
             let shown = |answer: &Answer, name: &str| answer.shown().replace(name, "NAME");
             assert_eq!(shown(&outside, "db-1"), shown(&nowhere, "qq-1"), "{method} {template}{query}");
+            let by_id = bearer.ask(request(method, &path(&other), body)).await;
+            assert!(
+                by_id.status == StatusCode::NOT_FOUND && !by_id.text().contains("db-1"),
+                "{method} {template}{query}"
+            );
             let inside = bearer.ask(request(method, &path("web-1"), body)).await.status;
             assert!(
                 ![StatusCode::NOT_FOUND, StatusCode::FORBIDDEN].contains(&inside),
@@ -266,10 +276,18 @@ async fn scoped_token_reads_but_never_changes_cluster_objects() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let bearer = Bearer::of(node, "operator").await;
+    crate::placement::raise_level(node).await;
+    make(node, FOREIGN_VM, FOREIGN_VM).await;
+    let schedule = format!(r#"{{"vm":"{FOREIGN_VM}","every":"1d","keep":"2d"}}"#);
+    assert_eq!(node.call(request("put", "/api/v1/snapshot-schedules", &schedule)).await.status, StatusCode::OK);
+    let disk = Command::DeleteDisk { node: node.app.node, disk: format!("{FOREIGN_VM}.qcow2") };
+    node.propose_as(Actor::Local { node: node.app.node, uid: 0 }, "disk", disk).await;
     for (method, template, rule) in OPERATIONS {
         let name = if template.contains("templates") { "tiny" } else { "n1" };
         let path = template.replace("{name}", name).replace("{id}", "0000000000000001");
-        let status = bearer.ask(request(method, &path, "{}")).await.status;
+        let answer = bearer.ask(request(method, &path, "{}")).await;
+        assert!(!answer.text().contains(FOREIGN_VM), "{method} {path}: {}", answer.text());
+        let status = answer.status;
         match rule {
             Rule::Forbidden => assert_eq!(status, StatusCode::FORBIDDEN, "{method} {path}"),
             // There is no such peer or task.
@@ -459,7 +477,8 @@ async fn forwarded_requests_keep_the_scope() {
     cluster.lose_quorum();
     let bearers = [asked, owner].map(|node| Bearer::with(node, &bearer.token));
     for bearer in &bearers {
-        assert_eq!(bearer.post("/api/v1/vms/db-1/stop", "").await.status, StatusCode::NOT_FOUND);
+        // As for a VM that does not exist.
+        assert_eq!(bearer.post("/api/v1/vms/db-1/stop", "").await.status, StatusCode::SERVICE_UNAVAILABLE);
         let stopped = bearer.post("/api/v1/vms/web-1/stop", "").await;
         assert_eq!(stopped.status, StatusCode::OK, "{}", stopped.text());
     }

@@ -83,7 +83,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
     "#]]
     .assert_eq(&created.shown());
     assert_eq!(created.header("location"), "/api/v1/vms/web-1");
-    assert_eq!(created.header("etag"), "\"1\"");
+    assert_eq!(created.header("etag"), "\"1-ec200001000040048000000100000004\"");
     assert_eq!(created.header("waifu-node"), "n1");
     assert!(created.header("waifu-index").parse::<u64>().unwrap() > 0);
 
@@ -99,7 +99,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
     assert_eq!(node.get("/api/v1/vms?filter=label.env%3Dtest").await.json(), serde_json::json!([]));
 
     let stopped = node.post("/api/v1/vms/web-1/stop", "").await;
-    assert_eq!((stopped.status.as_u16(), stopped.header("etag")), (200, "\"2\""));
+    assert_eq!((stopped.status.as_u16(), stopped.header("etag")), (200, "\"2-ec200001000040048000000100000004\""));
     assert_eq!(stopped.json()["status"]["pending"], true, "the owner has not reported the new generation");
 
     let mut late = json(Method::POST, "/api/v1/vms/web-1/start", "");

@@ -77,6 +77,8 @@ pub enum BackupCommand {
     Read(Sha256),
     /// Creates a VM whose disks were restored from a backup.
     Restore(Box<RestoreVm>),
+    /// A user keeps a scheduled backup from expiring. Since feature level 3.
+    Keep(Sha256),
 }
 
 /// The result of a check.
@@ -131,6 +133,7 @@ impl BackupCommand {
             Self::Release { .. } => "release_prune",
             Self::Read(_) => "read_backup",
             Self::Restore(_) => "restore_backup",
+            Self::Keep(_) => "keep_backup",
         }
     }
 }

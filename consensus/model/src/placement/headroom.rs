@@ -22,7 +22,7 @@ pub fn default_memory_max(memory: ByteSize, capacity: &Capacity, reserved: &Rese
     // Guests get their memory in whole MiB.
     let headroom = ByteSize::mib(spare.min(wanted).as_bytes() >> 20);
     let is_useful = headroom.as_bytes() >= wanted.as_bytes() / USEFUL_SHARE;
-    (is_useful && headroom > ByteSize::ZERO).then(|| memory + headroom)
+    (is_useful && headroom > ByteSize::ZERO).then(|| ByteSize::mib((memory + headroom).as_bytes() >> 20))
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! What a VM's record remembers of earlier disks.
 
+use super::Schedule;
 use crate::{
+    backup::BackupSchedule,
     hardware::{DataDisk, Firmware},
     ids::{Generation, SnapshotId, VmId},
-    name::{DiskName, PoolName},
+    name::{DiskName, PoolName, VmName},
     size::ByteSize,
     vm::{ImageRef, Mac, Vm, VmSpec},
 };
@@ -56,6 +58,14 @@ impl DiskSet {
         }
     }
 
+    /// Whether restoring this snapshot replaces a data disk of `present`. One that was added since is kept, even if it has
+    /// the name of an earlier one.
+    #[must_use]
+    pub fn replaces(&self, disk: &DataDisk, present: &Self) -> bool {
+        let is_its_successor = |part: &DataDisk| disk.born == part.born || Some(disk.born) == present.restored;
+        self.data.iter().any(|part| part.name == disk.name && is_its_successor(part))
+    }
+
     /// `spec` with new disks like these, which are added in the generation `born`.
     #[must_use]
     pub fn applied(&self, mut spec: VmSpec, born: Generation) -> VmSpec {
@@ -91,6 +101,17 @@ pub struct Identity {
     pub mac: Mac,
 }
 
+/// What a deletion takes from a VM besides its record, and undoing it brings back. Since feature level 3.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deletion {
+    /// Its name, which another VM may take at once.
+    pub name: VmName,
+    /// Its own schedule of snapshots.
+    pub schedule: Option<Schedule>,
+    /// Its own schedules of backups.
+    pub backup_schedules: Vec<BackupSchedule>,
+}
+
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DiskHistory {
@@ -106,6 +127,9 @@ pub struct DiskHistory {
     /// The data disks that users have detached, oldest first. They outlast the VM.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub detached: Vec<DataDisk>,
+    /// Set while the VM is being deleted, and in the record that its owner keeps afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion: Option<Box<Deletion>>,
 }
 
 impl DiskHistory {
@@ -113,6 +137,12 @@ impl DiskHistory {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// The size of the detached disks.
+    #[must_use]
+    pub fn detached_size(&self) -> ByteSize {
+        self.detached.iter().map(|disk| disk.size).sum()
     }
 
     /// Remembers a disk that is being detached.

@@ -35,7 +35,7 @@ impl Schedule {
     /// The same for two rules.
     pub(crate) fn joined(a: (Interval, Keep), b: (Interval, Keep)) -> (Interval, Keep) {
         let every = std::cmp::min_by_key(a.0, b.0, |every| every.length());
-        (every, Keep(std::array::from_fn(|unit| a.1.0[unit].max(b.1.0[unit]))))
+        (every, a.1.with(b.1))
     }
 }
 
@@ -144,6 +144,21 @@ impl fmt::Display for Interval {
 pub struct Keep([u16; UNITS.len()]);
 
 impl Keep {
+    /// The largest rule.
+    pub const ALL: Self = Self([COUNT_MAX; UNITS.len()]);
+
+    /// Everything that one of the two keeps.
+    #[must_use]
+    pub fn with(self, other: Self) -> Self {
+        Self(std::array::from_fn(|unit| self.0[unit].max(other.0[unit])))
+    }
+
+    /// Whether it keeps everything that `other` keeps.
+    #[must_use]
+    pub fn covers(self, other: Self) -> bool {
+        self.with(other) == self
+    }
+
     fn rules(self) -> impl Iterator<Item = Interval> {
         self.0.into_iter().enumerate().filter(|(_, count)| *count > 0).map(|(unit, count)| Interval { count, unit })
     }

@@ -16,6 +16,7 @@ use waifud_model::{
     digest::Sha256,
     event::{EventKind, Subject},
     ids::NodeId,
+    level,
     name::TargetName,
     reject::Reject,
     token::Role,
@@ -59,6 +60,11 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
             event(work, &backup, Changes::none().set("backup", format_args!("{}: files read", shown(&backup))))
         }
         BackupCommand::Restore(request) => restore(work, request),
+        BackupCommand::Keep(id) => {
+            let backup = Backup { scheduled: false, ..of_caller(work, *id)? };
+            rows::backup::put(work.db, &backup)?;
+            event(work, &backup, Changes::none().set("backup", format_args!("{}: kept", shown(&backup))))
+        }
     }
 }
 
@@ -190,8 +196,14 @@ fn restore(work: &mut Work<'_>, request: &RestoreVm) -> Result<Reply, Stop> {
             .diff("mac", &before.mac, &after.mac)
             .labels(&before.spec.labels, &after.spec.labels)
             .set("replaced_by", new.id);
-        vms::hand_over_schedules(work, before.id, Some(new.id))?;
+        vms::hand_over_schedules(work, &before, Some(new.id))?;
+        vms::free_name(work, &after.name)?;
         changes::write(work, Edit { before, after }, changes)?;
+    }
+    // The fate of this VM decides from now on whether the guest of these backups was deleted or is lost.
+    for mut backup in work.view.backups_of(Some(new.guest_id()))?.into_iter().filter(|_| work.level >= level::THIRD) {
+        backup.of.iter_mut().for_each(|of| of.vm = new.id);
+        rows::backup::put(work.db, &backup)?;
     }
     vms::insert(work, new, Changes::none().set("restored", short_id(request.backup)))
 }

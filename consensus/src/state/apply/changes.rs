@@ -48,6 +48,7 @@ pub(super) fn change(
 pub(super) fn rename(work: &mut Work<'_>, id: VmId, name: &VmName, expect: Option<Generation>) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let edit = rules::vms::may_rename(work.view, id, name, expect)?;
+    super::vms::free_name(work, name)?;
     let changes = Changes::none().diff("name", &edit.before.name, &edit.after.name);
     write(work, edit, changes)
 }

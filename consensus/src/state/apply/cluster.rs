@@ -55,6 +55,9 @@ pub(super) fn raise_level(work: &mut Work<'_>, wanted: u32) -> Result<Reply, Sto
         power::start_recording_times(work)?;
         cas::separate(work)?;
     }
+    if wanted == level::THIRD {
+        work.db.execute_batch(include_str!("../schema_3.sql"))?;
+    }
     let changes = Changes::none().diff("feature_level", &current, &wanted);
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
     Ok(Reply::Done)

@@ -16,7 +16,7 @@ use waifud_model::{
     ids::NodeId,
     name::SnapshotName,
     reject::Reject,
-    storage::{NodePools, Schedule, ScheduleTarget, StorageCommand, StorageEvent},
+    storage::{NodePools, Retention, RuleChange, Schedule, ScheduleTarget, Series, StorageCommand, StorageEvent},
     token::Role,
 };
 
@@ -36,6 +36,15 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
         StorageCommand::Release { vm, expect } => imports::release(work, *vm, *expect),
         StorageCommand::DeleteWithUserDisks { vm, expect } => imports::delete_with_disks(work, *vm, *expect),
         StorageCommand::Detach { vm, disk, expect } => imports::detach(work, *vm, disk, *expect),
+        StorageCommand::Retain(series, change) => retain(work, series, *change),
+        StorageCommand::ForgetDetached(vm, disk) => {
+            let before = vms::find_changeable(work.view, *vm, None)?;
+            work.caller.owner(before.node)?;
+            let mut after = before.clone();
+            after.history.detached.retain(|other| other != disk);
+            let changes = Changes::none().unset("detached", &disk.name);
+            changes::write(work, vms::Edit { before, after }, changes)
+        }
         StorageCommand::Record { vm, event } => {
             work.caller.operator_or_node()?;
             let vm = vms::find(work.view, *vm)?;
@@ -50,6 +59,27 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
             Ok(Reply::Vm(Box::new(vm)))
         }
     }
+}
+
+fn retain(work: &mut Work<'_>, series: &Series, change: RuleChange) -> Result<Reply, Stop> {
+    match (change, series.vm) {
+        (RuleChange::Now, Some(_)) => work.caller.at_least(Role::Operator)?,
+        (RuleChange::Now, None) => work.caller.at_least(Role::Admin)?,
+        _ => drop(work.caller.node()?),
+    }
+    let (vm, keep) = rules::may_retain(work.view, series)?;
+    let known = work.view.retention(series)?;
+    let earlier = known.as_ref().and_then(|known| known.earlier);
+    let record = Retention::after(known, series.clone(), keep, change, work.now);
+    named::put(work.db, &record)?;
+    if change == RuleChange::Now || (record.earlier.is_some() && record.earlier != earlier) {
+        let what =
+            series.target.as_ref().map_or_else(|| "snapshots".to_owned(), |target| format!("backups in {target}"));
+        let when = if change == RuleChange::Now { "now" } else { "in seven days" };
+        let changes = Changes::none().set("retention", format_args!("{what}: keep {keep} takes effect {when}"));
+        work.events.add(vm.as_ref().map_or(Subject::Cluster, subject), EventKind::Changed, changes)?;
+    }
+    Ok(vm.map_or(Reply::Done, |vm| Reply::Vm(Box::new(vm))))
 }
 
 fn set_pools(work: &mut Work<'_>, id: NodeId, pools: &NodePools) -> Result<Reply, Stop> {

@@ -10,27 +10,41 @@ use waifud_model::{
     event::{EventKind, Subject},
     ids::{Generation, VmId},
     level,
-    storage::{Schedule, ScheduleTarget},
+    name::VmName,
+    storage::{Deletion, Schedule, ScheduleTarget, Series},
     token::Role,
     vm::{Console, Phase, Vm, VmSpec},
 };
 
 pub(super) fn subject(vm: &Vm) -> Subject {
-    Subject::Vm(vm.id, vm.name.clone())
+    Subject::Vm(vm.id, vm.last_name().clone())
 }
 
 pub(super) fn create(work: &mut Work<'_>, create: &CreateVm) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let vm = rules::vms::may_create(work.view, create, work.now)?;
+    if let Some(deletion) = create.past.as_ref().and_then(|past| past.history.deletion.as_deref()) {
+        give_schedules(work, deletion, vm.id)?;
+    }
     insert(work, vm, if create.past.is_some() { Changes::none().set("undeleted", true) } else { Changes::none() })
 }
 
 /// Writes a new VM that a rule has allowed. `origin` ends its event.
 pub(super) fn insert(work: &mut Work<'_>, mut vm: Vm, origin: Changes) -> Result<Reply, Stop> {
     vm.power_at = (work.level >= level::SECOND).then_some(work.now);
+    free_name(work, &vm.name)?;
     rows::vm::insert(work.db, &vm)?;
     work.events.add(subject(&vm), EventKind::Created, created_changes(&vm).and(origin))?;
     Ok(Reply::Vm(Box::new(vm)))
+}
+
+/// Takes a name from the VM that [yields](rules::vms::yields_name) it.
+pub(super) fn free_name(work: &mut Work<'_>, name: &VmName) -> Result<(), Stop> {
+    let holder = work.view.vm_by_name(name)?.filter(|holder| rules::vms::yields_name(holder, work.level));
+    let Some(mut holder) = holder else { return Ok(()) };
+    holder.history.deletion = Some(Box::new(belongings(work, &holder)?));
+    holder.name = holder.id.into();
+    rows::vm::update(work.db, &holder, holder.allocation())
 }
 
 /// The changes in the event of a new VM.
@@ -63,9 +77,15 @@ pub(super) fn delete(work: &mut Work<'_>, id: VmId, expect: Option<Generation>, 
     let mut vm = rules::vms::may_delete(work.view, id, expect)?;
     let before = std::mem::replace(&mut vm.phase, Phase::Deleting);
     let mut changes = Changes::none().diff("phase", &before.word(), &vm.phase.word());
-    if now && !vm.delete_now {
+    let is_hastened = now && !vm.delete_now;
+    if is_hastened {
         vm.delete_now = true;
         changes = changes.set("now", true);
+    }
+    if work.level >= level::THIRD {
+        vm.history.deletion = Some(Box::new(belongings(work, &vm)?));
+    }
+    if is_hastened || work.level >= level::THIRD {
         rows::vm::update(work.db, &vm, vm.allocation())?;
     } else {
         rows::vm::update_desired_state(work.db, &vm, vm.allocation())?;
@@ -93,29 +113,50 @@ pub(super) fn confirm_gone(work: &mut Work<'_>, id: VmId) -> Result<Reply, Stop>
 pub(super) fn delete_record(work: &mut Work<'_>, vm: &Vm) -> Result<(), Stop> {
     rows::vm::delete(work.db, vm)?;
     super::templates::reserve_for(work, vm)?;
-    hand_over_schedules(work, vm.id, None)?;
+    hand_over_schedules(work, vm, None)?;
     let changes = Changes::none().unset("node", vm.node).unset("ip", vm.ip).unset("mac", vm.mac);
     work.events.add(subject(vm), EventKind::Deleted, changes)
 }
 
-/// Ends the schedules that name a VM, or gives them to another one. Its failed backups are forgotten.
-pub(super) fn hand_over_schedules(work: &Work<'_>, from: VmId, to: Option<VmId>) -> Result<(), Stop> {
-    let to = to.map(ScheduleTarget::Vm);
-    if let Some(schedule) = rows::named::one::<Schedule>(work.view, &from.to_string())? {
-        rows::named::delete(work.db, &schedule)?;
-        if let Some(target) = to.clone() {
-            rows::named::put(work.db, &Schedule { target, ..schedule })?;
+/// The name of a VM, and the schedules that name it.
+fn belongings(work: &Work<'_>, vm: &Vm) -> Result<Deletion, Stop> {
+    let mut backup_schedules = Vec::new();
+    for target in work.view.backup_targets()? {
+        let name = rows::backup::schedule_name(&target.name, Some(&ScheduleTarget::Vm(vm.id)));
+        backup_schedules.extend(rows::named::one::<BackupSchedule>(work.view, &name)?);
+    }
+    let schedule = rows::named::one(work.view, &vm.id.to_string())?;
+    Ok(Deletion { name: vm.last_name().clone(), schedule, backup_schedules })
+}
+
+/// Gives a VM these schedules, except those whose target was removed.
+fn give_schedules(work: &Work<'_>, from: &Deletion, to: VmId) -> Result<(), Stop> {
+    if let Some(schedule) = from.schedule.clone() {
+        rows::named::put(work.db, &Schedule { target: ScheduleTarget::Vm(to), ..schedule })?;
+    }
+    for schedule in from.backup_schedules.iter().cloned() {
+        if work.view.backup_target(&schedule.target)?.is_some() {
+            rows::named::put(work.db, &BackupSchedule { vms: Some(ScheduleTarget::Vm(to)), ..schedule })?;
         }
     }
-    for target in work.view.backup_targets()? {
-        let name = rows::backup::schedule_name(&target.name, Some(&ScheduleTarget::Vm(from)));
-        if let Some(schedule) = rows::named::one::<BackupSchedule>(work.view, &name)? {
-            rows::named::delete(work.db, &schedule)?;
-            if to.is_some() {
-                rows::named::put(work.db, &BackupSchedule { vms: to.clone(), ..schedule })?;
-            }
+    Ok(())
+}
+
+/// Ends the schedules that name a VM, or gives them to another one. Its failed backups and its last retention rules are
+/// forgotten.
+pub(super) fn hand_over_schedules(work: &Work<'_>, from: &Vm, to: Option<VmId>) -> Result<(), Stop> {
+    let own = belongings(work, from)?;
+    own.schedule.iter().try_for_each(|schedule| rows::named::delete(work.db, schedule))?;
+    own.backup_schedules.iter().try_for_each(|schedule| rows::named::delete(work.db, schedule))?;
+    to.map_or(Ok(()), |to| give_schedules(work, &own, to))?;
+    let vm = Some(from.id);
+    for target in work.view.backup_targets()?.into_iter().map(|target| Some(target.name)).chain([None]) {
+        if let Some(retention) = work.view.retention(&Series { vm, target: target.clone() })? {
+            rows::named::delete(work.db, &retention)?;
         }
-        rows::named::delete(work.db, &FailedBackup { vm: Some(from), target: target.name, why: String::new() })?;
+        if let Some(target) = target {
+            rows::named::delete(work.db, &FailedBackup { vm, target, why: String::new() })?;
+        }
     }
     Ok(())
 }

@@ -22,7 +22,8 @@ const DELETIONS: [&str; 2] = ["delete_vm", "confirm_vm_gone"];
 const HAD_DISKS: [&str; 2] = ["create_backup", "restore_backup"];
 
 /// The fields in events of a VM that are not part of its record.
-const BESIDE_THE_RECORD: [&str; 6] = ["snapshot", "schedule", "storage", "backup", "backup_schedule", "backup_failed"];
+const BESIDE_THE_RECORD: [&str; 7] =
+    ["snapshot", "schedule", "retention", "storage", "backup", "backup_schedule", "backup_failed"];
 
 /// The events of a VM since it was created.
 fn events(view: View<'_>, vm: VmId) -> Result<Vec<Event>, ReadError> {

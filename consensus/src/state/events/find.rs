@@ -173,7 +173,7 @@ pub(in crate::state) fn find(view: View<'_>, query: &EventQuery) -> Result<Vec<E
             return Ok(false);
         }
         let event = read(row)?;
-        if visibility.includes(&event.subject)? {
+        if visibility.includes(&event)? {
             found.push(event);
         }
         Ok(true)
@@ -193,7 +193,7 @@ pub(in crate::state) fn commands(view: View<'_>, query: &EventQuery) -> Result<V
     let mut found: Vec<Vec<Event>> = Vec::new();
     view.each(&sql, params_from_iter(values), |row| {
         let event = read(row)?;
-        if !visibility.includes(&event.subject)? {
+        if !visibility.includes(&event)? {
             return Ok(true);
         }
         let enough = found.len() >= query.limit as usize;

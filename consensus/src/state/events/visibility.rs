@@ -1,7 +1,8 @@
 //! Decides which events the holder of a token with a scope may see.
 //!
 //! For an existing VM, its current labels count, even for old events. For a deleted VM, its last labels count, which
-//! are taken from its events. Nodes, templates, peers and the cluster are visible to everyone; tokens are not.
+//! are taken from its events. Nodes, templates, peers and the cluster are visible to everyone, except their
+//! events about disks, backups and schedules, which may be of any VM. Tokens are not visible.
 
 use super::{
     super::{read::ReadError, rows::vm, view::View},
@@ -9,11 +10,14 @@ use super::{
 };
 use std::collections::BTreeMap;
 use waifud_model::{
-    event::{EventKind, Subject},
+    event::{Event, EventKind},
     ids::VmId,
     labels::Labels,
     scope::Scope,
 };
+
+/// Parts of the names of commands whose events a scope sees only for its own VMs.
+const OF_ANY_VM: [&str; 7] = ["backup", "disk", "notify", "prune", "retention", "schedule", "sheet"];
 
 /// Checks many events, but each object only once.
 pub(super) struct Visibility<'a> {
@@ -27,12 +31,15 @@ impl<'a> Visibility<'a> {
         Self { view, scope, known: BTreeMap::new() }
     }
 
-    /// Whether the scope may see the object.
-    pub(super) fn includes(&mut self, subject: &Subject) -> Result<bool, ReadError> {
+    /// Whether the scope may see the event.
+    pub(super) fn includes(&mut self, event: &Event) -> Result<bool, ReadError> {
         if self.scope.is_whole() {
             return Ok(true);
         }
-        let key = SubjectKey::from(subject);
+        let key = SubjectKey::from(&event.subject);
+        if !matches!(key, SubjectKey::Vm(_)) && OF_ANY_VM.iter().any(|word| event.command.contains(word)) {
+            return Ok(false);
+        }
         if let Some(visible) = self.known.get(&key) {
             return Ok(*visible);
         }

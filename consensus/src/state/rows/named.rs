@@ -1,5 +1,5 @@
-//! Records that are stored whole under a name, because no query looks into them. Their tables exist since feature
-//! level 2; before it, there are no such records.
+//! Records that are stored whole under a name, because no query looks into them. Before the feature level that
+//! creates their table, there are no such records.
 
 use super::{
     super::{stop::Stop, view::View},
@@ -9,13 +9,14 @@ use rusqlite::{Connection, params};
 use serde::{Serialize, de::DeserializeOwned};
 use waifud_model::{
     level,
-    storage::Schedule,
+    storage::{Retention, Schedule, Series},
     template::{CatalogEntry, Claim, TemplateSettings},
 };
 
 /// Such a record.
 pub(in crate::state) trait Named: Serialize + DeserializeOwned {
     const TABLE: &'static str;
+    const SINCE: u32 = level::SECOND;
 
     fn name(&self) -> String;
 }
@@ -52,15 +53,28 @@ impl Named for Schedule {
     }
 }
 
+impl Named for Retention {
+    const TABLE: &'static str = "retentions";
+    const SINCE: u32 = level::THIRD;
+
+    fn name(&self) -> String {
+        series_name(&self.series)
+    }
+}
+
+pub(in crate::state) fn series_name(Series { vm, target }: &Series) -> String {
+    format!("{} {}", super::backup::key(*vm), target.as_ref().map_or("", |target| target.as_str()))
+}
+
 pub(in crate::state) fn all<T: Named>(view: View<'_>) -> Result<Vec<T>, ReadError> {
-    if view.level()? < level::SECOND {
+    if view.level()? < T::SINCE {
         return Ok(Vec::new());
     }
     view.many(&format!("SELECT record FROM {} ORDER BY name", T::TABLE), [], |row| Cells::of(T::TABLE, row).packed())
 }
 
 pub(in crate::state) fn one<T: Named>(view: View<'_>, name: &str) -> Result<Option<T>, ReadError> {
-    if view.level()? < level::SECOND {
+    if view.level()? < T::SINCE {
         return Ok(None);
     }
     view.one(&format!("SELECT record FROM {} WHERE name = ?1", T::TABLE), [name], |row| {

@@ -1,6 +1,6 @@
 //! Rules for backups, their targets, and restored VMs.
 
-use super::{super::view::View, RuleError, bad, vms};
+use super::{super::view::View, RuleError, bad, imports, vms};
 use waifud_model::{
     backup::{self, Backup, RestoreVm, Target},
     command::CreateVm,
@@ -83,13 +83,16 @@ pub(in crate::state) struct Takeover {
 /// ever started. On the same node, they also exchange their addresses.
 pub(in crate::state) fn may_restore(
     view: View<'_>,
-    RestoreVm { create, replaces, .. }: &RestoreVm,
+    RestoreVm { backup, create, replaces }: &RestoreVm,
     now: Timestamp,
 ) -> Result<Takeover, RuleError> {
     let Some(replaces) = replaces else { return Ok(Takeover { new: vms::may_create(view, create, now)?, old: None }) };
     let before = vms::find_changeable(view, replaces.vm, None)?;
     if before.name != create.name {
         return Ok(bad("name", format!("the VM to replace is now called {}", before.name))?);
+    }
+    if view.level()? >= level::THIRD && view.backup(*backup)?.is_some_and(|of| of.guest() != Some(before.guest_id())) {
+        return Ok(bad("backup", format!("it is of another VM than the present {}", before.name))?);
     }
     // The checks for a new VM must not see what the replaced one gives up. They check its new name instead.
     let mut probe = CreateVm { name: replaces.name.clone(), ..create.clone() };
@@ -101,7 +104,8 @@ pub(in crate::state) fn may_restore(
     if !create.spec.hardware.macs.is_empty() {
         after.spec.hardware.macs = CardMacs::default();
     }
-    let mut new = Vm { name: create.name.clone(), spec: create.spec.clone(), ..vms::may_create(view, &probe, now)? };
+    imports::may_create(view, &probe)?;
+    let mut new = Vm { name: create.name.clone(), spec: create.spec.clone(), ..vms::may_add(view, &probe, now)? };
     let wanted = create.past.as_ref().and_then(|past| past.history.identity);
     if let Some(identity) = wanted.filter(|identity| identity.mac == before.mac) {
         after.mac = Mac::of(new.ip);
@@ -115,5 +119,6 @@ pub(in crate::state) fn may_restore(
         let id = if new.guest_id() == before.guest_id() { new.id } else { before.guest_id() };
         after.history.identity = Some(Identity { id, mac: after.mac });
     }
+    vms::unshare_guest(view, &mut new, Some(before.id))?;
     Ok(Takeover { new, old: Some(vms::Edit { before, after }) })
 }

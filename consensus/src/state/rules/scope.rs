@@ -11,24 +11,24 @@ use waifud_model::{
     reject::Reject,
     scope::{Scope, Target},
     token::Role,
-    vm::VmSpec,
+    vm::Vm,
 };
 
-/// Whether the scope of the caller's token allows the command. Returns the present specification of its VM, for
+/// Whether the scope of the caller's token allows the command. Returns its VM as it is now, for
 /// [`may_result_in`].
 pub(in crate::state) fn may_issue(
     view: View<'_>,
     caller: &Permissions,
     command: &Command,
-) -> Result<Option<VmSpec>, RuleError> {
+) -> Result<Option<Vm>, RuleError> {
     let Some(scope) = scope_for(caller, command) else { return Ok(None) };
     // Every command needs at least this role. It is checked first, so that the error does not reveal whether a VM
     // outside the scope exists.
     caller.at_least(Role::Operator)?;
     match command.target() {
         Target::Vm(id) => {
-            let spec = vms::find(view, id)?.spec;
-            if scope.has(&spec.labels) { Ok(Some(spec)) } else { Err(Reject::NoSuchVm(id).into()) }
+            let vm = vms::find(view, id)?;
+            if scope.has(&vm.spec.labels) { Ok(Some(vm)) } else { Err(Reject::NoSuchVm(id).into()) }
         }
         Target::NewVm(labels) => {
             inside(scope, labels)?;
@@ -44,7 +44,7 @@ pub(in crate::state) fn may_result_in(
     view: View<'_>,
     caller: &Permissions,
     command: &Command,
-    before: Option<&VmSpec>,
+    before: Option<&Vm>,
     reply: &Reply,
 ) -> Result<(), RuleError> {
     let Some(scope) = scope_for(caller, command) else { return Ok(()) };
@@ -55,8 +55,10 @@ pub(in crate::state) fn may_result_in(
         }
     };
     inside(scope, &vm.spec.labels)?;
+    let detached_before = before.map(|before| before.history.detached_size()).unwrap_or_default();
+    let detached = vm.history.detached_size().saturating_sub(detached_before);
     match caller.limits() {
-        Some(limits) => limits::allow(view, (scope, limits), vm.id, before, &vm.spec),
+        Some(limits) => limits::allow(view, (scope, limits), vm.id, before.map(|vm| &vm.spec), &vm.spec, detached),
         None => Ok(()),
     }
 }

@@ -6,11 +6,12 @@ use super::{
     vms::{self, Edit},
 };
 use waifud_model::{
+    backup::BackupSchedule,
     change,
     ids::{Generation, SnapshotId, VmId},
     level,
     reject::Reject,
-    storage::{DiskSet, Restore, Schedule, ScheduleTarget, StorageEvent},
+    storage::{DiskSet, Keep, Restore, Schedule, ScheduleTarget, Series, StorageEvent},
     vm::{ImageRef, Vm},
 };
 
@@ -46,7 +47,12 @@ pub(in crate::state) fn may_restore(
     let mut after = Vm { spec, disk_life, instance: disks.instance, ..before.clone() };
     after.history.highest_instance = before.highest_instance();
     after.history.restore = Some(Restore { snapshot, disk_life, born });
-    after.history.remember(DiskSet::of(&before));
+    let present = DiskSet::of(&before);
+    if view.level()? >= level::THIRD {
+        let left = present.data.iter().filter(|disk| !disks.replaces(disk, &present));
+        left.for_each(|disk| after.history.detach(disk.clone()));
+    }
+    after.history.remember(present);
     Ok(Edit { before, after })
 }
 
@@ -69,4 +75,16 @@ pub(in crate::state) fn may_schedule(
         ScheduleTarget::Labels(_) => None,
     };
     Ok((vm, named::one(view, &target.to_string())?))
+}
+
+/// Whether the rule of a series may be recorded. Returns its VM and that rule.
+pub(in crate::state) fn may_retain(view: View<'_>, series: &Series) -> Result<(Option<Vm>, Keep), RuleError> {
+    let vm = series.vm.map(|id| vms::find_changeable(view, id, None)).transpose()?;
+    let rule = match (&series.target, &vm) {
+        _ if view.level()? < level::THIRD => bad("retention", "this needs feature level 3")?,
+        (Some(target), vm) => BackupSchedule::combined(&view.backup_schedules()?, vm.as_ref()).remove(target),
+        (None, Some(vm)) => Schedule::combined(&view.schedules()?, vm),
+        (None, None) => None,
+    };
+    Ok((vm, rule.map_or_else(|| bad("retention", "no schedule covers it"), Ok)?.1))
 }

@@ -5,13 +5,14 @@ use std::net::Ipv4Addr;
 use waifud_model::{
     change::{self, VmChange},
     command::CreateVm,
+    digest::Blake3,
     ids::{Generation, NodeId, VmId},
     level,
     name::VmName,
     network,
     node::Node,
     reject::Reject,
-    storage::DiskSet,
+    storage::{DiskSet, Identity},
     time::Timestamp,
     vm::{ImageRef, Mac, Phase, Vm},
 };
@@ -33,7 +34,22 @@ pub(in crate::state) fn find(view: View<'_>, id: VmId) -> Result<Vm, RuleError> 
 /// This function reaches every check for new VMs.
 pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm, now: Timestamp) -> Result<Vm, RuleError> {
     imports::may_create(view, create)?;
-    may_add(view, create, now)
+    let mut vm = may_add(view, create, now)?;
+    if create.past.is_some() {
+        unshare_guest(view, &mut vm, None)?;
+    }
+    Ok(vm)
+}
+
+/// Gives a VM that comes back an identity of its own, if a VM other than the one that it replaces has become its guest.
+pub(super) fn unshare_guest(view: View<'_>, vm: &mut Vm, replaces: Option<VmId>) -> Result<(), RuleError> {
+    let has_it = |other: &Vm| other.guest_id() == vm.guest_id() && Some(other.id) != replaces;
+    if view.level()? >= level::THIRD && view.vms_brief()?.iter().any(|other| has_it(&other.vm)) {
+        let Blake3(digest) = Blake3::of(format!("{} {}", vm.id, vm.generation).as_bytes());
+        let id = VmId::from_random(std::array::from_fn(|at| digest[at]));
+        vm.history.identity = Some(Identity { id, mac: vm.mac });
+    }
+    Ok(())
 }
 
 /// The checks that imports share with other new VMs.
@@ -51,6 +67,7 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
     change::check(&create.spec)?;
     specification::fits(view, &node, create.id, &create.spec, create.desired, None)?;
     let mut vm = create.record(free_address(view, &node, create.past.as_ref().map(|past| past.ip))?, now);
+    vm.history.deletion = None;
     // If another VM has its former MAC, the guest needs another instance-id to configure its network again.
     if vm.history.identity.is_some() && view.vm_by_mac(vm.mac)?.is_some() {
         vm.history.identity = None;
@@ -71,10 +88,15 @@ fn free_address(view: View<'_>, node: &Node, former: Option<Ipv4Addr>) -> Result
     Err(Reject::NoAddress(node.id).into())
 }
 
+/// Whether a VM gives its name to another one that wants it, and is then called by its id. Its owner may be off for long.
+pub(in crate::state) fn yields_name(vm: &Vm, feature_level: u32) -> bool {
+    feature_level >= level::THIRD && vm.phase == Phase::Deleting && !vm.is_released() && vm.name != VmName::from(vm.id)
+}
+
 /// Refuses a name that a VM other than `own` has.
 fn name_is_free(view: View<'_>, name: &VmName, own: Option<VmId>) -> Result<(), RuleError> {
     match view.vm_by_name(name)? {
-        Some(holder) if Some(holder.id) != own => {
+        Some(holder) if Some(holder.id) != own && !yields_name(&holder, view.level()?) => {
             Err(Reject::VmNameTaken { name: name.clone(), holder: holder.id, node: holder.node }.into())
         }
         _ => Ok(()),

@@ -8,12 +8,22 @@ use super::{
     View,
 };
 use std::collections::BTreeMap;
-use waifud_model::{ids::NodeId, name::PoolName, size::ByteSize, storage::Schedule};
+use waifud_model::{
+    ids::NodeId,
+    name::PoolName,
+    size::ByteSize,
+    storage::{Retention, Schedule, Series},
+};
 
 impl View<'_> {
     /// The schedules of snapshots, sorted by target.
     pub fn schedules(&self) -> Result<Vec<Schedule>, ReadError> {
         named::all(*self)
+    }
+
+    /// The last retention rule of some snapshots or backups.
+    pub fn retention(&self, series: &Series) -> Result<Option<Retention>, ReadError> {
+        named::one(*self, &named::series_name(series))
     }
 
     /// The space that is allocated in each pool of a node. This reads all VMs of the node.

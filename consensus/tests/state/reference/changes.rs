@@ -86,9 +86,10 @@ impl Reference {
 
     pub(super) fn rename(&mut self, id: VmId, name: &VmName, expect: Option<Generation>) -> Result<Reply, Reject> {
         let before = self.live(id, expect)?;
-        if let Some(holder) = self.state.vms.values().find(|vm| vm.name == *name && vm.id != id) {
+        if let Some(holder) = self.holder_of(name).filter(|holder| holder.id != id) {
             return Err(Reject::VmNameTaken { name: name.clone(), holder: holder.id, node: holder.node });
         }
+        self.take_name(name);
         Ok(self.changed_vm(&before, Vm { name: name.clone(), ..before.clone() }))
     }
 

@@ -289,6 +289,7 @@ impl Reference {
                 if vm.spec.protected {
                     return Err(Reject::Protected(vm.id));
                 }
+                let vm = self.with_deletion(vm);
                 Ok(self
                     .put(Vm { phase: Phase::Deleting, delete_now: vm.delete_now || *now, ..vm }, EventKind::Deleting))
             }
@@ -417,7 +418,7 @@ impl Reference {
     }
 
     fn put(&mut self, vm: Vm, kind: EventKind) -> Reply {
-        self.event(Subject::Vm(vm.id, vm.name.clone()), kind);
+        self.event(Subject::Vm(vm.id, vm.last_name().clone()), kind);
         self.state.vms.insert(vm.id, vm.clone());
         Reply::Vm(Box::new(vm))
     }

@@ -51,6 +51,7 @@ impl Reference {
             StorageCommand::Release { vm, expect } => self.remove(*vm, *expect, true),
             StorageCommand::DeleteWithUserDisks { vm, expect } => self.remove(*vm, *expect, false),
             StorageCommand::Detach { vm, disk, expect } => self.detach(*vm, disk, *expect),
+            StorageCommand::Retain(..) | StorageCommand::ForgetDetached(..) => unreachable!("no scenario has these"),
             StorageCommand::Record { vm, event } => match (self.vm(*vm)?, event) {
                 (vm, StorageEvent::SnapshotDeleted(_)) if vm.spec.protected => Err(Reject::Protected(vm.id)),
                 (vm, _) => Ok(self.put(vm, EventKind::Changed)),
@@ -74,6 +75,13 @@ impl Reference {
         vm.history.highest_instance = before.instance.max(before.history.highest_instance);
         vm.history.restore = Some(Restore { snapshot, disk_life, born });
         vm.history.remember(DiskSet::of(before));
+        let restored = before.history.restore.map(|restore| restore.born);
+        for old in before.spec.hardware.disks.iter().filter(|_| self.is_at_third_level()) {
+            let successor = disks.data.iter().find(|disk| disk.name == old.name);
+            if successor.is_none_or(|disk| disk.born != old.born && restored != Some(old.born)) {
+                vm.history.detach(old.clone());
+            }
+        }
         self.sizes(&vm, &vm.spec)?;
         self.images(&vm.spec)?;
         self.room(&self.node(vm.node)?, &vm.spec, vm.desired, Some(before))?;

@@ -8,9 +8,11 @@ use waifud_model::{
     event::{EventKind, Subject},
     ids::Generation,
     name::TemplateName,
+    name::VmName,
     node::Node,
     reject::{Reject, Resource},
     size::ByteSize,
+    storage::{Deletion, ScheduleTarget},
     template::VersionChange,
     vm::{Desired, ImageRef, Mac, Phase, RestartPolicy, Vm, VmSpec},
 };
@@ -33,7 +35,7 @@ impl Reference {
         if self.state.vms.contains_key(&create.id) {
             return Err(Reject::IdTaken(create.id.to_string()));
         }
-        if let Some(holder) = self.state.vms.values().find(|vm| vm.name == create.name) {
+        if let Some(holder) = self.holder_of(&create.name) {
             return Err(Reject::VmNameTaken { name: create.name.clone(), holder: holder.id, node: holder.node });
         }
         let node = self.node(create.node)?;
@@ -56,6 +58,7 @@ impl Reference {
         let free = former.into_iter().chain(next).find(|host| !taken.contains(host));
         let host = free.ok_or(Reject::NoAddress(node.id))?;
         self.last_host.insert(node.id, host);
+        self.take_name(&create.name);
         let ip = Ipv4Addr::from_bits(base + host);
         let [a, b, c, d] = ip.octets();
         let vm = Vm {
@@ -131,6 +134,30 @@ impl Reference {
         }
         self.event(Subject::Template(change.template.clone()), EventKind::Changed);
         Ok(reply)
+    }
+
+    pub(super) fn is_at_third_level(&self) -> bool {
+        self.state.cluster.as_ref().is_some_and(|cluster| cluster.feature_level >= 3)
+    }
+
+    pub(super) fn with_deletion(&self, mut vm: Vm) -> Vm {
+        let schedule =
+            self.state.schedules.iter().find(|schedule| schedule.target == ScheduleTarget::Vm(vm.id)).cloned();
+        let deletion = Deletion { name: vm.last_name().clone(), schedule, backup_schedules: Vec::new() };
+        vm.history.deletion = self.is_at_third_level().then(|| Box::new(deletion));
+        vm
+    }
+
+    /// The VM that keeps others from having this name.
+    pub(super) fn holder_of(&self, name: &VmName) -> Option<&Vm> {
+        let yields = |vm: &Vm| self.is_at_third_level() && vm.phase == Phase::Deleting && !vm.is_released();
+        self.state.vms.values().find(|vm| vm.name == *name && !yields(vm))
+    }
+
+    pub(super) fn take_name(&mut self, name: &VmName) {
+        if let Some(vm) = self.state.vms.values().find(|vm| vm.name == *name && vm.phase == Phase::Deleting).cloned() {
+            self.state.vms.insert(vm.id, Vm { name: vm.id.into(), ..self.with_deletion(vm) });
+        }
     }
 
     pub(super) fn delete_template(

@@ -21,13 +21,15 @@ use decode::Described;
 use directory::Listed;
 use std::{
     collections::BTreeMap,
-    io::Read as _,
     path::{Path, PathBuf},
 };
 use tree::Tree;
 use waifud_api::document::{KINDS, NodeDocument, VmDocument};
-use waifud_common::text;
+use waifud_common::{files::read_input, text};
 use waifud_model::name::TemplateName;
+
+/// The limit for one file, in MiB: enough for ten thousand VMs with 6 KiB of user-data each.
+const FILE_MIB: u64 = 64;
 
 /// The position of a document.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -120,13 +122,7 @@ fn files(path: &Path) -> Result<Listed, Fault> {
 fn file(path: &Path, wanted: &mut Wanted, faults: &mut Vec<Fault>) {
     let stdin = crate::documents::is_stdin(path);
     let name = if stdin { "stdin".to_owned() } else { path.display().to_string() };
-    let bytes = if stdin {
-        let mut bytes = Vec::new();
-        std::io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes)
-    } else {
-        std::fs::read(path)
-    };
-    let text = bytes.map_err(|error| error.to_string()).and_then(|bytes| {
+    let text = read_input(path, FILE_MIB).map_err(|error| error.to_string()).and_then(|bytes| {
         let text = text::decode(&bytes).map_err(|error| error.to_string())?;
         Ok(text::unix_lines(&text).into_owned())
     });

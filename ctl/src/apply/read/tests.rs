@@ -234,3 +234,11 @@ fn no_break_space_is_named_with_its_line() {
         assert!(refused.contains(&format!("{file}:2: there is a no-break space")), "{refused}");
     }
 }
+
+#[test]
+fn large_file_is_refused() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(65 << 20).unwrap();
+    let faults = read(&[file.path().to_owned()]).unwrap_err();
+    assert!(faults[0].what.contains("limit of 64 MiB"), "{faults:?}");
+}

@@ -53,7 +53,7 @@ fn below<T: Clone>(all: &BTreeMap<Path, T>, key: &str) -> BTreeMap<Path, T> {
         let (first, rest) = path.split_first()?;
         (first == key).then(|| (rest.to_vec(), entry.clone()))
     };
-    all.iter().filter_map(part).collect()
+    all.range(vec![key.to_owned()]..).map_while(part).collect()
 }
 
 impl Tree {
@@ -116,4 +116,20 @@ pub(super) fn as_text(field: &str, mapping: &str) -> String {
     let mark = if needs_mark { format!("{CLOUD_CONFIG}\n") } else { String::new() };
     let end = if mapping.ends_with('\n') { "" } else { "\n" };
     format!("{template}{mark}{rest}{end}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The list is so long that a scan of all paths for each item would take many minutes.
+    #[test]
+    fn long_list_is_split_into_its_items() {
+        let items = 0..100_000_usize;
+        let name = vec!["name".to_owned()];
+        let all: BTreeMap<Path, usize> = items.clone().map(|n| (vec![n.to_string(), "name".to_owned()], n)).collect();
+        for n in items {
+            assert_eq!(below(&all, &n.to_string()), BTreeMap::from([(name.clone(), n)]));
+        }
+    }
 }

@@ -48,7 +48,7 @@ struct Reader<'a> {
     written: BTreeMap<Path, String>,
     open: Vec<Open>,
     anchors: HashMap<usize, Anchored>,
-    /// Aliases in mappings that are kept as text, with their values: those whose anchors are elsewhere.
+    /// Aliases in mappings that are kept as text, with their values: those whose anchors are elsewhere. In the order of the text.
     resolved: Vec<(Range<usize>, String)>,
     values: usize,
 }
@@ -210,12 +210,11 @@ impl Reader<'_> {
     /// The source text of a range, with the values of aliases whose anchors are elsewhere.
     fn source(&self, range: Range<usize>) -> String {
         let (mut text, mut at) = (String::new(), range.start);
-        for (alias, value) in &self.resolved {
-            if alias.start >= at && alias.end <= range.end {
-                text.push_str(self.text.get(at..alias.start).unwrap_or_default());
-                text.push_str(value);
-                at = alias.end;
-            }
+        let first = self.resolved.partition_point(|(alias, _)| alias.start < range.start);
+        for (alias, value) in self.resolved[first..].iter().take_while(|(alias, _)| alias.end <= range.end) {
+            text.push_str(self.text.get(at..alias.start).unwrap_or_default());
+            text.push_str(value);
+            at = alias.end;
         }
         text.push_str(self.text.get(at..range.end).unwrap_or_default());
         text

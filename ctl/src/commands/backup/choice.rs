@@ -105,11 +105,13 @@ impl Choice {
         let has_present = own.iter().any(|backup| !backup.former);
         // Lists show times without their milliseconds.
         let is_in_time = |backup: &Backup| until.is_none_or(|until| backup.created_at.0.0 / 1000 <= until.0.0 / 1000);
-        own.retain(|backup| {
-            backup.former != has_present && !backup.deleting && backup.damage.is_none() && is_in_time(backup)
-        });
+        own.retain(|backup| !backup.deleting && backup.damage.is_none() && is_in_time(backup));
+        if let Some(found) = own.iter().rfind(|backup| backup.former != has_present) {
+            return Ok((*found).clone());
+        }
         let limit = until.map(|until| format!(" from before {}", time::clock(until))).unwrap_or_default();
-        own.pop().cloned().ok_or_else(|| missing(format!("{word} has no intact backup{limit}")))
+        let earlier = own.last().map(|backup| format!("; {} is of an earlier VM with that name", backup.short_id()));
+        Err(missing(format!("{word} has no intact backup{limit}{}", earlier.unwrap_or_default())))
     }
 }
 

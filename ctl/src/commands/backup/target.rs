@@ -92,7 +92,8 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let phase = context.progress.phase(&format!("pruning {name}"));
             let target =
                 follow(context, &phase, &format!("target/{name}"), context.client.prune_backup_target(&name)).await?;
-            phase.done(&format!("{name} is pruned"), &format!("it has {} backups", target.backups));
+            let freed = target.freed.map(|freed| format!("{freed} freed; ")).unwrap_or_default();
+            phase.done(&format!("{name} is pruned"), &format!("{freed}it has {} backups", target.backups));
             Ok(())
         }
         Command::Remove { name } => {
@@ -129,7 +130,7 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
     };
     let access = RecoverySheet {
         location: location.unwrap_or(known.location),
-        password: password_file.as_deref().map(read).transpose()?.unwrap_or(known.password),
+        password: password_file.as_deref().map(secret::password).transpose()?.unwrap_or(known.password),
         user: user.or(known.user),
         secret,
         region: region.or(known.region),
@@ -137,8 +138,15 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
     };
     let is_on_sheet = given.as_ref() == Some(&access);
     let phase = context.progress.phase(&format!("opening {}", access.location));
-    let target = wait::job(context, context.client.set_backup_target(&name, &BackupTargetSet { access, rate })).await?;
+    let set = BackupTargetSet { access, rate };
+    let target = match given {
+        Some(_) => wait::job(context, context.client.open_backup_target(&name, &set)).await?,
+        None => wait::job(context, context.client.set_backup_target(&name, &set)).await?,
+    };
     phase.done(&format!("{name} is a backup target"), &format!("it has {} backups", target.backups));
+    if target.location.starts_with('/') && context.client.nodes().await?.value.len() > 1 {
+        context.hint("every node needs this directory at the same path; waifuctl doctor checks that");
+    }
     if is_on_sheet {
         context.value(context.client.confirm_recovery_sheet(&name).await?);
     } else if !target.sheet_confirmed {

@@ -90,13 +90,13 @@ pub(crate) struct Lock {
     holder: Arc<Holder>,
     refresher: Option<JoinHandle<()>>,
     stop: Control,
-    /// The operation that the lock protects.
-    operation: Control,
 }
 
 pub(crate) struct Holder {
     repository: Repository,
     exclusive: bool,
+    /// The operation that the lock protects.
+    operation: Control,
     state: Mutex<State>,
 }
 
@@ -148,10 +148,16 @@ impl Lock {
     }
 
     fn write(repository: &Repository, exclusive: bool, control: &Control) -> Result<Self> {
-        let holder = Arc::new(Holder { repository: repository.clone(), exclusive, state: Mutex::default() });
-        let new = Self { holder, refresher: None, stop: Control::default(), operation: control.clone() };
+        let holder = Arc::new(Holder {
+            repository: repository.clone(),
+            exclusive,
+            operation: control.clone(),
+            state: Mutex::default(),
+        });
+        let new = Self { holder, refresher: None, stop: Control::default() };
         let current = new.holder.write(control)?;
         lock(&new.holder.state).current = Some(current);
+        new.holder.report_expiry(current.1);
         Ok(new)
     }
 
@@ -181,7 +187,8 @@ impl Drop for Lock {
             }
         }
         lock(&self.holder.state).current = None;
-        let limit = Duration::from_secs(if self.operation.check().is_ok() { 10 } else { 1 });
+        self.holder.operation.set_lock_expiry(None);
+        let limit = Duration::from_secs(if self.holder.operation.check().is_ok() { 10 } else { 1 });
         self.holder.remove_old(&Control::within(limit));
         for left in &lock(&self.holder.state).written {
             lock(&HELD).remove(left);
@@ -224,6 +231,10 @@ impl Holder {
         Ok((id, instant, time))
     }
 
+    fn report_expiry(&self, written: Instant) {
+        self.operation.set_lock_expiry(Some(written + self.repository.storage().timing.lock_valid));
+    }
+
     fn keep_fresh(&self, stop: &Control) {
         let period = self.repository.storage().timing.refresh;
         let mut pause = period;
@@ -248,6 +259,7 @@ impl Holder {
         self.confirm(control)?;
         if let Some(current) = &mut lock(&self.state).current {
             *current = new;
+            self.report_expiry(new.1);
         }
         self.remove_old(control);
         Ok(())

@@ -5,15 +5,16 @@
 use std::{convert::Infallible, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use jiff::Timestamp;
 use reqwest::{
     Client, Method, RequestBuilder, StatusCode, Url,
-    header::{CONTENT_LENGTH, HeaderMap, RANGE},
+    header::{CONTENT_LENGTH, HeaderMap, RANGE, RETRY_AFTER},
 };
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use rustls_platform_verifier::BuilderVerifierExt;
-use waifud_common::causes;
+use waifud_common::{causes, mutex::lock};
 
-use super::Watchdog;
+use super::{Advice, Watchdog};
 use crate::{Access, BackupError, Result};
 
 const CONNECT: Duration = Duration::from_secs(10);
@@ -68,6 +69,14 @@ pub(crate) fn describe(error: reqwest::Error) -> String {
     if error.is_timeout() { "timed out".to_owned() } else { causes::chain(cause) }
 }
 
+/// The pause that a `Retry-After` asks for, in seconds or as a date (RFC 9110, 10.2.3).
+fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
+    match value.parse() {
+        Ok(seconds) => Some(Duration::from_secs(seconds)),
+        Err(_) => Duration::try_from(jiff::fmt::rfc2822::parse(value).ok()?.timestamp().duration_since(now)).ok(),
+    }
+}
+
 pub(super) struct Http {
     client: Client,
     pub(super) location: String,
@@ -92,6 +101,12 @@ impl Http {
     pub(super) async fn send(&self, request: RequestBuilder, watchdog: &Watchdog) -> Result<Answer> {
         let mut response = request.send().await.map_err(|error| self.broken(error))?;
         watchdog.reset();
+        let asked =
+            response.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?, Timestamp::now()));
+        *lock(&watchdog.advice) = Advice {
+            may_be_full: response.status() == StatusCode::INTERNAL_SERVER_ERROR,
+            retry_after: asked.unwrap_or_default(),
+        };
         let mut body = Vec::with_capacity((response.content_length().unwrap_or(0) as usize).min(ANSWER_MAX));
         while let Some(piece) = response.chunk().await.map_err(|error| self.broken(error))? {
             if body.len() + piece.len() > ANSWER_MAX {
@@ -163,5 +178,16 @@ impl Http {
             ));
         }
         BackupError::Unreachable(format!("could not reach {}: {cause}", self.location))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date() {
+        let seconds = |value| retry_after(value, Timestamp::UNIX_EPOCH).map(|pause| pause.as_secs());
+        assert_eq!(["7", "Thu, 01 Jan 1970 00:02:00 GMT", "soon"].map(seconds), [Some(7), Some(120), None]);
     }
 }

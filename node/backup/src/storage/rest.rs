@@ -18,6 +18,9 @@ use super::{
 };
 use crate::{Access, BackupError, Result};
 
+/// How often a list must get a 404 before its directory counts as missing.
+const LIST_ATTEMPTS: u32 = 3;
+
 pub(super) struct Rest {
     http: Http,
     url: Url,
@@ -79,7 +82,16 @@ impl Backend for Rest {
     }
 
     async fn list(&self, kind: Kind, watchdog: Watchdog) -> Result<Vec<(String, u64)>> {
-        let answer = self.http.send(self.request(Method::GET, &format!("{}/", kind.directory())), &watchdog).await?;
+        let path = format!("{}/", kind.directory());
+        let mut attempt = 1;
+        let answer = loop {
+            let answer = self.http.send(self.request(Method::GET, &path), &watchdog).await?;
+            // rest-server also answers 404 if a file, such as a lock, vanishes while it lists the directory.
+            if answer.status != StatusCode::NOT_FOUND || attempt == LIST_ATTEMPTS {
+                break answer;
+            }
+            attempt += 1;
+        };
         if answer.status == StatusCode::NOT_FOUND {
             // rclone lists a missing directory as empty, and answers 404 when listing failed. If that counted as
             // "no snapshots", pruning would delete all data.

@@ -3,7 +3,9 @@
 use std::{ops::Range, time::Duration};
 
 use async_trait::async_trait;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use md5::{Digest as _, Md5};
 use reqwest::{Method, StatusCode, Url};
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle, actions::ListObjectsV2};
 
@@ -15,6 +17,9 @@ use crate::{Access, BackupError, Result};
 
 /// How long a signed URL is valid. It is used at once; the rest allows for a clock that is behind.
 const SIGNED_FOR: Duration = Duration::from_mins(30);
+
+/// How many characters of a server's explanation are shown.
+const DETAIL_MAX: usize = 300;
 
 pub(super) struct S3 {
     http: Http,
@@ -48,6 +53,18 @@ impl S3 {
         self.http.send(self.http.request(Method::GET, list.sign(SIGNED_FOR)), watchdog).await
     }
 
+    /// The server's explanation, reduced to what is safe to show. Some servers quote the key in it.
+    fn detail(&self, code: &str, message: &str) -> String {
+        let text = match (code, message) {
+            ("", _) => return String::new(),
+            (_, "") => code.to_owned(),
+            _ => format!("{code}: {message}"),
+        };
+        let text = text.replace(self.credentials.secret(), "***").replace(self.credentials.key(), "***");
+        let safe: String = text.chars().map(|c| if c.is_ascii_graphic() { c } else { ' ' }).take(DETAIL_MAX).collect();
+        format!(" ({safe})")
+    }
+
     /// The codes are from Amazon's "List of error codes"; MinIO and Ceph add their own for a full store.
     fn accepted(&self, answer: Answer) -> Result<Answer> {
         if answer.status.is_success() {
@@ -55,17 +72,19 @@ impl S3 {
         }
         let location = self.http.location.clone();
         let code = element(&answer, "Code");
-        let detail = if code.is_empty() { String::new() } else { format!(" ({code})") };
+        let detail = self.detail(&code, &element(&answer, "Message"));
         Err(match code.as_str() {
             "NoSuchBucket" => BackupError::Missing(location),
             "QuotaExceeded" | "XMinioStorageFull" | "XMinioAdminBucketQuotaExceeded" => BackupError::Full(location),
-            "RequestTimeout" => BackupError::Unreachable(format!("{location} answered{detail}")),
-            "PermanentRedirect" | "AuthorizationQueryParametersError" | "AuthorizationHeaderMalformed" => {
-                BackupError::Location(format!(
-                    "{location} is not in the region {}{detail}; use the bucket's region and that region's host",
-                    self.bucket.region()
-                ))
-            }
+            "RequestTimeout" | "BadDigest" => BackupError::Unreachable(format!("{location} answered{detail}")),
+            "PermanentRedirect"
+            | "AuthorizationQueryParametersError"
+            | "AuthorizationHeaderMalformed"
+            | "LocationConstraintConflict"
+            | "IllegalLocationConstraintException" => BackupError::Location(format!(
+                "{location} is not in the region {}{detail}; use the bucket's region and that region's host",
+                self.bucket.region()
+            )),
             _ if code == "RequestTimeTooSkewed" || is_about_time(&answer) => {
                 BackupError::Other(format!("{location} refuses this node's time{detail}; correct the clock"))
             }
@@ -80,17 +99,20 @@ fn is_about_time(answer: &Answer) -> bool {
     message.starts_with("Request has expired") || message.starts_with("Request is not")
 }
 
-/// The text of an element of an error document, reduced to what is safe to show.
+/// The text of an element of an error document.
 fn element(answer: &Answer, name: &str) -> String {
     let body = String::from_utf8_lossy(&answer.body);
     let text = body.split_once(&format!("<{name}>")).map_or("", |(_, rest)| rest);
-    text.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == ' ').take(80).collect()
+    let text = text.split('<').next().unwrap_or_default().trim().to_owned();
+    let entities = [("&apos;", "'"), ("&#39;", "'"), ("&quot;", "\""), ("&#34;", "\""), ("&amp;", "&")];
+    entities.into_iter().fold(text, |text, (entity, character)| text.replace(entity, character))
 }
 
-/// Amazon, Backblaze, Wasabi, Scaleway and others name their hosts `s3.REGION.DOMAIN`.
+/// Amazon, Backblaze, Wasabi, Scaleway and others name their hosts `s3.REGION.DOMAIN`; Hetzner leaves out `s3.`.
 fn region_of(host: &str) -> &str {
     match host.split('.').collect::<Vec<_>>()[..] {
         ["s3", "dualstack", region, _, _, ..] | ["s3", region, _, _, ..] if region.contains('-') => region,
+        [region, "your-objectstorage", "com"] => region,
         _ => "us-east-1",
     }
 }
@@ -148,8 +170,13 @@ impl Backend for S3 {
     }
 
     async fn write(&self, kind: Kind, name: &str, content: Bytes, watchdog: Watchdog) -> Result<()> {
-        let url = self.bucket.put_object(Some(&self.credentials), &self.key(kind, name)).sign(SIGNED_FOR);
-        self.accepted(self.http.upload(self.http.request(Method::PUT, url), content, &watchdog).await?).map(drop)
+        // A bucket with Object Lock requires the checksum, and a signed URL does not cover the content otherwise.
+        let checksum = STANDARD.encode(Md5::digest(&content));
+        let key = self.key(kind, name);
+        let mut put = self.bucket.put_object(Some(&self.credentials), &key);
+        put.headers_mut().insert("content-md5", checksum.as_str());
+        let request = self.http.request(Method::PUT, put.sign(SIGNED_FOR)).header("content-md5", checksum.as_str());
+        self.accepted(self.http.upload(request, content, &watchdog).await?).map(drop)
     }
 
     async fn remove(&self, kind: Kind, name: &str, watchdog: Watchdog) -> Result<()> {
@@ -172,6 +199,7 @@ mod tests {
         assert_eq!(region_of("s3.eu-west-1.amazonaws.com"), "eu-west-1");
         assert_eq!(region_of("s3.dualstack.eu-west-1.amazonaws.com"), "eu-west-1");
         assert_eq!(region_of("s3.us-west-004.backblazeb2.com"), "us-west-004");
+        assert_eq!(region_of("fsn1.your-objectstorage.com"), "fsn1");
         assert_eq!(region_of("s3.my-company.com"), "us-east-1");
         assert_eq!(region_of("s3.amazonaws.com"), "us-east-1");
     }

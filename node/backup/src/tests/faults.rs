@@ -116,7 +116,8 @@ fn full_or_read_only_target_still_restores() {
     let length = filler.metadata().unwrap().len() - 100_000;
     fs::File::options().write(true).open(&filler).unwrap().set_len(length).unwrap();
     repository.forget(&[old.id]).unwrap();
-    assert!((1..300_000).contains(&repository.prune(&control).unwrap().freed));
+    let pruned = repository.prune(&control).unwrap();
+    assert!((1..300_000).contains(&pruned.freed) && pruned.is_cramped, "{pruned:?}");
     readable();
 
     succeeded(Command::new("mount").args(["-o", "remount,bind,ro"]).arg(&dir).output().unwrap());
@@ -244,6 +245,10 @@ fn errors_of_s3_name_their_cause_and_no_key() {
         (403, "SignatureDoesNotMatch", "", "credentials"),
         (403, "AccessDenied", "Request has expired", "clock"),
         (400, "AuthorizationQueryParametersError", "", "region"),
+        (400, "LocationConstraintConflict", "", "region"),
+        (400, "InvalidRequest", "Content-MD5 is\nrequired.", "(InvalidRequest: Content-MD5 is required.)"),
+        (403, "InvalidAccessKeyId", "The key &apos;AKIAKEY&apos; is not valid", "The key '***' is not valid"),
+        (400, "Long", "long ".repeat(1000).as_str(), "Long: long"),
         (403, "QuotaExceeded", "", "is full"),
         (503, "SlowDown", "", "SlowDown"),
         (307, "", "", "final address"),
@@ -256,6 +261,18 @@ fn errors_of_s3_name_their_cause_and_no_key() {
         assert_fails!(Repository::open(&anonymous, None), Location(_), "access key");
         let access = Access { user: Some("AKIAKEY".into()), secret: Some("secret".into()), ..anonymous };
         let error = Repository::open_with(&access, None, quick()).unwrap_err().to_string();
-        assert!(error.contains(expected) && !error.contains("AKIAKEY"), "{error}");
+        assert!(error.contains(expected) && !error.contains("AKIAKEY") && error.len() < 500, "{error}");
     }
+}
+
+#[test]
+fn upload_to_s3_has_a_signed_checksum() {
+    let server = Fake::new(|request| {
+        let is_sent = request.head.iter().any(|line| line == "content-md5: kAFQmDzST7DWlj99KOF/cg==");
+        let is_signed = request.path.contains("X-Amz-SignedHeaders=content-md5%3Bhost");
+        Reply::Status(if is_sent && is_signed { 200 } else { 400 }, Vec::new())
+    });
+    let anonymous = access(format!("s3:http://{}/bucket", server.address));
+    let access = Access { user: Some("key".into()), secret: Some("secret".into()), ..anonymous };
+    Storage::new(&access, quick()).unwrap().write(Kind::Index, "a", "abc".into(), &Control::default()).unwrap();
 }

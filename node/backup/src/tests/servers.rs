@@ -59,11 +59,15 @@ pub(super) fn moto() -> (Process, Access) {
 pub(super) struct Request {
     pub(super) method: String,
     pub(super) path: String,
+    /// The request line and the headers.
+    pub(super) head: Vec<String>,
     pub(super) body: Vec<u8>,
 }
 
 pub(super) enum Reply {
     Status(u16, Vec<u8>),
+    /// Answers 429 with a `Retry-After` of so many seconds.
+    Busy(u64),
     /// Closes the connection.
     Hangup,
     /// Waits until the client gives up.
@@ -120,7 +124,7 @@ fn converse(mut stream: TcpStream, answer: &dyn Fn(&Request) -> Reply) -> io::Re
         .map_or(0, |n| n.parse().unwrap());
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
-    match answer(&Request { method: method.to_owned(), path: path.to_owned(), body }) {
+    match answer(&Request { method: method.to_owned(), path: path.to_owned(), head: head.clone(), body }) {
         Reply::Status(status, body) => {
             let length = body.len();
             write!(
@@ -129,6 +133,7 @@ fn converse(mut stream: TcpStream, answer: &dyn Fn(&Request) -> Reply) -> io::Re
             )?;
             stream.write_all(if method == "HEAD" { &[] } else { &body })
         }
+        Reply::Busy(seconds) => write!(stream, "HTTP/1.1 429 X\r\nconnection: close\r\nretry-after: {seconds}\r\n\r\n"),
         Reply::Hangup => Ok(()),
         Reply::Silence => io::copy(&mut reader, &mut io::sink()).map(drop),
         Reply::Trickle => {

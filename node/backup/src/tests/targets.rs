@@ -57,8 +57,8 @@ fn suite(access: &Access) {
     // The first pack is now half unused, and must be rewritten.
     repository.forget(&[first.id.clone(), first.id.clone()]).unwrap();
     assert_fails!(repository.verify(&first.id, &control), NoBackup(_));
-    let freed = repository.prune(&control).unwrap().freed;
-    assert!(freed > MIB as u64, "{freed}");
+    let pruned = repository.prune(&control).unwrap();
+    assert!(pruned.freed > MIB as u64 && !pruned.is_cramped, "{pruned:?}");
     assert_eq!(again.list().unwrap(), [third.clone(), second.clone()]);
     assert_eq!(count(&repository, Kind::Lock), 0);
     restic(access, &["check", "--read-data"]);

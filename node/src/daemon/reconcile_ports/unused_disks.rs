@@ -78,7 +78,7 @@ impl Owner {
 /// The disks that no VM of this node uses, each with the reason.
 fn unused(disks: &[(DiskFile, Owner)]) -> Vec<(String, ByteSize)> {
     let with_reason = disks.iter().filter_map(|(disk, owner)| Some((disk, owner.why_unused(disk.is_kept)?)));
-    with_reason.map(|(disk, why)| (format!("{} ({}, {why})", disk.path.display(), disk.size), disk.size)).collect()
+    with_reason.map(|(disk, why)| (format!("{} ({}, {why})", disk.name(), disk.size), disk.size)).collect()
 }
 
 impl UnusedDisks {
@@ -94,22 +94,18 @@ impl UnusedDisks {
 }
 
 fn judge(unused: &[(String, ByteSize)]) -> Finding {
-    let Some((example, _)) = unused.first() else {
+    if unused.is_empty() {
         return Finding::well(Check::Other, "every VM disk here is used by a VM of this node");
-    };
+    }
     let total: ByteSize = unused.iter().map(|(_, size)| *size).sum();
     let shown: Vec<_> = unused.iter().take(SHOWN).map(|(disk, _)| disk.as_str()).collect();
     let more = unused.len().saturating_sub(SHOWN);
     let more = if more == 0 { String::new() } else { format!(", and {more} more") };
-    let path = example.split(" (").next().unwrap_or_default();
     Finding::warning(
         Check::Other,
         format!("{} disks that no VM of this node uses take {total}: {}{more}", unused.len(), shown.join(", ")),
         "no user asked for their deletion, so waifud keeps them: they may hold the only copy of a VM's data",
-        format!(
-            "save what you need (qemu-img convert -O qcow2 {path} copy.qcow2, then waifuctl template add NAME --file copy.qcow2); \
-             delete the others with waifuctl disk delete"
-        ),
+        "give one to a VM of this node: waifuctl disk attach VM NAME FILE. Delete the others: waifuctl disk delete FILE",
     )
 }
 
@@ -140,7 +136,7 @@ mod tests {
         let disk = |n: u8, is_kept| DiskFile {
             is_deleted: false,
             pool: Default::default(),
-            which: None,
+            which: Some(waifud_storage::volumes::Which::Root(1)),
             vm: vm(n),
             path: format!("/volumes/{n}.qcow2").into(),
             size: ByteSize::gib(1),
@@ -160,8 +156,13 @@ mod tests {
         let found = judge(&unused(&[owned(1, false), owned(1, true), owned(2, false), owned(4, false)]));
         assert_eq!(
             found.seen,
-            "3 disks that no VM of this node uses take 3 GiB: /volumes/1.qcow2 (1 GiB, VM web-1 no longer uses it), \
-             /volumes/2.qcow2 (1 GiB, last known as VM web-1), /volumes/4.qcow2 (1 GiB, of an unknown VM)"
+            format!(
+                "3 disks that no VM of this node uses take 3 GiB: {}.qcow2 (1 GiB, VM web-1 no longer uses it), \
+                 {}.qcow2 (1 GiB, last known as VM web-1), {}.qcow2 (1 GiB, of an unknown VM)",
+                vm(1),
+                vm(2),
+                vm(4)
+            )
         );
         assert!(found.remedy.is_some_and(|remedy| remedy.contains("qemu-img convert -O qcow2 /volumes/1.qcow2")));
     }

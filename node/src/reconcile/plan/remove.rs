@@ -2,7 +2,7 @@
 //! address the VM had, so an interrupted removal needs it to finish.
 
 use super::{GuestTimeouts, Hold, Observed, Obstacle, Plan, Recent, Step, stop::ask_to_stop};
-use waifud_model::{observed::VmState, vm::Vm};
+use waifud_model::{hardware::Firmware, observed::VmState, vm::Vm};
 
 /// For a VM that still has its record. A guest that lives on in a plain domain is shut down in order.
 pub(super) fn delete(vm: &Vm, seen: &Observed, recent: &Recent, timeouts: &GuestTimeouts) -> Plan {
@@ -15,7 +15,12 @@ pub(super) fn delete(vm: &Vm, seen: &Observed, recent: &Recent, timeouts: &Guest
         }
     }
     let mut plan = remove(seen, true);
-    if vm.removal.is_some() || !vm.history.detached.is_empty() {
+    // Disks in a pool that is away return later, and need the record for an undelete.
+    if !seen.has_volumes() && seen.named != Default::default() && !vm.delete_now {
+        plan.steps.insert(usize::from(plan.steps.first() == Some(&Step::ForceStop)), Step::RemoveVolumes);
+    }
+    let has_variables = vm.spec.hardware.firmware == Firmware::Uefi && !vm.delete_now && seen.domain.is_some();
+    if vm.removal.is_some() || !vm.history.detached.is_empty() || has_variables {
         // The node has notes of such a VM even if it has no disks. A released one's domain is gone after the hand-over.
         plan.steps.retain(|step| *step != Step::RemoveVolumes && !(vm.is_released() && *step == Step::Undefine));
         let after_stop = usize::from(plan.steps.first() == Some(&Step::ForceStop));

@@ -185,7 +185,11 @@ impl Pool for DirPool {
                     Some(_) => return Err(VolumeError::Foreign { path, why: "it is not a file".to_owned() }),
                     None => {}
                 }
-                found.chain = found.chain.max(tree.chain(file).count() + 1);
+                let chain = tree.chain(file).count() + 1;
+                found.chain = found.chain.max(chain);
+                if let Some((_, which)) = Which::of_file(disk).filter(|_| chain > super::CHAIN_MERGE_FROM) {
+                    found.crowding.insert(which, tree.lengthening(file));
+                }
             }
             for (snapshot, parts) in &tree.snapshots {
                 let incomplete =
@@ -293,6 +297,17 @@ impl Pool for DirPool {
 
     async fn snapshot(&self, vm: VmId, disks: &[Which], snapshot: &Snapshot) -> Result<()> {
         self.record(vm, disks, snapshot.clone()).await
+    }
+
+    async fn describe(&self, vm: VmId, _: &[Which], snapshot: &Snapshot) -> Result<()> {
+        let new = snapshot.clone();
+        on_thread(&self.files(vm), move |files| {
+            files.change(|tree| {
+                tree.snapshots.iter_mut().filter(|(old, _)| old.id == new.id).for_each(|(old, _)| old.clone_from(&new));
+                Ok(())
+            })
+        })
+        .await
     }
 
     async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()> {

@@ -35,6 +35,8 @@ pub(super) struct Contents {
     pub(super) snapshots: Vec<Snapshot>,
     /// The most files that one of the disks consists of, including the image.
     pub(super) chain: usize,
+    /// For each disk with a long chain, the snapshots whose deletion shortens it.
+    pub(super) crowding: BTreeMap<Which, Vec<SnapshotId>>,
     /// Whether a guest may have other files open than `disks`, because a step for it has begun.
     pub(super) unsettled: bool,
 }
@@ -138,7 +140,7 @@ pub(super) trait Pool: Send + Sync + Debug {
     /// Records a snapshot of these disks, all or none.
     async fn snapshot(&self, vm: VmId, disks: &[Which], snapshot: &Snapshot) -> Result<()>;
 
-    /// Replaces the description of a snapshot that needed no switch.
+    /// Replaces the description of a snapshot.
     async fn describe(&self, _vm: VmId, _disks: &[Which], _snapshot: &Snapshot) -> Result<()> {
         Ok(())
     }

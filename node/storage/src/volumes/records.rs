@@ -7,7 +7,7 @@
 //!   <disk>.moving          two pools; the copy in the one that <disk> does not name is incomplete or outdated
 //!   <pool>.pool            the id of a pool
 //!   <vm>.<snapshot>.uefi   the UEFI variables of a snapshot
-//!   <disk>.uefi            those for a root disk that has not been started yet
+//!   <disk>.uefi            those for a root disk that has not been started yet, or whose VM was deleted
 //!   <vm>.original.xml, …   see `DomainNote`
 //! ```
 
@@ -95,7 +95,14 @@ impl Records {
 
     pub(super) fn forget(&self, vm: VmId, which: &Which) -> Result<()> {
         crash_point(vm)?;
-        [UEFI, MOVING, "", KEPT].into_iter().try_for_each(|end| unlink(&self.0, &(which.file(vm) + end)))
+        unlink(&self.0, &(which.file(vm) + UEFI))?;
+        self.forget_place(vm, which)
+    }
+
+    /// The same, but its UEFI variables stay.
+    pub(super) fn forget_place(&self, vm: VmId, which: &Which) -> Result<()> {
+        crash_point(vm)?;
+        [MOVING, "", KEPT].into_iter().try_for_each(|end| unlink(&self.0, &(which.file(vm) + end)))
     }
 
     pub(super) fn forget_all(&self, vm: VmId) -> Result<()> {

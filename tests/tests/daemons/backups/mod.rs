@@ -1,6 +1,7 @@
 //! Backups of a VM that is off, with real disks, real targets and stock restic.
 
 mod failures;
+mod retention;
 mod schedules;
 
 use super::{lines::ctl, support::with_template};

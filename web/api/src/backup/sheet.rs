@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 use utoipa::ToSchema;
+use waifud_common::text::unix_lines;
 use waifud_model::backup::Access;
 
 const LOCATION: &str = "RESTIC_REPOSITORY";
@@ -104,7 +105,9 @@ impl FromStr for RecoverySheet {
     type Err = SheetError;
 
     fn from_str(text: &str) -> Result<Self, SheetError> {
-        let variables = variables(&text.replace("\r\n", "\n"))?;
+        // The first line shows whether an editor changed the line ends. If not, a CR is part of a value.
+        let is_converted = text.split('\n').next().is_some_and(|first| first.contains('\r'));
+        let variables = if is_converted { variables(&unix_lines(text)) } else { variables(text) }?;
         let get = |name: &str| variables.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.clone());
         let location = get(LOCATION).ok_or(SheetError::Missing(LOCATION))?;
         let password = get(PASSWORD).ok_or(SheetError::Missing(PASSWORD))?;
@@ -161,10 +164,18 @@ mod tests {
     }
 
     #[test]
-    fn sheet_is_read_back_with_either_line_end() {
-        for text in [sheet().text(), sheet().text().replace('\n', "\r\n"), sheet().text().trim_end().to_owned()] {
+    fn sheet_is_read_back_with_any_line_end() {
+        for end in ["\n", "\r\n", "\r"] {
+            let text = sheet().text().replace('\n', end);
             assert_eq!(text.parse(), Ok(sheet()));
+            assert_eq!(text.trim_end().parse(), Ok(sheet()));
         }
+    }
+
+    #[test]
+    fn line_ends_in_a_password_are_kept() {
+        let sheet = RecoverySheet { password: "a\r\nb\rc".to_owned(), ..sheet() };
+        assert_eq!(sheet.text().parse(), Ok(sheet));
     }
 
     #[test]

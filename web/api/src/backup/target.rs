@@ -4,7 +4,7 @@ use super::RecoverySheet;
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     labels::Labels,
     name::{NodeName, TargetName, VmName},
@@ -40,6 +40,10 @@ pub struct BackupTarget {
     /// Why that failed the last time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// In the answer to a prune: the bytes that it has freed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub freed: Option<ByteSize>,
 }
 
 /// A target to add, or new settings for one.
@@ -53,6 +57,16 @@ pub struct BackupTargetSet {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub rate: Option<ByteSize>,
+}
+
+/// The query of `PUT /backup-targets/{name}`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct BackupTargetQuery {
+    /// Refuse a location without a repository, instead of creating one.
+    #[serde(default)]
+    pub existing: bool,
 }
 
 /// A schedule of backups into one target. A request without `every` and `keep` ends it.

@@ -97,6 +97,29 @@ impl Client {
         self.without_timeout(self.write(Method::PUT, path, self.json(set)?, &IdempotencyKey::random())).await
     }
 
+    /// The same, but refuses a location without a repository.
+    pub async fn open_backup_target(
+        &self,
+        name: &TargetName,
+        set: &BackupTargetSet,
+    ) -> Result<Answer<BackupTarget>, ClientError> {
+        let path = paths::backup(paths::BACKUP_TARGET, name) + "?existing=true";
+        self.without_timeout(self.write(Method::PUT, path, self.json(set)?, &IdempotencyKey::random())).await
+    }
+
+    /// Lets the smaller retention rules of a schedule's VMs take effect now.
+    pub async fn expire_backups_now(
+        &self,
+        of: &BackupSchedule,
+    ) -> Result<Answer<crate::snapshot::Expiring>, ClientError> {
+        self.post(paths::BACKUP_SCHEDULES_NOW.to_owned(), self.json(of)?, &IdempotencyKey::random()).await
+    }
+
+    /// Keeps a backup from expiring.
+    pub async fn keep_backup(&self, id: Sha256) -> Result<Answer<Backup>, ClientError> {
+        self.post_job(paths::backup(paths::BACKUP_KEEP, id)).await
+    }
+
     /// Removes a target. Its repository stays as it is.
     pub async fn remove_backup_target(&self, name: &TargetName) -> Result<Answer<()>, ClientError> {
         self.without_body(Method::DELETE, paths::backup(paths::BACKUP_TARGET, name)).await

@@ -142,7 +142,7 @@ impl Client {
     /// As every call: see [`ClientError`].
     pub async fn vms(&self, filter: &Filter) -> Result<Answer<Vec<Vm>>, ClientError> {
         let query = if filter.is_empty() { vec![] } else { vec![("filter", filter.to_string())] };
-        self.get(with_query(paths::VMS, &query)).await
+        self.get(with_query(paths::VMS, &query)).await.inspect(|answer: &Answer<Vec<Vm>>| self.note_vms(&answer.value))
     }
 
     /// Gets one VM.
@@ -150,7 +150,10 @@ impl Client {
     /// # Errors
     /// As every call: see [`ClientError`].
     pub async fn vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
-        self.get(paths::vm(paths::VM, name)).await
+        let by_name_alone = Self { known_vms: None, ..self.clone() };
+        let answer: Answer<Vm> = by_name_alone.get(paths::vm(paths::VM, name)).await?;
+        self.note_vms(std::slice::from_ref(&answer.value));
+        Ok(answer)
     }
 
     /// Creates a VM. The answer arrives when the cluster has agreed. The VM's node then still has to prepare it.

@@ -169,6 +169,9 @@ impl Client {
             if index > 0 {
                 request = request.header(headers::INDEX, index);
             }
+            if let Some(id) = self.expected_vm(path) {
+                request = request.header(headers::VM_ID, id.to_string());
+            }
             let reason = match timeout(self.inner.config.answer_timeout, request.send()).await {
                 Err(_) => "no answer in time".to_owned(),
                 Ok(Err(error)) => plain(&error),

@@ -44,6 +44,15 @@ impl Client {
         self.post(paths::vm(paths::VM_UNDELETE, name), Body::Empty, &IdempotencyKey::random()).await
     }
 
+    /// The same under another name. Nodes before version 0.3 ignore that name.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn undelete_vm_as(&self, name: &VmName, to: &VmName) -> Result<Answer<Vm>, ClientError> {
+        let path = with_query(&paths::vm(paths::VM_UNDELETE, name), &[("as", to.to_string())]);
+        self.post(path, Body::Empty, &IdempotencyKey::random()).await
+    }
+
     /// Deletes a VM and its disks immediately, which cannot be undone.
     ///
     /// # Errors

@@ -30,6 +30,7 @@ mod error;
 mod events;
 mod history;
 mod import;
+mod known_vms;
 mod net;
 mod newer;
 mod page;
@@ -117,6 +118,7 @@ pub struct Client {
     inner: Arc<Inner>,
     /// Whether writes have the header [`UNCHECKED`](crate::headers::UNCHECKED).
     unchecked: bool,
+    known_vms: Option<Arc<known_vms::KnownVms>>,
 }
 
 #[derive(Debug)]
@@ -153,7 +155,7 @@ impl Client {
         let hosts = config.endpoints.iter().map(|e| Host::new(e.clone(), &config)).collect::<Result<_, _>>()?;
         let (preferred, index) = (AtomicUsize::new(0), AtomicU64::new(0));
         let inner = Inner { config, hosts, preferred, index, cas: OnceLock::new() };
-        Ok(Self { inner: Arc::new(inner), unchecked: false })
+        Ok(Self { inner: Arc::new(inner), unchecked: false, known_vms: None })
     }
 
     /// With `true`, this client stores the user-data and network-config of VMs even if they fail the checks.

@@ -154,6 +154,9 @@ impl Client {
         if index > 0 {
             builder = builder.header(headers::INDEX, index);
         }
+        if let Some(id) = self.expected_vm(&request.path) {
+            builder = builder.header(headers::VM_ID, id.to_string());
+        }
         if self.inner.config.linearizable {
             builder = builder.header(headers::CONSISTENCY, "linearizable");
         }

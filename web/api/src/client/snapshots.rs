@@ -109,6 +109,22 @@ impl Client {
         self.put_json(paths::SCHEDULES.to_owned(), schedule).await
     }
 
+    /// Lets the smaller retention rules of a schedule's VMs take effect now.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn expire_snapshots_now(&self, of: &Schedule) -> Result<Answer<crate::snapshot::Expiring>, ClientError> {
+        self.post(paths::SCHEDULES_NOW.to_owned(), self.json(of)?, &IdempotencyKey::random()).await
+    }
+
+    /// Keeps a snapshot from expiring.
+    ///
+    /// # Errors
+    /// As every call: see [`ClientError`].
+    pub async fn keep_snapshot(&self, vm: &VmName, name: &SnapshotName) -> Result<Answer<Snapshot>, ClientError> {
+        self.post_job(paths::vm(paths::VM_SNAPSHOT_KEEP, vm).replace("{snapshot}", name.as_str())).await
+    }
+
     pub(super) async fn post_job<T: DeserializeOwned>(&self, path: String) -> Result<Answer<T>, ClientError> {
         self.without_timeout(self.write(Method::POST, path, Body::Empty, &IdempotencyKey::random())).await
     }

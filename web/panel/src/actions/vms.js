@@ -1,18 +1,17 @@
 // What can be done to one VM or to several, for the list and for the page of a VM.
 import { send } from "../api/client.js";
-import { count, size } from "../logic/format.js";
+import { size } from "../logic/format.js";
 import { enqueue } from "../store/queue.js";
 import { putVm, store, whyNoChange, whyNotAllowed } from "../store/store.js";
-import { ask } from "../ui/dialog.js";
 
 /** @param {Vm} vm @param {string} verb `start`, `stop`, `reboot`, `pause` or `resume`, with an optional query */
 export async function power(vm, verb) {
-  putVm(await send("POST", `/vms/${vm.name}/${verb}`));
+  putVm(await send("POST", `/vms/${vm.id}/${verb}`));
 }
 
 /** Changes fields of a VM. @param {Vm} vm @param {object} patch @returns {Promise<Vm>} */
 export async function changeVm(vm, patch) {
-  const changed = await send("PATCH", `/vms/${vm.name}`, patch);
+  const changed = await send("PATCH", `/vms/${vm.id}`, patch);
   putVm(changed);
   return changed;
 }
@@ -37,27 +36,4 @@ export function disksText(vm) {
   return [`root ${size(vm.disk)}`, ...Object.entries(vm.disks).map(([name, bytes]) => `${name} ${size(bytes)}`)].join(
     ", ",
   );
-}
-
-/** Asks for the name of one VM, or the number of several. @param {readonly Vm[]} vms @param {() => void} afterwards */
-export function askToDelete(vms, afterwards) {
-  const isOne = vms.length === 1;
-  const what = isOne ? vms[0].name : count(vms.length, "VM");
-  /** @param {Vm} vm @param {string} now */
-  const remove = async (vm, now) => putVm(await send("DELETE", `/vms/${vm.name}${now ? "?now=true" : ""}`));
-  ask({
-    title: `Delete ${what}?`,
-    text: "These disks are deleted with their snapshots. Their node keeps them for a limited time, during which the list of VMs offers to restore them.",
-    lines: vms.map((vm) => [vm.protected ? `${vm.name} (protected, so it stays)` : vm.name, disksText(vm)]),
-    fields: [{ name: "now", kind: "check", label: "Erase the disks at once; this cannot be undone" }],
-    confirm: isOne ? vms[0].name : String(vms.length),
-    submit: `Delete ${what}`,
-    cancel: isOne ? "Keep it" : "Keep them",
-    risk: true,
-    async run({ now }) {
-      if (isOne) await remove(vms[0], now);
-      else forEach(vms, "Delete", (vm) => remove(vm, now).then(() => `Accepted; ${vm.node} removes it.`));
-      afterwards();
-    },
-  });
 }

@@ -10,7 +10,11 @@ const ATTEMPTS = 4;
 let lastWrite = 0;
 
 /** Callbacks of the store, which this module must not import. */
-export const hooks = { changed() {}, signedOut() {}, warned(/** @type {string} */ _text) {} };
+export const hooks = {
+  changed() {},
+  signedOut() {},
+  warned(/** @type {string} */ _text, /** @type {string | undefined} */ _vmId) {},
+};
 
 export class ApiError extends Error {
   /** @param {Problem} problem */
@@ -43,14 +47,20 @@ function refusal(status, body) {
   return new ApiError({ code: "", status, detail: `the server answered with status ${status}` });
 }
 
+/** Paths contain the id of a VM, never its name, which can pass to another VM. @param {string} path */
+const vmIdIn = (path) => /^\/vms\/([^/?]+)/.exec(path)?.[1];
+
 /**
  * Sends one request, and returns a successful response.
  * @param {string} path below /api/v1
  * @param {RequestInit & {headers?: Record<string, string>}} init
+ * @param {string} [vmId] the VM that the request is for
  */
-export async function request(path, init) {
+export async function request(path, init, vmId = vmIdIn(path)) {
   /** @type {Record<string, string>} */
   const headers = { ...init.headers };
+  // Without this header, a VM whose name looks like the id would get the request.
+  if (vmId) headers["waifu-vm-id"] = vmId;
   if (lastWrite) headers["waifu-index"] = String(lastWrite);
   const response = await fetch(`/api/v1${path}`, { ...init, headers, cache: "no-store" }).catch(() => {
     throw noAnswer(Boolean(init.method) && !path.includes("dry_run"));
@@ -75,20 +85,25 @@ export async function read(path) {
 
 /**
  * Makes a change, or tries one if the path asks for a dry run.
- * @param {string} method @param {string} path @param {object} [body] @param {Record<string, string>} [extraHeaders]
+ * @param {string} method @param {string} path @param {object} [body]
+ * @param {object} [options]
+ * @param {string} [options.vmId] needed if the id of the VM is in the body or the query
+ * @param {(text: string) => void} [options.onWarning] replaces the task strip, and also gets the warning of a dry run
  */
-export async function send(method, path, body, extraHeaders) {
+export async function send(method, path, body, { vmId = vmIdIn(path), onWarning } = {}) {
   const isDryRun = path.includes("dry_run=true");
-  const headers = { ...extraHeaders };
+  /** @type {Record<string, string>} */
+  const headers = {};
   if (!isDryRun) headers["idempotency-key"] = crypto.randomUUID();
   if (body) headers["content-type"] = "application/json";
   for (let attempt = 1; ; attempt++) {
     try {
-      const response = await request(path, { method, headers, body: body && JSON.stringify(body) });
+      const response = await request(path, { method, headers, body: body && JSON.stringify(body) }, vmId);
       lastWrite = Math.max(lastWrite, Number(response.headers.get("waifu-index")));
       if (!isDryRun) hooks.changed();
       const warning = response.headers.get("waifu-warning");
-      if (warning && !isDryRun) hooks.warned(warning);
+      if (warning && onWarning) onWarning(warning);
+      else if (warning && !isDryRun) hooks.warned(warning, vmId);
       return response.status === 204 ? undefined : await response.json();
     } catch (error) {
       if (attempt === ATTEMPTS || !REPEATABLE.has(problemOf(error).code)) throw error;

@@ -212,6 +212,8 @@ interface Snapshot {
   live: boolean;
   frozen: boolean;
   complete: boolean;
+  /** The root disk has no name. */
+  disks: { name?: string }[];
 }
 
 interface Schedule {
@@ -273,10 +275,12 @@ interface ApiToken {
 interface HostDisk {
   node: string;
   file: string;
+  pool: string;
   size: number;
   standing: string;
   vm_id: string;
   vm?: string;
+  why?: string;
   deleted_at?: string;
 }
 

@@ -9,8 +9,8 @@ const RETRY_AFTER = 2000;
 /** The close code for a viewer who is not, or no longer, allowed. */
 const NOT_ALLOWED = 1008;
 
-const vmName = new URLSearchParams(location.search).get("vm") ?? "";
-const vmPath = `/vms/${encodeURIComponent(vmName)}`;
+const parameters = new URLSearchParams(location.search);
+const vmPath = `/vms/${encodeURIComponent(parameters.get("id") ?? "")}`;
 
 /** @param {string} id */
 export const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
@@ -46,5 +46,5 @@ export function stayConnected(endpoint, protocols, use) {
 }
 
 applyTheme();
-document.title = `${vmName} · ${document.title}`;
+document.title = `${parameters.get("vm")} · ${document.title}`;
 byId("window").hidden = window.parent === window;

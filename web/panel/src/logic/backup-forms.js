@@ -30,6 +30,18 @@ export function scheduleFor({ what, labels: text }) {
   return what === "cluster" ? { cluster: true } : { labels };
 }
 
+/** The ways to restore a backup. It never replaces a VM that is another guest. @param {Backup} backup @param {readonly Vm[]} vms */
+export function restoreChoices({ vm, former }, vms) {
+  if (!vms.some(({ name }) => name === vm)) {
+    return [
+      { value: "again", label: "With its own name and identity" },
+      { value: "beside", label: "As a copy with a new identity" },
+    ];
+  }
+  const beside = { value: "beside", label: "Beside it, under another name" };
+  return former ? [beside] : [beside, { value: "over", label: "Over it, in its place" }];
+}
+
 /** The query of a restore. `how` is `beside`, `over`, or `again` for a VM that is gone. @param {Record<string, string>} values */
 export function restoreQuery({ how, to, node, pool, stopped }) {
   if (how === "beside" && !to) throw new Error("a copy needs a name");

@@ -1,6 +1,7 @@
 // The queue for this page's own long or many requests. Each job keeps its result until the user clears it.
 import Alpine from "@alpinejs/csp";
 import { hooks, problemOf } from "../api/client.js";
+import { store } from "./store.js";
 
 /**
  * @typedef {object} Job
@@ -71,7 +72,10 @@ function report(result) {
 /** @param {string} title @param {unknown} error */
 export const reportFailure = (title, error) => report({ title, state: "failed", detail: failureText(error) });
 
-hooks.warned = (detail) => report({ title: "A change was made", state: "warning", detail });
+hooks.warned = (detail, vmId) => {
+  const vm = store.vms.find(({ id }) => id === vmId);
+  report({ title: `A change was made${vm ? ` to ${vm.name}` : ""}`, state: "warning", detail });
+};
 
 export function clearFinished() {
   queue.jobs = queue.jobs.filter(isUnfinished);

@@ -8,27 +8,42 @@ function current() {
     parts,
     query: Object.fromEntries(new URLSearchParams(location.search)),
     page: location.pathname + location.search,
+    /** The VM that this entry of the history shows, whatever its name is now. @type {string | undefined} */
+    vmId: history.state?.vmId,
   };
 }
 
-export const route = Alpine.reactive(current());
+/** `visit` grows when the address changes, unless it only follows a renamed VM. */
+export const route = Alpine.reactive({ ...current(), visit: 0 });
 
-/** @param {string} page a path with an optional query @param {{replace?: boolean}} [options] */
-export function go(page, { replace = false } = {}) {
+function navigated() {
+  const next = current();
+  Object.assign(route, next, { visit: route.visit + Number(next.page !== route.page) });
+}
+
+/** @param {string} page a path with an optional query @param {{replace?: boolean, vmId?: string}} [options] */
+export function go(page, { replace = false, vmId } = {}) {
   const pathBefore = location.pathname;
-  if (replace || page === route.page) history.replaceState(null, "", page);
-  else history.pushState(null, "", page);
-  Object.assign(route, current());
+  if (replace || page === route.page) history.replaceState({ vmId }, "", page);
+  else history.pushState({ vmId }, "", page);
+  navigated();
   if (location.pathname !== pathBefore) scrollTo(0, 0);
 }
 
 /** Changes parts of the query without a new entry in the history. @param {Record<string, string>} values */
 export function setQuery(values) {
-  go(location.pathname + query({ ...route.query, ...values }), { replace: true });
+  go(location.pathname + query({ ...route.query, ...values }), { replace: true, vmId: route.vmId });
+}
+
+/** Ties the address of a VM's page to that VM, and gives it the VM's present name. @param {Vm} vm */
+export function followVm({ id, name }) {
+  const path = ["/vms", name, ...route.parts.slice(2)].join("/");
+  history.replaceState({ vmId: id }, "", path + location.search + location.hash);
+  Object.assign(route, current());
 }
 
 export function followLinks() {
-  addEventListener("popstate", () => Object.assign(route, current()));
+  addEventListener("popstate", navigated);
   document.addEventListener("click", (event) => {
     const link = event.target instanceof Element ? event.target.closest("a") : null;
     const isPlainClick = !(event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey);

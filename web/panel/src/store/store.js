@@ -36,6 +36,9 @@ export function putVm(answer) {
   store.vms = Object.freeze(known ? store.vms.map((other) => (other === known ? vm : other)) : [...store.vms, vm]);
 }
 
+/** The id of the VM that has this name now. @param {string | undefined} name */
+export const vmIdOf = (name) => store.vms.find((vm) => vm.name === name)?.id;
+
 /** Why something that works without a quorum is not possible now. @param {import("../logic/rights.js").Need} need */
 export function whyNotAllowed(need) {
   const lost = store.connection === "lost" ? "The node that serves this page does not answer." : "";

@@ -20,7 +20,7 @@ async function readVms() {
   const vms = body.map(completeVm);
   const failed = vms.filter(hasFailed).slice(0, REASONS_MAX);
   // Without its details, a VM is still listed as failed, and its own page reports the problem.
-  const details = await Promise.all(failed.map((vm) => read(`/vms/${vm.name}`).then(completeVm, () => vm)));
+  const details = await Promise.all(failed.map((vm) => read(`/vms/${vm.id}`).then(completeVm, () => vm)));
   store.vms = Object.freeze(vms.map((vm) => details.find(({ id }) => id === vm.id) ?? vm));
   store.stale = headers.get("waifu-stale") ?? "";
 }

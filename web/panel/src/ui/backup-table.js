@@ -1,5 +1,5 @@
 // A list of backups, newest first.
-import { madeAt, proofText, shortId, subjectOf } from "../logic/backups.js";
+import { earlierMark, madeAt, proofText, shortId, subjectOf } from "../logic/backups.js";
 import { capitalized, sentence, size } from "../logic/format.js";
 import { memo } from "../logic/memo.js";
 import { store } from "../store/store.js";
@@ -9,10 +9,7 @@ import { longTable } from "./long-table.js";
 const GUESTS = { off: "while off", frozen: "frozen", running: "like after a power cut" };
 
 /** @param {Backup} backup @returns {Cell} */
-const title = (backup) => [
-  { text: shortId(backup), class: "mono" },
-  backup.former ? { text: "of a former VM", class: "reason small soft" } : "",
-];
+const title = (backup) => [{ text: shortId(backup), class: "mono" }, earlierMark(backup)];
 
 /** @param {Backup} backup @returns {Cell} */
 function condition(backup) {

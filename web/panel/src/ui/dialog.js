@@ -18,7 +18,7 @@ export function ask(dialog) {
     const fields = dialog.fields ?? [];
     const form = Alpine.reactive({ typed: "", isBusy: false, problem: dialog.problem });
     const isUnconfirmed = () => dialog.confirm !== undefined && form.typed.trim() !== dialog.confirm;
-    const openedAt = route.page;
+    const openedAt = route.visit;
 
     function close() {
       element.close();
@@ -26,8 +26,8 @@ export function ask(dialog) {
     }
 
     life.watch(
-      () => route.page,
-      (page) => (page === openedAt ? element.showModal() : close()),
+      () => route.visit,
+      (visit) => (visit === openedAt ? element.showModal() : close()),
     );
     // Closing, rather than only removing it, returns the focus to the button that opened it.
     life.signal.addEventListener("abort", () => element.close());

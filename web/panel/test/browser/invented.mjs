@@ -106,7 +106,9 @@ const steps = {
       ["Reboot", "reboot"],
       ["Snapshot", "snapshots"],
     ]) {
-      const requests = ["dns-1", "dns-2"].map((name) => page.waitForRequest(`**/vms/${name}/${path}`));
+      const requests = cluster.answers["/vms"]
+        .filter(({ name }) => name.startsWith("dns-"))
+        .map(({ id }) => page.waitForRequest(`**/vms/${id}/${path}`));
       await Promise.all([button(page, label).click(), ...requests]);
     }
     await button(page, "Delete…").click();
@@ -121,7 +123,7 @@ const steps = {
     await inspect(page);
   },
 
-  async "pools, cards and the removal of a node send the right requests"(page, cluster) {
+  async "pools, cards, unused disks and node removal send the right requests"(page, cluster) {
     const answers = inventCluster();
     Object.assign(
       answers["/vms"].find(({ name }) => name === "shop-web-1"),
@@ -143,8 +145,30 @@ const steps = {
       bridges: ["br-dmz"],
       macs: "02:00:00:00:00:02",
     });
+    const [{ node, file, vm_id }] = answers["/disks"].disks;
+    await visit(page, "/vms");
+    await page.locator("summary", { hasText: "Unused disks" }).click();
+    await row(page, file).waitFor();
+    await inspect(page);
+    const path = `/api/v1/disks/${node}/${file}`;
+    assert.equal(await sent(`Attach ${file}`, "Attach", { Name: "old" }), `POST ${path}/attach?vm=${vm_id}&disk=old`);
+    assert.equal(await sent(`Delete ${file}`, "Delete the disk", { confirm: "delete" }), `DELETE ${path}`);
     await visit(page, "/nodes/ume");
     assert.equal(await sent("Remove ume…", "Remove ume", { confirm: "ume" }), "DELETE /api/v1/nodes/ume?force=true");
+  },
+
+  async "a page never switches to another VM with its name"(page, cluster) {
+    await open(page, cluster, inventCluster(), "/vms/wiki/snapshots");
+    await row(page, "auto-1").waitFor();
+    cluster.answers["/vms"].find(({ name }) => name === "wiki").id = "successor";
+    announce(cluster);
+    await sees(page, "This VM no longer exists");
+    await link(page.getByRole("main"), "wiki").click();
+    await Promise.all([
+      page.waitForRequest("**/vms/successor/snapshots/auto-1/keep"),
+      button(page, "Keep auto-1").click(),
+    ]);
+    await closeDialog(page);
   },
 
   ...backupSteps,

@@ -11,6 +11,7 @@ import { backupSteps } from "./real/backups.mjs";
 import { clusterSteps } from "./real/cluster.mjs";
 import { failureSteps } from "./real/failures.mjs";
 import { guestSteps } from "./real/guest.mjs";
+import { nameSteps } from "./real/names.mjs";
 import { signInSteps } from "./real/sign-in.mjs";
 import { upkeepSteps } from "./real/upkeep.mjs";
 import { launch, newPage, runSteps } from "./support.mjs";
@@ -28,7 +29,7 @@ const lab = {
 try {
   await runSteps(
     await newPage(browser),
-    { ...signInSteps, ...guestSteps, ...upkeepSteps, ...backupSteps, ...clusterSteps, ...failureSteps },
+    { ...signInSteps, ...guestSteps, ...upkeepSteps, ...nameSteps, ...backupSteps, ...clusterSteps, ...failureSteps },
     lab,
   );
 } finally {

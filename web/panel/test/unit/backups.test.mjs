@@ -1,7 +1,14 @@
 // The texts, findings and forms for backups.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { copyName, restoreQuery, scheduleFor, targetKind, targetRequest } from "../../src/logic/backup-forms.js";
+import {
+  copyName,
+  restoreChoices,
+  restoreQuery,
+  scheduleFor,
+  targetKind,
+  targetRequest,
+} from "../../src/logic/backup-forms.js";
 import { covers, deadNodes, lastResult, lostOn, madeAt, proofText } from "../../src/logic/backups.js";
 import { backupFindings, coverageSummary } from "../../src/logic/coverage.js";
 
@@ -84,6 +91,13 @@ test("a URL gets restic's prefix once, and empty credentials are omitted", () =>
   assert.equal(sent("rest", "https://h/p"), `{"access":{"location":"rest:https://h/p","password":""}}`);
   assert.equal(sent("rest", "rest:https://h/p"), sent("rest", "https://h/p"));
   assert.deepEqual(["/s3:x", "s3:https://h", "rest:http://h"].map(targetKind), ["directory", "s3", "rest"]);
+});
+
+test("a backup of an earlier VM never replaces the present one", () => {
+  const offered = (former, vms) => restoreChoices({ vm: "db", former }, vms).map(({ value }) => value);
+  assert.deepEqual(offered(true, [{ name: "db" }]), ["beside"]);
+  assert.deepEqual(offered(false, [{ name: "db" }]), ["beside", "over"]);
+  assert.deepEqual(offered(true, []), ["again", "beside"]);
 });
 
 test("a restore is a copy or a replacement, never both", () => {

@@ -4,10 +4,13 @@
 use crate::{app::App, problem::Failure, view};
 use futures::future::join_all;
 use waifud_api::{
-    backup::{BackupStatus, BackupTarget},
+    backup::{Backup, BackupStatus, BackupTarget},
     doctor::{Check, Finding},
 };
-use waifud_model::{backup::Coverage, scope::Scope};
+use waifud_model::{
+    backup::{Coverage, VANISHED},
+    scope::Scope,
+};
 
 /// More names than this are only counted.
 const NAMED: usize = 8;
@@ -27,6 +30,7 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     }
     for (target, reached) in targets.iter().zip(join_all(targets.iter().map(|target| app.backups.reach(target))).await)
     {
+        let room = if reached == Some(Ok(())) { app.backups.room(target).await } else { None };
         let name = &target.name;
         found.push(match reached {
             Some(Ok(())) => Finding::well(Check::Other, format!("the target {name} answers")),
@@ -37,6 +41,14 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
                 "make the target reachable from every node; a directory must be mounted at the same path on each",
             ),
         });
+        if let Some((free, size)) = room.filter(|(free, size)| free.as_bytes() < size.as_bytes() / 10) {
+            let seen = format!("the target {name} has {free} of {size} free");
+            found.push(warning(
+                seen,
+                "when it is full, backups fail and pruning frees little",
+                "make room there, or keep fewer backups",
+            ));
+        }
     }
     let (cluster, vms): (Vec<_>, Vec<_>) =
         view::backup_status::own(app, scope).await?.into_iter().partition(|status| status.vm.is_none());
@@ -89,7 +101,11 @@ fn coverage(all: &[BackupStatus]) -> Vec<Finding> {
         && let Some(names) = listed(all.iter().filter(|status| status.failure.is_some()).map(name))
     {
         let seen = format!("the last backup failed: {names} ({why})");
-        found.push(warning(seen, "a schedule tries again, at least every hour", "waifuctl backup status"));
+        found.push(warning(
+            seen,
+            "if a schedule asked for it, it is tried again at least every hour",
+            "waifuctl backup status",
+        ));
     }
     // The panel has its own view of these.
     found.into_iter().map(|finding| finding.about("backup coverage")).collect()
@@ -114,8 +130,17 @@ fn of_target(BackupTarget { name, sheet_confirmed, problem, deleting, .. }: &Bac
 /// Damaged backups, and VMs that may need a restore.
 async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     let backups = app.consensus.read(|view| view::backup::list(view, &Scope::default(), None)).await?;
-    let damaged = backups.iter().filter(|backup| backup.damage.is_some() && !backup.deleting);
-    let damaged = listed(damaged.map(|backup| format!("{} in {}", backup.short_id(), backup.target))).map(|names| {
+    let with_damage = |has_vanished: bool| {
+        let is_one =
+            |backup: &&Backup| backup.damage.as_ref().is_some_and(|damage| (damage == VANISHED) == has_vanished);
+        let found = backups.iter().filter(|backup| !backup.deleting).filter(is_one);
+        listed(found.map(|backup| format!("{} in {}", backup.short_id(), backup.target)))
+    };
+    let vanished = with_damage(true).map(|names| {
+        let remedy = "find out who deleted them, and make new backups. Then: waifuctl backup delete --vanished";
+        Finding::wrong(Check::Other, format!("backups have vanished: {names}"), "they cannot be restored", remedy)
+    });
+    let damaged = with_damage(false).map(|names| {
         let means = "they cannot be restored completely, and others may share the damaged data";
         Finding::wrong(Check::Other, format!("damaged backups: {names}"), means, "waifuctl backup show ID")
     });
@@ -124,5 +149,5 @@ async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
         listed(all.iter().filter(|status| status.lost.is_some() && status.newest.is_some()).map(name)).map(|names| {
             Finding::unknown(Check::Other, format!("{names} may be lost; waifuctl backup restore --lost restores them"))
         });
-    Ok(damaged.into_iter().chain(lost).collect())
+    Ok(damaged.into_iter().chain(vanished).chain(lost).collect())
 }

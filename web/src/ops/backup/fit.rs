@@ -124,5 +124,7 @@ async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeNam
         bridges,
         spread: Spread::Prefer,
     };
-    place::on_answering_node(app, &request, &mut candidates).await.map_err(Failure::Refused)
+    place::on_answering_node(app, &mut candidates, |all| waifud_model::placement::place(&request, all))
+        .await
+        .map_err(Failure::Refused)
 }

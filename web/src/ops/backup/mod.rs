@@ -101,6 +101,16 @@ pub(crate) async fn delete(app: &App, author: &Author, backup: Backup) -> Result
     ))
 }
 
+/// Keeps a backup from expiring.
+pub(crate) async fn keep(app: &App, author: &Author, backup: &Backup) -> Result<Done<wire::Backup>, Failure> {
+    if backup.deleted {
+        return Err(BackupsError::Missing(format!("backup {} was deleted", short_id(backup.id))).into());
+    }
+    let done = commit(app, author, BackupCommand::Keep(backup.id)).await?;
+    let kept = shown(app, backup.id).await?;
+    Ok(done.map(|()| kept))
+}
+
 /// Records who reads files in a backup. Without a quorum, only this node's log has it.
 pub(crate) async fn note_reading(app: &App, caller: &Caller, backup: &Backup) {
     if let Err(error) = commit(app, &Author::once(app, caller.actor.clone()), BackupCommand::Read(backup.id)).await {

@@ -13,10 +13,13 @@ use crate::{
     ports::{BackupsError, draw},
     problem::Failure,
 };
-use waifud_api::backup::{RestoreQuery, Restored};
+use waifud_api::{
+    backup::{RestoreQuery, Restored},
+    problem::ProblemCode,
+};
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
-    backup::{Backup, BackupCommand, Replaced, RestoreVm},
+    backup::{Backup, BackupCommand, Replaced, RestoreVm, short_id},
     command::{Command, CreateVm, PreservedState},
     hardware::CardMacs,
     ids::{Generation, VmId},
@@ -25,7 +28,7 @@ use waifud_model::{
     reject::Reject,
     scope::Scope,
     storage::{DiskHistory, Identity},
-    vm::{Desired, ImageRef, Vm},
+    vm::{Desired, ImageRef, Phase, Vm},
 };
 
 /// Leaves room for the end of a replaced VM's name.
@@ -53,9 +56,10 @@ struct Surroundings {
 impl Surroundings {
     /// Without `to`, the VM gets the name that its guest has now, or had last.
     fn read(view: &View<'_>, was: &Vm, to: Option<VmName>) -> Result<Self, ReadError> {
-        let renamed = crate::view::backup::guests(view)?.remove(&was.guest_id()).map(|vm| vm.name);
+        let renamed = crate::view::backup::guests(view)?.remove(&was.guest_id()).map(|vm| vm.last_name().clone());
         let name = to.or(renamed).unwrap_or_else(|| was.name.clone());
-        let holder = view.vm_by_name(&name)?.map(|vm| Ok::<_, ReadError>((vm, free_name(view, &name)?))).transpose()?;
+        let holder = view.vm_by_name(&name)?.filter(|vm| vm.phase == Phase::Live);
+        let holder = holder.map(|vm| Ok::<_, ReadError>((vm, free_name(view, &name)?))).transpose()?;
         let cd = was.spec.hardware.cd.as_ref().map(|cd| view.template_version(&cd.template, cd.version)).transpose()?;
         Ok(Self { name, holder, has_cd: cd.flatten().is_some() })
     }
@@ -101,6 +105,14 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         pool: query.pool.clone(),
     };
     if let Some((old, _)) = &holder {
+        if old.guest_id() != was.guest_id() {
+            let id = short_id(backup.id);
+            return Err(Failure::Conflict {
+                code: ProblemCode::NameTaken,
+                detail: format!("backup {id} is of another VM than the present {name}"),
+                remedy: format!("restore it beside that one: waifuctl backup restore {id} --as NAME"),
+            });
+        }
         if old.spec.protected && (old.node == app.node || app.observed().alive(old.node).is_some()) {
             return Err(about(old, Reject::Protected(old.id)));
         }
@@ -138,8 +150,14 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
             "{why}, so cloud-init takes it for a new machine: new host keys, and the user-data runs again"
         ));
     }
-    if let Some((old, _)) = holder.filter(|(old, _)| old.ip != vm.ip) {
-        notes.push(format!("it does not keep the address {}, which belongs to the subnet of the old node", old.ip));
+    if let Some((old, renamed)) = holder {
+        if old.ip != vm.ip {
+            let why =
+                if old.node == vm.node { "stays with the present VM" } else { "belongs to the subnet of the old node" };
+            notes.push(format!("it does not keep the address {}, which {why}", old.ip));
+        }
+        let power = if old.desired == Desired::Stopped { "" } else { "its power is cut, and " };
+        notes.push(format!("{renamed} keeps the snapshots; {power}its labels and schedules go to the restored VM"));
     }
     Ok(Plan { backup, command, vm, node: decision.name, notes })
 }

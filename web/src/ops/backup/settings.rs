@@ -5,7 +5,7 @@ use crate::{
     app::App,
     lookup::look_up_newest,
     ops::{Author, Done, vm_change},
-    ports::{BackupsError, draw},
+    ports::{BackupsError, WantedRepository, draw},
     problem::Failure,
     view,
 };
@@ -14,6 +14,7 @@ use waifud_model::{
     backup::{Access, BackupCommand, BackupSchedule, Mail},
     level,
     name::TargetName,
+    scope::Scope,
     size::ByteSize,
     storage::ScheduleTarget,
 };
@@ -21,12 +22,16 @@ use waifud_model::{
 /// About what a link of one gigabit carries. It leaves guests most of what an SSD can read.
 const DEFAULT_RATE: ByteSize = ByteSize::mib(100);
 
+/// The longest password of a new repository, in bytes.
+const PASSWORD_MAX: usize = 1024;
+
 /// Adds or changes a target, and lists its backups. Also returns a warning.
 pub(crate) async fn set_target(
     app: &App,
     author: &Author,
     name: TargetName,
     BackupTargetSet { access, rate }: BackupTargetSet,
+    must_exist: bool,
 ) -> Result<(Done<wire::BackupTarget>, Option<String>), Failure> {
     app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
     // Without a quorum, the password of a new repository would be lost.
@@ -47,7 +52,18 @@ pub(crate) async fn set_target(
     let rate = rate
         .map_or(old.as_ref().map_or(Some(DEFAULT_RATE), |old| old.rate), Some)
         .filter(|rate| *rate > ByteSize::ZERO);
-    let (repository, is_new) = match app.backups.open_target(access.clone(), old.map(|old| old.repository)).await {
+    // A sheet that was saved with other line ends would not open the repository.
+    let fits_a_sheet = access.password.len() <= PASSWORD_MAX && !access.password.contains(char::is_control);
+    let wanted = match old {
+        Some(old) => WantedRepository::WithId(old.repository),
+        None if must_exist || !fits_a_sheet => WantedRepository::Existing,
+        None => WantedRepository::Any,
+    };
+    let (repository, is_new) = match app.backups.open_target(access.clone(), wanted).await {
+        Err(BackupsError::Missing(_)) if !must_exist && !fits_a_sheet => {
+            let why = format!("that of a new repository is one line of at most {PASSWORD_MAX} bytes");
+            return Err(Failure::Field { field: "password", why });
+        }
         Err(BackupsError::WrongPassword(_)) if is_generated => {
             let why = "this location has a repository already; give its password or its recovery sheet";
             return Err(Failure::Field { field: "password", why: why.to_owned() });
@@ -82,26 +98,34 @@ pub(crate) async fn remove_target(app: &App, author: &Author, name: TargetName) 
     commit(app, author, BackupCommand::RemoveTarget(target(app, Some(name)).await?.name)).await
 }
 
-pub(crate) async fn set_schedule(
+/// The VMs that a request is about, or none for the cluster's state, and its target.
+pub(crate) async fn subject_of(
     app: &App,
-    author: &Author,
-    request: wire::BackupSchedule,
-) -> Result<Done<wire::BackupSchedule>, Failure> {
-    let refuse = |field, why: &str| Err(Failure::Field { field, why: why.to_owned() });
+    request: &wire::BackupSchedule,
+) -> Result<(Option<ScheduleTarget>, TargetName), Failure> {
     let vms = match (request.vm.clone(), request.labels.clone(), request.cluster) {
         (Some(name), None, false) => {
-            Some(ScheduleTarget::Vm(vm_change::find(app, &author.scope, name).await?.map_err(Failure::Missing)?.0.id))
+            let (vm, _) = vm_change::find(app, &Scope::default(), name.into()).await?.map_err(Failure::Missing)?;
+            Some(ScheduleTarget::Vm(vm.id))
         }
         (None, Some(labels), false) => Some(ScheduleTarget::Labels(labels)),
         (None, None, true) => None,
-        _ => return refuse("vm", "give one of vm, labels and cluster"),
+        _ => return Err(Failure::Field { field: "vm", why: "give one of vm, labels and cluster".to_owned() }),
     };
-    let target = target(app, request.target.clone()).await?.name;
+    Ok((vms, target(app, request.target.clone()).await?.name))
+}
+
+pub(crate) async fn set_schedule(
+    app: &App,
+    author: &Author,
+    (vms, target): (Option<ScheduleTarget>, TargetName),
+    request: wire::BackupSchedule,
+) -> Result<Done<wire::BackupSchedule>, Failure> {
     let shown = wire::BackupSchedule { target: Some(target.clone()), ..request };
     let command = match (shown.every, shown.keep) {
         (Some(every), Some(keep)) => BackupCommand::SetSchedule(BackupSchedule { vms, target, every, keep }),
         (None, None) => BackupCommand::DeleteSchedule { vms, target },
-        _ => return refuse("keep", "give it together with every"),
+        _ => return Err(Failure::Field { field: "keep", why: "give it together with every".to_owned() }),
     };
     Ok(commit(app, author, command).await?.map(|()| shown))
 }

@@ -67,13 +67,22 @@ impl Tree {
         files.get(disk).map(String::as_str)
     }
 
+    /// How many disks and snapshots have this file on top.
+    fn names(&self, file: &str) -> usize {
+        let all = self.snapshots.iter().map(|(_, files)| files).chain([&self.disks]);
+        all.flat_map(DiskFiles::values).filter(|named| *named == file).count()
+    }
+
     fn is_named(&self, file: &str) -> bool {
-        self.snapshots
-            .iter()
-            .map(|(_, files)| files)
-            .chain([&self.disks])
-            .flat_map(DiskFiles::values)
-            .any(|named| named == file)
+        self.names(file) > 0
+    }
+
+    /// The snapshots whose deletion lets a file of this chain be merged.
+    pub(super) fn lengthening(&self, top: &str) -> Vec<SnapshotId> {
+        let freed: Vec<_> =
+            self.chain(top).filter(|file| self.names(file) == 1 && self.children(file).len() == 1).collect();
+        let own = self.snapshots.iter().filter(|(_, files)| files.values().any(|file| freed.contains(&file.as_str())));
+        own.map(|(snapshot, _)| snapshot.id).collect()
     }
 
     /// A file that nothing needs.

@@ -29,9 +29,4 @@ impl Pools {
         let volume = self.create(vm, which, None, size.as_bytes(), pool).await?;
         OpenDisk::open(&Source { format: volume.format, chain: vec![volume.path] }, true).await
     }
-
-    /// Sets the UEFI variables that such a VM starts with. See [`Self::waiting_variables`].
-    pub async fn set_waiting_variables(&self, vm: VmId, variables: Vec<u8>) -> Result<()> {
-        on_thread(&self.records, move |records| records.set_variables(Which::Root(1).file(vm), Some(variables))).await
-    }
 }

@@ -213,7 +213,7 @@ impl Volumes for Pools {
             pool.move_to(Area::Deleted, vm).await?;
         }
         for (which, _) in places.iter().filter(|(_, pool)| pools.iter().any(|(name, _)| name == pool)) {
-            self.note(which, move |records, which| records.forget(vm, which)).await?;
+            self.note(which, move |records, which| records.forget_place(vm, which)).await?;
         }
         Ok(())
     }

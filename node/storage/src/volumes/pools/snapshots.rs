@@ -12,6 +12,7 @@ use crate::volumes::{
     pool::Origin,
     work::{Result, on_thread},
 };
+use futures::future::OptionFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -79,6 +80,26 @@ impl Pools {
     /// The most files that a disk of the VM consists of, including its image.
     pub async fn longest_chain(&self, vm: VmId) -> Result<usize> {
         Ok(self.locate(vm).await?.chain)
+    }
+
+    /// The snapshots whose deletion shortens the long chain of one of these disks.
+    pub async fn crowding(&self, vm: VmId, disks: &DiskSet) -> Result<Vec<SnapshotId>> {
+        let (places, mut found) = (self.places(vm).await?, Vec::new());
+        for (which, ..) in Which::all(disks) {
+            let Some(Ok(pool)) = OptionFuture::from(places.get(&which).map(|pool| self.pool(pool))).await else {
+                continue;
+            };
+            found.extend(pool.contents(vm).await?.crowding.remove(&which).unwrap_or_default());
+        }
+        Ok(found)
+    }
+
+    /// Replaces the description of a complete snapshot.
+    pub async fn describe(&self, vm: VmId, snapshot: &Snapshot) -> Result<()> {
+        for (which, pool, _) in Which::all(&snapshot.disks) {
+            self.pool(&pool).await?.describe(vm, &[which], snapshot).await?;
+        }
+        Ok(())
     }
 
     /// Checks that nothing has the VM's disks open, except its guest by the paths in `open`.
@@ -229,13 +250,13 @@ impl Pools {
         self.default.copy_of(vm, &source, disks.root.as_bytes()).await
     }
 
-    /// The UEFI variables for a root disk that was created from a snapshot, until [`Self::forget_variables`].
+    /// The UEFI variables for a root disk that was created from a snapshot, or whose VM was deleted.
     pub async fn waiting_variables(&self, vm: VmId, life: u32) -> Result<Option<Vec<u8>>> {
         on_thread(&self.records, move |records| records.variables(Which::Root(life).file(vm))).await
     }
 
-    /// Notes that the hypervisor has these variables now.
-    pub async fn forget_variables(&self, vm: VmId, life: u32) -> Result<()> {
-        on_thread(&self.records, move |records| records.set_variables(Which::Root(life).file(vm), None)).await
+    /// Replaces them; with none once the hypervisor has them.
+    pub async fn set_waiting_variables(&self, vm: VmId, life: u32, variables: Option<Vec<u8>>) -> Result<()> {
+        on_thread(&self.records, move |records| records.set_variables(Which::Root(life).file(vm), variables)).await
     }
 }

@@ -8,23 +8,23 @@ import { enqueueLong, targetField, whyNoTarget, whyNotFor } from "./rights-and-f
 
 /**
  * It asks only if there are several targets.
- * @param {string | undefined} vm undefined for the cluster's state
+ * @param {Vm | undefined} vm undefined for the cluster's state
  * @param {readonly BackupTarget[] | undefined} targets @param {string} obstacle @returns {Action}
  */
 export function backUp(vm, targets, obstacle) {
-  const title = `Back up ${vm ?? "the cluster's state"}`;
+  const title = `Back up ${vm?.name ?? "the cluster's state"}`;
   /** @param {Record<string, string>} values */
   const start = ({ target }) =>
     enqueueLong(title, async () => {
       /** @type {Backup} */
-      const backup = await send("POST", `${vm ? `/vms/${vm}` : "/cluster"}/backups${query({ target })}`);
+      const backup = await send("POST", `${vm ? `/vms/${vm.id}` : "/cluster"}/backups${query({ target })}`);
       return `Backup ${shortId(backup)} added ${size(backup.added)} to ${backup.target}.`;
     });
   const all = targets ?? [];
   return {
     label: all.length > 1 ? "Back up now…" : "Back up now",
-    name: `Back up now: ${subjectOf({ vm })}`,
-    reason: whyNotFor({ vm }) || whyNoTarget(targets) || obstacle,
+    name: `Back up now: ${subjectOf({ vm: vm?.name })}`,
+    reason: whyNotFor({ vm: vm?.name }) || whyNoTarget(targets) || obstacle,
     run: () =>
       all.length > 1
         ? ask({ title, fields: [targetField(all)], submit: "Back up", run: start })

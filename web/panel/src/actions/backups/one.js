@@ -1,4 +1,4 @@
-// What can be done to one backup: restore, verify, read files, delete.
+// What can be done to one backup: restore, verify, read files, keep, delete.
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { madeAt, shortId } from "../../logic/backups.js";
@@ -64,9 +64,11 @@ export function backupActions(backup) {
     { label: "Restore…", name: `Restore ${id}`, reason, run: () => askToRestore(backup) },
     { label: "Files…", name: `Files in ${id}`, reason, run: browse },
   ];
+  const keep = { label: "Keep", name: `Keep ${id}`, reason, run: () => send("POST", `/backups/${backup.id}/keep`) };
   return [
     ...(backup.vm ? ofVm : []),
     { label: "Verify…", name: `Verify ${id}`, reason, run: () => askToVerify(backup) },
+    ...(backup.scheduled ? [keep] : []),
     { label: "Delete…", name: `Delete ${id}`, reason, run: () => askToDelete(backup) },
   ];
 }

@@ -1,7 +1,7 @@
 // Restoring one backup: a form, the plan from a dry run, and then the restore in the queue.
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
-import { copyName, restoreQuery } from "../../logic/backup-forms.js";
+import { copyName, restoreChoices, restoreQuery } from "../../logic/backup-forms.js";
 import { madeAt, restoredText, shortId } from "../../logic/backups.js";
 import { sentence } from "../../logic/format.js";
 import { putVm, store } from "../../store/store.js";
@@ -14,7 +14,6 @@ const post = (backup, options) => send("POST", `/backups/${backup.id}/restore${q
 /** @param {Backup} backup @param {Record<string, string>} options @param {Restored} plan */
 function askToConfirm(backup, options, { vm, replaced, notes }) {
   const loss = `The present ${vm.name} is switched off and renamed, and keeps its disks. The restored VM has nothing that was written after the backup.`;
-  const stranger = backup.former ? ` This backup is of an earlier VM that had the name ${vm.name}.` : "";
   /** @type {[Cell, Cell][]} */
   const lines = [
     ["Backup", `${shortId(backup)}, made ${madeAt(backup, store.now)}`],
@@ -24,7 +23,7 @@ function askToConfirm(backup, options, { vm, replaced, notes }) {
   if (replaced) lines.push(["Present VM becomes", replaced]);
   ask({
     title: replaced ? `Replace ${vm.name}?` : `Restore as ${vm.name}?`,
-    text: [replaced ? loss + stranger : "No other VM changes.", ...notes.map(sentence)].join(" "),
+    text: [replaced ? loss : "No other VM changes.", ...notes.map(sentence)].join(" "),
     lines,
     submit: replaced ? `Replace ${vm.name}` : "Restore",
     risk: Boolean(replaced),
@@ -41,16 +40,11 @@ function askToConfirm(backup, options, { vm, replaced, notes }) {
 /** @param {Backup} backup of a VM */
 export function askToRestore(backup) {
   const name = backup.vm ?? "";
-  const beside = { value: "beside", label: "Beside it, as a copy" };
-  const options = store.vms.some((vm) => vm.name === name)
-    ? [beside, { value: "over", label: "Over it, in its place" }]
-    : [
-        { value: "again", label: "With its own name and identity" },
-        { ...beside, label: "As a copy with a new identity" },
-      ];
+  const options = restoreChoices(backup, store.vms);
+  const why = options.length === 1 ? ` It is of an earlier VM, so it cannot replace the present ${name}.` : "";
   ask({
     title: `Restore ${name}`,
-    text: `The backup was made ${madeAt(backup, store.now)}. The next step shows what will happen.`,
+    text: `The backup was made ${madeAt(backup, store.now)}.${why} The next step shows what will happen.`,
     fields: [
       { name: "how", label: "Restore it", kind: "select", options },
       {

@@ -1,14 +1,15 @@
 // Adding, changing and ending schedules of backups, and their table.
-import { send } from "../../api/client.js";
 import { scheduleFor } from "../../logic/backup-forms.js";
 import { scheduleSubject } from "../../logic/backups.js";
 import { CLUSTER_STATE } from "../../logic/coverage.js";
+import { vmIdOf } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
+import { AT_ONCE, saveSchedule } from "../retention.js";
 import { targetField, whyNoTarget, whyNot } from "./rights-and-fields.js";
 
-/** @param {BackupSchedule} schedule */
-const put = (schedule) => send("PUT", "/backup-schedules", schedule);
+/** @param {BackupSchedule} schedule @param {string} now */
+const put = (schedule, now) => saveSchedule("/backup-schedules", schedule, now);
 
 /** @param {BackupSchedule} schedule @returns {Field[]} */
 const ruleFields = ({ every = "1d", keep = "7d,4w" }) => [
@@ -20,6 +21,7 @@ const ruleFields = ({ every = "1d", keep = "7d,4w" }) => [
     required: true,
     hint: "7d,4w keeps one for each of the last 7 days and 4 weeks. Other scheduled backups are deleted.",
   },
+  AT_ONCE,
 ];
 
 /** @returns {Field[]} */
@@ -38,40 +40,43 @@ const subjectFields = () => [
   { name: "labels", label: "Labels", kind: "lines", hint: "One KEY=VALUE on each line." },
 ];
 
-/** @param {readonly BackupTarget[] | undefined} targets @param {string} [vm] @returns {Action} */
+/** @param {readonly BackupTarget[] | undefined} targets @param {Vm} [vm] @returns {Action} */
 export function addSchedule(targets, vm) {
   const run = () =>
     ask({
-      title: vm ? `Schedule backups of ${vm}` : "Schedule backups",
+      title: vm ? `Schedule backups of ${vm.name}` : "Schedule backups",
       text: "An existing schedule for the same VMs and target is replaced.",
       fields: [...(vm ? [] : subjectFields()), targetField(targets ?? []), ...ruleFields({})],
       submit: "Save the schedule",
-      run: ({ target, every, keep, ...values }) => put({ ...(vm ? { vm } : scheduleFor(values)), target, every, keep }),
+      run: ({ target, every, keep, now, ...values }) =>
+        put({ ...(vm ? { vm: vm.id } : scheduleFor(values)), target, every, keep }, now),
     });
   return { label: "Add a schedule…", reason: whyNot("operator") || whyNoTarget(targets), run };
 }
 
 /** @param {BackupSchedule} schedule @returns {Action[]} */
 function scheduleActions(schedule) {
-  const { vm, labels, cluster, target } = schedule;
+  const { labels, cluster, target } = schedule;
+  const vm = vmIdOf(schedule.vm);
   const which = `${scheduleSubject(schedule)} to ${target}`;
-  const reason = whyNot(cluster ? "admin" : "operator");
+  const reason = whyNot(cluster ? "admin" : "operator") || (schedule.vm && !vm ? `There is no VM ${schedule.vm}.` : "");
   /** @type {Dialog} */
   const edit = {
     title: which,
     fields: ruleFields(schedule),
     submit: "Save the schedule",
-    run: ({ every, keep }) => put({ vm, labels, cluster, target, every, keep }),
+    run: ({ every, keep, now }) => put({ vm, labels, cluster, target, every, keep }, now),
   };
   /** @type {Dialog} */
   const end = {
     title: "End this schedule?",
     text: "It makes no more backups.",
     lines: [[scheduleSubject(schedule), `every ${schedule.every} to ${target}`]],
+    fields: [AT_ONCE],
     submit: "End the schedule",
     cancel: "Keep it",
     risk: true,
-    run: () => put({ vm, labels, cluster, target }),
+    run: ({ now }) => put({ vm, labels, cluster, target }, now),
   };
   return [
     { label: "Edit…", name: `Edit the schedule: ${which}`, reason, run: () => ask(edit) },

@@ -5,7 +5,7 @@ import { restoreLost } from "../../actions/backups/lost.js";
 import { whyNotFor } from "../../actions/backups/rights-and-fields.js";
 import { addSchedule, scheduleTable } from "../../actions/backups/schedules.js";
 import { query } from "../../logic/addresses.js";
-import { deadNodes, hasTrouble, lastResult, proofText, subjectOf } from "../../logic/backups.js";
+import { deadNodes, earlierMark, hasTrouble, lastResult, proofText, subjectOf } from "../../logic/backups.js";
 import { backupsTabOf } from "../../logic/coverage.js";
 import { age, count, sentence } from "../../logic/format.js";
 import { memo } from "../../logic/memo.js";
@@ -49,7 +49,7 @@ function alerts(statuses, targets) {
 function resultActions(status, targets) {
   const { vm: name, newest } = status;
   const vm = vmsByName().get(name ?? "");
-  const create = backUp(name, targets, vm?.status.silent ? `Its node ${vm.node} is silent.` : "");
+  const create = backUp(vm, targets, vm?.status.silent ? `Its node ${vm.node} is silent.` : "");
   const restore = {
     label: "Restore…",
     name: `Restore ${name}`,
@@ -63,7 +63,7 @@ function resultActions(status, targets) {
 function subjectLink(status) {
   const { vm } = status;
   const href = vm && vmsByName().has(vm) ? backupsTabOf(vm) : `/backups/all${query({ q: vm ?? "cluster's state" })}`;
-  return { text: subjectOf(status), href };
+  return [{ text: subjectOf(status), href }, earlierMark(status.newest)];
 }
 
 export default view(html, (life) => {

@@ -47,8 +47,8 @@ export function backupsTab(vm) {
       schedules,
       status,
       summary: () => summary(status()),
-      create: () => backUp(vm().name, targets.value, whyNotAtOwner(vm())),
-      schedule: () => addSchedule(targets.value, vm().name),
+      create: () => backUp(vm(), targets.value, whyNotAtOwner(vm())),
+      schedule: () => addSchedule(targets.value, vm()),
       list: backupTable({ rows: () => backups.value, actions: backupActions, empty: "This VM has no backups." }),
       scheduleList: scheduleTable(() => schedules.value?.filter((schedule) => covers(schedule, vm()))),
     };

@@ -46,7 +46,7 @@ function draw(chart, samples, span) {
 export function charts(vm) {
   return view(html, (life) => {
     /** @type {import("../../store/resource.js").Resource<{interval_seconds: number, samples: Sample[]}>} */
-    const usage = resource(life, () => `/vms/${vm().name}/usage`, { seconds: 15, followsChanges: false });
+    const usage = resource(life, () => `/vms/${vm().id}/usage`, { seconds: 15, followsChanges: false });
     const pointer = Alpine.reactive({ x: /** @type {number | undefined} */ (undefined) });
     const span = memo(
       () => [usage.value],

@@ -40,7 +40,7 @@ function documentOf(draft) {
 export function cloudConfigTab(vm) {
   return view(html, (life) => {
     const refusal = missingRight(store.session, "vm");
-    const path = () => `/vms/${vm().name}/cloud-init`;
+    const path = () => `/vms/${vm().id}/cloud-init`;
     /** @type {Draft} */
     const draft = drafts.get(vm().id) ?? Alpine.reactive({ text: "", keys: "" });
     drafts.set(vm().id, draft);

@@ -14,7 +14,7 @@ export function consoleTab(kind) {
       // Alpine's CSP build refuses to bind attributes of frames.
       const frame = Object.assign(document.createElement("iframe"), {
         title: kind === "console" ? "Serial console" : "Screen",
-        src: `/frames/${kind}.html${query({ vm: vm().name })}`,
+        src: `/frames/${kind}.html${query({ vm: vm().name, id: vm().id })}`,
       });
       if (!refusal) life.root.querySelector(".frame")?.append(frame);
       return { refusal };

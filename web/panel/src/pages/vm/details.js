@@ -38,7 +38,7 @@ export function details(first) {
     Promise.allSettled([loadMenu(), ...TABS.map((tab) => tab.load())]);
     const listed = () => store.vms.find(({ id }) => id === first.id) ?? first;
     /** @type {import("../../store/resource.js").Resource<Vm>} */
-    const whole = resource(life, () => `/vms/${listed().name}`, { seconds: 5 });
+    const whole = resource(life, () => `/vms/${first.id}`, { seconds: 5 });
     // The list has the answer to a change first. The VM's own document adds the reasons, which lists omit.
     const vm = memo(
       () => [listed(), whole.value],

@@ -31,7 +31,7 @@ const WHEN = {
 async function rebootIfNeeded(changed) {
   for (let poll = 0; poll < POLLS_MAX; poll++) {
     /** @type {Vm} */
-    const vm = await read(`/vms/${changed.name}`);
+    const vm = await read(`/vms/${changed.id}`);
     if (!vm.status.pending) {
       if (!vm.status.waits?.length) return "Applied without a reboot.";
       await power(vm, "reboot");

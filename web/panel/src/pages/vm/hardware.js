@@ -152,7 +152,7 @@ function removeCard(vm, index) {
 export function hardwareTab(vm) {
   return view(html, (life) => {
     /** @type {import("../../store/resource.js").Resource<{disks: {name?: string, pool: string}[], problem?: string}>} */
-    const actual = resource(life, () => `/vms/${vm().name}/disks`, { seconds: 5 });
+    const actual = resource(life, () => `/vms/${vm().id}/disks`, { seconds: 5 });
     /** @param {Disk} disk */
     function poolText({ name, pool }) {
       const now = actual.value?.disks.find((disk) => (disk.name ?? "") === name)?.pool ?? pool;

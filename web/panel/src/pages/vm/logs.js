@@ -30,7 +30,7 @@ export function logsTab(vm) {
     /** @param {AbortSignal} signal */
     async function follow(signal) {
       const response = await request(
-        `/vms/${vm().name}/logs?tail=${LINES}&${log.isPrevious ? "previous" : "follow"}=true`,
+        `/vms/${vm().id}/logs?tail=${LINES}&${log.isPrevious ? "previous" : "follow"}=true`,
         { signal },
       );
       const reader = /** @type {ReadableStream} */ (response.body).pipeThrough(new TextDecoderStream()).getReader();
@@ -66,7 +66,7 @@ export function logsTab(vm) {
     return {
       refusal,
       log,
-      download: () => `/api/v1/vms/${vm().name}/logs?previous=${log.isPrevious}`,
+      download: () => `/api/v1/vms/${vm().id}/logs?previous=${log.isPrevious}`,
       fileName: () => `${vm().name}.log`,
     };
   });

@@ -1,5 +1,6 @@
 // The menu of the rarer actions of a VM.
-import { askToDelete, power, whyNoPower, whyNotAtOwner } from "../../actions/vms.js";
+import { askToDelete } from "../../actions/delete-vms.js";
+import { power, whyNoPower, whyNotAtOwner } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { go } from "../../store/route.js";
@@ -33,10 +34,7 @@ function askToRename(vm) {
       },
     ],
     submit: "Rename",
-    async run({ name }) {
-      putVm(await send("POST", `/vms/${vm.name}/rename`, { name }));
-      go(`/vms/${name}`, { replace: true });
-    },
+    run: async ({ name }) => putVm(await send("POST", `/vms/${vm.id}/rename`, { name })),
   });
 }
 
@@ -51,7 +49,7 @@ export function askToCopy(vm, snapshot) {
     ],
     submit: "Copy",
     async run({ to, stopped }) {
-      putVm(await send("POST", `/vms/${vm.name}/copy${query({ to, snapshot, stopped: stopped && "true" })}`));
+      putVm(await send("POST", `/vms/${vm.id}/copy${query({ to, snapshot, stopped: stopped && "true" })}`));
       go(`/vms/${to}`);
     },
   });
@@ -70,7 +68,7 @@ function askToRecreate(vm) {
     submit: `Recreate ${vm.name}`,
     cancel: "Keep it",
     risk: true,
-    run: async ({ template }) => putVm(await send("POST", `/vms/${vm.name}/reinit${query({ template })}`)),
+    run: async ({ template }) => putVm(await send("POST", `/vms/${vm.id}/reinit${query({ template })}`)),
   });
 }
 

@@ -1,7 +1,9 @@
 // The snapshots of a VM, and the schedules that apply to it.
+import { AT_ONCE, saveSchedule } from "../../actions/retention.js";
 import { whyNotAtOwner } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
+import { snapshotRestoreText } from "../../logic/consequences.js";
 import { age, word } from "../../logic/format.js";
 import { labelsText } from "../../logic/labels.js";
 import { resource } from "../../store/resource.js";
@@ -26,19 +28,20 @@ function askToTake(vm) {
     text: "It contains all disks, but not the memory. The guest keeps running.",
     fields: [{ name: "snapshot", label: "Name", hint: "Optional. By default the name contains the time." }],
     submit: "Take the snapshot",
-    run: ({ snapshot }) => send("POST", `/vms/${vm.name}/snapshots${query({ snapshot })}`),
+    run: ({ snapshot }) => send("POST", `/vms/${vm.id}/snapshots${query({ snapshot })}`),
   });
 }
 
 /** @param {Vm} vm @param {Snapshot} snapshot @returns {Action[]} */
-function snapshotActions(vm, { name, complete }) {
-  const path = `/vms/${vm.name}/snapshots/${name}`;
+function snapshotActions(vm, snapshot) {
+  const { name, complete, kind } = snapshot;
+  const path = `/vms/${vm.id}/snapshots/${name}`;
   const reason =
     whyNoChange("vm") || whyNotAtOwner(vm) || (complete ? "" : "One of its disks is in no available pool.");
   /** @type {Dialog} */
   const restore = {
     title: `Restore ${name}?`,
-    text: "The guest is stopped and starts from the snapshot. Its present disks are kept as a snapshot for seven days.",
+    text: snapshotRestoreText(vm, snapshot),
     submit: "Restore",
     run: async () => putVm(await send("POST", `${path}/restore`)),
   };
@@ -52,10 +55,18 @@ function snapshotActions(vm, { name, complete }) {
     risk: true,
     run: () => send("DELETE", path),
   };
+  const keep = {
+    label: "Keep",
+    name: `Keep ${name}`,
+    reason: whyNotAtOwner(vm),
+    run: () => send("POST", `${path}/keep`),
+  };
+  const whyInUse = kind === "temporary" ? "It belongs to a running job, which deletes it at its end." : "";
   return [
     { label: "Restore…", name: `Restore ${name}`, reason, run: () => ask(restore) },
     { label: "Copy…", name: `Copy ${name}`, reason, run: () => askToCopy(vm, name) },
-    { label: "Delete…", name: `Delete ${name}`, reason: whyNotAtOwner(vm), run: () => ask(remove) },
+    ...(["scheduled", "safety"].includes(kind) ? [keep] : []),
+    { label: "Delete…", name: `Delete ${name}`, reason: whyNotAtOwner(vm) || whyInUse, run: () => ask(remove) },
   ];
 }
 
@@ -72,10 +83,11 @@ function askForSchedule(vm, own) {
         value: own?.keep ?? "7d",
         hint: "24h,7d keeps one for each of the last 24 hours and 7 days.",
       },
+      AT_ONCE,
     ],
     submit: "Save the schedule",
-    run: ({ every, keep }) =>
-      send("PUT", "/snapshot-schedules", { vm: vm.name, every: every || undefined, keep: keep || undefined }),
+    run: ({ every, keep, now }) =>
+      saveSchedule("/snapshot-schedules", { vm: vm.id, every: every || undefined, keep: keep || undefined }, now),
   });
 }
 
@@ -83,7 +95,7 @@ function askForSchedule(vm, own) {
 export function snapshotsTab(vm) {
   return view(html, (life) => {
     /** @type {import("../../store/resource.js").Resource<Snapshot[]>} */
-    const snapshots = resource(life, () => `/vms/${vm().name}/snapshots`);
+    const snapshots = resource(life, () => `/vms/${vm().id}/snapshots`);
     /** @type {import("../../store/resource.js").Resource<Schedule[]>} */
     const schedules = resource(life, () => "/snapshot-schedules");
     /** @param {Schedule} schedule */

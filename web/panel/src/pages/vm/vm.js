@@ -3,8 +3,8 @@ import { query } from "../../logic/addresses.js";
 import { filterVms } from "../../logic/filter.js";
 import { memo } from "../../logic/memo.js";
 import { vmState } from "../../logic/states.js";
-import { route, setQuery } from "../../store/route.js";
-import { store } from "../../store/store.js";
+import { followVm, route, setQuery } from "../../store/route.js";
+import { store, vmIdOf } from "../../store/store.js";
 import { view } from "../../ui/view.js";
 import { details } from "./details.js";
 import html from "./vm.html";
@@ -12,7 +12,7 @@ import html from "./vm.html";
 /** The list beside the page shows at most this many VMs, around the current one. */
 const RAIL_MAX = 100;
 
-const current = () => store.vms.find((vm) => vm.name === route.parts[1]);
+const current = () => store.vms.find((vm) => (route.vmId ? vm.id === route.vmId : vm.name === route.parts[1]));
 
 const rail = memo(
   () => [store.vms, route.query.q ?? "", route.parts[1]],
@@ -24,23 +24,35 @@ const rail = memo(
   },
 );
 
-export default view(html, () => ({
-  route,
-  rail,
-  content: memo(
-    () => [current()?.id],
+export default view(html, (life) => {
+  life.watch(
+    () => `${route.parts} ${route.vmId} ${current()?.name}`,
     () => {
       const vm = current();
-      return vm && details(vm);
+      // This view can still exist for a moment after the user has left for another page.
+      if (vm && route.parts[0] === "vms" && route.parts[1]) followVm(vm);
     },
-  ),
-  search: (/** @type {string} */ q) => setQuery({ q }),
-  listLink: () => `/vms${query({ q: route.query.q })}`,
-  railLink: (/** @type {Vm} */ vm) =>
-    ["/vms", vm.name, ...route.parts.slice(2)].join("/") + query({ q: route.query.q }),
-  /** @param {Vm} vm @returns {Cell} */
-  railEntry: (vm) => [
-    { shape: vmState(vm).shape, text: vm.name },
-    { text: `, ${vmState(vm).text}`, class: "unseen" },
-  ],
-}));
+  );
+  return {
+    route,
+    isCurrent: (/** @type {Vm} */ vm) => vm.id === route.vmId,
+    isNameTaken: () => Boolean(vmIdOf(route.parts[1])),
+    rail,
+    content: memo(
+      () => [current()?.id],
+      () => {
+        const vm = current();
+        return vm && details(vm);
+      },
+    ),
+    search: (/** @type {string} */ q) => setQuery({ q }),
+    listLink: () => `/vms${query({ q: route.query.q })}`,
+    railLink: (/** @type {Vm} */ vm) =>
+      ["/vms", vm.name, ...route.parts.slice(2)].join("/") + query({ q: route.query.q }),
+    /** @param {Vm} vm @returns {Cell} */
+    railEntry: (vm) => [
+      { shape: vmState(vm).shape, text: vm.name },
+      { text: `, ${vmState(vm).text}`, class: "unseen" },
+    ],
+  };
+});

@@ -1,5 +1,6 @@
 // The actions for the selected VMs. Each VM becomes one job in the queue, with a result of its own.
-import { askToDelete, changeVm, forEach, power, whyNoPower } from "../../actions/vms.js";
+import { askToDelete } from "../../actions/delete-vms.js";
+import { changeVm, forEach, power, whyNoPower } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { count } from "../../logic/format.js";
 import { lines, parseLabels } from "../../logic/labels.js";
@@ -35,7 +36,7 @@ function askForLabels(vms) {
 
 /** @param {Vm} vm */
 async function snapshot(vm) {
-  return `Took ${(await send("POST", `/vms/${vm.name}/snapshots`)).name}.`;
+  return `Took ${(await send("POST", `/vms/${vm.id}/snapshots`)).name}.`;
 }
 
 /** Narrow screens show `more` in place of `further`. @param {readonly Vm[]} vms @param {() => void} selectNone @param {() => void} selectAll */

@@ -1,33 +1,37 @@
 // Deleted VMs whose disks are still kept, and which can therefore be restored.
-import Alpine from "@alpinejs/csp";
-import { send } from "../../api/client.js";
+import { problemOf, send } from "../../api/client.js";
+import { query } from "../../logic/addresses.js";
 import { age } from "../../logic/format.js";
-import { missingRight } from "../../logic/rights.js";
-import { resource } from "../../store/resource.js";
 import { putVm, store, whyNoChange } from "../../store/store.js";
+import { ask } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
-import { view } from "../../ui/view.js";
+import { diskSection } from "./disk-section.js";
 
-const HTML = `<details class="part" @toggle="section.isOpen = $el.open">
-  <summary class="soft">Recently deleted</summary>
-  <p class="none-yet" :hidden="!whyHidden()" x-text="whyHidden()"></p>
-  <div class="mild below" x-problem="disks.problem"></div>
-  <div x-view="list"></div>
-  <p class="none-yet" :hidden="!silent()" x-text="'Silent nodes are missing: ' + silent()"></p>
-</details>`;
+/** @param {HostDisk} disk */
+async function restore({ vm, vm_id }) {
+  /** @param {Record<string, string>} values */
+  const run = async ({ as }) => putVm(await send("POST", `/vms/${vm_id}/undelete${query({ as })}`));
+  try {
+    await run({});
+  } catch (error) {
+    if (problemOf(error).code !== "name_taken") throw error;
+    ask({
+      title: `Restore ${vm} under another name`,
+      text: `Another VM is now called ${vm}.`,
+      fields: [{ name: "as", label: "New name", value: `${vm}-restored`, required: true }],
+      submit: "Restore",
+      run,
+    });
+  }
+}
 
-export const deletedVms = view(HTML, (life) => {
-  const section = Alpine.reactive({ isOpen: false });
-  const whyHidden = () =>
-    Object.keys(store.session?.scope ?? {}).length ? missingRight(store.session, "operator") : "";
-  // Every node must answer this request, so it is only sent while the section is open.
-  /** @type {import("../../store/resource.js").Resource<{disks: HostDisk[], silent?: string[]}>} */
-  const disks = resource(life, () => (section.isOpen && !whyHidden() ? "/disks" : ""));
-  const list = table({
+export const deletedVms = diskSection("Recently deleted", "deleted", (disks) =>
+  table({
     caption: "Recently deleted VMs",
     empty: "No deleted VM can be restored.",
     rows() {
-      const kept = disks.value?.disks.filter((disk) => disk.standing === "deleted" && disk.vm);
+      const kept = disks()?.filter((disk) => disk.vm);
+      kept?.sort((a, b) => Date.parse(b.deleted_at ?? "") - Date.parse(a.deleted_at ?? ""));
       return kept && [...new Map(kept.map((disk) => [disk.vm_id, disk])).values()];
     },
     key: (disk) => disk.vm_id,
@@ -36,14 +40,8 @@ export const deletedVms = view(HTML, (life) => {
       { title: "Node", cell: (disk) => disk.node },
       { title: "Deleted", cell: (disk) => `${age(disk.deleted_at, store.now)} ago` },
     ],
-    actions: ({ vm }) => [
-      {
-        label: "Restore",
-        name: `Restore ${vm}`,
-        reason: whyNoChange("operator"),
-        run: async () => putVm(await send("POST", `/vms/${vm}/undelete`)),
-      },
+    actions: (disk) => [
+      { label: "Restore", name: `Restore ${disk.vm}`, reason: whyNoChange("operator"), run: () => restore(disk) },
     ],
-  });
-  return { section, disks, list, whyHidden, silent: () => disks.value?.silent?.join(", ") ?? "" };
-});
+  }),
+);

@@ -11,6 +11,7 @@ import { store } from "../../store/store.js";
 import { view } from "../../ui/view.js";
 import { bulkActions, bulkNote } from "./bulk.js";
 import { deletedVms } from "./deleted.js";
+import { unusedDisks } from "./unused.js";
 import html from "./vms.html";
 import { windowed } from "./windowed.js";
 
@@ -97,6 +98,7 @@ export default view(html, (life) => {
     columns: COLUMNS,
     rows: windowed(life, () => shown().vms),
     deleted: deletedVms,
+    unused: unusedDisks,
     search: (/** @type {string} */ q) => setQuery({ q }),
     toggle: (/** @type {Vm} */ vm) =>
       select(ticked.ids.has(vm.id) ? selected().filter(({ id }) => id !== vm.id) : [...selected(), vm]),

@@ -119,7 +119,7 @@ function inventEvents() {
   ];
 }
 
-/** In a path, `*` stands for a name. */
+/** In a path, `*` stands for a name or an id. */
 export function inventCluster() {
   const vms = NAMES.map(inventVm);
   const shown = vms.find(({ name }) => name === "shop-web-1");
@@ -153,6 +153,7 @@ export function inventCluster() {
     live: true,
     frozen: true,
     complete: true,
+    disks: [{}],
   });
   const check = (name, seen) => ({ check: name, verdict: "well", seen });
   const silence = {
@@ -228,7 +229,19 @@ export function inventCluster() {
     },
     "/net/peers": [{ name: "laptop", ip: "10.77.255.1", created_at: ago(30 * DAY) }],
     ...inventBackups(vms, ago),
-    "/disks": { disks: [] },
+    "/disks": {
+      disks: [
+        {
+          node: shown.node,
+          file: "ec2f6a1e-7c1d-4b0a-9d53-0c8f5e2b7a41.data0-scratch.4.qcow2",
+          pool: "default",
+          size: 3 * GIB,
+          standing: "unclaimed",
+          vm_id: shown.id,
+          vm: shown.name,
+        },
+      ],
+    },
     "/snapshot-schedules": [{ vm: shown.name, every: "1d", keep: "7d" }],
     "/vms/*/usage": inventUsage(),
     "/vms/*/disks": { disks: [] },
@@ -245,6 +258,7 @@ export function inventCluster() {
         rejected: [{ node: SILENT, reason: "it is silent" }],
       },
     },
+    "DELETE /vms/*": {},
     "PUT /vms/*/cloud-init": { warnings: [] },
   };
 }

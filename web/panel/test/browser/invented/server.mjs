@@ -21,7 +21,7 @@ async function sendFile(path, response) {
 
 function find(answers, name) {
   const pattern = Object.keys(answers).find((key) => new RegExp(`^${key.replaceAll("*", "[^/]+")}$`).test(name));
-  return answers[pattern] ?? answers["/vms"].find((vm) => name === `/vms/${vm.name}`);
+  return answers[pattern] ?? answers["/vms"].find((vm) => name === `/vms/${vm.id}`);
 }
 
 /** The caller may change `answers` at any time, and announce that with `emit`. */

@@ -1,0 +1,7 @@
+-- What feature level 3 adds to the tables. Run by the command that raises the level.
+
+-- The last retention rules, by VM and target.
+CREATE TABLE retentions (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;

@@ -1,0 +1,92 @@
+//! Nothing goes by surprise: smaller rules, reused names, undelete, and targets that lose their backups.
+
+use super::{add_target, listed, with_vm};
+use crate::lines::{ctl, refused, shows};
+use anyhow::{Context as _, Result};
+use std::fs;
+use waifud_tests::{
+    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    lab::{BackupTargets, Lab, ShiftedClock},
+};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_and_snapshots_go_only_as_announced() -> Result<()> {
+    let targets = BackupTargets::new()?;
+    let lab = Lab::plain(3)?;
+    let mut clock = ShiftedClock::new(&lab)?;
+    let cluster = with_vm(Cluster::start_with_clock(lab, WITHOUT_GUESTS, &clock).await?, &targets).await?;
+    add_target(&cluster, &targets, "nas", &targets.text("nas"))?;
+    ctl(&cluster, "backup schedule db --every 1h --keep 4h")?;
+    ctl(&cluster, "snapshot schedule db --every 1h --keep 4h")?;
+    for count in 1..=4 {
+        clock.advance(u64::from(count > 1))?;
+        // A new schedule makes the nodes look at once.
+        ctl(&cluster, &format!("snapshot schedule -l round={count} --every 1h --keep 1h"))?;
+        has(&cluster, count, count).await?;
+    }
+    smaller_rules_wait(&cluster).await?;
+    undelete_takes_an_id(&cluster).await?;
+
+    let sheet = format!("backup target add other {} --sheet {}", targets.text("unmounted"), targets.text("nas.sheet"));
+    refused(&cluster, &sheet, "repository")?;
+    assert!(!targets.path("unmounted").exists());
+    for snapshot in fs::read_dir(targets.path("nas/snapshots"))? {
+        fs::remove_file(snapshot?.path())?;
+    }
+    shows(&cluster, "backup target prune nas", "freed").await?;
+    shows(&cluster, "doctor", "backups have vanished").await?;
+    ctl(&cluster, "backup delete --vanished --yes")?;
+    assert!(!ctl(&cluster, "backup list")?.contains("vanished"));
+    Ok(())
+}
+
+/// Waits until `db` has so many backups and lasting snapshots.
+async fn has(cluster: &Cluster, backups: usize, snapshots: usize) -> Result<()> {
+    let counts = async || {
+        let all = cluster.client(2).snapshots(&"db".parse().ok()?).await.ok()?.value;
+        Some((listed(cluster, 1).await.ok()?.len(), all.iter().filter(|one| one.kind != "temporary").count()))
+    };
+    let found = wait("the counts", async || counts().await.filter(|found| *found == (backups, snapshots))).await;
+    let last = counts().await;
+    found.map(drop).with_context(|| format!("{last:?}, not {backups} and {snapshots}"))
+}
+
+async fn smaller_rules_wait(cluster: &Cluster) -> Result<()> {
+    ctl(cluster, "backup schedule --all --every 1h --keep 1h")?;
+    let ended = ctl(cluster, "backup schedule db --off")?;
+    assert!(ended.contains("deletes 3 backups of db") && !ended.contains("its backups stay"), "{ended}");
+    assert!(ctl(cluster, "snapshot schedule db --every 1h --keep 2h")?.contains("deletes 2 snapshots of db"));
+    for noted in ["backups in nas: keep 1h", "snapshots: keep 2h"] {
+        shows(cluster, "history db", &format!("{noted} takes effect in seven days")).await?;
+    }
+    shows(cluster, "doctor", "waifuctl backup schedule db --target nas --now").await?;
+    has(cluster, 4, 4).await?;
+
+    ctl(cluster, &format!("backup keep {}", listed(cluster, 1).await?[0].short_id()))?;
+    let oldest =
+        cluster.client(2).snapshots(&"db".parse()?).await?.value.into_iter().find(|one| one.kind == "scheduled");
+    ctl(cluster, &format!("snapshot keep db {}", oldest.context("no snapshot")?.name))?;
+    assert!(ctl(cluster, "backup schedule db --target nas --now")?.contains("minute: 2"));
+    assert!(ctl(cluster, "snapshot schedule db --now")?.contains("minute: 1"));
+    ctl(cluster, "snapshot schedule -l round=1 --off")?;
+    ctl(cluster, "backup schedule -l round=1 --every 1h --keep 1h")?;
+    has(cluster, 2, 3).await
+}
+
+/// The older of two deleted VMs with one name comes back with its schedule, although its template is gone.
+async fn undelete_takes_an_id(cluster: &Cluster) -> Result<()> {
+    ctl(cluster, "backup schedule --all --off")?;
+    let first = cluster.client(1).vm(&"db".parse()?).await?.value.id;
+    ctl(cluster, "delete db --yes")?;
+    ctl(cluster, "create -t disk -n db -m 64M -d 1G -N n2 --no-start")?;
+    refused(cluster, "backup restore db --yes", "--as NAME")?;
+    assert!(ctl(cluster, "backup list db")?.contains("of an earlier VM"));
+    refused(cluster, "undelete db", &format!("waifuctl undelete {first} --as NAME"))?;
+    ctl(cluster, "delete db --yes")?;
+    ctl(cluster, "template delete disk --yes")?;
+    assert!(ctl(cluster, "list --deleted")?.contains(&first.to_string()));
+    ctl(cluster, &format!("undelete {first} --as db-first"))?;
+    assert_eq!(cluster.client(1).vm(&"db-first".parse()?).await?.value.id, first);
+    assert!(ctl(cluster, "snapshot schedule db-first")?.contains("2h"));
+    Ok(())
+}

@@ -1,0 +1,34 @@
+// What deleting VMs or restoring a snapshot does to disks, as the texts of the dialogs that ask first.
+import { count, sentence } from "./format.js";
+
+/** The result of a deletion's dry run. @typedef {{name: string, warning?: string, hasFailed?: boolean}} DeletionCheck */
+
+/** @param {readonly DeletionCheck[]} checks one for each VM @param {boolean} isScoped */
+export function deletionText(checks, isScoped) {
+  const warned = checks.filter(({ warning }) => warning);
+  const failed = checks.filter(({ hasFailed }) => hasFailed);
+  /** @param {readonly DeletionCheck[]} some */
+  const named = (some) => (some.length > 3 ? count(some.length, "VM") : some.map(({ name }) => name).join(", "));
+  const whose = warned.length ? "The disks of the other VMs" : "They";
+  const undo = isScoped
+    ? "Your token has a scope, so it cannot restore a deleted VM."
+    : `${whose} are kept for a limited time, during which the list of VMs offers to restore them.`;
+  return [
+    warned.length && `Deleting ${named(warned)} cannot be undone. ${sentence(warned[0].warning ?? "")}`,
+    failed.length && `The panel could not check whether deleting ${named(failed)} can be undone.`,
+    "These disks are deleted with their snapshots.",
+    warned.length + failed.length < checks.length && undo,
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
+
+/** @param {Vm} vm @param {Snapshot} snapshot */
+export function snapshotRestoreText(vm, { disks }) {
+  const text =
+    "The guest is stopped and starts from the snapshot. Its present disks are kept as a snapshot for seven days.";
+  const lacking = Object.keys(vm.disks).filter((name) => !disks.some((disk) => disk.name === name));
+  if (!lacking.length) return text;
+  const [noun, subject] = lacking.length > 1 ? ["disks", "They are"] : ["disk", "It is"];
+  return `The snapshot lacks the ${noun} ${lacking.join(", ")}. ${subject} detached and kept; see “Unused disks” below the list of VMs. ${text}`;
+}

@@ -1,0 +1,48 @@
+// The headers and warnings of requests, with a fake `fetch`.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { saveSchedule } from "../../src/actions/retention.js";
+import { hooks, read, send } from "../../src/api/client.js";
+
+/** Records requests and shown warnings. Every PUT and DELETE gets a warning. */
+function record(postStatus = 200) {
+  const log = [];
+  hooks.warned = (text) => log.push(text);
+  globalThis.fetch = async (url, { method = "GET", headers }) => {
+    log.push(`${method} ${url.replace("/api/v1", "")} ${headers["waifu-vm-id"] ?? "-"}`);
+    if (method === "POST") return new Response("{}", { status: postStatus });
+    return new Response("{}", { headers: { "waifu-warning": "warning" } });
+  };
+  return log;
+}
+
+// Node.js 18 has no global `crypto`.
+globalThis.crypto ??= (await import("node:crypto")).webcrypto;
+
+test("the id in a path is also sent as a header", async () => {
+  const log = record();
+  await read("/vms");
+  await read("/vms/ec2a/disks");
+  await send("DELETE", "/vms/ec2a?dry_run=true", undefined, { onWarning: (text) => log.push(`got ${text}`) });
+  assert.deepEqual(log, [
+    "GET /vms -",
+    "GET /vms/ec2a/disks ec2a",
+    "DELETE /vms/ec2a?dry_run=true ec2a",
+    "got warning",
+  ]);
+});
+
+test("a schedule's delay is shown unless it was skipped", async () => {
+  const put = "PUT /backup-schedules ec2a";
+  const post = "POST /backup-schedules/now ec2a";
+  const save = (now) => saveSchedule("/backup-schedules", { vm: "ec2a" }, now);
+  let log = record();
+  await save("");
+  assert.deepEqual(log, [put, "warning"]);
+  log = record();
+  await save("yes");
+  assert.deepEqual(log, [put, post]);
+  log = record(403);
+  await assert.rejects(save("yes"));
+  assert.deepEqual(log, [put, post, "warning"]);
+});

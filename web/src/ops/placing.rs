@@ -1,0 +1,60 @@
+//! The VMs that this node has placed and the cluster has not recorded yet. Without them, requests at the same moment would
+//! all choose the same node.
+
+use std::{collections::BTreeMap, sync::Mutex};
+use waifud_common::mutex::lock;
+use waifud_model::{
+    ids::{NodeId, VmId},
+    placement::{Candidate, Decision, PlacementError, QEMU_MEMORY, Request, place},
+    vm::Allocation,
+};
+
+type Placed = BTreeMap<VmId, (NodeId, Allocation)>;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Placing(Mutex<Placed>);
+
+/// One VM, which counts for other requests until this is dropped.
+#[derive(Debug)]
+pub(super) struct Turn<'a> {
+    placing: &'a Placing,
+    pub(super) vm: VmId,
+    /// These may be recorded, and leave the list, after the state was read without them.
+    earlier: Placed,
+}
+
+impl Placing {
+    /// Must be called before the state is read.
+    pub(super) fn begin(&self, vm: VmId) -> Turn<'_> {
+        Turn { placing: self, vm, earlier: lock(&self.0).clone() }
+    }
+}
+
+impl Turn<'_> {
+    /// Chooses a node. The other VMs may never be recorded, so they are no reason for a refusal.
+    pub(super) fn place(&self, request: &Request, candidates: &[Candidate]) -> Result<Decision, PlacementError> {
+        let mut placed = lock(&self.placing.0);
+        placed.remove(&self.vm);
+        let mut loaded = candidates.to_vec();
+        let earlier = self.earlier.iter().filter(|(vm, _)| !placed.contains_key(vm));
+        for (_, (node, taken)) in placed.iter().chain(earlier) {
+            if let Some(Candidate { reserved, .. }) = loaded.iter_mut().find(|candidate| candidate.id == *node) {
+                reserved.cpus += u64::from(taken.cpus);
+                reserved.memory = reserved.memory + taken.memory + QEMU_MEMORY;
+                reserved.disk = reserved.disk + taken.disk;
+                reserved.vms += 1;
+            }
+        }
+        let decision = place(request, &loaded).or_else(|_| place(request, candidates))?;
+        let Request { cpus, memory, disk, .. } = *request;
+        placed.insert(self.vm, (decision.node, Allocation { cpus, memory, disk }));
+        Ok(decision)
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        lock(&self.placing.0).remove(&self.vm);
+    }
+}
