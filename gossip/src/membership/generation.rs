@@ -1,9 +1,8 @@
 //! The number of each run of a node's gossip. Peers treat a higher number as newer, so it must increase with every
 //! start.
 //!
-//! It is stored in a file and starts at the hours since the Unix epoch, so that it most likely still increases if the
-//! file is lost. It counts hours and not seconds, because every message contains the number of every node, and hours
-//! take two bytes less.
+//! It is stored in a file, and is at least the seconds since the Unix epoch. So it also increases if the file is lost,
+//! or is put back to an older copy: peers would ignore a run whose number they already know.
 
 use super::GossipError;
 use std::{
@@ -12,9 +11,6 @@ use std::{
     time::SystemTime,
 };
 use waifud_common::files;
-
-/// In seconds.
-const HOUR: u64 = 3_600;
 
 /// Stores and returns the next generation.
 pub(super) async fn next(path: PathBuf) -> Result<u64, GossipError> {
@@ -31,7 +27,7 @@ fn advance(path: &Path, now: SystemTime) -> io::Result<u64> {
             0
         }),
     };
-    let clock = now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs() / HOUR);
+    let clock = now.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let next = clock.max(last + 1);
     files::replace(path, format!("{next}\n").as_bytes())?;
     Ok(next)
@@ -46,7 +42,7 @@ mod tests {
     fn generation_grows_despite_clock_or_file_loss() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("generation");
-        let at = |hours| SystemTime::UNIX_EPOCH + Duration::from_secs(hours * HOUR);
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
         assert_eq!(advance(&path, at(1000)).unwrap(), 1000);
         assert_eq!(advance(&path, at(1000)).unwrap(), 1001);
         assert_eq!(advance(&path, at(5)).unwrap(), 1002);
@@ -55,5 +51,7 @@ mod tests {
         assert_eq!(advance(&path, at(2001)).unwrap(), 2001);
         std::fs::remove_file(&path).unwrap();
         assert_eq!(advance(&path, at(2002)).unwrap(), 2002);
+        std::fs::write(&path, "2000").unwrap();
+        assert_eq!(advance(&path, at(2010)).unwrap(), 2010, "an older copy of the file, seconds later");
     }
 }
