@@ -109,7 +109,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Uncordon { name } => cordon(context, &name, false).await,
         Command::Find { address } => {
             let found = context.value(context.client.find_node(&NodeFind { address }).await?);
-            context.progress.done(&format!("{} answers at {}", found.name, found.address), "the others now know it");
+            context.progress.done(
+                &format!("{} answers at {}", found.name, found.address),
+                "repeat this for nodes that stay silent in `waifuctl node list`",
+            );
             Ok(())
         }
         Command::Remove { name, force, dry_run } => remove(context, &name, force, dry_run).await,

@@ -59,6 +59,7 @@ async fn cluster_survives_new_addresses_of_all_nodes() -> Result<()> {
     let found = cluster.waifuctl(2, &["node", "find", "10.3.0.1"])?;
     let stderr = String::from_utf8_lossy(&found.stderr).into_owned();
     ensure!(found.status.success() && stderr.contains("n3 answers at 10.3.0.1:7443"), "{stderr}");
+    ensure!(stderr.contains("repeat this for nodes that stay silent"), "{stderr}");
     for index in [2, 3] {
         accepts_changes(&cluster, index, "found").await?;
         knows_addresses(&cluster, index, &["10.2.0.1", "10.3.0.1"]).await?;
