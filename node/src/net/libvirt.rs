@@ -9,7 +9,7 @@ use super::{
     firewall::{self, Firewall},
     layout::{Access, FILTER, MESH, NETWORK, NetworkLayout},
     leases,
-    missing::{IP_FORWARD, dnsmasq_runs},
+    missing::{IP_FORWARD, dnsmasq_runs, running_bridge},
     neighbours,
     other_firewalls::{self, OtherFirewall},
     routes::refuse_overlap,
@@ -22,7 +22,7 @@ use std::{
     fs, io,
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -55,6 +55,17 @@ pub struct LibvirtNetwork {
     /// Reservations that were requested and that libvirt has not confirmed. libvirt writes a reservation to its
     /// definition before it configures dnsmasq, so one that is in the definition may still be missing in dnsmasq.
     unconfirmed: Mutex<BTreeSet<Reservation>>,
+    remembered: Remembered,
+}
+
+/// A copy of the network's reservations, for the case that another program deletes its definition.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Remembered(Arc<Mutex<Vec<Reservation>>>);
+
+impl Remembered {
+    fn lock(&self) -> MutexGuard<'_, Vec<Reservation>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// The result of setting up the network.
@@ -78,6 +89,7 @@ impl LibvirtNetwork {
             upkeep: Mutex::default(),
             problems: NetworkProblems::default(),
             unconfirmed: Mutex::default(),
+            remembered: Remembered::default(),
         }
     }
 
@@ -106,15 +118,20 @@ impl LibvirtNetwork {
     async fn set_up(&self) -> Result<Setup, NetworkError> {
         let mut firewall = self.firewall.clone();
         let layout = firewall.layout.clone();
-        refuse_overlap(layout.cluster, &[&layout.bridge, MESH]).await?;
+        // After a change of the setting, the network still runs on its old bridge.
+        let running = running_bridge().unwrap_or_else(|| layout.bridge.clone());
+        refuse_overlap(layout.cluster, &[&layout.bridge, &running, MESH]).await?;
         route()?;
         // Before the bridge exists, so that no guest is ever connected without the firewall.
         firewall.apply().await?;
-        let setup = self.calls.call("set up the guests' network", move |libvirt| set_up(libvirt, &layout)).await?;
+        let remembered = self.remembered.clone();
+        let setup =
+            self.calls.call("set up the guests' network", move |libvirt| set_up(libvirt, &layout, &remembered)).await?;
         if let Setup::Deferred(what) = &setup {
             tracing::warn!(?what, "the guests' network cannot be changed while guests use it");
         }
-        let upkeep = Upkeep::start(self.calls.clone(), firewall, &setup, self.problems.clone()).await?;
+        let upkeep =
+            Upkeep::start(self.calls.clone(), firewall, &setup, self.problems.clone(), self.remembered.clone()).await?;
         *self.upkeep() = upkeep;
         Ok(setup)
     }
@@ -148,6 +165,7 @@ impl LibvirtNetwork {
     /// If a part may still exist.
     pub async fn remove(&self) -> Result<(), NetworkError> {
         drop(self.upkeep().take());
+        self.remembered.lock().clear();
         self.calls
             .call("remove the guests' network", |libvirt| {
                 if let Some(network) = find(libvirt)? {
@@ -180,14 +198,18 @@ pub(super) fn find(libvirt: &Connect) -> Result<Option<Network>, virt::error::Er
     }
 }
 
-pub(super) fn set_up(libvirt: &Connect, layout: &NetworkLayout) -> Result<Setup, CallError> {
+pub(super) fn set_up(libvirt: &Connect, layout: &NetworkLayout, remembered: &Remembered) -> Result<Setup, CallError> {
     // Before the network exists, so that no guest is ever connected without the filter.
     filter::ensure(libvirt)?;
     let mut setup = Setup::Ready;
     let network = match find(libvirt)? {
-        None => libvirt.define_network_xml(&xml::network(layout, None, &[]))?,
+        None => {
+            let xml = xml::network(layout, None, &remembered.lock());
+            libvirt.define_network_xml(&xml)?
+        }
         Some(network) => {
             let seen = Seen::parse(&network.xml_desc(VIR_NETWORK_XML_INACTIVE)?)?;
+            *remembered.lock() = seen.reservations();
             let differences = seen.differences(layout);
             if differences.is_empty() {
                 network
@@ -216,6 +238,12 @@ pub(super) fn set_up(libvirt: &Connect, layout: &NetworkLayout) -> Result<Setup,
         network.set_autostart(true)?;
     }
     Ok(setup)
+}
+
+/// The bridge of the running guests' network, if guests are connected to it.
+#[must_use]
+pub fn bridge_with_guests() -> Option<String> {
+    running_bridge().filter(|bridge| has_guests(bridge))
 }
 
 /// True if any guest is connected to the bridge, or if that cannot be determined.
@@ -270,10 +298,14 @@ impl GuestNetwork for LibvirtNetwork {
             })
             .await?;
         self.unconfirmed().remove(&wanted);
+        let mut remembered = self.remembered.lock();
+        remembered.retain(|old| !old.collides(&wanted));
+        remembered.push(wanted);
         Ok(())
     }
 
     async fn release(&self, _: VmId, ip: Ipv4Addr) -> Result<(), NetworkError> {
+        self.remembered.lock().retain(|old| old.ip != ip);
         self.calls
             .call("release an address", move |libvirt| {
                 // Without the network there are no reservations.

@@ -95,6 +95,13 @@ pub(super) fn dnsmasq_runs() -> bool {
     fs::read_to_string(format!("/proc/{}/comm", pid.trim())).is_ok_and(|name| name.trim() == "dnsmasq")
 }
 
+/// The bridge of the running guests' network. It is read from libvirt's status file, because libvirtd may be down.
+pub(super) fn running_bridge() -> Option<String> {
+    let status = fs::read_to_string(Path::new(PID_FILES).join(format!("{NETWORK}.xml"))).ok()?;
+    let (_, rest) = status.split_once("<bridge name='")?;
+    Some(rest.split_once('\'')?.0.to_owned())
+}
+
 /// True if an interface of this name exists.
 pub(super) fn exists(interface: &str) -> bool {
     Path::new(INTERFACES).join(interface).exists()

@@ -28,7 +28,7 @@ mod xml;
 
 pub use addresses::reach_by;
 pub use layout::{Access, DOMAIN, FILTER, MESH, METADATA, NETWORK, NetworkLayout};
-pub use libvirt::{LibvirtNetwork, Setup};
+pub use libvirt::{LibvirtNetwork, Setup, bridge_with_guests};
 pub use mesh::{Members, OwnNetwork};
 pub use other_firewalls::OtherFirewall;
 pub use resolved::{Registered, Registration, Resolved, ResolvedError};

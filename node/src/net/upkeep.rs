@@ -13,7 +13,7 @@ use super::{
     docker,
     firewall::{self, Firewall},
     layout::{NETWORK, NetworkLayout},
-    libvirt::{Setup, find, reserved, route, set_up, update_in},
+    libvirt::{Remembered, Setup, find, reserved, route, set_up, update_in},
     missing::{Missing, dnsmasq_runs, exists, on_host, unfiltered},
     nftables::{self, Family, Rule},
     ports::{self, Port},
@@ -94,6 +94,7 @@ pub(super) struct Upkeep {
     complete: Option<u32>,
     hidden_until: Option<Instant>,
     problems: NetworkProblems,
+    remembered: Remembered,
 }
 
 impl Upkeep {
@@ -107,6 +108,7 @@ impl Upkeep {
         firewall: Firewall,
         setup: &Setup,
         problems: NetworkProblems,
+        remembered: Remembered,
     ) -> Result<Option<AbortOnDropHandle<()>>, NetworkError> {
         let Some(ports) = list(&calls).await? else { return Ok(None) };
         let rules = own_rules()?;
@@ -121,6 +123,7 @@ impl Upkeep {
             complete: None,
             hidden_until: None,
             problems,
+            remembered,
         };
         upkeep.track(ports);
         Ok(Some(AbortOnDropHandle::new(tokio::spawn(upkeep.run()))))
@@ -250,7 +253,10 @@ impl Upkeep {
             Missing::Docker => docker::allow(&self.firewall).await?,
             Missing::GuestRules(_) => self.filter_guests().await?,
             Missing::Bridge => {
-                calls.call("restart the guests' network", move |libvirt| restart(libvirt, &layout)).await?;
+                let remembered = self.remembered.clone();
+                calls
+                    .call("restart the guests' network", move |libvirt| restart(libvirt, &layout, &remembered))
+                    .await?;
             }
             Missing::Address => addresses::set_up(&layout.bridge, layout.subnet).await?,
             Missing::Dnsmasq => {
@@ -295,14 +301,14 @@ async fn list(calls: &Calls) -> Result<Option<Vec<Port>>, NetworkError> {
 
 /// Recreates the bridge. If somebody deleted it, libvirt still considers the network active, so the network has to be
 /// stopped first. A network whose bridge exists may have guests, and is not stopped.
-fn restart(libvirt: &Connect, layout: &NetworkLayout) -> Result<(), CallError> {
+fn restart(libvirt: &Connect, layout: &NetworkLayout, remembered: &Remembered) -> Result<(), CallError> {
     if let Some(network) = find(libvirt)?
         && network.is_active()?
         && !exists(&network.bridge_name()?)
     {
         network.destroy()?;
     }
-    set_up(libvirt, layout).map(drop)
+    set_up(libvirt, layout, remembered).map(drop)
 }
 
 /// libvirt itself stops dnsmasq briefly when a network gets its first reservation (`networkUpdate`). It answers other
