@@ -13,7 +13,8 @@
 //!
 //! A node exchanges Raft messages only with nodes that have the same takeovers in their term, or if its own log is
 //! empty, because then it has nothing to lose. Such a node gets a snapshot first, because a new history begins with
-//! one. From the old log it would learn of voters that are gone, perhaps including itself.
+//! one. From the old log it would learn of voters that are gone, perhaps including itself. A node that gave up its
+//! copy [names the history](follow) that it waits for; otherwise the first leader that calls would win.
 
 use crate::{
     config::Storage,
@@ -31,23 +32,28 @@ use openraft::{
     EntryPayload, LogIdOptionExt as _, RaftLogReader as _, storage::RaftLogStorage as _, vote::RaftLeaderId as _,
 };
 use std::{
-    collections::BTreeSet,
-    io,
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
     path::{Path, PathBuf},
 };
 use waifud_model::{
     command::{Actor, Command, Envelope, Origin, RequestKey},
     digest::Blake3,
-    ids::NodeId,
+    ids::{NodeId, VmId},
+    name::VmName,
     node::Node,
     reject::Reject,
     state::ClusterInfo,
     time::Timestamp,
+    token::ApiToken,
 };
 
 /// The bits below this one count elections.
 const RANDOM_AT: u32 = 20;
 const COUNT_AT: u32 = 40;
+
+/// The file that names the history which an empty copy waits for.
+const FOLLOW: &str = "follow";
 
 /// The number of entries to apply at once.
 const PIECE: u64 = 512;
@@ -58,6 +64,29 @@ pub const fn epoch(term: u64) -> u64 {
     term >> RANDOM_AT
 }
 
+/// The number of takeovers in a history, which is the [`epoch`] of its terms.
+#[must_use]
+pub const fn takeovers(history: u64) -> u64 {
+    history >> (COUNT_AT - RANDOM_AT)
+}
+
+/// Makes the empty copy in `dir` accept this history only.
+///
+/// # Errors
+/// If the note cannot be written.
+pub fn follow(dir: &Path, history: u64) -> io::Result<()> {
+    fs::write(dir.join(FOLLOW), history.to_string())
+}
+
+/// The history that [`follow`] has named.
+pub(crate) fn followed(dir: &Path) -> io::Result<Option<u64>> {
+    match fs::read_to_string(dir.join(FOLLOW)) {
+        Ok(text) => text.trim().parse().map(Some).map_err(io::Error::other),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 /// The content of a node's copy.
 #[derive(Debug, Clone)]
 pub struct StateCopy {
@@ -65,6 +94,12 @@ pub struct StateCopy {
     pub applied: Applied,
     /// The last entry of the log.
     pub last: u64,
+    /// Its history: the [`epoch`] of its last entry.
+    pub history: u64,
+    /// The VMs.
+    pub vms: BTreeMap<VmId, VmName>,
+    /// The tokens for the API.
+    pub tokens: Vec<ApiToken>,
     /// The voters according to Raft.
     pub voters: BTreeSet<NodeId>,
     /// The members.
@@ -161,12 +196,17 @@ impl OpenFiles {
         let progress = self.state.progress();
         let read = |db: &mut rusqlite::Connection| {
             let view = View::new(db);
-            Ok::<_, ReadError>((view.nodes()?, view.cluster()?))
+            let vms = view.vms()?.into_iter().map(|vm| (vm.id, vm.name)).collect();
+            Ok::<_, ReadError>((view.nodes()?, view.cluster()?, vms, view.api_tokens()?))
         };
-        let (nodes, cluster) = self.state.readers().run(read).await.map_err(storage)?;
+        let last = last.max(progress.last);
+        let (nodes, cluster, vms, tokens) = self.state.readers().run(read).await.map_err(storage)?;
         Ok(StateCopy {
             applied: *self.state.watch().borrow(),
-            last: last.max(progress.last).map_or(0, |id| id.index()),
+            last: last.map_or(0, |id| id.index()),
+            history: last.map_or(0, |id| epoch(id.committed_leader_id().term)),
+            vms,
+            tokens,
             voters: progress.membership.membership().voter_ids().collect(),
             nodes,
             cluster,

@@ -93,8 +93,16 @@ struct Reason {
 impl Halted {
     /// Sets the reason, unless there already is one.
     pub(crate) fn set(&self, error: &DatabaseError) {
-        let text = chain(error);
-        if self.0.set(Reason { text: text.clone(), is_of_disk: error.is_of_disk() }).is_ok() {
+        self.set_reason(chain(error), error.is_of_disk());
+    }
+
+    /// The same for a reason outside the databases.
+    pub(crate) fn set_text(&self, text: &str) {
+        self.set_reason(text.to_owned(), false);
+    }
+
+    fn set_reason(&self, text: String, is_of_disk: bool) {
+        if self.0.set(Reason { text: text.clone(), is_of_disk }).is_ok() {
             tracing::error!(reason = %text, "consensus halted on this node");
         }
     }

@@ -4,6 +4,7 @@
 //! [`Status`]. It works the same on every node, no matter which one leads. It makes no decisions about the cluster;
 //! apply, Raft and `voters` do.
 
+mod contradiction;
 mod error;
 mod leader_activity;
 mod linearize;
@@ -33,6 +34,7 @@ use crate::{
     liveness::Liveness,
     log::LogStore,
     raft::{Raft, applied::AppliedState, check_quorum::MajorityContact},
+    recover::epoch,
     snapshot::Snapshots,
     state::{self, View},
     transport::Transport,
@@ -73,6 +75,9 @@ struct Inner {
     contact: status::Contact,
     voters: Voters,
     halted: Halted,
+    /// The only history that this node accepts while its log is empty.
+    followed: Option<u64>,
+    outvoted: watch::Sender<bool>,
     requests: Requests,
     pending: Pending,
     last_leader: LastLeader,
@@ -200,6 +205,13 @@ impl Handle {
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         Metrics::of(&self.inner.log, &self.inner.state, &self.inner.snapshots, &self.inner.requests)
+    }
+
+    /// The history of this node's copy, or the one that its empty copy waits for. None if it accepts any.
+    #[must_use]
+    pub fn history(&self) -> Option<u64> {
+        let status = self.inner.status.borrow();
+        if status.last_log > 0 { Some(epoch(status.term)) } else { self.inner.followed }
     }
 
     /// Whether this node stopped because its disk failed. Once the disk works again, a restart fixes that.

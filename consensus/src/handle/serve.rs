@@ -45,6 +45,10 @@ impl Handle {
                 if self.has_diverged(&request.vote) {
                     return Ok(wire::pack(&Answered::<AppendEntriesResponse<Types>>::Err(DIVERGED.to_owned()))?);
                 }
+                let ids = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+                if let Err(why) = self.check_agreement(&request.vote, ids.collect(), request.leader_commit).await {
+                    return Ok(wire::pack(&Answered::<AppendEntriesResponse<Types>>::Err(why))?);
+                }
                 self.inner.last_leader.note(&request.vote);
                 let answer = raft.append_entries(request).await;
                 if matches!(&answer, Ok(answer) if !matches!(answer, AppendEntriesResponse::HigherVote(_))) {
@@ -100,6 +104,10 @@ impl Handle {
         if self.has_diverged(&header.vote) {
             return Ok(wire::pack(&SnapshotAnswer::Err(DIVERGED.to_owned()))?);
         }
+        let last = header.meta.last_log_id;
+        if let Err(why) = self.check_agreement(&header.vote, last.into_iter().collect(), last).await {
+            return Ok(wire::pack(&SnapshotAnswer::Err(why))?);
+        }
         let answer: SnapshotAnswer = match self.inner.snapshots.receive(&header, reader).await {
             Ok(snapshot) => match self.without_snapshot(&header).await {
                 Some(answer) => Ok(answer),
@@ -146,10 +154,9 @@ impl Handle {
         }
     }
 
-    /// Whether a vote belongs to another history than this node's log. A node without a log has nothing to lose.
+    /// Whether a vote belongs to another history than this node's log.
     fn has_diverged(&self, vote: &Vote) -> bool {
-        let status = self.inner.status.borrow();
-        status.last_log > 0 && epoch(vote.leader_id.term) != epoch(status.term)
+        self.history().is_some_and(|history| history != epoch(vote.leader_id.term))
     }
 
     /// The answer to a candidate that has lost a part of its log.

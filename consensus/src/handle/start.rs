@@ -21,6 +21,7 @@ use crate::{
         network::Network,
         recovery, retry,
     },
+    recover,
     snapshot::Snapshots,
     transport::Transport,
     voters::{self, Voters},
@@ -58,6 +59,7 @@ impl Handle {
     ) -> Result<Self, StartError> {
         private_dir(&config.dir).map_err(StartError::Dir)?;
         let lock = DirLock::take(&config.dir).map_err(StartError::Locked)?;
+        let followed = recover::followed(&config.dir).map_err(|error| StartError::Storage(error.into()))?;
         let halted = Halted::default();
         let mut log = LogStore::open(&config.dir, config.storage, halted.clone())?;
         let state = AppliedState::open(&config.dir, config.storage, halted.clone())?;
@@ -105,6 +107,8 @@ impl Handle {
             contact,
             voters,
             halted,
+            followed,
+            outvoted: watch::Sender::new(false),
             requests: Requests::default(),
             pending: Pending::default(),
             last_leader: LastLeader::default(),

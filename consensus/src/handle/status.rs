@@ -165,7 +165,10 @@ pub(super) fn follow(
                 modified
             });
         }
-        // The final status.
+        // After a panic, Raft's last metrics still say that it runs.
+        if all.borrow_watched().running_state.is_ok() {
+            halted.set_text("Raft has ended unexpectedly");
+        }
         sender.send_replace(Status::of(&all.borrow_watched(), &halted, &contact));
     };
     (receiver, task)
@@ -182,4 +185,39 @@ where
         tokio::time::sleep(PACE).await;
     }
     changed
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Config, Handle, Liveness, RpcKind, Transport, TransportError};
+    use bytes::Bytes;
+    use std::{path::PathBuf, sync::Arc, time::Duration};
+    use tokio::sync::watch;
+    use waifud_model::{ids::NodeId, time::Timestamp};
+
+    #[derive(Debug)]
+    struct Silent;
+
+    #[async_trait::async_trait]
+    impl Transport for Silent {
+        async fn call(&self, _: NodeId, _: RpcKind, _: Bytes, _: Duration) -> Result<Bytes, TransportError> {
+            std::future::pending().await
+        }
+
+        async fn send_snapshot(&self, _: NodeId, _: Bytes, _: PathBuf) -> Result<Bytes, TransportError> {
+            std::future::pending().await
+        }
+    }
+
+    #[tokio::test]
+    async fn node_whose_raft_panicked_is_halted() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config::new(dir.path().to_owned(), NodeId::from_random(1), Arc::new(|| Timestamp(0)));
+        let (_alive, liveness) = watch::channel(Liveness::default());
+        let node = Handle::start(config, Arc::new(Silent), liveness).await.unwrap();
+        node.inner.raft.external_request(|_| panic!("a bug")).await.unwrap();
+        let mut status = node.status();
+        let halted = tokio::time::timeout(Duration::from_secs(30), status.wait_for(|status| status.halted.is_some()));
+        assert!(halted.await.unwrap().is_ok());
+    }
 }

@@ -120,6 +120,11 @@ impl AppliedState {
         lock(&self.progress).clone()
     }
 
+    /// The last applied entry.
+    pub(crate) fn last_applied(&self) -> Option<LogId> {
+        lock(&self.progress).last
+    }
+
     /// Finishes the queued work and closes the file.
     pub(crate) async fn close(&self) {
         self.readers.close();

@@ -65,3 +65,31 @@ async fn node_with_older_log_cannot_elect_a_leader() {
     assert!(cluster.propose(2, write(4)).await.unwrap().replayed, "it was agreed on before");
     cluster.digest().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn node_that_contradicts_an_older_majority_halts() {
+    let mut cluster = led_by_the_first().await;
+    let images = [2, 3].map(|node| (node, tempfile::tempdir().unwrap()));
+    for (node, image) in &images {
+        cluster.kill(*node).await;
+        copy(&cluster.dir(*node), image.path());
+        cluster.start(*node).await;
+        cluster.digest().await;
+    }
+    for n in 0..5 {
+        cluster.propose(cluster.leader().await, write(n)).await.unwrap();
+    }
+    cluster.digest().await;
+    for node in 1..=3 {
+        cluster.kill(node).await;
+    }
+    for (node, image) in &images {
+        std::fs::remove_dir_all(cluster.dir(*node)).unwrap();
+        copy(image.path(), &cluster.dir(*node));
+        cluster.start(*node).await;
+    }
+    cluster.propose(cluster.leader().await, write(9)).await.unwrap();
+    cluster.start(1).await;
+    tokio::time::timeout(TIMEOUT, cluster.node(1).outvoted()).await.unwrap();
+    cluster.until(1, "its halt", |status| status.halted.as_ref().is_some_and(|why| why.contains("leader lacks"))).await;
+}
