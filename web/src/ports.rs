@@ -88,6 +88,10 @@ pub struct Observed {
     /// True if every node that answers reports that this one was removed from the cluster. The replica may not know
     /// it.
     pub removed: bool,
+    /// True if the others refuse this machine because it is a copy of a running node.
+    pub copied: bool,
+    /// The addresses of nodes that are no members any more, but still try to connect.
+    pub former_members: Vec<std::net::SocketAddr>,
 }
 
 /// What is known of one node by gossip.
@@ -110,6 +114,8 @@ pub struct NodeSeen {
     pub applied: Option<u64>,
     /// The history of its copy of the state: zero before any takeover. `None` if it has no copy yet.
     pub history: Option<u64>,
+    /// The history in which the answering node is no member, if this node refuses it for that reason.
+    pub refuses_in: Option<u64>,
     /// The names of the VMs that were changed through it since the histories diverged, as text.
     pub changed: Option<String>,
     /// The digest of its copy of the state, from when the state last did not change.

@@ -143,7 +143,7 @@ mod tests {
             ..NodeSeen::default()
         };
         let nodes = [(id(2), seen(silent[0]).into()), (id(3), seen(silent[1]).into())].into();
-        let observed = Observed { nodes, removed: false };
+        let observed = Observed { nodes, ..Observed::default() };
         of(&status, &observed, Timestamp(10_000))
     }
 

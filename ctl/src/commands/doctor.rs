@@ -169,7 +169,7 @@ fn of_cluster(cluster: &ClusterStatus) -> Vec<DoctorRow> {
 /// Why there is no quorum; uses the node's own advice if there is any.
 fn no_quorum(cluster: &ClusterStatus) -> Finding {
     let advice_for = |code: &str| cluster.advice.iter().find(|advice| advice.code == code);
-    if advice_for("removed").is_some() {
+    if advice_for("removed").or(advice_for("copied")).is_some() {
         return Finding::unknown(Check::Quorum, "this node is no longer part of the cluster");
     }
     let advice = advice_for("no_quorum");

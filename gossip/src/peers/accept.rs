@@ -14,7 +14,10 @@ use super::{
 };
 use crate::join;
 use quinn::crypto::rustls::HandshakeData;
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
@@ -65,7 +68,8 @@ async fn handshake(inner: Arc<Inner>, incoming: quinn::Incoming, permit: OwnedSe
             Ok(node) => serve::run(inner, node, connection).await,
             Err(refusal) => {
                 tracing::warn!(%remote, %refusal, "a peer was refused");
-                CloseCode::Refused.close_with(&connection, &refusal.as_of(inner.applied()));
+                CloseCode::Refused
+                    .close_with(&connection, &refusal.as_of(inner.applied(), inner.history.load(Ordering::Relaxed)));
             }
         },
         Some(JOIN_ALPN) => match (inner.handler(), joins.try_acquire_owned()) {

@@ -45,10 +45,14 @@ pub(super) enum Refusal {
 /// Separates the refusal of a node that is not a member from the last change that the refusing node knows.
 const AS_OF: &str = ", as of change ";
 
+/// Precedes the history of the refusing node. A refusal with it counts as a removal, whatever its change is.
+const OF_HISTORY: &str = " of history ";
+
 impl Refusal {
-    /// The text for the peer, from a node that has applied the log up to `applied`.
-    pub(super) fn as_of(&self, applied: u64) -> String {
+    /// The text for the peer, from a node that has applied the log up to `applied`. A `history` of zero is not named.
+    pub(super) fn as_of(&self, applied: u64, history: u64) -> String {
         match self {
+            Self::NotAMember(_) if history > 0 => format!("{self}{AS_OF}{applied}{OF_HISTORY}{history}"),
             Self::NotAMember(_) => format!("{self}{AS_OF}{applied}"),
             _ => self.to_string(),
         }
@@ -63,6 +67,12 @@ impl Refusal {
             let theirs = rest.strip_prefix(AS_OF).and_then(|index| index.parse::<u64>().ok());
             theirs.is_none_or(|theirs| theirs >= applied)
         })
+    }
+
+    /// The history in which the peer does not know this node, if that is its reason `why`. Zero if it names none.
+    pub(super) fn no_member_in(why: &str) -> Option<u64> {
+        let (_, rest) = why.split_once(AS_OF)?;
+        rest.split_once(OF_HISTORY).map_or(Some(0), |(_, history)| history.parse().ok())
     }
 
     /// The address of the other machine, if the peer's reason `why` is a [`Refusal::Duplicate`].
@@ -162,10 +172,10 @@ mod tests {
     fn peers_behind_cannot_report_a_removal() {
         let me = NodeId::from_random(1);
         let says_removed = |why: &str| Refusal::says_removed(why, me, 50);
-        assert!(says_removed(&Refusal::NotAMember(me).as_of(50)));
-        assert!(!says_removed(&Refusal::NotAMember(me).as_of(49)));
+        assert!(says_removed(&Refusal::NotAMember(me).as_of(50, 0)));
+        assert!(!says_removed(&Refusal::NotAMember(me).as_of(49, 0)));
         assert!(says_removed(&Refusal::NotAMember(me).to_string()), "the text of released versions");
-        assert!(!says_removed(&Refusal::NotAMember(NodeId::from_random(2)).as_of(50)));
+        assert!(!says_removed(&Refusal::NotAMember(NodeId::from_random(2)).as_of(50, 0)));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Errors of connections to peers, with texts for users.
 
+use super::admission::Refusal;
 use std::{io, net::SocketAddr, time::Duration};
 use waifud_model::{ids::NodeId, name::NodeName};
 
@@ -106,6 +107,13 @@ pub enum PeerError {
 }
 
 impl PeerError {
+    /// If the peer refuses this node as no member: the history that it has named, or else zero.
+    #[must_use]
+    pub fn no_member_in(&self) -> Option<u64> {
+        let Self::Refused { why, .. } = self else { return None };
+        Refusal::no_member_in(why)
+    }
+
     /// True if the request certainly did not reach the peer, so that it can safely be repeated at another one.
     #[must_use]
     pub fn never_sent(&self) -> bool {

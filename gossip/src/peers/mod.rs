@@ -89,6 +89,8 @@ struct Inner {
     duplicate: watch::Sender<Option<SocketAddr>>,
     /// How far the state that the table comes from has applied the log.
     applied: AtomicU64,
+    /// The history that refusals name.
+    history: AtomicU64,
     services: RwLock<BTreeMap<Protocol, Arc<dyn Service>>>,
     gossip: RwLock<Option<GossipInbox>>,
     handler: RwLock<Option<Arc<dyn JoinHandler>>>,
@@ -127,6 +129,7 @@ impl Peers {
             runs: runs::DaemonRuns::default(),
             duplicate: watch::channel(None).0,
             applied: AtomicU64::default(),
+            history: AtomicU64::default(),
             services: RwLock::default(),
             gossip: RwLock::default(),
             handler: RwLock::default(),
@@ -249,6 +252,18 @@ impl Peers {
     /// applied more is right.
     pub fn note_applied(&self, index: u64) {
         self.inner.applied.store(index, Ordering::Relaxed);
+    }
+
+    /// Makes refusals of nodes that are no members name this history, or none for zero. They then count as removed
+    /// however much they have applied, so name it only while the table is known to be current.
+    pub fn note_history(&self, history: u64) {
+        self.inner.history.store(history, Ordering::Relaxed);
+    }
+
+    /// The addresses of nodes of this cluster that are no members, and have tried to connect in the last seconds.
+    #[must_use]
+    pub fn former_members(&self) -> Vec<SocketAddr> {
+        self.inner.refused.recent(&self.inner.table())
     }
 
     /// The address of another machine with this node's identity that a member has refused.

@@ -7,12 +7,20 @@
 
 use super::admission::Refusal;
 use crate::table::PeerTable;
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
-use tokio::sync::watch;
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+use tokio::{sync::watch, time::Instant};
 use waifud_model::{digest::Fingerprint, ids::NodeId};
 
 /// Most recorded nodes. Fewer nodes than this join while one is off, but a former member could invent any number.
 const STRANGERS_MAX: usize = 256;
+
+/// A running node dials again well within this time.
+const RECENT: Duration = Duration::from_secs(15);
 
 /// A refused node with a certificate of the cluster's CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,11 +35,12 @@ pub struct UnknownNode {
 pub type UnknownNodes = BTreeMap<NodeId, UnknownNode>;
 
 /// Records refused nodes until they are in the table.
-pub(super) struct Refused(watch::Sender<Arc<UnknownNodes>>);
+/// The times of their last attempts are separate, so that watchers are not woken by each one.
+pub(super) struct Refused(watch::Sender<Arc<UnknownNodes>>, Mutex<BTreeMap<NodeId, Instant>>);
 
 impl Default for Refused {
     fn default() -> Self {
-        Self(watch::channel(Arc::default()).0)
+        Self(watch::channel(Arc::default()).0, Mutex::default())
     }
 }
 
@@ -51,6 +60,18 @@ impl Refused {
             Arc::make_mut(known).insert(*node, unknown_node);
             true
         });
+        let known = self.0.borrow().clone();
+        let mut times = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        times.insert(*node, Instant::now());
+        times.retain(|node, _| known.contains_key(node));
+    }
+
+    /// The addresses of the nodes that are not in `table`, and still try to connect.
+    pub(super) fn recent(&self, table: &PeerTable) -> Vec<SocketAddr> {
+        let known = self.0.borrow().clone();
+        let times = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = times.iter().filter(|(node, at)| !table.contains_key(node) && at.elapsed() < RECENT);
+        recent.filter_map(|(node, _)| Some(known.get(node)?.addr)).collect()
     }
 
     /// Removes the nodes that are members in the new table.

@@ -26,8 +26,8 @@ pub enum StateFileError {
     File(#[from] io::Error),
     /// There is no such backup.
     #[error(
-        "the target has no such backup of the cluster's state. To restore its VMs into a new cluster, run waifud init, then \
-         waifuctl backup target add NAME --sheet FILE, then waifuctl backup restore --lost"
+        "the target has no such backup of the cluster's state. Its VMs can be restored into any cluster, also a new \
+         one: waifuctl backup target add NAME --sheet FILE, then waifuctl backup restore --lost"
     )]
     Missing,
     /// The choice is not clear.

@@ -93,9 +93,11 @@ pub(super) fn command() -> Command {
             Command::new("rejoin")
                 .about("Replace this node's copy of the cluster's state with that of the others")
                 .long_about(
-                    "For a node that is excluded because another one took over or was restored from a backup. Its old \
-                     copy is kept; VMs keep running. waifud must not run here meanwhile. A token is needed only if a \
-                     new machine has replaced a node that this one knows.",
+                    "For a node that is excluded because another one took over or was restored from a backup, or whose \
+                     copy is damaged or missing. The command asks the other nodes and names the history that this node \
+                     will follow; if there is none, it changes nothing. The old copy is kept; VMs keep running. waifud \
+                     must not run here meanwhile. A token is needed only if a new machine has replaced a node that this \
+                     one knows.",
                 )
                 .args(token())
                 .arg(yes())
@@ -130,6 +132,10 @@ pub(super) fn command() -> Command {
                         .value_parser(value_parser!(PathBuf))
                         .help("read the password from a file, or standard input (-); by default, ask for it"),
                 )
+                .arg(Arg::new("drill").long("drill").action(ArgAction::SetTrue).help(
+                    "test a backup on a spare machine: the cluster only reads backup targets, and sends no notifications",
+                ))
+                .arg(yes())
                 .after_help(
                     "Example:\n  systemctl stop waifud\n  waifud restore cluster.age      # or: waifud restore recovery-sheet.txt\n  systemctl start waifud",
                 ),

@@ -1,12 +1,13 @@
 //! The dialogues of `recover`, `rejoin` and `restore`. The library does the work.
 
-use super::{input, joining_node, name, output, token};
+use super::{advertise, input, joining_node, name, output, token};
 use clap::ArgMatches;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use std::{
     error::Error,
     fs::File,
     io::{self, BufRead as _, IsTerminal as _, Read as _},
+    net::{SocketAddr, UdpSocket},
     path::{Path, PathBuf},
 };
 use waifud_api::{
@@ -14,10 +15,11 @@ use waifud_api::{
     time::Time,
 };
 use waifud_common::{causes::chain, text::decode};
+use waifud_consensus::recover::{StateCopy, takeovers};
 use waifud_node::{
     backups::fetch_state,
     config::Config,
-    daemon::{self, Restored, Stopped},
+    daemon::{self, NoHistory, Restore, Stopped, Survey},
 };
 
 /// A recovery sheet with a chain of certificates is smaller.
@@ -25,18 +27,31 @@ const SHEET_MAX: u64 = 256 << 10;
 /// How a file of `waifuctl cluster backup` begins.
 const AGE_HEAD: &[u8] = b"age-encryption.org/";
 
+/// The commands that replace a node's copy of the state with that of the others.
+const REJOIN: &str = "systemctl stop waifud; waifud rejoin; systemctl start waifud";
+/// The most names in one line.
+const NAMES_MAX: usize = 20;
+
 pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
     let node = Stopped::member(config).await?;
-    let (own, last) = (node.name(), node.copy.last);
-    output::result(&format!(
-        "{own} has all changes up to number {last}, the last one of {}",
-        Time(node.copy.applied.at)
-    ));
-    let others = node.survivors(config).await?;
-    for other in &others {
-        output::result(&format!("{} has all changes up to number {}", other.name, other.last));
+    let own = node.name();
+    let copy = node.replica.copy.as_ref().map_err(|why| {
+        format!(
+            "{own} cannot take over, because its copy of the cluster's state cannot be used: {why}. Take over on another \
+             node, then here: {REJOIN}. If no node has a copy: waifud restore FILE; or move the newest raft.before-N in {} \
+             back to raft, and repeat this command",
+            node.directory().display()
+        )
+    })?;
+    let (history, last) = (copy.history, copy.last);
+    output::result(&format!("{own} has all changes up to number {last}, the last one of {}", Time(copy.applied.at)));
+    let survey = node.survey(config, |_| true).await?;
+    for other in &survey.survivors {
+        let of = if other.history == history { String::new() } else { format!(" of {}", describe(other.history)) };
+        output::result(&format!("{} has all changes up to number {}{of}", other.name, other.last));
     }
-    if let Some(other) = others.iter().find(|other| other.quorum) {
+    say_unasked(&survey);
+    if let Some(other) = survey.working(history) {
         return Err(format!(
             "{} is in touch with a majority of the nodes that vote: the cluster works, and {own} can take part again. Start it: systemctl \
              start waifud",
@@ -44,8 +59,24 @@ pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(),
         )
         .into());
     }
-    let newest = others.iter().max_by_key(|other| other.last).filter(|other| other.last > last);
-    if let Some(newest) = newest {
+    if !survey.unasked.is_empty() {
+        output::hint(&format!(
+            "warning: {} may have newer changes. If one of them is not lost, start waifud there and repeat this command",
+            names(survey.unasked.iter().map(|other| &other.name))
+        ));
+    }
+    let answering = survey.survivors.iter().map(|other| (&other.name, other.history, other.quorum));
+    let refusing = survey.unasked.iter().filter_map(|other| Some((&other.name, other.no_member_in?, false)));
+    let rival = answering
+        .chain(refusing)
+        .find(|(_, theirs, quorum)| *theirs != history && (*quorum || takeovers(*theirs) >= takeovers(history)));
+    let newest = survey.of(history).max_by_key(|other| other.last).filter(|other| other.last > last);
+    if let Some((rival, theirs, _)) = rival {
+        output::hint(&format!(
+            "{rival} goes on without {own}, with {}. To follow it and give up changes that only {own} has, here: {REJOIN}",
+            describe(theirs)
+        ));
+    } else if let Some(newest) = newest {
         output::hint(&format!(
             "take over on {}, which has the newest changes: systemctl stop waifud; waifud recover",
             newest.name
@@ -54,7 +85,7 @@ pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(),
     if matches.get_flag("dry-run") {
         return Ok(());
     }
-    if newest.is_some() && matches.get_flag("yes") {
+    if (rival.is_some() || newest.is_some()) && matches.get_flag("yes") {
         return Err(format!("nothing was changed. To take over on {own} anyway, omit --yes").into());
     }
     output::hint(
@@ -63,28 +94,66 @@ pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(),
     agree(matches, &own)?;
     let kept = node.take_over().await?;
     output::result(&format!("{own} takes over at its next start"));
-    output::hint(
-        "start it: systemctl start waifud\nthen remove the nodes that are lost: waifuctl node remove NAME --force",
-    );
+    say_next_steps("");
     say_kept(kept);
     Ok(())
 }
 
 pub(super) async fn rejoin(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
-    let node = Stopped::member(config).await?;
-    let own = node.name();
-    output::hint(&format!(
-        "{own} will replace its copy of the cluster's state, whose last change is of {}, with that of the other nodes.",
-        Time(node.copy.applied.at)
-    ));
-    let has_token = matches.contains_id("token") || matches.contains_id("token-file");
-    let token = if has_token { Some((token(matches)?, joining_node(config).await?)) } else { None };
+    let mut node = Stopped::member(config).await?;
+    if matches.contains_id("token") || matches.contains_id("token-file") {
+        node.introduce(&token(matches)?, joining_node(config).await?).await?;
+    }
+    let (own, had) = (node.name(), node.replica.history());
+    let survey = node.survey(config, |survey| survey.to_follow(had) != Err(NoHistory::NoLeader)).await?;
+    say_unasked(&survey);
+    let history = survey.to_follow(had).map_err(|why| nobody_to_follow(&node, &why))?;
+    let followed = names(survey.of(history).map(|other| &other.name));
+    output::hint(&format!("{own} will follow {followed}, with {}, and no other history.", describe(history)));
+    output::hint(&match &node.replica.copy {
+        Ok(copy) => {
+            format!("This replaces its copy of the cluster's state, whose last change is of {}.", Time(copy.applied.at))
+        }
+        Err(why) => format!("Its own copy of the cluster's state cannot be used: {why}."),
+    });
+    if had.is_some_and(|had| takeovers(had) > takeovers(history)) {
+        output::hint(&format!(
+            "warning: this undoes the last `recover` or `restore` for {own}. To keep that, run `waifud rejoin` on {followed} instead."
+        ));
+    }
     agree(matches, &own)?;
-    let kept = node.rejoin(token).await?;
+    let kept = node.rejoin(history)?;
     output::result(&format!("{own} takes the others' state at its next start"));
     output::hint("start it: systemctl start waifud");
     say_kept(kept);
     Ok(())
+}
+
+fn nobody_to_follow(node: &Stopped, why: &NoHistory) -> String {
+    let own = node.name();
+    let why = match why {
+        NoHistory::NoLeader => format!(
+            "{own} finds no working cluster to follow\n\
+             if {own} is the node that took over or was restored, it needs no rejoin: systemctl start waifud\n\
+             if another node is, start waifud there, and repeat this command\n\
+             if that is a new machine, or no node was asked, there: waifuctl cluster token create\n\
+             and then here: waifud rejoin TOKEN\n\
+             if most nodes are lost and none has taken over yet, on a node with an intact copy: systemctl stop waifud; waifud recover"
+        ),
+        NoHistory::Removed(by) => format!(
+            "{own} is no member of the cluster that {by} belongs to, and can only join it as a new node. Its disks stay here, \
+             but the cluster has no record of its VMs\n\
+             on {by}: waifuctl cluster token create\n\
+             then here: mv {dir} {dir}.removed; waifud join TOKEN; systemctl start waifud",
+            dir = node.directory().display()
+        ),
+        NoHistory::Undecided(nodes) => format!(
+            "{} belong to separate takeovers. Decide which one counts, run `waifud rejoin` on the nodes of the other one, and \
+             repeat this command",
+            names(nodes)
+        ),
+    };
+    format!("nothing was changed: {why}")
 }
 
 pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
@@ -98,8 +167,22 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
         None => None,
     };
     let file = fetched.as_ref().map_or(file.as_path(), |fetched| fetched.file.path());
-    let Restored { node, is_new, kept } = daemon::restore(config, file, &password, name(config)?).await?;
+    let restore = Restore::open(config, file, &password, name(config)?).await?;
+    let (node, is_new, is_drill) = (restore.node.clone(), restore.is_new, matches.get_flag("drill"));
+    let address = address(config, node.advertise).await;
+    if let Some(fetched) = &fetched {
+        output::hint(&format!("the backup was made at {}", Time(fetched.at)));
+    }
+    say_content(&restore.backup, restore.replica.copy.as_ref().ok());
+    if !(is_drill && is_new) {
+        warn_if_working(config, &restore).await;
+    }
+    if io::stdin().is_terminal() {
+        agree(matches, node.name.as_str())?;
+    }
+    let kept = restore.carry_out(address, is_drill).await?;
     output::result(&format!("this machine is {} of the restored cluster", node.name));
+    output::hint(&format!("other nodes reach it at {address}; to change that, set [node] advertise"));
     if is_new {
         match daemon::replace_default_pool(config, &node).await {
             Ok(true) => output::result("its default pool starts empty"),
@@ -107,23 +190,128 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
             Err(error) => output::hint(&format!("its default pool cannot be used yet: {}", chain(&error))),
         }
     }
-    let token = if is_new { " TOKEN" } else { "" };
-    output::hint(&format!(
-        "start it: systemctl start waifud\n\
-         on each other node that is left: systemctl stop waifud; waifud rejoin{token}; systemctl start waifud\n\
-         then remove the nodes that are lost: waifuctl node remove NAME --force",
-    ));
+    if is_drill {
+        output::hint(
+            "this is a drill: this cluster treats all backup targets as read-only, and sends no notifications\n\
+             start it: systemctl start waifud",
+        );
+    } else {
+        say_next_steps(if is_new { " TOKEN" } else { "" });
+        if is_new {
+            output::hint(
+                "create the token, for machines that do not know this one yet, here: waifuctl cluster token create",
+            );
+        }
+    }
     if let Some(fetched) = fetched {
         output::result(&format!("its state is that of {}", Time(fetched.at)));
         output::hint("restore the VMs whose disks are lost from the same target: waifuctl backup restore --lost");
     }
-    if is_new {
-        output::hint(
-            "create the token, for machines that do not know this one yet, here: waifuctl cluster token create",
-        );
-    }
     say_kept(kept);
     Ok(())
+}
+
+/// The address to record for a restored node. Unless one is configured, the `recorded` one stays if this machine has it.
+async fn address(config: &Config, recorded: SocketAddr) -> SocketAddr {
+    let listen = config.node.listen;
+    if config.node.advertise.is_none() && listen.ip().is_unspecified() && UdpSocket::bind((recorded.ip(), 0)).is_ok() {
+        return SocketAddr::new(recorded.ip(), listen.port());
+    }
+    advertise(config).await.unwrap_or_else(|error| {
+        output::hint(&format!("warning: the node keeps its address from the backup: {error}"));
+        recorded
+    })
+}
+
+/// Shows what a backup contains, and how it differs from the `present` state.
+fn say_content(backup: &StateCopy, present: Option<&StateCopy>) {
+    output::hint(&format!(
+        "the backup's last change is of {}. It has {} VMs, {} tokens, and the nodes {}",
+        Time(backup.applied.at),
+        backup.vms.len(),
+        backup.tokens.len(),
+        names(backup.nodes.iter().map(|node| &node.name))
+    ));
+    let Some(present) = present else {
+        return output::hint(
+            "tokens that were revoked since are valid again, and nodes that were removed since are members again",
+        );
+    };
+    let vms = |of: &StateCopy, not: &StateCopy| {
+        names(of.vms.iter().filter(|(id, _)| !not.vms.contains_key(id)).map(|(_, name)| name))
+    };
+    let nodes = |of: &StateCopy, not: &StateCopy| {
+        names(of.nodes.iter().filter(|node| not.nodes.iter().all(|other| other.id != node.id)).map(|node| &node.name))
+    };
+    let revoked = backup.tokens.iter().filter(|token| present.tokens.iter().all(|other| other.id != token.id));
+    for (what, which) in [
+        (
+            "revoked tokens that are valid again",
+            names(revoked.map(|token| format!("{} ({})", token.id, token.description.escape_debug()))),
+        ),
+        ("removed nodes that are members again", nodes(backup, present)),
+        ("deleted VMs that are listed again", vms(backup, present)),
+        ("newer nodes that it lacks", nodes(present, backup)),
+        ("newer VMs that it lacks", vms(present, backup)),
+    ] {
+        if !which.is_empty() {
+            output::hint(&format!("{what}: {which}"));
+        }
+    }
+}
+
+async fn warn_if_working(config: &Config, restore: &Restore) {
+    let survey = restore.survey(config).await.unwrap_or_else(|error| {
+        output::hint(&format!("warning: {}", chain(&error)));
+        Survey::default()
+    });
+    let working = names(survey.survivors.iter().filter(|other| other.quorum).map(|other| &other.name));
+    let running = names(survey.unasked.iter().filter(|other| other.refuses).map(|other| &other.name));
+    let votes_alone = restore.replica.copy.as_ref().is_ok_and(|copy| copy.voters.iter().eq([&restore.node.id]));
+    let sign = if !working.is_empty() {
+        format!("the cluster works: there is a quorum on {working}")
+    } else if votes_alone {
+        "the cluster works as soon as this node is started".to_owned()
+    } else if !running.is_empty() {
+        format!("the cluster may still work: waifud runs on {running}")
+    } else {
+        return;
+    };
+    output::hint(&format!(
+        "warning: {sign}. A restore discards all changes since the backup. To test a backup, use a spare machine and: waifud \
+         restore --drill FILE"
+    ));
+}
+
+/// A history in words. Its number is the one in refusals of other nodes.
+fn describe(history: u64) -> String {
+    match takeovers(history) {
+        0 => "the cluster's original history".to_owned(),
+        count => format!("history {history}, which began with takeover or restore number {count}"),
+    }
+}
+
+fn names(all: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut all: Vec<_> = all.into_iter().map(|name| name.to_string()).collect();
+    if all.len() > NAMES_MAX {
+        let more = all.split_off(NAMES_MAX).len();
+        all.push(format!("{more} more"));
+    }
+    all.join(", ")
+}
+
+fn say_unasked(survey: &Survey) {
+    for other in &survey.unasked {
+        output::hint(&format!("{} could not be asked: {}", other.name, other.why));
+    }
+}
+
+fn say_next_steps(token: &str) {
+    output::hint(&format!(
+        "start it: systemctl start waifud\n\
+         then on each other node that is left: systemctl stop waifud; waifud rejoin{token}; systemctl start waifud\n\
+         then remove the nodes that are lost: waifuctl node remove NAME --force",
+    ));
 }
 
 /// The backup target that the argument of `restore` names; none for a file of `waifuctl cluster backup`.

@@ -14,7 +14,6 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use waifud_consensus::{
     Handle, ReadError,
-    recover::epoch,
     state::{BySubject, EventQuery},
 };
 use waifud_gossip::membership::Gossip;
@@ -55,7 +54,9 @@ pub(super) async fn publish(consensus: Handle, gossip: Gossip, dir: PathBuf, sto
     let (mut published, mut published_changes) = (String::new(), None);
     loop {
         let status = consensus.status().borrow().clone();
-        let now = if status.last_log == 0 { NO_EPOCH.to_owned() } else { epoch(status.term).to_string() };
+        let history = consensus.history();
+        gossip.peers().note_history(history.filter(|_| status.is_led && status.applied > 0).unwrap_or(0));
+        let now = history.map_or_else(|| NO_EPOCH.to_owned(), |history| history.to_string());
         if published != now {
             publish(EPOCH, now.clone());
             published = now;

@@ -41,7 +41,8 @@ use waifud_web::ports::{CaGenerator as _, GenerateCaError};
 pub enum InitError {
     /// This machine is a member of a cluster.
     #[error(
-        "{0} already belongs to a cluster: start it with `waifud run`. To start over, stop waifud and remove that \
+        "{0} already belongs to a cluster: start it with `waifud run`. If its state is damaged or missing, \
+         `waifud rejoin` gets it from the other nodes. To start over, stop waifud and remove that \
          directory; everything the cluster knows is lost with its last copy"
     )]
     AlreadyMember(PathBuf),

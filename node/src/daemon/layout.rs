@@ -8,6 +8,8 @@
 //!   <data>/cluster/addresses  last known addresses of nodes that moved
 //!   <data>/cluster/level      since when this node runs a build of its feature level
 //!   <data>/cluster/peers      the first peers to contact, until the replicated state names them
+//!   <data>/cluster/members    the last known members, for `rejoin` when the replicated state is damaged
+//!   <data>/cluster/drill      an empty file, if the cluster was restored for a drill
 //!   <data>/cluster.new/       the same while a cluster is being created or joined; renamed in one step, so that a machine is
 //!                             either a member or not
 //!   <data>/images  <data>/volumes  <data>/serial
@@ -81,6 +83,12 @@ impl Layout {
         let making = self.cluster_in_the_making().root;
         files::sync(&making)?;
         files::rename(&making, &self.cluster().root)
+    }
+
+    /// The file that exists if the cluster was restored for a drill.
+    #[must_use]
+    pub(super) fn drill(&self) -> PathBuf {
+        self.cluster().drill()
     }
 
     /// Template versions.
@@ -162,6 +170,18 @@ impl ClusterDir {
     #[must_use]
     pub(super) fn peers(&self) -> PathBuf {
         self.root.join("peers")
+    }
+
+    /// The last known members. The daemon only writes this file.
+    #[must_use]
+    pub(super) fn members(&self) -> PathBuf {
+        self.root.join("members")
+    }
+
+    /// See [`Layout::drill`].
+    #[must_use]
+    pub(super) fn drill(&self) -> PathBuf {
+        self.root.join("drill")
     }
 
     /// The last known addresses of nodes that moved.

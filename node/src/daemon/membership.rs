@@ -13,7 +13,7 @@ use super::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
@@ -62,6 +62,20 @@ pub(super) fn read_first_table(path: &Path) -> io::Result<PeerTable> {
 /// If it cannot be written.
 pub(super) fn write_first_table(path: &Path, table: &PeerTable) -> io::Result<()> {
     files::replace(path, &serde_json::to_vec_pretty(table).map_err(io::Error::other)?)
+}
+
+/// Keeps a copy of the table in `path`, so that `waifud rejoin` finds the others without the replicated state.
+pub(super) async fn remember_table(mut table: watch::Receiver<Arc<PeerTable>>, path: PathBuf) {
+    loop {
+        let (current, to) = (table.borrow_and_update().clone(), path.clone());
+        let written = tokio::task::spawn_blocking(move || write_first_table(&to, &current)).await;
+        if let Err(error) = written.map_err(io::Error::other).flatten() {
+            tracing::warn!(%error, file = %path.display(), "could not store the list of members");
+        }
+        if table.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// The peer table of the replicated state. Empty while the state contains no cluster.

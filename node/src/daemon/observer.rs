@@ -55,6 +55,8 @@ pub(super) const IMAGE_ROOM: &str = "node/image-room";
 /// Changes that are closer together than this are published as one. When a node with a thousand VMs starts, that is a thousand
 /// changes in gossip but one to a person.
 const GATHER: Duration = Duration::from_millis(30);
+/// How often to check whether refused nodes still try to connect.
+const UNKNOWN_NODES: Duration = Duration::from_secs(3);
 
 /// Provides the latest observed state.
 #[derive(Debug, Clone)]
@@ -102,7 +104,7 @@ impl GossipObserver {
     pub(super) fn start(gossip: &Gossip, history: History, stop: CancellationToken) -> Self {
         let (sender, observed) = watch::channel(Arc::default());
         // First completes what a node that was away for long knows about the others.
-        tokio::spawn(new_members::search(gossip.peers().clone(), new_members::file(gossip.dir()), stop.clone()));
+        tokio::spawn(new_members::search(gossip.clone(), new_members::file(gossip.dir()), stop.clone()));
         tokio::spawn(follow(gossip.clone(), sender, stop));
         Self { observed, gossip: gossip.clone(), history }
     }
@@ -110,12 +112,17 @@ impl GossipObserver {
 
 async fn follow(gossip: Gossip, sender: watch::Sender<Arc<Observed>>, stop: CancellationToken) {
     let (mut members, mut observations) = (gossip.members(), gossip.observations());
-    let mut failures = gossip.peers().failures();
+    let peers = gossip.peers();
+    let (mut failures, mut table, mut unknown_nodes) = (peers.failures(), peers.table(), peers.unknown_nodes());
     let mut assembler = Assembler::new(Anchor { instant: Instant::now(), wall: clock::now() });
     loop {
         let (now, published) = (members.borrow_and_update().clone(), observations.borrow_and_update().clone());
         let mut picture = assembler.assemble(&now, &published, &failures.borrow_and_update().clone());
-        picture.removed = gossip.peers().acceptance() == Acceptance::NotAMember;
+        let acceptance = peers.acceptance();
+        picture.removed = acceptance == Acceptance::NotAMember || !table.borrow_and_update().contains_key(&peers.me());
+        picture.copied = acceptance == Acceptance::Duplicate;
+        picture.former_members = peers.former_members();
+        let has_unknown = !unknown_nodes.borrow_and_update().is_empty();
         sender.send_if_modified(|current| {
             let changed = **current != picture;
             if changed {
@@ -128,6 +135,9 @@ async fn follow(gossip: Gossip, sender: watch::Sender<Arc<Observed>>, stop: Canc
                 changed = members.changed() => changed,
                 changed = observations.changed() => changed,
                 changed = failures.changed() => changed,
+                changed = table.changed() => changed,
+                changed = unknown_nodes.changed() => changed,
+                () = tokio::time::sleep(UNKNOWN_NODES), if has_unknown => Ok(()),
             };
             tokio::time::sleep(GATHER).await;
             changed
@@ -188,7 +198,7 @@ impl Assembler {
             self.last.insert(*id, part);
         }
         let nodes = self.last.iter().map(|(id, part)| (*id, Arc::clone(&part.seen))).collect();
-        Observed { nodes, removed: false }
+        Observed { nodes, ..Observed::default() }
     }
 }
 
@@ -221,6 +231,7 @@ fn seen(
         applied: get(APPLIED).and_then(|text| text.parse().ok()),
         // Released versions do not publish it; they always have the first history.
         history: if get(VERSION).is_some() { get(EPOCH).unwrap_or("0").parse().ok() } else { None },
+        refuses_in: failure.and_then(PeerError::no_member_in).filter(|history| *history > 0),
         changed: get(CHANGED).map(str::to_owned),
         copy: get(COPY).and_then(copies::read),
         vms: vms.filter_map(|(key, value)| Some((VmObservation::vm_of_key(key)?, value.parse().ok()?))).collect(),

@@ -9,38 +9,36 @@
 //!                    a backup ──────────────────┴─────> raft.new ──> raft
 //! ```
 
+mod restore;
+
+pub use restore::{Restore, replace_default_pool};
+
 use super::{
     history,
     join::{self, JoinError},
     layout::{ClusterDir, Layout},
-    membership::write_first_table,
+    membership::{read_first_table, write_first_table},
     random,
-    survivors::{self, Survivor},
+    survivors::{self, Survey},
 };
 use crate::{config::Config, daemon::clock};
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    time::SystemTime,
 };
-use waifud_common::files;
+use waifud_common::{causes::chain, files};
 use waifud_consensus::{
-    StartError,
-    backup::{self, UnsealError},
-    recover::{Files, StateCopy, TakeOverError},
+    LockError, StartError,
+    backup::UnsealError,
+    recover::{self, Files, StateCopy, TakeOverError},
 };
 use waifud_gossip::{
-    Peer,
-    identity::{Ca, CertificateError, DirError, Identity, IdentityDir, IdentityError, KeyError, NodeKey},
+    Peer, PeerTable,
+    identity::{CertificateError, DirError, Identity, IdentityDir, IdentityError, KeyError},
     join::JoiningNode,
     peers::BindError,
 };
-use waifud_model::{
-    command::Command,
-    name::{NodeName, PoolName},
-    node::Node,
-};
-use waifud_storage::volumes::{Pools, VolumeError};
+use waifud_model::{command::Command, name::NodeName};
 
 /// Why recovery failed. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -48,8 +46,11 @@ pub enum RecoverError {
     /// This machine has no cluster state to continue with.
     #[error("{0} belongs to no cluster")]
     NoMember(PathBuf),
-    /// The daemon is running, or its files cannot be read.
-    #[error("the copy of the cluster's state cannot be used; waifud must not run meanwhile: systemctl stop waifud")]
+    /// The daemon is running.
+    #[error("waifud must not run meanwhile: systemctl stop waifud")]
+    Running,
+    /// The files of a copy cannot be used.
+    #[error("the copy of the cluster's state cannot be used")]
     State(#[from] StartError),
     /// The state could not start a new history.
     #[error("the cluster's state cannot be used")]
@@ -94,8 +95,8 @@ pub enum RecoverError {
     /// The backup's CA cannot be parsed.
     #[error("the cluster's CA could not be parsed")]
     Ca(#[from] CertificateError),
-    /// A file or directory cannot be written.
-    #[error("{path} cannot be written")]
+    /// A file or directory cannot be read or written.
+    #[error("{path} cannot be used")]
     Io {
         /// Which.
         path: PathBuf,
@@ -109,14 +110,52 @@ fn io(path: &Path) -> impl FnOnce(io::Error) -> RecoverError {
     move |source| RecoverError::Io { path, source }
 }
 
+/// Whether a daemon uses the replica.
+pub(super) fn is_running(cluster: &ClusterDir) -> bool {
+    matches!(Files::claim(&cluster.raft()), Err(StartError::Locked(LockError::Taken)))
+}
+
+/// The replica of a machine whose daemon is stopped.
+#[derive(Debug)]
+pub struct Replica {
+    /// Keeps the daemon from starting.
+    _files: Option<Files>,
+    /// Its content, or why it cannot be used.
+    pub copy: Result<StateCopy, String>,
+}
+
+impl Replica {
+    async fn claim(cluster: &ClusterDir) -> Result<Self, RecoverError> {
+        let missing = || "it is missing".to_owned();
+        if !cluster.raft().exists() {
+            return Ok(Self { _files: None, copy: Err(missing()) });
+        }
+        let files = match Files::claim(&cluster.raft()) {
+            Err(StartError::Locked(LockError::Taken)) => return Err(RecoverError::Running),
+            claimed => claimed?,
+        };
+        let copy = files.inspect().await.map_err(|error| chain(&error));
+        Ok(Self {
+            _files: Some(files),
+            copy: copy.and_then(|copy| if copy.nodes.is_empty() { Err(missing()) } else { Ok(copy) }),
+        })
+    }
+
+    /// The history of its content.
+    #[must_use]
+    pub fn history(&self) -> Option<u64> {
+        self.copy.as_ref().ok().map(|copy| copy.history)
+    }
+}
+
 /// A member whose daemon is stopped, and cannot start while this value exists.
 #[derive(Debug)]
 pub struct Stopped {
     cluster: ClusterDir,
-    files: Files,
     identity: Identity,
+    members: PeerTable,
     /// Its copy of the state.
-    pub copy: StateCopy,
+    pub replica: Replica,
 }
 
 impl Stopped {
@@ -133,24 +172,55 @@ impl Stopped {
         let cluster = layout.cluster();
         finish(&cluster).map_err(io(cluster.root()))?;
         let identity = IdentityDir::open(cluster.identity())?.load()?.ok_or_else(none)?;
-        let files = Files::claim(&cluster.raft())?;
-        let copy = files.inspect().await?;
-        Ok(Self { cluster, files, identity, copy })
+        let replica = Replica::claim(&cluster).await?;
+        let members = match &replica.copy {
+            Ok(copy) => table(copy),
+            Err(_) => {
+                let path = if cluster.peers().exists() { cluster.peers() } else { cluster.members() };
+                read_first_table(&path).map_err(io(&path))?
+            }
+        };
+        Ok(Self { cluster, identity, members, replica })
     }
 
     /// This node's name.
     #[must_use]
     pub fn name(&self) -> String {
-        let own = self.copy.nodes.iter().find(|node| node.id == self.identity.node());
-        own.map_or_else(|| self.identity.node().to_string(), |node| node.name.to_string())
+        let me = self.identity.node();
+        self.members.get(&me).map_or_else(|| me.to_string(), |own| own.name.to_string())
     }
 
-    /// How far the running nodes' copies of the state are.
+    /// The directory of its membership.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        self.cluster.root()
+    }
+
+    /// Gets the members with a join token of theirs. That is needed if they have other keys or addresses than this node knows.
+    ///
+    /// # Errors
+    /// If none of them accepts the token and this node.
+    pub async fn introduce(&mut self, token: &str, joining_node: JoiningNode) -> Result<(), RecoverError> {
+        let joined = join::members(&self.cluster, token, joining_node).await?;
+        self.identity = joined.identity;
+        self.members = joined.peers;
+        Ok(())
+    }
+
+    /// Asks the other nodes about their copies, for some seconds again until the answers are `enough`.
     ///
     /// # Errors
     /// If no node can be queried at all.
-    pub async fn survivors(&self, config: &Config) -> Result<Vec<Survivor>, RecoverError> {
-        Ok(survivors::ask(config.node.listen, self.identity.clone(), &self.copy.nodes).await?)
+    pub async fn survey(&self, config: &Config, enough: impl Fn(&Survey) -> bool) -> Result<Survey, RecoverError> {
+        survivors::ask(
+            config.node.listen,
+            &self.cluster,
+            self.identity.clone(),
+            &self.members,
+            self.replica.history(),
+            enough,
+        )
+        .await
     }
 
     /// Makes this node the only voter. Returns where its previous state is kept.
@@ -165,94 +235,26 @@ impl Stopped {
         put_in_place(&self.cluster).map_err(io(&raft))
     }
 
-    /// Lets this node start again with the state of the other nodes. Returns where its own is kept. `token`: a join token from them, needed
-    /// if they have other keys than this node knows.
+    /// Lets this node start again with the state of the nodes that have this history. Returns where its own is kept.
     ///
     /// # Errors
     /// If it fails; then nothing was changed.
-    pub async fn rejoin(self, token: Option<(String, JoiningNode)>) -> Result<Option<PathBuf>, RecoverError> {
-        let Self { cluster, files, copy, .. } = self;
-        let peers = match token {
-            Some((token, joining_node)) => join::members(&cluster, &token, joining_node).await?.peers,
-            None => copy.nodes.iter().map(|node| (node.id, Peer::from(node))).collect(),
-        };
-        write_first_table(&cluster.peers(), &peers).map_err(io(&cluster.peers()))?;
-        remove(&cluster.raft_in_the_making())?;
-        let kept = set_aside(&cluster).map_err(io(&cluster.raft()))?;
-        drop(files);
-        Ok(kept)
+    pub fn rejoin(self, history: u64) -> Result<Option<PathBuf>, RecoverError> {
+        follow(&self.cluster, &self.members, history)
     }
 }
 
-/// The result of [`restore`].
-#[derive(Debug)]
-pub struct Restored {
-    /// The node that this machine is now.
-    pub node: Node,
-    /// Whether this machine was no member before, so that the other nodes know this node by another key.
-    pub is_new: bool,
-    /// Where its previous state is kept, if it had one.
-    pub kept: Option<PathBuf>,
-}
-
-/// Creates a cluster of one node from a backup. This machine becomes the node that it was, or else replaces the one called `name`.
-///
-/// # Errors
-/// If it fails; then nothing was changed.
-pub async fn restore(config: &Config, file: &Path, password: &str, name: NodeName) -> Result<Restored, RecoverError> {
-    let layout = Layout::new(&config.node.data_dir);
-    let is_member = layout.is_member();
-    let cluster = if is_member { layout.cluster() } else { layout.cluster_in_the_making() };
-    if !is_member {
-        remove(cluster.root())?;
-        cluster.make().map_err(io(cluster.root()))?;
-    }
-    // Claimed even though the state is replaced: a running daemon has it open.
-    let claimed = if cluster.raft().is_dir() { Some(Files::claim(&cluster.raft())?) } else { None };
+/// Replaces the replica with an empty one that accepts only `history` from `members`. Returns where the old one is kept.
+pub(super) fn follow(cluster: &ClusterDir, members: &PeerTable, history: u64) -> Result<Option<PathBuf>, RecoverError> {
+    write_first_table(&cluster.peers(), members).map_err(io(&cluster.peers()))?;
     let new = cluster.raft_in_the_making();
     remove(&new)?;
-    let unsealed = backup::unseal(file, password, &new);
-    unsealed.map_err(|source| RecoverError::Backup { file: file.to_owned(), source })?;
-    let copy = Files::claim(&new)?.inspect().await?;
-    let no_backup = || RecoverError::Backup { file: file.to_owned(), source: UnsealError::NoBackup };
-    let state = copy.cluster.ok_or_else(no_backup)?;
-
-    let dir = IdentityDir::open(cluster.identity())?;
-    let own = dir.load()?;
-    if own.as_ref().is_some_and(|own| own.subject().cluster != state.id) {
-        return Err(RecoverError::OtherCluster(cluster.root().to_owned()));
-    }
-    let place = copy.nodes.iter().find(|node| own.as_ref().map_or(node.name == name, |own| own.node() == node.id));
-    let Some(node) = place.cloned() else {
-        return Err(RecoverError::NoSuchNode { name, nodes: copy.nodes.into_iter().map(|node| node.name).collect() });
-    };
-    let identity = match own {
-        Some(own) => own,
-        None => {
-            let ca = Ca::from_der(&state.ca_cert, &state.ca_key)?;
-            let made = Identity::issue(&ca, node.id, NodeKey::generate()?, SystemTime::now())?;
-            dir.save(&made)?;
-            made
-        }
-    };
-    let fingerprint = identity.fingerprint();
-    let rotate = Command::RotateNodeKey { node: node.id, fingerprint };
-    begin(&new, &identity, if node.fingerprint == fingerprint { Vec::new() } else { vec![rotate] }).await?;
-    let kept = put_in_place(&cluster).map_err(io(&cluster.raft()))?;
-    if !is_member {
-        layout.commit_membership().map_err(io(layout.cluster().root()))?;
-    }
-    drop(claimed);
-    Ok(Restored { node, is_new: !is_member, kept })
+    files::private_dir(&new).and_then(|()| recover::follow(&new, history)).map_err(io(&new))?;
+    put_in_place(cluster).map_err(io(&cluster.raft()))
 }
 
-/// Lets a machine that replaces `node` use its empty default pool, which would count as not mounted. Returns whether it was empty.
-///
-/// # Errors
-/// If the pool cannot be used.
-pub async fn replace_default_pool(config: &Config, node: &Node) -> Result<bool, VolumeError> {
-    let Some(record) = node.pools.get(&PoolName::default()) else { return Ok(false) };
-    Pools::open(&Layout::new(&config.node.data_dir).volumes(), None)?.replace_lost(&record.id).await
+fn table(copy: &StateCopy) -> PeerTable {
+    copy.nodes.iter().map(|node| (node.id, Peer::from(node))).collect()
 }
 
 /// Starts a new history in the copy that is being prepared.

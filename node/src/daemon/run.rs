@@ -1,7 +1,9 @@
 //! `waifud run`: opens everything the daemon needs, serves until it is stopped, and closes everything.
 
+mod end;
 mod error;
 mod image_settings;
+mod kept_bridge;
 
 pub use error::RunError;
 
@@ -13,7 +15,7 @@ use super::{
     clock,
     console_ports::GuestConsoles,
     copies,
-    doctor::NodeDoctor,
+    doctor::{NodeDoctor, Probe},
     domain_ports::DomainsProbe,
     guest_services, history,
     host_disks::NodeDisks,
@@ -68,29 +70,43 @@ pub(super) const BUILD: &str = env!("CARGO_PKG_VERSION");
 ///
 /// # Errors
 /// If something that the daemon needs cannot be opened.
-pub async fn run(config: Config, stop: CancellationToken) -> Result<(), RunError> {
+pub async fn run(mut config: Config, stop: CancellationToken) -> Result<(), RunError> {
     let layout = Layout::new(&config.node.data_dir);
     if !layout.is_member() {
         return Err(RunError::NoMember(layout.data().to_owned()));
     }
+    if recover::is_running(&layout.cluster()) {
+        return Err(RunError::Running);
+    }
+    let kept_bridge = kept_bridge::keep(&mut config.network.bridge);
     let facts = facts::detect(&config)?;
     let node = LocalNode::open(&config, &layout).await?;
     let tracker = TaskTracker::new();
     let ballast = Ballast::new(layout.cluster().root().to_owned());
     tracker.spawn(ballast.clone().keep(stop.clone()));
     let (consensus, until) = (node.consensus.clone(), stop.clone());
-    let recovered = tracker.spawn(async move {
-        let recovered = until.run_until_cancelled(ballast.disk_recovered(&consensus)).await.is_some();
+    let restart = tracker.spawn(async move {
+        let why = tokio::select! {
+            () = until.cancelled() => None,
+            () = ballast.disk_recovered(&consensus) => Some(RunError::DiskRecovered),
+            () = consensus.outvoted() => Some(RunError::Outvoted),
+        };
         until.cancel();
-        recovered
+        why
     });
-    let served = node.serve(&config, &layout, facts, &tracker, &stop).await;
+    let served = node.serve(&config, &layout, facts, kept_bridge, &tracker, &stop).await;
 
     stop.cancel();
     tracker.close();
     tracker.wait().await;
+    let (members, history) = (node.table.borrow().clone(), node.consensus.history());
     node.close().await;
-    if recovered.await.unwrap_or(false) { Err(RunError::DiskRecovered) } else { served }
+    let restart = restart.await.unwrap_or(None);
+    if let (Some(RunError::Outvoted), Some(history)) = (&restart, history) {
+        let kept = recover::follow(&layout.cluster(), &members, history)?;
+        tracing::warn!(?kept, "this node's copy of the cluster's state was set aside");
+    }
+    restart.map_or(served, Err)
 }
 
 /// This node as a member of the cluster: its identity, network endpoint, gossip and replica.
@@ -114,7 +130,7 @@ impl LocalNode {
         let cluster = layout.cluster();
         recover::finish(&cluster).map_err(|source| RunError::Read { path: cluster.raft(), source })?;
         let identity_dir = IdentityDir::open(cluster.identity())?;
-        let identity = identity_dir.load()?.ok_or_else(|| RunError::NoMember(layout.data().to_owned()))?;
+        let identity = identity_dir.load()?.ok_or_else(|| RunError::NoIdentity(cluster.root().to_owned()))?;
         let me = identity.node();
         let (identity, shown) = watch::channel(Arc::new(identity));
 
@@ -145,6 +161,9 @@ impl LocalNode {
         }
 
         let replicated = membership::replicated_table(&consensus).await?;
+        if replicated.is_empty() && table.borrow().is_empty() {
+            return Err(RunError::NoState(cluster.raft()));
+        }
         if replicated.contains_key(&me) {
             table.send_replace(Arc::new(replicated));
         }
@@ -177,6 +196,7 @@ impl LocalNode {
         config: &Config,
         layout: &Layout,
         facts: Facts,
+        kept_bridge: Option<Arc<dyn Probe>>,
         tracker: &TaskTracker,
         stop: &CancellationToken,
     ) -> Result<(), RunError> {
@@ -189,6 +209,8 @@ impl LocalNode {
             member_state,
             stop.clone(),
         ));
+        let remember = membership::remember_table(self.table.subscribe(), layout.cluster().members());
+        tracker.spawn(stop.clone().run_until_cancelled_owned(remember));
         tracker.spawn(history::publish(consensus.clone(), gossip.clone(), layout.cluster().raft(), stop.clone()));
         tracker.spawn(membership::follow_members(
             self.me,
@@ -313,8 +335,9 @@ impl LocalNode {
         let cache = guest_services::start(dependencies, tracker, stop)?;
         doctor.attach(workload.hypervisor(), cache);
         doctor.add_probe(workload.network_probe());
+        kept_bridge.into_iter().for_each(|probe| doctor.add_probe(probe));
         doctor.add_probe(workload.images_probe());
-        let ended = wait_for_end(&mut known, stop).await;
+        let ended = end::wait_for_end(&mut known, stop).await;
         systemd::stopping();
         workload.stop().await;
         ended
@@ -410,28 +433,5 @@ impl LocalNode {
 fn publish(gossip: &Gossip, key: &str, value: String) {
     if let Err(error) = gossip.publish(key, value) {
         tracing::warn!(key, %error, "could not publish a value to other nodes");
-    }
-}
-
-/// Returns when the daemon should stop. If this node is removed from the cluster, this logs an error and keeps waiting: its guests
-/// still run, and whoever removed it may want to look at them here.
-///
-/// # Errors
-/// If the task that follows the node table has ended.
-async fn wait_for_end(
-    member_state: &mut watch::Receiver<MemberState>,
-    stop: &CancellationToken,
-) -> Result<(), RunError> {
-    loop {
-        match stop.run_until_cancelled(member_state.changed()).await {
-            None => return Ok(()),
-            // The sender stops on the same signal, possibly before this task.
-            Some(Err(_)) if stop.is_cancelled() => return Ok(()),
-            Some(Err(_)) => return Err(RunError::FollowerDied),
-            Some(Ok(())) if *member_state.borrow_and_update() == MemberState::Removed => tracing::error!(
-                "this node was removed from the cluster; stop waifud and remove its cluster directory to join again"
-            ),
-            Some(Ok(())) => {}
-        }
     }
 }

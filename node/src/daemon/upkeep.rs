@@ -110,7 +110,7 @@ fn follow(known: SocketAddr, address_status: AddressStatus, own: impl FnOnce() -
 
 /// An address that no other node uses. When two nodes swapped addresses, each record holds the address of the other, and one has to
 /// give it up first.
-fn parked(wanted: SocketAddr) -> SocketAddr {
+pub(super) fn parked(wanted: SocketAddr) -> SocketAddr {
     /// The port of the discard service (RFC 863).
     const DISCARD: u16 = 9;
     SocketAddr::new(wanted.ip(), DISCARD)

@@ -4,6 +4,7 @@
 //! that uses names instead of ids, the evidence, and a remedy. Internal details go to the log, never into an answer.
 //! Nothing here decides whether a request fails.
 
+mod consensus;
 mod console;
 mod import;
 mod objects;
@@ -40,6 +41,8 @@ use waifud_model::{
     size::ByteSize,
     token::Role,
 };
+
+pub(crate) use consensus::{AFTER_REMOVAL, REJOIN};
 
 pub(crate) use objects::Missing;
 pub(crate) use request::cut;
@@ -265,9 +268,9 @@ impl Failure {
             Self::Ambiguous { template, prefix, count } => objects::ambiguous(template, prefix, *count),
             Self::Refused(refusal) => refusal::words(refusal),
             Self::Rejected { reject, names } => reject::words(reject, names),
-            Self::Propose(error) => propose(error),
+            Self::Propose(error) => consensus::propose(error),
             Self::Removal { node, silent, error } => removal::words(node, error, silent),
-            Self::Linearize(error) => linearize(error),
+            Self::Linearize(error) => consensus::linearize(error),
             Self::Storage(vm, error) => storage::words(vm, error),
             Self::Backups(error) => storage::backups(error),
             Self::Import(error) => import::words(error),
@@ -276,7 +279,7 @@ impl Failure {
                 Problem::new(ProblemCode::NodeUnreachable, format!("{node} does not answer: {why}"))
                     .with_remedy("waifuctl cluster status; on the node itself: systemctl status waifud")
             }
-            Self::Behind { wanted, applied } => behind(*wanted, *applied),
+            Self::Behind { wanted, applied } => consensus::behind(*wanted, *applied),
             Self::Disks(error) => {
                 Problem::new(ProblemCode::Internal, format!("the disks of this node cannot be used: {error}"))
                     .with_remedy("waifuctl doctor")
@@ -291,10 +294,10 @@ impl Failure {
             Self::OwnerSilent { vm, node } => console::owner_silent(vm, node),
             Self::Console { vm, error } => console::words(vm, error),
             Self::Agent { vm, error } => agent_problem(vm, error),
-            Self::NotInitialised => Problem::new(ProblemCode::NotInitialised, "this node is in no cluster yet")
-                .with_remedy("waifud init, or waifud join TOKEN"),
-            Self::Removed => Problem::new(ProblemCode::Halted, "this node was removed from its cluster")
-                .with_remedy("ask another node"),
+            Self::NotInitialised => consensus::no_state(),
+            Self::Removed => {
+                Problem::new(ProblemCode::Halted, "this node was removed from its cluster").with_remedy(AFTER_REMOVAL)
+            }
             Self::Conflict { code, detail, remedy } => Problem::new(*code, detail).with_remedy(remedy),
             Self::SecretShown => Problem::new(
                 ProblemCode::KeyReused,
@@ -326,78 +329,6 @@ fn not_kept(name: &VmName, silent: &[NodeName]) -> Problem {
             problem.with_remedy(format!("switch these on, if it was there: {}; {remedy}", names.join(", ")))
         }
     }
-}
-
-fn propose(error: &ProposeError) -> Problem {
-    match error {
-        // The names were not looked up here. Callers that propose commands turn a reject into `Rejected`.
-        ProposeError::Rejected { reject, .. } => reject::words(reject, &Names::default()),
-        ProposeError::NoLeaderYet => no_leader(),
-        ProposeError::NoQuorum { alive, voters } => no_quorum(*alive, *voters),
-        ProposeError::Unknown => Problem::new(
-            ProblemCode::OutcomeUnknown,
-            "the leader did not answer in time: the change may or may not have been made",
-        )
-        .with_remedy(
-            "send the same request again with the same Idempotency-Key: it takes effect only once. To see whether it \
-             did: waifuctl events",
-        ),
-        ProposeError::ClockSkew { offset_ms } => Problem::new(
-            ProblemCode::ClockSkew,
-            format!(
-                "the leader's clock differs from the others by {} s, so it accepts no changes",
-                offset_ms.unsigned_abs() / 1000
-            ),
-        )
-        .with_remedy("set the clock of the leader (waifuctl cluster status names it), for example with chrony"),
-        ProposeError::TooEarly { .. } => Problem::new(
-            ProblemCode::Invalid,
-            "the cluster cannot do this yet, because some nodes run an older version that does not support it",
-        )
-        .with_remedy("waifuctl cluster upgrade --dry-run lists them"),
-        ProposeError::Halted(why) => halted(why),
-    }
-}
-
-fn linearize(error: &waifud_consensus::LinearizeError) -> Problem {
-    use waifud_consensus::LinearizeError as E;
-    match error {
-        E::NoLeaderYet => no_leader(),
-        E::NoQuorum { alive, voters } => no_quorum(*alive, *voters),
-        E::Behind { index, applied } => behind(*index, *applied),
-        E::Halted(why) => halted(why),
-    }
-}
-
-fn no_leader() -> Problem {
-    Problem::new(ProblemCode::NoLeaderYet, "no leader was found within a second; an election is probably under way")
-        .with_remedy("send the same request again with the same Idempotency-Key")
-}
-
-/// Only this node is affected: its VMs keep running, and other nodes answer.
-fn halted(why: &str) -> Problem {
-    Problem::new(ProblemCode::Halted, format!("this node has stopped taking part; its VMs keep running: {why}"))
-        .with_remedy("ask another node; once the cause is fixed, restart waifud on this one")
-}
-
-fn behind(wanted: u64, applied: u64) -> Problem {
-    Problem::new(
-        ProblemCode::Busy,
-        format!("this node has applied index {applied} so far, but the request needs at least {wanted}"),
-    )
-    .with_remedy("try again, or ask another node")
-}
-
-fn no_quorum(alive: u32, voters: u32) -> Problem {
-    let needed = voters / 2 + 1;
-    Problem::new(
-        ProblemCode::NoQuorum,
-        format!(
-            "{alive} of {voters} voters are heard, and {needed} are needed to agree on a change. VMs run on, and everything \
-             can be looked at on any node; creating, changing and deleting must wait"
-        ),
-    )
-    .with_remedy("bring a missing voter back; waifuctl cluster status names them")
 }
 
 impl IntoResponse for Failure {

@@ -15,8 +15,7 @@ use waifud_model::{
 pub(super) fn words(reject: &Reject, names: &Names) -> Problem {
     match reject {
         Reject::AlreadyInitialised => Problem::new(ProblemCode::InUse, "the cluster is already initialised"),
-        Reject::NotInitialised => Problem::new(ProblemCode::NotInitialised, "the cluster is not initialised")
-            .with_remedy("waifud init, or waifud join TOKEN"),
+        Reject::NotInitialised => super::consensus::no_state(),
         Reject::UnknownActor => Problem::new(ProblemCode::Unauthenticated, "the token is unknown, expired or revoked")
             .with_remedy("waifuctl token create makes a new one"),
         Reject::NotAllowed { needed } => Problem::new(ProblemCode::NotAllowed, format!("this needs the role {needed}"))

@@ -37,8 +37,8 @@ const NEWEST_WITHIN: Duration = Duration::from_secs(1);
 
 /// Show the status of the cluster, as this node sees it.
 #[utoipa::path(get, path = "/api/v1/cluster", tag = "cluster", responses((status = 200, body = ClusterStatus)))]
-pub(super) async fn status(_: Viewer, State(app): State<App>) -> Result<Json<ClusterStatus>, Failure> {
-    view::cluster_status(&app.consensus, &app.digests, &app.observed(), app.clock.now()).await.map(Json)
+pub(super) async fn status(Viewer(caller): Viewer, State(app): State<App>) -> Result<Json<ClusterStatus>, Failure> {
+    view::cluster_status(&app.consensus, &app.digests, &app.observed(), &caller.scope, app.clock.now()).await.map(Json)
 }
 
 /// Connect this node to the member at an address, whichever member it is.

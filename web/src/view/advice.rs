@@ -2,16 +2,16 @@
 //!
 //! A pure function of the members and of what this node knows about them.
 
-use super::diverged::diverged;
+use super::diverged::{diverged, former_members};
 use crate::{
     ports::{NodeSeen, Observed},
-    problem,
+    problem::{self, AFTER_REMOVAL, REJOIN},
     quorum_status::QuorumStatus,
 };
 use std::collections::BTreeMap;
 use waifud_api::{cluster::Advice, time::Time};
 use waifud_consensus::Status;
-use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved};
+use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved, scope::Scope};
 
 /// The remedy for a node that has stopped taking part. The callers append how to restart it.
 const MAKE_ROOM: &str =
@@ -25,8 +25,10 @@ pub(super) fn advice(
     quorum_status: &QuorumStatus,
     observed: &Observed,
     level: u32,
+    scope: &Scope,
 ) -> Vec<Advice> {
-    let is_on = |node: &Node| node.id == status.node || observed.alive(node.id).is_some();
+    let (apart, parted): (Vec<_>, Vec<_>) = diverged(status.node, nodes, observed, scope).into_iter().unzip();
+    let is_on = |node: &Node| node.id == status.node || observed.alive(node.id).is_some() || apart.contains(&node.id);
     let silent: Vec<&Node> = nodes.iter().filter(|node| !is_on(node)).collect();
     let mut found = Vec::new();
     if observed.removed {
@@ -35,21 +37,24 @@ pub(super) fn advice(
             code: "removed".to_owned(),
             message: "this node was removed from its cluster: the others refuse it, and what it shows is outdated"
                 .to_owned(),
-            remedy: Some(
-                "ask another node. To use this machine again, stop waifud here, remove its cluster directory and join"
-                    .to_owned(),
-            ),
+            remedy: Some(AFTER_REMOVAL.to_owned()),
         }];
+    }
+    if observed.copied {
+        return vec![copied()];
     }
     if let Some(why) = &status.halted {
         found.push(Advice {
             code: "halted".to_owned(),
             message: format!("this node has stopped taking part; its VMs keep running: {why}"),
-            remedy: Some(format!("{MAKE_ROOM} restart waifud here. Use other nodes until then")),
+            remedy: Some(format!(
+                "{MAKE_ROOM} restart waifud here. If it stops again: {REJOIN}. Use other nodes until then"
+            )),
         });
     }
     if !quorum_status.quorum {
-        found.push(no_quorum(&silent, status, quorum_status));
+        // Where another history exists, another takeover would make things worse.
+        found.push(no_quorum(&silent, status, quorum_status, parted.is_empty()));
     } else if let Some(advice) = must_stay_on(nodes, &silent, status) {
         found.push(advice);
     }
@@ -58,27 +63,44 @@ pub(super) fn advice(
         Some(Advice {
             code: "node_halted".to_owned(),
             message: format!("node {} has stopped taking part; its VMs keep running: {why}", node.name),
-            remedy: Some(format!("{MAKE_ROOM} on {}: systemctl restart waifud", node.name)),
+            remedy: Some(format!(
+                "{MAKE_ROOM} on {}: systemctl restart waifud. If it stops again: {REJOIN}",
+                node.name
+            )),
         })
     }));
     found.extend(nodes.iter().filter_map(|node| {
         let needed = observed.needed_version(status.node, node.id, level)?;
         Some(outdated(node, observed.seen(node.id)?, needed))
     }));
-    found.extend(diverged(status.node, nodes, observed));
+    found.extend(parted);
+    found.extend(former_members(status.node, observed));
     found.extend(copies_differ(nodes, observed));
     found.extend(silent.into_iter().map(|node| {
         let vms = reserved.get(&node.id).map_or(0, |reserved| reserved.vms);
-        node_silent(node, observed.seen(node.id), vms)
+        node_silent(node, observed.seen(node.id), vms, quorum_status.quorum)
     }));
     found.extend(two_nodes(nodes, status));
     found
 }
 
-fn no_quorum(silent: &[&Node], status: &Status, quorum_status: &QuorumStatus) -> Advice {
+fn copied() -> Advice {
+    Advice {
+        code: "copied".to_owned(),
+        message: "this machine is a copy of a running node: the others refuse it, and what it shows is outdated"
+            .to_owned(),
+        remedy: Some(
+            "to replace the other machine with it, switch that off, then restart waifud here. To make it a node of its \
+             own, stop waifud here, remove its cluster directory and join"
+                .to_owned(),
+        ),
+    }
+}
+
+fn no_quorum(silent: &[&Node], status: &Status, quorum_status: &QuorumStatus, may_recover: bool) -> Advice {
     let QuorumStatus { alive, voters, .. } = quorum_status;
     let stopped = "VMs run on, but nothing can be created, changed or deleted";
-    let (message, remedy) = if alive * 2 > *voters {
+    let (message, mut remedy) = if alive * 2 > *voters {
         // The votes may have moved to other nodes while this one was off.
         let remedy = match silent {
             [] => "waifuctl doctor; on each node: journalctl -u waifud".to_owned(),
@@ -95,6 +117,12 @@ fn no_quorum(silent: &[&Node], status: &Status, quorum_status: &QuorumStatus) ->
         };
         (format!("{alive} of {voters} voters are heard: {stopped}"), remedy)
     };
+    if may_recover && (!silent.is_empty() || alive * 2 <= *voters) {
+        remedy.push_str(
+            ". Only if the missing voters will never come back, on one remaining node: systemctl stop waifud; waifud \
+             recover; systemctl start waifud",
+        );
+    }
     Advice { code: "no_quorum".to_owned(), message, remedy: Some(remedy) }
 }
 
@@ -120,7 +148,7 @@ fn must_stay_on(nodes: &[Node], silent: &[&Node], status: &Status) -> Option<Adv
 }
 
 /// Lists the likely causes before removal, because removal gives up the data on the node's disks.
-fn node_silent(node: &Node, seen: Option<&NodeSeen>, vms: u32) -> Advice {
+fn node_silent(node: &Node, seen: Option<&NodeSeen>, vms: u32, quorum: bool) -> Advice {
     let Node { name, advertise, .. } = node;
     let since =
         seen.map_or_else(|| "was never heard".to_owned(), |seen| format!("is silent since {}", Time(seen.since)));
@@ -134,12 +162,13 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, vms: u32) -> Advice {
             (format!("it has {vms}, and what they do is not known"), removal)
         }
     };
+    let when = if quorum { "" } else { ", once there is a quorum again" };
     Advice {
         code: "node_silent".to_owned(),
         message: format!("node {name} {since}; {has}{error}"),
         remedy: Some(format!(
             "see that the machine is on and its network cable is plugged in, that waifud runs there, that no firewall blocks \
-             UDP {} between the nodes, and that its address is still {} (a new one: waifuctl node find ADDRESS). Only if it will never come back: {removal}",
+             UDP {} between the nodes, and that its address is still {} (a new one: waifuctl node find ADDRESS). Only if it will never come back{when}: {removal}",
             advertise.port(),
             advertise.ip()
         )),
@@ -158,15 +187,15 @@ fn outdated(Node { name, .. }: &Node, seen: &NodeSeen, needed: &str) -> Advice {
     }
 }
 
-/// Compares the state digests of nodes that had applied the same log index. All copies must be equal.
+/// Compares the state digests of nodes that had applied the same log index of one history. All copies must be equal.
 fn copies_differ(nodes: &[Node], observed: &Observed) -> Option<Advice> {
-    let mut copies: BTreeMap<u64, BTreeMap<Blake3, Vec<&Node>>> = BTreeMap::new();
+    let mut copies: BTreeMap<_, BTreeMap<Blake3, Vec<&Node>>> = BTreeMap::new();
     for node in nodes {
-        if let Some(copy) = observed.alive(node.id).and_then(|seen| seen.copy) {
-            copies.entry(copy.index).or_default().entry(copy.digest).or_default().push(node);
+        if let Some((copy, history)) = observed.alive(node.id).and_then(|seen| Some((seen.copy?, seen.history))) {
+            copies.entry((copy.index, history)).or_default().entry(copy.digest).or_default().push(node);
         }
     }
-    let (index, copies) = copies.into_iter().rev().find(|(_, copies)| copies.len() > 1)?;
+    let ((index, _), copies) = copies.into_iter().rev().find(|(_, copies)| copies.len() > 1)?;
     let mut copies: Vec<_> = copies.into_values().collect();
     copies.sort_by_key(|nodes| std::cmp::Reverse(nodes.len()));
     let groups: Vec<_> = copies.iter().map(|nodes| names(nodes)).collect();

@@ -5,13 +5,14 @@ use crate::{digest::DigestCache, ports::Observed, problem::Failure, quorum_statu
 use sha2::{Digest as _, Sha256};
 use waifud_api::cluster::{Advice, CaFingerprint, ClusterStatus, HttpsCas, Member};
 use waifud_consensus::{Handle, Status};
-use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node, time::Timestamp};
+use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node, scope::Scope, time::Timestamp};
 
 /// The cluster, as this node sees it.
 pub(crate) async fn status(
     consensus: &Handle,
     digests: &DigestCache,
     observed: &Observed,
+    scope: &Scope,
     now: Timestamp,
 ) -> Result<ClusterStatus, Failure> {
     let (cluster, cas, nodes, reserved) = consensus
@@ -21,14 +22,18 @@ pub(crate) async fn status(
     let status = consensus.status().borrow().clone();
     let quorum_status = quorum_status::of(&status, observed, now);
     let https = fingerprints(&cas)?;
-    let mut advice = advice(&nodes, &reserved, &status, &quorum_status, observed, cluster.feature_level);
+    let mut advice = advice(&nodes, &reserved, &status, &quorum_status, observed, cluster.feature_level, scope);
     advice.extend(https.next.is_some().then(unused_https_ca));
     let name = |id: NodeId| nodes.iter().find(|node| node.id == id).map(|node| node.name.clone());
     Ok(ClusterStatus {
         id: cluster.id,
         ca: https.current,
         cidr: cluster.cidr,
-        answered_by: name(status.node).ok_or(Failure::NotInitialised)?,
+        answered_by: name(status.node).ok_or(if observed.removed {
+            Failure::Removed
+        } else {
+            Failure::NotInitialised
+        })?,
         quorum: quorum_status.quorum,
         leader: status.leader.and_then(name),
         term: status.term,

@@ -121,17 +121,17 @@ async fn reads_work_and_writes_fail_without_quorum() {
           {
             "code": "no_quorum",
             "message": "1 of 3 voters are heard: VMs run on, but nothing can be created, changed or deleted",
-            "remedy": "switch one of these on: n1, n3"
+            "remedy": "switch one of these on: n1, n3. Only if the missing voters will never come back, on one remaining node: systemctl stop waifud; waifud recover; systemctl start waifud"
           },
           {
             "code": "node_silent",
             "message": "node n1 is silent since 2025-10-09T08:53:15.000Z; it has no VMs",
-            "remedy": "see that the machine is on and its network cable is plugged in, that waifud runs there, that no firewall blocks UDP 7443 between the nodes, and that its address is still 192.0.2.1 (a new one: waifuctl node find ADDRESS). Only if it will never come back: waifuctl node remove n1"
+            "remedy": "see that the machine is on and its network cable is plugged in, that waifud runs there, that no firewall blocks UDP 7443 between the nodes, and that its address is still 192.0.2.1 (a new one: waifuctl node find ADDRESS). Only if it will never come back, once there is a quorum again: waifuctl node remove n1"
           },
           {
             "code": "node_silent",
             "message": "node n3 is silent since 2025-10-09T08:53:15.000Z; it has 1 VM, and what they do is not known",
-            "remedy": "see that the machine is on and its network cable is plugged in, that waifud runs there, that no firewall blocks UDP 7443 between the nodes, and that its address is still 192.0.2.3 (a new one: waifuctl node find ADDRESS). Only if it will never come back: waifuctl node remove n3 --force, which gives up 1 VM with all disks"
+            "remedy": "see that the machine is on and its network cable is plugged in, that waifud runs there, that no firewall blocks UDP 7443 between the nodes, and that its address is still 192.0.2.3 (a new one: waifuctl node find ADDRESS). Only if it will never come back, once there is a quorum again: waifuctl node remove n3 --force, which gives up 1 VM with all disks"
           }
         ]"#]]
     .assert_eq(&serde_json::to_string_pretty(&advice).unwrap());
@@ -237,5 +237,11 @@ async fn diverging_state_copies_are_reported() {
     report(3, 10, b"a");
     assert_eq!(node.get("/api/v1/cluster").await.json()["advice"], json!([]), "no other node reports index 9");
     report(2, 10, b"b");
+    let history = |history| {
+        node.observe(|observed| Arc::make_mut(observed.nodes.get_mut(&node_id(2)).unwrap()).history = history);
+    };
+    history(Some(1 << 20));
+    assert_eq!(node.get("/api/v1/cluster").await.json()["advice"], json!([]), "other histories have other states");
+    history(None);
     expect![[r#"[{"code":"copies_differ","message":"the nodes have different copies of the cluster's state at 10: n1, n3 / n2. A disk has changed what was written to it, or waifud made a mistake","remedy":"change nothing until it is clear which copy is right: compare `waifuctl -H NODE list` of each, look for errors of the disks, and report it"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
 }

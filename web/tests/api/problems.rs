@@ -92,10 +92,10 @@ async fn node_without_a_cluster_is_not_initialised() {
     let problems: String =
         [node.get("/readyz").await, node.get("/api/v1/cluster").await].iter().map(Answer::summary).collect();
     expect![[r#"
-        503 not_initialised: this node is in no cluster yet
-        → waifud init, or waifud join TOKEN
-        503 not_initialised: this node is in no cluster yet
-        → waifud init, or waifud join TOKEN
+        503 not_initialised: this node has not received the cluster's state from the others yet
+        → ask another node. If this lasts although the others work, here: systemctl stop waifud; waifud rejoin; systemctl start waifud
+        503 not_initialised: this node has not received the cluster's state from the others yet
+        → ask another node. If this lasts although the others work, here: systemctl stop waifud; waifud rejoin; systemctl start waifud
     "#]]
     .assert_eq(&problems);
 }

@@ -11,7 +11,11 @@
 //!
 //! In: refused nodes, answers of members, that file. Out: [`Peers::introduce`].
 
-use crate::daemon::{membership, peer_http::PeerForwarder};
+use crate::daemon::{
+    history::{EPOCH, NO_EPOCH},
+    membership,
+    peer_http::PeerForwarder,
+};
 use axum::body::Body;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use http::Request;
@@ -22,7 +26,7 @@ use std::{
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use waifud_api::{headers::APPLIED, node::Node, paths};
-use waifud_gossip::{Peer, PeerTable, peers::Peers};
+use waifud_gossip::{Peer, PeerTable, membership::Gossip, peers::Peers};
 use waifud_model::{command::Actor, ids::NodeId, scope::Scope, token::Role};
 use waifud_web::{caller::Caller, ports::Forwarder as _};
 
@@ -48,7 +52,8 @@ pub(in crate::daemon) fn file(cluster: &Path) -> PathBuf {
 }
 
 /// Looks for new members when unknown nodes are refused, or when `file` appears. Ends with `stop`.
-pub(super) async fn search(peers: Peers, file: PathBuf, stop: CancellationToken) {
+pub(super) async fn search(gossip: Gossip, file: PathBuf, stop: CancellationToken) {
+    let peers = gossip.peers();
     let mut unknown_nodes = peers.unknown_nodes();
     let mut pause = AGAIN;
     let meeting = async {
@@ -66,12 +71,12 @@ pub(super) async fn search(peers: Peers, file: PathBuf, stop: CancellationToken)
                 continue;
             }
             if let Some(members) = members_from_join(&file) {
-                if introduce(&peers, members).await {
+                if introduce(peers, members).await {
                     forget(&file);
                 }
                 continue;
             }
-            if let Some(members) = newest(&peers).await {
+            if let Some(members) = newest(&gossip).await {
                 peers.introduce(members);
             }
             pause =
@@ -122,10 +127,18 @@ fn forget(file: &Path) {
     }
 }
 
-/// The list of members from the one that has applied most of the log.
-async fn newest(peers: &Peers) -> Option<PeerTable> {
+/// The list of members from the one that has applied most of the log. Members with another history are not asked: they may list nodes
+/// that were removed.
+async fn newest(gossip: &Gossip) -> Option<PeerTable> {
+    let peers = gossip.peers();
+    let observations = gossip.observations().borrow().clone();
+    let history = |node: &NodeId| observations.get(node).and_then(|seen| seen.get(EPOCH)).unwrap_or("0");
+    let own = history(&peers.me());
     let table = peers.table().borrow().clone();
-    let asked = table.keys().filter(|id| **id != peers.me()).map(|id| timeout(ANSWER, ask(peers, *id)));
+    let asked = table
+        .keys()
+        .filter(|id| **id != peers.me() && (own == NO_EPOCH || history(id) == own))
+        .map(|id| timeout(ANSWER, ask(peers, *id)));
     let mut asked: FuturesUnordered<_> = asked.collect();
     let mut best: Option<(u64, Vec<Node>)> = None;
     while let Some(answer) = asked.next().await {

@@ -1,13 +1,20 @@
 //! Why the daemon could not start, or had to stop.
 
 use crate::{
-    daemon::{guest_services::GuestServicesError, https::HttpsError, listen::ListenError, workload::WorkloadError},
+    daemon::{
+        guest_services::GuestServicesError, https::HttpsError, listen::ListenError, recover::RecoverError,
+        workload::WorkloadError,
+    },
     facts::FactsError,
 };
 use std::{io, path::PathBuf};
 use waifud_consensus::StartError;
 use waifud_gossip::{identity::DirError, membership::GossipError, peers::BindError};
 use waifud_storage::images::ImageError;
+
+/// How to get a lost replica back.
+const MEND: &str = "to get it from the other nodes: systemctl stop waifud; waifud rejoin; systemctl start waifud. \
+                    Without other nodes, use a backup: waifud restore FILE";
 
 /// Why the daemon could not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +30,27 @@ pub enum RunError {
         "this node was removed from its cluster; its VMs' disks are still here. To use the machine again, remove {0} and join"
     )]
     Removed(PathBuf),
+    /// This machine has a cluster's directory, but no key in it.
+    #[error(
+        "this node's key is missing in {0}. Put it back from a copy; or remove this node on another one, move that \
+         directory away, and join"
+    )]
+    NoIdentity(PathBuf),
+    /// This machine is a member, but has no replica and does not wait for one.
+    #[error("this node's copy of the cluster's state is missing in {0}: {MEND}")]
+    NoState(PathBuf),
+    /// Another daemon uses the data directory.
+    #[error("waifud is already running on this machine: waifud status")]
+    Running,
+    /// This node gave up a replica that contradicted the majority's.
+    #[error(
+        "this node's copy of the cluster's state contradicted that of the majority, and was set aside: waifud must \
+         restart to get theirs, which systemd does automatically"
+    )]
+    Outvoted,
+    /// That replica could not be set aside.
+    #[error("this node's copy of the cluster's state contradicts that of the majority, and could not be set aside")]
+    SetAside(#[from] RecoverError),
     /// The task that follows the node table ended unexpectedly: a bug in waifud.
     #[error("waifud no longer follows the node table, which is a bug in waifud; restart it")]
     FollowerDied,
@@ -50,10 +78,10 @@ pub enum RunError {
     #[error("gossip could not start")]
     Gossip(#[from] GossipError),
     /// The replicated state cannot be opened.
-    #[error("the replicated state cannot be opened")]
+    #[error("the replicated state cannot be opened. If its files are damaged: {MEND}. The cause")]
     Consensus(#[from] StartError),
     /// The replicated state cannot be read.
-    #[error("the replicated state cannot be read")]
+    #[error("the replicated state cannot be read. If its files are damaged: {MEND}. The cause")]
     State(#[from] waifud_consensus::ReadError),
     /// The image store cannot be opened.
     #[error("the image store cannot be opened")]
@@ -76,6 +104,6 @@ impl RunError {
     /// True if a restart would not help, because a person has to act first.
     #[must_use]
     pub const fn is_lasting(&self) -> bool {
-        matches!(self, Self::NoMember(_) | Self::Removed(_))
+        matches!(self, Self::NoMember(_) | Self::Removed(_) | Self::NoIdentity(_) | Self::NoState(_))
     }
 }

@@ -50,6 +50,11 @@ async fn cloned_machine_is_refused_and_both_log_the_reason() -> Result<()> {
         let daemon = cluster.daemon(index);
         eventually(text, SOON, || daemon.log().contains(text).then_some(()))?;
     }
+    wait("the copy to say what it is", async || {
+        let advice = cluster.status(4).await.ok()?.advice;
+        matches!(advice.as_slice(), [only] if only.code == "copied").then_some(())
+    })
+    .await?;
     // The original keeps working, even after a restart while the copy runs.
     cluster.daemon(3).terminate(STOP)?;
     cluster.start_daemon(3)?;

@@ -1,15 +1,19 @@
 //! Two of three nodes are lost, or seem to be. `waifud recover` lets the third one continue alone. An old node that comes back is excluded
-//! until it discards its own state. If no node is left, `waifud restore` does the same from a backup.
+//! until it discards its own state. If no node is left, `waifud restore` does the same from a backup. The tests run the commands
+//! that the messages print.
 
 use crate::support::{key, label, small, text, with_template};
-use anyhow::{Context, Result, ensure};
-use std::fs;
+use anyhow::{Context, Result, bail, ensure};
+use std::{fs, process::Stdio};
 use waifud_tests::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS, wait},
     lab::{Lab, program},
 };
 
 const DATA: &str = "/var/lib/waifud";
+/// A backup on n1, and its password.
+const FILE: &str = "/run/waifud/cluster.age";
+const SECRET: &str = "/run/waifud/password";
 
 /// Three nodes with one VM each, named after its node.
 async fn three_with_vms() -> Result<Cluster> {
@@ -22,113 +26,254 @@ async fn three_with_vms() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// Runs a `waifud` command on a host and returns its output.
+/// Runs a `waifud` command on a host, and returns all that it prints. That is the error if it fails.
 fn waifud(cluster: &Cluster, at: usize, arguments: &[&str]) -> Result<String> {
-    cluster.host(at).exec(program("waifud")?, arguments)
+    let output = cluster.host(at).command(program("waifud")?).args(arguments).stdin(Stdio::null()).output()?;
+    let printed = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(output.status.success(), "{printed}");
+    Ok(printed)
 }
 
-async fn vms(cluster: &Cluster, at: usize) -> Result<usize> {
-    Ok(cluster.client(at).vms(&Default::default()).await?.value.len())
+/// Runs a `waifud` command that must fail with a message that contains `words`, and returns the message.
+fn refused(cluster: &Cluster, at: usize, arguments: &[&str], words: &str) -> Result<String> {
+    let message = match waifud(cluster, at, arguments) {
+        Ok(printed) => bail!("{arguments:?} succeeded on n{at}: {printed}"),
+        Err(error) => error.to_string(),
+    };
+    ensure!(message.contains(words) && !message.contains("waifud init"), "{message}");
+    Ok(message)
 }
 
-/// Waits for a node's advice about nodes with a different history, and returns it.
-async fn diverged_advice(cluster: &Cluster, at: usize, word: &str) -> Result<String> {
-    wait(&format!("advice of n{at} with {word}"), async || {
-        let advice = cluster.status(at).await.ok()?.advice;
-        let diverged = advice.into_iter().find(|advice| advice.code == "parted")?;
-        let message = format!("{} {}", diverged.message, diverged.remedy?);
-        message.contains(word).then_some(message)
+/// Runs the commands that follow `after` in a message, up to the end of the sentence, and returns what they print.
+fn obey(cluster: &mut Cluster, at: usize, message: &str, after: &str) -> Result<String> {
+    let (_, rest) = message.split_once(after).with_context(|| format!("no {after:?} in: {message}"))?;
+    let commands = rest.lines().next().and_then(|line| line.split(". ").next()).unwrap_or_default();
+    let mut printed = String::new();
+    for command in commands.split("; ") {
+        match command.split_whitespace().collect::<Vec<_>>().as_slice() {
+            ["systemctl", "stop", "waifud"] if cluster.daemon(at).is_running() => {
+                cluster.daemon(at).terminate(SOON)?;
+            }
+            ["systemctl", "stop", "waifud"] => {}
+            ["systemctl", "start", "waifud"] => cluster.start_daemon(at)?,
+            ["waifud", "join", token] => printed += &waifud(cluster, at, &["join", token])?,
+            ["waifud", arguments @ ..] => printed += &waifud(cluster, at, &[arguments, &["--yes"]].concat())?,
+            _ => printed += &cluster.host(at).exec("sh", ["-c", command])?,
+        }
+    }
+    Ok(printed)
+}
+
+async fn join_token(cluster: &Cluster, at: usize) -> Result<String> {
+    let create =
+        async || cluster.waifuctl(at, &["cluster", "token", "create"]).ok().filter(|made| made.status.success());
+    Ok(String::from_utf8(wait("a join token", create).await?.stdout)?.trim().to_owned())
+}
+
+/// Waits for a node's advice with this code and word, and returns it.
+async fn advice(cluster: &Cluster, at: usize, code: &str, word: &str) -> Result<String> {
+    wait(&format!("advice {code} of n{at} with {word}"), async || {
+        let advice = cluster.status(at).await.ok()?.advice.into_iter().filter(|advice| advice.code == code);
+        let mut messages = advice.map(|advice| format!("{} {}", advice.message, advice.remedy.unwrap_or_default()));
+        messages.find(|message| message.contains(word))
     })
     .await
 }
 
-/// Lets an excluded node replace its state by that of the others. The cluster then has this number of members.
-async fn rejoins(cluster: &mut Cluster, at: usize, members: usize, token: &[&str]) -> Result<()> {
-    cluster.daemon(at).terminate(SOON)?;
-    waifud(cluster, at, &[&["rejoin", "--yes"], token].concat())?;
-    cluster.start_daemon(at)?;
-    wait("the state of the others", async || {
+/// Waits until a node takes part in a cluster with this number of members and VMs.
+async fn works(cluster: &Cluster, at: usize, members: usize, vms: u32) -> Result<()> {
+    wait(&format!("n{at} to have {members} members and {vms} VMs"), async || {
         let status = cluster.status(at).await.ok()?;
-        (status.members.len() == members && status.quorum).then_some(())
+        (status.members.len() == members && status.vms == vms && status.quorum).then_some(())
     })
     .await?;
     wait("a change through the node", async || label(cluster, at, 7).ok()).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn last_of_three_nodes_recovers_the_cluster() -> Result<()> {
-    let mut cluster = three_with_vms().await?;
-    let works = waifud(&cluster, 3, &["recover", "--yes"]);
-    ensure!(works.is_err_and(|error| error.to_string().contains("must not run")));
-    cluster.daemon(3).terminate(SOON)?;
-    let needless = waifud(&cluster, 3, &["recover", "--yes"]);
-    ensure!(needless.is_err_and(|error| error.to_string().contains("the cluster works")));
-    cluster.start_daemon(3)?;
+async fn create(cluster: &Cluster, at: usize, name: &str) -> Result<()> {
+    let mut request = small(name);
+    request.node = Some(format!("n{at}").parse()?);
+    wait(name, async || cluster.client(at).create_vm(&request, &key(name)).await.ok()).await.map(drop)
+}
 
-    // n1 is only down, and n2 is lost with its disk.
-    cluster.daemon(1).kill9()?;
-    cluster.daemon(2).kill9()?;
-    fs::remove_dir_all(cluster.host(2).path(DATA))?;
-    wait("n3 to lose its quorum", async || (!cluster.status(3).await.ok()?.quorum).then_some(())).await?;
-    cluster.daemon(3).terminate(SOON)?;
-    let before = waifud(&cluster, 3, &["recover", "--dry-run"])?;
-    ensure!(before.contains("n3 has all changes up to number"), "{before}");
-    waifud(&cluster, 3, &["recover", "--yes"])?;
-    cluster.start_daemon(3)?;
-    wait("a change", async || label(&cluster, 3, 1).ok()).await?;
-    ensure!(vms(&cluster, 3).await? == 3);
-    let lost = cluster.waifuctl(3, &["node", "remove", "n2", "--force", "--yes"])?;
-    ensure!(lost.status.success(), "{lost:?}");
-
-    cluster.start_daemon(1)?;
-    for at in [1, 3] {
-        let message = diverged_advice(&cluster, at, "changed through n3: on-n2").await?;
-        ensure!(
-            message.contains("n3 counts, and n1 is left out") && message.contains("on n1: systemctl stop waifud"),
-            "{message}"
-        );
-    }
-    ensure!(cluster.status(1).await?.members.len() == 3, "n1 keeps its own state");
-    rejoins(&mut cluster, 1, 2, &[]).await?;
-    ensure!(vms(&cluster, 1).await? == 2);
+/// Writes a backup of the state on n1.
+fn back_up(cluster: &Cluster) -> Result<()> {
+    let outside = [FILE, SECRET].map(|path| cluster.host(1).path(path));
+    fs::write(&outside[1], "correct horse")?;
+    let saved = cluster.waifuctl(1, &["cluster", "backup", text(&outside[0]), "--password-file", text(&outside[1])])?;
+    ensure!(saved.status.success(), "{saved:?}");
+    ensure!(fs::read(&outside[0])?.starts_with(b"age-encryption.org/v1\n"));
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cluster_is_restored_from_a_backup() -> Result<()> {
+async fn last_of_three_nodes_recovers_the_cluster() -> Result<()> {
     let mut cluster = three_with_vms().await?;
-    let own = |name: &str| format!("/run/waifud/{name}");
-    let (file, secret, wrong) = (own("cluster.age"), own("password"), own("wrong"));
-    fs::write(cluster.host(1).path(&secret), "correct horse")?;
-    fs::write(cluster.host(1).path(&wrong), "wrong horse")?;
+    refused(&cluster, 3, &["recover", "--yes"], "must not run")?;
+    refused(&cluster, 3, &["run"], "already running")?;
+    cluster.daemon(3).terminate(SOON)?;
+    refused(&cluster, 3, &["recover", "--yes"], "the cluster works")?;
+    cluster.start_daemon(3)?;
+
+    cluster.daemon(1).kill9()?;
+    cluster.daemon(2).kill9()?;
+    let no_quorum = advice(&cluster, 3, "no_quorum", "1 of 3").await?;
+    let printed = obey(&mut cluster, 3, &no_quorum, "on one remaining node: ")?;
+    ensure!(
+        printed.contains("n3 has all changes up to number") && printed.contains("n1, n2 may have newer"),
+        "{printed}"
+    );
+    works(&cluster, 3, 3, 3).await?;
+    let lost = cluster.waifuctl(3, &["node", "remove", "n2", "--force", "--yes"])?;
+    ensure!(lost.status.success(), "{lost:?}");
+
+    // Both come back, and are a majority of the old voters. n1 is still a member.
+    cluster.start_daemon(1)?;
+    cluster.start_daemon(2)?;
+    advice(&cluster, 2, "parted", "n3 counts, and n2 is left out").await?;
+    advice(&cluster, 3, "parted", "former nodes still run at 192.0.2.2").await?;
+    advice(&cluster, 3, "parted", "changed through n3: on-n2").await?;
+    let parted = advice(&cluster, 1, "parted", "changed through n3: on-n2").await?;
+    ensure!(parted.contains("n3 counts, and n1 is left out"), "{parted}");
+    ensure!(cluster.status(1).await?.members.len() == 3, "n1 keeps its own state");
+
+    cluster.daemon(2).terminate(SOON)?;
+    refused(&cluster, 2, &["recover", "--yes"], "n3 goes on without n2")?;
+    let removed = refused(&cluster, 2, &["rejoin", "--yes"], "can only join it as a new node")?;
+    obey(&mut cluster, 1, &parted, "on n1: ")?;
+    works(&cluster, 1, 2, 2).await?;
+    let token = join_token(&cluster, 3).await?;
+    obey(&mut cluster, 2, &removed.replace("TOKEN", &token), "then here: ")?;
+    works(&cluster, 2, 3, 2).await?;
+
+    // A node that is removed while it runs.
+    wait("the removal", async || {
+        cluster.waifuctl(3, &["node", "remove", "n2", "--yes"]).ok()?.status.success().then_some(())
+    })
+    .await?;
+    let status = async || waifud(&cluster, 2, &["status"]).unwrap_or_else(|error| error.to_string());
+    wait("n2 to report its removal", async || status().await.contains("this node was removed").then_some(())).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn living_nodes_rejoin_a_restored_one_in_any_order() -> Result<()> {
+    let mut cluster = three_with_vms().await?;
+    ensure!(cluster.waifuctl(1, &["token", "create", "--role", "viewer"])?.status.success());
+    let token = cluster.client(1).api_tokens().await?.value.pop().context("no token")?.id;
+    back_up(&cluster)?;
+    cluster.client(1).revoke_api_token(token).await?;
+    create(&cluster, 3, "younger").await?;
+    works(&cluster, 1, 3, 4).await?;
+    cluster.daemon(1).terminate(SOON)?;
+    wait("a change without n1", async || label(&cluster, 2, 1).ok()).await?;
+    let printed = waifud(&cluster, 1, &["restore", FILE, "--password-file", SECRET])?;
+    for words in ["last change is of 2", "newer VMs that it lacks: younger", "warning: the cluster works", "--drill"] {
+        ensure!(printed.contains(words), "{words}: {printed}");
+    }
+    ensure!(printed.contains(&format!("revoked tokens that are valid again: {token}")), "{printed}");
+    obey(&mut cluster, 1, &printed, "start it: ")?;
+    for at in [2, 3] {
+        let rejoined = obey(&mut cluster, at, &printed, "that is left: ")?;
+        ensure!(rejoined.contains("will follow n1") && rejoined.contains("restore number 1"), "{rejoined}");
+    }
+    for at in 1..=3 {
+        works(&cluster, at, 3, 3).await?;
+    }
+
+    // A damaged replica, then a missing one.
+    let raft = cluster.host(3).path(DATA).join("cluster/raft");
+    for is_missing in [false, true] {
+        cluster.daemon(3).terminate(SOON)?;
+        if is_missing {
+            fs::remove_dir_all(&raft)?
+        } else {
+            fs::write(raft.join("log.db"), [7; 4096])?
+        }
+        let message = refused(&cluster, 3, &["run"], "waifud rejoin")?;
+        refused(&cluster, 3, &["recover", "--yes"], "cannot take over")?;
+        obey(&mut cluster, 3, &message, "from the other nodes: ")?;
+        works(&cluster, 3, 3, 3).await?;
+    }
+
+    for at in 1..=3 {
+        cluster.daemon(at).terminate(SOON)?;
+    }
+    refused(&cluster, 1, &["rejoin", "--yes"], "nothing was changed")?;
+    ensure!(waifud(&cluster, 1, &["recover", "--dry-run"])?.contains("n1 has all changes"));
+    Ok(())
+}
+
+/// The image of n3 is the newest, and the others start first.
+#[tokio::test(flavor = "multi_thread")]
+async fn node_that_contradicts_the_majority_mends_itself() -> Result<()> {
+    let mut cluster = three_with_vms().await?;
+    for at in 1..=3 {
+        cluster.daemon(at).kill9()?;
+    }
+    for at in 1..=3 {
+        cluster.host(at).exec("sh", ["-c", &format!("cd {DATA} && rm -f cluster/ballast && cp -a cluster image")])?;
+        cluster.start_daemon(at)?;
+    }
+    create(&cluster, 3, "between").await?;
+    for at in 1..=3 {
+        cluster.daemon(at).kill9()?;
+    }
+    for at in [1, 2] {
+        cluster.host(at).exec("sh", ["-c", &format!("cd {DATA} && rm -r cluster && mv image cluster")])?;
+        cluster.start_daemon(at)?;
+    }
+    // Elections raise the term above that of n3, which could otherwise become the leader.
+    for _ in 0..2 {
+        works(&cluster, 1, 3, 3).await?;
+        cluster.daemon(1).kill9()?;
+        cluster.daemon(2).kill9()?;
+        cluster.start_daemon(1)?;
+        cluster.start_daemon(2)?;
+    }
+    works(&cluster, 1, 3, 3).await?;
+    if cluster.start_daemon(3).is_err() {
+        ensure!(cluster.daemon(3).log().contains("was set aside"), "{}", cluster.daemon(3).log());
+    }
+    cluster.restart_ended_daemon(3)?;
+    works(&cluster, 3, 3, 3).await?;
+    ensure!(cluster.host(3).path(DATA).join("cluster/raft.before-1/state.db").exists());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_is_restored_on_a_machine_with_another_address() -> Result<()> {
+    let mut cluster = three_with_vms().await?;
     // The backup needs no quorum, because every node has the whole state.
     cluster.daemon(2).kill9()?;
     cluster.daemon(3).kill9()?;
-    let outside = [&file, &secret].map(|path| cluster.host(1).path(path));
-    let saved = cluster.waifuctl(1, &["cluster", "backup", text(&outside[0]), "--password-file", text(&outside[1])])?;
-    ensure!(saved.status.success(), "{saved:?}");
-    ensure!(fs::read(&outside[0])?.starts_with(b"age-encryption.org/v1\n"));
+    back_up(&cluster)?;
     cluster.start_daemon(2)?;
     cluster.start_daemon(3)?;
-    let mut request = small("younger");
-    request.node = Some("n3".parse()?);
-    wait("a VM that the backup lacks", async || cluster.client(1).create_vm(&request, &key("younger")).await.ok())
-        .await?;
+    create(&cluster, 3, "younger").await?;
 
+    let membership = cluster.host(1).path(DATA).join("cluster");
     for index in [1, 2] {
         cluster.daemon(index).kill9()?;
         fs::remove_dir_all(cluster.host(index).path(DATA).join("cluster"))?;
     }
-    let refused = waifud(&cluster, 1, &["restore", &file, "--password-file", &wrong]);
-    let message = format!("{:#}", refused.err().context("a wrong password was accepted")?);
-    ensure!(message.contains("the password is wrong"), "{message}");
-    let stranger = waifud(&cluster, 1, &["restore", &file, "--password-file", &secret, "--name", "n9"]);
-    let message = format!("{:#}", stranger.err().context("an unknown node was accepted")?);
-    ensure!(message.contains("the backup has no node n9") && message.contains("n1, n2, n3"), "{message}");
-    waifud(&cluster, 1, &["restore", &file, "--password-file", &secret])?;
-    cluster.start_daemon(1)?;
-    wait("a change", async || label(&cluster, 1, 1).ok()).await?;
-    ensure!(vms(&cluster, 1).await? == 3);
-    let token = cluster.waifuctl(1, &["cluster", "token", "create"])?.stdout;
-    rejoins(&mut cluster, 3, 3, &[String::from_utf8(token)?.trim()]).await
+    let host = cluster.host(1);
+    host.exec("sh", ["-ec", "ip address del 192.0.2.1/24 dev eth0; ip address add 192.0.2.101/24 dev eth0"])?;
+    host.exec("sed", ["-i", "/^advertise/d", "/etc/waifud/waifud.toml"])?;
+    let wrong = "/run/waifud/wrong";
+    fs::write(host.path(wrong), "wrong horse")?;
+    refused(&cluster, 1, &["restore", FILE, "--password-file", wrong], "the password is wrong")?;
+    let restore = ["restore", FILE, "--password-file", SECRET];
+    let message = refused(&cluster, 1, &[&restore[..], &["--name", "n9"]].concat(), "the backup has no node n9")?;
+    ensure!(message.contains("n1, n2, n3"), "{message}");
+    let drill = waifud(&cluster, 1, &[&restore[..], &["--drill"]].concat())?;
+    ensure!(drill.contains("read-only") && !drill.contains("rejoin") && membership.join("drill").exists(), "{drill}");
+    fs::remove_dir_all(&membership)?;
+
+    let printed = waifud(&cluster, 1, &restore)?;
+    ensure!(printed.contains("waifud runs on n3") && !membership.join("drill").exists(), "{printed}");
+    obey(&mut cluster, 1, &printed, "start it: ")?;
+    works(&cluster, 1, 3, 3).await?;
+    let token = join_token(&cluster, 1).await?;
+    obey(&mut cluster, 3, &printed.replace("TOKEN", &token), "that is left: ")?;
+    works(&cluster, 3, 3, 3).await
 }

@@ -57,13 +57,28 @@ async fn guest_network_is_restored_after_others_reset_it() -> Result<()> {
     })?;
     spoofed_address_reads_no_user_data(&cluster, &guest, &victim)?;
 
-    for how in [["virsh", "net-destroy", "waifud"], ["ip", "link", "delete waifubr0"]] {
-        let command = how.join(" ");
-        cluster.host(1).exec("sh", ["-euc", &command])?;
+    for command in ["virsh net-undefine waifud; virsh net-destroy waifud", "ip link delete waifubr0"] {
+        cluster.host(1).exec("sh", ["-euc", command])?;
         network_works(&cluster).await.context(command)?;
+        assert!(virsh(cluster.host(1), &["net-dumpxml", "waifud"])?.contains(&victim.ip), "{command}");
         victim.serves(&cluster).await?;
     }
-    address_is_reserved_once_dnsmasq_runs(&mut cluster).await
+    address_is_reserved_once_dnsmasq_runs(&mut cluster).await?;
+    new_bridge_waits_for_guests(&mut cluster, &victim).await
+}
+
+async fn new_bridge_waits_for_guests(cluster: &mut Cluster, guest: &Guest) -> Result<()> {
+    cluster.daemon(1).terminate(SOON)?;
+    cluster.host(1).exec("nft", ["flush", "ruleset"])?;
+    cluster.configure(1, &format!("{WITH_GUESTS}[network]\nbridges = [\"br0\"]\nbridge = \"other0\"\n"))?;
+    cluster.start_daemon(1)?;
+    network_works(cluster).await?;
+    guest.serves(cluster).await?;
+    wait("the doctor to name the setting", async || {
+        let printed = cluster.waifuctl(1, &["doctor"]).ok()?.stdout;
+        String::from_utf8_lossy(&printed).contains("[network] bridge is other0").then_some(())
+    })
+    .await
 }
 
 async fn network_works(cluster: &Cluster) -> Result<()> {
