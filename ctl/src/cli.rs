@@ -2,9 +2,9 @@
 
 use crate::{
     commands::{
-        self, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit, events,
-        exec, export, file, history, import, list, login, logs, net, node, notify, panel, power, release, shell, show,
-        snapshot, ssh, task, template, token, top, undelete, vnc, wait,
+        self, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit,
+        events, exec, export, file, history, import, list, login, logs, net, node, notify, panel, power, release,
+        shell, show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
     },
     complete,
     options::Global,
@@ -54,6 +54,8 @@ pub(crate) enum Command {
     Delete(delete::Args),
     /// Bring back deleted VMs, as long as their disks are kept
     Undelete(undelete::Args),
+    /// Record newer disks and VMs after an older state was put back
+    Adopt(adopt::Args),
     /// Take, restore and schedule snapshots of VMs
     #[command(subcommand)]
     Snapshot(snapshot::Command),

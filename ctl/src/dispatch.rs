@@ -3,9 +3,9 @@
 use crate::{
     cli::{Cli, Command},
     commands::{
-        apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit, events, exec,
-        export, file, history, import, list, local, login, logs, net, node, notify, panel, power, release, shell, show,
-        snapshot, ssh, task, template, token, top, undelete, vnc, wait,
+        adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit, events,
+        exec, export, file, history, import, list, local, login, logs, net, node, notify, panel, power, release, shell,
+        show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
     },
     context::{Context, Ui},
     exit::Failure,
@@ -33,6 +33,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Copy(args) => copy::run(&context()?, args).await,
         Command::Import(args) => import::run(&context()?, *args).await,
         Command::Release(args) => release::run(&context()?, &args).await,
+        Command::Adopt(args) => adopt::run(&context()?, &args).await,
         Command::Undelete(args) => undelete::run(&context()?, &args).await,
         Command::Start(args) => power::start(&context()?, &args).await,
         Command::Stop(args) => power::stop(&context()?, &args).await,

@@ -1,5 +1,6 @@
 //! The daemon of one node: configuration, hypervisor, network, and the services that connect them with the cluster.
 
+mod ahead;
 pub mod backups;
 pub mod config;
 pub mod console;

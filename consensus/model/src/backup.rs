@@ -45,6 +45,9 @@ pub struct Target {
     pub sheet_confirmed: bool,
     /// The state of its pruning.
     pub pruning: Pruning,
+    /// Whether this cluster must not write to it or delete from it. Since feature level 3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
 }
 
 /// The location and the secrets of a target.
@@ -111,6 +114,9 @@ pub struct Backup {
     pub proof: Proof,
     /// Whether it was deleted. The record stays until the target has removed the backup.
     pub deleted: bool,
+    /// Whether another cluster made it, or another [history](Lineage) of this one. Since feature level 3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub foreign: bool,
 }
 
 impl Backup {
@@ -124,6 +130,27 @@ impl Backup {
     #[must_use]
     pub const fn is_usable(&self) -> bool {
         !self.deleted && self.proof.damage.is_none()
+    }
+}
+
+/// The histories that this cluster has had, each with the log time at which it began. `waifud recover` and `waifud restore`
+/// begin one. The first history, number 0, is not listed.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Lineage(pub Vec<(u64, Timestamp)>);
+
+impl Lineage {
+    /// The present history.
+    #[must_use]
+    pub fn present(&self) -> u64 {
+        self.0.last().map_or(0, |(history, _)| *history)
+    }
+
+    /// Whether something that a history did at this time is part of this cluster's past. An earlier history may have gone on
+    /// elsewhere.
+    #[must_use]
+    pub fn includes(&self, history: u64, at: Timestamp) -> bool {
+        let earlier = std::iter::once(0).chain(self.0.iter().map(|(history, _)| *history));
+        history == self.present() || earlier.zip(&self.0).any(|(earlier, (_, ended))| earlier == history && at < *ended)
     }
 }
 

@@ -2,10 +2,12 @@
 //!
 //! The snapshots themselves are known only to a VM's owner. The state has the schedules and the requests to restore.
 
+mod ahead;
 mod history;
 mod retention;
 mod schedule;
 
+pub use ahead::{Ahead, Lead};
 pub use history::{Deletion, DiskHistory, DiskSet, Identity, Restore};
 pub use retention::{EARLIER_RULE_LASTS, Retention, RuleChange, Series};
 pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget};
@@ -202,6 +204,12 @@ pub enum StorageCommand {
     Retain(Series, RuleChange),
     /// A node reports that a disk which was detached from its VM has been deleted or attached. Since feature level 3.
     ForgetDetached(VmId, DataDisk),
+    /// A node reports that it is ahead of the state. Since feature level 3, as those below.
+    ReportAhead(Box<Ahead>),
+    /// It no longer is.
+    ForgetAhead(VmId),
+    /// A user records what that node has.
+    Adopt(VmId),
 }
 
 /// Something that a VM's owner does without a change of the record.
@@ -226,6 +234,7 @@ impl StorageCommand {
             | Self::DeleteSchedule(ScheduleTarget::Vm(vm))
             | Self::Retain(Series { vm: Some(vm), target: None }, _) => Some(*vm),
             Self::Retain(..) | Self::ForgetDetached(..) => None,
+            Self::ReportAhead(_) | Self::ForgetAhead(_) | Self::Adopt(_) => None,
             Self::SetPools { .. } | Self::SetSchedule(_) | Self::DeleteSchedule(_) => None,
             // These leave disks on the host that no quota counts, or reach its files.
             Self::Import(_) | Self::Release { .. } | Self::DeleteWithUserDisks { .. } | Self::Detach { .. } => None,

@@ -65,6 +65,8 @@ impl Command {
             Self::Storage(StorageCommand::Detach { .. }) => "detach_disk",
             Self::Storage(StorageCommand::Retain(..)) => "record_retention",
             Self::Storage(StorageCommand::ForgetDetached(..)) => "forget_detached_disk",
+            Self::Storage(StorageCommand::ReportAhead(_) | StorageCommand::ForgetAhead(_)) => "report_ahead",
+            Self::Storage(StorageCommand::Adopt(_)) => "adopt_vm",
             Self::DeleteTemplate { .. } => "delete_template",
             Self::ReportVmEvents(_) => "report_vm_events",
             Self::RaiseFeatureLevel(_) => "raise_feature_level",

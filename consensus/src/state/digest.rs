@@ -16,7 +16,7 @@ pub struct Table {
 }
 
 /// All replicated tables, referenced ones first. `raft` is not one of them, because it belongs to this node only.
-pub const TABLES: [Table; 22] = [
+pub const TABLES: [Table; 24] = [
     Table { name: "clock", key: "one", since: level::FIRST },
     Table { name: "cluster", key: "one", since: level::FIRST },
     Table { name: "nodes", key: "id", since: level::FIRST },
@@ -39,6 +39,8 @@ pub const TABLES: [Table; 22] = [
     Table { name: "notify", key: "name", since: level::SECOND },
     Table { name: "backups", key: "id", since: level::SECOND },
     Table { name: "retentions", key: "name", since: level::THIRD },
+    Table { name: "ahead", key: "name", since: level::THIRD },
+    Table { name: "lineage", key: "name", since: level::THIRD },
 ];
 
 /// BLAKE3 over all rows in key order. Everything of variable length is preceded by its length, so that different

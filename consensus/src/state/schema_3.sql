@@ -5,3 +5,15 @@ CREATE TABLE retentions (
     name   TEXT NOT NULL PRIMARY KEY,
     record BLOB NOT NULL
 ) STRICT;
+
+-- What nodes have of VMs that the state has forgotten, by VM.
+CREATE TABLE ahead (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;
+
+-- At most one row: the histories of this cluster.
+CREATE TABLE lineage (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;

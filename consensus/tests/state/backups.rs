@@ -13,7 +13,7 @@ use waifud_model::{
     invariant,
     name::TargetName,
     size::ByteSize,
-    storage::{DiskHistory, Identity, RuleChange, ScheduleTarget, Series, StorageCommand},
+    storage::{DiskHistory, Identity, Lead, RuleChange, ScheduleTarget, Series, StorageCommand},
     time::Timestamp,
     vm::{Desired, Mac, Vm},
 };
@@ -40,6 +40,7 @@ fn set_target(name: &str, repository: &str) -> BackupCommand {
         access: Box::new(access),
         repository: repository.to_owned(),
         rate: None,
+        read_only: false,
     }
 }
 
@@ -62,6 +63,7 @@ fn backup(n: u8) -> Backup {
         added: ByteSize::mib(4),
         proof: Proof::default(),
         deleted: false,
+        foreign: false,
     }
 }
 
@@ -283,6 +285,15 @@ fn commands_of_the_third_level_keep_their_bytes() {
         Command::Storage(StorageCommand::Retain(Series { vm: Some(vm_id(0)), target: Some(nas()) }, RuleChange::Now)),
         Command::Storage(StorageCommand::ForgetDetached(vm_id(0), disk)),
         Command::CreateVm(Box::new(delete(&mut bench))),
+        crate::ahead::report(record(&bench, 0), Lead::Disks),
+        Command::Storage(StorageCommand::ForgetAhead(vm_id(0))),
+        Command::Storage(StorageCommand::Adopt(vm_id(0))),
+        Command::Backup(BackupCommand::BeginHistory(7)),
+        Command::Backup(BackupCommand::Sync {
+            target: nas(),
+            found: vec![Backup { foreign: true, ..backup(1) }],
+            gone: vec![],
+        }),
     ];
     assert!(commands.iter().all(|command| command.level() == 3));
     let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");

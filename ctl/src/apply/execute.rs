@@ -156,7 +156,11 @@ async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Res
     let mut life = 0;
     let (created, vm) = loop {
         let key = if life < LIVES { key(&("create", life, request))? } else { IdempotencyKey::random() };
-        let answer = wait::accepted(context.client.create_vm(request, &key)).await;
+        let answer = if wanted.document.machine.is_some_and(|machine| machine.is_newest()) {
+            wait::accepted(context.client.create_vm_with_newest_machine(request, &key)).await
+        } else {
+            wait::accepted(context.client.create_vm(request, &key)).await
+        };
         let created = context.value(answer.map_err(|failure| wanted.sources.name_files(failure))?);
         // The stored answer may be about a VM that has been deleted since. Then a new key is needed.
         match context.client.vm(&created.vm.name).await {

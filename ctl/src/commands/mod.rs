@@ -3,6 +3,7 @@
 //!
 //! A command must not import another one. The private modules are parts of commands, or shared by several.
 
+pub(crate) mod adopt;
 pub(crate) mod apply;
 mod attention;
 pub(crate) mod backup;

@@ -10,11 +10,7 @@ use crate::{
     views::snapshot::SnapshotRow,
     wait::{self, Goal},
 };
-use waifud_api::{
-    client::{Answer, ClientError},
-    snapshot::{Expiring, Schedule},
-    vm::Vm,
-};
+use waifud_api::{snapshot::Schedule, vm::Vm};
 use waifud_model::{
     labels::Label,
     name::{SnapshotName, VmName},

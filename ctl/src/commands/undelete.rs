@@ -3,10 +3,9 @@
 use crate::{
     context::Context,
     exit::{self, Failure},
-    views::deleted::DeletedVm,
     wait::{self, Goal},
 };
-use waifud_api::{disk::HostDisks, exit::Exit, filter};
+use waifud_api::exit::Exit;
 use waifud_model::name::VmName;
 
 /// See the module.

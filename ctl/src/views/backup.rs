@@ -44,7 +44,11 @@ fn state(backup: &Backup) -> Cell {
 }
 
 const fn kind(backup: &Backup) -> &'static str {
-    if backup.scheduled { "scheduled" } else { "manual" }
+    match backup {
+        Backup { foreign: true, .. } => "foreign",
+        Backup { scheduled: true, .. } => "scheduled",
+        _ => "manual",
+    }
 }
 
 impl Row for Backup {
@@ -153,7 +157,11 @@ impl Row for BackupTarget {
             self.backups.to_string().into(),
             or_dash(self.rate.map(|rate| style.size(rate))),
             Cell { text: text.to_owned(), tone },
-            self.pruning.as_ref().map_or_else(|| style.since(self.pruned_at), |node| format!("now, by {node}")).into(),
+            match &self.pruning {
+                Some(node) => format!("now, by {node}").into(),
+                None if self.read_only => "read-only".into(),
+                None => style.since(self.pruned_at).into(),
+            },
             or_dash(self.problem.as_ref()),
         ]
     }

@@ -56,6 +56,7 @@ impl Manifest {
 #[derive(Debug)]
 pub(super) struct Label<'a> {
     pub(super) cluster: ClusterId,
+    pub(super) history: u64,
     pub(super) node: &'a NodeName,
     pub(super) order: u64,
     pub(super) scheduled: bool,
@@ -69,8 +70,9 @@ impl Label<'_> {
     }
 
     pub(super) fn tags(&self) -> Vec<String> {
-        let Self { cluster, node, order, scheduled, of, disks } = self;
+        let Self { cluster, history, node, order, scheduled, of, disks } = self;
         let mut tags = vec![format!("cluster={cluster}"), format!("node={node}"), format!("order={order}")];
+        tags.extend((*history != 0).then(|| format!("history={history}")));
         tags.extend(scheduled.then(|| "scheduled".to_owned()));
         if let Some(BackedUp { vm, guest, live, frozen, .. }) = of {
             tags.extend([format!("vm={vm}"), format!("guest={guest}")]);
@@ -92,9 +94,13 @@ pub(super) fn value<T: std::str::FromStr>(stored: &Stored, key: &str) -> Option<
     values(stored, key).next()?.parse().ok()
 }
 
-/// The record of a snapshot; none if its tags are not those of a backup. The schedules of `cluster` never expire a
-/// backup that another cluster has made.
-pub(super) fn record(stored: &Stored, target: &TargetName, cluster: ClusterId) -> Option<Backup> {
+/// The cluster that made a backup, and its history.
+pub(super) fn origin(stored: &Stored) -> (ClusterId, u64) {
+    (value(stored, "cluster").unwrap_or_default(), value(stored, "history").unwrap_or_default())
+}
+
+/// The record of a snapshot; none if its tags are not those of a backup.
+pub(super) fn record(stored: &Stored, target: &TargetName, foreign: bool) -> Option<Backup> {
     let has = |flag: &str| stored.tags.iter().any(|tag| tag == flag);
     let of = match stored.host.as_str() {
         STATE_HOST => None,
@@ -117,12 +123,13 @@ pub(super) fn record(stored: &Stored, target: &TargetName, cluster: ClusterId) -
         node: value(stored, "node")?,
         at: Timestamp(stored.time_ms),
         order: value(stored, "order")?,
-        scheduled: has("scheduled") && value(stored, "cluster") == Some(cluster),
+        scheduled: has("scheduled") && !foreign,
         disks: values(stored, "disk").filter_map(disk).collect(),
         size: ByteSize::bytes(stored.size),
         added: ByteSize::bytes(stored.added),
         proof: Proof::default(),
         deleted: false,
+        foreign,
     })
 }
 
@@ -134,17 +141,18 @@ mod tests {
     #[test]
     fn only_backups_of_this_cluster_can_expire() {
         let vm = samples::vm(1);
-        let [ours, other] = [1, 2].map(|byte| ClusterId::from_random([byte; 16]));
+        let ours = ClusterId::from_random([1; 16]);
         let of = Some(BackedUp { vm: vm.id, guest: samples::vm(2).id, name: vm.name, live: true, frozen: false });
         let node = "n1".parse().unwrap();
         let disks = vec![(disk_file(None), 512)];
-        let label = Label { cluster: ours, node: &node, order: 7, scheduled: true, of: of.clone(), disks };
+        let label = Label { cluster: ours, history: 3, node: &node, order: 7, scheduled: true, of: of.clone(), disks };
         let stored =
             Stored { id: "ab".repeat(32), host: label.host(), time_ms: 5, tags: label.tags(), size: 9, added: 3 };
-        let [mine, foreign] = [ours, other].map(|cluster| record(&stored, &"nas".parse().unwrap(), cluster).unwrap());
+        let [mine, foreign] = [false, true].map(|foreign| record(&stored, &"nas".parse().unwrap(), foreign).unwrap());
+        assert_eq!(origin(&stored), (ours, 3));
         assert_eq!((mine.scheduled, foreign.scheduled), (true, false));
         assert_eq!((mine.of, mine.order, mine.disks["root.raw"].as_bytes()), (of, 7, 512));
-        assert!(record(&Stored { tags: Vec::new(), ..stored }, &mine.target, ours).is_none());
+        assert!(record(&Stored { tags: Vec::new(), ..stored }, &mine.target, false).is_none());
     }
 
     #[test]

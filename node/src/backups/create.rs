@@ -46,11 +46,12 @@ impl Backups {
     /// Backs up a VM of this node, or the cluster's state. Without `by`, a schedule asks for it. Also returns whether the
     /// cluster has recorded the backup.
     pub(crate) async fn create(&self, vm: Option<&Vm>, target: &Target, by: Option<Actor>) -> Result<(Backup, bool)> {
+        self.may_write(target)?;
         let stored = match vm {
             Some(vm) => self.store_vm(vm.id, target, by).await?,
             None => self.store_state(target, by).await?,
         };
-        let backup = catalog::record(&stored, &target.name, self.node.cluster).ok_or(Error::Manifest(None))?;
+        let backup = catalog::record(&stored, &target.name, false).ok_or(Error::Manifest(None))?;
         tracing::info!(name = stored.host, target = %target.name, id = stored.id, added = stored.added, "made a backup");
         lock(&self.unrecorded).push(backup.clone());
         let is_recorded = self.record_all().await;
@@ -121,7 +122,15 @@ impl Backups {
         scheduled: bool,
     ) -> Result<NewBackup> {
         let order = backup::next_order(&self.known(of.as_ref().map(|of| of.guest)).await?, at);
-        let label = Label { cluster: self.node.cluster, node: &self.node.name, order, scheduled, of, disks };
+        let label = Label {
+            cluster: self.node.cluster,
+            history: self.history(),
+            node: &self.node.name,
+            order,
+            scheduled,
+            of,
+            disks,
+        };
         Ok(NewBackup { host: label.host(), time_ms: at.0, tags: label.tags(), files: Vec::new() })
     }
 
@@ -154,6 +163,9 @@ impl Backups {
 
     /// Records that a backup has failed, and notifies. Returns whether the cluster has recorded it.
     pub(crate) async fn report(&self, vm: Option<&Vm>, target: &Target, error: &Error, notify: bool) -> bool {
+        if self.may_write(target).is_err() {
+            return false;
+        }
         let why = chain(error);
         let name = vm.map(|vm| &vm.name);
         tracing::warn!(vm = ?name, target = %target.name, error = why, "a backup failed");

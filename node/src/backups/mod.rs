@@ -38,7 +38,7 @@ use std::{
 };
 use waifud_backup::BackupError;
 use waifud_common::mutex::lock;
-use waifud_consensus::{Handle, ReadError};
+use waifud_consensus::{Handle, ReadError, recover::epoch};
 use waifud_model::{
     backup::{Backup, BackupCommand, Target},
     command::Command,
@@ -73,6 +73,10 @@ pub(crate) enum Error {
     NoTarget(TargetName),
     #[error("the description of the VM in the backup could not be parsed; a newer waifud may have made it")]
     Manifest(#[source] Option<serde_json::Error>),
+    #[error("the target {0} is read-only")]
+    ReadOnly(TargetName),
+    #[error("this cluster is a recovery drill, so it changes nothing in its targets")]
+    Drill,
     #[error("another node prunes the target now")]
     Claimed,
     #[error("the guest did not answer: {0}")]
@@ -97,6 +101,8 @@ pub(crate) struct Node {
     pub(crate) domains: DomainDefaults,
     /// A directory with an empty file for each VM whose disks are being restored, or booted for a test.
     pub(crate) unfinished: PathBuf,
+    /// Whether this is a recovery drill: all targets are read-only, and nobody is notified.
+    pub(crate) is_drill: bool,
 }
 
 /// See the module.
@@ -124,6 +130,19 @@ impl Backups {
             .read(move |view| view.backup_target(&key))
             .await?
             .ok_or_else(|| Error::NoTarget(name.clone()))
+    }
+
+    fn may_write(&self, target: &Target) -> Result<()> {
+        match target.read_only {
+            true => Err(Error::ReadOnly(target.name.clone())),
+            false if self.node.is_drill => Err(Error::Drill),
+            false => Ok(()),
+        }
+    }
+
+    /// The present history of the cluster.
+    fn history(&self) -> u64 {
+        epoch(self.node.consensus.status().borrow().term)
     }
 
     /// The backups of a guest, or of the cluster's state.

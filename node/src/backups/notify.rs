@@ -36,6 +36,9 @@ pub(crate) async fn send(
 impl Backups {
     /// Sends in the background. `what` continues the words "a backup".
     pub(super) async fn notify(&self, what: &str, vm: Option<&VmName>, target: &TargetName, why: &str) {
+        if self.node.is_drill {
+            return;
+        }
         let settings = self.node.consensus.read(|view| view.notify()).await.map_err(|error| chain(&error));
         let node = &self.node.name;
         let of = vm.map_or_else(|| "the cluster's state".to_owned(), |vm| format!("VM {vm}"));

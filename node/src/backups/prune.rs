@@ -7,13 +7,15 @@ use std::{
     time::Duration,
 };
 use tokio::time::Instant;
-use waifud_backup::{BackupError, Pruned};
+use waifud_backup::{BackupError, Pruned, Stored};
 use waifud_common::causes::chain;
 use waifud_model::{
-    backup::{Backup, BackupCommand, Target, VANISHED, Verdict},
+    backup::{Backup, BackupCommand, Lineage, Target, VANISHED, Verdict},
     command::Actor,
     digest::Sha256,
     ids::NodeId,
+    level,
+    time::Timestamp,
 };
 
 /// The most backups in one command.
@@ -26,6 +28,7 @@ const LOCKED_AGAIN: Duration = Duration::from_secs(20);
 impl Backups {
     /// Adds the backups that the list lacks, and reports those that the target has lost.
     pub(crate) async fn sync(&self, target: &Target) -> Result<()> {
+        let lineage = self.lineage().await?;
         // The list is read first, so that a backup that is made meanwhile does not seem to be gone.
         let before: BTreeSet<_> = self.listed(target).await?.iter().map(|backup| backup.id).collect();
         let repository = self.repository(target).await?;
@@ -39,17 +42,27 @@ impl Backups {
             .map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
         let mut listed = self.listed(target).await?;
         let has_vanished = |backup: &Backup| backup.proof.damage.as_deref() == Some(VANISHED);
-        let is_over = |backup: &mut Backup| match there.contains(&backup.id) {
-            true => has_vanished(backup) && !backup.deleted,
-            false => backup.deleted,
+        let record = |stored: &Stored| {
+            let (cluster, history) = catalog::origin(stored);
+            let is_own = match &lineage {
+                Some(lineage) => lineage.includes(history, Timestamp(stored.time_ms)),
+                None => history == 0 || history == self.history(),
+            };
+            let backup = catalog::record(stored, &target.name, !is_own || cluster != self.node.cluster)?;
+            Some(Backup { foreign: backup.foreign && lineage.is_some(), ..backup })
         };
-        // One that has returned is listed anew.
+        let mut found: Vec<_> = stored.iter().filter_map(record).collect();
+        let foreign: BTreeSet<_> = found.iter().filter(|backup| backup.foreign).map(|backup| backup.id).collect();
+        let lacks_mark = |backup: &Backup| foreign.contains(&backup.id) && !backup.foreign && !backup.scheduled;
+        let is_over = |backup: &mut Backup| match there.contains(&backup.id) {
+            true => (has_vanished(backup) || lacks_mark(backup)) && !backup.deleted,
+            false => backup.deleted || backup.foreign,
+        };
+        // One that has returned, or that was listed before feature level 3, is listed again.
         let over: Vec<_> = listed.extract_if(.., is_over).map(|backup| backup.id).collect();
         self.drop_records(target, over.clone()).await?;
 
-        let records = stored.iter().filter_map(|stored| catalog::record(stored, &target.name, self.node.cluster));
-        let mut found: Vec<_> =
-            records.filter(|backup| !before.contains(&backup.id) || over.contains(&backup.id)).collect();
+        found.retain(|backup| !before.contains(&backup.id) || over.contains(&backup.id));
         found.sort_by_key(|backup| backup.order);
         for found in found.chunks(BATCH) {
             self.propose(BackupCommand::Sync { target: target.name.clone(), found: found.to_vec(), gone: Vec::new() })
@@ -71,8 +84,24 @@ impl Backups {
         Ok(())
     }
 
+    /// The histories of this cluster, with the present one recorded. None before feature level 3.
+    async fn lineage(&self) -> Result<Option<Lineage>> {
+        let (consensus, history) = (&self.node.consensus, self.history());
+        if consensus.applied().borrow().level < level::THIRD {
+            return Ok(None);
+        }
+        let mut lineage = consensus.read(|view| view.lineage()).await?;
+        if lineage.present() != history {
+            self.propose(BackupCommand::BeginHistory(history)).await?;
+            consensus.linearize(CURRENT_WITHIN).await.map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
+            lineage = consensus.read(|view| view.lineage()).await?;
+        }
+        Ok(Some(lineage))
+    }
+
     /// Removes deleted backups from a target: all, or those with these ids. Their space stays in use until it is pruned.
     pub(crate) async fn forget(&self, target: &Target, ids: Option<Vec<Sha256>>) -> Result<()> {
+        self.may_write(target)?;
         let ids = match ids {
             Some(ids) => ids,
             None => self.listed(target).await?.iter().filter(|backup| backup.deleted).map(|backup| backup.id).collect(),
@@ -88,6 +117,7 @@ impl Backups {
 
     /// Does all of that under a claim. Without `by`, this is the daily prune.
     pub(crate) async fn prune(&self, target: &Target, by: Option<Actor>) -> Result<Pruned> {
+        self.may_write(target)?;
         let known = self.targets.of(&target.name);
         let replaces = target.pruning.claim;
         if replaces.is_some_and(|holder| self.is_pruning(holder, target)) {

@@ -4,7 +4,7 @@ use super::{catalog, targets::access};
 use std::{collections::BTreeSet, io, os::unix::fs::FileExt as _};
 use tempfile::NamedTempFile;
 use waifud_backup::{BackupError, Control, Repository, Stored};
-use waifud_model::{backup::Access, ids::ClusterId, time::Timestamp};
+use waifud_model::{backup::Access, time::Timestamp};
 
 /// A backup of the cluster's state, encrypted with the password of its target.
 #[derive(Debug)]
@@ -35,6 +35,15 @@ pub enum StateFileError {
     Ambiguous(String),
 }
 
+/// Whether one cluster made these backups, each of its histories after the one before. Otherwise the newest one may be that of
+/// a copy of the cluster.
+fn is_one_line(sorted: &[Stored]) -> bool {
+    let mut origins: Vec<_> = sorted.iter().map(catalog::origin).collect();
+    origins.dedup();
+    origins.iter().collect::<BTreeSet<_>>().len() == origins.len()
+        && origins.windows(2).all(|pair| pair[0].0 == pair[1].0)
+}
+
 /// Fetches the backup whose id begins with `prefix`, or the newest one. Blocks.
 ///
 /// # Errors
@@ -44,15 +53,14 @@ pub fn fetch_state(target: Access, prefix: Option<&str>) -> Result<StateFile, St
     let mut all = repository.list()?;
     all.retain(|stored| stored.host == catalog::STATE_HOST && stored.id.starts_with(prefix.unwrap_or_default()));
     all.sort_by_key(|stored| catalog::value::<u64>(stored, "order"));
-    let cluster = |stored: &Stored| catalog::value::<ClusterId>(stored, "cluster").unwrap_or_default();
-    let choices = if prefix.is_some() { all.len() } else { all.iter().map(cluster).collect::<BTreeSet<_>>().len() };
-    if choices > 1 {
+    if (prefix.is_some() && all.len() > 1) || !is_one_line(&all) {
         let line = |stored: &Stored| {
+            let ((cluster, history), at) = (catalog::origin(stored), waifud_api::time::Time(Timestamp(stored.time_ms)));
+            let node: String = catalog::value(stored, "node").unwrap_or_default();
             format!(
-                "  {:.8}  {}  cluster {}\n",
-                stored.id,
-                waifud_api::time::Time(Timestamp(stored.time_ms)),
-                cluster(stored)
+                "  {:.8}  {at}  cluster {cluster}  history {history}  node {node}
+",
+                stored.id
             )
         };
         return Err(StateFileError::Ambiguous(all.iter().map(line).collect()));

@@ -130,7 +130,8 @@ impl Backups {
             return Ok(found);
         }
         for target in targets.iter() {
-            let duties = [(Duty::Sync, leads), (Duty::Prune, self.needs_prune(target))];
+            let duties =
+                [(Duty::Sync, leads), (Duty::Prune, self.may_write(target).is_ok() && self.needs_prune(target))];
             let due = |(duty, _)| Due { duty, target: target.clone(), vm: None, rule: None };
             found.extend(duties.into_iter().filter(|(_, is_due)| *is_due).map(due));
         }
@@ -145,7 +146,7 @@ impl Backups {
             let all = self.known(vm.as_ref().map(Vm::guest_id)).await?;
             let rules = BackupSchedule::combined(schedules, vm.as_ref());
             let id = vm.as_ref().map(|vm| vm.id);
-            for target in targets.iter() {
+            for target in targets.iter().filter(|target| self.may_write(target).is_ok()) {
                 let (name, mut rule) = (&target.name, rules.get(&target.name).copied());
                 if let Some((_, keep)) = &mut rule {
                     let is_costly = !backup::expired(&all, name, *keep).is_empty();
@@ -181,6 +182,10 @@ impl Backups {
         };
         match done {
             // The pause ends with a new round, which finds what follows from this work.
+            // It has no daily prune, which would list what its owner has written since.
+            Ok(()) if self.may_write(target).is_err() => {
+                Memory { rests_until: Some(Instant::now() + LAST_RETRY), ..Memory::default() }
+            }
             Ok(()) => {
                 Memory { is_done: *duty == Duty::Sync, rests_until: Some(Instant::now() + TICK), ..Memory::default() }
             }

@@ -54,7 +54,9 @@ impl NodeBackups {
 impl From<Error> for BackupsError {
     fn from(error: Error) -> Self {
         let kind = match &error {
-            Error::Repository(BackupError::Location(_) | BackupError::Unsupported(_)) => Self::Invalid,
+            Error::Repository(BackupError::Location(_) | BackupError::Unsupported(_))
+            | Error::ReadOnly(_)
+            | Error::Drill => Self::Invalid,
             Error::Repository(BackupError::WrongPassword) => Self::WrongPassword,
             Error::Repository(BackupError::NoFile(_)) | Error::NoTarget(_) => Self::Missing,
             Error::Repository(BackupError::Locked(_) | BackupError::Cancelled)

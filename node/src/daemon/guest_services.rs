@@ -63,6 +63,7 @@ pub(super) struct Dependencies<'a> {
     pub(super) doctor: &'a NodeDoctor,
     pub(super) hypervisor: Arc<dyn Hypervisor>,
     pub(super) reconciler: Arc<Reconciler>,
+    pub(super) notes: Arc<crate::ahead::Notes>,
     pub(super) member_state: watch::Receiver<MemberState>,
 }
 
@@ -86,6 +87,7 @@ pub(super) fn start(
         doctor,
         hypervisor,
         reconciler,
+        notes,
         member_state,
     } = dependencies;
     let key = PrivateKey::load_or_make(&layout.cluster().mesh_key())?;
@@ -96,7 +98,7 @@ pub(super) fn start(
         tracker.spawn(cache::fill(cache, record.id, mtu, expire, consensus.clone(), stop.clone()));
     }
 
-    let guests = ReplicaGuests::new(record.id, mtu, consensus.clone(), hypervisor, reconciler, cache.clone());
+    let guests = ReplicaGuests::new(record.id, mtu, consensus.clone(), hypervisor, reconciler, notes, cache.clone());
     // Tokens are only valid on this node, so they can be derived from its mesh key.
     let service = Service::new(Arc::new(guests), Tokens::new(&key.to_bytes()), GUEST_RATE);
     // The mesh creates a new link only after the last one has ended.

@@ -9,6 +9,7 @@
 
 use super::instance;
 use crate::{
+    ahead::Notes,
     hypervisor::{Domain, Hypervisor, HypervisorError},
     reconcile::Reconciler,
 };
@@ -45,6 +46,7 @@ pub(super) struct ReplicaGuests {
     applied: watch::Receiver<Applied>,
     hypervisor: Arc<dyn Hypervisor>,
     reconciler: Arc<Reconciler>,
+    notes: Arc<Notes>,
     cache: Option<Arc<Cache>>,
     /// By address. At most one entry for each VM of this node, and recent addresses without a VM.
     known: Mutex<HashMap<Ipv4Addr, Known>>,
@@ -84,10 +86,11 @@ impl ReplicaGuests {
         consensus: Handle,
         hypervisor: Arc<dyn Hypervisor>,
         reconciler: Arc<Reconciler>,
+        notes: Arc<Notes>,
         cache: Option<Arc<Cache>>,
     ) -> Self {
         let applied = consensus.applied();
-        Self { me, mtu, consensus, applied, hypervisor, reconciler, cache, known: Mutex::default() }
+        Self { me, mtu, consensus, applied, hypervisor, reconciler, notes, cache, known: Mutex::default() }
     }
 
     async fn look_up(&self, ip: Ipv4Addr) -> Result<Option<Arc<Documents>>, ReadError> {
@@ -120,10 +123,11 @@ impl ReplicaGuests {
     }
 
     async fn read(&self, ip: Ipv4Addr, known: Option<Version>) -> Result<Found, ReadError> {
-        let (me, mtu) = (self.me, self.mtu);
+        let (me, mtu, notes) = (self.me, self.mtu, Arc::clone(&self.notes));
         self.consensus
             .read(move |view| {
                 let Some(vm) = view.vm_by_ip(ip)?.filter(|vm| vm.node == me) else { return Ok(Found::Nobody) };
+                let Some(vm) = notes.as_here(view, vm)? else { return Ok(Found::Nobody) };
                 let defaults = view.cloud_defaults()?;
                 let version = Version { vm: vm.id, generation: vm.generation, defaults: defaults.generation };
                 if known == Some(version) {

@@ -108,6 +108,11 @@ impl Layout {
         self.data().join("restoring")
     }
 
+    /// The last record of each VM that this node acted on.
+    pub(super) fn records(&self) -> PathBuf {
+        self.data().join("records")
+    }
+
     /// The notes on guests whose file systems may be frozen.
     pub(super) fn frozen(&self) -> PathBuf {
         self.data().join("frozen")

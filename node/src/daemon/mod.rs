@@ -19,7 +19,7 @@ mod cache;
 mod clock;
 mod console_ports;
 mod copies;
-mod doctor;
+pub(crate) mod doctor;
 mod domain_ports;
 mod guest_services;
 mod guests;

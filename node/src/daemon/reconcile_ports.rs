@@ -10,6 +10,7 @@ use super::{
     observer::CopyCheck,
     overrides::{Override, Overrides},
 };
+use crate::ahead::Notes;
 use crate::reconcile::{
     DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, Reconciler, VmLocation, VmStatus,
 };
@@ -61,6 +62,7 @@ pub struct ReplicaIntent {
     changed: watch::Receiver<u64>,
     caught_up: OnceCell<()>,
     copy_check: Option<CopyCheck>,
+    notes: Option<Arc<Notes>>,
     /// VMs whose kept disks were logged already.
     kept: Mutex<BTreeSet<VmId>>,
 }
@@ -73,7 +75,7 @@ impl ReplicaIntent {
         let (sender, changed) = watch::channel(0);
         tokio::spawn(pass_on(consensus.applied(), overrides.changed(), sender));
         let kept = Mutex::default();
-        Self { me, mtu, consensus, overrides, changed, caught_up: OnceCell::new(), copy_check: None, kept }
+        Self { me, mtu, consensus, overrides, changed, caught_up: OnceCell::new(), copy_check: None, notes: None, kept }
     }
 
     async fn read<T: Send + 'static>(
@@ -89,6 +91,11 @@ impl ReplicaIntent {
         Self { copy_check: Some(CopyCheck::new(gossip)), ..self }
     }
 
+    /// Notes each record before it is acted on, and keeps what an older state has forgotten.
+    pub(super) fn with_notes(self, notes: Arc<Notes>) -> Self {
+        Self { notes: Some(notes), ..self }
+    }
+
     /// Waits until the replica contains everything committed while this node was off, for at most [`CATCH_UP_WITHIN`].
     ///
     /// # Errors
@@ -100,6 +107,7 @@ impl ReplicaIntent {
             }
         };
         if tokio::time::timeout(CATCH_UP_WITHIN, heard).await.is_ok() {
+            self.notes.iter().for_each(|notes| notes.set_current());
             return Ok(());
         }
         let (applied, led) = (self.consensus.applied().borrow().index, self.consensus.status().borrow().is_led);
@@ -135,14 +143,25 @@ impl Intent for ReplicaIntent {
         self.changed.clone()
     }
 
+    fn is_current(&self) -> bool {
+        self.notes.as_ref().is_some_and(|notes| notes.is_current())
+    }
+
     async fn desired_vms(&self) -> Result<Vec<Arc<DesiredVm>>, IntentError> {
         self.caught_up.get_or_try_init(|| self.catch_up()).await?;
-        let me = self.me;
+        let (me, notes, is_current) = (self.me, self.notes.clone(), self.is_current());
         let read = self.consensus.read(move |view| {
             if view.cluster()?.is_none() {
                 return Ok(None);
             }
-            let vms = view.vms_on(me)?;
+            let mut vms = view.vms_on(me)?;
+            let mut due = Vec::new();
+            if let Some(notes) = notes {
+                for record in std::mem::take(&mut vms) {
+                    due.extend(notes.due(view, &record, is_current)?);
+                    vms.extend(notes.as_here(view, record)?);
+                }
+            }
             let mut images = BTreeMap::new();
             for image in vms.iter().flat_map(|vm| iter::once(&vm.spec.image).chain(&vm.spec.hardware.cd)) {
                 if let Entry::Vacant(unread) = images.entry((image.template.clone(), image.version)) {
@@ -154,10 +173,13 @@ impl Intent for ReplicaIntent {
                 let (image, cd) = (of(&vm.spec.image), vm.spec.hardware.cd.as_ref().and_then(of));
                 DesiredVm { vm, image, cd, overridden_at: None }
             });
-            Ok(Some(desired.collect::<Vec<_>>()))
+            Ok(Some((desired.collect::<Vec<_>>(), due)))
         });
         let read = read.await.map_err(|error| IntentError::Unreadable(error.to_string()))?;
-        let desired = read.ok_or(IntentError::NotReady)?;
+        let (desired, due) = read.ok_or(IntentError::NotReady)?;
+        if let Some(notes) = &self.notes {
+            futures::future::join_all(due.into_iter().map(|note| notes.store(note))).await;
+        }
         Ok(desired.into_iter().map(|desired| Arc::new(self.overrides.apply_to(desired))).collect())
     }
 
@@ -176,10 +198,11 @@ impl Intent for ReplicaIntent {
             LinearizeError::NoQuorum { .. } => IntentError::NoQuorum,
             other => IntentError::Unreadable(other.to_string()),
         })?;
-        let me = self.me;
+        let (me, notes) = (self.me, self.notes.clone());
         let location = self.read(move |view| {
+            let is_unrecorded = || notes.map_or(Ok(None), |notes| notes.unrecorded(view, vm)).map(|vm| vm.is_some());
             Ok(match view.vm(vm)? {
-                None if view.was_deleted(vm)? => Some(VmLocation::Gone),
+                None if view.was_deleted(vm)? && !is_unrecorded()? => Some(VmLocation::Gone),
                 None => None,
                 Some(vm) if vm.node == me => Some(VmLocation::Here),
                 Some(_) => Some(VmLocation::Elsewhere),
@@ -189,7 +212,7 @@ impl Intent for ReplicaIntent {
         if location.is_none() && lock(&self.kept).insert(vm) {
             tracing::warn!(
                 %vm,
-                "the cluster does not know this VM, and it was never deleted: its disks are kept, and its guest is \
+                "the cluster does not know this VM, and no user has deleted it: its disks are kept, and its guest is \
                  left alone; `waifuctl doctor` lists such disks"
             );
         }

@@ -309,11 +309,14 @@ impl LocalNode {
             jobs: workload.jobs.clone(),
             domains: workload.domain_defaults.clone(),
             unfinished: layout.restoring(),
+            is_drill: layout.cluster().drill().exists(),
         })));
         tracker.spawn(usage::publish(workload.hypervisor(), gossip.clone(), self.usage.clone(), stop.clone()));
+        tracker.spawn(stop.clone().run_until_cancelled_owned(workload.jobs.notes.clone().keep(workload.jobs.clone())));
         tracker.spawn(self.disks(config).keep(stop.clone()));
         doctor.add_probe(Arc::new(self.disks(config).unused_disks));
         doctor.add_probe(pools);
+        doctor.add_probe(Arc::new(workload.jobs.notes.clone()));
         doctor.add_probe(Arc::new(DomainsProbe(self.storage.clone())));
         tasks.attach(workload.reconciler(), workload.overrides());
         let logs = SerialLogs::new(layout.serial());
@@ -330,6 +333,7 @@ impl LocalNode {
             doctor: &doctor,
             hypervisor: workload.hypervisor(),
             reconciler: workload.reconciler(),
+            notes: workload.jobs.notes.clone(),
             member_state: confirmed,
         };
         let cache = guest_services::start(dependencies, tracker, stop)?;

@@ -16,6 +16,7 @@ use super::{
     reconcile_ports::{GossipObservations, NodeProposer, ReplicaIntent},
 };
 use crate::{
+    ahead::Notes,
     config::Config,
     facts::Facts,
     hypervisor::{
@@ -132,11 +133,15 @@ impl Workload {
         let overrides = Overrides::open(layout.cluster().overrides(), Storage::Threads)?;
         let proposer = Arc::new(NodeProposer::new(record.id, consensus.clone()));
         let intent = ReplicaIntent::new(record.id, consensus.clone(), config.network.mtu, Arc::clone(&overrides));
+        let notes = Notes::open(layout.records(), record.id, cluster.id, consensus.clone())
+            .map(Arc::new)
+            .map_err(|source| WorkloadError::Directory { path: layout.records(), source })?;
         let jobs = Arc::new(Jobs::new(
             pools.clone(),
             hypervisor.clone(),
             consensus.clone(),
             proposer.clone(),
+            Arc::clone(&notes),
             layout.frozen(),
         ));
         let services = Services {
@@ -145,7 +150,7 @@ impl Workload {
             jobs: jobs.clone(),
             images: Arc::new(AnnouncedStore::new(store.clone(), gossip.clone()).await?),
             network,
-            intent: Arc::new(intent.with_copy_check(gossip.clone())),
+            intent: Arc::new(intent.with_copy_check(gossip.clone()).with_notes(notes)),
             proposer: proposer.clone(),
             observations: Arc::new(GossipObservations(gossip.clone())),
             clock: Arc::new(SystemClock),

@@ -31,6 +31,7 @@ pub(crate) use removal::why_undeletable;
 pub(crate) use retention::SAFETY_KEPT_FOR;
 
 use crate::{
+    ahead::Notes,
     hypervisor::{HypervisorError, Libvirt},
     reconcile::Proposer,
 };
@@ -48,7 +49,7 @@ use waifud_consensus::{Handle, ReadError};
 use waifud_model::{
     command::Command,
     ids::VmId,
-    name::SnapshotName,
+    name::{DiskName, SnapshotName},
     size::ByteSize,
     storage::{CHAINED_SNAPSHOTS_MAX, StorageCommand, StorageEvent},
     vm::{Phase, Vm},
@@ -74,6 +75,11 @@ pub(crate) enum JobError {
     Deleted,
     #[error("the VM does not have all its disks yet")]
     NotReady,
+    #[error(
+        "it would lack the disk {0}, which the guest has but the cluster's state does not record. Stop the VM, find the \
+         disk with waifuctl disk list --unclaimed, and attach it with waifuctl disk attach"
+    )]
+    Unrecorded(DiskName),
     #[error("there is a snapshot {0} already")]
     NameTaken(SnapshotName),
     #[error("the snapshot is being restored")]
@@ -111,6 +117,7 @@ pub(crate) struct Jobs {
     pub(crate) hypervisor: Arc<Libvirt>,
     consensus: Handle,
     pub(crate) proposer: Arc<dyn Proposer>,
+    pub(crate) notes: Arc<Notes>,
     /// A directory with an empty file for each guest that may be frozen.
     frozen: PathBuf,
     queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
@@ -126,6 +133,7 @@ impl Jobs {
         hypervisor: Arc<Libvirt>,
         consensus: Handle,
         proposer: Arc<dyn Proposer>,
+        notes: Arc<Notes>,
         frozen: PathBuf,
     ) -> Self {
         Self {
@@ -133,6 +141,7 @@ impl Jobs {
             hypervisor,
             consensus,
             proposer,
+            notes,
             frozen,
             queues: Mutex::default(),
             due: Notify::new(),
@@ -167,8 +176,9 @@ impl Jobs {
     }
 
     async fn record(&self, vm: VmId) -> Result<Vm> {
+        let notes = Arc::clone(&self.notes);
         self.consensus
-            .read(move |view| view.vm(vm))
+            .read(move |view| view.vm(vm)?.map_or(Ok(None), |record| notes.as_here(view, record)))
             .await?
             .filter(|vm| vm.phase == Phase::Live)
             .ok_or(JobError::Deleted)

@@ -1,7 +1,7 @@
 //! Lends a backup a snapshot of a VM. Meanwhile the VM's queue is free, so a slow target delays only merges and moves.
 
 use super::{
-    Jobs, Result,
+    JobError, Jobs, Result,
     queue::{Job, Queue},
     snapshots::Wanted,
 };
@@ -49,6 +49,25 @@ impl Jobs {
         self.queue(vm).state().generation.is_some()
     }
 
+    /// Refuses a VM with a disk that no user has taken from it, but that its record lacks. Only a state that was put back
+    /// before this node kept [notes](crate::ahead) leads to that.
+    async fn check_recorded(&self, id: VmId) -> Result<()> {
+        let places = self.pools.places(id).await?;
+        let vm = self.record(id).await?;
+        for which in places.into_keys() {
+            let Which::Data(disk) = which else { continue };
+            let replaced = vm.history.replaced.iter().flat_map(|set| &set.data);
+            let mut known = vm.spec.hardware.disks.iter().chain(&vm.history.detached).chain(replaced);
+            let name = disk.name.clone();
+            if !known.any(|known| disk == known.into())
+                && !self.consensus.read(move |view| view.was_disk_removed(id, &disk.name, disk.born)).await?
+            {
+                return Err(JobError::Unrecorded(name));
+            }
+        }
+        Ok(())
+    }
+
     /// Takes a temporary snapshot and opens its disks.
     pub(crate) async fn lend(&self, job: &Job) -> Result<(Moment, Lease)> {
         let guard = job.cancellable(Arc::clone(&job.queue.reading).lock_owned()).await?;
@@ -58,6 +77,7 @@ impl Jobs {
         if let Err(error) = self.expire_and_merge(job.vm).await {
             tracing::warn!(vm = %job.vm, error = chain(&error), "could not merge before a backup");
         }
+        self.check_recorded(job.vm).await?;
         let snapshot = self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await?;
         let moment = Moment {
             vm: self.record(job.vm).await?,

@@ -138,6 +138,7 @@ impl VmHistory {
             reported_stopped: self.reported_stopped,
             reported_gone: self.reported_gone,
             overridden_at: None,
+            is_current: false,
         }
     }
 

@@ -33,6 +33,11 @@ pub trait Intent: Send + Sync + Debug {
     /// Changes whenever the result of [`Self::desired_vms`] may have changed; the value is the applied index.
     fn changed(&self) -> watch::Receiver<u64>;
 
+    /// Whether a leader has confirmed the replica since this node started. A domain that is ahead of it then stays ahead.
+    fn is_current(&self) -> bool {
+        false
+    }
+
     /// All VMs that this node owns, including those being deleted. Read from the local replica, however old it is.
     ///
     /// # Errors

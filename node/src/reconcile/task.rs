@@ -157,7 +157,8 @@ impl Task {
             }
         }
         let overridden_at = desired.and_then(|desired| desired.overridden_at);
-        let recent = Recent { overridden_at, ..self.history.recent(&self.shared.settings, Instant::now()) };
+        let is_current = self.shared.intent.is_current();
+        let recent = Recent { overridden_at, is_current, ..self.history.recent(&self.shared.settings, Instant::now()) };
         let plan = plan(desired.map(|desired| &desired.vm), &seen, &recent, &self.shared.settings.timeouts);
         self.show(desired, &seen, &plan);
         self.history.record_plan(&plan, Instant::now());

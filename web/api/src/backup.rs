@@ -32,6 +32,9 @@ pub struct Backup {
     pub vm: Option<VmName>,
     /// Whether it is of another VM than the one that has this name now, or of one that is gone.
     pub former: bool,
+    /// Whether another cluster made it, such as a copy of this one. It never expires here, and counts for no status.
+    #[serde(default)]
+    pub foreign: bool,
     /// The node that made it.
     #[schema(value_type = String)]
     pub node: NodeName,

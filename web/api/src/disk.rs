@@ -69,6 +69,22 @@ pub struct AttachQuery {
     pub disk: DiskName,
 }
 
+/// What a node has of a VM that the cluster's state lacks, because an older state was put back.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Unrecorded {
+    /// The VM's id.
+    #[schema(value_type = String)]
+    pub id: VmId,
+    /// Its name.
+    #[schema(value_type = String)]
+    pub name: VmName,
+    /// Its node.
+    #[schema(value_type = String)]
+    pub node: NodeName,
+    /// What the node has, as text for people.
+    pub has: String,
+}
+
 /// The query of `POST /vms/{name}/undelete`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]

@@ -151,6 +151,10 @@ pub const DOMAIN_IMPORT: &str = "/api/v1/domains/{node}/{uuid}/import";
 pub const VM_RELEASE: &str = "/api/v1/vms/{name}/release";
 /// `POST` restores a deleted VM and gives the [`Vm`](crate::vm::Vm).
 pub const VM_UNDELETE: &str = "/api/v1/vms/{name}/undelete";
+/// `GET` lists what is [`Unrecorded`](crate::disk::Unrecorded).
+pub const UNRECORDED: &str = "/api/v1/unrecorded";
+/// `POST` records that for one VM.
+pub const VM_ADOPT: &str = "/api/v1/vms/{name}/adopt";
 /// `GET` gives [`CloudDefaults`](crate::cloud_init::CloudDefaults), to operators; `PUT` replaces them and gives a
 /// [`CloudInitSaved`](crate::cloud_init::CloudInitSaved). The `ETag` is the defaults' generation.
 pub const CLUSTER_CLOUD_INIT: &str = "/api/v1/cluster/cloud-init";

@@ -33,6 +33,7 @@ pub(crate) mod template_delete;
 pub(crate) mod template_spread;
 pub(crate) mod token_change;
 pub(crate) mod upstream;
+pub(crate) mod vm_adopt;
 pub(crate) mod vm_change;
 pub(crate) mod vm_copy;
 pub(crate) mod vm_create;

@@ -20,14 +20,7 @@ use waifud_api::{
     paths,
     problem::ProblemCode,
 };
-use waifud_consensus::state::{ReadError, View};
-use waifud_model::{
-    command::{Command, CreateVm, PreservedState},
-    level,
-    name::VmName,
-    reject::Reject,
-    vm::{ImageRef, Vm},
-};
+use waifud_model::{command::Command, level, name::VmName, reject::Reject, vm::Vm};
 
 pub(crate) async fn run(
     app: &App,
@@ -73,7 +66,7 @@ pub(crate) async fn run(
         return Err(Failure::NotKept { name, silent });
     };
     let was = Vm { name: to.unwrap_or(name), node: node.id, ..was };
-    let create = app.consensus.read(move |view| comeback(view, was)).await?;
+    let create = app.consensus.read(move |view| view.comeback(was)).await?;
     match author.try_propose(&app.consensus, Command::CreateVm(Box::new(create))).await? {
         Ok(committed) => Ok(vm_changed(StatusCode::CREATED, shown(app, expect(committed, vm_of)?).await?)),
         Err(Reject::VmNameTaken { name, .. }) => Err(Failure::Conflict {
@@ -83,21 +76,4 @@ pub(crate) async fn run(
         }),
         Err(reject) => Err(propose::rejected(&app.consensus, &author.scope, reject).await),
     }
-}
-
-/// The command that records a VM again, with the disks that its node has. The node keeps the image of the root disk even
-/// if its template was deleted.
-pub(super) fn comeback(view: &View<'_>, mut was: Vm) -> Result<CreateVm, ReadError> {
-    let (spec, level) = (&mut was.spec, view.level()?);
-    let is_gone = |image: &ImageRef| view.template_version(&image.template, image.version).map(|found| found.is_none());
-    if level >= level::SECOND && !spec.image.is_none() && is_gone(&spec.image)? {
-        spec.hardware.installed |= spec.hardware.cd.as_ref() == Some(&spec.image);
-        spec.image = ImageRef::none();
-    }
-    if spec.hardware.cd.as_ref().map(is_gone).transpose()? == Some(true) {
-        spec.hardware.cd = None;
-    }
-    was.history.deletion.take_if(|_| level < level::THIRD);
-    let past = Some(PreservedState::from(&was));
-    Ok(CreateVm { id: was.id, name: was.name, node: was.node, past, desired: was.desired, spec: was.spec })
 }

@@ -49,7 +49,7 @@ pub(super) async fn set_target(
 ) -> Result<Response, Failure> {
     let author = Author::new(caller.clone(), key);
     let work = async move |app| {
-        let (done, warning) = settings::set_target(&app, &author, name, body, query.existing).await?;
+        let (done, warning) = settings::set_target(&app, &author, name, body, query).await?;
         Ok(with_warning(warning, changed(StatusCode::OK, done)))
     };
     request.answer_on(&caller, None, work).await

@@ -34,7 +34,7 @@ const LIVE: [&str; 14] = [
 const IN_GUEST: [&str; 3] = ["/api/v1/vms/{name}/shell", "/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
 
 /// Routes without `If-Match`: they create an object, or change what no `ETag` covers.
-const UNSEEN: [&str; 14] = [
+const UNSEEN: [&str; 16] = [
     "/api/v1/vms/{name}/backups",
     "/api/v1/backup-targets/{name}",
     "/api/v1/backup-targets/{name}/confirm",
@@ -49,6 +49,8 @@ const UNSEEN: [&str; 14] = [
     "/api/v1/templates/{name}/settings",
     "/api/v1/templates/{name}/versions",
     "/api/v1/vms/{name}/undelete",
+    "/api/v1/vms/{name}/adopt",
+    "/api/v1/vms/{name}/snapshots/{snapshot}/keep",
 ];
 
 /// The parameter that marks a list as paginated.

@@ -2,19 +2,19 @@
 
 use crate::{
     app::App,
-    caller::{Admin, Operator, Viewer},
+    caller::{Admin, Operator, Viewer, WholeViewer},
     extract::{Pair, Query},
     idempotency::Keyed,
-    ops::{Author, disk_attach, disk_delete, vm_undelete},
+    ops::{Author, disk_attach, disk_delete, vm_adopt, vm_undelete},
     owner::HOPS,
     problem::Failure,
     view,
     vm_ref::VmRef,
 };
 use axum::{Json, extract::State, response::Response};
-use http::{HeaderMap, Uri};
+use http::{HeaderMap, StatusCode, Uri};
 use waifud_api::{
-    disk::{AttachQuery, HostDisks, UndeleteQuery},
+    disk::{AttachQuery, HostDisks, UndeleteQuery, Unrecorded},
     problem::Problem,
     vm::Vm,
 };
@@ -87,4 +87,23 @@ pub(super) async fn undelete(
 ) -> Result<Response, Failure> {
     let path = uri.path_and_query().map_or_else(|| uri.path(), |path| path.as_str());
     vm_undelete::run(&app, &Author::new(caller.clone(), key), &caller, (name, query.to), (path, headers)).await
+}
+
+/// List what nodes have of VMs that the cluster's state lacks, because an older state was put back.
+#[utoipa::path(get, path = "/api/v1/unrecorded", tag = "vms", operation_id = "list_unrecorded",
+    responses((status = 200, body = Vec<Unrecorded>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn unrecorded(_: WholeViewer, State(app): State<App>) -> Result<Json<Vec<Unrecorded>>, Failure> {
+    Ok(Json(app.consensus.read(vm_adopt::list).await?))
+}
+
+/// Record what a VM's node has that the cluster's state lacks: newer disks, or the whole VM.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/adopt", tag = "vms", params(("name" = String, Path)),
+    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn adopt(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    name: VmRef,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    Ok(super::vm_changed(StatusCode::OK, vm_adopt::run(&app, &Author::new(caller, key), name).await?))
 }

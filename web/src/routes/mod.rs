@@ -126,6 +126,8 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(disks::delete))
         .routes(routes!(disks::attach))
         .routes(routes!(disks::undelete))
+        .routes(routes!(disks::unrecorded))
+        .routes(routes!(disks::adopt))
         .routes(routes!(domains::list))
         .routes(routes!(domains::import))
         .routes(routes!(domains::release))

@@ -31,7 +31,7 @@ pub(crate) fn guests(view: &View<'_>) -> Result<BTreeMap<VmId, Vm>, ReadError> {
 
 /// `vm` is the VM that has the backup's guest now.
 pub(crate) fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
-    let Backup { id, target, of, node, at, scheduled, disks, size, added, proof, deleted, .. } = backup;
+    let Backup { id, target, of, node, at, scheduled, disks, size, added, proof, deleted, foreign, .. } = backup;
     let guest = match &of {
         Some(of) if of.frozen => "frozen",
         Some(of) if of.live => "running",
@@ -53,6 +53,7 @@ pub(crate) fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
         booted_at: proof.booted_at.map(Into::into),
         damage: proof.damage,
         deleting: deleted,
+        foreign,
     }
 }
 
@@ -79,7 +80,7 @@ pub(crate) fn list(view: &View<'_>, scope: &Scope, name: Option<&VmName>) -> Res
 pub(crate) fn targets(view: &View<'_>) -> Result<Vec<wire::BackupTarget>, ReadError> {
     let backups = view.backups()?;
     let nodes = node_names(view)?;
-    let shown = |Target { name, access, rate, sheet_confirmed, pruning, .. }| {
+    let shown = |Target { name, access, rate, sheet_confirmed, pruning, read_only, .. }| {
         let count = |deleted| {
             let count = backups.iter().filter(|backup| backup.target == name && backup.deleted == deleted).count();
             u32::try_from(count).unwrap_or(u32::MAX)
@@ -91,6 +92,7 @@ pub(crate) fn targets(view: &View<'_>) -> Result<Vec<wire::BackupTarget>, ReadEr
             location: access.location,
             rate,
             sheet_confirmed,
+            read_only,
             pruning: pruning.claim.and_then(|node| nodes.get(&node).cloned()),
             pruned_at: pruning.pruned_at.map(Into::into),
             problem: pruning.problem,

@@ -41,6 +41,7 @@ impl Context {
     fn status(&self, vm: Option<&Vm>, backups: &[Backup]) -> BackupStatus {
         let rules = BackupSchedule::combined(&self.schedules, vm);
         let every = rules.values().map(|(every, _)| *every).min_by_key(|every| every.length());
+        let own = || backups.iter().filter(|backup| !backup.foreign);
         let failure = self.failures.get(&vm.map(|vm| vm.id));
         BackupStatus {
             vm: vm.map(|vm| vm.name.clone()),
@@ -48,8 +49,8 @@ impl Context {
             state: backup::coverage(backups, every, self.now).as_str().to_owned(),
             every,
             newest: backup::newest(backups).map(|newest| shown(newest.clone(), vm)),
-            verified_at: backups.iter().filter_map(|backup| backup.proof.last_verified()).max().map(Into::into),
-            booted_at: backups.iter().filter_map(|backup| backup.proof.last_booted()).max().map(Into::into),
+            verified_at: own().filter_map(|backup| backup.proof.last_verified()).max().map(Into::into),
+            booted_at: own().filter_map(|backup| backup.proof.last_booted()).max().map(Into::into),
             failure: failure.map(|failure| format!("{}: {}", failure.target, failure.why)),
             lost: None,
         }
@@ -87,7 +88,7 @@ fn read_all(
     found.insert(None, context.status(None, &backups.remove(&None).unwrap_or_default()));
     // Of several guests with one name, the one with the newest backup counts.
     let mut others: Vec<_> = backups.values().filter_map(|own| Some((backup::newest(own)?, own))).collect();
-    others.sort_by_key(|(newest, _)| std::cmp::Reverse(newest.order));
+    others.sort_by_key(|(newest, _)| (newest.foreign, std::cmp::Reverse(newest.order)));
     for (newest, own) in others {
         let Some(of) = &newest.of else { continue };
         if !found.contains_key(&Some(of.name.clone())) && !view.was_deleted(of.vm)? {

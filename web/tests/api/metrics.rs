@@ -61,8 +61,13 @@ async fn alerts_and_dashboard_use_existing_metrics() {
     // Without a target there are no metrics of backups.
     let (location, password) = ("/mnt/nas".to_owned(), "secret".to_owned());
     let access = Box::new(Access { location, password, user: None, secret: None, region: None, ca: None });
-    let target =
-        BackupCommand::SetTarget { name: "nas".parse().unwrap(), access, repository: "r1".to_owned(), rate: None };
+    let target = BackupCommand::SetTarget {
+        name: "nas".parse().unwrap(),
+        access,
+        repository: "r1".to_owned(),
+        rate: None,
+        read_only: false,
+    };
     node.propose_as(Actor::Node(node_id(1)), "level", Command::RaiseFeatureLevel(level::SECOND)).await;
     node.propose_as(Actor::Local { node: node_id(1), uid: 0 }, "target", Command::Backup(target)).await;
     node.post("/api/v1/vms", r#"{"name":"stuck","template":"tiny","labels":{"upkeep":"fails"}}"#).await;

@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 120] = [
+const OPERATIONS: [(&str, &str, Rule); 122] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -140,6 +140,8 @@ const OPERATIONS: [(&str, &str, Rule); 120] = [
     ("delete", "/api/v1/disks/{node}/{file}", Rule::Forbidden),
     ("post", "/api/v1/disks/{node}/{file}/attach", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/undelete", Rule::Forbidden),
+    ("post", "/api/v1/vms/{name}/adopt", Rule::Forbidden),
+    ("get", "/api/v1/unrecorded", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/release", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/disks/{disk}/detach", Rule::Forbidden),
     ("get", "/api/v1/domains", Rule::Forbidden),

@@ -24,6 +24,9 @@ pub enum BackupCommand {
         repository: String,
         /// The limit for reading.
         rate: Option<ByteSize>,
+        /// Since feature level 3.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        read_only: bool,
     },
     /// Records that the recovery sheet of a target is kept outside the cluster.
     ConfirmSheet(TargetName),
@@ -79,6 +82,8 @@ pub enum BackupCommand {
     Restore(Box<RestoreVm>),
     /// A user keeps a scheduled backup from expiring. Since feature level 3.
     Keep(Sha256),
+    /// A node reports that the cluster has a new [history](super::Lineage). Since feature level 3.
+    BeginHistory(u64),
 }
 
 /// The result of a check.
@@ -134,6 +139,7 @@ impl BackupCommand {
             Self::Read(_) => "read_backup",
             Self::Restore(_) => "restore_backup",
             Self::Keep(_) => "keep_backup",
+            Self::BeginHistory(_) => "begin_history",
         }
     }
 }

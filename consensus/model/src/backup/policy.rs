@@ -19,7 +19,7 @@ const RECENT_UNSCHEDULED: Duration = Duration::from_hours(7 * 24);
 /// How well a guest is covered, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Coverage {
-    /// It has no usable backup.
+    /// It has no usable backup of this cluster.
     None,
     /// The newest one is older than two intervals of its schedule, or than a week without one.
     Overdue,
@@ -48,9 +48,9 @@ pub fn next_order(all: &[Backup], now: Timestamp) -> u64 {
     all.iter().map(|backup| backup.order.saturating_add(1)).fold(now.0, u64::max)
 }
 
-/// The usable backup that was made last.
+/// The usable backup that was made last; a foreign one only if there is no other.
 pub fn newest<'a>(all: impl IntoIterator<Item = &'a Backup>) -> Option<&'a Backup> {
-    all.into_iter().filter(|backup| backup.is_usable()).max_by_key(|backup| (backup.order, backup.id))
+    all.into_iter().filter(|backup| backup.is_usable()).max_by_key(|backup| (!backup.foreign, backup.order, backup.id))
 }
 
 /// Damaged backups neither count nor expire: parts of them may be all that is left of some day.
@@ -90,7 +90,7 @@ pub fn heir(all: &[Backup], expiring: &Backup) -> Option<Backup> {
 /// The backup in a target that has to be verified now.
 #[must_use]
 pub fn to_verify<'a>(all: &'a [Backup], target: &TargetName, now: Timestamp) -> Option<&'a Backup> {
-    let here = || all.iter().filter(|backup| backup.target == *target);
+    let here = || all.iter().filter(|backup| backup.target == *target && !backup.foreign);
     let damaged = here().filter(|backup| backup.proof.damage.is_some()).map(|backup| backup.order).max();
     // Backups share their data, so after damage only a later backup proves something.
     let proves = |backup: &&Backup| damaged.is_none_or(|damaged| backup.order > damaged);
@@ -101,11 +101,12 @@ pub fn to_verify<'a>(all: &'a [Backup], target: &TargetName, now: Timestamp) -> 
 /// How well the backups cover a guest whose shortest schedule has this interval.
 #[must_use]
 pub fn coverage(all: &[Backup], every: Option<Interval>, now: Timestamp) -> Coverage {
-    let Some(newest) = newest(all) else { return Coverage::None };
+    let own = || all.iter().filter(|backup| !backup.foreign);
+    let Some(newest) = newest(own()) else { return Coverage::None };
     let is_proven = |backup: &Backup| is_within(backup.proof.last_verified(), 2 * VERIFY_EVERY, now);
     if !is_within(Some(newest.at), every.map_or(RECENT_UNSCHEDULED, |every| 2 * every.length()), now) {
         Coverage::Overdue
-    } else if all.iter().any(is_proven) {
+    } else if own().any(is_proven) {
         Coverage::Ok
     } else {
         Coverage::Unproven
@@ -151,6 +152,7 @@ mod tests {
             added: ByteSize::ZERO,
             proof: Proof::default(),
             deleted: false,
+            foreign: false,
         });
     }
 
@@ -213,5 +215,23 @@ mod tests {
         add(&mut all, hour(0));
         assert_eq!([47, 48].map(|now| coverage(&all, daily, hour(now))), [Coverage::Unproven, Coverage::Overdue]);
         assert_eq!(coverage(&all, None, hour(48)), Coverage::Unproven);
+    }
+
+    #[test]
+    fn foreign_backups_are_the_last_choice_and_cover_nothing() {
+        let mut all = Vec::new();
+        [0, 1].into_iter().for_each(|at| add(&mut all, hour(at)));
+        all[1].foreign = true;
+        all[1].proof.verified_at = Some(hour(1));
+        assert_eq!((newest(&all), coverage(&all, None, hour(1))), (Some(&all[0]), Coverage::Unproven));
+        assert_eq!((newest(&all[1..]), coverage(&all[1..], None, hour(1))), (Some(&all[1]), Coverage::None));
+    }
+
+    #[test]
+    fn earlier_histories_count_only_until_they_ended() {
+        let lineage = crate::backup::Lineage(vec![(7, hour(2)), (9, hour(4))]);
+        let own =
+            [(0, 1), (0, 3), (7, 3), (7, 5), (8, 3), (9, 5)].map(|(history, at)| lineage.includes(history, hour(at)));
+        assert_eq!(own, [true, false, true, false, false, true]);
     }
 }

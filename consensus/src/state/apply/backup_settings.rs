@@ -32,19 +32,33 @@ pub(super) fn set_target(
     access: &Access,
     repository: &str,
     rate: Option<ByteSize>,
+    read_only: bool,
 ) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Admin)?;
     let old = rules::may_set_target(work.view, name, repository)?;
+    let changes = Changes::none().diff("read_only", &old.as_ref().is_some_and(|old| old.read_only), &read_only);
     let target = Target {
         name: name.clone(),
         access: access.clone(),
         repository: repository.to_owned(),
         rate,
+        read_only,
         sheet_confirmed: old.as_ref().is_some_and(|old| old.sheet_confirmed && old.access == *access),
         pruning: old.map_or_else(|| Pruning { ended_at: work.now, ..Pruning::default() }, |old| old.pruning),
     };
     named::put(work.db, &target)?;
-    event(work, name, Changes::none().set("repository", repository))
+    event(work, name, changes.set("repository", repository))
+}
+
+pub(super) fn begin_history(work: &mut Work<'_>, history: u64) -> Result<Reply, Stop> {
+    work.caller.node()?;
+    let mut lineage = work.view.lineage()?;
+    if lineage.present() != history {
+        lineage.0.push((history, work.now));
+        named::put(work.db, &lineage)?;
+        work.events.add(Subject::Cluster, EventKind::Changed, Changes::none().set("history", history))?;
+    }
+    Ok(Reply::Done)
 }
 
 pub(super) fn confirm_sheet(work: &mut Work<'_>, name: &TargetName) -> Result<Reply, Stop> {
@@ -77,6 +91,7 @@ pub(super) fn set_schedule(
 ) -> Result<Reply, Stop> {
     work.caller.at_least(if vms.is_some() { Role::Operator } else { Role::Admin })?;
     rules::find_target(work.view, target)?;
+    new.map_or(Ok(()), |_| rules::may_write(work.view, target))?;
     let old = named::one::<BackupSchedule>(work.view, &rows::backup::schedule_name(target, vms))?;
     let shown = |schedule: Option<&BackupSchedule>| match schedule {
         Some(BackupSchedule { every, keep, .. }) => format!("to {target} every {every}, keep {keep}"),

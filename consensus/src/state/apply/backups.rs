@@ -28,8 +28,8 @@ const MESSAGE_MAX: usize = 1024;
 pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Reply, Stop> {
     rules::check_level(work.level)?;
     match command {
-        BackupCommand::SetTarget { name, access, repository, rate } => {
-            settings::set_target(work, name, access, repository, *rate)
+        BackupCommand::SetTarget { name, access, repository, rate, read_only } => {
+            settings::set_target(work, name, access, repository, *rate, *read_only)
         }
         BackupCommand::ConfirmSheet(name) => settings::confirm_sheet(work, name),
         BackupCommand::RemoveTarget(name) => settings::remove_target(work, name),
@@ -60,6 +60,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
             event(work, &backup, Changes::none().set("backup", format_args!("{}: files read", shown(&backup))))
         }
         BackupCommand::Restore(request) => restore(work, request),
+        BackupCommand::BeginHistory(history) => settings::begin_history(work, *history),
         BackupCommand::Keep(id) => {
             let backup = Backup { scheduled: false, ..of_caller(work, *id)? };
             rows::backup::put(work.db, &backup)?;
@@ -159,6 +160,7 @@ fn verify(work: &mut Work<'_>, id: Sha256, verdict: &Verdict) -> Result<Reply, S
 }
 
 fn delete(work: &mut Work<'_>, backup: Backup) -> Result<Reply, Stop> {
+    rules::may_write(work.view, &backup.target)?;
     let backup = Backup { deleted: true, ..backup };
     rows::backup::put(work.db, &backup)?;
     event(work, &backup, Changes::none().unset("backup", shown(&backup)))

@@ -4,6 +4,7 @@
 //! This module must depend on nothing but the command, its index and the tables. A check that depends on the state
 //! belongs to the `rules`.
 
+mod ahead;
 mod backup_settings;
 mod backups;
 mod cas;

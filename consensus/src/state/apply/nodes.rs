@@ -167,6 +167,7 @@ pub(super) fn remove(work: &mut Work<'_>, id: NodeId, force: bool) -> Result<Rep
     for vm in &removed {
         vms::delete_record(work, vm)?;
     }
+    super::ahead::forget_node(work, id)?;
     rows::node::delete(work.db, id)?;
     if work.level >= level::SECOND {
         // Anyone with access to the machine may have read the join tokens there.

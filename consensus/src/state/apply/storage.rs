@@ -7,7 +7,7 @@ use super::{
         rules::{storage as rules, vms},
         stop::Stop,
     },
-    Work, changes, imports,
+    Work, ahead, changes, imports,
     vms::subject,
 };
 use waifud_model::{
@@ -37,6 +37,9 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
         StorageCommand::DeleteWithUserDisks { vm, expect } => imports::delete_with_disks(work, *vm, *expect),
         StorageCommand::Detach { vm, disk, expect } => imports::detach(work, *vm, disk, *expect),
         StorageCommand::Retain(series, change) => retain(work, series, *change),
+        StorageCommand::ReportAhead(report) => ahead::report(work, report),
+        StorageCommand::ForgetAhead(vm) => ahead::forget(work, *vm),
+        StorageCommand::Adopt(vm) => ahead::adopt(work, *vm),
         StorageCommand::ForgetDetached(vm, disk) => {
             let before = vms::find_changeable(work.view, *vm, None)?;
             work.caller.owner(before.node)?;

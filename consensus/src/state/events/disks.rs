@@ -18,8 +18,10 @@ use waifud_model::{
 /// records of its VMs by another command. A release counts only once it is confirmed: until then, the disks are needed.
 const DELETIONS: [&str; 2] = ["delete_vm", "confirm_vm_gone"];
 
+/// The commands that give a VM a record with disks that may exist already.
+const BEGINNINGS: [&str; 3] = ["create_vm", "import_vm", "adopt_vm"];
 /// The commands that show that a VM had its disks, even if it was never started.
-const HAD_DISKS: [&str; 2] = ["create_backup", "restore_backup"];
+const HAD_DISKS: [&str; 3] = ["create_backup", "restore_backup", "adopt_vm"];
 
 /// The fields in events of a VM that are not part of its record.
 const BESIDE_THE_RECORD: [&str; 7] =
@@ -29,8 +31,7 @@ const BESIDE_THE_RECORD: [&str; 7] =
 fn events(view: View<'_>, vm: VmId) -> Result<Vec<Event>, ReadError> {
     let subject = Some(BySubject::Keys(vec![SubjectKey::Vm(vm)]));
     let mut events = view.events(&EventQuery { subject, ..EventQuery::first(u32::MAX) })?;
-    let created =
-        events.iter().rposition(|event| matches!(event.command.as_str(), "create_vm" | "import_vm")).unwrap_or(0);
+    let created = events.iter().rposition(|event| BEGINNINGS.contains(&event.command.as_str())).unwrap_or(0);
     Ok(events.split_off(created))
 }
 
@@ -50,6 +51,9 @@ pub(in crate::state) fn was_removed(
     let Some(record) = view.vm(vm)? else { return was_deleted(view, vm) };
     let (mut generation, mut removed) = (record.generation, false);
     for event in events(view, vm)?.iter().rev() {
+        if BEGINNINGS.contains(&event.command.as_str()) {
+            return Ok(removed);
+        }
         for change in about(event, disk) {
             match (&change.old, &change.new) {
                 (Some(_), None) => removed = true,
@@ -60,7 +64,10 @@ pub(in crate::state) fn was_removed(
                 _ => {}
             }
         }
-        if moves_generation(event) {
+        let jump = event.changes.iter().find(|change| change.field == "generation");
+        if let Some(before) = jump.and_then(|change| change.old.as_ref()?.to_string().parse().ok()) {
+            generation = Generation(before);
+        } else if moves_generation(event) {
             generation = Generation(generation.0.saturating_sub(1));
         }
         if generation < born {

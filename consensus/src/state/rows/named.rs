@@ -8,8 +8,9 @@ use super::{
 use rusqlite::{Connection, params};
 use serde::{Serialize, de::DeserializeOwned};
 use waifud_model::{
+    backup::Lineage,
     level,
-    storage::{Retention, Schedule, Series},
+    storage::{Ahead, Retention, Schedule, Series},
     template::{CatalogEntry, Claim, TemplateSettings},
 };
 
@@ -59,6 +60,24 @@ impl Named for Retention {
 
     fn name(&self) -> String {
         series_name(&self.series)
+    }
+}
+
+impl Named for Ahead {
+    const TABLE: &'static str = "ahead";
+    const SINCE: u32 = level::THIRD;
+
+    fn name(&self) -> String {
+        self.vm.id.to_string()
+    }
+}
+
+impl Named for Lineage {
+    const TABLE: &'static str = "lineage";
+    const SINCE: u32 = level::THIRD;
+
+    fn name(&self) -> String {
+        String::new()
     }
 }
 

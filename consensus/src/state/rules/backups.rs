@@ -25,6 +25,14 @@ pub(in crate::state) fn find_target(view: View<'_>, name: &TargetName) -> Result
     Ok(view.backup_target(name)?.map_or_else(|| bad("target", format!("there is no backup target {name}")), Ok)?)
 }
 
+/// Refuses a target that is read-only.
+pub(in crate::state) fn may_write(view: View<'_>, name: &TargetName) -> Result<(), RuleError> {
+    if find_target(view, name)?.read_only {
+        bad("target", format!("the target {name} is read-only"))?;
+    }
+    Ok(())
+}
+
 pub(in crate::state) fn find(view: View<'_>, id: Sha256) -> Result<Backup, RuleError> {
     let missing = || bad("backup", format!("there is no backup {}", backup::short_id(id)));
     Ok(view.backup(id)?.map_or_else(missing, Ok)?)

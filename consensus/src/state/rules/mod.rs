@@ -6,6 +6,7 @@
 //! A rule must not write, and must use nothing but its arguments and the tables. The order of the checks must stay the
 //! same, so that nodes with different builds refuse a command for the same reason.
 
+pub(super) mod ahead;
 pub(super) mod backups;
 pub(super) mod cas;
 pub(super) mod cloud_init;

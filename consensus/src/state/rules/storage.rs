@@ -2,7 +2,9 @@
 
 use super::{
     super::{rows::named, view::View},
-    RuleError, bad, imports, next, specification,
+    RuleError,
+    ahead::unless_ahead,
+    bad, imports, next, specification,
     vms::{self, Edit},
 };
 use waifud_model::{
@@ -53,7 +55,7 @@ pub(in crate::state) fn may_restore(
         left.for_each(|disk| after.history.detach(disk.clone()));
     }
     after.history.remember(present);
-    Ok(Edit { before, after })
+    unless_ahead(view, Edit { before, after })
 }
 
 /// Whether the event may be recorded. The snapshots of a protected VM must not be deleted.

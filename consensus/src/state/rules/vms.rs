@@ -1,7 +1,7 @@
 //! Rules for creating, changing and deleting VMs.
 
-use super::{super::view::View, RuleError, imports, next, specification};
-use std::net::Ipv4Addr;
+use super::{super::view::View, RuleError, ahead::unless_ahead, imports, next, specification};
+use std::{collections::BTreeSet, net::Ipv4Addr};
 use waifud_model::{
     change::{self, VmChange},
     command::CreateVm,
@@ -12,7 +12,7 @@ use waifud_model::{
     network,
     node::Node,
     reject::Reject,
-    storage::{DiskSet, Identity},
+    storage::{Ahead, DiskSet, Identity},
     time::Timestamp,
     vm::{ImageRef, Mac, Phase, Vm},
 };
@@ -80,8 +80,10 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
 fn free_address(view: View<'_>, node: &Node, former: Option<Ipv4Addr>) -> Result<Ipv4Addr, RuleError> {
     let last = view.last_guest_ip(node.id)?;
     let former = former.filter(|former| network::guest_addresses(node.subnet, None).any(|ip| ip == *former));
+    let withheld: BTreeSet<_> =
+        view.all_ahead()?.iter().flat_map(|Ahead { vm, .. }| [vm.ip, vm.mac.last_octets()]).collect();
     for ip in former.into_iter().chain(network::guest_addresses(node.subnet, last)) {
-        if !view.has_guest_ip(ip)? {
+        if !withheld.contains(&ip) && !view.has_guest_ip(ip)? {
             return Ok(ip);
         }
     }
@@ -114,7 +116,7 @@ pub(in crate::state) fn may_change(
     let spec = change.applied(&before)?;
     let node = view.node(before.node)?.ok_or(Reject::NoSuchNode(before.node))?;
     specification::fits(view, &node, id, &spec, before.desired, Some(&before.spec))?;
-    Ok(Edit { after: Vm { spec, ..before.clone() }, before })
+    unless_ahead(view, Edit { after: Vm { spec, ..before.clone() }, before })
 }
 
 /// Whether a VM may be renamed.
@@ -150,7 +152,7 @@ pub(in crate::state) fn may_recreate(
     if view.level()? >= level::SECOND {
         after.history.remember(DiskSet::of(&before));
     }
-    Ok(Edit { before, after })
+    unless_ahead(view, Edit { before, after })
 }
 
 /// Whether a VM may be deleted. This includes a VM that is already being deleted, so that a repeated request succeeds.

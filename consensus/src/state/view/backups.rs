@@ -9,7 +9,7 @@ use super::{
 };
 use rusqlite::Params;
 use waifud_model::{
-    backup::{Backup, BackupSchedule, FailedBackup, Notify, Target},
+    backup::{Backup, BackupSchedule, FailedBackup, Lineage, Notify, Target},
     digest::Sha256,
     ids::VmId,
     level,
@@ -21,6 +21,11 @@ impl View<'_> {
     /// The targets of backups, sorted by name.
     pub fn backup_targets(&self) -> Result<Vec<Target>, ReadError> {
         named::all(*self)
+    }
+
+    /// The histories that this cluster has had.
+    pub fn lineage(&self) -> Result<Lineage, ReadError> {
+        Ok(named::one(*self, "")?.unwrap_or_default())
     }
 
     /// One target.

@@ -1,4 +1,4 @@
-//! Reads schedules and the allocation of pools.
+//! Reads schedules, the allocation of pools, and what a VM needs to come back with its disks.
 
 use super::{
     super::{
@@ -9,16 +9,52 @@ use super::{
 };
 use std::collections::BTreeMap;
 use waifud_model::{
-    ids::NodeId,
+    command::{CreateVm, PreservedState},
+    ids::{NodeId, VmId},
+    level,
     name::PoolName,
     size::ByteSize,
-    storage::{Retention, Schedule, Series},
+    storage::{Ahead, Retention, Schedule, Series},
+    vm::{ImageRef, Vm},
 };
 
 impl View<'_> {
     /// The schedules of snapshots, sorted by target.
     pub fn schedules(&self) -> Result<Vec<Schedule>, ReadError> {
         named::all(*self)
+    }
+
+    /// What nodes have of VMs that the state has forgotten.
+    pub fn all_ahead(&self) -> Result<Vec<Ahead>, ReadError> {
+        named::all(*self)
+    }
+
+    /// The same for one VM.
+    pub fn ahead(&self, vm: VmId) -> Result<Option<Ahead>, ReadError> {
+        named::one(*self, &vm.to_string())
+    }
+
+    /// A VM without the template versions that the state lacks. Its node keeps the image of the root disk anyway.
+    pub fn without_lost_images(&self, mut vm: Vm) -> Result<Vm, ReadError> {
+        let spec = &mut vm.spec;
+        let is_gone =
+            |image: &ImageRef| self.template_version(&image.template, image.version).map(|found| found.is_none());
+        if self.level()? >= level::SECOND && !spec.image.is_none() && is_gone(&spec.image)? {
+            spec.hardware.installed |= spec.hardware.cd.as_ref() == Some(&spec.image);
+            spec.image = ImageRef::none();
+        }
+        if spec.hardware.cd.as_ref().map(is_gone).transpose()? == Some(true) {
+            spec.hardware.cd = None;
+        }
+        Ok(vm)
+    }
+
+    /// The command that records a VM again, with the disks that its node has.
+    pub fn comeback(&self, was: Vm) -> Result<CreateVm, ReadError> {
+        let (mut was, level) = (self.without_lost_images(was)?, self.level()?);
+        was.history.deletion.take_if(|_| level < level::THIRD);
+        let past = Some(PreservedState::from(&was));
+        Ok(CreateVm { id: was.id, name: was.name, node: was.node, past, desired: was.desired, spec: was.spec })
     }
 
     /// The last retention rule of some snapshots or backups.

@@ -51,7 +51,11 @@ impl Reference {
             StorageCommand::Release { vm, expect } => self.remove(*vm, *expect, true),
             StorageCommand::DeleteWithUserDisks { vm, expect } => self.remove(*vm, *expect, false),
             StorageCommand::Detach { vm, disk, expect } => self.detach(*vm, disk, *expect),
-            StorageCommand::Retain(..) | StorageCommand::ForgetDetached(..) => unreachable!("no scenario has these"),
+            StorageCommand::Retain(..)
+            | StorageCommand::ForgetDetached(..)
+            | StorageCommand::ReportAhead(_)
+            | StorageCommand::ForgetAhead(_)
+            | StorageCommand::Adopt(_) => unreachable!("no scenario has these"),
             StorageCommand::Record { vm, event } => match (self.vm(*vm)?, event) {
                 (vm, StorageEvent::SnapshotDeleted(_)) if vm.spec.protected => Err(Reject::Protected(vm.id)),
                 (vm, _) => Ok(self.put(vm, EventKind::Changed)),

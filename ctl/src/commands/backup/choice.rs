@@ -103,9 +103,12 @@ impl Choice {
         };
         // Another VM may have had the name before.
         let has_present = own.iter().any(|backup| !backup.former);
+        // Those of other clusters count only for a VM that has no backup of this one.
+        let is_intact = |backup: &Backup| !backup.deleting && backup.damage.is_none();
+        let has_own = own.iter().any(|backup| is_intact(backup) && !backup.foreign && backup.former != has_present);
         // Lists show times without their milliseconds.
         let is_in_time = |backup: &Backup| until.is_none_or(|until| backup.created_at.0.0 / 1000 <= until.0.0 / 1000);
-        own.retain(|backup| !backup.deleting && backup.damage.is_none() && is_in_time(backup));
+        own.retain(|backup| is_intact(backup) && is_in_time(backup) && !(has_own && backup.foreign));
         if let Some(found) = own.iter().rfind(|backup| backup.former != has_present) {
             return Ok((*found).clone());
         }

@@ -103,7 +103,10 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
         let (Some(name), Some(why)) = (status.vm, status.lost) else { continue };
         let has = status.newest.as_ref().map_or_else(
             || "it has no backup".to_owned(),
-            |backup| format!("its backup is of {}", clock(backup.created_at)),
+            |backup| {
+                let origin = if backup.foreign { ", and another cluster made it" } else { "" };
+                format!("its backup is of {}{origin}", clock(backup.created_at))
+            },
         );
         context.hint(&format!("{name}: {why}; {has}"));
         chosen.extend(status.newest);

@@ -81,6 +81,9 @@ pub(crate) struct Add {
     /// How much a node reads in a second for backups; 0 is no limit [default: 100M]
     #[arg(long, value_name = "SIZE")]
     rate: Option<ByteSize>,
+    /// Only list and restore its backups, and never write or delete; --read-only=false ends that
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    read_only: Option<bool>,
 }
 
 pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
@@ -112,7 +115,8 @@ fn read(file: &Path) -> Result<String, Failure> {
 }
 
 async fn add(context: &Context, args: Add) -> Result<(), Failure> {
-    let Add { name, location, sheet: file, password_file, user, secret_file, region, server_ca, rate } = args;
+    let Add { name, location, sheet: file, password_file, user, secret_file, region, server_ca, rate, read_only } =
+        args;
     let parse = |file: &Path| {
         read(file)?.parse().map_err(|error: SheetError| Failure::Usage(format!("{}: {error}", file.display())))
     };
@@ -139,10 +143,19 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
     let is_on_sheet = given.as_ref() == Some(&access);
     let phase = context.progress.phase(&format!("opening {}", access.location));
     let set = BackupTargetSet { access, rate };
-    let target = match given {
-        Some(_) => wait::job(context, context.client.open_backup_target(&name, &set)).await?,
-        None => wait::job(context, context.client.set_backup_target(&name, &set)).await?,
+    let target = if given.is_some() || read_only.is_some() {
+        wait::job(context, context.client.open_backup_target(&name, &set, read_only)).await?
+    } else {
+        wait::job(context, context.client.set_backup_target(&name, &set)).await?
     };
+    if read_only == Some(true) && !target.read_only {
+        let message = format!("{name} is a target, but not read-only: this node's version ignores that option");
+        return Err(Failure::ended(
+            waifud_api::exit::Exit::Failed,
+            message,
+            format!("waifuctl backup target remove {name}"),
+        ));
+    }
     phase.done(&format!("{name} is a backup target"), &format!("it has {} backups", target.backups));
     if target.location.starts_with('/') && context.client.nodes().await?.value.len() > 1 {
         context.hint("every node needs this directory at the same path; waifuctl doctor checks that");
@@ -155,7 +168,7 @@ async fn add(context: &Context, args: Add) -> Result<(), Failure> {
     let lost = context.value(context.client.backup_status().await?);
     if lost.iter().any(|status| status.lost.is_some() && status.newest.is_some()) {
         context.hint("it has backups of VMs that are lost or not in this cluster: waifuctl backup restore --lost");
-    } else if context.value(context.client.backup_schedules().await?).is_empty() {
+    } else if !target.read_only && context.value(context.client.backup_schedules().await?).is_empty() {
         context.hint("back up every VM daily: waifuctl backup schedule --all --every 1d --keep 7d,4w,6mo");
     }
     Ok(())

@@ -1,7 +1,10 @@
 //! Lists for the doctor the disks on this node that none of its VMs uses. They are kept until a user asks for their deletion, because they
 //! may be the only copy of some data.
 
-use crate::daemon::{doctor::Probe, storage_ports::NodeStorage};
+use crate::{
+    ahead::Notes,
+    daemon::{doctor::Probe, storage_ports::NodeStorage},
+};
 use async_trait::async_trait;
 use std::error::Error;
 use waifud_api::doctor::{Check, Finding};
@@ -41,10 +44,11 @@ pub(in crate::daemon) enum Owner {
 }
 
 impl Owner {
-    fn of(view: &View<'_>, me: NodeId, vm: VmId) -> Result<Self, ReadError> {
+    fn of(view: &View<'_>, notes: &Notes, me: NodeId, vm: VmId) -> Result<Self, ReadError> {
         Ok(match view.vm(vm)? {
             Some(record) if record.node == me => Self::Here(record.name.to_string()),
             Some(record) => Self::Elsewhere(record.name.to_string()),
+            None if let Some(vm) = notes.unrecorded(view, vm)? => Self::Unknown(Some(vm.name.to_string())),
             None if view.was_deleted(vm)? => Self::Deleted,
             None => {
                 let subject = Some(BySubject::Keys(vec![SubjectKey::Vm(vm)]));
@@ -84,10 +88,11 @@ fn unused(disks: &[(DiskFile, Owner)]) -> Vec<(String, ByteSize)> {
 impl UnusedDisks {
     /// All disks here, except those of deleted VMs, and their owners.
     pub(in crate::daemon) async fn examine(&self) -> Result<Vec<(DiskFile, Owner)>, Box<dyn Error + Send + Sync>> {
-        let disks = self.storage.jobs().await?.pools.inventory().await?;
-        let me = self.me;
+        let jobs = self.storage.jobs().await?;
+        let disks = jobs.pools.inventory().await?;
+        let (me, notes) = (self.me, jobs.notes.clone());
         let owned = self.consensus.read(move |view| {
-            disks.into_iter().map(|disk| Owner::of(view, me, disk.vm).map(|owner| (disk, owner))).collect()
+            disks.into_iter().map(|disk| Owner::of(view, &notes, me, disk.vm).map(|owner| (disk, owner))).collect()
         });
         Ok(owned.await?)
     }

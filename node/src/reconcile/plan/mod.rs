@@ -104,6 +104,8 @@ pub struct Recent {
     /// When the desired power state was overridden on this node without the cluster. The override has the same generation as the
     /// record, but a guest started before it does not satisfy it.
     pub overridden_at: Option<Timestamp>,
+    /// The record is known to be the newest, whatever generation the domain has.
+    pub is_current: bool,
 }
 
 /// The outcome of a live change to a running guest.
@@ -199,6 +201,7 @@ pub fn plan(desired: Option<&Vm>, seen: &Observed, recent: &Recent, timeouts: &G
     }
     if let Some(Domain { defined: Some(domain), state, .. }) = seen.domain
         && domain > vm.generation
+        && !recent.is_current
     {
         // A stale record never overwrites a newer decision.
         return Plan::hold(word(state), Hold::Behind { domain });

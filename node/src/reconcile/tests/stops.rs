@@ -7,7 +7,11 @@ use crate::{
 };
 use std::time::Duration;
 use tokio::time::Instant;
-use waifud_model::{ids::VmId, observed::VmState, vm::Desired};
+use waifud_model::{
+    ids::{Generation, VmId},
+    observed::{VmObservation, VmState},
+    vm::Desired,
+};
 
 async fn running() -> (World, VmId) {
     let world = World::start();
@@ -70,4 +74,19 @@ async fn quick_changes_of_a_stopped_vm_do_not_fail() {
     world.hypervisor.faults.release(HypervisorOp::Define);
     world.seen(vm, VmState::Stopped, 3).await;
     assert!(!world.states(vm).contains(&VmState::Failed) && !world.has_failed(vm));
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_guest_never_satisfies_a_restore_after_a_restart() {
+    let (mut world, vm) = running().await;
+    world.stop().await;
+    world.hypervisor.faults.hang(HypervisorOp::ForceStop);
+    world.change(vm, |vm| vm.disk_life += 1);
+    world.begin();
+    let stops = || world.reconciler().status(vm).is_some_and(|status| status.doing == Some(Step::ForceStop));
+    world.until("the old guest is being stopped", stops).await;
+    let history = world.history();
+    let is_done =
+        |(_, seen): &(VmId, VmObservation)| seen.state == VmState::Running && seen.generation == Generation(2);
+    assert!(!history.iter().any(is_done), "{history:?}");
 }

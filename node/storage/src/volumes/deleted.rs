@@ -75,7 +75,8 @@ impl Deleted {
         Ok(found)
     }
 
-    pub(super) fn find(&self, vm: VmId) -> Result<Option<Record>> {
+    /// The record of one deletion.
+    pub fn find(&self, vm: VmId) -> Result<Option<Record>> {
         let path = self.dir(vm).join(RECORD);
         let parse = |text: Vec<u8>| serde_json::from_slice(&text).map_err(io::Error::from);
         files::read(&path).and_then(|text| text.map(parse).transpose()).map_err(at("read", &path))

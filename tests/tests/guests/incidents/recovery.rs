@@ -22,6 +22,10 @@ async fn guests_keep_running_during_recovery_and_restore() -> Result<()> {
     fs::write(cluster.host(3).path(PASSWORD), "correct horse\r\n")?;
     let outside = [BACKUP, PASSWORD].map(|path| cluster.host(3).path(path).display().to_string());
     ctl(&cluster, 3, &["cluster", "backup", &outside[0], "--password-file", &outside[1]])?;
+    for line in [&["stop", "old", "--force"][..], &["start", "old"], &["disk", "add", "old", "logs", "16M"]] {
+        ctl(&cluster, 3, line)?;
+    }
+    old.serves(&cluster).await?;
     let young = tiny(&cluster, "young", "n3", &[]).await?;
     let guests = [&old, &young];
     let before = guests.map(|guest| guest.process(&cluster));
@@ -47,7 +51,19 @@ async fn guests_keep_running_during_recovery_and_restore() -> Result<()> {
         listed.contains(&young.id).then_some(listed)
     });
     ensure!(!unclaimed.await?.contains(&old.id), "the backup knows this VM");
-    keep_running(&cluster, guests, &before).await
+    keep_running(&cluster, guests, &before).await?;
+
+    wait("the report", async || ctl(&cluster, 3, &["adopt", "young"]).ok()).await?;
+    can_be_changed(&cluster, "young").await?;
+    keep_running(&cluster, guests, &before).await?;
+    // Its node is ahead of its record.
+    ctl(&cluster, 3, &["stop", "old", "--force"])?;
+    ensure!(old.process(&cluster).is_none());
+    ctl(&cluster, 3, &["start", "old"])?;
+    ctl(&cluster, 3, &["adopt"])?;
+    ensure!(ctl(&cluster, 3, &["disk", "list", "old"])?.contains("logs"));
+    ensure!(!ctl(&cluster, 3, &["disk", "list", "--unclaimed"])?.contains(&old.id));
+    Ok(())
 }
 
 /// Waits until the cluster accepts a change of this VM.

@@ -26,6 +26,9 @@ pub struct BackupTarget {
     pub rate: Option<ByteSize>,
     /// Whether an administrator has confirmed that the recovery sheet is kept outside the cluster.
     pub sheet_confirmed: bool,
+    /// Whether this cluster neither writes to it nor deletes from it.
+    #[serde(default)]
+    pub read_only: bool,
     /// The number of its backups.
     pub backups: u32,
     /// The number of deleted backups that it still has.
@@ -67,6 +70,9 @@ pub struct BackupTargetQuery {
     /// Refuse a location without a repository, instead of creating one.
     #[serde(default)]
     pub existing: bool,
+    /// See [`BackupTarget::read_only`]. Without this, an existing target stays as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_only: Option<bool>,
 }
 
 /// A schedule of backups into one target. A request without `every` and `keep` ends it.

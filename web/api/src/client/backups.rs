@@ -97,13 +97,15 @@ impl Client {
         self.without_timeout(self.write(Method::PUT, path, self.json(set)?, &IdempotencyKey::random())).await
     }
 
-    /// The same, but refuses a location without a repository.
+    /// The same, but refuses a location without a repository. It can also change whether the target is read-only.
     pub async fn open_backup_target(
         &self,
         name: &TargetName,
         set: &BackupTargetSet,
+        read_only: Option<bool>,
     ) -> Result<Answer<BackupTarget>, ClientError> {
         let path = paths::backup(paths::BACKUP_TARGET, name) + "?existing=true";
+        let path = read_only.into_iter().fold(path, |path, read_only| format!("{path}&read_only={read_only}"));
         self.without_timeout(self.write(Method::PUT, path, self.json(set)?, &IdempotencyKey::random())).await
     }
 

@@ -164,6 +164,21 @@ impl Client {
         self.post(paths::VMS.to_owned(), self.json(vm)?, key).await
     }
 
+    /// The same with the machine type `newest`, which [`VmCreate`] cannot tell from none.
+    pub async fn create_vm_with_newest_machine(
+        &self,
+        vm: &VmCreate,
+        key: &IdempotencyKey,
+    ) -> Result<Answer<VmCreated>, ClientError> {
+        #[derive(serde::Serialize)]
+        struct Newest<'a> {
+            #[serde(flatten)]
+            vm: &'a VmCreate,
+            machine: &'static str,
+        }
+        self.post(paths::VMS.to_owned(), self.json(&Newest { vm, machine: "newest" })?, key).await
+    }
+
     /// Shows where a VM would be placed. Nothing is created.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 use super::{Answer, Client, ClientError, IdempotencyKey, answer, calls::with_query, request::Body};
 use crate::{
-    disk::{AttachQuery, HostDisks},
+    disk::{AttachQuery, HostDisks, Unrecorded},
     paths,
     vm::Vm,
 };
@@ -34,6 +34,16 @@ impl Client {
         let query = [("vm", to.vm.to_string()), ("disk", to.disk.to_string())];
         let path = with_query(&escaped(paths::DISK_ATTACH, node, file), &query);
         self.post_job(path).await
+    }
+
+    /// Lists what nodes have of VMs that the cluster's state lacks.
+    pub async fn unrecorded(&self) -> Result<Answer<Vec<Unrecorded>>, ClientError> {
+        self.get(paths::UNRECORDED.to_owned()).await
+    }
+
+    /// Records that for one VM.
+    pub async fn adopt_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
+        self.post(paths::vm(paths::VM_ADOPT, name), Body::Empty, &IdempotencyKey::random()).await
     }
 
     /// Restores a deleted VM while its disks are still kept.

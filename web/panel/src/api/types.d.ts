@@ -290,6 +290,7 @@ interface Backup {
   /** Absent for a backup of the cluster's state. */
   vm?: string;
   former: boolean;
+  foreign?: boolean;
   node: string;
   created_at: string;
   scheduled: boolean;

@@ -17,8 +17,11 @@ export const shortId = ({ id }) => id.slice(0, 8);
 /** @param {{vm?: string}} about */
 export const subjectOf = ({ vm }) => vm ?? CLUSTER_STATE;
 
-/** Marks a backup whose guest is in no present VM. @param {Backup | undefined} backup @returns {Cell} */
-export const earlierMark = (backup) => (backup?.former ? { text: "earlier VM", class: "reason small soft" } : "");
+/** Marks a backup of another cluster, or whose guest is in no present VM. @param {Backup | undefined} backup @returns {Cell} */
+export function earlierMark(backup) {
+  const text = backup?.foreign ? "other cluster" : backup?.former && "earlier VM";
+  return text ? { text, class: "reason small soft" } : "";
+}
 
 /** Always with the time of day, which distinguishes the backups of one day. @param {Backup} backup @param {number} now */
 export function madeAt({ created_at }, now) {

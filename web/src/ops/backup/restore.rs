@@ -90,7 +90,9 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     let Surroundings { name, holder, has_cd } =
         app.consensus.read(move |view| Surroundings::read(view, &original, to)).await?;
     let holder = holder.filter(|_| query.over);
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(
+        backup.foreign.then(|| format!("another cluster made this backup, on its node {}", backup.node)),
+    );
     let mut spec = was.spec.clone();
     spec.image = ImageRef::none();
     spec.hardware.neutral_uuid = true;

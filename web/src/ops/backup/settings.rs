@@ -31,13 +31,15 @@ pub(crate) async fn set_target(
     author: &Author,
     name: TargetName,
     BackupTargetSet { access, rate }: BackupTargetSet,
-    must_exist: bool,
+    wire::BackupTargetQuery { existing, read_only }: wire::BackupTargetQuery,
 ) -> Result<(Done<wire::BackupTarget>, Option<String>), Failure> {
     app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
     // Without a quorum, the password of a new repository would be lost.
     app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
     let key = name.clone();
     let old = app.consensus.read(move |view| view.backup_target(&key)).await?;
+    let read_only = read_only.unwrap_or(old.as_ref().is_some_and(|old| old.read_only));
+    let must_exist = existing || read_only;
     let mut access = Access::from(access);
     if let Some(old) = old.as_ref().map(|old| old.access.clone()).filter(|old| old.location == access.location) {
         access.user = access.user.or(old.user);
@@ -70,7 +72,8 @@ pub(crate) async fn set_target(
         }
         opened => opened?,
     };
-    let command = BackupCommand::SetTarget { name: name.clone(), access: Box::new(access), repository, rate };
+    let command =
+        BackupCommand::SetTarget { name: name.clone(), access: Box::new(access), repository, rate, read_only };
     let done = commit(app, author, command).await?;
     let unlisted = if is_new { None } else { app.backups.sync(&target(app, Some(name.clone())).await?).await.err() };
     let warning = unlisted

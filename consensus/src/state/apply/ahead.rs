@@ -1,0 +1,76 @@
+//! Commands for VMs whose nodes are [ahead](Ahead) of the state.
+
+use super::{
+    super::{
+        differences::diff,
+        events::Changes,
+        rows::{self, Word as _, named},
+        rules::ahead::{self as rules, Adoption},
+        stop::Stop,
+    },
+    Work, changes,
+    vms::{self, subject},
+};
+use waifud_model::{
+    command::Reply,
+    event::{EventKind, Subject},
+    ids::{NodeId, VmId},
+    storage::{Ahead, Lead},
+    token::Role,
+};
+
+/// The record's counters overtake those of the node, so that no number is used twice.
+pub(super) fn report(work: &mut Work<'_>, ahead: &Ahead) -> Result<Reply, Stop> {
+    work.caller.owner(ahead.vm.node)?;
+    let record = rules::may_report(work.view, ahead)?;
+    if ahead.lead != Lead::Counters {
+        named::put(work.db, ahead)?;
+    }
+    let Some(before) = record else { return event(work, Changes::none().set("ahead", ahead.vm.id)) };
+    let mut after = before.clone().with_counters_of(&ahead.vm);
+    after.generation = before.generation.max(ahead.vm.generation).next();
+    rows::vm::update(work.db, &after, before.allocation())?;
+    let changes = Changes::none()
+        .text("storage", "an older state was put back, and its node is ahead of it")
+        .diff("generation", &before.generation, &after.generation)
+        .diff("desired", &before.desired.word(), &after.desired.word());
+    work.events.add(subject(&after), EventKind::Changed, changes)?;
+    Ok(Reply::Done)
+}
+
+pub(super) fn forget(work: &mut Work<'_>, vm: VmId) -> Result<Reply, Stop> {
+    let Some(ahead) = work.view.ahead(vm)? else { return Ok(work.caller.node().map(|_| Reply::Done)?) };
+    work.caller.owner(ahead.vm.node)?;
+    named::delete(work.db, &ahead)?;
+    event(work, Changes::none().unset("ahead", vm))
+}
+
+pub(super) fn forget_node(work: &Work<'_>, node: NodeId) -> Result<(), Stop> {
+    work.view
+        .all_ahead()?
+        .iter()
+        .filter(|ahead| ahead.vm.node == node)
+        .try_for_each(|ahead| named::delete(work.db, ahead))
+}
+
+pub(super) fn adopt(work: &mut Work<'_>, vm: VmId) -> Result<Reply, Stop> {
+    work.caller.at_least(Role::Operator)?;
+    let ahead = rules::find(work.view, vm)?;
+    named::delete(work.db, &ahead)?;
+    let adopted = Changes::none().set("adopted", true);
+    match rules::may_adopt(work.view, ahead.vm, work.now)? {
+        Adoption::New(vm) => vms::insert(work, *vm, adopted),
+        Adoption::Changed(edit) => {
+            let changes = adopted
+                .diff("phase", &edit.before.phase.word(), &edit.after.phase.word())
+                .diff("disk_life", &edit.before.disk_life, &edit.after.disk_life)
+                .and(diff(&edit.before.spec, &edit.after.spec));
+            changes::write(work, *edit, changes)
+        }
+    }
+}
+
+fn event(work: &mut Work<'_>, changes: Changes) -> Result<Reply, Stop> {
+    work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
+    Ok(Reply::Done)
+}

@@ -1,0 +1,65 @@
+//! Rules for VMs whose nodes are [ahead](Ahead) of the state.
+
+use super::{
+    super::view::View,
+    RuleError, bad,
+    vms::{self, Edit},
+};
+use waifud_model::{
+    ids::VmId,
+    name::VmName,
+    reject::Reject,
+    storage::{Ahead, DiskSet, Lead},
+    time::Timestamp,
+    vm::{Phase, Vm},
+};
+
+/// A VM as its node has it.
+#[derive(Debug)]
+pub(in crate::state) enum Adoption {
+    Changed(Box<Edit>),
+    New(Box<Vm>),
+}
+
+/// Refuses a change of disks that the node does not have in this form. It could give a new disk the name of an existing one.
+pub(super) fn unless_ahead(view: View<'_>, edit: Edit) -> Result<Edit, RuleError> {
+    if DiskSet::of(&edit.before) != DiskSet::of(&edit.after)
+        && let Some(ahead) = view.ahead(edit.before.id)?
+    {
+        let (name, has) = (&edit.before.name, ahead.describe(Some(&edit.before)));
+        let why =
+            format!("an older state was put back, and the node of {name} has {has}; first run: waifuctl adopt {name}");
+        bad("disks", why)?;
+    }
+    Ok(edit)
+}
+
+/// Whether a node may report this. Returns the VM's record, if there is one.
+pub(in crate::state) fn may_report(view: View<'_>, Ahead { vm, .. }: &Ahead) -> Result<Option<Vm>, RuleError> {
+    match view.vm(vm.id)? {
+        Some(record) if record.node != vm.node => Err(Reject::NotYours(vm.node).into()),
+        record => Ok(record),
+    }
+}
+
+/// What a user may adopt of this VM.
+pub(in crate::state) fn find(view: View<'_>, id: VmId) -> Result<Ahead, RuleError> {
+    let ahead = view.ahead(id)?.filter(|ahead| ahead.lead == Lead::Disks);
+    Ok(ahead.map_or_else(|| bad("vm", "its node has nothing that the state lacks"), Ok)?)
+}
+
+/// Whether the record may become what the node has. The VM's address must no longer be withheld.
+pub(in crate::state) fn may_adopt(view: View<'_>, mut vm: Vm, now: Timestamp) -> Result<Adoption, RuleError> {
+    if let Some(before) = view.vm(vm.id)? {
+        let mut after = before.clone().with_disks_of(&vm);
+        after.history.deletion = None;
+        let after = view.without_lost_images(Vm { phase: Phase::Live, delete_now: false, removal: None, ..after })?;
+        return Ok(Adoption::Changed(Box::new(Edit { before, after })));
+    }
+    for other in [VmName::new(format!("{}-adopted", vm.name)).ok(), Some(vm.id.into())].into_iter().flatten() {
+        if view.vm_by_name(&vm.name)?.is_some() {
+            vm.name = other;
+        }
+    }
+    Ok(Adoption::New(Box::new(vms::may_create(view, &view.comeback(vm)?, now)?)))
+}

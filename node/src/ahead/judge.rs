@@ -1,0 +1,85 @@
+//! Compares the note of a VM with the state.
+
+use super::{Note, Notes};
+use std::sync::atomic::Ordering;
+use waifud_consensus::state::{BySubject, EventQuery, ReadError, SubjectKey, View};
+use waifud_model::{
+    event::Event,
+    ids::VmId,
+    level,
+    storage::{DiskSet, Lead},
+    vm::{Phase, Vm},
+};
+
+/// The result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// The state follows from the note.
+    Known,
+    /// It does not, but the node has nothing that the state lacks.
+    Settled,
+    Ahead(Lead),
+    /// The record asks for a deletion that was undone since.
+    Undeleted,
+}
+
+impl Standing {
+    pub(super) const fn lead(self) -> Option<Lead> {
+        match self {
+            Self::Known | Self::Settled => None,
+            Self::Ahead(lead) => Some(lead),
+            Self::Undeleted => Some(Lead::Disks),
+        }
+    }
+}
+
+pub(super) fn events(view: &View<'_>, vm: VmId, query: EventQuery) -> Result<Vec<Event>, ReadError> {
+    view.events(&EventQuery { subject: Some(BySubject::Keys(vec![SubjectKey::Vm(vm)])), ..query })
+}
+
+impl Notes {
+    pub(super) fn judge(&self, view: &View<'_>, note: &Note, record: Option<&Vm>) -> Result<Standing, ReadError> {
+        let was = &note.vm;
+        match record {
+            Some(record) if record.node != self.me => return Ok(Standing::Settled),
+            Some(_) if note.is_confirmed.load(Ordering::Relaxed) => return Ok(Standing::Known),
+            None if was.phase == Phase::Deleting => return Ok(Standing::Settled),
+            None if note.cluster != self.cluster => return Ok(Standing::Ahead(Lead::OtherCluster)),
+            _ => {}
+        }
+        let mut later = events(view, was.id, EventQuery::first(u32::MAX))?;
+        let is_known = later.iter().any(|event| Some((event.index, event.at)) == note.event);
+        let (index, at) = note.event.unwrap_or_default();
+        // Log time follows the clock, so these are the events since the older state was put back.
+        later.retain(|event| event.at > at);
+        let has = |commands: &[&str]| later.iter().any(|event| commands.contains(&event.command.as_str()));
+        let Some(record) = record else {
+            let is_deleted = has(&["delete_vm", "confirm_vm_gone"]);
+            return Ok(if is_deleted { Standing::Settled } else { Standing::Ahead(Lead::Disks) });
+        };
+        let may_be_dropped = note.event.is_none() || view.events_forgotten()?.is_some_and(|edge| edge.index > index);
+        if is_known || (may_be_dropped && record.generation >= was.generation && view.ahead(was.id)?.is_none()) {
+            note.is_confirmed.store(true, Ordering::Relaxed);
+            return Ok(Standing::Known);
+        }
+        if has(&["adopt_vm", "create_vm"]) {
+            return Ok(Standing::Settled);
+        }
+        if record.phase == Phase::Deleting && was.phase == Phase::Live && !has(&["delete_vm"]) {
+            return Ok(Standing::Undeleted);
+        }
+        // Both histories may have given the same name to different disks.
+        let mut changes = later.iter().flat_map(|event| &event.changes);
+        let has_new_disks = changes.any(|change| change.field == "disk_life" || change.field.starts_with("disks."));
+        if has_new_disks || DiskSet::of(record) != DiskSet::of(was) {
+            return Ok(Standing::Ahead(Lead::Disks));
+        }
+        let overtaken = record.clone().with_counters_of(was);
+        let is_ahead = if view.level()? >= level::THIRD {
+            overtaken != *record || (record.generation <= was.generation && record != was)
+        } else {
+            overtaken.desired != record.desired
+        };
+        Ok(if is_ahead { Standing::Ahead(Lead::Counters) } else { Standing::Settled })
+    }
+}

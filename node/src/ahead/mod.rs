@@ -1,0 +1,144 @@
+//! Notices when the cluster has forgotten a record that this node acted on, because an older state was put back.
+//!
+//! Before the node acts on a record, it notes it in a file, with the time and place of the VM's last event. A state that lacks
+//! this event is of another history. The VM then keeps the disks of the note, and follows its record in everything else,
+//! until a user adopts them. This module never changes a disk.
+
+mod judge;
+mod report;
+
+use judge::Standing;
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::PathBuf,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+use waifud_common::{files, mutex::lock};
+use waifud_consensus::{
+    Handle,
+    state::{EventQuery, ReadError, View},
+};
+use waifud_model::{
+    ids::{ClusterId, NodeId, VmId},
+    storage::Lead,
+    time::Timestamp,
+    vm::Vm,
+};
+
+/// The last record of a VM that this node acted on.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Note {
+    cluster: ClusterId,
+    vm: Vm,
+    /// The index and the time of the VM's last event then; none if all its events had been dropped.
+    event: Option<(u64, Timestamp)>,
+    /// Whether the state has that event. A state does not go back while the daemon runs.
+    #[serde(skip)]
+    is_confirmed: AtomicBool,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Notes {
+    me: NodeId,
+    cluster: ClusterId,
+    consensus: Handle,
+    dir: PathBuf,
+    all: Mutex<BTreeMap<VmId, Arc<Note>>>,
+    is_current: AtomicBool,
+}
+
+impl Notes {
+    /// Reads the notes in `dir`. A damaged one is logged and left out, so that it keeps no guest off.
+    pub(crate) fn open(dir: PathBuf, me: NodeId, cluster: ClusterId, consensus: Handle) -> io::Result<Self> {
+        // The documents in a record are secrets.
+        files::private_dir(&dir)?;
+        let mut all = BTreeMap::new();
+        for entry in fs::read_dir(&dir)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|end| end == "json") {
+                match fs::read(&path).and_then(|text| Ok(serde_json::from_slice::<Note>(&text)?)) {
+                    Ok(note) => drop(all.insert(note.vm.id, Arc::new(note))),
+                    Err(error) => tracing::error!(path = %path.display(), %error, "could not read the note of a VM"),
+                }
+            }
+        }
+        Ok(Self { me, cluster, consensus, dir, all: Mutex::new(all), is_current: AtomicBool::new(false) })
+    }
+
+    /// Whether a leader has confirmed this node's state since the start. Until then, it may only be catching up.
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_current(&self) {
+        self.is_current.store(true, Ordering::SeqCst);
+    }
+
+    /// The VM that this node has to run for a record. None if the record asks for a deletion that was undone since.
+    pub(crate) fn as_here(&self, view: &View<'_>, record: Vm) -> Result<Option<Vm>, ReadError> {
+        let Some(note) = self.of(record.id) else { return Ok(Some(record)) };
+        Ok(match self.judge(view, &note, Some(&record))? {
+            Standing::Known | Standing::Settled | Standing::Ahead(Lead::OtherCluster) => Some(record),
+            Standing::Ahead(Lead::Counters) => Some(record.with_counters_of(&note.vm)),
+            Standing::Ahead(Lead::Disks) => {
+                Some(view.without_lost_images(record.with_counters_of(&note.vm).with_disks_of(&note.vm))?)
+            }
+            Standing::Undeleted => None,
+        })
+    }
+
+    /// The VM that this node has although the state has no record of it, even if the state remembers a deletion.
+    pub(crate) fn unrecorded(&self, view: &View<'_>, vm: VmId) -> Result<Option<Vm>, ReadError> {
+        let Some(note) = self.of(vm) else { return Ok(None) };
+        Ok(self.judge(view, &note, None)?.lead().map(|_| note.vm.clone()))
+    }
+
+    /// The note to [store](Self::store) for a record, if any. `is_current` must be from before the view was opened.
+    pub(crate) fn due(&self, view: &View<'_>, record: &Vm, is_current: bool) -> Result<Option<Note>, ReadError> {
+        let is_due = match self.of(record.id) {
+            None => true,
+            Some(note) => match self.judge(view, &note, Some(record))? {
+                Standing::Known => (note.vm.generation, note.vm.phase) != (record.generation, record.phase),
+                Standing::Settled => is_current,
+                Standing::Ahead(_) | Standing::Undeleted => false,
+            },
+        };
+        if !is_due {
+            return Ok(None);
+        }
+        let event = judge::events(view, record.id, EventQuery::last(1))?.pop().map(|event| (event.index, event.at));
+        Ok(Some(Note { cluster: self.cluster, vm: record.clone(), event, is_confirmed: true.into() }))
+    }
+
+    /// A failure is only logged: on a full disk, VMs must still stop and be deleted.
+    pub(crate) async fn store(&self, note: Note) {
+        let (vm, note) = (note.vm.id, Arc::new(note));
+        lock(&self.all).insert(vm, Arc::clone(&note));
+        let path = self.path(vm);
+        let write = move || match serde_json::to_vec(&*note)
+            .map_err(io::Error::from)
+            .and_then(|text| files::replace(&path, &text))
+        {
+            // An outdated note must not pass for what the node has.
+            Err(error) => files::remove(&path).and(Err(error)),
+            written => written,
+        };
+        if let Err(error) = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
+            tracing::warn!(%vm, %error, "could not note a VM's record");
+        }
+    }
+
+    fn of(&self, vm: VmId) -> Option<Arc<Note>> {
+        lock(&self.all).get(&vm).cloned()
+    }
+
+    fn path(&self, vm: VmId) -> PathBuf {
+        self.dir.join(format!("{vm}.json"))
+    }
+}

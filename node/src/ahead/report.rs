@@ -1,0 +1,127 @@
+//! Reports to the cluster and to the doctor where this node is ahead, and removes the notes of VMs that have nothing here.
+
+use super::{Note, Notes};
+use crate::{daemon::doctor::Probe, jobs::Jobs};
+use async_trait::async_trait;
+use std::{error::Error, sync::Arc, time::Duration};
+use waifud_api::doctor::{Check, Finding};
+use waifud_common::{files, mutex::lock};
+use waifud_consensus::state::{ReadError, View};
+use waifud_model::{
+    command::Command,
+    level,
+    storage::{Ahead, Lead, StorageCommand},
+    vm::Vm,
+};
+
+/// How long to wait for a leader, and how often to compare while this node is ahead.
+const AGAIN: Duration = Duration::from_secs(2);
+/// How often to look for notes that are no longer needed.
+const SWEEP: Duration = Duration::from_mins(10);
+/// The most VMs in a finding.
+const SHOWN: usize = 10;
+
+impl Notes {
+    /// Never returns.
+    pub(crate) async fn keep(self: Arc<Self>, jobs: Arc<Jobs>) {
+        while !self.is_current() {
+            match self.consensus.linearize(AGAIN).await {
+                Ok(_) => self.set_current(),
+                Err(_) => tokio::time::sleep(AGAIN).await,
+            }
+        }
+        loop {
+            let is_ahead = self.round(&jobs).await.unwrap_or_else(|error| {
+                tracing::info!(error = &*error, "could not report which VMs are newer here than in the state");
+                true
+            });
+            tokio::time::sleep(if is_ahead { AGAIN } else { SWEEP }).await;
+        }
+    }
+
+    /// Returns whether this node is ahead.
+    async fn round(self: &Arc<Self>, jobs: &Jobs) -> Result<bool, Box<dyn Error + Send + Sync>> {
+        self.sweep(jobs).await?;
+        let this = Arc::clone(self);
+        let read = move |view: &View<'_>| Ok((this.find(view)?, view.all_ahead()?, view.level()?));
+        let (found, mut recorded, level) = self.consensus.read(read).await?;
+        recorded.retain(|ahead| ahead.vm.node == self.me);
+        let mut commands = Vec::new();
+        for (ahead, _) in found.iter().filter(|(ahead, _)| level >= level::THIRD && !recorded.contains(ahead)) {
+            commands.push(StorageCommand::ReportAhead(Box::new(ahead.clone())));
+        }
+        let is_over = |old: &&Ahead| found.iter().all(|(ahead, _)| ahead.vm.id != old.vm.id);
+        commands.extend(recorded.iter().filter(is_over).map(|old| StorageCommand::ForgetAhead(old.vm.id)));
+        for command in commands {
+            jobs.proposer.propose(&format!("ahead/{}", rand::random::<u64>()), Command::Storage(command)).await?;
+        }
+        Ok(!found.is_empty())
+    }
+
+    /// The note of a deleted VM stays as long as its disks, because an older state may bring the VM back.
+    async fn sweep(&self, jobs: &Jobs) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let mut all: Vec<_> = lock(&self.all).keys().copied().collect();
+        let known = self.consensus.read(|view| view.vms_brief()).await?;
+        let known: std::collections::BTreeSet<_> = known.into_iter().map(|brief| brief.vm.id).collect();
+        all.retain(|vm| !known.contains(vm));
+        for vm in all {
+            if jobs.pools.places(vm).await?.is_empty() {
+                let (deleted, path) = (jobs.pools.deleted(), self.path(vm));
+                if tokio::task::spawn_blocking(move || deleted.find(vm)).await??.is_none() {
+                    lock(&self.all).remove(&vm);
+                    tokio::task::spawn_blocking(move || files::remove(&path)).await??;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Where this node is ahead, with the records.
+    fn find(&self, view: &View<'_>) -> Result<Vec<(Ahead, Option<Vm>)>, ReadError> {
+        let all: Vec<Arc<Note>> = lock(&self.all).values().cloned().collect();
+        let mut found = Vec::new();
+        for note in all {
+            let record = view.vm(note.vm.id)?;
+            if let Some(lead) = self.judge(view, &note, record.as_ref())?.lead() {
+                let mut vm = Vm { node: self.me, ..note.vm.clone() };
+                if lead == Lead::OtherCluster {
+                    vm.spec.cloud_init = Default::default();
+                }
+                found.push((Ahead { vm, lead }, record));
+            }
+        }
+        Ok(found)
+    }
+}
+
+#[async_trait]
+impl Probe for Arc<Notes> {
+    fn topic(&self) -> &'static str {
+        "older state"
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let this = Self::clone(self);
+        let mut found = match self.consensus.read(move |view| this.find(view)).await {
+            Ok(found) => found,
+            Err(error) => return vec![Finding::unknown(Check::Other, error.to_string()).about(self.topic())],
+        };
+        found.retain(|(ahead, _)| ahead.lead == Lead::Disks && self.is_current());
+        if found.is_empty() {
+            return Vec::new();
+        }
+        let line = |(ahead, record): &(Ahead, Option<Vm>)| {
+            format!("{} ({})", record.as_ref().unwrap_or(&ahead.vm).name, ahead.describe(record.as_ref()))
+        };
+        let mut lines: Vec<_> = found.iter().take(SHOWN).map(line).collect();
+        lines.extend((found.len() > SHOWN).then(|| format!("and {} more", found.len() - SHOWN)));
+        let is_possible = self.consensus.applied().borrow().level >= level::THIRD;
+        let finding = Finding::warning(
+            Check::Other,
+            format!("this node has more of these VMs than the cluster's state records: {}", lines.join("; ")),
+            "the guests keep their disks, but the disks cannot be changed, and VMs without a record take no commands",
+            if is_possible { "waifuctl adopt" } else { "waifuctl cluster upgrade; waifuctl adopt" },
+        );
+        vec![finding.about(self.topic())]
+    }
+}

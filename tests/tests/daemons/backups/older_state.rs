@@ -1,0 +1,92 @@
+//! An older state is put back, and a copy of the cluster writes to the same target.
+
+use super::add_target;
+use crate::{
+    lines::{ctl, refused, shows},
+    support::disk_image,
+};
+use anyhow::{Context as _, Result, ensure};
+use std::fs;
+use waifud_api::backup::Backup;
+use waifud_tests::{
+    cluster::{Cluster, SOON, WITHOUT_GUESTS, wait},
+    lab::{BackupTargets, Lab, program},
+};
+
+const CREATE: &str = "create -t disk -m 64M -d 1G --no-start -n";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_an_older_state_lacks_is_kept_and_adopted() -> Result<()> {
+    let targets = BackupTargets::new()?;
+    let mut cluster = Cluster::start_on(Lab::plain(2)?, 1, WITHOUT_GUESTS).await?;
+    ctl(&cluster, &format!("template add disk --file {}", disk_image(&targets.path(""))?.display()))?;
+    add_target(&cluster, &targets, "nas", &targets.text("nas"))?;
+    for line in [&format!("{CREATE} db"), &format!("{CREATE} gone"), "delete gone --yes", "snapshot create db one"] {
+        ctl(&cluster, line)?;
+    }
+    ctl(&cluster, "backup create --cluster")?;
+    for line in ["snapshot restore db one --yes", "disk add db logs 16M", "resize db -d 2G", "undelete gone"] {
+        ctl(&cluster, line)?;
+    }
+    ctl(&cluster, &format!("{CREATE} young"))?;
+    ctl(&cluster, "backup create young")?;
+    let before = cluster.client(1).vms(&Default::default()).await?.value;
+
+    cluster.daemon(1).terminate(SOON)?;
+    cluster.host(1).exec(program("waifud")?, ["restore", &targets.text("nas.sheet")])?;
+    cluster.start_daemon(1)?;
+    shows(&cluster, "doctor", "db (a newer root disk, disk logs of 16 MiB)").await?;
+    for name in ["db", "gone", "young"] {
+        shows(&cluster, "adopt --dry-run", &format!("{name} on n1")).await?;
+    }
+    for line in ["snapshot restore db one --yes", "reinit db --yes", "disk add db more 16M"] {
+        refused(&cluster, line, "waifuctl adopt db")?;
+    }
+    ctl(&cluster, &format!("{CREATE} next"))?;
+    ctl(&cluster, "backup create db")?;
+    let all = backups(&cluster, 1, 3).await?;
+    assert!(all.iter().all(|backup| !backup.foreign) && all.iter().any(|backup| backup.disks.len() == 2), "{all:?}");
+
+    ctl(&cluster, "adopt")?;
+    for was in before {
+        let vm = cluster.client(1).vm(&was.name).await?.value;
+        assert_eq!((vm.id, vm.ip, vm.disk, vm.hardware.disks), (was.id, was.ip, was.disk, was.hardware.disks));
+    }
+    ctl(&cluster, "disk remove db logs --yes")?;
+    ctl(&cluster, "snapshot restore db one --yes")?;
+    let disks = ctl(&cluster, "disk list")?;
+    assert!(disks.contains(".3.qcow2") && !disks.contains("unclaimed"), "{disks}");
+    copies_are_told_apart(cluster, &targets).await
+}
+
+async fn backups(cluster: &Cluster, node: usize, count: usize) -> Result<Vec<Backup>> {
+    let ask = async || Some(cluster.client(node).backups(&Default::default()).await.ok()?.value);
+    wait(&format!("{count} backups"), async || ask().await.filter(|all| all.len() == count)).await
+}
+
+/// n2 becomes a drill, and then a copy that writes.
+async fn copies_are_told_apart(mut cluster: Cluster, targets: &BackupTargets) -> Result<()> {
+    cluster.configure(2, WITHOUT_GUESTS)?;
+    cluster.host(2).exec(program("waifud")?, ["restore", &targets.text("nas.sheet"), "--drill"])?;
+    cluster.start_daemon(2)?;
+    let all = backups(&cluster, 2, 3).await?;
+    assert_eq!(all.iter().filter(|backup| backup.foreign).count(), 1, "only that of the other new history: {all:?}");
+    let output = cluster.waifuctl(2, &["backup", "create", "--cluster"])?;
+    ensure!(!output.status.success() && String::from_utf8(output.stderr)?.contains("recovery drill"));
+
+    cluster.daemon(2).terminate(SOON)?;
+    fs::remove_file(cluster.host(2).path("/var/lib/waifud/cluster/drill"))?;
+    cluster.start_daemon(2)?;
+    let create = || cluster.waifuctl(2, &["backup", "create", "--cluster"]).ok().filter(|made| made.status.success());
+    wait("a backup of the copy", async || create()).await?;
+    ctl(&cluster, &format!("backup target add nas {} --read-only", targets.text("nas")))?;
+    let all = backups(&cluster, 1, 4).await?;
+    let foreign = all.iter().find(|backup| backup.foreign).context("no backup is marked")?;
+    let status = cluster.client(1).backup_status().await?.value;
+    assert!(foreign.vm.is_none() && status[0].newest.as_ref().is_some_and(|newest| !newest.foreign), "{status:?}");
+    for line in ["backup create db", "backup target prune nas", &format!("backup delete {} --yes", foreign.short_id())]
+    {
+        refused(&cluster, line, "read-only")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,42 @@
+//! Records what a node has of a VM that an older state lacks.
+
+use super::{
+    Done,
+    propose::{Author, expect},
+    vm_change::{shown, vm_of},
+};
+use crate::{app::App, ports::BackupsError, problem::Failure, vm_ref::VmRef};
+use waifud_api::{disk::Unrecorded, vm::Vm};
+use waifud_consensus::state::{ReadError, View};
+use waifud_model::{
+    command::Command,
+    storage::{Lead, StorageCommand},
+};
+
+pub(crate) fn list(view: &View<'_>) -> Result<Vec<Unrecorded>, ReadError> {
+    let mut found = Vec::new();
+    for ahead in view.all_ahead()?.into_iter().filter(|ahead| ahead.lead == Lead::Disks) {
+        let record = view.vm(ahead.vm.id)?;
+        let has = ahead.describe(record.as_ref());
+        let vm = record.unwrap_or(ahead.vm);
+        found.extend(view.node(vm.node)?.map(|node| Unrecorded { id: vm.id, name: vm.name, node: node.name, has }));
+    }
+    found.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(found)
+}
+
+pub(crate) async fn run(app: &App, author: &Author, wanted: VmRef) -> Result<Done<Vm>, Failure> {
+    if let Some(committed) = author.replay(&app.consensus).await? {
+        return shown(app, expect(committed, vm_of)?).await;
+    }
+    let mut all = app.consensus.read(list).await?;
+    all.retain(|vm| wanted.allows(vm.id));
+    let named = all.iter().find(|vm| vm.name == wanted.name);
+    let Some(vm) = named.or_else(|| all.iter().find(|vm| Some(vm.id) == wanted.id())) else {
+        return Err(
+            BackupsError::Missing(format!("no node has more of a VM {} than the state records", wanted.name)).into()
+        );
+    };
+    let committed = author.propose(&app.consensus, Command::Storage(StorageCommand::Adopt(vm.id))).await?;
+    shown(app, expect(committed, vm_of)?).await
+}
