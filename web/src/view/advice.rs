@@ -202,15 +202,14 @@ fn copies_differ(nodes: &[Node], observed: &Observed) -> Option<Advice> {
     Some(Advice {
         code: "copies_differ".to_owned(),
         message: format!(
-            "the nodes have different copies of the cluster's state at {index}: {}. A disk has changed what was written to it, or \
-             waifud made a mistake",
+            "the nodes have different copies of the cluster's state at {index}: {}. Machines were put back to images of different \
+             times, a disk has changed what was written to it, or waifud made a mistake",
             groups.join(" / ")
         ),
-        remedy: Some(
+        remedy: Some(format!(
             "change nothing until it is clear which copy is right: compare `waifuctl -H NODE list` of each, look for errors of the \
-             disks, and report it"
-                .to_owned(),
-        ),
+             disks, and report it. Then on a node with a wrong copy: {REJOIN}"
+        )),
     })
 }
 

@@ -243,5 +243,5 @@ async fn diverging_state_copies_are_reported() {
     history(Some(1 << 20));
     assert_eq!(node.get("/api/v1/cluster").await.json()["advice"], json!([]), "other histories have other states");
     history(None);
-    expect![[r#"[{"code":"copies_differ","message":"the nodes have different copies of the cluster's state at 10: n1, n3 / n2. A disk has changed what was written to it, or waifud made a mistake","remedy":"change nothing until it is clear which copy is right: compare `waifuctl -H NODE list` of each, look for errors of the disks, and report it"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
+    expect![[r#"[{"code":"copies_differ","message":"the nodes have different copies of the cluster's state at 10: n1, n3 / n2. Machines were put back to images of different times, a disk has changed what was written to it, or waifud made a mistake","remedy":"change nothing until it is clear which copy is right: compare `waifuctl -H NODE list` of each, look for errors of the disks, and report it. Then on a node with a wrong copy: systemctl stop waifud; waifud rejoin; systemctl start waifud"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
 }

@@ -215,6 +215,10 @@ async fn node_that_contradicts_the_majority_mends_itself() -> Result<()> {
         cluster.start_daemon(at)?;
     }
     create(&cluster, 3, "between").await?;
+    // The others may repeat this term with the same leader. Then only entries beyond theirs can contradict.
+    for round in 0..15 {
+        wait("a change", async || label(&cluster, 3, round).ok()).await?;
+    }
     for at in 1..=3 {
         cluster.daemon(at).kill9()?;
     }
