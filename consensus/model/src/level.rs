@@ -28,7 +28,7 @@ impl Command {
             | Self::Storage(
                 StorageCommand::ReportAhead(_) | StorageCommand::ForgetAhead(_) | StorageCommand::Adopt(_),
             )
-            | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(_))
+            | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..))
             | Self::Backup(BackupCommand::SetTarget { read_only: true, .. }) => THIRD,
             Self::Backup(BackupCommand::Sync { found, .. }) if found.iter().any(|backup| backup.foreign) => THIRD,
             Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.history.deletion.is_some()) => THIRD,

@@ -33,7 +33,7 @@ pub(crate) fn fill_tables(bench: &mut Bench) {
     let series = Series { vm: Some(vm_id(0)), target: "nas".parse().ok() };
     bench.done(Command::Storage(StorageCommand::Retain(series, RuleChange::Now)));
     by_owner(bench, report(record(bench, 0), Lead::Disks));
-    by_owner(bench, Command::Backup(BackupCommand::BeginHistory(7)));
+    by_owner(bench, Command::Backup(BackupCommand::BeginHistory(7, START)));
 }
 
 fn with_vm() -> Bench {

@@ -288,7 +288,7 @@ fn commands_of_the_third_level_keep_their_bytes() {
         crate::ahead::report(record(&bench, 0), Lead::Disks),
         Command::Storage(StorageCommand::ForgetAhead(vm_id(0))),
         Command::Storage(StorageCommand::Adopt(vm_id(0))),
-        Command::Backup(BackupCommand::BeginHistory(7)),
+        Command::Backup(BackupCommand::BeginHistory(7, START)),
         Command::Backup(BackupCommand::Sync {
             target: nas(),
             found: vec![Backup { foreign: true, ..backup(1) }],

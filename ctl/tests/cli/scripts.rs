@@ -159,7 +159,7 @@ async fn deleting_several_vms_reports_each_result() {
             leaving["phase"] = json!("deleting");
             ok(leaving)
         }
-        "GET /api/v1/vms/web-1" if gone.load(Ordering::Relaxed) == 1 => refuse(ProblemCode::NoSuchVm),
+        _ if gone.load(Ordering::Relaxed) == 1 => refuse(ProblemCode::NoSuchVm),
         _ => ok(vm("web-1", "running")),
     });
     let ended = fake.run(&["delete", "--yes", "nope", "web-1"]).await;

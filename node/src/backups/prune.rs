@@ -23,6 +23,7 @@ const BATCH: usize = 200;
 /// How long the daily prune waits for running backups. New ones wait for it meanwhile.
 const WAITS_FOR: Duration = Duration::from_mins(10);
 const CURRENT_WITHIN: Duration = Duration::from_secs(2);
+const LISTED_WITHIN: Duration = Duration::from_secs(30);
 const LOCKED_AGAIN: Duration = Duration::from_secs(20);
 
 impl Backups {
@@ -92,11 +93,30 @@ impl Backups {
         }
         let mut lineage = consensus.read(|view| view.lineage()).await?;
         if lineage.present() != history {
-            self.propose(BackupCommand::BeginHistory(history)).await?;
+            self.propose(BackupCommand::BeginHistory(history, self.end_of_earlier(history).await?)).await?;
             consensus.linearize(CURRENT_WITHIN).await.map_err(|error| ProposeFailure::NotNow(error.to_string()))?;
             lineage = consensus.read(|view| view.lineage()).await?;
         }
         Ok(Some(lineage))
+    }
+
+    /// A time after all backups of this cluster's other histories that exist now. Their clocks may have been ahead.
+    async fn end_of_earlier(&self, present: u64) -> Result<Timestamp> {
+        let mut end = Timestamp(0);
+        for target in self.node.consensus.read(|view| view.backup_targets()).await? {
+            let list = async {
+                let repository = self.repository(&target).await?;
+                blocking(move || repository.list()).await
+            };
+            // The comparison with a target that is away reports that.
+            let Ok(Ok(all)) = tokio::time::timeout(LISTED_WITHIN, list).await else { continue };
+            let is_earlier = |stored: &&Stored| {
+                let (cluster, history) = catalog::origin(stored);
+                cluster == self.node.cluster && history != present
+            };
+            end = all.iter().filter(is_earlier).map(|stored| Timestamp(stored.time_ms + 1)).fold(end, Timestamp::max);
+        }
+        Ok(end)
     }
 
     /// Removes deleted backups from a target: all, or those with these ids. Their space stays in use until it is pruned.

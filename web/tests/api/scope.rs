@@ -301,7 +301,7 @@ async fn scoped_token_reads_but_never_changes_cluster_objects() {
         }
     }
     expect![[r#"
-        403 not_allowed: the token is for some VMs only, and this is about more than those
+        403 not_allowed: the token is for some VMs only, and this request needs a token for all of them
         → use a token without a scope
     "#]]
     .assert_eq(&bearer.ask(request("delete", "/api/v1/templates/tiny", "")).await.summary());

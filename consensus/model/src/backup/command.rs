@@ -8,6 +8,7 @@ use crate::{
     name::{TargetName, VmName},
     size::ByteSize,
     storage::ScheduleTarget,
+    time::Timestamp,
 };
 use serde::{Deserialize, Serialize};
 
@@ -82,8 +83,9 @@ pub enum BackupCommand {
     Restore(Box<RestoreVm>),
     /// A user keeps a scheduled backup from expiring. Since feature level 3.
     Keep(Sha256),
-    /// A node reports that the cluster has a new [history](super::Lineage). Since feature level 3.
-    BeginHistory(u64),
+    /// A node reports that the cluster has a new [history](super::Lineage). It begins now, or at this time if that is later.
+    /// Since feature level 3.
+    BeginHistory(u64, Timestamp),
 }
 
 /// The result of a check.
@@ -139,7 +141,7 @@ impl BackupCommand {
             Self::Read(_) => "read_backup",
             Self::Restore(_) => "restore_backup",
             Self::Keep(_) => "keep_backup",
-            Self::BeginHistory(_) => "begin_history",
+            Self::BeginHistory(..) => "begin_history",
         }
     }
 }

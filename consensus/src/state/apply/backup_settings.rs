@@ -17,6 +17,7 @@ use waifud_model::{
     name::TargetName,
     size::ByteSize,
     storage::ScheduleTarget,
+    time::Timestamp,
     token::Role,
 };
 
@@ -50,11 +51,11 @@ pub(super) fn set_target(
     event(work, name, changes.set("repository", repository))
 }
 
-pub(super) fn begin_history(work: &mut Work<'_>, history: u64) -> Result<Reply, Stop> {
+pub(super) fn begin_history(work: &mut Work<'_>, history: u64, at: Timestamp) -> Result<Reply, Stop> {
     work.caller.node()?;
     let mut lineage = work.view.lineage()?;
     if lineage.present() != history {
-        lineage.0.push((history, work.now));
+        lineage.0.push((history, at.max(work.now)));
         named::put(work.db, &lineage)?;
         work.events.add(Subject::Cluster, EventKind::Changed, Changes::none().set("history", history))?;
     }

@@ -60,7 +60,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
             event(work, &backup, Changes::none().set("backup", format_args!("{}: files read", shown(&backup))))
         }
         BackupCommand::Restore(request) => restore(work, request),
-        BackupCommand::BeginHistory(history) => settings::begin_history(work, *history),
+        BackupCommand::BeginHistory(history, at) => settings::begin_history(work, *history, *at),
         BackupCommand::Keep(id) => {
             let backup = Backup { scheduled: false, ..of_caller(work, *id)? };
             rows::backup::put(work.db, &backup)?;

@@ -169,6 +169,6 @@ mod tests {
                 vm(4)
             )
         );
-        assert!(found.remedy.is_some_and(|remedy| remedy.contains("qemu-img convert -O qcow2 /volumes/1.qcow2")));
+        assert!(found.remedy.is_some_and(|remedy| remedy.contains("waifuctl disk attach")));
     }
 }

@@ -42,7 +42,7 @@ fn creates(replica: &Replica, oracle: &Oracle) -> Option<String> {
     oracle.created().filter(|(index, _)| *index <= replica.index).find_map(|(index, acked)| {
         let same = |vm: &Vm| {
             (vm.node, vm.ip, vm.mac, vm.created_at) == (acked.node, acked.ip, acked.mac, acked.created_at)
-                && (vm.name == acked.name || oracle.renamed.contains(&vm.id))
+                && (*vm.last_name() == acked.name || oracle.renamed.contains(&vm.id))
         };
         match replica.state.vms.get(&acked.id) {
             Some(vm) if same(vm) => None,
@@ -67,7 +67,9 @@ fn changes(replica: &Replica, oracle: &Oracle) -> Option<String> {
         // `creates` checks whether the VM exists.
         let record = replica.state.vms.get(vm)?;
         let lost = record.generation < acked.generation;
-        let same = Vm { phase: acked.phase, power_at: acked.power_at, ..record.clone() } == *acked;
+        let mut undeleted = Vm { name: record.last_name().clone(), phase: acked.phase, ..record.clone() };
+        undeleted.history.deletion = None;
+        let same = Vm { power_at: acked.power_at, ..undeleted } == *acked;
         let changed = record.generation == acked.generation && !same;
         (lost || changed).then(|| format!("at {index} VM {vm} became {acked:?}, but now it is {record:?}"))
     })

@@ -53,7 +53,7 @@ async fn check_content(cluster: &Cluster, targets: &BackupTargets, node: usize, 
 /// Adds a target, and saves its recovery sheet as `NAME.sheet`.
 fn add_target(cluster: &Cluster, targets: &BackupTargets, name: &str, arguments: &str) -> Result<()> {
     let line = format!("backup target add {name} {arguments}");
-    let output = cluster.waifuctl(1, &line.split(' ').collect::<Vec<_>>())?;
+    let output = cluster.waifuctl(2, &line.split(' ').collect::<Vec<_>>())?;
     ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(fs::write(targets.path(&format!("{name}.sheet")), output.stdout)?)
 }

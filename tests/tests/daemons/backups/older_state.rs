@@ -1,6 +1,5 @@
 //! An older state is put back, and a copy of the cluster writes to the same target.
 
-use super::add_target;
 use crate::{
     lines::{ctl, refused, shows},
     support::disk_image,
@@ -20,7 +19,10 @@ async fn what_an_older_state_lacks_is_kept_and_adopted() -> Result<()> {
     let targets = BackupTargets::new()?;
     let mut cluster = Cluster::start_on(Lab::plain(2)?, 1, WITHOUT_GUESTS).await?;
     ctl(&cluster, &format!("template add disk --file {}", disk_image(&targets.path(""))?.display()))?;
-    add_target(&cluster, &targets, "nas", &targets.text("nas"))?;
+    fs::write(
+        targets.path("nas.sheet"),
+        cluster.waifuctl(1, &["backup", "target", "add", "nas", &targets.text("nas")])?.stdout,
+    )?;
     for line in [&format!("{CREATE} db"), &format!("{CREATE} gone"), "delete gone --yes", "snapshot create db one"] {
         ctl(&cluster, line)?;
     }
@@ -67,7 +69,7 @@ async fn backups(cluster: &Cluster, node: usize, count: usize) -> Result<Vec<Bac
 /// n2 becomes a drill, and then a copy that writes.
 async fn copies_are_told_apart(mut cluster: Cluster, targets: &BackupTargets) -> Result<()> {
     cluster.configure(2, WITHOUT_GUESTS)?;
-    cluster.host(2).exec(program("waifud")?, ["restore", &targets.text("nas.sheet"), "--drill"])?;
+    cluster.host(2).exec(program("waifud")?, ["restore", &targets.text("nas.sheet"), "--drill", "--name", "n1"])?;
     cluster.start_daemon(2)?;
     let all = backups(&cluster, 2, 3).await?;
     assert_eq!(all.iter().filter(|backup| backup.foreign).count(), 1, "only that of the other new history: {all:?}");

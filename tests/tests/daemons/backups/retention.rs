@@ -59,7 +59,7 @@ async fn smaller_rules_wait(cluster: &Cluster) -> Result<()> {
     for noted in ["backups in nas: keep 1h", "snapshots: keep 2h"] {
         shows(cluster, "history db", &format!("{noted} takes effect in seven days")).await?;
     }
-    shows(cluster, "doctor", "waifuctl backup schedule db --target nas --now").await?;
+    shows(cluster, "doctor -o json", "waifuctl backup schedule db --target nas --now").await?;
     has(cluster, 4, 4).await?;
 
     ctl(cluster, &format!("backup keep {}", listed(cluster, 1).await?[0].short_id()))?;
