@@ -23,9 +23,11 @@ async fn what_an_older_state_lacks_is_kept_and_adopted() -> Result<()> {
         targets.path("nas.sheet"),
         cluster.waifuctl(1, &["backup", "target", "add", "nas", &targets.text("nas")])?.stdout,
     )?;
-    for line in [&format!("{CREATE} db"), &format!("{CREATE} gone"), "delete gone --yes", "snapshot create db one"] {
-        ctl(&cluster, line)?;
+    for name in ["db", "gone"] {
+        ctl(&cluster, &format!("{CREATE} {name}"))?;
+        ctl(&cluster, &format!("snapshot create {name} one"))?;
     }
+    ctl(&cluster, "delete gone --yes")?;
     ctl(&cluster, "backup create --cluster")?;
     for line in ["snapshot restore db one --yes", "disk add db logs 16M", "resize db -d 2G", "undelete gone"] {
         ctl(&cluster, line)?;
