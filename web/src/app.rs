@@ -9,6 +9,7 @@ use crate::{
     digest::DigestCache,
     metrics::Metrics,
     ops::upstream::refresh::Upstreams,
+    ports::NodeSeen,
     ports::{
         Backups, CaGenerator, Clock, Disks, Doctor, Domains, Downloads, ForwardError, Forwarder, Images, JoinTokens,
         Observed, Observer, Random, Storage, Tasks,
@@ -83,7 +84,15 @@ pub struct App {
 impl App {
     /// The newest observations of all nodes.
     pub(crate) fn observed(&self) -> Arc<Observed> {
-        self.observer.observed().borrow().clone()
+        let mut observed = self.observer.observed().borrow().clone();
+        // The generations of another history would pass for those of this one.
+        let own = observed.seen(self.node).and_then(|seen| seen.history);
+        let is_parted = |seen: &NodeSeen| own.zip(seen.history).is_some_and(|(own, theirs)| own != theirs);
+        if observed.nodes.values().any(|seen| is_parted(seen)) {
+            let parted = Arc::make_mut(&mut observed).nodes.values_mut().filter(|seen| is_parted(seen));
+            parted.for_each(|seen| Arc::make_mut(seen).vms.clear());
+        }
+        observed
     }
 
     /// Forwards a request to another node, with the id of the current request.

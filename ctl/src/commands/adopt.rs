@@ -35,7 +35,7 @@ pub(crate) async fn run(context: &Context, Args { names, dry_run }: &Args) -> Re
             .hint("no node reports more than the state records; one that is off or has not rejoined reports nothing");
     }
     let mut ends = Vec::new();
-    for Unrecorded { id, name, node, has } in all {
+    for Unrecorded { id, name, node, ip, has } in all {
         if *dry_run {
             crate::output::stdout(&format!("{name} on {node}: {has}\n"))?;
             continue;
@@ -47,6 +47,12 @@ pub(crate) async fn run(context: &Context, Args { names, dry_run }: &Args) -> Re
                 context
                     .progress
                     .done(&format!("{name} is adopted{renamed}"), &format!("{} on {node}, which had {has}", vm.ip));
+                if vm.ip != ip {
+                    context.hint(&format!(
+                        "another VM has its address {ip}; it gets the new one with: waifuctl reboot {}",
+                        vm.name
+                    ));
+                }
             }
             Err(failure) => ends.push(exit::report(&failure, context.terminal)),
         }

@@ -76,6 +76,9 @@ pub(crate) async fn delete(context: &Context, files: &[String]) -> Result<(), Fa
     let all = context.value(context.client.disks().await?);
     let selected = files.iter().map(|file| unused(&all, file)).collect::<Result<Vec<_>, _>>()?;
     let named: Vec<_> = selected.iter().map(|disk| format!("{} on {} ({})", disk.file, disk.node, disk.size)).collect();
+    for disk in &selected {
+        disk.why.iter().for_each(|why| context.hint(&format!("{}: {why}", disk.file)));
+    }
     confirm::agree(context, &format!("Delete {}? This cannot be undone.", named.join(", "))).await?;
     for HostDisk { node, file, pool, .. } in selected {
         context.client.delete_disk(node, file).await?;
@@ -88,7 +91,7 @@ pub(crate) async fn delete(context: &Context, files: &[String]) -> Result<(), Fa
 
 /// The disk with this file name, if no VM uses it.
 fn unused<'a>(HostDisks { disks, silent }: &'a HostDisks, file: &str) -> Result<&'a HostDisk, Failure> {
-    let Some(disk) = disks.iter().find(|disk| disk.file == file) else {
+    let Some(disk) = disks.iter().find(|disk| std::path::Path::new(file).ends_with(&disk.file)) else {
         let hint = match silent.as_slice() {
             [] => "waifuctl disk list --unclaimed".to_owned(),
             [node, ..] => format!("it may be on {node}, which does not answer"),

@@ -71,7 +71,7 @@ impl Notes {
         // Both histories may have given the same name to different disks.
         let mut changes = later.iter().flat_map(|event| &event.changes);
         let has_new_disks = changes.any(|change| change.field == "disk_life" || change.field.starts_with("disks."));
-        if has_new_disks || DiskSet::of(record) != DiskSet::of(was) {
+        if has_new_disks || DiskSet::of(record) != DiskSet::of(was) || !record.has_guest_of(was) {
             return Ok(Standing::Ahead(Lead::Disks));
         }
         let overtaken = record.clone().with_counters_of(was);

@@ -27,7 +27,7 @@ use waifud_model::{
     ids::{ClusterId, NodeId, VmId},
     storage::Lead,
     time::Timestamp,
-    vm::Vm,
+    vm::{Phase, Vm},
 };
 
 /// The last record of a VM that this node acted on.
@@ -51,6 +51,8 @@ pub(crate) struct Notes {
     dir: PathBuf,
     all: Mutex<BTreeMap<VmId, Arc<Note>>>,
     is_current: AtomicBool,
+    /// A VM is being deleted, so its note may soon be needless.
+    deleting: tokio::sync::Notify,
 }
 
 impl Notes {
@@ -68,7 +70,15 @@ impl Notes {
                 }
             }
         }
-        Ok(Self { me, cluster, consensus, dir, all: Mutex::new(all), is_current: AtomicBool::new(false) })
+        Ok(Self {
+            me,
+            cluster,
+            consensus,
+            dir,
+            all: Mutex::new(all),
+            is_current: AtomicBool::new(false),
+            deleting: Default::default(),
+        })
     }
 
     /// Whether a leader has confirmed this node's state since the start. Until then, it may only be catching up.
@@ -86,9 +96,7 @@ impl Notes {
         Ok(match self.judge(view, &note, Some(&record))? {
             Standing::Known | Standing::Settled | Standing::Ahead(Lead::OtherCluster) => Some(record),
             Standing::Ahead(Lead::Counters) => Some(record.with_counters_of(&note.vm)),
-            Standing::Ahead(Lead::Disks) => {
-                Some(view.without_lost_images(record.with_counters_of(&note.vm).with_disks_of(&note.vm))?)
-            }
+            Standing::Ahead(Lead::Disks) => Some(view.as_on_node(record.with_counters_of(&note.vm), &note.vm)?),
             Standing::Undeleted => None,
         })
     }
@@ -120,7 +128,7 @@ impl Notes {
     pub(crate) async fn store(&self, note: Note) {
         let (vm, note) = (note.vm.id, Arc::new(note));
         lock(&self.all).insert(vm, Arc::clone(&note));
-        let path = self.path(vm);
+        let (path, is_deleting) = (self.path(vm), note.vm.phase == Phase::Deleting);
         let write = move || match serde_json::to_vec(&*note)
             .map_err(io::Error::from)
             .and_then(|text| files::replace(&path, &text))
@@ -131,6 +139,9 @@ impl Notes {
         };
         if let Err(error) = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(%vm, %error, "could not note a VM's record");
+        }
+        if is_deleting {
+            self.deleting.notify_one();
         }
     }
 

@@ -3,7 +3,7 @@
 use super::{Note, Notes};
 use crate::{daemon::doctor::Probe, jobs::Jobs};
 use async_trait::async_trait;
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, error::Error, sync::Arc, time::Duration};
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{files, mutex::lock};
 use waifud_consensus::state::{ReadError, View};
@@ -11,7 +11,7 @@ use waifud_model::{
     command::Command,
     level,
     storage::{Ahead, Lead, StorageCommand},
-    vm::Vm,
+    vm::{Phase, Vm},
 };
 
 /// How long to wait for a leader, and how often to compare while this node is ahead.
@@ -31,17 +31,20 @@ impl Notes {
             }
         }
         loop {
-            let is_ahead = self.round(&jobs).await.unwrap_or_else(|error| {
+            let is_busy = self.round(&jobs).await.unwrap_or_else(|error| {
                 tracing::info!(error = &*error, "could not report which VMs are newer here than in the state");
                 true
             });
-            tokio::time::sleep(if is_ahead { AGAIN } else { SWEEP }).await;
+            tokio::select! {
+                () = tokio::time::sleep(if is_busy { AGAIN } else { SWEEP }) => {}
+                () = self.deleting.notified(), if !is_busy => {}
+            }
         }
     }
 
-    /// Returns whether this node is ahead.
+    /// Returns whether this node is ahead, or deletes a VM.
     async fn round(self: &Arc<Self>, jobs: &Jobs) -> Result<bool, Box<dyn Error + Send + Sync>> {
-        self.sweep(jobs).await?;
+        let is_deleting = self.sweep(jobs).await?;
         let this = Arc::clone(self);
         let read = move |view: &View<'_>| Ok((this.find(view)?, view.all_ahead()?, view.level()?));
         let (found, mut recorded, level) = self.consensus.read(read).await?;
@@ -55,15 +58,17 @@ impl Notes {
         for command in commands {
             jobs.proposer.propose(&format!("ahead/{}", rand::random::<u64>()), Command::Storage(command)).await?;
         }
-        Ok(!found.is_empty())
+        Ok(is_deleting || !found.is_empty())
     }
 
-    /// The note of a deleted VM stays as long as its disks, because an older state may bring the VM back.
-    async fn sweep(&self, jobs: &Jobs) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let mut all: Vec<_> = lock(&self.all).keys().copied().collect();
-        let known = self.consensus.read(|view| view.vms_brief()).await?;
-        let known: std::collections::BTreeSet<_> = known.into_iter().map(|brief| brief.vm.id).collect();
-        all.retain(|vm| !known.contains(vm));
+    /// The note of a deleted VM stays as long as its disks, because an older state may bring the VM back. Returns
+    /// whether a VM is still being deleted.
+    async fn sweep(&self, jobs: &Jobs) -> Result<bool, Box<dyn Error + Send + Sync>> {
+        let (mut all, me): (BTreeSet<_>, _) = (lock(&self.all).keys().copied().collect(), self.me);
+        let known = self.consensus.read(move |view| view.vms_on(me)).await?;
+        for vm in &known {
+            all.remove(&vm.id);
+        }
         for vm in all {
             if jobs.pools.places(vm).await?.is_empty() {
                 let (deleted, path) = (jobs.pools.deleted(), self.path(vm));
@@ -73,7 +78,7 @@ impl Notes {
                 }
             }
         }
-        Ok(())
+        Ok(known.iter().any(|vm| vm.phase == Phase::Deleting))
     }
 
     /// Where this node is ahead, with the records.

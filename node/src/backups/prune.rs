@@ -4,6 +4,7 @@ use super::{Backups, Error, Result, blocking, catalog, tasks::Running};
 use crate::reconcile::ProposeFailure;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -65,16 +66,16 @@ impl Backups {
 
         found.retain(|backup| !before.contains(&backup.id) || over.contains(&backup.id));
         found.sort_by_key(|backup| backup.order);
-        for found in found.chunks(BATCH) {
-            self.propose(BackupCommand::Sync { target: target.name.clone(), found: found.to_vec(), gone: Vec::new() })
-                .await?;
-        }
         listed.retain(|backup| before.contains(&backup.id) && !there.contains(&backup.id) && !has_vanished(backup));
         // If the list lacked later backups of a guest, it is older than the target, or another cluster writes there. Then a
         // schedule that it does not know has let the earlier ones expire.
         let latest: BTreeMap<_, _> = found.iter().map(|backup| (backup.guest(), backup.order)).collect();
         let has_expired = |backup: &mut Backup| latest.get(&backup.guest()).is_some_and(|order| *order > backup.order);
         self.drop_records(target, listed.extract_if(.., has_expired).map(|backup| backup.id).collect()).await?;
+        for found in found.chunks(BATCH) {
+            self.propose(BackupCommand::Sync { target: target.name.clone(), found: found.to_vec(), gone: Vec::new() })
+                .await?;
+        }
         for backup in &listed {
             self.propose(BackupCommand::Verify(backup.id, Verdict::Damaged(VANISHED.to_owned()))).await?;
         }
@@ -82,11 +83,12 @@ impl Backups {
             let why = format!("{} backups are gone from the target, and waifud did not delete them", listed.len());
             self.notify("has vanished", last.of.as_ref().map(|of| &of.name), &target.name, &why).await;
         }
+        self.targets.of(&target.name).is_synced.store(true, Ordering::Relaxed);
         Ok(())
     }
 
     /// The histories of this cluster, with the present one recorded. None before feature level 3.
-    async fn lineage(&self) -> Result<Option<Lineage>> {
+    pub(super) async fn lineage(&self) -> Result<Option<Lineage>> {
         let (consensus, history) = (&self.node.consensus, self.history());
         if consensus.applied().borrow().level < level::THIRD {
             return Ok(None);

@@ -4,7 +4,7 @@ use super::{Backups, Result, blocking};
 use std::path::Path;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::{sync::Mutex as Turn, time::timeout};
@@ -35,6 +35,8 @@ pub(super) struct Known {
     pub(super) turn: Turn<()>,
     /// Held while this node prunes it.
     pub(super) pruning: Turn<()>,
+    /// Whether this daemon has compared it with the list.
+    pub(super) is_synced: AtomicBool,
 }
 
 impl Targets {

@@ -6,7 +6,11 @@
 use super::{Backups, Error, Result};
 use crate::reconcile::ProposeFailure;
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::time::Instant;
 use waifud_common::{
     causes::chain,
@@ -127,6 +131,9 @@ impl Backups {
         self.record_all().await;
         let mut found = Vec::new();
         if targets.is_empty() {
+            if leads {
+                self.lineage().await?;
+            }
             return Ok(found);
         }
         for target in targets.iter() {
@@ -205,6 +212,14 @@ impl Backups {
         (every, keep): (Interval, Keep),
         memory: &mut Memory,
     ) -> Result<()> {
+        // An older state may have been put back. The next round then finds what the rule would cost.
+        let synced = match self.targets.of(&target.name).is_synced.load(Ordering::Relaxed) {
+            true => Ok(()),
+            false => match self.sync(target).await {
+                Ok(()) => return Ok(()),
+                failed => failed,
+            },
+        };
         let guest = vm.map(Vm::guest_id);
         let now = SystemClock.now();
         if backup::is_due(&self.known(guest).await?, &target.name, every, now)
@@ -222,6 +237,7 @@ impl Backups {
         if expired.is_empty() {
             return Ok(());
         }
+        synced?;
         self.propose(BackupCommand::Expire(expired.clone())).await?;
         // The daily prune tries again, and reports what it cannot remove.
         if let Err(error) = self.forget(target, Some(expired)).await {

@@ -89,6 +89,10 @@ impl ports::Backups for NodeBackups {
         self.0.get()?.reach(target, PROBE_WITHIN).await
     }
 
+    fn is_drill(&self) -> bool {
+        self.0.get().is_some_and(|backups| backups.is_drill())
+    }
+
     async fn sync(&self, target: &Target) -> Result<(), BackupsError> {
         Ok(self.get().await?.sync(target).await?)
     }

@@ -127,7 +127,7 @@ impl ReplicaGuests {
         self.consensus
             .read(move |view| {
                 let Some(vm) = view.vm_by_ip(ip)?.filter(|vm| vm.node == me) else { return Ok(Found::Nobody) };
-                let Some(vm) = notes.as_here(view, vm)? else { return Ok(Found::Nobody) };
+                let Some(vm) = notes.as_here(view, vm)?.filter(|vm| vm.ip == ip) else { return Ok(Found::Nobody) };
                 let defaults = view.cloud_defaults()?;
                 let version = Version { vm: vm.id, generation: vm.generation, defaults: defaults.generation };
                 if known == Some(version) {

@@ -5,18 +5,21 @@
 
 use super::membership::has_diverged;
 use std::{
+    cmp::Reverse,
     collections::BTreeSet,
     fs, io,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use waifud_consensus::{
     Handle, ReadError,
+    recover::{epoch, takeovers},
     state::{BySubject, EventQuery},
 };
-use waifud_gossip::membership::Gossip;
+use waifud_gossip::membership::{Gossip, NodeObservations};
 use waifud_model::event::{EventPosition, Subject, SubjectKind};
 
 /// The gossip key for the history of a node's copy of the state, and its value without a copy.
@@ -82,7 +85,10 @@ fn diverged_since(gossip: &Gossip, term: u64, own: Option<u64>) -> Option<u64> {
     let observations = gossip.observations();
     let observations = observations.borrow();
     observations.values().any(|seen| has_diverged(seen, term)).then_some(())?;
-    observations.values().filter_map(|seen| seen.get(BEGAN)?.parse().ok()).chain(own).min()
+    let of = |seen: &Arc<NodeObservations>| Some((seen.get(EPOCH)?.parse().ok()?, seen.get(BEGAN)?.parse().ok()?));
+    let all = observations.values().filter_map(of).chain(own.map(|began| (epoch(term), began)));
+    // Earlier takeovers belong to both histories.
+    all.min_by_key(|(history, began)| (Reverse(takeovers(*history)), *began)).map(|(_, began)| began)
 }
 
 /// The names of the VMs changed since this index, as text.

@@ -15,6 +15,7 @@ use waifud_common::{
     clock::{Clock as _, SystemClock},
     mutex::lock,
 };
+use waifud_consensus::recover::epoch;
 use waifud_model::{
     command::Command,
     ids::{NodeId, SnapshotId, VmId},
@@ -167,9 +168,13 @@ impl Jobs {
             return Ok(keep);
         }
         let key = series.clone();
-        let known = self.consensus.read(move |view| view.retention(&key)).await?;
+        let (known, lineage) = self.consensus.read(move |view| Ok((view.retention(&key)?, view.lineage()?))).await?;
+        let status = self.consensus.status().borrow().clone();
+        // The beginning of a history, which the leader is about to record, ends all recorded rules.
+        let is_recorded = lineage.present() == epoch(status.term);
+        let known = known.filter(|_| is_recorded);
         let change = if is_costly { RuleChange::Costly } else { RuleChange::Usual };
-        if known.as_ref().is_none_or(|known| known.keep != keep) && self.consensus.status().borrow().is_led {
+        if known.as_ref().is_none_or(|known| known.keep != keep) && status.is_led && is_recorded {
             let command = Command::Storage(StorageCommand::Retain(series.clone(), change));
             if let Err(error) = self.proposer.propose(&format!("storage/{}", rand::random::<u64>()), command).await {
                 tracing::info!(?series, %error, "could not record a retention rule; the earlier one stays in force");

@@ -130,10 +130,12 @@ async fn it_is_deleted_while_its_node_is_down(cluster: &mut Cluster, guest: &Gue
     let client = cluster.client(1);
     let name = guest.name.parse()?;
     let deleting = client.vm(&name).await?.value;
-    assert_eq!(deleting.phase, Phase::Deleting, "name and address stay taken until the node has confirmed");
+    assert_eq!(deleting.phase, Phase::Deleting, "the address stays taken until the node has confirmed");
     assert_eq!(guest.process(cluster), Some(process), "only its own node can stop it");
-    let refused = cluster.waifuctl(3, &["create", "-t", "tiny", "-n", &guest.name, "--no-start"])?;
-    assert!(!refused.status.success());
+    ctl(cluster, 3, &["create", "-t", "tiny", "-n", &guest.name, "-N", "n3", "--no-start"])?;
+    assert_ne!(client.vm(&name).await?.value.ip, deleting.ip);
+    ctl(cluster, 3, &["delete", &guest.name, "--now", "--yes"])?;
+    let name = deleting.id.into();
 
     cluster.start_daemon(2)?;
     wait("the VM to be gone", async || client.vm(&name).await.err()?.problem().map(drop)).await?;

@@ -149,7 +149,10 @@ async fn running(cluster: &mut Cluster) -> Result<()> {
     goes_on(shell(cluster, SHOP).await?, "abc", 'd')?;
     assert_eq!(sh(cluster, "cksum base.qcow2 shop.qcow2")?, originals);
     assert!(virsh(cluster.host(2), &["list", "--autostart", "--name"])?.contains(SHOP));
-    assert_eq!(sh(cluster, &format!("find /var/lib/waifud /etc/libvirt -name '*{id}*'"))?, "");
+    let left = || sh(cluster, &format!("find /var/lib/waifud /etc/libvirt -name '*{id}*'"));
+    wait("its files to be gone", async || left().ok()?.is_empty().then_some(()))
+        .await
+        .with_context(|| format!("{:?}", left()))?;
     virsh(cluster.host(2), &["destroy", SHOP]).map(drop)
 }
 

@@ -81,6 +81,9 @@ pub struct Unrecorded {
     /// Its node.
     #[schema(value_type = String)]
     pub node: NodeName,
+    /// The address that its guest has.
+    #[schema(value_type = String)]
+    pub ip: std::net::Ipv4Addr,
     /// What the node has, as text for people.
     pub has: String,
 }

@@ -5,7 +5,7 @@
 //! name.
 
 use super::{
-    propose::{Author, expect},
+    propose::{self, Author, expect},
     vm_change::{about, find, shown, vm_of},
 };
 use crate::{
@@ -19,7 +19,7 @@ use axum::response::Response;
 use http::{HeaderMap, Method, StatusCode};
 use std::collections::BTreeMap;
 use waifud_api::disk::{AttachQuery, HostDisk};
-use waifud_model::{change::VmChange, command::Command, name::NodeName};
+use waifud_model::{change::VmChange, command::Command, level, name::NodeName};
 
 pub(crate) async fn run(
     app: &App,
@@ -56,6 +56,10 @@ pub(crate) async fn run(
     else {
         return refuse(format!("{} has a disk {disk} already", vm.name));
     };
+    // A file that gets its old name back stays marked as detached.
+    let (id, tried) = (vm.id, change.clone());
+    propose::dry_run(&app.consensus, &author.scope, level::FIRST, move |view| view.try_change(id, &tried, None))
+        .await?;
     let renamed = app.disks.rename(&file, vm.id, added).await.map_err(Failure::Disks)?;
     let command = Command::ChangeVm { vm: vm.id, change: Box::new(change), expect: Some(vm.generation) };
     match author.propose(&app.consensus, command).await {

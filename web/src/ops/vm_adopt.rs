@@ -11,18 +11,21 @@ use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
     command::Command,
     storage::{Lead, StorageCommand},
+    vm::Vm as Record,
 };
 
+/// VMs with a record come first, because they may have to give a name and an address to the others.
 pub(crate) fn list(view: &View<'_>) -> Result<Vec<Unrecorded>, ReadError> {
     let mut found = Vec::new();
     for ahead in view.all_ahead()?.into_iter().filter(|ahead| ahead.lead == Lead::Disks) {
         let record = view.vm(ahead.vm.id)?;
         let has = ahead.describe(record.as_ref());
-        let vm = record.unwrap_or(ahead.vm);
-        found.extend(view.node(vm.node)?.map(|node| Unrecorded { id: vm.id, name: vm.name, node: node.name, has }));
+        let (is_new, ip) = (record.is_none(), ahead.vm.ip);
+        let Record { id, name, node, .. } = record.unwrap_or(ahead.vm);
+        found.extend(view.node(node)?.map(|node| (is_new, Unrecorded { id, name, node: node.name, ip, has })));
     }
-    found.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(found)
+    found.sort_by_key(|(is_new, vm)| (*is_new, vm.name.clone()));
+    Ok(found.into_iter().map(|(_, vm)| vm).collect())
 }
 
 pub(crate) async fn run(app: &App, author: &Author, wanted: VmRef) -> Result<Done<Vm>, Failure> {

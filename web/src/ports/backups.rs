@@ -26,6 +26,11 @@ pub trait Backups: Send + Sync + fmt::Debug {
     /// Whether this node can reach a target; none if that is not known within a moment.
     async fn reach(&self, target: &Target) -> Option<Result<(), String>>;
 
+    /// Whether this cluster is a recovery drill, which changes nothing in its targets.
+    fn is_drill(&self) -> bool {
+        false
+    }
+
     /// The free space and the size of a target, if it is a directory that answers within a moment.
     async fn room(&self, _target: &Target) -> Option<(ByteSize, ByteSize)> {
         None

@@ -18,7 +18,7 @@ use waifud_model::{
     name::{NodeName, PoolName},
     observed::VmState,
     scope::Scope,
-    storage::PoolHealth,
+    storage::{Lead, PoolHealth},
     time::Timestamp,
     vm::{Phase, Vm},
 };
@@ -89,9 +89,10 @@ fn read_all(
     // Of several guests with one name, the one with the newest backup counts.
     let mut others: Vec<_> = backups.values().filter_map(|own| Some((backup::newest(own)?, own))).collect();
     others.sort_by_key(|(newest, _)| (newest.foreign, std::cmp::Reverse(newest.order)));
+    let is_adoptable = |vm| view.ahead(vm).map(|ahead| ahead.is_some_and(|ahead| ahead.lead == Lead::Disks));
     for (newest, own) in others {
         let Some(of) = &newest.of else { continue };
-        if !found.contains_key(&Some(of.name.clone())) && !view.was_deleted(of.vm)? {
+        if !found.contains_key(&Some(of.name.clone())) && !view.was_deleted(of.vm)? && !is_adoptable(of.vm)? {
             let status = BackupStatus {
                 vm: Some(of.name.clone()),
                 node: Some(newest.node.clone()),

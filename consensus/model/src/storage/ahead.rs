@@ -42,6 +42,9 @@ impl Ahead {
         parts.extend(added.map(|disk| format!("disk {} of {}", disk.name, disk.size)));
         let removed = known.data.iter().filter(|disk| self.vm.spec.hardware.disk(&disk.name).is_none());
         parts.extend(removed.map(|disk| format!("no disk {}", disk.name)));
+        if !record.has_guest_of(&self.vm) {
+            parts.push(format!("the name {} and the address {}", self.vm.name, self.vm.ip));
+        }
         if parts.is_empty() { "other disks, pools or firmware".to_owned() } else { parts.join(", ") }
     }
 }
@@ -56,6 +59,12 @@ impl Vm {
             self.power_at = other.power_at;
         }
         self
+    }
+
+    /// Whether it has the address and the guest's identity of `other`. Restoring a backup over a VM changes these.
+    #[must_use]
+    pub fn has_guest_of(&self, other: &Self) -> bool {
+        (self.ip, self.mac, self.guest_id()) == (other.ip, other.mac, other.guest_id())
     }
 
     /// With the disks of `other`, and all that belongs to their content.

@@ -63,6 +63,9 @@ pub(super) fn adopt(work: &mut Work<'_>, vm: VmId) -> Result<Reply, Stop> {
         Adoption::Changed(edit) => {
             let changes = adopted
                 .diff("phase", &edit.before.phase.word(), &edit.after.phase.word())
+                .diff("name", &edit.before.name, &edit.after.name)
+                .diff("ip", &edit.before.ip, &edit.after.ip)
+                .diff("mac", &edit.before.mac, &edit.after.mac)
                 .diff("disk_life", &edit.before.disk_life, &edit.after.disk_life)
                 .and(diff(&edit.before.spec, &edit.after.spec));
             changes::write(work, *edit, changes)

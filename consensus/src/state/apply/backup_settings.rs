@@ -16,7 +16,7 @@ use waifud_model::{
     event::{EventKind, Subject},
     name::TargetName,
     size::ByteSize,
-    storage::ScheduleTarget,
+    storage::{Retention, ScheduleTarget},
     time::Timestamp,
     token::Role,
 };
@@ -57,6 +57,8 @@ pub(super) fn begin_history(work: &mut Work<'_>, history: u64, at: Timestamp) ->
     if lineage.present() != history {
         lineage.0.push((history, at.max(work.now)));
         named::put(work.db, &lineage)?;
+        // The rules in force may have been larger than the state remembers.
+        named::all::<Retention>(work.view)?.iter().try_for_each(|retention| named::delete(work.db, retention))?;
         work.events.add(Subject::Cluster, EventKind::Changed, Changes::none().set("history", history))?;
     }
     Ok(Reply::Done)

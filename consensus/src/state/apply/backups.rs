@@ -19,6 +19,7 @@ use waifud_model::{
     level,
     name::TargetName,
     reject::Reject,
+    storage::Series,
     token::Role,
 };
 
@@ -131,6 +132,11 @@ fn sync(work: &mut Work<'_>, target: &TargetName, found: &[Backup], gone: &[Sha2
     for backup in found.iter().filter(|backup| backup.target == *target) {
         if work.view.backup(backup.id)?.is_none() {
             rows::backup::put(work.db, backup)?;
+            // The state is older than the target, so the rule in force may have been larger than it remembers.
+            let series = Series { vm: backup.of.as_ref().map(|of| of.vm), target: Some(target.clone()) };
+            if let Some(retention) = work.view.retention(&series)?.filter(|_| backup.scheduled) {
+                named::delete(work.db, &retention)?;
+            }
         }
     }
     for id in gone {

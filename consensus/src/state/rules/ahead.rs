@@ -51,10 +51,15 @@ pub(in crate::state) fn find(view: View<'_>, id: VmId) -> Result<Ahead, RuleErro
 /// Whether the record may become what the node has. The VM's address must no longer be withheld.
 pub(in crate::state) fn may_adopt(view: View<'_>, mut vm: Vm, now: Timestamp) -> Result<Adoption, RuleError> {
     if let Some(before) = view.vm(vm.id)? {
-        let mut after = before.clone().with_disks_of(&vm);
+        let mut after =
+            Vm { phase: Phase::Live, delete_now: false, removal: None, ..view.as_on_node(before.clone(), &vm)? };
         after.history.deletion = None;
-        let after = view.without_lost_images(Vm { phase: Phase::Live, delete_now: false, removal: None, ..after })?;
         return Ok(Adoption::Changed(Box::new(Edit { before, after })));
+    }
+    for other in view.all_ahead()? {
+        if let Some(replaced) = view.vm(other.vm.id)?.filter(|record| record.guest_id() == vm.guest_id()) {
+            bad("vm", format!("it has replaced another VM; first run: waifuctl adopt {}", replaced.id))?;
+        }
     }
     for other in [VmName::new(format!("{}-adopted", vm.name)).ok(), Some(vm.id.into())].into_iter().flatten() {
         if view.vm_by_name(&vm.name)?.is_some() {

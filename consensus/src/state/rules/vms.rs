@@ -66,7 +66,7 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
     // For changes, this check is part of applying the change.
     change::check(&create.spec)?;
     specification::fits(view, &node, create.id, &create.spec, create.desired, None)?;
-    let mut vm = create.record(free_address(view, &node, create.past.as_ref().map(|past| past.ip))?, now);
+    let mut vm = create.record(free_address(view, &node, create.id, create.past.as_ref().map(|past| past.ip))?, now);
     vm.history.deletion = None;
     // If another VM has its former MAC, the guest needs another instance-id to configure its network again.
     if vm.history.identity.is_some() && view.vm_by_mac(vm.mac)?.is_some() {
@@ -77,11 +77,15 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
 }
 
 /// The `former` address if it is free, otherwise the next free one.
-fn free_address(view: View<'_>, node: &Node, former: Option<Ipv4Addr>) -> Result<Ipv4Addr, RuleError> {
+fn free_address(view: View<'_>, node: &Node, id: VmId, former: Option<Ipv4Addr>) -> Result<Ipv4Addr, RuleError> {
     let last = view.last_guest_ip(node.id)?;
     let former = former.filter(|former| network::guest_addresses(node.subnet, None).any(|ip| ip == *former));
-    let withheld: BTreeSet<_> =
-        view.all_ahead()?.iter().flat_map(|Ahead { vm, .. }| [vm.ip, vm.mac.last_octets()]).collect();
+    let withheld: BTreeSet<_> = view
+        .all_ahead()?
+        .iter()
+        .filter(|ahead| ahead.vm.id != id)
+        .flat_map(|Ahead { vm, .. }| [vm.ip, vm.mac.last_octets()])
+        .collect();
     for ip in former.into_iter().chain(network::guest_addresses(node.subnet, last)) {
         if !withheld.contains(&ip) && !view.has_guest_ip(ip)? {
             return Ok(ip);

@@ -35,7 +35,7 @@ impl View<'_> {
     }
 
     /// A VM without the template versions that the state lacks. Its node keeps the image of the root disk anyway.
-    pub fn without_lost_images(&self, mut vm: Vm) -> Result<Vm, ReadError> {
+    fn without_lost_images(&self, mut vm: Vm) -> Result<Vm, ReadError> {
         let spec = &mut vm.spec;
         let is_gone =
             |image: &ImageRef| self.template_version(&image.template, image.version).map(|found| found.is_none());
@@ -45,6 +45,24 @@ impl View<'_> {
         }
         if spec.hardware.cd.as_ref().map(is_gone).transpose()? == Some(true) {
             spec.hardware.cd = None;
+        }
+        Ok(vm)
+    }
+
+    /// A record with the disks that its node has `here`. It also gets the guest's identity, unless another VM has that by now.
+    pub fn as_on_node(&self, record: Vm, here: &Vm) -> Result<Vm, ReadError> {
+        let mut vm = self.without_lost_images(record.with_disks_of(here))?;
+        if vm.has_guest_of(here) {
+            return Ok(vm);
+        }
+        let collides = |other: &Vm| other.ip == here.ip || other.mac == here.mac || other.guest_id() == here.guest_id();
+        if !self.vms_brief()?.iter().any(|other| other.vm.id != vm.id && collides(&other.vm)) {
+            vm = Vm { ip: here.ip, mac: here.mac, ..vm };
+            vm.history.identity = here.history.identity;
+            vm.spec.labels = here.spec.labels.clone();
+            if self.vm_by_name(&here.name)?.is_none() {
+                vm.name = here.name.clone();
+            }
         }
         Ok(vm)
     }

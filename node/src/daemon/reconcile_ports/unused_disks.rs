@@ -16,11 +16,13 @@ use waifud_model::{
     event::Subject,
     ids::{NodeId, VmId},
     size::ByteSize,
+    storage::{Ahead, Lead},
 };
 use waifud_storage::volumes::DiskFile;
 
 /// Maximum number of disks to list; the rest is only counted.
 const SHOWN: usize = 10;
+const ADOPT: &str = "waifuctl adopt";
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -39,6 +41,8 @@ pub(in crate::daemon) enum Owner {
     Elsewhere(String),
     /// The cluster has no record of it. Its last name, if an event still contains it.
     Unknown(Option<String>),
+    /// The cluster has no record of it, but this node has one that a user can adopt.
+    Adoptable(String),
     /// It was deleted, and its disks will be too.
     Deleted,
 }
@@ -48,6 +52,7 @@ impl Owner {
         Ok(match view.vm(vm)? {
             Some(record) if record.node == me => Self::Here(record.name.to_string()),
             Some(record) => Self::Elsewhere(record.name.to_string()),
+            None if let Some(Ahead { vm, lead: Lead::Disks }) = view.ahead(vm)? => Self::Adoptable(vm.name.to_string()),
             None if let Some(vm) = notes.unrecorded(view, vm)? => Self::Unknown(Some(vm.name.to_string())),
             None if view.was_deleted(vm)? => Self::Deleted,
             None => {
@@ -61,7 +66,7 @@ impl Owner {
     /// Its present or last known name.
     pub(in crate::daemon) fn name(&self) -> Option<&str> {
         match self {
-            Self::Here(name) | Self::Elsewhere(name) | Self::Unknown(Some(name)) => Some(name),
+            Self::Here(name) | Self::Elsewhere(name) | Self::Adoptable(name) | Self::Unknown(Some(name)) => Some(name),
             Self::Unknown(None) | Self::Deleted => None,
         }
     }
@@ -74,6 +79,7 @@ impl Owner {
             Self::Here(name) => format!("VM {name} no longer uses it"),
             Self::Elsewhere(name) => format!("VM {name} is on another node"),
             Self::Unknown(Some(name)) => format!("last known as VM {name}"),
+            Self::Adoptable(name) => format!("last known as VM {name}, which {ADOPT} brings back"),
             Self::Unknown(None) => "of an unknown VM".to_owned(),
         })
     }
@@ -82,7 +88,11 @@ impl Owner {
 /// The disks that no VM of this node uses, each with the reason.
 fn unused(disks: &[(DiskFile, Owner)]) -> Vec<(String, ByteSize)> {
     let with_reason = disks.iter().filter_map(|(disk, owner)| Some((disk, owner.why_unused(disk.is_kept)?)));
-    with_reason.map(|(disk, why)| (format!("{} ({}, {why})", disk.name(), disk.size), disk.size)).collect()
+    let place = |disk: &DiskFile| match (disk.name(), disk.path.display()) {
+        (name, path) if disk.path.ends_with(&name) => path.to_string(),
+        (name, path) => format!("{name} at {path}"),
+    };
+    with_reason.map(|(disk, why)| (format!("{} ({}, {why})", place(disk), disk.size), disk.size)).collect()
 }
 
 impl UnusedDisks {
@@ -110,7 +120,11 @@ fn judge(unused: &[(String, ByteSize)]) -> Finding {
         Check::Other,
         format!("{} disks that no VM of this node uses take {total}: {}{more}", unused.len(), shown.join(", ")),
         "no user asked for their deletion, so waifud keeps them: they may hold the only copy of a VM's data",
-        "give one to a VM of this node: waifuctl disk attach VM NAME FILE. Delete the others: waifuctl disk delete FILE",
+        if unused.iter().any(|(disk, _)| disk.contains(ADOPT)) {
+            ADOPT
+        } else {
+            "give one to a VM of this node: waifuctl disk attach VM NAME FILE. Delete the others: waifuctl disk delete FILE"
+        },
     )
 }
 
@@ -143,7 +157,7 @@ mod tests {
             pool: Default::default(),
             which: Some(waifud_storage::volumes::Which::Root(1)),
             vm: vm(n),
-            path: format!("/volumes/{n}.qcow2").into(),
+            path: format!("/volumes/{}.qcow2", vm(n)).into(),
             size: ByteSize::gib(1),
             changed_at: Timestamp(0),
             is_kept,
@@ -162,8 +176,8 @@ mod tests {
         assert_eq!(
             found.seen,
             format!(
-                "3 disks that no VM of this node uses take 3 GiB: {}.qcow2 (1 GiB, VM web-1 no longer uses it), \
-                 {}.qcow2 (1 GiB, last known as VM web-1), {}.qcow2 (1 GiB, of an unknown VM)",
+                "3 disks that no VM of this node uses take 3 GiB: /volumes/{}.qcow2 (1 GiB, VM web-1 no longer uses it), \
+                 /volumes/{}.qcow2 (1 GiB, last known as VM web-1), /volumes/{}.qcow2 (1 GiB, of an unknown VM)",
                 vm(1),
                 vm(2),
                 vm(4)

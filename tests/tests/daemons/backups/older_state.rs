@@ -9,7 +9,7 @@ use std::fs;
 use waifud_api::backup::Backup;
 use waifud_tests::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS, wait},
-    lab::{BackupTargets, Lab, program},
+    lab::{BackupTargets, Lab, ShiftedClock, program},
 };
 
 const CREATE: &str = "create -t disk -m 64M -d 1G --no-start -n";
@@ -18,17 +18,15 @@ const CREATE: &str = "create -t disk -m 64M -d 1G --no-start -n";
 async fn what_an_older_state_lacks_is_kept_and_adopted() -> Result<()> {
     let targets = BackupTargets::new()?;
     let mut cluster = Cluster::start_on(Lab::plain(2)?, 1, WITHOUT_GUESTS).await?;
-    ctl(&cluster, &format!("template add disk --file {}", disk_image(&targets.path(""))?.display()))?;
-    fs::write(
-        targets.path("nas.sheet"),
-        cluster.waifuctl(1, &["backup", "target", "add", "nas", &targets.text("nas")])?.stdout,
-    )?;
-    for name in ["db", "gone"] {
+    prepare(&cluster, &targets)?;
+    for name in ["db", "gone", "swap"] {
         ctl(&cluster, &format!("{CREATE} {name}"))?;
         ctl(&cluster, &format!("snapshot create {name} one"))?;
     }
     ctl(&cluster, "delete gone --yes")?;
+    ctl(&cluster, "backup create swap")?;
     ctl(&cluster, "backup create --cluster")?;
+    ctl(&cluster, "backup restore swap --yes")?;
     for line in ["snapshot restore db one --yes", "disk add db logs 16M", "resize db -d 2G", "undelete gone"] {
         ctl(&cluster, line)?;
     }
@@ -40,20 +38,23 @@ async fn what_an_older_state_lacks_is_kept_and_adopted() -> Result<()> {
     cluster.host(1).exec(program("waifud")?, ["restore", &targets.text("nas.sheet")])?;
     cluster.start_daemon(1)?;
     shows(&cluster, "doctor", "db (a newer root disk, disk logs of 16 MiB)").await?;
-    for name in ["db", "gone", "young"] {
+    for name in ["db", "gone", "young", "swap"] {
         shows(&cluster, "adopt --dry-run", &format!("{name} on n1")).await?;
     }
     for line in ["snapshot restore db one --yes", "reinit db --yes", "disk add db more 16M"] {
         refused(&cluster, line, "waifuctl adopt db")?;
     }
+    shows(&cluster, "adopt --dry-run", "the name swap-old").await?;
+    assert!(ctl(&cluster, "backup restore --lost --dry-run")?.contains("no lost VM"));
     ctl(&cluster, &format!("{CREATE} next"))?;
     ctl(&cluster, "backup create db")?;
-    let all = backups(&cluster, 1, 3).await?;
+    let all = backups(&cluster, 1, 4).await?;
     assert!(all.iter().all(|backup| !backup.foreign) && all.iter().any(|backup| backup.disks.len() == 2), "{all:?}");
 
     ctl(&cluster, "adopt")?;
     for was in before {
         let vm = cluster.client(1).vm(&was.name).await?.value;
+        assert_eq!(vm.instance_id, was.instance_id);
         assert_eq!((vm.id, vm.ip, vm.disk, vm.hardware.disks), (was.id, was.ip, was.disk, was.hardware.disks));
     }
     ctl(&cluster, "disk remove db logs --yes")?;
@@ -73,7 +74,7 @@ async fn copies_are_told_apart(mut cluster: Cluster, targets: &BackupTargets) ->
     cluster.configure(2, WITHOUT_GUESTS)?;
     cluster.host(2).exec(program("waifud")?, ["restore", &targets.text("nas.sheet"), "--drill", "--name", "n1"])?;
     cluster.start_daemon(2)?;
-    let all = backups(&cluster, 2, 3).await?;
+    let all = backups(&cluster, 2, 4).await?;
     assert_eq!(all.iter().filter(|backup| backup.foreign).count(), 1, "only that of the other new history: {all:?}");
     let output = cluster.waifuctl(2, &["backup", "create", "--cluster"])?;
     ensure!(!output.status.success() && String::from_utf8(output.stderr)?.contains("recovery drill"));
@@ -84,7 +85,7 @@ async fn copies_are_told_apart(mut cluster: Cluster, targets: &BackupTargets) ->
     let create = || cluster.waifuctl(2, &["backup", "create", "--cluster"]).ok().filter(|made| made.status.success());
     wait("a backup of the copy", async || create()).await?;
     ctl(&cluster, &format!("backup target add nas {} --read-only", targets.text("nas")))?;
-    let all = backups(&cluster, 1, 4).await?;
+    let all = backups(&cluster, 1, 5).await?;
     let foreign = all.iter().find(|backup| backup.foreign).context("no backup is marked")?;
     let status = cluster.client(1).backup_status().await?.value;
     assert!(foreign.vm.is_none() && status[0].newest.as_ref().is_some_and(|newest| !newest.foreign), "{status:?}");
@@ -93,4 +94,44 @@ async fn copies_are_told_apart(mut cluster: Cluster, targets: &BackupTargets) ->
         refused(&cluster, line, "read-only")?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn smaller_rules_of_an_older_state_wait() -> Result<()> {
+    let (targets, lab) = (BackupTargets::new()?, Lab::plain(1)?);
+    let mut clock = ShiftedClock::new(&lab)?;
+    let mut cluster = Cluster::start_with_clock(lab, WITHOUT_GUESTS, &clock).await?;
+    prepare(&cluster, &targets)?;
+    ctl(&cluster, &format!("{CREATE} db"))?;
+    let schedule = |cluster: &Cluster, keep| {
+        ["snapshot", "backup"]
+            .iter()
+            .try_for_each(|what| ctl(cluster, &format!("{what} schedule db --every 1h --keep {keep}")).map(drop))
+    };
+    schedule(&cluster, "1h")?;
+    backups(&cluster, 1, 1).await?;
+    shows(&cluster, "snapshot list db", "scheduled").await?;
+    ctl(&cluster, "backup create --cluster")?;
+    schedule(&cluster, "4h")?;
+    clock.advance(1)?;
+    schedule(&cluster, "5h")?;
+    backups(&cluster, 1, 3).await?;
+    let count = async || Some(ctl(&cluster, "snapshot list db").ok()?.matches("scheduled").count());
+    wait("the second snapshot", async || count().await.filter(|count| *count == 2)).await?;
+
+    cluster.daemon(1).terminate(SOON)?;
+    cluster.host(1).exec(program("waifud")?, ["restore", &targets.text("nas.sheet")])?;
+    cluster.start_daemon(1)?;
+    for what in ["backup", "snapshot"] {
+        shows(&cluster, "doctor", &format!("a smaller rule deletes 1 {what} of db")).await?;
+    }
+    shows(&cluster, "history db", "backups in nas: keep 1h takes effect in seven days").await?;
+    backups(&cluster, 1, 3).await.map(drop)
+}
+
+/// Adds the template `disk`, and the target `nas` with its sheet.
+fn prepare(cluster: &Cluster, targets: &BackupTargets) -> Result<()> {
+    ctl(cluster, &format!("template add disk --file {}", disk_image(&targets.path(""))?.display()))?;
+    let added = cluster.waifuctl(1, &["backup", "target", "add", "nas", &targets.text("nas")])?;
+    Ok(fs::write(targets.path("nas.sheet"), added.stdout)?)
 }

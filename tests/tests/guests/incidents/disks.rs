@@ -67,25 +67,12 @@ async fn disks_and_guests_survive_old_or_lost_state() -> Result<()> {
     disks_are_kept(&mut cluster, &young).await?;
     let report = doctor(&cluster)?;
     assert!(report.contains("last known as") || report.contains("unknown VM"), "{report}");
-    // Change the record until its generation is newer than that of the running guest.
-    for description in ["a", "b", "c"] {
-        ctl(&cluster, 1, &["set", "old", "--description", description, "--no-wait"])?;
-    }
-    let client = cluster.client(1);
     wait("the disk without a record", async || {
-        let changes = client.vm(&"old".parse().ok()?).await.ok()?.value.status.changes;
-        changes.into_iter().find(|change| change.why.contains("nobody removed this disk"))
+        doctor(&cluster).ok()?.contains("old (disk data of 64 MiB)").then_some(())
     })
     .await?;
     assert_eq!([&old, &young].map(|guest| guest.process(&cluster)), before, "no guest was stopped");
-    // The old state does not know the guest `young`, and gives its address to the next VM.
-    ctl(&cluster, 1, &["create", "-t", "tiny", "-n", "next", "-m", "64M", "--no-wait"])?;
-    wait("the address conflict to be reported", async || {
-        let trouble = client.vm(&"next".parse().ok()?).await.ok()?.value.status.last_error?;
-        trouble.message.contains("is in use by another guest").then_some(())
-    })
-    .await?;
-    ctl(&cluster, 1, &["delete", "next", "--yes"])?;
+    addresses_are_withheld(&cluster, [&old, &young]).await?;
 
     cluster.daemon(1).terminate(SOON)?;
     fs::remove_dir_all(&state)?;
@@ -95,8 +82,19 @@ async fn disks_and_guests_survive_old_or_lost_state() -> Result<()> {
         disks_are_kept(&mut cluster, guest).await?;
     }
     assert_eq!([&old, &young].map(|guest| guest.process(&cluster)), before, "no guest was stopped");
+    addresses_are_withheld(&cluster, [&old, &young]).await?;
     assert_eq!(self::disks(&cluster)?, disks);
     Ok(())
+}
+
+async fn addresses_are_withheld(cluster: &Cluster, guests: [&Guest; 2]) -> Result<()> {
+    let is_reported = || Some(ctl(cluster, 1, &["events", "-o", "json"]).ok()?.matches("report_ahead").count() >= 2);
+    wait("the node's reports", async || is_reported()?.then_some(())).await?;
+    let image = waifud_tests::lab::tiny_image()?;
+    ctl(cluster, 1, &["template", "add", "tiny", "--file", &image.display().to_string(), "--if-not-exists"])?;
+    let next = tiny(cluster, "next", "n1", &[]).await?;
+    ensure!(guests.iter().all(|guest| guest.ip != next.ip));
+    ctl(cluster, 1, &["delete", "next", "--now", "--yes"]).map(drop)
 }
 
 /// Waits until the node has logged that it keeps the disks of this unknown VM, and the doctor lists them.

@@ -61,7 +61,7 @@ async fn guests_keep_running_during_recovery_and_restore() -> Result<()> {
     ensure!(old.process(&cluster).is_none());
     ctl(&cluster, 3, &["start", "old"])?;
     ctl(&cluster, 3, &["adopt"])?;
-    ensure!(ctl(&cluster, 3, &["disk", "list", "old"])?.contains("logs"));
+    ensure!(ctl(&cluster, 3, &["show", "old"])?.contains("logs"));
     ensure!(!ctl(&cluster, 3, &["disk", "list", "--unclaimed"])?.contains(&old.id));
     Ok(())
 }

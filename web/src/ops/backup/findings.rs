@@ -8,6 +8,7 @@ use waifud_api::{
     doctor::{Check, Finding},
 };
 use waifud_model::{
+    backup::Target,
     backup::{Coverage, VANISHED},
     scope::Scope,
 };
@@ -27,6 +28,26 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     let mut found = Vec::new();
     if targets.is_empty() || !scope.is_whole() {
         return Ok(found);
+    }
+    if app.backups.is_drill() {
+        let remedy =
+            "to keep this cluster in place of its original: rm /var/lib/waifud/cluster/drill; systemctl restart waifud";
+        found.push(warning(
+            "this cluster is a recovery drill".to_owned(),
+            "it makes no backups, and the other nodes refuse it",
+            remedy,
+        ));
+    }
+    let schedules = app.consensus.read(|view| view.backup_schedules()).await?;
+    for Target { name, .. } in targets.iter().filter(|target| target.read_only) {
+        if schedules.iter().any(|schedule| schedule.target == *name) {
+            let remedy = format!("waifuctl backup target add {name} LOCATION --read-only=false");
+            found.push(warning(
+                format!("the target {name} is read-only, but has schedules"),
+                "they make no backups",
+                remedy,
+            ));
+        }
     }
     for (target, reached) in targets.iter().zip(join_all(targets.iter().map(|target| app.backups.reach(target))).await)
     {

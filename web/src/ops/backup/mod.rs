@@ -85,6 +85,11 @@ pub(crate) async fn create(
 
 /// Deletes a backup. Also returns a warning if its target still has it.
 pub(crate) async fn delete(app: &App, author: &Author, backup: Backup) -> Result<(Done<()>, Option<String>), Failure> {
+    if app.backups.is_drill() {
+        return Err(
+            BackupsError::Invalid("this cluster is a recovery drill, so it deletes no backups".to_owned()).into()
+        );
+    }
     let guest = backup.guest();
     let vm = app
         .consensus

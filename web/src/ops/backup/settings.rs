@@ -78,7 +78,10 @@ pub(crate) async fn set_target(
     let unlisted = if is_new { None } else { app.backups.sync(&target(app, Some(name.clone())).await?).await.err() };
     let warning = unlisted
         .map(|error| format!("its backups are not listed yet; try waifuctl backup target prune {name}: {error}"));
-    Ok((shown(app, done, name).await?, warning))
+    let is_scheduled = app.consensus.read(|view| view.backup_schedules()).await?.iter().any(|one| one.target == name);
+    let stopped =
+        (read_only && is_scheduled).then(|| format!("the schedules into {name} make no backups while it is read-only"));
+    Ok((shown(app, done, name).await?, warning.or(stopped)))
 }
 
 /// 128 random bits, in groups that are easy to copy by hand.
