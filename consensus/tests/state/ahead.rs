@@ -30,10 +30,10 @@ fn record(bench: &Bench, n: u8) -> Vm {
 /// Gives each table of the third level a row. VM 0 must have a schedule of backups into `nas`.
 pub(crate) fn fill_tables(bench: &mut Bench) {
     by_owner(bench, Command::RaiseFeatureLevel(3));
+    by_owner(bench, Command::Backup(BackupCommand::BeginHistory(7, START)));
     let series = Series { vm: Some(vm_id(0)), target: "nas".parse().ok() };
     bench.done(Command::Storage(StorageCommand::Retain(series, RuleChange::Now)));
     by_owner(bench, report(record(bench, 0), Lead::Disks));
-    by_owner(bench, Command::Backup(BackupCommand::BeginHistory(7, START)));
 }
 
 fn with_vm() -> Bench {

@@ -27,7 +27,7 @@ pub(crate) async fn list(context: &Context, unclaimed: bool, select: &Select) ->
 
 pub(crate) async fn attach(context: &Context, vm: VmName, disk: DiskName, file: &str) -> Result<(), Failure> {
     let all = context.value(context.client.disks().await?);
-    let HostDisk { node, .. } = unused(&all, file)?;
+    let HostDisk { node, file, .. } = unused(&all, file)?;
     let to = AttachQuery { vm, disk };
     let mut vm = context.value(wait::accepted(context.client.attach_disk(node, file, &to)).await?);
     if context.wait {
