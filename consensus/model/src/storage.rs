@@ -8,7 +8,7 @@ mod retention;
 mod schedule;
 
 pub use ahead::{Ahead, Lead};
-pub use history::{Deletion, DiskHistory, DiskSet, Identity, Restore};
+pub use history::{Deletion, DiskHistory, DiskSet, Identity, Orphans, Restore};
 pub use retention::{EARLIER_RULE_LASTS, Retention, RuleChange, Series};
 pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget};
 

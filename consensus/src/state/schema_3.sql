@@ -17,3 +17,9 @@ CREATE TABLE lineage (
     name   TEXT NOT NULL PRIMARY KEY,
     record BLOB NOT NULL
 ) STRICT;
+
+-- The detached disks of deleted VMs, by VM.
+CREATE TABLE orphans (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;

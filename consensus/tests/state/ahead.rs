@@ -34,6 +34,13 @@ pub(crate) fn fill_tables(bench: &mut Bench) {
     let series = Series { vm: Some(vm_id(0)), target: "nas".parse().ok() };
     bench.done(Command::Storage(StorageCommand::Retain(series, RuleChange::Now)));
     by_owner(bench, report(record(bench, 0), Lead::Disks));
+    let name: waifud_model::name::DiskName = "data".parse().unwrap();
+    let change = VmChange { disks: [(name.clone(), Some(ByteSize::gib(1)))].into(), ..VmChange::default() };
+    bench.done(create(5, 0));
+    bench.done(Command::ChangeVm { vm: vm_id(5), change: Box::new(change), expect: None });
+    bench.done(Command::Storage(StorageCommand::Detach { vm: vm_id(5), disk: name, expect: None }));
+    bench.done(Command::DeleteVm { vm: vm_id(5), expect: None, now: true });
+    by_owner(bench, Command::ConfirmVmGone { vm: vm_id(5) });
 }
 
 fn with_vm() -> Bench {

@@ -186,6 +186,10 @@ fn disk_that_a_restore_detaches_counts_until_it_is_gone() {
     bench.by(bearer(), Command::Storage(restore)).unwrap();
     assert!(refused(&mut bench, add.clone()).contains("11 GiB in use"));
     let forget = StorageCommand::ForgetDetached(vm_id(0), record(&bench).history.detached.remove(0));
+    bench.by(bearer(), Command::DeleteVm { vm: vm_id(0), expect: None, now: true }).unwrap();
+    bench.by(Actor::Node(node_id(0)), Command::ConfirmVmGone { vm: vm_id(0) }).unwrap();
+    bench.by(bearer(), create(0, 0)).unwrap();
+    assert!(refused(&mut bench, add.clone()).contains("11 GiB in use"), "it outlives its VM");
     bench.by(Actor::Node(node_id(0)), Command::Storage(forget)).unwrap();
     bench.by(bearer(), add).unwrap();
 }

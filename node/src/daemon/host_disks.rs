@@ -209,10 +209,19 @@ impl Disks for NodeDisks {
 
     async fn forget_detached(&self, vm: VmId, file: &str) {
         let forget = async {
-            let record = self.unused_disks.consensus.read(move |view| view.vm(vm)).await?;
-            let mut detached = record.into_iter().flat_map(|record| record.history.detached);
-            if let Some(disk) = detached.find(|disk| Which::Data(disk.into()).file(vm) == file) {
-                let command = Command::Storage(StorageCommand::ForgetDetached(vm, disk));
+            let read = self.unused_disks.consensus.read(move |view| Ok((view.vm(vm)?, view.orphans()?)));
+            // The file of an orphan has the id of no VM.
+            let candidates: Vec<_> = match read.await? {
+                (Some(record), _) => vec![(vm, record.history.detached)],
+                (None, all) => {
+                    let here = all.into_iter().filter(|orphans| orphans.node == self.unused_disks.me);
+                    here.map(|orphans| (orphans.vm, orphans.disks)).collect()
+                }
+            };
+            let mut detached =
+                candidates.into_iter().flat_map(|(of, disks)| disks.into_iter().map(move |disk| (of, disk)));
+            if let Some((of, disk)) = detached.find(|(_, disk)| Which::Data(disk.into()).file(vm) == file) {
+                let command = Command::Storage(StorageCommand::ForgetDetached(of, disk));
                 self.unused_disks.storage.jobs().await?.proposer.propose(&format!("detached/{file}"), command).await?;
             }
             Ok::<_, DisksError>(())

@@ -4,7 +4,8 @@ use super::Schedule;
 use crate::{
     backup::BackupSchedule,
     hardware::{DataDisk, Firmware},
-    ids::{Generation, SnapshotId, VmId},
+    ids::{Generation, NodeId, SnapshotId, VmId},
+    labels::Labels,
     name::{DiskName, PoolName, VmName},
     size::ByteSize,
     vm::{ImageRef, Mac, Vm, VmSpec},
@@ -110,6 +111,19 @@ pub struct Deletion {
     pub schedule: Option<Schedule>,
     /// Its own schedules of backups.
     pub backup_schedules: Vec<BackupSchedule>,
+}
+
+/// The detached disks of a VM that was deleted. They still count in the quotas of its labels. Since feature level 3.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Orphans {
+    /// The VM.
+    pub vm: VmId,
+    /// The node that has the disks.
+    pub node: NodeId,
+    /// The VM's last labels.
+    pub labels: Labels,
+    /// Those that no user has deleted or attached yet.
+    pub disks: Vec<DataDisk>,
 }
 
 /// See the module.

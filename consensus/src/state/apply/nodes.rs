@@ -168,6 +168,9 @@ pub(super) fn remove(work: &mut Work<'_>, id: NodeId, force: bool) -> Result<Rep
         vms::delete_record(work, vm)?;
     }
     super::ahead::forget_node(work, id)?;
+    for orphans in work.view.orphans()?.iter().filter(|orphans| orphans.node == id) {
+        rows::named::delete(work.db, orphans)?;
+    }
     rows::node::delete(work.db, id)?;
     if work.level >= level::SECOND {
         // Anyone with access to the machine may have read the join tokens there.

@@ -13,10 +13,13 @@ use super::{
 use waifud_model::{
     command::Reply,
     event::{EventKind, Subject},
-    ids::NodeId,
+    hardware::DataDisk,
+    ids::{NodeId, VmId},
     name::SnapshotName,
     reject::Reject,
-    storage::{NodePools, Retention, RuleChange, Schedule, ScheduleTarget, Series, StorageCommand, StorageEvent},
+    storage::{
+        NodePools, Orphans, Retention, RuleChange, Schedule, ScheduleTarget, Series, StorageCommand, StorageEvent,
+    },
     token::Role,
 };
 
@@ -40,14 +43,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
         StorageCommand::ReportAhead(report) => ahead::report(work, report),
         StorageCommand::ForgetAhead(vm) => ahead::forget(work, *vm),
         StorageCommand::Adopt(vm) => ahead::adopt(work, *vm),
-        StorageCommand::ForgetDetached(vm, disk) => {
-            let before = vms::find_changeable(work.view, *vm, None)?;
-            work.caller.owner(before.node)?;
-            let mut after = before.clone();
-            after.history.detached.retain(|other| other != disk);
-            let changes = Changes::none().unset("detached", &disk.name);
-            changes::write(work, vms::Edit { before, after }, changes)
-        }
+        StorageCommand::ForgetDetached(vm, disk) => forget_detached(work, *vm, disk),
         StorageCommand::Record { vm, event } => {
             work.caller.operator_or_node()?;
             let vm = vms::find(work.view, *vm)?;
@@ -62,6 +58,22 @@ pub(super) fn apply(work: &mut Work<'_>, command: &StorageCommand) -> Result<Rep
             Ok(Reply::Vm(Box::new(vm)))
         }
     }
+}
+
+fn forget_detached(work: &mut Work<'_>, vm: VmId, disk: &DataDisk) -> Result<Reply, Stop> {
+    let changes = Changes::none().unset("detached", &disk.name);
+    let orphans = named::one::<Orphans>(work.view, &vm.to_string())?;
+    let Some(mut orphans) = orphans.filter(|orphans| orphans.disks.contains(disk)) else {
+        let before = vms::find_changeable(work.view, vm, None)?;
+        work.caller.owner(before.node)?;
+        let mut after = before.clone();
+        after.history.detached.retain(|other| other != disk);
+        return changes::write(work, vms::Edit { before, after }, changes);
+    };
+    work.caller.owner(orphans.node)?;
+    orphans.disks.retain(|other| other != disk);
+    if orphans.disks.is_empty() { named::delete(work.db, &orphans) } else { named::put(work.db, &orphans) }?;
+    Ok(Reply::Done)
 }
 
 fn retain(work: &mut Work<'_>, series: &Series, change: RuleChange) -> Result<Reply, Stop> {

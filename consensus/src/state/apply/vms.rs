@@ -11,7 +11,7 @@ use waifud_model::{
     ids::{Generation, VmId},
     level,
     name::VmName,
-    storage::{Deletion, Schedule, ScheduleTarget, Series},
+    storage::{Deletion, Orphans, Schedule, ScheduleTarget, Series},
     token::Role,
     vm::{Console, Phase, Vm, VmSpec},
 };
@@ -105,6 +105,11 @@ pub(super) fn open_console(work: &mut Work<'_>, id: VmId, console: Console) -> R
 pub(super) fn confirm_gone(work: &mut Work<'_>, id: VmId) -> Result<Reply, Stop> {
     let node = work.caller.node()?;
     let vm = rules::vms::may_confirm_deletion(work.view, id, node)?;
+    if work.level >= level::THIRD && !vm.history.detached.is_empty() {
+        let earlier = rows::named::one::<Orphans>(work.view, &id.to_string())?.map(|earlier| earlier.disks);
+        let disks = [earlier.unwrap_or_default(), vm.history.detached.clone()].concat();
+        rows::named::put(work.db, &Orphans { vm: id, node, labels: vm.spec.labels.clone(), disks })?;
+    }
     delete_record(work, &vm)?;
     Ok(Reply::Done)
 }

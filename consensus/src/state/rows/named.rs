@@ -10,7 +10,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use waifud_model::{
     backup::Lineage,
     level,
-    storage::{Ahead, Retention, Schedule, Series},
+    storage::{Ahead, Orphans, Retention, Schedule, Series},
     template::{CatalogEntry, Claim, TemplateSettings},
 };
 
@@ -69,6 +69,15 @@ impl Named for Ahead {
 
     fn name(&self) -> String {
         self.vm.id.to_string()
+    }
+}
+
+impl Named for Orphans {
+    const TABLE: &'static str = "orphans";
+    const SINCE: u32 = level::THIRD;
+
+    fn name(&self) -> String {
+        self.vm.to_string()
     }
 }
 

@@ -48,7 +48,9 @@ pub(in crate::state) fn allow(
     all.retain(|brief| scope.has(&brief.vm.spec.labels));
     let kept: ByteSize = all.iter().filter(|_| counts_detached).map(|brief| brief.vm.history.detached_size()).sum();
     let others: Usage = all.iter().filter(|brief| brief.vm.id != id).map(|brief| Usage::of(&brief.vm.spec)).sum();
-    let others = others.and_disks(kept.saturating_sub(detached));
+    let orphans = view.orphans()?.into_iter().filter(|orphans| scope.has(&orphans.labels));
+    let orphaned: ByteSize = orphans.flat_map(|orphans| orphans.disks).map(|disk| disk.size).sum();
+    let others = others.and_disks(kept.saturating_sub(detached) + orphaned);
     match limits.quota.excess(others, before, after) {
         Some(excess) => Err(Reject::OverQuota { scope: scope.clone(), excess }.into()),
         None => Ok(()),

@@ -37,6 +37,10 @@ pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm, now: Times
     let mut vm = may_add(view, create, now)?;
     if create.past.is_some() {
         unshare_guest(view, &mut vm, None)?;
+        // With its deletion, they have become orphans.
+        if view.level()? >= level::THIRD && view.was_deleted(vm.id)? {
+            vm.history.detached.clear();
+        }
     }
     Ok(vm)
 }

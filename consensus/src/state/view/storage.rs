@@ -14,13 +14,18 @@ use waifud_model::{
     level,
     name::PoolName,
     size::ByteSize,
-    storage::{Ahead, Retention, Schedule, Series},
+    storage::{Ahead, Orphans, Retention, Schedule, Series},
     vm::{ImageRef, Vm},
 };
 
 impl View<'_> {
     /// The schedules of snapshots, sorted by target.
     pub fn schedules(&self) -> Result<Vec<Schedule>, ReadError> {
+        named::all(*self)
+    }
+
+    /// The detached disks of deleted VMs.
+    pub fn orphans(&self) -> Result<Vec<Orphans>, ReadError> {
         named::all(*self)
     }
 
