@@ -25,7 +25,7 @@ use waifud_api::{
     headers::{IDEMPOTENCY_KEY, VM_ID},
     paths, vm as wire,
 };
-use waifud_model::{ids::NodeId, level, name::NodeName, node::Node, observed::VmState, vm::Vm};
+use waifud_model::{ids::NodeId, level, name::NodeName, node::Node, observed::VmState, storage::Lead, vm::Vm};
 
 /// The header of a forwarded request.
 pub(crate) const HOPS: &str = "waifu-hops";
@@ -189,6 +189,17 @@ pub(crate) async fn send_to(
 
 /// Completes `shown` with what the owner of `vm` knows.
 pub(crate) async fn complete(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, shown: &mut wire::Vm) {
+    add_details(app, caller, headers, vm, shown).await;
+    let id = vm.id;
+    match app.consensus.read(move |view| view.ahead(id)).await {
+        Ok(ahead) => {
+            shown.status.ahead = ahead.filter(|ahead| ahead.lead == Lead::Disks).map(|ahead| ahead.describe(Some(vm)));
+        }
+        Err(error) => tracing::warn!(%error, vm = %vm.name, "could not read whether a VM's node is ahead"),
+    }
+}
+
+async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, shown: &mut wire::Vm) {
     if vm.node == app.node {
         if let Some(OwnerDetails { last_error, changes, doing, held, restarts }) = app.tasks.details(vm.id) {
             let status = &mut shown.status;

@@ -24,7 +24,7 @@ pub(crate) struct VmRef {
 }
 
 impl VmRef {
-    fn new(name: VmName, headers: &HeaderMap) -> Result<Self, Failure> {
+    pub(crate) fn new(name: VmName, headers: &HeaderMap) -> Result<Self, Failure> {
         let Some(value) = headers.get(VM_ID) else {
             return Ok(Self { name, expected: conditional::vms_in_if_match(headers)? });
         };

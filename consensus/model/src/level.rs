@@ -32,6 +32,7 @@ impl Command {
             | Self::Backup(BackupCommand::SetTarget { read_only: true, .. }) => THIRD,
             Self::Backup(BackupCommand::Sync { found, .. }) if found.iter().any(|backup| backup.foreign) => THIRD,
             Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.history.deletion.is_some()) => THIRD,
+            Self::CreateVm(create) if create.beside_at_most.is_some() => THIRD,
             Self::SetPower { asked: Some(_), .. }
             | Self::DeleteVm { now: true, .. }
             | Self::DeleteDisk { .. }

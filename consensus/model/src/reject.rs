@@ -186,6 +186,9 @@ pub enum Reject {
         /// How much is unallocated; bytes or CPUs.
         free: u64,
     },
+    /// See [`CreateVm::beside_at_most`](crate::command::CreateVm::beside_at_most). Since feature level 3.
+    #[error("node {0} has got other VMs since it was chosen")]
+    Crowded(NodeId),
     /// The peer does not exist.
     #[error("there is no peer {0}")]
     NoSuchPeer(PeerName),

@@ -374,6 +374,7 @@ pub(crate) mod samples {
             spec: VmSpec::new(1, ByteSize::mib(512), ByteSize::gib(10), image),
             desired: Desired::Running,
             past: None,
+            beside_at_most: None,
         };
         create.record(Ipv4Addr::new(10, 77, 1, 2), Timestamp(0))
     }

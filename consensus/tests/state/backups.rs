@@ -294,6 +294,7 @@ fn commands_of_the_third_level_keep_their_bytes() {
             found: vec![Backup { foreign: true, ..backup(1) }],
             gone: vec![],
         }),
+        Command::CreateVm(Box::new(CreateVm { beside_at_most: Some(2), ..vm(1, 0) })),
     ];
     assert!(commands.iter().all(|command| command.level() == 3));
     let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");

@@ -216,6 +216,7 @@ pub(crate) fn vm(n: u8, node: u8) -> CreateVm {
         spec: spec(),
         desired: Desired::Running,
         past: None,
+        beside_at_most: None,
     }
 }
 

@@ -18,7 +18,11 @@ use crate::{
     wait,
 };
 use choice::{Choice, FileChoice};
-use std::{collections::BTreeSet, path::PathBuf, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::Duration,
+};
 use waifud_api::{
     backup::{Backup, BackupFileQuery, BackupQuery, BackupsQuery, VerifyQuery},
     client::{Answer, ClientError},
@@ -274,6 +278,16 @@ async fn list(context: &Context, vm: Option<VmName>) -> Result<(), Failure> {
             "of an earlier VM with that name: {}{more}",
             earlier[..earlier.len().min(NAMED)].join(", ")
         ));
+    }
+    let mut gone = BTreeMap::<_, BTreeSet<_>>::new();
+    for (name, id) in
+        backups.iter().filter(|backup| backup.former).filter_map(|backup| backup.vm.as_ref().zip(backup.vm_id))
+    {
+        gone.entry(name).or_default().insert(id.to_string());
+    }
+    for (name, ids) in gone.into_iter().filter(|(_, ids)| ids.len() > 1).take(NAMED) {
+        let ids = Vec::from_iter(ids).join(", ");
+        context.hint(&format!("several earlier VMs were called {name}; backup list and restore take their ids: {ids}"));
     }
     all.retain(|status| vm.is_none() || status.vm == vm);
     let gaps = [

@@ -166,6 +166,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
             "fetching",
             vm.status.fetching.map(|far| format!("{} of {}", style.size(far.done), style.size(far.total))),
         )
+        .with_some("not recorded", vm.status.ahead.as_ref().map(|has| format!("{has}; waifuctl adopt {}", vm.name)))
         .with_some("held up", vm.status.held.as_ref())
         .with_each("pending", vm.status.changes.iter().map(pending))
         .with_some("restarts", Some(vm.status.restarts).filter(|count| *count > 0))

@@ -42,6 +42,13 @@ pub(super) fn verdict(goal: Goal, before: (Desired, Generation), vm: &Vm) -> Ver
     if vm.desired != before.0 && vm.generation != before.1 && Some(vm.desired) == against {
         return Verdict::Never("someone has requested the opposite".to_owned());
     }
+    // The node's report raises the generation. After it, changes of disks are refused at once.
+    if let Some(has) = vm.status.ahead.as_ref().filter(|_| goal == Goal::Settled && vm.generation != before.1) {
+        return Verdict::Never(format!(
+            "an older state was put back, and its node has {has}; run waifuctl adopt {}, then repeat a change of disks",
+            vm.name
+        ));
+    }
     match (goal, state) {
         (Goal::Running, VmState::Running) | (Goal::Stopped, VmState::Stopped) | (Goal::Paused, VmState::Paused)
             if !vm.status.pending =>

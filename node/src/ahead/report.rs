@@ -4,6 +4,7 @@ use super::{Note, Notes};
 use crate::{daemon::doctor::Probe, jobs::Jobs};
 use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, sync::Arc, time::Duration};
+use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{files, mutex::lock};
 use waifud_consensus::state::{ReadError, View};
@@ -16,6 +17,10 @@ use waifud_model::{
 
 /// How long to wait for a leader, and how often to compare while this node is ahead.
 const AGAIN: Duration = Duration::from_secs(2);
+/// How often to ask while the daemon starts.
+const SOON: Duration = Duration::from_millis(200);
+/// How long guests wait for the first report.
+const REPORTED_WITHIN: Duration = Duration::from_secs(5);
 /// How often to look for notes that are no longer needed.
 const SWEEP: Duration = Duration::from_mins(10);
 /// The most VMs in a finding.
@@ -27,7 +32,7 @@ impl Notes {
         while !self.is_current() {
             match self.consensus.linearize(AGAIN).await {
                 Ok(_) => self.set_current(),
-                Err(_) => tokio::time::sleep(AGAIN).await,
+                Err(_) => tokio::time::sleep(SOON).await,
             }
         }
         loop {
@@ -39,6 +44,24 @@ impl Notes {
                 () = tokio::time::sleep(if is_busy { AGAIN } else { SWEEP }) => {}
                 () = self.deleting.notified(), if !is_busy => {}
             }
+        }
+    }
+
+    /// Waits a while for the state to know where this node is ahead. A client that waits for a change of disks would
+    /// otherwise see the VM settled, before it can learn that the change was not made.
+    pub(crate) async fn until_reported(self: &Arc<Self>) -> Result<(), waifud_consensus::ReadError> {
+        let deadline = Instant::now() + REPORTED_WITHIN;
+        loop {
+            let this = Arc::clone(self);
+            let is_reported = self.consensus.read(move |view| {
+                let recorded = view.all_ahead()?;
+                let is_known = |(ahead, _): &(Ahead, _)| ahead.lead != Lead::Disks || recorded.contains(ahead);
+                Ok(view.level()? < level::THIRD || this.find(view)?.iter().all(is_known))
+            });
+            if is_reported.await? || Instant::now() >= deadline {
+                return Ok(());
+            }
+            tokio::time::sleep(SOON).await;
         }
     }
 

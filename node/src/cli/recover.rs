@@ -167,8 +167,10 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
         None => None,
     };
     let file = fetched.as_ref().map_or(file.as_path(), |fetched| fetched.file.path());
-    let restore = Restore::open(config, file, &password, name(config)?).await?;
-    let (node, is_new, is_drill) = (restore.node.clone(), restore.is_new, matches.get_flag("drill"));
+    let is_drill = matches.get_flag("drill");
+    let restore =
+        Restore::open(config, file, &password, name(config)?, is_drill && !matches.contains_id("name")).await?;
+    let (node, is_new) = (restore.node.clone(), restore.is_new);
     let address = address(config, node.advertise).await;
     if let Some(fetched) = &fetched {
         output::hint(&format!("the backup was made at {}", Time(fetched.at)));

@@ -107,7 +107,10 @@ impl ReplicaIntent {
             }
         };
         if tokio::time::timeout(CATCH_UP_WITHIN, heard).await.is_ok() {
-            self.notes.iter().for_each(|notes| notes.set_current());
+            if let Some(notes) = &self.notes {
+                notes.set_current();
+                notes.until_reported().await.map_err(|error| IntentError::Unreadable(error.to_string()))?;
+            }
             return Ok(());
         }
         let (applied, led) = (self.consensus.applied().borrow().index, self.consensus.status().borrow().is_led);

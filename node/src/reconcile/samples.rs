@@ -50,6 +50,7 @@ pub(crate) fn vm(seed: u8) -> Vm {
         spec: VmSpec::new(1, ByteSize::gib(1), ByteSize::gib(10), image),
         desired: Desired::Running,
         past: None,
+        beside_at_most: None,
     };
     create.record(Ipv4Addr::new(10, 77, 1, seed), Timestamp(0))
 }

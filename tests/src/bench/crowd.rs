@@ -178,6 +178,7 @@ impl Writer for Creator {
             spec: self.spec.clone(),
             desired: Desired::Stopped,
             past: None,
+            beside_at_most: None,
         };
         let actor = Actor::Local { node: self.nodes[0], uid: 0 };
         let command = Command::CreateVm(Box::new(create));

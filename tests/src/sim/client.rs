@@ -219,6 +219,7 @@ async fn command(operation: &Operation, access: &NodeAccess, rng: &mut SimRng) -
                 spec,
                 desired,
                 past: None,
+                beside_at_most: None,
             })))
         }
         Operation::Do { vm, verb, expect } => verb.command(vm, expect, access).await,

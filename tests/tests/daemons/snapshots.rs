@@ -107,6 +107,27 @@ async fn move_is_cancelled_or_begins_again_after_a_crash() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_can_be_undone_if_the_pool_was_away_and_says_so_if_it_is_full() -> Result<()> {
+    let cluster = with_pool().await?;
+    ctl(&cluster, "snapshot create web s1")?;
+    let pool = "/var/lib/waifud/big";
+    cluster.host(2).exec("mount", ["-t", "tmpfs", "-o", "size=64M", "empty", pool])?;
+    shows(&cluster, "node show n2", "big (dir): unavailable").await?;
+    ctl(&cluster, "delete web --yes --no-wait")?;
+    cluster.host(2).exec("umount", ["--lazy", pool])?;
+    shows(&cluster, "list --deleted", "web").await?;
+    wait("the VM to be back", async || ctl(&cluster, "undelete web").ok()).await?;
+    kinds(&cluster, &["manual"]).await?;
+
+    let fill = format!(
+        "cp -a {pool} /run/pool; fallocate -l 60M /run/pool/rubbish; mount -t tmpfs -o size=64M small {pool}
+        cp -a --sparse=never /run/pool/. {pool}; rm -r /run/pool"
+    );
+    cluster.host(2).exec("sh", ["-ec", &fill])?;
+    shows(&cluster, "delete web --dry-run", "the deletion of web cannot be undone").await
+}
+
 /// Three nodes, and the VM `web` in the pool `big` of n2.
 async fn with_pool() -> Result<Cluster> {
     let cluster = with_template(Cluster::start(Lab::plain(3)?, &format!("{WITHOUT_GUESTS}{POOL}")).await?).await?;

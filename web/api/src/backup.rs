@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     digest::Sha256,
+    ids::VmId,
     name::{DiskName, NodeName, PoolName, TargetName, VmName},
     size::ByteSize,
     storage::Interval,
@@ -30,6 +31,10 @@ pub struct Backup {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub vm: Option<VmName>,
+    /// The id of the VM that has its guest now, or else of the one that was backed up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub vm_id: Option<VmId>,
     /// Whether it is of another VM than the one that has this name now, or of one that is gone.
     pub former: bool,
     /// Whether another cluster made it, such as a copy of this one. It never expires here, and counts for no status.
@@ -67,6 +72,11 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// Whether its VM has this name or id.
+    pub fn is_of(&self, vm: &str) -> bool {
+        self.vm.as_ref().is_some_and(|name| name.as_str() == vm) || self.vm_id.is_some_and(|id| id.to_string() == vm)
+    }
+
     /// The beginning of the id, as restic shows it.
     #[must_use]
     pub fn short_id(&self) -> String {

@@ -224,6 +224,7 @@ pub(crate) mod tests {
                 changes: Vec::new(),
                 doing: None,
                 held: None,
+                ahead: None,
                 fetching: None,
                 restarts: 0,
                 agent: None,

@@ -348,6 +348,7 @@ fn event_json_is_stable() {
         changes: Vec::new(),
         doing: None,
         held: None,
+        ahead: None,
         fetching: None,
         restarts: 0,
         agent: None,

@@ -14,6 +14,7 @@ use crate::{
     problem::Failure,
     routes::vm_changed,
     view,
+    vm_ref::VmRef,
 };
 use axum::response::Response;
 use http::{HeaderMap, Method, StatusCode};
@@ -35,7 +36,7 @@ pub(crate) async fn run(
     if record.id != app.node {
         return at_node(app, caller, &record, Method::POST, path.to_owned(), headers, WHILE_ALIVE).await;
     }
-    let (vm, owner) = find(app, &author.scope, vm.into()).await?.map_err(Failure::Missing)?;
+    let (vm, owner) = find(app, &author.scope, VmRef::new(vm, headers)?).await?.map_err(Failure::Missing)?;
     let refuse = |why: String| Err(Failure::Field { field: "file", why });
     if vm.node != app.node {
         return refuse(format!("it is on {node}, and {} on {owner}: a VM's disks are on its node", vm.name));

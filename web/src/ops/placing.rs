@@ -1,7 +1,13 @@
 //! The VMs that this node has placed and the cluster has not recorded yet. Without them, requests at the same moment would
 //! all choose the same node.
 
-use std::{collections::BTreeMap, sync::Mutex};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex,
+        atomic::{AtomicU32, Ordering},
+    },
+};
 use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{NodeId, VmId},
@@ -22,12 +28,14 @@ pub(super) struct Turn<'a> {
     pub(super) vm: VmId,
     /// These may be recorded, and leave the list, after the state was read without them.
     earlier: Placed,
+    /// The number of other VMs on the chosen node.
+    beside: AtomicU32,
 }
 
 impl Placing {
     /// Must be called before the state is read.
     pub(super) fn begin(&self, vm: VmId) -> Turn<'_> {
-        Turn { placing: self, vm, earlier: lock(&self.0).clone() }
+        Turn { placing: self, vm, earlier: lock(&self.0).clone(), beside: AtomicU32::new(0) }
     }
 }
 
@@ -48,8 +56,17 @@ impl Turn<'_> {
         }
         let decision = place(request, &loaded).or_else(|_| place(request, candidates))?;
         let Request { cpus, memory, disk, .. } = *request;
+        let chosen = loaded.iter().find(|candidate| candidate.id == decision.node);
+        self.beside.store(chosen.map_or(0, |chosen| chosen.reserved.vms), Ordering::Relaxed);
         placed.insert(self.vm, (decision.node, Allocation { cpus, memory, disk }));
         Ok(decision)
+    }
+
+    /// The most VMs that the chosen node may have when this one is recorded. Only the cluster knows those that other nodes
+    /// have placed. On a node with many VMs, a few more are not worth another try.
+    pub(super) fn beside_at_most(&self) -> u32 {
+        let beside = self.beside.load(Ordering::Relaxed);
+        beside + beside / 4
     }
 }
 

@@ -4,7 +4,8 @@ use super::{
     propose::{self, Author, Done},
     snapshots, vm_change,
 };
-use crate::{app::App, ports::StorageError, problem::Failure};
+use crate::{app::App, ports::StorageError, problem::Failure, vm_ref::VmRef};
+use http::HeaderMap;
 use waifud_api::snapshot as wire;
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
@@ -36,11 +37,16 @@ pub(crate) fn list(view: &View<'_>, scope: &Scope) -> Result<Vec<wire::Schedule>
 }
 
 /// The VMs that a request is about.
-pub(crate) async fn vms_of(app: &App, scope: &Scope, request: &wire::Schedule) -> Result<ScheduleTarget, Failure> {
+pub(crate) async fn vms_of(
+    app: &App,
+    scope: &Scope,
+    request: &wire::Schedule,
+    headers: &HeaderMap,
+) -> Result<ScheduleTarget, Failure> {
     match (request.vm.clone(), request.labels.is_empty()) {
-        (Some(name), true) => {
-            Ok(ScheduleTarget::Vm(vm_change::find(app, scope, name.into()).await?.map_err(Failure::Missing)?.0.id))
-        }
+        (Some(name), true) => Ok(ScheduleTarget::Vm(
+            vm_change::find(app, scope, VmRef::new(name, headers)?).await?.map_err(Failure::Missing)?.0.id,
+        )),
         // The check of its size would name VMs outside the scope.
         (None, false) if !scope.is_whole() => Err(Failure::rejected(Reject::VmsOnly)),
         (None, false) => Ok(ScheduleTarget::Labels(request.labels.clone())),

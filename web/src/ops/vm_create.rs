@@ -46,8 +46,8 @@ use waifud_model::{
 };
 
 /// The maximum number of attempts to choose a node or generate a name. Each rejected attempt has updated this node's
-/// state, so more than two are rarely needed. The limit only ends an unlucky race.
-const TRIES: usize = 4;
+/// state, so few are needed. The limit only ends an unlucky race.
+const TRIES: usize = 6;
 
 /// Creates a VM. `wants_newest_machine` tells a request for that machine type from one for none.
 pub(crate) async fn run(
@@ -59,6 +59,7 @@ pub(crate) async fn run(
     let warnings = documents::of_vm(&cloud_init_of(&request), None, unchecked)?;
     within(&author.scope, &request.labels)?;
     let mut tries = TRIES;
+    let mut is_tight = false;
     loop {
         tries -= 1;
         let observed = app.observed();
@@ -74,12 +75,15 @@ pub(crate) async fn run(
             plan.spec.hardware.machine = request.machine;
         }
         // Other requests compete for the capacity, and headroom must not be the reason for a refusal.
-        if tries + 1 < TRIES {
+        if is_tight {
             plan.spec.hardware.memory_max = request.memory_max;
         }
         let has_headroom = plan.spec.hardware.memory_max != request.memory_max;
-        let command = Command::CreateVm(Box::new(create(app, turn.vm, &request, plan.spec, decision.node)?));
-        match author.try_propose(&app.consensus, command).await? {
+        let mut command = create(app, turn.vm, &request, plan.spec, decision.node)?;
+        if tries > 1 && request.node.is_none() && app.consensus.check_level(level::THIRD).is_ok() {
+            command.beside_at_most = Some(turn.beside_at_most());
+        }
+        match author.try_propose(&app.consensus, Command::CreateVm(Box::new(command))).await? {
             Ok(committed) => {
                 let done = propose::expect(committed, vm_of)?;
                 if done.replayed {
@@ -92,8 +96,9 @@ pub(crate) async fn run(
                     warnings,
                 }));
             }
-            Err(Reject::DoesNotFit { .. }) if has_headroom => {}
-            Err(reject) if tries > 0 && another_try_helps(&request, &reject) => {}
+            Err(Reject::Crowded(_)) => {}
+            Err(Reject::DoesNotFit { .. }) if has_headroom && tries > 0 => is_tight = true,
+            Err(reject) if tries > 0 && another_try_helps(&request, &reject) => is_tight = true,
             Err(reject) => return Err(propose::rejected(&app.consensus, &author.scope, reject).await),
         }
     }
@@ -138,6 +143,7 @@ fn create(app: &App, id: VmId, request: &VmCreate, spec: VmSpec, node: NodeId) -
         spec,
         desired: if request.start { Desired::Running } else { Desired::Stopped },
         past: None,
+        beside_at_most: None,
     })
 }
 

@@ -92,6 +92,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
         spec,
         desired: if import.stopped { Desired::Stopped } else { Desired::Running },
         past: None,
+        beside_at_most: None,
     };
     let tried = create.clone();
     propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_create(&tried)).await?;

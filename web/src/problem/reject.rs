@@ -170,6 +170,7 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
             )
             .with_remedy(format!("look at it again (waifuctl show {vm}), then send the change with its new ETag"))
         }
+        Reject::Crowded(_) => Problem::new(ProblemCode::Stale, "the node has got other VMs since it was chosen"),
         Reject::StaleDefaults { expected, actual } => Problem::new(
             ProblemCode::Stale,
             format!(

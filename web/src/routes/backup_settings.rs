@@ -127,9 +127,10 @@ pub(super) async fn schedules(_: WholeViewer, State(app): State<App>) -> Result<
 pub(super) async fn set_schedule(
     Operator(caller): Operator,
     State(app): State<App>,
+    headers: HeaderMap,
     KeyedJson { key, body }: KeyedJson<BackupSchedule>,
 ) -> Result<Response, Failure> {
-    let (vms, target) = settings::subject_of(&app, &body).await?;
+    let (vms, target) = settings::subject_of(&app, &body, &headers).await?;
     let author = Author::new(caller.clone(), key);
     let done = settings::set_schedule(&app, &author, (vms.clone(), target.clone()), body).await?;
     Ok(with_warning(
@@ -144,9 +145,10 @@ pub(super) async fn set_schedule(
 pub(super) async fn expire_now(
     Operator(caller): Operator,
     State(app): State<App>,
+    headers: HeaderMap,
     KeyedJson { body, .. }: KeyedJson<BackupSchedule>,
 ) -> Result<Response, Failure> {
-    let (vms, target) = settings::subject_of(&app, &body).await?;
+    let (vms, target) = settings::subject_of(&app, &body, &headers).await?;
     Ok(changed(StatusCode::OK, retention::expire_now(&app, &caller, vms, Kinds::Backups(target)).await?))
 }
 

@@ -21,7 +21,7 @@ use axum::{
     extract::State,
     response::{IntoResponse as _, Response},
 };
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use waifud_api::{
     problem::Problem,
     snapshot::{CopyQuery, Expiring, FromVmQuery, Schedule, Snapshot, SnapshotQuery, VmDisks},
@@ -192,9 +192,10 @@ pub(super) async fn list_schedules(Viewer(caller): Viewer, State(app): State<App
 pub(super) async fn set_schedule(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
+    headers: HeaderMap,
     KeyedJson { key, body }: KeyedJson<Schedule>,
 ) -> Result<Response, Failure> {
-    let vms = schedules::vms_of(&app, &caller.scope, &body).await?;
+    let vms = schedules::vms_of(&app, &caller.scope, &body, &headers).await?;
     let done = schedules::set(&app, &Author::new(caller.clone(), key), vms.clone(), body).await?;
     Ok(with_warning(
         retention::warning(&app, &caller, Some(vms), Kinds::Snapshots).await,
@@ -210,8 +211,9 @@ pub(super) async fn set_schedule(
 pub(super) async fn expire_now(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
+    headers: HeaderMap,
     KeyedJson { body, .. }: KeyedJson<Schedule>,
 ) -> Result<Response, Failure> {
-    let vms = schedules::vms_of(&app, &caller.scope, &body).await?;
+    let vms = schedules::vms_of(&app, &caller.scope, &body, &headers).await?;
     Ok(changed(StatusCode::OK, retention::expire_now(&app, &caller, Some(vms), Kinds::Snapshots).await?))
 }

@@ -41,6 +41,7 @@ pub(crate) fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
         id,
         target,
         former: of.is_some() && vm.is_none_or(|vm| vm.phase == Phase::Deleting),
+        vm_id: of.as_ref().map(|of| vm.map_or(of.vm, |vm| vm.id)),
         vm: of.map(|of| vm.map_or(of.name, |vm| vm.last_name().clone())),
         node,
         created_at: at.into(),
@@ -66,13 +67,11 @@ pub(crate) fn one(view: &View<'_>, backup: Backup) -> Result<wire::Backup, ReadE
 /// The backups that a scope may see, oldest first: with a scope, those of its VMs.
 pub(crate) fn list(view: &View<'_>, scope: &Scope, name: Option<&VmName>) -> Result<Vec<wire::Backup>, ReadError> {
     let guests = guests(view)?;
-    let is_named = |shown: &wire::Backup, vm: Option<&Vm>| {
-        name.is_none_or(|name| shown.vm.as_ref() == Some(name) || vm.is_some_and(|vm| *name == vm.id.into()))
-    };
+    let is_named = |shown: &wire::Backup| name.is_none_or(|name| shown.is_of(name.as_str()));
     let visible = |backup: Backup| {
         let vm = backup.guest().and_then(|guest| guests.get(&guest));
         let is_visible = scope.is_whole() || vm.is_some_and(|vm| scope.has(&vm.spec.labels));
-        Some(shown(backup, vm)).filter(|shown| is_visible && is_named(shown, vm))
+        Some(shown(backup, vm)).filter(|shown| is_visible && is_named(shown))
     };
     Ok(view.backups()?.into_iter().filter_map(visible).collect())
 }

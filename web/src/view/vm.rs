@@ -153,6 +153,7 @@ pub(crate) fn status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         fetching: None,
         doing: None,
         held: None,
+        ahead: None,
         restarts: 0,
         agent: None,
         cpu_percent: usage.cpu,
@@ -190,6 +191,7 @@ mod tests {
             spec: VmSpec::new(1, ByteSize::mib(512), ByteSize::gib(10), image),
             desired: Desired::Running,
             past: None,
+            beside_at_most: None,
         };
         Vm { generation: Generation(2), ..create.record(Ipv4Addr::new(10, 77, 1, 2), Timestamp(0)) }
     }

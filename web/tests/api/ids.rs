@@ -1,10 +1,14 @@
 //! A name is no identity, and a refusal is true.
 
-use crate::fixture::{Cluster, Node, delete, json};
+use crate::fixture::{Cluster, DEADLINE, Node, delete, json};
 use axum::body::Body;
 use futures::future::join_all;
 use http::{Method, Request};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use waifud_model::{
+    command::{Actor, Command},
+    level,
+};
 
 async fn create(node: &Node, name: &str) -> (String, String) {
     let made = node.post("/api/v1/vms", &format!(r#"{{"name":"{name}","template":"tiny","memory":"64M"}}"#)).await;
@@ -76,4 +80,35 @@ async fn vms_that_are_created_at_once_are_spread() {
     }
     // A VM counts twice between its commit and the answer.
     assert!(counts.len() == 3 && counts.values().all(|count| *count >= 2), "{counts:?}");
+}
+
+#[tokio::test]
+async fn vms_that_are_created_at_once_through_different_nodes_are_spread() {
+    let cluster = Cluster::start(3).await;
+    let first = &cluster.nodes[0];
+    for level in [level::SECOND, level::THIRD] {
+        first
+            .propose_as(Actor::Node(first.app.node), &format!("level-{level}"), Command::RaiseFeatureLevel(level))
+            .await;
+    }
+    let applied = first.consensus.applied().borrow().index;
+    for node in &cluster.nodes {
+        assert!(node.consensus.wait_applied(applied, DEADLINE).await);
+    }
+    let made = join_all(cluster.nodes.iter().map(|node| node.post("/api/v1/vms", r#"{"template":"tiny"}"#))).await;
+    let vms: Vec<_> = made.iter().map(|made| made.json()["vm"].clone()).collect();
+    assert_eq!(vms.iter().map(|vm| vm["node"].as_str().unwrap()).collect::<BTreeSet<_>>().len(), 3, "{vms:?}");
+    assert!(vms.iter().all(|vm| vm.get("memory_max").is_some()), "another try keeps the headroom");
+}
+
+#[tokio::test]
+async fn vm_in_a_body_must_be_the_expected_one() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let (first, _) = create(node, "db-old").await;
+    create(node, "db").await;
+    for path in ["/api/v1/snapshot-schedules", "/api/v1/backup-schedules"] {
+        let answer = node.call(with("waifu-vm-id", &first, json(Method::PUT, path, r#"{"vm":"db"}"#))).await;
+        assert_eq!(answer.status, 412, "{path}: {}", answer.text());
+    }
 }

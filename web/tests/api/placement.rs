@@ -66,6 +66,7 @@ async fn new_vm_gets_the_hardware_that_all_nodes_have() {
     assert_eq!((&vm["cpu_model"], &vm["machine"]), (&"x86-64-v2-AES.ssbd".into(), &"pc-q35-9.2".into()));
     let own = created(first, r#"{"template":"tiny","cpu_model":"host"}"#).await;
     assert_eq!(own["cpu_model"], "host");
+    assert_eq!(created(first, r#"{"template":"tiny","machine":"newest"}"#).await.get("machine"), None);
 
     assert_eq!(first.upload("rocky-10", b"rocky image").await.status.as_u16(), 201);
     let vm = created(first, r#"{"template":"rocky-10"}"#).await;

@@ -26,6 +26,10 @@ pub struct CreateVm {
     /// What to keep of a deleted VM that is being restored. Since feature level 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub past: Option<PreservedState>,
+    /// The most VMs that the node may have. With more, other requests have chosen it at the same moment. Since feature
+    /// level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub beside_at_most: Option<u32>,
 }
 
 /// What a restored VM keeps from before its deletion.

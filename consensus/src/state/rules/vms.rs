@@ -35,6 +35,11 @@ pub(in crate::state) fn find(view: View<'_>, id: VmId) -> Result<Vm, RuleError> 
 pub(in crate::state) fn may_create(view: View<'_>, create: &CreateVm, now: Timestamp) -> Result<Vm, RuleError> {
     imports::may_create(view, create)?;
     let mut vm = may_add(view, create, now)?;
+    if let Some(most) = create.beside_at_most
+        && view.reserved(create.node)?.vms > most
+    {
+        return Err(Reject::Crowded(create.node).into());
+    }
     if create.past.is_some() {
         unshare_guest(view, &mut vm, None)?;
         // With its deletion, they have become orphans.

@@ -77,7 +77,15 @@ impl View<'_> {
         let (mut was, level) = (self.without_lost_images(was)?, self.level()?);
         was.history.deletion.take_if(|_| level < level::THIRD);
         let past = Some(PreservedState::from(&was));
-        Ok(CreateVm { id: was.id, name: was.name, node: was.node, past, desired: was.desired, spec: was.spec })
+        Ok(CreateVm {
+            id: was.id,
+            name: was.name,
+            node: was.node,
+            past,
+            beside_at_most: None,
+            desired: was.desired,
+            spec: was.spec,
+        })
     }
 
     /// The last retention rule of some snapshots or backups.

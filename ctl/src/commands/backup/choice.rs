@@ -69,20 +69,16 @@ impl Choice {
     /// The same among `all`, but refuses a VM alone, which could also mean all its backups.
     pub(super) fn exactly(&self, all: &[Backup]) -> Result<Backup, Failure> {
         let Self { word, when } = self;
-        if when.is_none() && all.iter().any(|backup| self.is_of(backup)) {
+        if when.is_none() && all.iter().any(|backup| backup.is_of(word)) {
             return Err(Failure::Usage(format!("name one backup of {word}: {word}@{LATEST}, {word}@WHEN, or its id")));
         }
         self.among(all)
     }
 
-    fn is_of(&self, backup: &Backup) -> bool {
-        backup.vm.as_ref().is_some_and(|vm| vm.as_str() == self.word)
-    }
-
     /// Finds it in a list that has the oldest first. A time means the last usable backup that is not later.
     fn among(&self, all: &[Backup]) -> Result<Backup, Failure> {
         let Self { word, when } = self;
-        let mut own: Vec<_> = all.iter().filter(|backup| self.is_of(backup)).collect();
+        let mut own: Vec<_> = all.iter().filter(|backup| backup.is_of(word)).collect();
         let until = match when.as_deref() {
             None if own.is_empty() && is_id(word) => return by_id(all.iter(), word),
             _ if own.is_empty() => {

@@ -49,11 +49,18 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Opens a backup. This machine will be the node that it was, or else replace the one called `name`.
+    /// Opens a backup. This machine will be the node that it was, or else replace the one called `name`. With
+    /// `or_any`, it replaces the first node if none has that name.
     ///
     /// # Errors
     /// If the backup cannot be restored here.
-    pub async fn open(config: &Config, file: &Path, password: &str, name: NodeName) -> Result<Self, RecoverError> {
+    pub async fn open(
+        config: &Config,
+        file: &Path,
+        password: &str,
+        name: NodeName,
+        or_any: bool,
+    ) -> Result<Self, RecoverError> {
         let layout = Layout::new(&config.node.data_dir);
         let is_new = !layout.is_member();
         let cluster = if is_new { layout.cluster_in_the_making() } else { layout.cluster() };
@@ -75,7 +82,8 @@ impl Restore {
             return Err(RecoverError::OtherCluster(cluster.root().to_owned()));
         }
         let is_place = |node: &&Node| own.as_ref().map_or(node.name == name, |own| own.node() == node.id);
-        let Some(node) = backup.nodes.iter().find(is_place).cloned() else {
+        let any = backup.nodes.first().filter(|_| or_any && own.is_none());
+        let Some(node) = backup.nodes.iter().find(is_place).or(any).cloned() else {
             let nodes = backup.nodes.into_iter().map(|node| node.name).collect();
             return Err(RecoverError::NoSuchNode { name, nodes });
         };

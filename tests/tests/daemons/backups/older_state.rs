@@ -72,7 +72,7 @@ async fn backups(cluster: &Cluster, node: usize, count: usize) -> Result<Vec<Bac
 /// n2 becomes a drill, and then a copy that writes.
 async fn copies_are_told_apart(mut cluster: Cluster, targets: &BackupTargets) -> Result<()> {
     cluster.configure(2, WITHOUT_GUESTS)?;
-    cluster.host(2).exec(program("waifud")?, ["restore", &targets.text("nas.sheet"), "--drill", "--name", "n1"])?;
+    cluster.host(2).exec(program("waifud")?, ["restore", &targets.text("nas.sheet"), "--drill"])?;
     cluster.start_daemon(2)?;
     let all = backups(&cluster, 2, 4).await?;
     assert_eq!(all.iter().filter(|backup| backup.foreign).count(), 1, "only that of the other new history: {all:?}");
@@ -127,6 +127,51 @@ async fn smaller_rules_of_an_older_state_wait() -> Result<()> {
     }
     shows(&cluster, "history db", "backups in nas: keep 1h takes effect in seven days").await?;
     backups(&cluster, 1, 3).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn change_of_disks_is_not_done_if_the_owner_returns_with_newer_ones() -> Result<()> {
+    let targets = BackupTargets::new()?;
+    let mut cluster = Cluster::start(Lab::plain(2)?, WITHOUT_GUESTS).await?;
+    prepare(&cluster, &targets)?;
+    for line in [&format!("{CREATE} db -N n2"), "backup create --cluster", "disk add db logs 16M"] {
+        ctl(&cluster, line)?;
+    }
+    cluster.daemon(2).terminate(SOON)?;
+    cluster.daemon(1).terminate(SOON)?;
+    cluster.host(1).exec(program("waifud")?, ["restore", &targets.text("nas.sheet")])?;
+    cluster.start_daemon(1)?;
+    shows(&cluster, "backup status", "db").await?;
+    let resize = format!("({} resize db -d 2G; echo exit $?) > /run/resize 2>&1 &", program("waifuctl")?.display());
+    cluster.host(1).exec("sh", ["-c", &resize])?;
+    shows(&cluster, "history db", "2 GiB").await?;
+    cluster.host(2).exec(program("waifud")?, ["rejoin", "--yes"])?;
+    cluster.start_daemon(2)?;
+    let output = || cluster.host(1).exec("cat", ["/run/resize"]).ok().filter(|output| output.contains("exit "));
+    let output = wait("the end of the command", async || output()).await?;
+    ensure!(output.contains("disk logs of 16 MiB; run waifuctl adopt db") && !output.contains("exit 0"), "{output}");
+    shows(&cluster, "show db", "waifuctl adopt db").await?;
+    ctl(&cluster, "adopt db")?;
+    ctl(&cluster, "resize db -d 2G").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn earlier_vms_of_one_name_are_told_apart_by_id() -> Result<()> {
+    let targets = BackupTargets::new()?;
+    let cluster = Cluster::start(Lab::plain(1)?, WITHOUT_GUESTS).await?;
+    prepare(&cluster, &targets)?;
+    let mut ids = Vec::new();
+    for memory in ["64M", "96M"] {
+        ctl(&cluster, &format!("create -t disk -m {memory} -d 16M --no-start -n db"))?;
+        ids.push(cluster.client(1).vm(&"db".parse()?).await?.value.id.to_string());
+        ctl(&cluster, "backup create db")?;
+        ctl(&cluster, "delete db --yes")?;
+    }
+    let list = ctl(&cluster, "backup list")?;
+    assert!(ids.iter().all(|id| list.contains(id)), "{list}");
+    ctl(&cluster, &format!("backup restore {} --no-start", ids[0]))?;
+    assert_eq!(cluster.client(1).vm(&"db".parse()?).await?.value.memory.to_string(), "64 MiB");
+    Ok(())
 }
 
 /// Adds the template `disk`, and the target `nas` with its sheet.

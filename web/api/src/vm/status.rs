@@ -34,6 +34,10 @@ pub struct VmStatus {
     /// Why its owner does nothing although the desired state is not reached. Lists omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<String>,
+    /// What it keeps although its record says otherwise, because an older state was put back. It needs an adoption.
+    /// Lists omit this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ahead: Option<String>,
     /// How often the guest has crashed and was restarted since it last ran well. Lists omit this.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u32,

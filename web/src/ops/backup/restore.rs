@@ -133,6 +133,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     }
     let (spec, decision) = fit::choose(app, spec, &wishes, &mut notes).await?;
     let create = CreateVm {
+        beside_at_most: None,
         id: VmId::from_random(draw(app.random.as_ref())),
         name,
         node: decision.node,

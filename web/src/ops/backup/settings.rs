@@ -8,7 +8,9 @@ use crate::{
     ports::{BackupsError, WantedRepository, draw},
     problem::Failure,
     view,
+    vm_ref::VmRef,
 };
+use http::HeaderMap;
 use waifud_api::backup::{self as wire, BackupTargetSet, MailSettings, NotifySettings};
 use waifud_model::{
     backup::{Access, BackupCommand, BackupSchedule, Mail},
@@ -108,10 +110,12 @@ pub(crate) async fn remove_target(app: &App, author: &Author, name: TargetName) 
 pub(crate) async fn subject_of(
     app: &App,
     request: &wire::BackupSchedule,
+    headers: &HeaderMap,
 ) -> Result<(Option<ScheduleTarget>, TargetName), Failure> {
     let vms = match (request.vm.clone(), request.labels.clone(), request.cluster) {
         (Some(name), None, false) => {
-            let (vm, _) = vm_change::find(app, &Scope::default(), name.into()).await?.map_err(Failure::Missing)?;
+            let (vm, _) =
+                vm_change::find(app, &Scope::default(), VmRef::new(name, headers)?).await?.map_err(Failure::Missing)?;
             Some(ScheduleTarget::Vm(vm.id))
         }
         (None, Some(labels), false) => Some(ScheduleTarget::Labels(labels)),
