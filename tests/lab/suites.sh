@@ -114,3 +114,6 @@ arm_guest() { tests/lab/arm-guest.sh; }
 
 suite install_walk release 10
 install_walk() { tests/lab/install-walk.sh; }
+
+suite tutorial_walk release 20
+tutorial_walk() { tests/lab/tutorial-walk.sh; }
