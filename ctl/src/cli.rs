@@ -226,6 +226,9 @@ fn topics() -> ArgValueCompleter {
 }
 
 #[cfg(test)]
+mod manual_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

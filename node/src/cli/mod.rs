@@ -6,6 +6,8 @@
 mod args;
 mod documents;
 mod input;
+#[cfg(test)]
+mod manual_tests;
 mod output;
 mod recover;
 mod status;

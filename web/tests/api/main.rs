@@ -19,6 +19,7 @@ mod imports;
 mod large_bodies;
 mod limits;
 mod lists;
+mod manual;
 mod merge_patches;
 mod metrics;
 mod net;
