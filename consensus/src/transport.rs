@@ -59,12 +59,6 @@ impl RpcKind {
         Self::RemoveVote,
     ];
 
-    /// Whether Raft itself needs it. A node that was just removed may send only these.
-    #[must_use]
-    pub const fn is_raft(self) -> bool {
-        matches!(self, Self::AppendEntries | Self::Vote | Self::PreVote | Self::TransferLeader)
-    }
-
     /// The byte on the wire.
     #[must_use]
     pub const fn byte(self) -> u8 {

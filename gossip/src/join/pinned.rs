@@ -6,16 +6,15 @@
 
 use crate::{
     identity::{Certificate, pin},
-    peers::{JOIN_ALPN, client_transport, provider},
+    peers::{JOIN_ALPN, ServerCheck, Verifier, client_transport, provider},
 };
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls::{
-    DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    Error, RootCertStore,
     client::{
         Resumption, WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        danger::{ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
     version::TLS13,
 };
@@ -24,7 +23,7 @@ use waifud_model::{digest::Sha256, ids::ClusterId};
 
 /// The TLS configuration for connecting with a token.
 pub(super) fn client_config(ca_pin: Sha256, cluster: ClusterId) -> Result<quinn::ClientConfig, Error> {
-    let verifier = Arc::new(PinnedCa { ca_pin, cluster, provider: provider() });
+    let verifier = Arc::new(Verifier(PinnedCa { ca_pin, cluster }));
     let mut tls = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -42,16 +41,14 @@ pub(super) fn client_config(ca_pin: Sha256, cluster: ClusterId) -> Result<quinn:
 struct PinnedCa {
     ca_pin: Sha256,
     cluster: ClusterId,
-    provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for PinnedCa {
-    fn verify_server_cert(
+impl ServerCheck for PinnedCa {
+    fn check(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         _server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let ca = intermediates
@@ -64,32 +61,10 @@ impl ServerCertVerifier for PinnedCa {
         }
         let mut roots = RootCertStore::empty();
         roots.add(ca.clone().into_owned())?;
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone())
+        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
             .build()
             .map_err(|e| Error::General(e.to_string()))?;
         let name = ServerName::try_from(subject.node.dns_name()).map_err(|e| Error::General(e.to_string()))?;
-        verifier.verify_server_cert(end_entity, &[], &name, ocsp_response, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("QUIC is TLS 1.3 only".into()))
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        verifier.verify_server_cert(end_entity, &[], &name, &[], now)
     }
 }

@@ -7,6 +7,7 @@
 use super::introduced::Introduced;
 use crate::{
     identity::Certificate,
+    peers::ServerCheck,
     table::{PeerTable, PeerTableWatch},
 };
 use rustls::{
@@ -84,42 +85,19 @@ pub(super) struct ServerVerifier {
     pub(super) members: Arc<Members>,
 }
 
-impl ServerCertVerifier for ServerVerifier {
-    fn verify_server_cert(
+impl ServerCheck for ServerVerifier {
+    fn check(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verdict = self.ca.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
+        let verdict = self.ca.verify_server_cert(end_entity, intermediates, server_name, &[], now);
         verdict.or_else(|error| {
             self.members.vouch_for(end_entity, error)?;
             Ok(ServerCertVerified::assertion())
         })
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.ca.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.ca.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.ca.supported_verify_schemes()
     }
 }
 

@@ -27,6 +27,7 @@ mod probe;
 mod protocol;
 mod runs;
 mod serve;
+mod server_check;
 mod tls;
 mod transport;
 mod unknown_nodes;
@@ -38,6 +39,7 @@ pub use protocol::{AnsweredFlag, PeerStream, Protocol, RequestSender, Service};
 pub use unknown_nodes::{UnknownNode, UnknownNodes};
 
 pub(crate) use protocol::JOIN_ALPN;
+pub(crate) use server_check::{ServerCheck, Verifier};
 pub(crate) use tls::provider;
 pub(crate) use transport::client_transport;
 

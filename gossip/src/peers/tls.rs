@@ -6,6 +6,7 @@
 //! prove its key again, so that removing a node or rotating its key takes effect.
 
 use super::{
+    Verifier,
     error::BindError,
     link::{announce, connect_to::AnyNode},
     members::{ClientVerifier, Members, ServerVerifier},
@@ -92,7 +93,7 @@ pub(super) fn client_config(identity: &Identity, members: &Arc<Members>) -> Resu
     let tls = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(server_verifier(identity, members)?))
+        .with_custom_certificate_verifier(Arc::new(Verifier(server_verifier(identity, members)?)))
         .with_client_auth_cert(identity.chain(), identity.key().secret_der())?;
     for_members(tls)
 }
@@ -105,7 +106,7 @@ pub(super) fn client_config_for_any_node(
     let tls = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyNode(server_verifier(identity, members)?)))
+        .with_custom_certificate_verifier(Arc::new(Verifier(AnyNode(server_verifier(identity, members)?))))
         .with_client_auth_cert(identity.chain(), identity.key().secret_der())?;
     for_members(tls)
 }

@@ -120,6 +120,7 @@ impl AddressBook {
             && let Err(error) = files::replace(&file, text.as_bytes())
         {
             warn_unsaved(&file, &error);
+            self.lock().unsaved = true;
         }
     }
 }

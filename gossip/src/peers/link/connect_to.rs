@@ -12,9 +12,10 @@ use super::super::{
     serve, tls,
 };
 use crate::identity::Certificate;
+use crate::peers::ServerCheck;
 use rustls::{
-    DigitallySignedStruct, Error, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    Error,
+    client::danger::ServerCertVerified,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -85,39 +86,16 @@ pub(super) async fn connect_to(inner: &Arc<Inner>, addr: SocketAddr) -> Result<N
 #[derive(Debug)]
 pub(in crate::peers) struct AnyNode(pub(in crate::peers) ServerVerifier);
 
-impl ServerCertVerifier for AnyNode {
-    fn verify_server_cert(
+impl ServerCheck for AnyNode {
+    fn check(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         _server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let shown = Certificate::parse(end_entity).map_err(|e| Error::General(e.to_string()))?;
         let name = ServerName::try_from(shown.subject.node.dns_name()).map_err(|e| Error::General(e.to_string()))?;
-        self.0.verify_server_cert(end_entity, intermediates, &name, ocsp_response, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.0.check(end_entity, intermediates, &name, now)
     }
 }
