@@ -1,5 +1,7 @@
 //! The web panel: public static files with a strict content security policy.
 
+mod types;
+
 use crate::fixture::{Cluster, get, json};
 use http::{Method, StatusCode};
 

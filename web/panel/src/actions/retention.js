@@ -11,7 +11,7 @@ export const AT_ONCE = {
 
 /**
  * @param {"/snapshot-schedules" | "/backup-schedules"} path
- * @param {BackupSchedule} schedule its `vm` is an id @param {string} now the value of `AT_ONCE`
+ * @param {Api.BackupSchedule} schedule its `vm` is an id @param {string} now the value of `AT_ONCE`
  */
 export async function saveSchedule(path, schedule, now) {
   const vmId = schedule.vm;

@@ -6,14 +6,14 @@ import { enqueue } from "../store/queue.js";
 import { store, whyNoChange } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 
-/** @param {TemplateVersion} version */
+/** @param {Api.TemplateVersion} version */
 const added = (version) =>
   [`Added version ${version.version.slice(0, 8)}.`, ...(version.warnings ?? []).map(sentence)].join(" ");
 
 /** @param {string} name @param {string} rest of the path */
 const pathOf = (name, rest) => `/templates/${encodeURIComponent(name)}/${rest}`;
 
-/** @param {CatalogEntry} entry @returns {Action} */
+/** @param {Api.CatalogEntry} entry @returns {Action} */
 export function addFromCatalog({ name, arch, usable }) {
   const isRunning = store.tasks.some((task) => task.object === `template/${name}`);
   const obstacle = isRunning ? "It is being downloaded." : usable ? "" : `No node has the instruction set ${arch}.`;
@@ -25,7 +25,7 @@ export function addFromCatalog({ name, arch, usable }) {
   };
 }
 
-/** @param {Template} template @returns {Action} */
+/** @param {Api.Template} template @returns {Action} */
 export function refreshTemplate({ name, upstream }) {
   async function refresh() {
     const { changed, newest } = await send("POST", pathOf(name, "refresh"));
@@ -39,7 +39,7 @@ export function refreshTemplate({ name, upstream }) {
   };
 }
 
-/** Runs a long request in the queue, while its dialog stays open to show a refusal. @param {string} title @param {(job: import("../store/queue.js").Job) => Promise<TemplateVersion>} run */
+/** Runs a long request in the queue, while its dialog stays open to show a refusal. @param {string} title @param {(job: import("../store/queue.js").Job) => Promise<Api.TemplateVersion>} run */
 function queued(title, run) {
   return new Promise((resolve, reject) => {
     enqueue(title, (job) => {

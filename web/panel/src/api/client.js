@@ -115,7 +115,7 @@ export async function send(method, path, body, { vmId = vmIdIn(path), onWarning 
 /**
  * Uploads an image. Unlike fetch, XMLHttpRequest reports the progress of a request's body.
  * @param {string} path @param {File} file @param {(sent: number) => void} onProgress @param {AbortSignal} signal
- * @returns {Promise<TemplateVersion>}
+ * @returns {Promise<Api.TemplateVersion>}
  */
 export function upload(path, file, onProgress, signal) {
   return new Promise((resolve, reject) => {

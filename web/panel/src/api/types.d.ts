@@ -1,351 +1,126 @@
-// The parts of the API's documents that the panel reads. The crate waifud-api defines them. Times are RFC 3339, sizes bytes.
-
-type Labels = Record<string, string>;
-
-interface Problem {
-  detail: string;
-  code: string;
-  status?: number;
-  remedy?: string;
-  request_id?: string;
-  errors?: { field: string; message: string }[];
-  nodes?: { node: string; reason: string }[];
-}
-
-interface Session {
-  name: string;
-  role: string;
-  scope?: Labels;
-  cookie: boolean;
-  expires_at?: string;
-}
-
-interface VmStatus {
-  state: string;
-  since?: string;
-  pending?: boolean;
-  waits?: string[];
-  changes?: { field: string; now: string; wanted: string; why: string }[];
-  fetching?: { done: number; total: number };
-  doing?: string;
-  held?: string;
-  restarts?: number;
-  unseen?: boolean;
-  cloud_init_done?: boolean;
-  cpu_percent?: number;
-  memory_used?: number;
-  silent?: { since?: string };
-  last_error?: { message: string };
-}
-
-interface Vm {
-  id: string;
-  name: string;
-  node: string;
-  status: VmStatus;
-  desired: string;
-  phase: string;
-  cpus?: number;
-  memory?: number;
-  memory_max?: number;
-  disk?: number;
-  disks: Record<string, number>;
-  pool?: string;
-  disk_pools?: Record<string, string>;
-  template: { name: string; version: string };
-  cd?: { name: string };
-  ip?: string;
-  mac?: string;
-  macs?: string;
-  bridges: string[];
-  labels: Labels;
-  description?: string;
-  protected?: boolean;
-  autostart?: boolean;
-  restart?: string;
-  firmware?: string;
-  cpu_model?: string;
-  machine?: string;
-  generation: number;
-  created_at?: string;
-}
-
-interface Pool {
-  name: string;
-  kind: string;
-  health: string;
-  capacity: number;
-  allocated: number;
-  size?: number;
-  free?: number;
-}
-
-interface Resources {
-  cpus?: number;
-  memory?: number;
-  disk?: number;
-}
-
-interface ClusterNode {
-  name: string;
-  address: string;
-  panel?: string;
-  alive: boolean;
-  since?: string;
-  cordoned: boolean;
-  role: string;
-  capacity: Resources;
-  reserved: Resources;
-  used?: { cpu?: number; memory?: number };
-  threads?: number;
-  vms: number;
-  subnet?: string;
-  kvm?: boolean;
-  arch?: string;
-  cpu_model?: string;
-  machine?: string;
-  bridges: string[];
-  pools: Pool[];
-  labels: Labels;
-  version?: string;
-  needs_version?: string;
-  joined_at?: string;
-}
-
-interface Cluster {
-  answered_by: string;
-  quorum: boolean;
-  ca?: string;
-  advice?: { code: string; message: string; remedy?: string }[];
-}
-
-interface Check {
-  check: string;
-  topic?: string;
-  verdict: string;
-  seen: string;
-  means?: string;
-  remedy?: string;
-}
-
-interface NodeReport {
-  node: string;
-  findings: Check[];
-}
-
-interface Task {
-  id: string;
-  kind: string;
-  object: string;
-  detail?: string;
-  node: string;
-  started_at: string;
-  started_by?: string;
-  done?: number;
-  total?: number;
-}
-
-interface TemplateVersion {
-  version: string;
-  size: number;
-  virtual_size: number;
-  format: string;
-  nodes?: string[];
-  vms: number;
-  added_at: string;
-  warnings?: string[];
-}
-
-interface Template {
-  name: string;
-  versions: TemplateVersion[];
-  upstream?: string;
-  keep?: number;
-  manual_refresh?: boolean;
-}
-
-interface CatalogEntry {
-  name: string;
-  title: string;
-  usable: boolean;
-  arch?: string;
-  least_disk?: number;
-}
-
-interface Actor {
-  kind: string;
-  node?: string;
-  uid?: number;
-  id?: string;
-}
-
-interface Effect {
-  subject: { kind: string; name?: string; id?: string };
-  kind: string;
-  changes?: { field: string; old?: string; new?: string }[];
-}
-
-interface ClusterEvent extends Effect {
-  id: string;
-  at: string;
-  actor: Actor;
-}
-
-interface ObjectHistory {
-  objects: { events: ClusterEvent[] }[];
-  more?: string;
-}
-
-interface AuditEntry {
-  index: number;
-  at: string;
-  actor: Actor;
-  token?: string;
-  command: string;
-  effects?: Effect[];
-}
-
-interface Snapshot {
-  name: string;
-  created_at: string;
-  kind: string;
-  live: boolean;
-  frozen: boolean;
-  complete: boolean;
-  /** The root disk has no name. */
-  disks: { name?: string }[];
-}
-
-interface Schedule {
-  vm?: string;
-  labels?: Labels;
-  every?: string;
-  keep?: string;
-}
-
-interface Sample {
-  at: string;
-  cpu?: number;
-  memory?: number;
-  disk_read?: number;
-  disk_write?: number;
-  net_in?: number;
-  net_out?: number;
-}
-
-interface CloudInit {
-  user_data?: string | { base64: string };
-  ssh_keys?: string[];
-}
-
-interface Placement {
-  node: string;
-  reason: string;
-  rejected?: { node: string; reason: string }[];
-}
-
-interface Net {
-  cidr: string;
-  peers_subnet?: string;
-  domain: string;
-  nodes: { node: string; subnet: string; gateway: string; address: string; mesh?: { key: string; endpoint: string } }[];
-}
-
-interface NetPeer {
-  name: string;
-  key: string;
-  ip: string;
-  created_at: string;
-}
-
-interface ApiToken {
-  id: string;
-  description?: string;
-  role: string;
-  scope?: Labels;
-  expires_at?: string;
-  created_at: string;
-  bridges?: string[];
-  max_vms?: number;
-  max_cpus?: number;
-  max_memory?: number;
-  max_disk?: number;
-}
-
-interface HostDisk {
-  node: string;
-  file: string;
-  pool: string;
-  size: number;
-  standing: string;
-  vm_id: string;
-  vm?: string;
-  why?: string;
-  deleted_at?: string;
-}
-
-interface Backup {
-  id: string;
-  target: string;
-  /** Absent for a backup of the cluster's state. */
-  vm?: string;
-  former: boolean;
-  foreign?: boolean;
-  node: string;
-  created_at: string;
-  scheduled: boolean;
-  guest: string;
-  size: number;
-  added: number;
-  verified_at?: string;
-  booted_at?: string;
-  damage?: string;
-  deleting: boolean;
-}
-
-interface BackupStatus {
-  /** Absent for the cluster's state. */
-  vm?: string;
-  node?: string;
-  state: string;
-  every?: string;
-  newest?: Backup;
-  verified_at?: string;
-  booted_at?: string;
-  failure?: string;
-  lost?: string;
-}
-
-interface BackupTarget {
-  name: string;
-  location: string;
-  rate?: number;
-  sheet_confirmed: boolean;
-  backups: number;
-  deleting: number;
-  pruning?: string;
-  pruned_at?: string;
-  problem?: string;
-}
-
-interface BackupSchedule extends Schedule {
-  cluster?: boolean;
-  target?: string;
-}
-
-interface Restored {
-  vm: Vm;
-  replaced?: string;
-  notes: string[];
-}
-
-interface BackupEntry {
-  name: string;
-  kind: string;
-  size: number;
-}
-
-interface NotifySettings {
-  webhook?: string;
-  mail?: { server: string; from: string; to: string };
+// Generated from the OpenAPI document by web/tests/api/panel/types.rs.
+declare namespace Api {
+  type Actor = ({ "kind": "local"; "node": string; "uid": number } | { "id": string; "kind": "token" } | { "kind": "node"; "node": string });
+  type Advice = { "code": string; "message": string; "remedy"?: string };
+  type ApiToken = { "bridges"?: string[]; "created_at": Time; "description": string; "expires_at"?: Time; "id": string; "max_cpus"?: number; "max_disk"?: number; "max_memory"?: number; "max_vms"?: number; "role": Role; "scope"?: Record<string, string> };
+  type ApiTokenCreate = { "bridges"?: string[]; "description"?: string; "max_cpus"?: number; "max_disk"?: number; "max_memory"?: number; "max_vms"?: number; "role": Role; "scope"?: Record<string, string>; "valid_seconds"?: number };
+  type ApiTokenCreated = { "info": ApiToken; "token": string };
+  type Arch = ("x86_64" | "aarch64");
+  type AuditEntry = { "actor": Actor; "at": Time; "command": string; "effects": Effect[]; "index": number; "role": Role; "token"?: string };
+  type Backup = { "added": number; "booted_at"?: Time; "created_at": Time; "damage"?: string; "deleting": boolean; "disks": Record<string, number>; "foreign"?: boolean; "former": boolean; "guest": string; "id": string; "node": string; "scheduled": boolean; "size": number; "target": string; "verified_at"?: Time; "vm"?: string; "vm_id"?: string };
+  type BackupEntry = { "kind": string; "name": string; "size": number };
+  type BackupSchedule = { "cluster"?: boolean; "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "target"?: string; "vm"?: string };
+  type BackupStatus = { "booted_at"?: Time; "every"?: string; "failure"?: string; "lost"?: string; "newest"?: Backup; "node"?: string; "state": string; "verified_at"?: Time; "vm"?: string };
+  type BackupTarget = { "backups": number; "deleting": number; "freed"?: number; "location": string; "name": string; "problem"?: string; "pruned_at"?: Time; "pruning"?: string; "rate"?: number; "read_only"?: boolean; "sheet_confirmed": boolean };
+  type BackupTargetSet = { "access": RecoverySheet; "rate"?: number };
+  type CatalogCheck = { "checksum"?: string; "size"?: number; "url": string };
+  type CatalogDownload = { "arch"?: string; "entry"?: string; "firmware"?: string; "least_cpu"?: string; "user"?: string };
+  type CatalogEntry = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "least_disk"?: number; "name": string; "origin": string; "sha256"?: string; "sums"?: string; "title": string; "url": string; "usable": boolean; "user"?: string };
+  type CatalogEntrySet = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "sha256"?: string; "sums"?: string; "title"?: string; "url": string; "user"?: string };
+  type Change = { "field": string; "new"?: string; "old"?: string };
+  type Check = ("quorum" | "clock" | "disk" | "libvirt" | "kvm" | "routes" | "dns" | "certificates" | "versions" | "redis" | "other");
+  type CloudDefaults = { "user_data"?: UserData; "vendor_data"?: UserData };
+  type CloudInit = { "datasource"?: Datasource; "imds"?: Imds; "network_config"?: UserData; "ssh_keys"?: string[]; "user_data"?: UserData };
+  type CloudInitSaved = { "generation": number; "instance_id"?: string; "warnings"?: string[] };
+  type ClusterBackup = { "password": string };
+  type ClusterStatus = { "advice": Advice[]; "answered_by": string; "ca"?: string; "cidr": string; "feature_level": number; "id": string; "leader"?: string; "members": Member[]; "quorum": boolean; "state": StateDigest; "term": number; "vms": number };
+  type ClusterUpgrade = { "feature_level": number; "newest": number; "waits_for": NodeEvidence[] };
+  type Datasource = ("no_cloud" | "ec2" | "open_stack");
+  type Desired = ("running" | "stopped" | "paused");
+  type Disk = { "name"?: string; "pool": string; "size": number };
+  type DiskFile = { "format": DiskFormat; "length": number; "size": number };
+  type DiskFormat = ("raw" | "qcow2" | "vmdk");
+  type Domain = { "changes": string[]; "cpus": number; "disks": string[]; "losses": string[]; "memory": number; "name": string; "node": string; "obstacles": string[]; "running": boolean; "uuid": string; "vm"?: string };
+  type Effect = { "changes": Change[]; "kind": EventKind; "subject": Subject };
+  type Event = { "actor": Actor; "at": Time; "changes": Change[]; "command"?: string; "id": string; "kind": EventKind; "subject": Subject };
+  type EventKind = ("created" | "changed" | "deleting" | "deleted" | "started" | "stopped" | "crashed" | "failed" | "opened");
+  type ExecOutput = ({ "data": string; "type": "stdout" } | { "data": string; "type": "stderr" } | { "code": number; "type": "exited" } | { "detail": string; "type": "lost" } | { "type": "other" });
+  type ExecRequest = { "command": string[]; "stdin"?: string };
+  type Expiring = { "count": number };
+  type Fetching = { "done": number; "total": number };
+  type FieldError = { "field": string; "message": string };
+  type Finding = { "check": Check; "means"?: string; "remedy"?: string; "seen": string; "topic"?: string; "verdict": Verdict };
+  type Firmware = ("bios" | "uefi");
+  type GuestAgent = { "answers": boolean; "blocks"?: string[]; "version"?: string };
+  type Hardware = { "bridges"?: string[]; "card_model"?: string; "cd"?: TemplateRef; "cpu_model"?: string; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "firmware"?: Firmware; "imported_from"?: string; "machine"?: string; "macs"?: string; "memory_max"?: number; "pool"?: string };
+  type History = { "more"?: string; "objects": ObjectHistory[] };
+  type HostDisk = { "changed_at": Time; "deleted_at"?: Time; "file": string; "kept_seconds"?: number; "node": string; "pool"?: string; "size": number; "standing": string; "vm"?: string; "vm_id": string; "why"?: string };
+  type HostDisks = { "disks": HostDisk[]; "silent": string[] };
+  type HttpsCas = { "current": string; "next"?: string };
+  type ImageFormat = ("qcow2" | "raw" | "iso");
+  type Imds = ("any" | "v2");
+  type ImportPreview = { "placement": Placement };
+  type JoinToken = { "created_at": Time; "expires_at": Time; "id": string; "uses_left": number };
+  type JoinTokenCreate = { "uses"?: number; "valid_seconds"?: number };
+  type JoinTokenCreated = { "info": JoinToken; "token": string };
+  type LastError = { "at"?: Time; "attempts"?: number; "message": string; "next_try"?: Time };
+  type MailSettings = { "from": string; "server": string; "to": string };
+  type Member = { "alive": boolean; "applied"?: number; "name": string; "role": NodeRole; "since"?: Time; "version"?: string };
+  type MeshEnd = { "endpoint": string; "key": string };
+  type NamedDiskFile = { "file": DiskFile; "name": string };
+  type Net = { "cidr": string; "domain": string; "nodes": NodeNet[]; "peers_subnet"?: string };
+  type NetPeer = { "created_at": Time; "ip": string; "key": string; "name": string };
+  type NetPeerCreate = { "key": string; "name": string };
+  type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_model"?: string; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "used"?: NodeUsage; "version"?: string; "vms": number };
+  type NodeEvidence = { "node": string; "reason": string };
+  type NodeFind = { "address": string };
+  type NodeFound = { "address": string; "name": string };
+  type NodeNet = { "address": string; "gateway": string; "mesh"?: MeshEnd; "node": string; "subnet": string };
+  type NodeReport = { "at": Time; "findings": Finding[]; "node": string; "version": string };
+  type NodeRole = ("leader" | "voter" | "learner");
+  type NodeUpdate = { "labels"?: Record<string, string> };
+  type NodeUsage = { "cpu": number; "memory": number };
+  type NotifySettings = { "mail"?: MailSettings; "webhook"?: string };
+  type ObjectHistory = { "created_at"?: Time; "deleted_at"?: Time; "events": Event[]; "subject": Subject };
+  type OutsideDisk = { "name"?: string; "path": string; "undeletable"?: string };
+  type PendingChange = { "field": string; "now": string; "wanted": string; "why": string };
+  type Phase = ("live" | "deleting");
+  type Placement = { "node": string; "reason": string; "rejected": NodeEvidence[] };
+  type PlacementPreview = { "disk": number; "placement": Placement; "template": TemplateRef; "warnings"?: string[] };
+  type Pool = { "allocated": number; "capacity": number; "free"?: number; "health": string; "kind": string; "name": string; "size"?: number };
+  type Problem = { "code": ProblemCode; "detail": string; "errors"?: FieldError[]; "nodes"?: NodeEvidence[]; "remedy"?: string; "request_id"?: string; "status": number; "title": string; "type": string };
+  type ProblemCode = ("invalid" | "unsupported_media" | "too_large" | "no_such_endpoint" | "unauthenticated" | "not_allowed" | "no_such_vm" | "no_such_template" | "no_such_version" | "no_such_node" | "no_such_token" | "no_such_peer" | "name_taken" | "version_exists" | "in_use" | "being_deleted" | "protected" | "not_running" | "stale" | "key_reused" | "no_node_fits" | "exhausted" | "last_node" | "bad_image" | "checksum_mismatch" | "download_failed" | "url_not_allowed" | "disk_full" | "no_quorum" | "no_leader_yet" | "outcome_unknown" | "node_unreachable" | "timed_out" | "too_many_requests" | "busy" | "clock_skew" | "halted" | "not_initialised" | "internal" | "other");
+  type RecoverySheet = { "ca"?: string; "location": string; "password"?: string; "region"?: string; "secret"?: string; "user"?: string };
+  type Refreshed = { "changed": boolean; "newest": TemplateVersion };
+  type Release = { "changes": string[]; "domain": string; "vm": Vm };
+  type Replay = ("screen" | "text" | "none");
+  type Resources = { "cpus": number; "disk": number; "memory": number };
+  type RestartPolicy = ("on_failure" | "always" | "never");
+  type Restored = { "notes": string[]; "replaced"?: string; "vm": Vm };
+  type Role = ("viewer" | "operator" | "admin");
+  type Schedule = { "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "vm"?: string };
+  type Session = { "cookie": boolean; "expires_at"?: Time; "name": string; "role": Role; "scope": Record<string, string> };
+  type Sighting = ("lease" | "arp" | "agent" | "metadata");
+  type SignIn = { "token": string };
+  type SignInLink = { "expires_at": Time; "token": string; "urls": string[] };
+  type Silent = { "since"?: Time };
+  type Snapshot = { "complete": boolean; "created_at": Time; "disks": Disk[]; "expires_at"?: Time; "frozen": boolean; "kind": string; "live": boolean; "name": string };
+  type StateDigest = { "digest": string; "index": number };
+  type Subject = ({ "kind": "cluster" } | { "id": string; "kind": "node"; "name": string } | { "id": string; "kind": "vm"; "name": string } | { "kind": "template"; "name": string } | { "id": string; "kind": "token" } | { "kind": "peer"; "name": string });
+  type Task = { "detail": string; "done"?: number; "id": string; "kind": string; "node": string; "object": string; "started_at": Time; "started_by"?: string; "total"?: number };
+  type Template = { "keep"?: number; "manual_refresh"?: boolean; "name": string; "upstream"?: string; "versions": TemplateVersion[] };
+  type TemplateAdd = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "sha256"?: string; "sha512"?: string; "sums"?: string; "url": string; "user"?: string };
+  type TemplateRef = { "name": string; "version": string };
+  type TemplateSettings = { "keep"?: number; "manual_refresh"?: boolean };
+  type TemplateVersion = { "added_at": Time; "arch"?: string; "firmware"?: string; "format": ImageFormat; "least_cpu"?: string; "nodes": string[]; "reserved_until"?: Time; "sha256": string; "sha512"?: string; "size": number; "template": string; "url"?: string; "user"?: string; "version": string; "virtual_size": number; "vms": number; "warnings"?: string[] };
+  type Time = string;
+  type Unrecorded = { "has": string; "id": string; "ip": string; "name": string; "node": string };
+  type UsageHistory = { "interval_seconds": number; "samples": UsageSample[] };
+  type UsageSample = { "at": Time; "cpu"?: number; "disk_read"?: number; "disk_write"?: number; "memory"?: number; "net_in"?: number; "net_out"?: number };
+  type UserData = (string | { "base64": string });
+  type UserDataInfo = { "digest": string; "keyed"?: boolean; "size": number };
+  type Verdict = ("well" | "unknown" | "warning" | "wrong");
+  type VersionUpdate = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "newest"?: boolean; "user"?: string; "version"?: string };
+  type Vm = (Hardware & { "autostart"?: boolean; "cpus": number; "created_at": Time; "datasource"?: Datasource; "description"?: string; "desired": Desired; "disk": number; "generation": number; "id": string; "imds"?: Imds; "instance_id"?: string; "ip": string; "labels": Record<string, string>; "mac": string; "memory": number; "name": string; "network_config"?: UserDataInfo; "node": string; "phase": Phase; "protected"?: boolean; "restart": RestartPolicy; "ssh_keys": string[]; "status": VmStatus; "template": TemplateRef; "user_data"?: UserDataInfo });
+  type VmCreate = { "autostart"?: boolean; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "datasource"?: Datasource; "description"?: string; "disk"?: number; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "firmware"?: Firmware; "imds"?: Imds; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "name"?: string; "network_config"?: UserData; "node"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "ssh_keys"?: string[]; "start"?: boolean; "template": string; "user_data"?: UserData };
+  type VmCreated = { "placement": Placement; "vm": Vm; "warnings"?: string[] };
+  type VmDisks = { "disks": Disk[]; "outside"?: OutsideDisk[]; "problem"?: string };
+  type VmImport = { "arch"?: Arch; "bridges"?: string[]; "card_model"?: string; "cpu_model"?: string; "cpus": number; "disk_bus"?: string; "disks"?: NamedDiskFile[]; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory": number; "name": string; "node"?: string; "pool"?: string; "root": DiskFile; "stopped"?: boolean };
+  type VmRename = { "name": string };
+  type VmState = ("pending" | "fetching" | "preparing" | "running" | "paused" | "stopping" | "stopped" | "crashed" | "failed" | "deleting" | "unknown");
+  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "doing"?: string; "fetching"?: Fetching; "held"?: string; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "pending": boolean; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "unseen"?: boolean; "waits"?: Waiting[] };
+  type VmUpdate = { "autostart"?: boolean; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "disk"?: number; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy };
+  type VmUpdateAnswer = (VmUpdatePreview | Vm);
+  type VmUpdatePreview = { "changes": Change[]; "vm": Vm };
+  type Waiting = ("cpus" | "memory" | "disks" | "hardware" | "cd" | "network" | "cloud_init");
 }

@@ -10,7 +10,7 @@ export function query(values) {
 /** The list of VMs with one filter term. @param {string} key @param {string} value */
 export const vmsWith = (key, value) => `/vms${query({ q: filterTerm(key, value) })}`;
 
-/** Links to the VMs that share each label. @param {Labels} labels @returns {Cell[]} */
+/** Links to the VMs that share each label. @param {Record<string, string>} labels @returns {Cell[]} */
 export function labelLinks(labels) {
   return Object.entries(labels).flatMap(([key, value]) => [
     { text: `${key}=${value}`, href: vmsWith(`label.${key}`, value), class: "label-link" },

@@ -21,7 +21,7 @@ export function targetRequest(kind, { location, password, user, secret, region, 
   return { access, rate: rate || undefined };
 }
 
-/** What a new schedule is for. @param {Record<string, string>} values @returns {BackupSchedule} */
+/** What a new schedule is for. @param {Record<string, string>} values @returns {Api.BackupSchedule} */
 export function scheduleFor({ what, labels: text }) {
   const labels = parseLabels(text);
   const hasLabels = Object.keys(labels).length > 0;
@@ -30,7 +30,7 @@ export function scheduleFor({ what, labels: text }) {
   return what === "cluster" ? { cluster: true } : { labels };
 }
 
-/** The ways to restore a backup. It never replaces a VM that is another guest. @param {Backup} backup @param {readonly Vm[]} vms */
+/** The ways to restore a backup. It never replaces a VM that is another guest. @param {Api.Backup} backup @param {readonly Vm[]} vms */
 export function restoreChoices({ vm, former }, vms) {
   if (!vms.some(({ name }) => name === vm)) {
     return [

@@ -11,32 +11,32 @@ const STATES = {
   none: { shape: "off", text: "No backup" },
 };
 
-/** The beginning of the id, as restic and waifuctl show it. @param {Backup} backup */
+/** The beginning of the id, as restic and waifuctl show it. @param {Api.Backup} backup */
 export const shortId = ({ id }) => id.slice(0, 8);
 
 /** @param {{vm?: string}} about */
 export const subjectOf = ({ vm }) => vm ?? CLUSTER_STATE;
 
-/** Marks a backup of another cluster, or whose guest is in no present VM. @param {Backup | undefined} backup @returns {Cell} */
+/** Marks a backup of another cluster, or whose guest is in no present VM. @param {Api.Backup | undefined} backup @returns {Cell} */
 export function earlierMark(backup) {
   const text = backup?.foreign ? "other cluster" : backup?.former && "earlier VM";
   return text ? { text, class: "reason small soft" } : "";
 }
 
-/** Always with the time of day, which distinguishes the backups of one day. @param {Backup} backup @param {number} now */
+/** Always with the time of day, which distinguishes the backups of one day. @param {Api.Backup} backup @param {number} now */
 export function madeAt({ created_at }, now) {
   const day = moment(created_at, now);
   const time = Date.parse(created_at);
   return Number.isNaN(time) ? day : `${day === clock(time) ? "today" : day} at ${clock(time)}`;
 }
 
-/** @param {BackupStatus} status @returns {Piece} */
+/** @param {Api.BackupStatus} status @returns {Piece} */
 export function lastResult({ state, failure }) {
   if (failure) return { shape: "failed", text: "Failed" };
   return STATES[state] ?? { shape: "silent", text: word(state) };
 }
 
-/** @param {BackupStatus} status */
+/** @param {Api.BackupStatus} status */
 export const hasTrouble = ({ state, failure, lost }) => state !== "ok" || Boolean(failure || lost);
 
 /** A boot also verifies the data. @param {{verified_at?: string, booted_at?: string}} proof @param {number} now */
@@ -47,25 +47,25 @@ export function proofText({ verified_at, booted_at }, now) {
   return `Verified ${age(verified_at, now)} ago${booted && `, ${booted}`}`;
 }
 
-/** @param {BackupSchedule} schedule */
+/** @param {Api.BackupSchedule} schedule */
 export function scheduleSubject({ vm, labels = {}, cluster }) {
   if (cluster) return CLUSTER_STATE;
   return vm ?? (Object.keys(labels).length ? `VMs with ${labelsText(labels, ", ")}` : "All VMs");
 }
 
-/** @param {BackupSchedule} schedule @param {Vm} vm */
+/** @param {Api.BackupSchedule} schedule @param {Vm} vm */
 export function covers({ vm: name, labels = {}, cluster }, vm) {
   if (cluster) return false;
   return name ? name === vm.name : Object.entries(labels).every(([key, value]) => vm.labels[key] === value);
 }
 
-/** The VMs of a node that need a restore and can get one. @param {readonly BackupStatus[]} statuses @param {string} node */
+/** The VMs of a node that need a restore and can get one. @param {readonly Api.BackupStatus[]} statuses @param {string} node */
 export const lostOn = (statuses, node) =>
   statuses.filter((status) => status.vm && status.node === node && status.lost && status.newest);
 
 /**
  * The nodes that are silent or removed and have such VMs, each with their number.
- * @param {readonly BackupStatus[]} statuses @param {readonly ClusterNode[]} nodes
+ * @param {readonly Api.BackupStatus[]} statuses @param {readonly ClusterNode[]} nodes
  */
 export function deadNodes(statuses, nodes) {
   const alive = new Set(nodes.filter((node) => node.alive).map((node) => node.name));
@@ -73,7 +73,7 @@ export function deadNodes(statuses, nodes) {
   return [...names].map((name) => ({ name, vms: lostOn(statuses, name).length })).filter(({ vms }) => vms);
 }
 
-/** @param {Restored} restored */
+/** @param {Api.Restored} restored */
 export function restoredText({ vm, replaced, notes }) {
   const kept = replaced ? [`The replaced VM is now called ${replaced}.`] : [];
   return [`Restored as ${vm.name} on ${vm.node}.`, ...kept, ...notes.map(sentence)].join(" ");

@@ -23,7 +23,7 @@ export function deletionText(checks, isScoped) {
     .join(" ");
 }
 
-/** @param {Vm} vm @param {Snapshot} snapshot */
+/** @param {Vm} vm @param {Api.Snapshot} snapshot */
 export function snapshotRestoreText(vm, { disks }) {
   const text =
     "The guest is stopped and starts from the snapshot. Its present disks are kept as a snapshot for seven days.";

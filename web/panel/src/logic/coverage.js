@@ -9,7 +9,7 @@ export const CLUSTER_STATE = "The cluster's state";
 /** @param {string} vm */
 export const backupsTabOf = (vm) => `/vms/${encodeURIComponent(vm)}/backups`;
 
-/** Links to the first few. @param {readonly BackupStatus[]} statuses @returns {Cell[]} */
+/** Links to the first few. @param {readonly Api.BackupStatus[]} statuses @returns {Cell[]} */
 function named(statuses) {
   const links = statuses
     .slice(0, NAMES_MAX)
@@ -17,7 +17,7 @@ function named(statuses) {
   return statuses.length > NAMES_MAX ? [...links, ` and ${statuses.length - NAMES_MAX} more`] : links;
 }
 
-/** Leaves out VMs that are gone. @param {readonly BackupStatus[]} statuses @param {readonly Vm[]} vms */
+/** Leaves out VMs that are gone. @param {readonly Api.BackupStatus[]} statuses @param {readonly Vm[]} vms */
 function ofPresent(statuses, vms) {
   const names = new Set(vms.map((vm) => vm.name));
   return statuses.filter(({ vm }) => !vm || names.has(vm));
@@ -25,7 +25,7 @@ function ofPresent(statuses, vms) {
 
 /**
  * One finding for all failed backups, and one for all overdue ones.
- * @param {readonly BackupStatus[]} statuses @param {readonly Vm[]} vms @returns {import("./findings.js").Finding[]}
+ * @param {readonly Api.BackupStatus[]} statuses @param {readonly Vm[]} vms @returns {import("./findings.js").Finding[]}
  */
 export function backupFindings(statuses, vms) {
   const present = ofPresent(statuses, vms);
@@ -47,8 +47,8 @@ export function backupFindings(statuses, vms) {
 
 /**
  * A few calm sentences. A VM without any backup is named here and is not a finding, because that may be intended.
- * @param {readonly BackupStatus[] | undefined} statuses empty if the cluster cannot make backups yet
- * @param {readonly BackupTarget[] | undefined} targets undefined if the session cannot read them
+ * @param {readonly Api.BackupStatus[] | undefined} statuses empty if the cluster cannot make backups yet
+ * @param {readonly Api.BackupTarget[] | undefined} targets undefined if the session cannot read them
  * @param {readonly Vm[]} vms @returns {Cell[]}
  */
 export function coverageSummary(statuses, targets, vms) {

@@ -8,7 +8,7 @@ export function completeVm(vm) {
     desired: vm.desired ?? "",
     phase: vm.phase ?? "live",
     generation: vm.generation ?? 0,
-    status: { ...vm.status, state: vm.status?.state ?? "unknown" },
+    status: { ...vm.status, pending: vm.status?.pending ?? false, state: vm.status?.state ?? "unknown" },
     template: vm.template ?? { name: "", version: "" },
     labels: vm.labels ?? {},
     disks: vm.disks ?? {},

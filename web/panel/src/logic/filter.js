@@ -29,7 +29,7 @@ function matchesName(pattern, name) {
 /** The state by which a VM is filtered. @param {Vm} vm */
 export const filterState = (vm) => (vm.status.silent ? "unknown" : vm.status.state);
 
-/** `env=prod,team=web` is two labels; other commas belong to the value. @param {string} text @param {Labels} labels */
+/** `env=prod,team=web` is two labels; other commas belong to the value. @param {string} text @param {Record<string, string>} labels */
 function hasLabels(text, labels) {
   /** @param {string} label */
   const has = (label) => {

@@ -30,7 +30,7 @@ function ofVms(vms) {
   }));
 }
 
-/** @param {Cluster | undefined} cluster @returns {Finding[]} */
+/** @param {Api.ClusterStatus | undefined} cluster @returns {Finding[]} */
 function ofAdvice(cluster) {
   return (cluster?.advice ?? []).map(({ code, message, remedy }) => {
     const [, title, rest] = /^(.*?)(?:[;.] (.*))?$/s.exec(localTimes(message, Date.now())) ?? [];
@@ -43,9 +43,9 @@ function ofAdvice(cluster) {
   });
 }
 
-/** The same finding of several nodes is listed once. @param {readonly NodeReport[]} reports @returns {Finding[]} */
+/** The same finding of several nodes is listed once. @param {readonly Api.NodeReport[]} reports @returns {Finding[]} */
 function ofChecks(reports) {
-  /** @type {Map<string, {check: Check, nodes: string[]}>} */
+  /** @type {Map<string, {check: Api.Finding, nodes: string[]}>} */
   const groups = new Map();
   for (const { node, findings } of reports) {
     // The cluster's advice already covers the quorum, and `backupFindings` the coverage.
@@ -68,8 +68,8 @@ function ofChecks(reports) {
 
 /**
  * The most urgent first.
- * @param {readonly Vm[]} vms @param {Cluster | undefined} cluster @param {readonly NodeReport[]} reports
- * @param {readonly BackupStatus[]} [backups]
+ * @param {readonly Vm[]} vms @param {Api.ClusterStatus | undefined} cluster @param {readonly Api.NodeReport[]} reports
+ * @param {readonly Api.BackupStatus[]} [backups]
  */
 export function findings(vms, cluster, reports, backups = []) {
   const all = [...ofAdvice(cluster), ...ofVms(vms), ...ofChecks(reports), ...backupFindings(backups, vms)];

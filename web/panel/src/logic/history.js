@@ -21,14 +21,14 @@ const PHRASES = {
 /** @param {string} text */
 const shortened = (text) => (text.length > 120 ? `${text.slice(0, 120)}…` : text);
 
-/** @param {Actor} actor @param {ReadonlyMap<string, string>} [tokenNames] descriptions by token id */
+/** @param {Flat<Api.Actor>} actor @param {ReadonlyMap<string, string>} [tokenNames] descriptions by token id */
 export function actorText(actor, tokenNames) {
   if (actor.kind === "local") return `${actor.uid === 0 ? "root" : `uid ${actor.uid}`} on ${actor.node}`;
   if (actor.kind === "token") return tokenNames?.get(actor.id ?? "") || `token ${actor.id?.slice(0, 8)}`;
   return actor.node ?? actor.kind;
 }
 
-/** @param {Effect} effect @returns {Cell} */
+/** @param {Omit<Api.Effect, "subject" | "changes"> & {subject: Flat<Api.Subject>, changes?: Api.Change[]}} effect @returns {Cell} */
 export function effectText({ subject, kind, changes = [] }) {
   const name = subject.name ?? subject.id ?? "";
   const prefix = subject.kind === "vm" ? "" : `${subject.kind} `;
@@ -44,5 +44,5 @@ export function effectText({ subject, kind, changes = [] }) {
   return [prefix, { text: name, href }, ` ${text}`];
 }
 
-/** The events of all objects that had a name, newest first. @param {ObjectHistory | undefined} history */
+/** The events of all objects that had a name, newest first. @param {Api.History | undefined} history */
 export const newestFirst = (history) => (history?.objects ?? []).flatMap((object) => object.events).reverse();

@@ -1,6 +1,6 @@
 // Labels as text with one KEY=VALUE on each line.
 
-/** @param {Labels} labels */
+/** @param {Record<string, string>} labels */
 export function labelsText(labels, separator = "\n") {
   return Object.entries(labels)
     .map(([key, value]) => `${key}=${value}`)
@@ -14,7 +14,7 @@ export const lines = (text) =>
     .map((line) => line.trim())
     .filter(Boolean);
 
-/** Throws if a line has no key. @param {string} text @returns {Labels} */
+/** Throws if a line has no key. @param {string} text @returns {Record<string, string>} */
 export function parseLabels(text) {
   const pairs = lines(text).map((line) => {
     const at = line.indexOf("=");
@@ -24,7 +24,7 @@ export function parseLabels(text) {
   return Object.fromEntries(pairs);
 }
 
-/** The merge patch from one set of labels to another. @param {Labels} before @param {Labels} after */
+/** The merge patch from one set of labels to another. @param {Record<string, string>} before @param {Record<string, string>} after */
 export function labelPatch(before, after) {
   const removed = Object.keys(before).filter((key) => !Object.hasOwn(after, key));
   const changed = Object.entries(after).filter(([key, value]) => before[key] !== value);

@@ -12,7 +12,7 @@
  * @property {string} [cd]
  * @property {Record<string, string>} [disks]
  * @property {string[]} [bridges]
- * @property {Labels} [labels]
+ * @property {Record<string, string>} [labels]
  * @property {string[]} [ssh_keys]
  * @property {string} [user_data]
  * @property {boolean} start

@@ -3,7 +3,7 @@ import { labelsText } from "./labels.js";
 
 /** `vm` is an operator, who may have a scope; `operator` is one without. @typedef {"vm" | "operator" | "admin"} Need */
 
-/** Why the session may not do something, or an empty text. @param {Session | undefined} session @param {Need} need */
+/** Why the session may not do something, or an empty text. @param {Api.Session | undefined} session @param {Need} need */
 export function missingRight(session, need) {
   if (!session) return "You are not signed in.";
   if (session.role === "admin") return "";
@@ -13,5 +13,5 @@ export function missingRight(session, need) {
   return need === "operator" && scope ? `Your token can only change VMs with the labels ${scope}.` : "";
 }
 
-/** Whether the session is limited to VMs with certain labels. @param {Session | undefined} session */
+/** Whether the session is limited to VMs with certain labels. @param {Api.Session | undefined} session */
 export const hasScope = (session) => Object.keys(session?.scope ?? {}).length > 0;

@@ -4,7 +4,7 @@
 const NAME_SERVERS = 3;
 
 /**
- * @param {Net} net @param {string} ip the peer's address
+ * @param {Api.Net} net @param {string} ip the peer's address
  * @param {{privateKey?: string, forApp?: boolean}} options apps on phones and macOS refuse `PostUp`
  */
 export function wireguardConfig(net, ip, { privateKey, forApp }) {

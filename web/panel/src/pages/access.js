@@ -71,7 +71,7 @@ async function createToken({ description, role, valid, scope, max_vms, max_cpus,
   });
 }
 
-/** @param {ApiToken} token */
+/** @param {Api.ApiToken} token */
 function scopeText({ scope = {}, max_vms, max_cpus, max_memory, max_disk }) {
   const limits = [
     max_vms != null && count(max_vms, "VM"),
@@ -82,14 +82,14 @@ function scopeText({ scope = {}, max_vms, max_cpus, max_memory, max_disk }) {
   return `${labelsText(scope, ", ") || "All VMs"}${limits.length ? `; at most ${limits.join(", ")}` : ""}`;
 }
 
-/** @param {ApiToken} token */
+/** @param {Api.ApiToken} token */
 function expiry({ expires_at }) {
   if (!expires_at) return "never";
   const left = Date.parse(expires_at) - store.now;
   return left > 0 ? `in ${duration(left)}` : "expired";
 }
 
-/** @param {ApiToken} token @returns {Action} */
+/** @param {Api.ApiToken} token @returns {Action} */
 function revoke({ id, description }) {
   const name = description || id;
   /** @type {Dialog} */
@@ -107,11 +107,11 @@ function revoke({ id, description }) {
 export default view(html, (life) => {
   const refusal = missingRight(store.session, "admin");
   const auditQuery = () => query({ actor: route.query.actor, before: route.query.before, limit: String(AUDIT_PAGE) });
-  /** @type {import("../store/resource.js").Resource<ApiToken[]>} */
+  /** @type {import("../store/resource.js").Resource<Api.ApiToken[]>} */
   const tokens = resource(life, () => (refusal ? "" : "/tokens"));
-  /** @type {import("../store/resource.js").Resource<AuditEntry[]>} */
+  /** @type {import("../store/resource.js").Resource<Api.AuditEntry[]>} */
   const audit = resource(life, () => (refusal ? "" : `/audit${auditQuery()}`));
-  /** @param {Actor} actor */
+  /** @param {Flat<Api.Actor>} actor */
   const byActor = ({ kind, id, uid, node }) =>
     `/access${query({ actor: kind === "token" ? `token:${id}` : `uid:${uid}@${node}` })}`;
   return {

@@ -12,7 +12,7 @@ import { table } from "../ui/table.js";
 import { view } from "../ui/view.js";
 import html from "./network.html";
 
-/** @param {Net} net */
+/** @param {Api.Net} net */
 function askToAdd(net) {
   ask({
     title: "Add a laptop or phone",
@@ -32,7 +32,7 @@ function askToAdd(net) {
   });
 }
 
-/** @param {Net} net @param {NetPeer} peer @returns {Action[]} */
+/** @param {Api.Net} net @param {Api.NetPeer} peer @returns {Action[]} */
 function peerActions(net, { name, ip }) {
   /** @type {Dialog} */
   const show = {
@@ -57,7 +57,7 @@ function peerActions(net, { name, ip }) {
 
 export default view(html, (life) => {
   refresh(["net"]);
-  /** @type {import("../store/resource.js").Resource<NetPeer[]>} */
+  /** @type {import("../store/resource.js").Resource<Api.NetPeer[]>} */
   const peers = resource(life, () => "/net/peers");
   return {
     store,

@@ -77,7 +77,7 @@ function facts(node) {
 }
 
 export default view(html, (life) => {
-  /** @type {import("../store/resource.js").Resource<NodeReport>} */
+  /** @type {import("../store/resource.js").Resource<Api.NodeReport>} */
   const report = resource(life, () => (node() ? `/nodes/${node()?.name}/doctor` : ""), { followsChanges: false });
   return {
     route,

@@ -23,11 +23,11 @@ const SHAPE_ORDER = ["failed", "silent", "busy", "running", "paused", "off"];
 
 /** The reports outlive the page, so that it does not change its heading each time it is opened. */
 const checks = Alpine.reactive({
-  reports: /** @type {readonly NodeReport[] | undefined} */ (undefined),
-  backups: /** @type {readonly BackupStatus[] | undefined} */ (undefined),
+  reports: /** @type {readonly Api.NodeReport[] | undefined} */ (undefined),
+  backups: /** @type {readonly Api.BackupStatus[] | undefined} */ (undefined),
 });
 
-/** @param {string} node @returns {Promise<NodeReport>} */
+/** @param {string} node @returns {Promise<Api.NodeReport>} */
 function checkNode(node) {
   return read(`/nodes/${node}/doctor`).catch((error) => ({
     node,
@@ -77,11 +77,11 @@ function headline() {
 }
 
 export default view(html, (life) => {
-  /** @type {import("../store/resource.js").Resource<ClusterEvent[]>} */
+  /** @type {import("../store/resource.js").Resource<Api.Event[]>} */
   const events = resource(life, () => "/events?limit=8");
-  /** @type {import("../store/resource.js").Resource<BackupStatus[]>} */
+  /** @type {import("../store/resource.js").Resource<Api.BackupStatus[]>} */
   const statuses = resource(life, () => "/backup-status");
-  /** @type {import("../store/resource.js").Resource<BackupTarget[]>} */
+  /** @type {import("../store/resource.js").Resource<Api.BackupTarget[]>} */
   const targets = resource(life, () => (hasScope(store.session) ? "" : "/backup-targets"));
   life.watch(
     () => statuses.value,

@@ -15,7 +15,7 @@ const USERS_MAX = 5;
 
 const template = () => store.templates.find(({ name }) => name === route.parts[1]);
 
-/** @param {TemplateVersion} version @returns {Cell} */
+/** @param {Api.TemplateVersion} version @returns {Cell} */
 function users({ version, vms }) {
   const named = store.vms
     .filter((vm) => vm.template.name === route.parts[1] && vm.template.version === version)
@@ -25,7 +25,7 @@ function users({ version, vms }) {
   return [links, vms > named.length ? ` and ${vms - named.length} more` : ""];
 }
 
-/** Deletes one version, or all. @param {Template} template @param {TemplateVersion} [only] @returns {Action} */
+/** Deletes one version, or all. @param {Api.Template} template @param {Api.TemplateVersion} [only] @returns {Action} */
 function remove({ name, versions }, only) {
   const what = only ? `version ${only.version.slice(0, 8)}` : name;
   const vms = (only ? [only] : versions).reduce((sum, version) => sum + version.vms, 0);
@@ -46,7 +46,7 @@ function remove({ name, versions }, only) {
   return { label: "Delete…", name: `Delete ${what}`, risk: true, reason, run: () => ask(dialog) };
 }
 
-/** @param {Template} template @param {TemplateVersion} version @returns {Action} */
+/** @param {Api.Template} template @param {Api.TemplateVersion} version @returns {Action} */
 function makeNewest({ name }, { version }) {
   return {
     label: "Use for new VMs",
@@ -55,7 +55,7 @@ function makeNewest({ name }, { version }) {
   };
 }
 
-/** @param {Template} template @returns {Action} */
+/** @param {Api.Template} template @returns {Action} */
 function editSettings({ name, keep, manual_refresh }) {
   /** @type {Dialog} */
   const dialog = {
@@ -84,7 +84,7 @@ export default view(html, () => ({
   route,
   template,
   editSettings,
-  actions: (/** @type {Template} */ shown) => [refreshTemplate(shown), uploadImage(shown.name), remove(shown)],
+  actions: (/** @type {Api.Template} */ shown) => [refreshTemplate(shown), uploadImage(shown.name), remove(shown)],
   isBootable: () => template()?.versions[0]?.format !== "iso",
   versions: table({
     caption: "Versions",

@@ -50,9 +50,9 @@ const templates = table({
 });
 
 export default view(html, (life) => {
-  /** @type {import("../store/resource.js").Resource<CatalogEntry[]>} */
+  /** @type {import("../store/resource.js").Resource<Api.CatalogEntry[]>} */
   const catalog = resource(life, () => "/catalog", { followsChanges: false });
-  const isAdded = (/** @type {CatalogEntry} */ entry) => store.templates.some(({ name }) => name === entry.name);
+  const isAdded = (/** @type {Api.CatalogEntry} */ entry) => store.templates.some(({ name }) => name === entry.name);
   return {
     catalog,
     templates,

@@ -5,7 +5,7 @@ import { startSync } from "./sync.js";
 
 let stopSync = () => {};
 
-/** @param {Session | undefined} session */
+/** @param {Api.Session | undefined} session */
 function setSession(session) {
   stopSync();
   store.session = session;

@@ -5,13 +5,13 @@ import { completeVm } from "../logic/defaults.js";
 import { missingRight } from "../logic/rights.js";
 
 export const store = Alpine.reactive({
-  session: /** @type {Session | undefined} */ (undefined),
-  cluster: /** @type {Cluster | undefined} */ (undefined),
-  net: /** @type {Net | undefined} */ (undefined),
+  session: /** @type {Api.Session | undefined} */ (undefined),
+  cluster: /** @type {Api.ClusterStatus | undefined} */ (undefined),
+  net: /** @type {Api.Net | undefined} */ (undefined),
   vms: /** @type {readonly Vm[]} */ ([]),
   nodes: /** @type {readonly ClusterNode[]} */ ([]),
-  templates: /** @type {readonly Template[]} */ ([]),
-  tasks: /** @type {readonly Task[]} */ ([]),
+  templates: /** @type {readonly Api.Template[]} */ ([]),
+  tasks: /** @type {readonly Api.Task[]} */ ([]),
   /** The descriptions of tokens by id, which only admins can read. */
   tokenNames: /** @type {ReadonlyMap<string, string>} */ (new Map()),
   /** Why a part of the store could not be read, by the name of the part. */
@@ -28,7 +28,7 @@ export const store = Alpine.reactive({
   now: Date.now(),
 });
 
-/** Shows the answer to a change at once; its event confirms it later. @param {Vm} answer */
+/** Shows the answer to a change at once; its event confirms it later. @param {Api.Vm | Vm} answer */
 export function putVm(answer) {
   const vm = completeVm(answer);
   const known = store.vms.find(({ id }) => id === vm.id);

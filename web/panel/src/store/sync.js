@@ -46,7 +46,7 @@ const READERS = {
     store.tasks = await read("/tasks");
   },
   async tokens() {
-    /** @type {ApiToken[]} */
+    /** @type {Api.ApiToken[]} */
     const tokens = store.session?.role === "admin" ? await read("/tokens") : [];
     store.tokenNames = new Map(tokens.map((token) => [token.id, token.description ?? ""]));
   },
@@ -94,7 +94,7 @@ function changed(parts) {
 
 /** @param {string} name @param {unknown} data */
 function received(name, data) {
-  const { at, kind, subject } = /** @type {Partial<ClusterEvent>} */ (data);
+  const { at, kind, subject } = /** @type {{at?: string, kind?: string, subject?: Api.Subject}} */ (data);
   if (name === "heartbeat") clockOffset = Date.parse(at ?? "") - Date.now() || 0;
   else if (name === "event") changed(AFFECTED[subject?.kind ?? ""] ?? ALL);
   else changed(kind === "vm" ? ["vms"] : ALL);

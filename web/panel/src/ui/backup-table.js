@@ -8,10 +8,10 @@ import { longTable } from "./long-table.js";
 /** @type {Record<string, string>} */
 const GUESTS = { off: "while off", frozen: "frozen", running: "like after a power cut" };
 
-/** @param {Backup} backup @returns {Cell} */
+/** @param {Api.Backup} backup @returns {Cell} */
 const title = (backup) => [{ text: shortId(backup), class: "mono" }, earlierMark(backup)];
 
-/** @param {Backup} backup @returns {Cell} */
+/** @param {Api.Backup} backup @returns {Cell} */
 function condition(backup) {
   if (backup.deleting) return { shape: "busy", text: "Deleting" };
   if (backup.damage)
@@ -22,7 +22,7 @@ function condition(backup) {
   return backup.verified_at ? proofText(backup, store.now) : "Not verified";
 }
 
-/** @param {Backup} backup */
+/** @param {Api.Backup} backup */
 function origin({ vm, scheduled, guest }) {
   const parts = [scheduled ? "Scheduled" : "Manual", vm && (GUESTS[guest] ?? guest)];
   return parts.filter(Boolean).join(", ");
@@ -30,11 +30,11 @@ function origin({ vm, scheduled, guest }) {
 
 /**
  * @param {object} list
- * @param {() => readonly Backup[] | undefined} list.rows oldest first, as the API lists them
- * @param {(backup: Backup) => Action[]} list.actions @param {string} list.empty @param {boolean} [list.hasSubjects]
+ * @param {() => readonly Api.Backup[] | undefined} list.rows oldest first, as the API lists them
+ * @param {(backup: Api.Backup) => Action[]} list.actions @param {string} list.empty @param {boolean} [list.hasSubjects]
  */
 export function backupTable({ rows, actions, empty, hasSubjects }) {
-  /** @type {import("./table.js").Column<Backup>[]} */
+  /** @type {import("./table.js").Column<Api.Backup>[]} */
   const columns = [
     { title: "Backup", cell: title },
     { title: "Made", class: "lead nowrap", cell: (backup) => capitalized(madeAt(backup, store.now)) },

@@ -17,12 +17,12 @@ const EVENTS = `<ul class="lines events"><template x-for="event in events() || [
 /** Facts whose value is an empty text are left out. @param {() => [string, Cell][]} facts */
 export const factList = (facts) => view(FACTS, () => ({ facts: () => facts().filter(([, value]) => value !== "") }));
 
-/** @param {() => readonly ClusterEvent[] | undefined} events undefined while they are not known */
+/** @param {() => readonly Api.Event[] | undefined} events undefined while they are not known */
 export function eventList(events) {
   return view(EVENTS, () => ({
     events,
     effectText,
-    when: (/** @type {ClusterEvent} */ event) => moment(event.at, store.now),
-    who: (/** @type {ClusterEvent} */ event) => actorText(event.actor, store.tokenNames),
+    when: (/** @type {Api.Event} */ event) => moment(event.at, store.now),
+    who: (/** @type {Api.Event} */ event) => actorText(event.actor, store.tokenNames),
   }));
 }

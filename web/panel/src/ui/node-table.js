@@ -19,9 +19,9 @@ function memory({ used, reserved, capacity }) {
   return { text: sizeOf(used?.memory, capacity.memory), bar };
 }
 
-/** The use of some pools together. @param {Pool[]} pools @returns {Piece} */
+/** The use of some pools together. @param {Api.Pool[]} pools @returns {Piece} */
 export function poolUse(pools) {
-  /** @param {(pool: Pool) => number | undefined} bytes */
+  /** @param {(pool: Api.Pool) => number | undefined} bytes */
   const sum = (bytes) => pools.reduce((total, pool) => total + (bytes(pool) ?? 0), 0);
   const size = sum((pool) => pool.size);
   const used = size - sum((pool) => pool.free);

@@ -12,7 +12,7 @@ import { table } from "./table.js";
 import html from "./task-list.html";
 import { view } from "./view.js";
 
-/** @typedef {Partial<Task> & {id: string, object: string, title: string, canCancel: boolean}} Running */
+/** @typedef {Partial<Api.Task> & {id: string, object: string, title: string, canCancel: boolean}} Running */
 
 /** @type {Record<string, string>} */
 const VERBS = {

@@ -9,14 +9,14 @@ import { enqueueLong, targetField, whyNoTarget, whyNotFor } from "./rights-and-f
 /**
  * It asks only if there are several targets.
  * @param {Vm | undefined} vm undefined for the cluster's state
- * @param {readonly BackupTarget[] | undefined} targets @param {string} obstacle @returns {Action}
+ * @param {readonly Api.BackupTarget[] | undefined} targets @param {string} obstacle @returns {Action}
  */
 export function backUp(vm, targets, obstacle) {
   const title = `Back up ${vm?.name ?? "the cluster's state"}`;
   /** @param {Record<string, string>} values */
   const start = ({ target }) =>
     enqueueLong(title, async () => {
-      /** @type {Backup} */
+      /** @type {Api.Backup} */
       const backup = await send("POST", `${vm ? `/vms/${vm.id}` : "/cluster"}/backups${query({ target })}`);
       return `Backup ${shortId(backup)} added ${size(backup.added)} to ${backup.target}.`;
     });

@@ -10,13 +10,13 @@ const ENTRIES_MAX = 200;
 /** A smaller file passes through the page's memory, so that a refusal can be shown. The browser fetches larger ones. */
 const IN_MEMORY_MAX = 64 * 2 ** 20;
 
-/** @typedef {{backup: Backup, disk: string, partition: string}} FileSystem */
+/** @typedef {{backup: Api.Backup, disk: string, partition: string}} FileSystem */
 
 /** @param {FileSystem} system @param {"directory" | "file"} kind @param {string} path */
 const addressOf = ({ backup, disk, partition }, kind, path) =>
   `/backups/${backup.id}/${kind}${query({ path, disk, partition })}`;
 
-/** @param {FileSystem} system @param {string} path @param {BackupEntry} entry */
+/** @param {FileSystem} system @param {string} path @param {Api.BackupEntry} entry */
 async function downloadFile(system, path, entry) {
   const address = addressOf(system, "file", path);
   if (entry.size > IN_MEMORY_MAX) download(entry.name, `/api/v1${address}`);
@@ -26,13 +26,13 @@ async function downloadFile(system, path, entry) {
 /** @param {FileSystem} system @param {string} path */
 async function showDirectory(system, path) {
   // Not `read`, whose time limit is too short for a distant target.
-  /** @type {BackupEntry[]} */
+  /** @type {Api.BackupEntry[]} */
   const entries = await (await request(addressOf(system, "directory", path), {})).json();
   entries.sort((a, b) => Number(b.kind === "directory") - Number(a.kind === "directory"));
   const parts = path.split("/").filter(Boolean);
   const parent = { label: "Parent directory", run: () => showDirectory(system, `/${parts.slice(0, -1).join("/")}`) };
 
-  /** @param {BackupEntry} entry @param {string} filter @returns {Action} */
+  /** @param {Api.BackupEntry} entry @param {string} filter @returns {Action} */
   function open(entry, filter) {
     const inside = `/${[...parts, entry.name].join("/")}`;
     if (entry.kind === "directory") return { label: `${entry.name}/`, run: () => showDirectory(system, inside) };
@@ -68,7 +68,7 @@ async function showDirectory(system, path) {
   show("");
 }
 
-/** @param {Backup} backup */
+/** @param {Api.Backup} backup */
 export function askToBrowse(backup) {
   ask({
     title: `Files in the backup ${shortId(backup)}`,

@@ -10,10 +10,10 @@ const LANE = newLane(1);
 
 /**
  * Its turn can come hours later. A VM that is back by then has newer data than its backup.
- * @param {BackupStatus} status @param {string | undefined} id of the VM that had the name when the dialog was opened
+ * @param {Api.BackupStatus} status @param {string | undefined} id of the VM that had the name when the dialog was opened
  */
 async function restoreIfLost({ vm, node = "" }, id) {
-  /** @type {BackupStatus[]} */
+  /** @type {Api.BackupStatus[]} */
   const statuses = await read("/backup-status");
   if (statuses.some((status) => status.vm === vm && !status.lost)) {
     throw new Error("nothing was restored, because the VM with this name is no longer lost");
@@ -21,7 +21,7 @@ async function restoreIfLost({ vm, node = "" }, id) {
   if ((vmIdOf(vm) ?? id) !== id) throw new Error("nothing was restored, because another VM now has this name");
   const backup = lostOn(statuses, node).find((status) => status.vm === vm)?.newest;
   if (!backup) throw new Error(`nothing was restored, because the VM has left ${node} or has no usable backup`);
-  /** @type {Restored} */
+  /** @type {Api.Restored} */
   const restored = await send("POST", `/backups/${backup.id}/restore?over=true`);
   putVm(restored.vm);
   return restoredText(restored);
@@ -29,7 +29,7 @@ async function restoreIfLost({ vm, node = "" }, id) {
 
 /** @param {string} node */
 export async function askToRestoreLost(node) {
-  /** @type {BackupStatus[]} */
+  /** @type {Api.BackupStatus[]} */
   const statuses = await read("/backup-status");
   const lost = lostOn(statuses, node);
   const ids = new Map(store.vms.map(({ name, id }) => [name, id]));

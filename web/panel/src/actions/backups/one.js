@@ -18,16 +18,16 @@ const BOOT_FIELDS = [
   { name: "expect", label: "Text to wait for", hint: "Optional. The boot waits for it on the serial console instead." },
 ];
 
-/** @param {Backup} backup @param {Record<string, string>} values */
+/** @param {Api.Backup} backup @param {Record<string, string>} values */
 async function verify(backup, { boot, expect, node }) {
   const options = query({ boot: boot && "true", expect, node });
-  /** @type {Backup} */
+  /** @type {Api.Backup} */
   const { damage } = await send("POST", `/backups/${backup.id}/verify${options}`);
   if (damage) throw new Error(`the backup is damaged: ${damage}`);
   return boot ? "All its data is correct, and its guest boots." : "All its data is correct.";
 }
 
-/** @param {Backup} backup */
+/** @param {Api.Backup} backup */
 function askToVerify(backup) {
   ask({
     title: `Verify the backup ${shortId(backup)}`,
@@ -41,7 +41,7 @@ function askToVerify(backup) {
   });
 }
 
-/** @param {Backup} backup */
+/** @param {Api.Backup} backup */
 function askToDelete(backup) {
   ask({
     title: `Delete the backup ${shortId(backup)}?`,
@@ -54,7 +54,7 @@ function askToDelete(backup) {
   });
 }
 
-/** @param {Backup} backup @returns {Action[]} */
+/** @param {Api.Backup} backup @returns {Action[]} */
 export function backupActions(backup) {
   if (backup.deleting) return [];
   const id = shortId(backup);

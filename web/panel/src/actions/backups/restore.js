@@ -8,10 +8,10 @@ import { putVm, store } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 import { enqueueLong, nodeField } from "./rights-and-fields.js";
 
-/** @param {Backup} backup @param {Record<string, string>} options @returns {Promise<Restored>} */
+/** @param {Api.Backup} backup @param {Record<string, string>} options @returns {Promise<Api.Restored>} */
 const post = (backup, options) => send("POST", `/backups/${backup.id}/restore${query(options)}`);
 
-/** @param {Backup} backup @param {Record<string, string>} options @param {Restored} plan */
+/** @param {Api.Backup} backup @param {Record<string, string>} options @param {Api.Restored} plan */
 function askToConfirm(backup, options, { vm, replaced, notes }) {
   const loss = `The present ${vm.name} is switched off and renamed, and keeps its disks. The restored VM has nothing that was written after the backup.`;
   /** @type {[Cell, Cell][]} */
@@ -37,7 +37,7 @@ function askToConfirm(backup, options, { vm, replaced, notes }) {
   });
 }
 
-/** @param {Backup} backup of a VM */
+/** @param {Api.Backup} backup of a VM */
 export function askToRestore(backup) {
   const name = backup.vm ?? "";
   const options = restoreChoices(backup, store.vms);

@@ -17,13 +17,13 @@ export const whyNot = (need) =>
 /** Backups of the cluster's state contain all secrets, so they need an admin. @param {{vm?: string}} about */
 export const whyNotFor = ({ vm }) => whyNot(vm ? "operator" : "admin");
 
-/** @param {readonly BackupTarget[] | undefined} targets */
+/** @param {readonly Api.BackupTarget[] | undefined} targets */
 export function whyNoTarget(targets) {
   if (!targets) return "The backup targets are not known.";
   return targets.length ? "" : "The cluster has no backup target. An admin can add one on the page Backups.";
 }
 
-/** @param {readonly BackupTarget[]} targets @returns {Field} */
+/** @param {readonly Api.BackupTarget[]} targets @returns {Field} */
 export const targetField = (targets) => ({
   name: "target",
   label: "Target",

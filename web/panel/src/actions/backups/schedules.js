@@ -8,10 +8,10 @@ import { table } from "../../ui/table.js";
 import { AT_ONCE, saveSchedule } from "../retention.js";
 import { targetField, whyNoTarget, whyNot } from "./rights-and-fields.js";
 
-/** @param {BackupSchedule} schedule @param {string} now */
+/** @param {Api.BackupSchedule} schedule @param {string} now */
 const put = (schedule, now) => saveSchedule("/backup-schedules", schedule, now);
 
-/** @param {BackupSchedule} schedule @returns {Field[]} */
+/** @param {Api.BackupSchedule} schedule @returns {Field[]} */
 const ruleFields = ({ every = "1d", keep = "7d,4w" }) => [
   { name: "every", label: "Make one every", value: every, required: true, hint: "For example 1h, 1d or 1w." },
   {
@@ -40,7 +40,7 @@ const subjectFields = () => [
   { name: "labels", label: "Labels", kind: "lines", hint: "One KEY=VALUE on each line." },
 ];
 
-/** @param {readonly BackupTarget[] | undefined} targets @param {Vm} [vm] @returns {Action} */
+/** @param {readonly Api.BackupTarget[] | undefined} targets @param {Vm} [vm] @returns {Action} */
 export function addSchedule(targets, vm) {
   const run = () =>
     ask({
@@ -54,7 +54,7 @@ export function addSchedule(targets, vm) {
   return { label: "Add a schedule…", reason: whyNot("operator") || whyNoTarget(targets), run };
 }
 
-/** @param {BackupSchedule} schedule @returns {Action[]} */
+/** @param {Api.BackupSchedule} schedule @returns {Action[]} */
 function scheduleActions(schedule) {
   const { labels, cluster, target } = schedule;
   const vm = vmIdOf(schedule.vm);
@@ -84,7 +84,7 @@ function scheduleActions(schedule) {
   ];
 }
 
-/** @param {() => readonly BackupSchedule[] | undefined} rows */
+/** @param {() => readonly Api.BackupSchedule[] | undefined} rows */
 export const scheduleTable = (rows) =>
   table({
     caption: "Schedules",

@@ -9,7 +9,7 @@ import { view } from "../../ui/view.js";
 import html from "./all.html";
 
 export default view(html, (life) => {
-  /** @type {import("../../store/resource.js").Resource<Backup[]>} */
+  /** @type {import("../../store/resource.js").Resource<Api.Backup[]>} */
   const backups = resource(life, () => "/backups");
   const rows = memo(
     () => [backups.value, (route.query.q ?? "").trim().toLowerCase()],

@@ -28,7 +28,7 @@ const vmsByName = memo(
 
 const isFiltered = () => route.query.only === "trouble";
 
-/** @param {readonly BackupStatus[]} statuses @param {readonly BackupTarget[]} targets */
+/** @param {readonly Api.BackupStatus[]} statuses @param {readonly Api.BackupTarget[]} targets */
 function alerts(statuses, targets) {
   const ofNodes = deadNodes(statuses, store.nodes).map(({ name, vms }) => ({
     title: `${name} is ${store.nodes.some((node) => node.name === name) ? "silent" : "not in the cluster"}`,
@@ -45,7 +45,7 @@ function alerts(statuses, targets) {
   return [...ofNodes, ...ofTargets];
 }
 
-/** @param {BackupStatus} status @param {readonly BackupTarget[] | undefined} targets @returns {Action[]} */
+/** @param {Api.BackupStatus} status @param {readonly Api.BackupTarget[] | undefined} targets @returns {Action[]} */
 function resultActions(status, targets) {
   const { vm: name, newest } = status;
   const vm = vmsByName().get(name ?? "");
@@ -59,7 +59,7 @@ function resultActions(status, targets) {
   return [...(name && newest ? [restore] : []), ...(name && !vm ? [] : [create])];
 }
 
-/** @param {BackupStatus} status @returns {Cell} */
+/** @param {Api.BackupStatus} status @returns {Cell} */
 function subjectLink(status) {
   const { vm } = status;
   const href = vm && vmsByName().has(vm) ? backupsTabOf(vm) : `/backups/all${query({ q: vm ?? "cluster's state" })}`;
@@ -68,11 +68,11 @@ function subjectLink(status) {
 
 export default view(html, (life) => {
   const isScoped = hasScope(store.session);
-  /** @type {Resource<BackupStatus[]>} */
+  /** @type {Resource<Api.BackupStatus[]>} */
   const statuses = resource(life, () => "/backup-status");
-  /** @type {Resource<BackupTarget[]>} */
+  /** @type {Resource<Api.BackupTarget[]>} */
   const targets = resource(life, () => (isScoped ? "" : "/backup-targets"));
-  /** @type {Resource<BackupSchedule[]>} */
+  /** @type {Resource<Api.BackupSchedule[]>} */
   const schedules = resource(life, () => (isScoped ? "" : "/backup-schedules"));
   return {
     isScoped,

@@ -10,10 +10,10 @@ import html from "./notify.html";
 
 /**
  * `request` without values removes the channel.
- * @typedef {{name: string, destination?: string, fields: Field[], request(values: Record<string, string>): NotifySettings}} Channel
+ * @typedef {{name: string, destination?: string, fields: Field[], request(values: Record<string, string>): Api.NotifySettings}} Channel
  */
 
-/** @param {NotifySettings} settings @returns {Channel[]} */
+/** @param {Api.NotifySettings} settings @returns {Channel[]} */
 const channels = ({ webhook, mail }) => [
   {
     name: "Webhook",
@@ -53,7 +53,7 @@ function channelActions({ name, destination, fields, request }) {
 }
 
 export const notifications = view(html, (life) => {
-  /** @type {import("../../store/resource.js").Resource<NotifySettings>} */
+  /** @type {import("../../store/resource.js").Resource<Api.NotifySettings>} */
   const settings = resource(life, () => "/notify");
   return {
     settings,

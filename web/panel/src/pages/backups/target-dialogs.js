@@ -40,7 +40,7 @@ const KINDS = {
 /** @param {string} name */
 const pathOf = (name) => `/backup-targets/${encodeURIComponent(name)}`;
 
-/** @param {string} kind @param {BackupTarget} [target] @returns {Field[]} */
+/** @param {string} kind @param {Api.BackupTarget} [target] @returns {Field[]} */
 const fieldsOf = (kind, target) => [
   { ...KINDS[kind].location, name: "location", value: target?.location, required: true },
   ...KINDS[kind].fields,
@@ -64,7 +64,7 @@ const fieldsOf = (kind, target) => [
 async function setTarget(name, kind, values, form) {
   // A password may begin or end with a space.
   const secrets = { password: String(form.get("password")), secret: String(form.get("secret") ?? "") };
-  /** @type {BackupTarget} */
+  /** @type {Api.BackupTarget} */
   const target = await send("PUT", pathOf(name), targetRequest(kind, { ...values, ...secrets }));
   if (target.sheet_confirmed) return;
   await showSheet(target).catch((error) =>
@@ -72,7 +72,7 @@ async function setTarget(name, kind, values, form) {
   );
 }
 
-/** @param {BackupTarget} target */
+/** @param {Api.BackupTarget} target */
 export async function showSheet({ name, sheet_confirmed }) {
   const text = await (await request(`${pathOf(name)}/sheet`, { headers: { accept: "text/plain" } })).text();
   /** @type {Partial<Dialog>} */
@@ -94,7 +94,7 @@ export async function showSheet({ name, sheet_confirmed }) {
   });
 }
 
-/** @param {readonly BackupTarget[]} targets */
+/** @param {readonly Api.BackupTarget[]} targets */
 export function askToAdd(targets) {
   /** @param {string} kind */
   const askForSettings = (kind) =>
@@ -118,7 +118,7 @@ export function askToAdd(targets) {
   });
 }
 
-/** @param {BackupTarget} target */
+/** @param {Api.BackupTarget} target */
 export function askToEdit(target) {
   const kind = targetKind(target.location);
   ask({
@@ -130,7 +130,7 @@ export function askToEdit(target) {
   });
 }
 
-/** @param {BackupTarget} target */
+/** @param {Api.BackupTarget} target */
 export function askToRemove({ name, backups, sheet_confirmed }) {
   const warning = sheet_confirmed ? "" : " You have not confirmed that you have the sheet.";
   ask({

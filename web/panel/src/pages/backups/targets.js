@@ -7,14 +7,14 @@ import { table } from "../../ui/table.js";
 
 const dialogs = () => import("./target-dialogs.js");
 
-/** @param {readonly BackupTarget[] | undefined} targets @returns {Action} */
+/** @param {readonly Api.BackupTarget[] | undefined} targets @returns {Action} */
 export const addTarget = (targets) => ({
   label: "Add a target…",
   reason: whyNot("admin") || (targets ? "" : "The present targets are not known."),
   run: async () => (await dialogs()).askToAdd(targets ?? []),
 });
 
-/** It needs no quorum: a cluster in trouble is when the sheet matters most. @param {BackupTarget} target @returns {Action} */
+/** It needs no quorum: a cluster in trouble is when the sheet matters most. @param {Api.BackupTarget} target @returns {Action} */
 export const sheetAction = (target) => ({
   label: "Sheet",
   name: `Sheet of ${target.name}`,
@@ -24,13 +24,13 @@ export const sheetAction = (target) => ({
 
 /** @param {string} name */
 async function prune(name) {
-  /** @type {BackupTarget} */
+  /** @type {Api.BackupTarget} */
   const { problem, backups, deleting } = await send("POST", `/backup-targets/${name}/prune`);
   if (problem) throw new Error(problem);
   return `It has ${count(backups, "backup")}${deleting ? `, and still keeps ${deleting} that were deleted` : ""}.`;
 }
 
-/** @param {BackupTarget} target @returns {Action[]} */
+/** @param {Api.BackupTarget} target @returns {Action[]} */
 function targetActions(target) {
   const { name } = target;
   const reason = whyNot("admin");
@@ -47,14 +47,14 @@ function targetActions(target) {
   ];
 }
 
-/** @param {BackupTarget} target @returns {Piece} */
+/** @param {Api.BackupTarget} target @returns {Piece} */
 function targetState({ problem, pruning, sheet_confirmed }) {
   if (pruning) return { shape: "busy", text: `Pruning on ${pruning}` };
   if (problem) return { shape: "failed", text: "Pruning failed" };
   return sheet_confirmed ? { shape: "running", text: "Fine" } : { shape: "paused", text: "Sheet not confirmed" };
 }
 
-/** @param {() => readonly BackupTarget[] | undefined} rows */
+/** @param {() => readonly Api.BackupTarget[] | undefined} rows */
 export function targetTable(rows) {
   // Loaded now, so that they still open after the node has failed. A failure is reported when one is opened.
   Promise.allSettled([dialogs()]);

@@ -22,7 +22,7 @@ const PICKS_MAX = 4;
 const draft = Alpine.reactive(emptyDraft());
 warnBeforeClosing(() => draft.text.trim() !== "");
 
-const isIso = (/** @type {Template} */ template) => template.versions[0]?.format === "iso";
+const isIso = (/** @type {Api.Template} */ template) => template.versions[0]?.format === "iso";
 const templates = () => store.templates.filter((template) => !isIso(template));
 const newest = () => store.templates.find(({ name }) => name === draft.template)?.versions[0];
 const request = () => requestOf(draft, newest()?.virtual_size ?? 0);
@@ -36,7 +36,7 @@ function preview(/** @type {(vm: ReturnType<typeof request>) => string} */ write
   }
 }
 
-/** @param {Placement | undefined} placement */
+/** @param {Api.Placement | undefined} placement */
 function candidates(placement) {
   if (!placement) return [];
   const rows = store.nodes.map(({ name, capacity, reserved }) => {
@@ -58,7 +58,7 @@ export default view(html, (life) => {
   });
 
   const key = () => (draft.template && !whyNoChange("vm") ? JSON.stringify(draft) : "");
-  /** @type {import("../../store/resource.js").Resource<{placement: Placement, warnings?: string[]}>} */
+  /** @type {import("../../store/resource.js").Resource<{placement: Api.Placement, warnings?: string[]}>} */
   const check = trial(life, key, async () => send("POST", "/vms?dry_run=true", request()));
   life.watch(key, () => Object.assign(sending, { problem: undefined }));
   const problem = () => sending.problem ?? check.problem;
@@ -104,7 +104,7 @@ export default view(html, (life) => {
         (name) => name && name !== "default",
       ),
     bridges: () => [...new Set([...offered((node) => node.bridges), ...draft.bridges])],
-    templateText: (/** @type {Template} */ { versions: [version] }) =>
+    templateText: (/** @type {Api.Template} */ { versions: [version] }) =>
       `${moment(version?.added_at, store.now)}, on ${count(version?.nodes?.length ?? 0, "node")}`,
     nameHint: () =>
       draft.name.trim()

@@ -16,7 +16,7 @@ import html from "./backups.html";
 
 /** @template T @typedef {import("../../store/resource.js").Resource<T>} Resource */
 
-/** @param {BackupStatus | undefined} status @returns {Cell} */
+/** @param {Api.BackupStatus | undefined} status @returns {Cell} */
 function summary(status) {
   if (!status) return "";
   const proof = status.newest ? `. Last proven restore: ${proofText(status, store.now).toLowerCase()}.` : "";
@@ -27,13 +27,13 @@ function summary(status) {
 export function backupsTab(vm) {
   return view(html, (life) => {
     const isScoped = hasScope(store.session);
-    /** @type {Resource<Backup[]>} */
+    /** @type {Resource<Api.Backup[]>} */
     const backups = resource(life, () => `/backups${query({ vm: vm().name })}`);
-    /** @type {Resource<BackupStatus[]>} */
+    /** @type {Resource<Api.BackupStatus[]>} */
     const statuses = resource(life, () => "/backup-status");
-    /** @type {Resource<BackupTarget[]>} */
+    /** @type {Resource<Api.BackupTarget[]>} */
     const targets = resource(life, () => (isScoped ? "" : "/backup-targets"));
-    /** @type {Resource<BackupSchedule[]>} */
+    /** @type {Resource<Api.BackupSchedule[]>} */
     const schedules = resource(life, () => (isScoped ? "" : "/backup-schedules"));
     const status = memo(
       () => [statuses.value, vm().name],

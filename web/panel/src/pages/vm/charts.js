@@ -10,7 +10,7 @@ import html from "./charts.html";
 
 const HOUR = 3_600_000;
 
-/** @typedef {Exclude<keyof Sample, "at">} Series */
+/** @typedef {Exclude<keyof Api.UsageSample, "at">} Series */
 /** @typedef {{title: string, series: Series[], names?: string[], format(value?: number): string, top?: number, scale?: string}} Chart */
 
 /** @param {number} [bytes] */
@@ -24,7 +24,7 @@ const chartsOf = (cpus = 1, memory = undefined) => [
   { title: "Network", series: ["net_out", "net_in"], names: ["out", "in"], format: rate },
 ];
 
-/** @param {Chart} chart @param {readonly Sample[]} samples @param {{from: number, to: number, gap: number}} span */
+/** @param {Chart} chart @param {readonly Api.UsageSample[]} samples @param {{from: number, to: number, gap: number}} span */
 function draw(chart, samples, span) {
   const points = chart.series.map((series) =>
     samples.flatMap((sample) => (sample[series] == null ? [] : [{ at: Date.parse(sample.at), value: sample[series] }])),
@@ -45,7 +45,7 @@ function draw(chart, samples, span) {
 /** @param {() => Vm} vm */
 export function charts(vm) {
   return view(html, (life) => {
-    /** @type {import("../../store/resource.js").Resource<{interval_seconds: number, samples: Sample[]}>} */
+    /** @type {import("../../store/resource.js").Resource<{interval_seconds: number, samples: Api.UsageSample[]}>} */
     const usage = resource(life, () => `/vms/${vm().id}/usage`, { seconds: 15, followsChanges: false });
     const pointer = Alpine.reactive({ x: /** @type {number | undefined} */ (undefined) });
     const span = memo(
@@ -56,7 +56,7 @@ export function charts(vm) {
 
     /** The sample under the pointer or the newest one, unless it is too far away to stand for that moment. */
     function sample() {
-      const distance = (/** @type {Sample} */ { at }) => Math.abs(Date.parse(at) - timeAt());
+      const distance = (/** @type {Api.UsageSample} */ { at }) => Math.abs(Date.parse(at) - timeAt());
       return (usage.value?.samples ?? [])
         .filter((near) => distance(near) < span().gap)
         .sort((a, b) => distance(a) - distance(b))[0];

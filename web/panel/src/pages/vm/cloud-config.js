@@ -13,12 +13,12 @@ import { cloudConfigEditor, focusEditor } from "../../ui/editor.js";
 import { view } from "../../ui/view.js";
 import html from "./cloud-config.html";
 
-/** `base` is the stored document from which the edit began. @typedef {{text: string, keys: string, base?: CloudInit}} Draft */
+/** `base` is the stored document from which the edit began. @typedef {{text: string, keys: string, base?: Api.CloudInit}} Draft */
 
 /** By the VM's id. They outlive the tab, so that no text is lost. @type {Map<string, Draft>} */
 const drafts = new Map();
 
-/** @param {CloudInit | undefined} stored */
+/** @param {Api.CloudInit | undefined} stored */
 const fieldsOf = (stored) => ({
   text: typeof stored?.user_data === "string" ? stored.user_data : "",
   keys: (stored?.ssh_keys ?? []).join("\n"),
@@ -50,10 +50,10 @@ export function cloudConfigTab(vm) {
       result: "",
       problem: /** @type {Problem | undefined} */ (undefined),
     });
-    /** @param {CloudInit | undefined} base */
+    /** @param {Api.CloudInit | undefined} base */
     const beginFrom = (base) => Object.assign(draft, { base, ...fieldsOf(base) });
 
-    /** @type {import("../../store/resource.js").Resource<CloudInit>} */
+    /** @type {import("../../store/resource.js").Resource<Api.CloudInit>} */
     const stored = resource(life, () => (refusal ? "" : path()));
     life.watch(
       () => JSON.stringify(stored.value),
@@ -66,7 +66,7 @@ export function cloudConfigTab(vm) {
     const notes = () => userDataNotes(check.value?.warnings ?? [], form.problem ?? check.problem);
 
     async function save() {
-      /** @type {CloudInit} */
+      /** @type {Api.CloudInit} */
       const current = await read(path());
       if (JSON.stringify(current) !== JSON.stringify(draft.base)) {
         draft.base = current;

@@ -17,7 +17,7 @@ const HTML = `<div class="mild below" x-problem="history.problem"></div>
 export function historyTab(vm) {
   return view(HTML, (life) => {
     const page = Alpine.reactive({ before: "" });
-    /** @type {import("../../store/resource.js").Resource<ObjectHistory>} */
+    /** @type {import("../../store/resource.js").Resource<Api.History>} */
     const history = resource(life, () => `/history/vm/${vm().name}${query(page)}`);
     return {
       page,

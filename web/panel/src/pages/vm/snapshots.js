@@ -14,7 +14,7 @@ import { view } from "../../ui/view.js";
 import { askToCopy } from "./menu.js";
 import html from "./snapshots.html";
 
-/** @param {Snapshot} snapshot */
+/** @param {Api.Snapshot} snapshot */
 function consistency({ complete, live, frozen }) {
   if (!complete) return "incomplete: a disk is missing";
   if (!live) return "while it was off";
@@ -32,7 +32,7 @@ function askToTake(vm) {
   });
 }
 
-/** @param {Vm} vm @param {Snapshot} snapshot @returns {Action[]} */
+/** @param {Vm} vm @param {Api.Snapshot} snapshot @returns {Action[]} */
 function snapshotActions(vm, snapshot) {
   const { name, complete, kind } = snapshot;
   const path = `/vms/${vm.id}/snapshots/${name}`;
@@ -70,7 +70,7 @@ function snapshotActions(vm, snapshot) {
   ];
 }
 
-/** @param {Vm} vm @param {Schedule | undefined} own */
+/** @param {Vm} vm @param {Api.Schedule | undefined} own */
 function askForSchedule(vm, own) {
   ask({
     title: `Schedule snapshots of ${vm.name}`,
@@ -94,14 +94,14 @@ function askForSchedule(vm, own) {
 /** @param {() => Vm} vm */
 export function snapshotsTab(vm) {
   return view(html, (life) => {
-    /** @type {import("../../store/resource.js").Resource<Snapshot[]>} */
+    /** @type {import("../../store/resource.js").Resource<Api.Snapshot[]>} */
     const snapshots = resource(life, () => `/vms/${vm().id}/snapshots`);
-    /** @type {import("../../store/resource.js").Resource<Schedule[]>} */
+    /** @type {import("../../store/resource.js").Resource<Api.Schedule[]>} */
     const schedules = resource(life, () => "/snapshot-schedules");
-    /** @param {Schedule} schedule */
+    /** @param {Api.Schedule} schedule */
     const applies = ({ vm: name, labels = {} }) =>
       name ? name === vm().name : Object.entries(labels).every(([key, value]) => vm().labels[key] === value);
-    /** @param {Schedule} schedule */
+    /** @param {Api.Schedule} schedule */
     const describe = ({ vm: name, labels = {}, every, keep }) =>
       `Every ${every}, keeping ${keep}${name ? "" : `, for all VMs with ${labelsText(labels, ", ")}`}.`;
     return {

@@ -33,7 +33,7 @@ function facts(vm) {
 /** @param {() => Vm} vm */
 export function summaryTab(vm) {
   return view(html, (life) => {
-    /** @type {import("../../store/resource.js").Resource<ObjectHistory>} */
+    /** @type {import("../../store/resource.js").Resource<Api.History>} */
     const history = resource(life, () => `/history/vm/${vm().name}?limit=8`);
     return {
       history,

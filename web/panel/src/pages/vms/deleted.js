@@ -7,7 +7,7 @@ import { ask } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
 import { diskSection } from "./disk-section.js";
 
-/** @param {HostDisk} disk */
+/** @param {Api.HostDisk} disk */
 async function restore({ vm, vm_id }) {
   /** @param {Record<string, string>} values */
   const run = async ({ as }) => putVm(await send("POST", `/vms/${vm_id}/undelete${query({ as })}`));

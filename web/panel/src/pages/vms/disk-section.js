@@ -13,13 +13,13 @@ const HTML = `<details class="part" @toggle="section.isOpen = $el.open">
   <p class="none-yet" :hidden="!silent()" x-text="'Silent nodes are missing: ' + silent()"></p>
 </details>`;
 
-/** @param {string} title @param {string} standing @param {(disks: () => HostDisk[] | undefined) => View} tableOf */
+/** @param {string} title @param {string} standing @param {(disks: () => Api.HostDisk[] | undefined) => View} tableOf */
 export const diskSection = (title, standing, tableOf) =>
   view(HTML, (life) => {
     const section = Alpine.reactive({ isOpen: false });
     const whyHidden = () => (hasScope(store.session) ? missingRight(store.session, "operator") : "");
     // Every node must answer this request, so it is only sent while the section is open.
-    /** @type {import("../../store/resource.js").Resource<{disks: HostDisk[], silent?: string[]}>} */
+    /** @type {import("../../store/resource.js").Resource<{disks: Api.HostDisk[], silent?: string[]}>} */
     const disks = resource(life, () => (section.isOpen && !whyHidden() ? "/disks" : ""));
     const list = tableOf(() => disks.value?.disks.filter((disk) => disk.standing === standing));
     return { title, section, disks, list, whyHidden, silent: () => disks.value?.silent?.join(", ") ?? "" };

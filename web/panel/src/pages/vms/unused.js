@@ -7,7 +7,7 @@ import { ask } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
 import { diskSection } from "./disk-section.js";
 
-/** @param {HostDisk} disk @returns {Action[]} */
+/** @param {Api.HostDisk} disk @returns {Action[]} */
 function diskActions({ node, file, vm_id, size: bytes }) {
   const path = `/disks/${node}/${encodeURIComponent(file)}`;
   const reason = whyNoChange("admin");
