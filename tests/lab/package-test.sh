@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # package-test.sh [--arch amd64|arm64] [DEBS]: installs the Debian packages on a clean Debian 12 from a repository as
-# package-repository.sh makes it, and tests them. Root. DEBS is a directory with the two packages; the default is packages of the
+# repository.sh makes it, and tests them. Root. DEBS is a directory with the two packages; the default is packages of the
 # programs that the tests run.
 #
 # mmdebstrap creates the Debian in a directory, and systemd-nspawn starts it as a container with its own systemd, so that
@@ -51,10 +51,10 @@ chmod 755 "$work"
 if [ -n "${1:-}" ]; then
 	cp "$1"/waifud_*_"$arch".deb "$1"/waifuctl_*_"$arch".deb "$work/debs"
 else
-	"$here/package.sh" --dev --arch "$arch" "$work/debs" > /dev/null
+	"$here/../../node/package/build.sh" --dev --arch "$arch" "$work/debs" > /dev/null
 fi
 # The machine has the repository in /srv/waifud.
-"$here/package-repository.sh" --key "$work/key" --url file:/srv/waifud "$work/waifud" "$work"/debs/*.deb > "$work/log" 2>&1 ||
+"$here/../../node/package/repository.sh" --key "$work/key" --url file:/srv/waifud "$work/waifud" "$work"/debs/*.deb > "$work/log" 2>&1 ||
 	{ cat "$work/log" >&2 && die "the repository could not be created"; }
 
 unregister() { echo -1 > $handlers/qemu-aarch64; }

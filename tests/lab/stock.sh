@@ -25,7 +25,7 @@ qemu-img convert -O qcow2 "$work/guest.raw" "$payload/sector.qcow2"
 
 # Without compression, because unpacking takes minutes on an emulated CPU.
 pack() { dpkg-deb --build -Znone "$work/$1" "$payload/$2.deb" > /dev/null; } # PACKAGE NAME
-"$here/package.sh" --dev "$work/debs" > /dev/null
+"$here/../../node/package/build.sh" --dev "$work/debs" > /dev/null
 for package in waifud waifuctl; do
 	dpkg-deb --raw-extract "$work/debs/${package}_"*.deb "$work/$package"
 	pack "$package" "$package"

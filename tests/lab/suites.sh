@@ -48,7 +48,7 @@ alerts() { tests/lab/contract.sh alerts; }
 suite zfs slow 30 node/storage/src/volumes tests/lab/{pools.sh,zfs/prepare.sh} "${machine[@]}"
 zfs() { tests/lab/pools.sh zfs --quick; }
 
-stock_inputs=(node/{Cargo.toml,package,storage/src,templates} node/src/{hypervisor,jobs} tests/lab/{package.sh,stock,stock.sh} "${machine[@]}")
+stock_inputs=(node/{Cargo.toml,package,storage/src,templates} node/src/{hypervisor,jobs} tests/lab/{stock,stock.sh} "${machine[@]}")
 suite stock_12 slow 20 "${stock_inputs[@]}"
 stock_12() { tests/lab/stock.sh bookworm short; }
 
