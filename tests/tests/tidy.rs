@@ -282,3 +282,35 @@ fn crates_inherit_versions_and_lints_from_the_workspace() {
     }
     none(&findings, "define these in the workspace's Cargo.toml");
 }
+
+/// A field that is added to a command must be left out while it has its default, or the goldens of the log would change. So
+/// this finds them all. At a release, add the new ones to the list.
+#[test]
+fn new_fields_of_commands_have_a_feature_level() {
+    let released = include_str!("../../consensus/tests/state/golden/released_fields.txt");
+    let sources = files(&[".rs"]);
+    let levels = &sources["consensus/model/src/level.rs"];
+    let mut findings = Vec::new();
+    for (_, text) in sources.iter().filter(|(path, _)| path.starts_with("consensus/model/src/")) {
+        let mut owner = "";
+        let mut is_optional = false;
+        for line in text.lines().map(str::trim).filter(|line| !line.starts_with("//")) {
+            let name_end = |text: &str| text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len());
+            if let Some(rest) = line.strip_prefix("pub struct ").or(line.strip_prefix("pub enum ")) {
+                owner = &rest[..name_end(rest)];
+            } else if line.starts_with("#[") {
+                is_optional |= line.contains("skip_serializing_if");
+            } else if std::mem::take(&mut is_optional) {
+                let field = line.trim_start_matches("pub ").split(':').next().unwrap_or_default();
+                let path = format!("{owner}.{field}");
+                if !released.lines().any(|known| known == path) && !levels.contains(&format!("// {path}")) {
+                    findings.push(path);
+                }
+            }
+        }
+    }
+    none(
+        &findings,
+        "Command::level needs an arm for each new field, after a comment `// Type.field`, or a reason there",
+    );
+}

@@ -3,7 +3,15 @@
 //! Their disks stay where they are. The record has them in the pool [`PoolName::outside`](crate::name::PoolName::outside),
 //! which no node offers: naming it gives access to no path. Paths enter the state only by an administrator's import.
 
-use crate::{hardware::DataDisk, name::BridgeName, size::ByteSize, template::ImageFormat};
+use crate::{
+    hardware::DataDisk,
+    level,
+    name::BridgeName,
+    size::ByteSize,
+    template::ImageFormat,
+    template::{GuestSystem, TemplateVersion, UserName},
+    vm::{ImageRef, VmSpec},
+};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -53,7 +61,7 @@ pub struct UserDisk {
     pub cached: bool,
 }
 
-/// Hardware that an imported guest is used to, and that has no setting. Copies of the VM have it too.
+/// What a guest from elsewhere is used to, and that has no setting. Copies of the VM have it too.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Inherited {
     /// The build of the UEFI firmware. Variables fit only the build that wrote them.
@@ -66,6 +74,20 @@ pub struct Inherited {
     pub hyperv: bool,
     /// The bridges that its cards were on. It may stay on them even if its node does not offer them.
     pub bridges: Vec<BridgeName>,
+    /// For a copy or a restored VM, the default user of the template that the original had. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<UserName>,
+}
+
+impl VmSpec {
+    /// For a VM whose disks do not depend on its template. `version` is that template, if the cluster has it.
+    pub fn leave_template(&mut self, version: Option<&TemplateVersion>, feature_level: u32) {
+        let system =
+            version.map_or_else(|| GuestSystem::of_template(self.image.template.as_str()), TemplateVersion::guest);
+        let inherited = &mut self.hardware.inherited;
+        inherited.user = system.user.or(inherited.user.take()).filter(|_| feature_level >= level::THIRD);
+        self.image = ImageRef::none();
+    }
 }
 
 impl Inherited {

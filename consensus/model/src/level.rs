@@ -20,7 +20,7 @@ pub const NEWEST: u32 = THIRD;
 
 impl Command {
     /// The level from which the log may hold this command. There is no wildcard, so every new command must state its
-    /// level here.
+    /// level here. A test asks for each field that was added since the last release.
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {
@@ -28,10 +28,18 @@ impl Command {
             | Self::Storage(
                 StorageCommand::ReportAhead(_) | StorageCommand::ForgetAhead(_) | StorageCommand::Adopt(_),
             )
-            | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..))
-            | Self::Backup(BackupCommand::SetTarget { read_only: true, .. }) => THIRD,
+            | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..)) => THIRD,
+            // BackupCommand.read_only
+            // Target.read_only is only set by it.
+            Self::Backup(BackupCommand::SetTarget { read_only: true, .. }) => THIRD,
+            // Backup.foreign
             Self::Backup(BackupCommand::Sync { found, .. }) if found.iter().any(|backup| backup.foreign) => THIRD,
+            // DiskHistory.deletion
             Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.history.deletion.is_some()) => THIRD,
+            // Inherited.user
+            Self::CreateVm(create) if create.spec.hardware.inherited.user.is_some() => THIRD,
+            Self::Backup(BackupCommand::Restore(vm)) if vm.create.spec.hardware.inherited.user.is_some() => THIRD,
+            // CreateVm.beside_at_most
             Self::CreateVm(create) if create.beside_at_most.is_some() => THIRD,
             Self::SetPower { asked: Some(_), .. }
             | Self::DeleteVm { now: true, .. }

@@ -153,7 +153,8 @@ async fn login(context: &Context, vm: &Vm, options: &SshOptions) -> Option<Strin
     let versions = context.client.template(&vm.template.name).await.map(|answer| answer.value.versions);
     let version = versions.unwrap_or_default().into_iter().find(|version| version.version == vm.template.version);
     let user = version.and_then(|version| version.user).or(GuestSystem::of_template(vm.template.name.as_str()).user);
-    user.map(|user| user.to_string()).or_else(|| context.settings.defaults.get(Key::User).map(str::to_owned))
+    let user = user.map(|user| user.to_string()).or_else(|| vm.hardware.default_user.clone());
+    user.or_else(|| context.settings.defaults.get(Key::User).map(str::to_owned))
 }
 
 /// The name under which the host key is stored. A guest with a new instance-id creates new keys.

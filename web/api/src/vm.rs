@@ -141,6 +141,9 @@ vm_struct! {
             /// The name of the libvirt domain that it has taken over.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub imported_from: Option<String>,
+            /// For a copy or a restored VM, the default user of the template that the original had.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub default_user: Option<String>,
         }
     }
 }
@@ -148,7 +151,7 @@ vm_struct! {
 impl Default for Hardware {
     fn default() -> Self {
         vm_value! {
-            Self { memory_max: None, disks: BTreeMap::new(), disk_pools: BTreeMap::new(), cd: None, bridges: Vec::new(), imported_from: None, } default hardware
+            Self { memory_max: None, disks: BTreeMap::new(), disk_pools: BTreeMap::new(), cd: None, bridges: Vec::new(), imported_from: None, default_user: None, } default hardware
         }
     }
 }

@@ -20,7 +20,7 @@ use waifud_model::{
     name::{SnapshotName, TemplateName},
     storage::DiskSet,
     template::{GuestSystem, ImageFormat, Source, TemplateVersion},
-    vm::{Desired, ImageRef, Vm},
+    vm::{Desired, Vm},
 };
 
 /// What is copied.
@@ -56,7 +56,7 @@ pub(crate) async fn to_vm(
     let id = VmId::from_random(draw(app.random.as_ref()));
     let create = |disks: &DiskSet| {
         let mut spec = disks.applied(vm.spec.clone(), Generation::FIRST);
-        spec.image = ImageRef::none();
+        spec.leave_template(version.as_ref(), app.consensus.applied().borrow().level);
         spec.protected = false;
         // These may name the addresses of the original.
         spec.cloud_init.network_config = None;

@@ -130,6 +130,7 @@ fn hardware(hardware: &Hardware) -> WireHardware {
             disk_pools: pooled.map(|disk| (disk.name.clone(), hardware.pool_of(&disk.name).clone())).collect(),
             cd: hardware.cd.as_ref().map(image),
             bridges: hardware.bridges.clone(),
+            default_user: hardware.inherited.user.as_ref().map(ToString::to_string),
             imported_from: hardware.imported.as_ref().map(|imported| imported.domain.clone()),
         } copied hardware from hardware
     }

@@ -160,6 +160,7 @@ async fn earlier_vms_of_one_name_are_told_apart_by_id() -> Result<()> {
     let targets = BackupTargets::new()?;
     let cluster = Cluster::start(Lab::plain(1)?, WITHOUT_GUESTS).await?;
     prepare(&cluster, &targets)?;
+    ctl(&cluster, "template set disk --user admin")?;
     let mut ids = Vec::new();
     for memory in ["64M", "96M"] {
         ctl(&cluster, &format!("create -t disk -m {memory} -d 16M --no-start -n db"))?;
@@ -171,6 +172,8 @@ async fn earlier_vms_of_one_name_are_told_apart_by_id() -> Result<()> {
     assert!(ids.iter().all(|id| list.contains(id)), "{list}");
     ctl(&cluster, &format!("backup restore {} --no-start", ids[0]))?;
     assert_eq!(cluster.client(1).vm(&"db".parse()?).await?.value.memory.to_string(), "64 MiB");
+    ctl(&cluster, "copy db twin --no-start")?;
+    assert_eq!(cluster.client(1).vm(&"twin".parse()?).await?.value.hardware.default_user.as_deref(), Some("admin"));
     Ok(())
 }
 

@@ -28,7 +28,8 @@ use waifud_model::{
     reject::Reject,
     scope::Scope,
     storage::{DiskHistory, Identity},
-    vm::{Desired, ImageRef, Phase, Vm},
+    template::TemplateVersion,
+    vm::{Desired, Phase, Vm},
 };
 
 /// Leaves room for the end of a replaced VM's name.
@@ -51,6 +52,8 @@ struct Surroundings {
     /// The VM with that name, and the name that it would get.
     holder: Option<(Vm, VmName)>,
     has_cd: bool,
+    /// The template that the VM was created from.
+    version: Option<TemplateVersion>,
 }
 
 impl Surroundings {
@@ -61,7 +64,8 @@ impl Surroundings {
         let holder = view.vm_by_name(&name)?.filter(|vm| vm.phase == Phase::Live);
         let holder = holder.map(|vm| Ok::<_, ReadError>((vm, free_name(view, &name)?))).transpose()?;
         let cd = was.spec.hardware.cd.as_ref().map(|cd| view.template_version(&cd.template, cd.version)).transpose()?;
-        Ok(Self { name, holder, has_cd: cd.flatten().is_some() })
+        let version = view.template_version(&was.spec.image.template, was.spec.image.version)?;
+        Ok(Self { name, holder, has_cd: cd.flatten().is_some(), version })
     }
 }
 
@@ -87,14 +91,14 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
     let (was, arch) = app.backups.describe(&backup).await?;
     let (original, to) = (was.clone(), query.to.clone());
-    let Surroundings { name, holder, has_cd } =
+    let Surroundings { name, holder, has_cd, version } =
         app.consensus.read(move |view| Surroundings::read(view, &original, to)).await?;
     let holder = holder.filter(|_| query.over);
     let mut notes = Vec::from_iter(
         backup.foreign.then(|| format!("another cluster made this backup, on its node {}", backup.node)),
     );
     let mut spec = was.spec.clone();
-    spec.image = ImageRef::none();
+    spec.leave_template(version.as_ref(), app.consensus.applied().borrow().level);
     spec.hardware.neutral_uuid = true;
     if !has_cd && spec.hardware.cd.take().is_some() {
         notes.push("its CD drive is empty, because the cluster does not have that image".to_owned());
