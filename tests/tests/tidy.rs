@@ -39,7 +39,12 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
     ("node/mesh", "waifud-mesh", &["waifud-common"]),
     ("node/metadata", "waifud-metadata", &["waifud-cloudinit", "waifud-common", "waifud-model"]),
     ("node/storage", "waifud-storage", &["waifud-common", "waifud-model"]),
-    ("web", "waifud-web", &["waifud-api", "waifud-cloudinit", "waifud-common", "waifud-consensus", "waifud-model"]),
+    ("node/tasks", "waifud-tasks", &["waifud-common", "waifud-model"]),
+    (
+        "web",
+        "waifud-web",
+        &["waifud-api", "waifud-cloudinit", "waifud-common", "waifud-consensus", "waifud-model", "waifud-tasks"],
+    ),
     (
         "node",
         "waifud-node",
@@ -54,6 +59,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-metadata",
             "waifud-model",
             "waifud-storage",
+            "waifud-tasks",
             "waifud-web",
         ],
     ),

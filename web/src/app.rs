@@ -12,7 +12,7 @@ use crate::{
     ports::NodeSeen,
     ports::{
         Backups, CaGenerator, Clock, Disks, Doctor, Domains, Downloads, ForwardError, Forwarder, Images, JoinTokens,
-        Observed, Observer, Random, Storage, Tasks,
+        Observed, Observer, Random, Reconciler, Storage,
     },
     rates::Rates,
     request_id,
@@ -22,6 +22,7 @@ use http::{Request, Response};
 use std::{sync::Arc, time::Duration};
 use waifud_consensus::Handle;
 use waifud_model::{ids::NodeId, name::NodeName};
+use waifud_tasks::Tasks;
 
 /// Everything that the router needs.
 #[derive(Debug, Clone)]
@@ -53,7 +54,9 @@ pub struct App {
     /// This node's libvirt domains that are no VMs.
     pub domains: Arc<dyn Domains>,
     /// This node's reconciler.
-    pub tasks: Arc<dyn Tasks>,
+    pub reconciler: Arc<dyn Reconciler>,
+    /// This node's running and finished tasks.
+    pub tasks: Tasks,
     /// The consoles of this node's guests.
     pub consoles: Arc<dyn Consoles>,
     /// The agents in this node's guests.

@@ -20,7 +20,6 @@ use axum::{
 use http::{HeaderMap, HeaderValue, Method, Request, Response, request::Parts};
 use serde::de::DeserializeOwned;
 use std::{convert::Infallible, time::Duration};
-use tokio::sync::oneshot;
 use waifud_api::{
     headers::{IDEMPOTENCY_KEY, VM_ID},
     paths, vm as wire,
@@ -117,10 +116,7 @@ impl OwnerRequest {
         if let Some(node) = node.filter(|node| *node != self.app.name) {
             return self.pass_to(caller, node).await;
         }
-        let (sender, answer) = oneshot::channel();
-        let work = work(self.app);
-        request_id::spawn(async move { drop(sender.send(work.await)) });
-        answer.await.map_err(|_| Failure::Panicked)?
+        request_id::detached(work(self.app)).await
     }
 }
 
@@ -201,7 +197,7 @@ pub(crate) async fn complete(app: &App, caller: &Caller, headers: &HeaderMap, vm
 
 async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, shown: &mut wire::Vm) {
     if vm.node == app.node {
-        if let Some(OwnerDetails { last_error, changes, doing, held, restarts }) = app.tasks.details(vm.id) {
+        if let Some(OwnerDetails { last_error, changes, doing, held, restarts }) = app.reconciler.details(vm.id) {
             let status = &mut shown.status;
             (status.last_error, status.changes, status.doing) = (last_error, changes, doing);
             (status.held, status.restarts) = (held, restarts);

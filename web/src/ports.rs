@@ -1,7 +1,7 @@
 //! The ports of this crate: traits for what it needs from its node. The node implements them.
 //!
 //! They give access to gossip ([`Observer`]), other nodes ([`Forwarder`]), the local image store ([`Images`]), the
-//! local reconciler ([`Tasks`]), the encoder of join tokens ([`JoinTokens`]), the wall clock and the source of
+//! local reconciler ([`Reconciler`]), the encoder of join tokens ([`JoinTokens`]), the wall clock and the source of
 //! randomness. No trait here may refer to QUIC, gossip or libvirt, so that tests can use small fakes.
 
 mod backups;
@@ -26,7 +26,7 @@ use std::{
     str::FromStr,
     sync::Arc,
 };
-pub use storage::{DiskBlock, DiskBlocks, OwnSnapshot, OwnTask, PoolReadings, Requested, Storage, StorageError};
+pub use storage::{DiskBlock, DiskBlocks, OwnSnapshot, PoolReadings, Requested, Storage, StorageError};
 use tokio::sync::watch;
 use waifud_api::{
     cluster::StateDigest,
@@ -266,7 +266,7 @@ pub type DisksError = Box<dyn std::error::Error + Send + Sync>;
 
 /// This node's reconciler, which runs the VMs of this node.
 #[async_trait]
-pub trait Tasks: Send + Sync + fmt::Debug {
+pub trait Reconciler: Send + Sync + fmt::Debug {
     /// The details of `vm` that only its owner knows. `None` if this node has no task for it.
     fn details(&self, vm: VmId) -> Option<OwnerDetails>;
 

@@ -6,9 +6,11 @@
 use crate::{
     app::App,
     ports::{Random, draw},
+    problem::Failure,
 };
 use http::{HeaderMap, HeaderValue};
 use std::future::Future;
+use tokio::sync::oneshot;
 use tracing::Instrument as _;
 use waifud_api::headers::REQUEST_ID;
 
@@ -59,6 +61,15 @@ pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
         }
     };
     tokio::spawn(work.in_current_span());
+}
+
+/// Waits for `work`, which goes on if the client leaves.
+pub(crate) async fn detached<T: Send + 'static>(
+    work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+) -> Result<T, Failure> {
+    let (sender, answer) = oneshot::channel();
+    spawn(async move { drop(sender.send(work.await)) });
+    answer.await.map_err(|_| Failure::Panicked)?
 }
 
 /// The id of the request that this task answers. `None` outside of a request.

@@ -1,7 +1,21 @@
-//! `task`: shows and cancels the long jobs that are running.
+//! `task`: lists, shows, waits for and cancels the work that takes long.
 
-use crate::{context::Context, exit::Failure, output::Select, views::task::details, wait};
+use crate::{
+    context::Context,
+    exit::Failure,
+    output::Select,
+    views::task::{WithResult, details, progress},
+    wait,
+};
+use std::time::Duration;
+use waifud_api::{
+    client::Answer,
+    exit::Exit,
+    task::{Task, TaskList, TasksQuery},
+};
 use waifud_model::ids::TaskId;
+
+const POLL: Duration = Duration::from_millis(500);
 
 /// See the module.
 #[derive(Debug, clap::Subcommand)]
@@ -9,12 +23,26 @@ pub(crate) enum Command {
     /// List the running tasks
     #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
-  waifuctl task list")]
-    List(Select),
-    /// Show a running task
+  waifuctl task list
+  waifuctl task list --all result=failed")]
+    List {
+        /// Also the tasks that ended in the last day, with their results
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        select: Select,
+    },
+    /// Show a task with its log and its result
     #[command(before_help = "Examples:
   waifuctl task show 5f0c21ab01cd9f3c")]
     Show {
+        /// Task
+        id: TaskId,
+    },
+    /// Wait until a task ends; fails unless the task succeeds
+    #[command(before_help = "Examples:
+  waifuctl task wait 5f0c21ab01cd9f3c --timeout 2h")]
+    Wait {
         /// Task
         id: TaskId,
     },
@@ -29,15 +57,73 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
-        Command::List(select) => context.out.list(&select.keep(context.value(context.client.tasks().await?))?),
-        Command::Show { id } => {
-            let task = context.value(context.client.task(id).await?);
-            context.out.one(&task, |style| details(&task, style))
+        Command::List { all, select } => {
+            let query = TasksQuery { all: true, running: !all, id: None };
+            let TaskList { tasks, silent } = context.value(context.client.find_tasks(query).await?);
+            if all {
+                context.out.list(&select.keep(tasks.into_iter().map(WithResult).collect())?)?;
+            } else {
+                context.out.list(&select.keep(tasks)?)?;
+            }
+            for node in silent {
+                context.hint(&format!("{node} does not answer, so its tasks are missing here"));
+            }
         }
+        Command::Show { id } => {
+            let task = find(context, id).await?;
+            context.out.one(&task, |style| details(&task, style))?;
+        }
+        Command::Wait { id } => wait_for(context, find(context, id).await?).await?,
         Command::Cancel { id } => {
             context.value(wait::accepted(context.client.cancel_task(id)).await?);
             context.progress.done(&format!("task {id} is cancelled"), "");
-            Ok(())
         }
     }
+    Ok(())
+}
+
+const fn only(id: TaskId) -> TasksQuery {
+    TasksQuery { all: true, running: false, id: Some(id) }
+}
+
+async fn find(context: &Context, id: TaskId) -> Result<Task, Failure> {
+    let TaskList { mut tasks, silent } = context.value(context.client.find_tasks(only(id)).await?);
+    let hint = match silent.first() {
+        Some(node) => format!("it may be on {node}, which does not answer"),
+        None => "waifuctl task list --all".to_owned(),
+    };
+    tasks.pop().ok_or_else(|| Failure::ended(Exit::NotFound, format!("no task {id}"), hint))
+}
+
+async fn wait_for(context: &Context, mut task: Task) -> Result<(), Failure> {
+    let id = task.id;
+    let title = format!("{} of {}", task.kind, task.object);
+    let phase = context.progress.phase(&title);
+    let ended = async {
+        loop {
+            let Answer { value: TaskList { mut tasks, silent }, freshness } =
+                context.client.find_tasks(only(id)).await?;
+            match tasks.pop() {
+                Some(now) if now.result.is_none() => {
+                    phase.doing(&format!("{title}: {}", progress(&now)));
+                    task = now;
+                }
+                None if silent.iter().any(|node| node.as_str() == task.node) => {
+                    phase.doing(&format!("{title}: {} does not answer", task.node));
+                }
+                ended => return Ok(Answer { value: ended, freshness }),
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    let why = match wait::job(context, ended).await?.map(|task| (task.result.unwrap_or_default(), task.error)) {
+        Some((result, _)) if result == "done" => {
+            phase.done(&title, "");
+            return Ok(());
+        }
+        Some((_, Some(error))) => format!("failed: {error}"),
+        Some((result, None)) => format!("was {result}"),
+        None => "has ended, but its node keeps no result; it may run an older version".to_owned(),
+    };
+    Err(Failure::ended(Exit::Failed, format!("the {title} {why}"), "waifuctl task list --all"))
 }

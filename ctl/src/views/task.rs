@@ -26,6 +26,34 @@ impl Row for Task {
     }
 }
 
+/// A row of a list that also has finished tasks.
+#[derive(Debug, serde::Serialize)]
+pub(crate) struct WithResult(pub(crate) Task);
+
+impl Row for WithResult {
+    const COLUMNS: &'static [Column] = &[
+        Column::text("ID"),
+        Column::text("KIND"),
+        Column::text("OBJECT"),
+        Column::text("NODE"),
+        Column::text("AGE"),
+        Column::wide("PROGRESS"),
+        Column::text("DETAIL"),
+        Column::text("RESULT"),
+        Column::wide("ERROR"),
+    ];
+
+    fn cells(&self, style: &Style) -> Vec<Cell> {
+        let Task { result, error, .. } = self.0.clone();
+        let end = [result.unwrap_or_else(|| "running".to_owned()), error.unwrap_or_default()];
+        self.0.cells(style).into_iter().chain(end.map(Cell::from)).collect()
+    }
+
+    fn name(&self) -> String {
+        self.0.name()
+    }
+}
+
 pub(crate) fn details(task: &Task, style: &Style) -> Details {
     Details::default()
         .with("id", task.id)
@@ -35,7 +63,11 @@ pub(crate) fn details(task: &Task, style: &Style) -> Details {
         .with("node", &task.node)
         .with("age", style.since(Some(task.started_at)))
         .with_some("started by", task.started_by.as_ref())
-        .with("progress", progress(task))
+        .with_some("progress", (task.result.is_none() || task.done.is_some()).then(|| progress(task)))
+        .with_some("result", task.result.as_ref())
+        .with_some("ended", task.ended_at.map(|at| style.since(Some(at))))
+        .with_some("error", task.error.as_ref())
+        .with_each("log", task.log.iter().map(|line| format!("{}  {}", line.at, line.text)))
 }
 
 pub(crate) fn progress(task: &Task) -> String {

@@ -3,7 +3,7 @@
 use super::{
     Backups, Error, Result,
     catalog::{self, Label, Manifest},
-    tasks::controlled,
+    control::controlled,
 };
 use crate::{jobs::Moment, reconcile::ProposeFailure};
 use std::{fs::File, io, os::unix::fs::FileExt as _, time::Duration};
@@ -22,6 +22,7 @@ use waifud_model::{
     vm::Vm,
 };
 use waifud_storage::volumes::OpenDisk;
+use waifud_tasks::{Kind, Object, Task};
 
 /// How often a backup looks whether its target is still being pruned.
 const PRUNED_AGAIN: Duration = Duration::from_secs(1);
@@ -47,24 +48,30 @@ impl Backups {
     /// cluster has recorded the backup.
     pub(crate) async fn create(&self, vm: Option<&Vm>, target: &Target, by: Option<Actor>) -> Result<(Backup, bool)> {
         self.may_write(target)?;
+        let object = vm.map_or(Object::Cluster, |vm| Object::Vm(vm.id));
+        let scheduled = by.is_none();
+        let task = self.node.jobs.tasks.begin(Kind::Backup, object, format!("to {}", target.name), by);
+        task.finish(self.store(&task, vm, target, scheduled).await)
+    }
+
+    async fn store(&self, task: &Task, vm: Option<&Vm>, target: &Target, scheduled: bool) -> Result<(Backup, bool)> {
         let stored = match vm {
-            Some(vm) => self.store_vm(vm.id, target, by).await?,
-            None => self.store_state(target, by).await?,
+            Some(vm) => self.store_vm(task, vm.id, target, scheduled).await?,
+            None => self.store_state(task, target, scheduled).await?,
         };
         let backup = catalog::record(&stored, &target.name, false).ok_or(Error::Manifest(None))?;
         tracing::info!(name = stored.host, target = %target.name, id = stored.id, added = stored.added, "made a backup");
+        task.log(format!("made backup {}", backup::short_id(backup.id)));
         lock(&self.unrecorded).push(backup.clone());
         let is_recorded = self.record_all().await;
         Ok((backup, is_recorded))
     }
 
-    async fn store_vm(&self, vm: VmId, target: &Target, by: Option<Actor>) -> Result<Stored> {
-        let scheduled = by.is_none();
-        let job = self.node.jobs.backup_job(vm, format!("to {}", target.name), by);
+    async fn store_vm(&self, task: &Task, vm: VmId, target: &Target, scheduled: bool) -> Result<Stored> {
         let known = self.targets.of(&target.name);
-        let _turn = job.cancellable(known.turn.lock()).await?;
-        let repository = job.cancellable(self.when_free(target)).await??;
-        let (Moment { vm, snapshot, disks, variables }, _lease) = self.node.jobs.lend(&job).await?;
+        let _turn = task.cancellable(known.turn.lock()).await?;
+        let repository = task.cancellable(self.when_free(target)).await??;
+        let (Moment { vm, snapshot, disks, variables }, _lease) = self.node.jobs.lend(vm, task).await?;
         let vm = Vm {
             spec: snapshot.disks.applied(vm.spec.clone(), Generation::FIRST),
             instance: snapshot.disks.instance,
@@ -89,8 +96,7 @@ impl Backups {
         new.files.push(NewFile::of_bytes(catalog::DOCUMENT, document));
         new.files.push(NewFile::of_bytes(catalog::MANIFEST, json(&Manifest::new(self.node.domains.arch, vm))?));
         new.files.extend((!variables.is_empty()).then(|| NewFile::of_bytes(catalog::VARIABLES, variables)));
-        let progress = |done, total| job.update(|info| info.progress = Some((done, total)));
-        controlled(target.rate, &job.cancel, progress, move |control| {
+        controlled(task, target.rate, move |control| {
             for (name, mut disk) in disks {
                 let unread = |error| BackupError::Source(format!("could not find the data of {name}: {error}"));
                 let data = disk.data_ranges().map_err(unread)?;
@@ -101,16 +107,14 @@ impl Backups {
         .await
     }
 
-    async fn store_state(&self, target: &Target, by: Option<Actor>) -> Result<Stored> {
-        let scheduled = by.is_none();
-        let task = self.begin("backup", "cluster".to_owned(), format!("to {}", target.name), by);
+    async fn store_state(&self, task: &Task, target: &Target, scheduled: bool) -> Result<Stored> {
         let repository = task.cancellable(self.when_free(target)).await??;
         let mut new = self.describe_new(None, Vec::new(), SystemClock.now(), scheduled).await?;
         let copy = self.node.consensus.backup(target.access.password.clone()).await?;
         let data = std::iter::once(0..copy.bytes).collect();
         let reader = Box::new(FileReader(copy.file));
         new.files.push(NewFile { name: catalog::STATE.to_owned(), size: copy.bytes, data, reader });
-        task.run(None, move |control| repository.store(new, control)).await
+        controlled(task, None, move |control| repository.store(new, control)).await
     }
 
     /// A backup that has no files yet.

@@ -11,6 +11,7 @@
 //! ```
 
 mod catalog;
+mod control;
 mod create;
 mod files;
 mod notify;
@@ -18,7 +19,6 @@ mod prune;
 mod restore;
 mod state_file;
 mod targets;
-mod tasks;
 mod trial;
 mod upkeep;
 
@@ -46,6 +46,7 @@ use waifud_model::{
     name::{NodeName, TargetName},
 };
 use waifud_storage::volumes::VolumeError;
+use waifud_tasks::Cancelled;
 use waifud_web::ports::Observer;
 
 type Result<T> = std::result::Result<T, Error>;
@@ -83,6 +84,12 @@ pub(crate) enum Error {
     NoAnswer(String),
 }
 
+impl From<Cancelled> for Error {
+    fn from(_: Cancelled) -> Self {
+        JobError::Cancelled.into()
+    }
+}
+
 impl Error {
     pub(crate) const fn is_cancelled(&self) -> bool {
         matches!(self, Self::Repository(BackupError::Cancelled) | Self::Job(JobError::Cancelled | JobError::Deleted))
@@ -110,7 +117,6 @@ pub(crate) struct Node {
 pub(crate) struct Backups {
     node: Node,
     targets: targets::Targets,
-    tasks: tasks::Tasks,
     /// Complete backups that the cluster has not recorded yet. After a restart, the daily comparison finds them.
     unrecorded: Mutex<Vec<Backup>>,
     /// What an earlier daemon left in [`Node::unfinished`].
@@ -120,7 +126,7 @@ pub(crate) struct Backups {
 impl Backups {
     pub(crate) fn new(node: Node) -> Self {
         let leftovers = Mutex::new(restore::unfinished(&node.unfinished));
-        Self { node, targets: Default::default(), tasks: Default::default(), unrecorded: Mutex::default(), leftovers }
+        Self { node, targets: Default::default(), unrecorded: Mutex::default(), leftovers }
     }
 
     async fn target(&self, name: &TargetName) -> Result<Target> {

@@ -1,6 +1,6 @@
 //! Compares a target with the list of backups, removes deleted backups from it, and frees their space.
 
-use super::{Backups, Error, Result, blocking, catalog, tasks::Running};
+use super::{Backups, Error, Result, blocking, catalog, control::controlled};
 use crate::reconcile::ProposeFailure;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,8 +16,10 @@ use waifud_model::{
     digest::Sha256,
     ids::NodeId,
     level,
+    size::ByteSize,
     time::Timestamp,
 };
+use waifud_tasks::{Kind, Object, Task};
 
 /// The most backups in one command.
 const BATCH: usize = 200;
@@ -141,20 +143,29 @@ impl Backups {
     pub(crate) async fn prune(&self, target: &Target, by: Option<Actor>) -> Result<Pruned> {
         self.may_write(target)?;
         let known = self.targets.of(&target.name);
-        let replaces = target.pruning.claim;
-        if replaces.is_some_and(|holder| self.is_pruning(holder, target)) {
+        if target.pruning.claim.is_some_and(|holder| self.is_pruning(holder, target)) {
             return Err(Error::Claimed);
         }
         let _pruning = known.pruning.try_lock().map_err(|_| Error::Claimed)?;
         let patience = if by.is_some() { Duration::ZERO } else { WAITS_FOR };
-        let task = self.begin("prune", format!("target/{}", target.name), "free space".to_owned(), by);
+        let task = self.node.jobs.tasks.begin(Kind::Prune, Object::Target(target.name.clone()), "free space", by);
+        let pruned = self.claim_and_prune(&task, target, patience).await;
+        if matches!(pruned, Err(Error::Claimed)) {
+            // All nodes try the daily prune, so this is no failure.
+            task.log(Error::Claimed.to_string());
+            task.cancel();
+        }
+        task.finish(pruned)
+    }
+
+    async fn claim_and_prune(&self, task: &Task, target: &Target, patience: Duration) -> Result<Pruned> {
         // A node that cannot reach the target leaves it to the others.
         task.cancellable(self.repository(target)).await??;
-        match self.propose(BackupCommand::Claim { target: target.name.clone(), replaces }).await {
+        match self.propose(BackupCommand::Claim { target: target.name.clone(), replaces: target.pruning.claim }).await {
             Err(Error::Propose(ProposeFailure::Refused(_))) => return Err(Error::Claimed),
             claimed => claimed?,
         }
-        let pruned = self.free_space(&task, target, Instant::now() + patience).await;
+        let pruned = self.free_space(task, target, Instant::now() + patience).await;
         let problem = pruned.as_ref().err().map(|error| chain(error));
         let released = self.propose(BackupCommand::Release { target: target.name.clone(), problem }).await;
         pruned.and_then(|pruned| released.map(|()| pruned))
@@ -169,18 +180,20 @@ impl Backups {
         }
     }
 
-    async fn free_space(&self, task: &Running, target: &Target, until: Instant) -> Result<Pruned> {
+    async fn free_space(&self, task: &Task, target: &Target, until: Instant) -> Result<Pruned> {
         task.cancellable(self.sync(target)).await??;
         task.cancellable(self.forget(target, None)).await??;
         loop {
             let repository = self.repository(target).await?;
-            match task.run(None, move |control| repository.prune(control)).await {
+            match controlled(task, None, move |control| repository.prune(control)).await {
                 Err(Error::Repository(BackupError::Locked(_))) if Instant::now() < until => {
+                    task.log("waiting for other users of the target");
                     task.cancellable(tokio::time::sleep(LOCKED_AGAIN)).await?;
                 }
                 pruned => {
                     let pruned = pruned?;
                     tracing::info!(target = %target.name, freed = pruned.freed, "pruned a backup target");
+                    task.log(format!("freed {}", ByteSize::bytes(pruned.freed)));
                     return Ok(pruned);
                 }
             }

@@ -6,13 +6,13 @@
 use super::{
     Backups, Error, Result, blocking,
     catalog::{self, Manifest},
-    tasks::Running,
+    control::controlled,
 };
 use std::{fs, path::Path, time::Duration};
 use waifud_backup::{BackupError, Repository};
 use waifud_common::{causes::chain, files, mutex::lock};
 use waifud_model::{
-    backup::{Backup, BackupCommand, Verdict, short_id},
+    backup::{Backup, BackupCommand, Target, Verdict},
     command::Actor,
     ids::VmId,
     name::PoolName,
@@ -22,6 +22,7 @@ use waifud_model::{
     vm::Vm,
 };
 use waifud_storage::volumes::{DomainNote, Volumes as _, Which};
+use waifud_tasks::{Kind, Object, Task};
 
 /// How often a restore checks that its pool still has the reserve that running guests need.
 const ROOM_AGAIN: Duration = Duration::from_millis(250);
@@ -45,10 +46,9 @@ impl Backups {
     }
 
     /// Creates all disks of `vm` from a backup, or none.
-    pub(crate) async fn restore(&self, backup: &Backup, vm: &Vm, by: Actor) -> Result<()> {
-        let task = self.begin("restore", object(backup), format!("as VM {}", vm.name), Some(by));
+    pub(crate) async fn restore(&self, task: &Task, backup: &Backup, vm: &Vm) -> Result<()> {
         let written = async {
-            self.write_disks(&task, backup, vm).await?;
+            self.write_disks(task, backup, vm).await?;
             // The guest keeps the traits of its former domain. That domain may exist again, and must not be taken over.
             if vm.spec.hardware.imported.is_some() {
                 self.node.jobs.pools.set_domain_note(vm.id, DomainNote::TakenOver, String::new()).await?;
@@ -66,22 +66,28 @@ impl Backups {
     pub(crate) async fn verify(&self, backup: &Backup, by: Option<Actor>) -> Result<()> {
         let target = self.target(&backup.target).await?;
         let is_weekly = by.is_none();
-        let task = self.begin("verify", object(backup), "read all data".to_owned(), by);
+        let task = self.node.jobs.tasks.begin(Kind::Verify, Object::Backup(backup.id), "read all data", by);
+        task.finish(self.read_all(&task, backup, &target, is_weekly).await)
+    }
+
+    async fn read_all(&self, task: &Task, backup: &Backup, target: &Target, is_weekly: bool) -> Result<()> {
         let known = self.targets.of(&target.name);
         let _turn = if is_weekly { Some(task.cancellable(known.turn.lock()).await?) } else { None };
-        let repository = task.cancellable(self.when_free(&target)).await??;
+        let repository = task.cancellable(self.when_free(target)).await??;
         let id = backup.id.to_string();
-        let read = task.run(target.rate.filter(|_| is_weekly), move |control| repository.verify(&id, control)).await;
+        let read =
+            controlled(task, target.rate.filter(|_| is_weekly), move |control| repository.verify(&id, control)).await;
         self.noting_damage(backup, read).await?;
         self.propose(BackupCommand::Verify(backup.id, Verdict::Verified)).await
     }
 
     /// Leaves the note, whether it succeeds or not.
-    pub(super) async fn write_disks(&self, task: &Running, backup: &Backup, vm: &Vm) -> Result<()> {
+    pub(super) async fn write_disks(&self, task: &Task, backup: &Backup, vm: &Vm) -> Result<()> {
         let repository = task.cancellable(self.when_free(&self.target(&backup.target).await?)).await??;
         let pools = &self.node.jobs.pools;
         self.note(vm.id, true).await?;
         for (which, pool, size) in Which::all(&DiskSet::of(vm)) {
+            task.log(format!("writing disk {}", which.name().map_or("root", |name| name.as_str())));
             let written = tokio::select! {
                 written = self.write_disk(task, &repository, backup, (vm.id, &which, &pool, size)) => written,
                 full = self.until_full(&pool) => Err(full),
@@ -97,7 +103,7 @@ impl Backups {
 
     async fn write_disk(
         &self,
-        task: &Running,
+        task: &Task,
         repository: &Repository,
         backup: &Backup,
         (vm, which, pool, size): (VmId, &Which, &PoolName, ByteSize),
@@ -105,7 +111,7 @@ impl Backups {
         let mut disk = self.node.jobs.pools.create_open(vm, which, pool, size).await?;
         let (repository, id, file) = (repository.clone(), backup.id.to_string(), catalog::disk_file(which.name()));
         let unwritten = |error| BackupError::Source(format!("could not write a disk: {error}"));
-        let disk = task.run(None, move |control| {
+        let disk = controlled(task, None, move |control| {
             repository.restore(&id, &file, &mut |offset, data| disk.write_all_at(data, offset), control)?;
             disk.flush().map_err(unwritten)?;
             Ok(disk)
@@ -180,9 +186,4 @@ impl Backups {
         }
         Ok(())
     }
-}
-
-/// The object of a task.
-pub(super) fn object(backup: &Backup) -> String {
-    format!("backup/{}", short_id(backup.id))
 }

@@ -1,6 +1,6 @@
 //! Proves a backup: restores it under an id of its own, boots it without network, and removes it again.
 
-use super::{Backups, Error, Result, restore::object, tasks::Running};
+use super::{Backups, Error, Result};
 use crate::{
     hypervisor::{Drive, ExtraDisk, libvirt::TrialState},
     net::Attachment,
@@ -14,6 +14,7 @@ use waifud_model::{
     vm::Vm,
 };
 use waifud_storage::volumes::{VolumeError, Volumes as _};
+use waifud_tasks::{Kind, Object, Task};
 
 /// Without a network, cloud-init and systemd each wait for minutes before a guest is up.
 const ANSWERS_WITHIN: Duration = Duration::from_mins(15);
@@ -26,14 +27,16 @@ const SHOWN: usize = 120;
 impl Backups {
     /// Boots `vm` from a backup until its agent answers or its console asks for a login, or shows `expect`.
     pub(crate) async fn boot(&self, backup: &Backup, vm: &Vm, expect: Option<&str>, by: Actor) -> Result<()> {
-        let task = self.begin("verify", object(backup), "restore and boot".to_owned(), Some(by));
+        let task = self.node.jobs.tasks.begin(Kind::Verify, Object::Backup(backup.id), "restore and boot", Some(by));
         let booted = self.try_boot(&task, backup, vm, expect).await;
         self.discard(vm.id).await;
-        booted?;
-        self.propose(BackupCommand::Verify(backup.id, Verdict::Booted)).await
+        task.finish(match booted {
+            Ok(()) => self.propose(BackupCommand::Verify(backup.id, Verdict::Booted)).await,
+            failed => failed,
+        })
     }
 
-    async fn try_boot(&self, task: &Running, backup: &Backup, vm: &Vm, expect: Option<&str>) -> Result<()> {
+    async fn try_boot(&self, task: &Task, backup: &Backup, vm: &Vm, expect: Option<&str>) -> Result<()> {
         self.write_disks(task, backup, vm).await?;
         let jobs = &self.node.jobs;
         let missing = || VolumeError::NoDisk(vm.id.to_string());
@@ -49,6 +52,7 @@ impl Backups {
         let log = spec.serial_log.clone();
         tokio::fs::write(&log, "").await.map_err(|error| Error::File(log.clone(), error))?;
         jobs.install_variables(vm).await.map_err(|error| Error::NoAnswer(error.to_string()))?;
+        task.log("booting the guest");
         jobs.hypervisor.begin_trial(spec).await?;
         task.cancellable(self.answer(vm, &log, expect)).await?
     }

@@ -8,21 +8,18 @@ use crate::{
 use async_trait::async_trait;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
-use waifud_api::{
-    backup::{BackupEntry, BackupFileQuery},
-    task::Task,
-};
+use waifud_api::backup::{BackupEntry, BackupFileQuery};
 use waifud_backup::BackupError;
 use waifud_common::causes::chain;
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
     command::Actor,
     digest::Sha256,
-    ids::TaskId,
     node::Arch,
     size::ByteSize,
     vm::Vm,
 };
+use waifud_tasks::Task;
 use waifud_web::ports::{self, BackupsError, Upload, WantedRepository};
 
 /// How long a request waits for a node that has just started or joined.
@@ -119,8 +116,8 @@ impl ports::Backups for NodeBackups {
         Ok(self.get().await?.describe(backup).await?)
     }
 
-    async fn restore(&self, backup: &Backup, vm: &Vm, by: Actor) -> Result<(), BackupsError> {
-        Ok(self.get().await?.restore(backup, vm, by).await?)
+    async fn restore(&self, task: &Task, backup: &Backup, vm: &Vm) -> Result<(), BackupsError> {
+        Ok(self.get().await?.restore(task, backup, vm).await?)
     }
 
     async fn verify(&self, backup: &Backup, by: Actor) -> Result<(), BackupsError> {
@@ -149,13 +146,5 @@ impl ports::Backups for NodeBackups {
         backups::send_notification(settings, "waifud: a test".to_owned(), body, fields)
             .await
             .map_err(BackupsError::Failed)
-    }
-
-    fn tasks(&self) -> Vec<(Task, Option<Actor>)> {
-        self.0.get().map(|backups| backups.tasks()).unwrap_or_default()
-    }
-
-    fn cancel(&self, id: TaskId) {
-        self.0.get().into_iter().for_each(|backups| backups.cancel(id));
     }
 }

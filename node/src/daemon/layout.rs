@@ -153,6 +153,11 @@ impl ClusterDir {
         self.root.join("mesh.key")
     }
 
+    /// The running tasks, and those of the last day.
+    pub(super) fn tasks(&self) -> PathBuf {
+        self.root.join("tasks.json")
+    }
+
     /// Since when this node runs a build of its newest feature level.
     #[must_use]
     pub(super) fn level(&self) -> PathBuf {

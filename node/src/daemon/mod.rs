@@ -56,6 +56,7 @@ mod storage_ports;
 mod survivors;
 mod systemd;
 mod tailscale_certificate;
+mod task_file;
 mod upkeep;
 mod usage;
 mod watchdog;

@@ -41,7 +41,7 @@ use waifud_model::{
     vm::{Desired, ImageRef, Vm},
 };
 use waifud_storage::volumes::DataVolume;
-use waifud_web::ports::{OwnerDetails, PowerError, Tasks};
+use waifud_web::ports::{self, OwnerDetails, PowerError};
 
 /// Time limit for checking whether a VM was really deleted. Only a clean-up waits for the answer.
 const FATE_WITHIN: Duration = Duration::from_secs(5);
@@ -281,9 +281,9 @@ impl Observations for GossipObservations {
 /// Gives the web crate reconcile's status of VMs, and accepts power commands without quorum. Empty until reconcile runs: a machine that has
 /// just joined serves its API before it knows its subnet.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ReconcileTasks(Arc<OnceLock<(Arc<Reconciler>, Arc<Overrides>)>>);
+pub(super) struct NodeReconciler(Arc<OnceLock<(Arc<Reconciler>, Arc<Overrides>)>>);
 
-impl ReconcileTasks {
+impl NodeReconciler {
     /// Sets the running parts.
     pub(super) fn attach(&self, reconciler: Arc<Reconciler>, overrides: Arc<Overrides>) {
         if self.0.set((reconciler, overrides)).is_err() {
@@ -293,7 +293,7 @@ impl ReconcileTasks {
 }
 
 #[async_trait]
-impl Tasks for ReconcileTasks {
+impl ports::Reconciler for NodeReconciler {
     fn details(&self, vm: VmId) -> Option<OwnerDetails> {
         let (reconciler, overrides) = self.0.get()?;
         Some(known(reconciler.status(vm)?, overrides.of(vm)))

@@ -1,5 +1,6 @@
 //! `waifud run`: opens everything the daemon needs, serves until it is stopped, and closes everything.
 
+mod app;
 mod end;
 mod error;
 mod image_settings;
@@ -17,27 +18,25 @@ use super::{
     copies,
     doctor::{NodeDoctor, Probe},
     domain_ports::DomainsProbe,
-    guest_services, history,
-    host_disks::NodeDisks,
-    https,
-    https_ca::{self, NewCas},
-    image_ports::{GossipImagePeers, ImageBlocks, WebImages},
-    join_handler::{JoinTokenEncoder, ReplicaJoinHandler},
+    guest_services, history, https,
+    https_ca::{self},
+    image_ports::{GossipImagePeers, ImageBlocks},
+    join_handler::ReplicaJoinHandler,
     layout::Layout,
     level,
     listen::{Https, LocalSocket},
     membership::{self, MemberState},
     nearby,
-    observer::{GossipObserver, LEVEL, STARTED, VERSION},
+    observer::{LEVEL, STARTED, VERSION},
     peer_http::{PeerForwarder, PeerHttp},
     pool_monitor::PoolMonitor,
     raft_link::{RaftCalls, RaftLink, RaftSnapshots},
-    random::SystemRandom,
-    reconcile_ports::{ReconcileTasks, UnusedDisks},
+    reconcile_ports::NodeReconciler,
     recover, skew,
     storage_ports::NodeStorage,
     systemd,
     tailscale_certificate::TailscaleCertificate,
+    task_file::TaskFile,
     upkeep, usage, watchdog,
     workload::Workload,
 };
@@ -51,7 +50,7 @@ use axum::{Extension, middleware::from_fn_with_state};
 use std::{path::Path, sync::Arc};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use waifud_common::{clock::SystemClock, files};
+use waifud_common::files;
 use waifud_consensus::{Config as ConsensusConfig, Handle, Liveness, Timing, config::VoterRule};
 use waifud_gossip::{
     PeerTable, addresses,
@@ -61,7 +60,7 @@ use waifud_gossip::{
 };
 use waifud_model::{ids::NodeId, name::NodeName, node::Node, state::ClusterInfo};
 use waifud_storage::images::Store;
-use waifud_web::{App, DigestCache, Finder, Metrics, Upstreams, bearer};
+use waifud_web::{Finder, bearer};
 
 /// The version that `waifud --version` prints.
 pub(super) const BUILD: &str = env!("CARGO_PKG_VERSION");
@@ -123,6 +122,7 @@ struct LocalNode {
     storage: NodeStorage,
     backups: NodeBackups,
     usage: usage::History,
+    task_file: TaskFile,
 }
 
 impl LocalNode {
@@ -187,6 +187,7 @@ impl LocalNode {
             storage: NodeStorage::default(),
             backups: NodeBackups::default(),
             usage: usage::History::default(),
+            task_file: TaskFile::open(cluster.tasks()),
         })
     }
 
@@ -219,6 +220,7 @@ impl LocalNode {
             self.liveness.clone(),
             stop.clone(),
         ));
+        tracker.spawn(stop.clone().run_until_cancelled_owned(self.task_file.clone().follow()));
         tracker.spawn(skew::publish(gossip.clone(), stop.clone()));
         let bridge = config.network.bridge.clone();
         let around = move |table: &PeerTable| nearby::around(&bridge, table);
@@ -238,10 +240,11 @@ impl LocalNode {
             image_settings::of(config, layout),
             Arc::new(GossipImagePeers::new(self.peers.clone(), gossip.clone())),
         )?);
-        let (tasks, consoles, agents) = (ReconcileTasks::default(), GuestConsoles::default(), NodeAgents::default());
+        let (reconciler, consoles, agents) =
+            (NodeReconciler::default(), GuestConsoles::default(), NodeAgents::default());
         let (liveness, identity) = (self.liveness.subscribe(), self.identity.subscribe());
         let doctor = Arc::new(NodeDoctor::new(self.me, config, &facts, consensus.clone(), liveness, identity));
-        let app = self.app(config, &store, &tasks, (&consoles, &agents), doctor.clone(), stop);
+        let app = self.app(config, &store, &reconciler, (&consoles, &agents), doctor.clone(), stop);
         let (level, until) = (waifud_web::keep_feature_level(app.clone()), stop.clone());
         tracker.spawn(async move { until.run_until_cancelled(level).await });
         tracker.spawn(stop.clone().run_until_cancelled_owned(waifud_web::keep_templates(app.clone())));
@@ -294,8 +297,9 @@ impl LocalNode {
             stop.clone(),
         ));
 
+        let tasks = self.task_file.tasks.clone();
         let workload =
-            Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, stop).await?;
+            Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, tasks, stop).await?;
         self.storage.attach(workload.jobs.clone());
         let pools = Arc::new(PoolMonitor::new(self.me, workload.jobs.clone(), consensus.clone(), gossip.clone()));
         tracker.spawn(stop.clone().run_until_cancelled_owned(pools.clone().run()));
@@ -318,7 +322,7 @@ impl LocalNode {
         doctor.add_probe(pools);
         doctor.add_probe(Arc::new(workload.jobs.notes.clone()));
         doctor.add_probe(Arc::new(DomainsProbe(self.storage.clone())));
-        tasks.attach(workload.reconciler(), workload.overrides());
+        reconciler.attach(workload.reconciler(), workload.overrides());
         let logs = SerialLogs::new(layout.serial());
         agents.attach(workload.hypervisor());
         consoles.attach(Consoles::start(self.name.clone(), workload.hypervisor(), logs, stop.clone()));
@@ -345,52 +349,6 @@ impl LocalNode {
         systemd::stopping();
         workload.stop().await;
         ended
-    }
-
-    fn disks(&self, config: &Config) -> NodeDisks {
-        let unused_disks =
-            UnusedDisks { me: self.me, storage: self.storage.clone(), consensus: self.consensus.clone() };
-        NodeDisks { unused_disks, keep: config.node.keep_deleted }
-    }
-
-    fn app(
-        &self,
-        config: &Config,
-        store: &Arc<Store>,
-        tasks: &ReconcileTasks,
-        (consoles, agents): (&GuestConsoles, &NodeAgents),
-        doctor: Arc<NodeDoctor>,
-        stop: &CancellationToken,
-    ) -> App {
-        let images = Arc::new(WebImages::new(store.clone(), self.gossip.clone(), self.consensus.clone()));
-        App {
-            node: self.me,
-            name: self.name.clone(),
-            version: BUILD,
-            consensus: self.consensus.clone(),
-            observer: Arc::new(GossipObserver::start(&self.gossip, self.usage.clone(), stop.clone())),
-            forwarder: Arc::new(PeerForwarder::new(self.peers.clone())),
-            images: images.clone(),
-            downloads: images,
-            upstreams: Arc::new(Upstreams::new(config.images.catalog.clone(), config.images.refresh_every)),
-            disks: Arc::new(self.disks(config)),
-            storage: Arc::new(self.storage.clone()),
-            backups: Arc::new(self.backups.clone()),
-            domains: Arc::new(self.storage.clone()),
-            tasks: Arc::new(tasks.clone()),
-            consoles: Arc::new(consoles.clone()),
-            agents: Arc::new(agents.clone()),
-            doctor,
-            join_tokens: Arc::new(JoinTokenEncoder),
-            ca_generator: Arc::new(NewCas),
-            clock: Arc::new(SystemClock),
-            random: Arc::new(SystemRandom),
-            metrics: Arc::new(Metrics::default()),
-            rates: Arc::default(),
-            placing: Arc::default(),
-            upgrade_after: config.cluster.upgrade_after,
-            digests: Arc::new(DigestCache::default()),
-        }
     }
 
     /// Waits until the replica contains this node: a machine that has just joined does not know its subnet yet. None if stopped.
@@ -431,6 +389,9 @@ impl LocalNode {
         self.consensus.shutdown().await;
         self.gossip.shutdown();
         self.peers.shutdown().await;
+        if let Err(error) = self.task_file.save().await {
+            tracing::warn!(%error, "could not save the list of tasks");
+        }
     }
 }
 

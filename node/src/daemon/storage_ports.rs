@@ -1,6 +1,6 @@
 //! Gives the web crate the snapshots and jobs of this node's VMs.
 
-use crate::jobs::{JobError, JobInfo, Jobs, SAFETY_KEPT_FOR, why_undeletable};
+use crate::jobs::{JobError, Jobs, SAFETY_KEPT_FOR, why_undeletable};
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
 use std::{sync::Arc, time::Duration};
@@ -10,13 +10,11 @@ use waifud_api::{
     domain::OutsideDisk,
     import::{DiskFile, DiskFormat},
     snapshot as wire,
-    task::Task,
 };
 use waifud_common::causes::chain;
 use waifud_model::{
-    change::VmChange,
-    ids::{SnapshotId, TaskId, VmId},
-    name::{SnapshotName, VmName},
+    ids::{SnapshotId, VmId},
+    name::SnapshotName,
     storage::DiskSet,
     vm::Vm,
 };
@@ -24,7 +22,8 @@ use waifud_storage::{
     images::FileFormat,
     volumes::{DiskImportError, IncomingBlock, IncomingDisk, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which},
 };
-use waifud_web::ports::{DiskBlock, DiskBlocks, OwnSnapshot, OwnTask, Requested, Storage, StorageError, Upload};
+use waifud_tasks::Task;
+use waifud_web::ports::{DiskBlock, DiskBlocks, OwnSnapshot, Requested, Storage, StorageError, Upload};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
@@ -97,26 +96,6 @@ fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, incomplete, .. }
     OwnSnapshot { id, shown, disks }
 }
 
-fn task(JobInfo { id, vm, kind, detail, since, progress, moves, by, .. }: JobInfo) -> OwnTask {
-    let undo = moves.map(|(which, from, _)| match which.name() {
-        None => VmChange { pool: Some(from), ..VmChange::default() },
-        Some(name) => VmChange { disk_pools: [(name.clone(), from)].into(), ..VmChange::default() },
-    });
-    let (done, total) = progress.unzip();
-    let shown = Task {
-        id,
-        kind: kind.to_owned(),
-        object: String::new(),
-        detail,
-        node: String::new(),
-        started_at: since.into(),
-        started_by: None,
-        done,
-        total,
-    };
-    OwnTask { vm, by, shown, undo }
-}
-
 #[async_trait]
 impl Storage for NodeStorage {
     async fn disks(&self, vm: &Vm) -> Result<wire::VmDisks, StorageError> {
@@ -168,13 +147,8 @@ impl Storage for NodeStorage {
         self.jobs().await?.pin(vm, id).await.map_err(failed)
     }
 
-    async fn copy(
-        &self,
-        job: Requested,
-        from: Option<SnapshotId>,
-        to: (VmId, &VmName),
-    ) -> Result<DiskSet, StorageError> {
-        self.jobs().await?.copy(job.vm, job.by, from, to).await.map_err(failed)
+    async fn copy(&self, task: &Task, vm: VmId, from: Option<SnapshotId>, to: VmId) -> Result<DiskSet, StorageError> {
+        self.jobs().await?.copy(task, vm, from, to).await.map_err(failed)
     }
 
     async fn import(
@@ -208,25 +182,12 @@ impl Storage for NodeStorage {
         self.jobs().await?.pools.remove(copy).await.map_err(failed)
     }
 
-    async fn export(&self, job: Requested, from: Option<SnapshotId>) -> Result<Upload, StorageError> {
-        let file = self.jobs().await?.export(job.vm, job.by, from).await.map_err(failed)?;
+    async fn export(&self, task: &Task, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError> {
+        let file = self.jobs().await?.export(task, vm, from).await.map_err(failed)?;
         Ok(Box::pin(ReaderStream::with_capacity(tokio::fs::File::from_std(file), PIECE)))
     }
 
     fn upkeep_has_failed(&self, vm: &Vm) -> bool {
         self.0.get().is_some_and(|jobs| jobs.problem_of(vm).is_some())
-    }
-
-    fn tasks(&self) -> Vec<OwnTask> {
-        self.0.get().into_iter().flat_map(|jobs| jobs.list()).map(task).collect()
-    }
-
-    fn cancel(&self, id: TaskId) {
-        self.0
-            .get()
-            .into_iter()
-            .flat_map(|jobs| jobs.list())
-            .filter(|job| job.id == id)
-            .for_each(|job| job.cancel.cancel());
     }
 }

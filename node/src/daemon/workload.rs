@@ -39,6 +39,7 @@ use waifud_storage::{
     images::{ImageError, Store},
     volumes::{Pools, VolumeError},
 };
+use waifud_tasks::Tasks;
 
 /// Delay before setting up the guests' network is retried.
 const NETWORK_AGAIN: Duration = Duration::from_secs(5);
@@ -101,6 +102,7 @@ impl Workload {
         store: Arc<Store>,
         gossip: &Gossip,
         consensus: &Handle,
+        tasks: Tasks,
         stop: &CancellationToken,
     ) -> Result<Self, WorkloadError> {
         let consoles = layout.serial();
@@ -142,6 +144,7 @@ impl Workload {
             consensus.clone(),
             proposer.clone(),
             Arc::clone(&notes),
+            tasks,
             layout.frozen(),
         ));
         let services = Services {

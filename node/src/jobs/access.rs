@@ -12,6 +12,7 @@ use waifud_model::{
     vm::{Desired, Phase, Vm},
 };
 use waifud_storage::volumes::{NewDisk, Which};
+use waifud_tasks::Object;
 
 /// Longer than the deadlines of libvirt and the pools. It is for a file system that begins to hang.
 const CHECK_WITHIN: Duration = Duration::from_mins(2);
@@ -88,12 +89,10 @@ impl DiskJobs for Jobs {
                 state.problem.take_if(|problem| !problem.is_merge || generation.is_none());
                 state.rests_until = None;
             }
-            for job in &state.jobs {
-                match (vm, &job.moves) {
-                    (None, _) => job.cancel.cancel(),
-                    (Some(vm), Some((which, _, to))) if NewDisk::of(vm, which).pool != *to => state.interrupt.cancel(),
-                    _ => {}
-                }
+            match (vm, &state.moving) {
+                (None, _) => self.tasks.cancel(|task| task.object == Object::Vm(id)),
+                (Some(vm), Some((which, to))) if NewDisk::of(vm, which).pool != *to => state.interrupt.cancel(),
+                _ => {}
             }
             std::mem::take(&mut state.job_ran)
         };

@@ -25,7 +25,7 @@ mod takeover;
 mod transfers;
 mod upkeep;
 
-pub(crate) use queue::{JobInfo, Problem};
+pub(crate) use queue::Problem;
 pub(crate) use reading::Moment;
 pub(crate) use removal::why_undeletable;
 pub(crate) use retention::SAFETY_KEPT_FOR;
@@ -35,7 +35,7 @@ use crate::{
     hypervisor::{HypervisorError, Libvirt},
     reconcile::Proposer,
 };
-use queue::Queue;
+use queue::{Job, Queue};
 use rand::random;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,7 +47,7 @@ use tokio::sync::Notify;
 use waifud_common::mutex::lock;
 use waifud_consensus::{Handle, ReadError};
 use waifud_model::{
-    command::Command,
+    command::{Actor, Command},
     ids::VmId,
     name::{DiskName, SnapshotName},
     size::ByteSize,
@@ -55,6 +55,7 @@ use waifud_model::{
     vm::{Phase, Vm},
 };
 use waifud_storage::volumes::{CHAIN_MAX, Pools, VolumeError};
+use waifud_tasks::{Cancelled, Kind, Object, Task, Tasks};
 
 type Result<T> = std::result::Result<T, JobError>;
 
@@ -100,6 +101,12 @@ pub(crate) enum JobError {
     Enlarged(ByteSize),
 }
 
+impl From<Cancelled> for JobError {
+    fn from(_: Cancelled) -> Self {
+        Self::Cancelled
+    }
+}
+
 /// Works on a file of the host, where that may wait for a disk.
 async fn on_file<T: Send + 'static>(
     path: PathBuf,
@@ -118,6 +125,7 @@ pub(crate) struct Jobs {
     consensus: Handle,
     pub(crate) proposer: Arc<dyn Proposer>,
     pub(crate) notes: Arc<Notes>,
+    pub(crate) tasks: Tasks,
     /// A directory with an empty file for each guest that may be frozen.
     frozen: PathBuf,
     queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
@@ -134,6 +142,7 @@ impl Jobs {
         consensus: Handle,
         proposer: Arc<dyn Proposer>,
         notes: Arc<Notes>,
+        tasks: Tasks,
         frozen: PathBuf,
     ) -> Self {
         Self {
@@ -142,16 +151,12 @@ impl Jobs {
             consensus,
             proposer,
             notes,
+            tasks,
             frozen,
             queues: Mutex::default(),
             due: Notify::new(),
             changed: Default::default(),
         }
-    }
-
-    /// The jobs that run or wait.
-    pub(crate) fn list(&self) -> Vec<JobInfo> {
-        lock(&self.queues).values().flat_map(|queue| queue.state().jobs.clone()).collect()
     }
 
     /// Why the last upkeep of a VM failed. A change of its record may have mended anything but a merge.
@@ -173,6 +178,14 @@ impl Jobs {
 
     fn queue(&self, vm: VmId) -> Arc<Queue> {
         Arc::clone(lock(&self.queues).entry(vm).or_default())
+    }
+
+    fn begin(&self, vm: VmId, kind: Kind, detail: impl Into<String>, by: Option<Actor>) -> Job {
+        self.job(vm, &self.tasks.begin(kind, Object::Vm(vm), detail, by))
+    }
+
+    fn job(&self, vm: VmId, task: &Task) -> Job {
+        Job { vm, queue: self.queue(vm), task: task.clone() }
     }
 
     async fn record(&self, vm: VmId) -> Result<Vm> {

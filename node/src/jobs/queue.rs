@@ -1,40 +1,18 @@
 //! The queue of one VM, and the locks that its jobs share with reconcile.
 
-use super::{JobError, Result};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::{
     sync::{Mutex as Turn, OwnedMutexGuard},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use waifud_common::{
-    clock::{Clock as _, SystemClock},
-    mutex::lock,
-};
+use waifud_common::mutex::lock;
 use waifud_model::{
-    command::Actor,
-    ids::{Generation, SnapshotId, TaskId, VmId},
+    ids::{Generation, SnapshotId, VmId},
     name::PoolName,
-    size::ByteSize,
-    time::Timestamp,
 };
 use waifud_storage::volumes::Which;
-
-/// A job that runs or waits.
-#[derive(Debug, Clone)]
-pub(crate) struct JobInfo {
-    pub(crate) id: TaskId,
-    pub(crate) vm: VmId,
-    pub(crate) kind: &'static str,
-    pub(crate) detail: String,
-    pub(crate) since: Timestamp,
-    pub(crate) by: Option<Actor>,
-    /// The bytes that are done, and all bytes.
-    pub(crate) progress: Option<(ByteSize, ByteSize)>,
-    /// The disk that it moves, with its present and its new pool.
-    pub(crate) moves: Option<(Which, PoolName, PoolName)>,
-    pub(crate) cancel: CancellationToken,
-}
+use waifud_tasks::Task;
 
 /// Why the upkeep of a VM has failed.
 #[derive(Debug, Clone)]
@@ -61,7 +39,8 @@ pub(super) struct Queue {
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pub(super) jobs: Vec<JobInfo>,
+    /// The disk that is being moved, and its new pool.
+    pub(super) moving: Option<(Which, PoolName)>,
     /// Stops the merge or move.
     pub(super) interrupt: CancellationToken,
     pub(super) job_ran: bool,
@@ -90,53 +69,10 @@ impl Queue {
     }
 }
 
-/// A job, which is listed until this is dropped.
+/// A task in the queue of a VM.
 #[derive(Debug)]
-pub(crate) struct Job {
+pub(super) struct Job {
     pub(super) vm: VmId,
     pub(super) queue: Arc<Queue>,
-    id: TaskId,
-    pub(crate) cancel: CancellationToken,
-}
-
-impl Job {
-    pub(super) fn new(queue: Arc<Queue>, vm: VmId, kind: &'static str, detail: String) -> Self {
-        let job = Self { vm, queue, id: TaskId::from_random(rand::random()), cancel: CancellationToken::new() };
-        let info = JobInfo {
-            id: job.id,
-            vm,
-            kind,
-            detail,
-            since: SystemClock.now(),
-            by: None,
-            progress: None,
-            moves: None,
-            cancel: job.cancel.clone(),
-        };
-        job.queue.state().jobs.push(info);
-        job
-    }
-
-    /// Notes who asked for it.
-    pub(super) fn by(self, actor: Actor) -> Self {
-        self.update(|info| info.by = Some(actor));
-        self
-    }
-
-    pub(crate) fn update(&self, change: impl FnOnce(&mut JobInfo)) {
-        if let Some(info) = self.queue.state().jobs.iter_mut().find(|info| info.id == self.id) {
-            change(info);
-        }
-    }
-
-    /// Waits for a part of the job that may be given up at any point.
-    pub(crate) async fn cancellable<T>(&self, work: impl Future<Output = T>) -> Result<T> {
-        self.cancel.run_until_cancelled(work).await.ok_or(JobError::Cancelled)
-    }
-}
-
-impl Drop for Job {
-    fn drop(&mut self) {
-        self.queue.state().jobs.retain(|info| info.id != self.id);
-    }
+    pub(super) task: Task,
 }

@@ -1,15 +1,12 @@
 //! Lends a backup a snapshot of a VM. Meanwhile the VM's queue is free, so a slow target delays only merges and moves.
 
-use super::{
-    JobError, Jobs, Result,
-    queue::{Job, Queue},
-    snapshots::Wanted,
-};
+use super::{JobError, Jobs, Result, queue::Queue, snapshots::Wanted};
 use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 use waifud_common::causes::chain;
-use waifud_model::{command::Actor, ids::VmId, vm::Vm};
+use waifud_model::{ids::VmId, vm::Vm};
 use waifud_storage::volumes::{OpenDisk, Snapshot, SnapshotKind, Which};
+use waifud_tasks::Task;
 
 /// A VM at one moment.
 #[derive(Debug)]
@@ -37,13 +34,6 @@ impl Drop for Lease {
 }
 
 impl Jobs {
-    /// Lists a backup among the jobs of a VM.
-    pub(crate) fn backup_job(&self, vm: VmId, detail: String, by: Option<Actor>) -> Job {
-        let job = Job::new(self.queue(vm), vm, "backup", detail);
-        job.update(|info| info.by = by);
-        job
-    }
-
     /// Whether reconcile has seen the VM as one of this node. Before that, this node may not act on its state.
     pub(crate) fn has_seen(&self, vm: VmId) -> bool {
         self.queue(vm).state().generation.is_some()
@@ -69,10 +59,11 @@ impl Jobs {
     }
 
     /// Takes a temporary snapshot and opens its disks.
-    pub(crate) async fn lend(&self, job: &Job) -> Result<(Moment, Lease)> {
-        let guard = job.cancellable(Arc::clone(&job.queue.reading).lock_owned()).await?;
+    pub(crate) async fn lend(&self, vm: VmId, task: &Task) -> Result<(Moment, Lease)> {
+        let job = &self.job(vm, task);
+        let guard = job.task.cancellable(Arc::clone(&job.queue.reading).lock_owned()).await?;
         let lease = Lease { queue: Arc::clone(&job.queue), guard: Some(guard) };
-        let _turn = job.cancellable(job.queue.turn.lock()).await?;
+        let _turn = job.task.cancellable(job.queue.turn.lock()).await?;
         // Backups that follow each other would otherwise leave no time for this.
         if let Err(error) = self.expire_and_merge(job.vm).await {
             tracing::warn!(vm = %job.vm, error = chain(&error), "could not merge before a backup");

@@ -6,11 +6,12 @@ use tokio::time::Instant;
 use waifud_model::{
     command::Actor,
     ids::{SnapshotId, VmId},
-    name::{SnapshotName, VmName},
+    name::SnapshotName,
     storage::DiskSet,
     vm::Vm,
 };
 use waifud_storage::volumes::{Snapshot, SnapshotKind, Volumes as _};
+use waifud_tasks::{Kind, Task};
 
 impl Jobs {
     /// Takes a snapshot, unless the VM has one with this id.
@@ -21,20 +22,20 @@ impl Jobs {
         id: SnapshotId,
         name: Option<SnapshotName>,
     ) -> Result<Snapshot> {
-        let job = Job::new(self.queue(vm), vm, "snapshot", "create".to_owned()).by(by);
-        self.in_turn(&job, self.take(&job, Wanted { id, name, kind: SnapshotKind::Manual }, 0)).await
+        let job = self.begin(vm, Kind::Snapshot, "create", Some(by));
+        job.task.finish(self.in_turn(&job, self.take(&job, Wanted { id, name, kind: SnapshotKind::Manual }, 0)).await)
     }
 
     /// Deletes a snapshot. Its space is freed afterwards.
     pub(crate) async fn delete_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId) -> Result<()> {
-        let job = Job::new(self.queue(vm), vm, "snapshot", "delete".to_owned()).by(by);
-        self.in_turn(&job, self.remove(&job, id)).await
+        let job = self.begin(vm, Kind::Snapshot, "delete", Some(by));
+        job.task.finish(self.in_turn(&job, self.remove(&job, id)).await)
     }
 
     /// Keeps a snapshot from expiring.
     pub(crate) async fn keep_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId) -> Result<Snapshot> {
-        let job = Job::new(self.queue(vm), vm, "snapshot", "keep".to_owned()).by(by);
-        self.in_turn(&job, self.make_manual(&job, id)).await
+        let job = self.begin(vm, Kind::Snapshot, "keep", Some(by));
+        job.task.finish(self.in_turn(&job, self.make_manual(&job, id)).await)
     }
 
     /// Keeps a snapshot from being deleted while its restore is proposed.
@@ -44,17 +45,11 @@ impl Jobs {
     }
 
     /// Creates the disks of a new VM from a snapshot, or from the VM as it is.
-    pub(crate) async fn copy(
-        &self,
-        vm: VmId,
-        by: Actor,
-        from: Option<SnapshotId>,
-        (to, name): (VmId, &VmName),
-    ) -> Result<DiskSet> {
-        let job = Job::new(self.queue(vm), vm, "copy", format!("to VM {name}")).by(by);
+    pub(crate) async fn copy(&self, task: &Task, vm: VmId, from: Option<SnapshotId>, to: VmId) -> Result<DiskSet> {
+        let job = self.job(vm, task);
         let copy = async {
             let snapshot = self.source(&job, from).await?;
-            job.cancellable(self.pools.copy_snapshot(vm, &snapshot, to)).await??;
+            job.task.cancellable(self.pools.copy_snapshot(vm, &snapshot, to)).await??;
             Ok(snapshot.disks)
         };
         let copied = self.in_turn(&job, copy).await;
@@ -65,11 +60,11 @@ impl Jobs {
     }
 
     /// The root disk of a snapshot, or of the VM as it is, in a qcow2 file without a name.
-    pub(crate) async fn export(&self, vm: VmId, by: Actor, from: Option<SnapshotId>) -> Result<File> {
-        let job = Job::new(self.queue(vm), vm, "copy", "to a template".to_owned()).by(by);
+    pub(crate) async fn export(&self, task: &Task, vm: VmId, from: Option<SnapshotId>) -> Result<File> {
+        let job = self.job(vm, task);
         let export = async {
             let snapshot = self.source(&job, from).await?;
-            Ok(job.cancellable(self.pools.export(vm, &snapshot)).await??.into_file())
+            Ok(job.task.cancellable(self.pools.export(vm, &snapshot)).await??.into_file())
         };
         self.in_turn(&job, export).await
     }
@@ -82,7 +77,7 @@ impl Jobs {
     }
 
     async fn in_turn<T>(&self, job: &Job, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let _turn = job.cancellable(job.queue.turn.lock()).await?;
+        let _turn = job.task.cancellable(job.queue.turn.lock()).await?;
         let done = work.await;
         job.queue.state().rests_until = None;
         self.need_upkeep(&job.queue);

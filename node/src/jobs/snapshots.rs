@@ -69,7 +69,7 @@ impl Jobs {
         if self.record(job.vm).await?.spec.hardware.has_user_disks() {
             return Err(VolumeError::Outside.into());
         }
-        let (_disks, vm) = job.cancellable(self.ready(job)).await??;
+        let (_disks, vm) = job.task.cancellable(self.ready(job)).await??;
         let others = self.pools.snapshots(vm.id).await?;
         if let Some(repeated) = others.iter().find(|other| other.id == wanted.id && !other.incomplete) {
             return Ok(repeated.clone());
@@ -91,7 +91,7 @@ impl Jobs {
             (Err(JobError::Volume(VolumeError::LongChain(_))), Some(Problem { cause, is_merge: true })) => {
                 Err(JobError::Unmerged(cause))
             }
-            (taken, _) => taken,
+            (taken, _) => taken.inspect(|snapshot| job.task.log(format!("took snapshot {}", snapshot.name))),
         }
     }
 
@@ -211,7 +211,7 @@ impl Jobs {
 
     /// Makes a snapshot a manual one.
     pub(super) async fn make_manual(&self, job: &Job, id: SnapshotId) -> Result<Snapshot> {
-        let _disks = job.cancellable(job.queue.lock_disks()).await?;
+        let _disks = job.task.cancellable(job.queue.lock_disks()).await?;
         let snapshot = self.pools.snapshot(job.vm, id).await?;
         if !counts(snapshot.kind) {
             self.check_count(job.vm, &self.pools.snapshots(job.vm).await?, 0).await?;
@@ -235,7 +235,7 @@ impl Jobs {
 
     /// Deletes a snapshot, unless a restore still needs it.
     pub(super) async fn remove(&self, job: &Job, id: SnapshotId) -> Result<()> {
-        let _disks = job.cancellable(job.queue.lock_disks()).await?;
+        let _disks = job.task.cancellable(job.queue.lock_disks()).await?;
         let pinned = job.queue.pinned.lock().await;
         let vm = self.record(job.vm).await?;
         let places = self.pools.places(vm.id).await?;

@@ -4,12 +4,17 @@ use super::{JobError, Jobs, Result, queue::Job};
 use std::{path::Path, time::Duration};
 use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
-use waifud_model::{ids::VmId, storage::DiskSet};
-use waifud_storage::volumes::{GuestStep, Merge, VolumeError, Which};
+use waifud_consensus::state::{BySubject, EventQuery, ReadError, SubjectKey, View};
+use waifud_model::{change::VmChange, command::Actor, event::Change, ids::VmId, name::PoolName, storage::DiskSet};
+use waifud_storage::volumes::{GuestStep, Merge, NewDisk, VolumeError, Which};
+use waifud_tasks::Kind;
 
 /// The first and the longest pause between two looks at a guest's job.
 const FIRST_LOOK: Duration = Duration::from_millis(20);
 const LAST_LOOK: Duration = Duration::from_secs(1);
+
+/// How many of a VM's last events are searched for the request of a move.
+const EVENTS_SEARCHED: u32 = 100;
 
 /// What a call has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,14 +67,10 @@ impl Jobs {
 
     async fn merge(&self, vm: VmId, disks: OwnedMutexGuard<()>, merge: &Merge) -> Result<Transferred> {
         self.pools.check_room_to_merge(merge).await?;
-        let job = Job::new(self.queue(vm), vm, "merge", format!("two files in pool {}", merge.pool));
+        let job = self.begin(vm, Kind::Merge, format!("two files in pool {}", merge.pool), None);
         let closed = self.pools.merge_closed(vm, merge);
-        self.transfer(
-            &job,
-            disks,
-            Transfer { from: &merge.top, to: &merge.base, step: GuestStep::Commit(merge.clone()), closed },
-        )
-        .await
+        let transfer = Transfer { from: &merge.top, to: &merge.base, step: GuestStep::Commit(merge.clone()), closed };
+        finish(&job, self.transfer(&job, disks, transfer).await)
     }
 
     /// Moves one disk that is not in the pool that the record names.
@@ -89,22 +90,36 @@ impl Jobs {
                 return Err(JobError::Enlarged(real));
             }
         }
-        let job = Job::new(
-            queue,
-            vm,
-            "move",
-            format!("disk {} from {from} to {to}", which.name().map_or("root", |name| name.as_str())),
-        );
-        let begun = self.pools.begin_move(vm, &which, &to).await?;
-        job.update(|info| info.moves = Some((which, from, to)));
+        let detail = format!("disk {} from {from} to {to}", which.name().map_or("root", |name| name.as_str()));
+        let job = self.begin(vm, Kind::Move, detail, self.consensus.read(move |view| mover(view, vm)).await?);
+        job.task.set_undo(match which.name() {
+            None => VmChange { pool: Some(from), ..VmChange::default() },
+            Some(name) => VmChange { disk_pools: [(name.clone(), from)].into(), ..VmChange::default() },
+        });
+        finish(&job, self.move_disk(&job, disks, &which, &to).await)
+    }
+
+    async fn move_disk(
+        &self,
+        job: &Job,
+        disks: OwnedMutexGuard<()>,
+        which: &Which,
+        to: &PoolName,
+    ) -> Result<Transferred> {
+        let vm = job.vm;
+        let begun = self.pools.begin_move(vm, which, to).await?;
+        job.queue.state().moving = Some((which.clone(), to.clone()));
         let closed = self.pools.copy_closed(&begun);
-        let moved = self
-            .transfer(&job, disks, Transfer { from: &begun.from, to: &begun.to.path, step: begun.step(), closed })
-            .await;
+        let transfer = Transfer { from: &begun.from, to: &begun.to.path, step: begun.step(), closed };
+        let moved = self.transfer(job, disks, transfer).await;
+        job.queue.state().moving = None;
         // One of the two copies is not needed now, and may fill its pool.
         let _disks = job.queue.lock_disks().await;
         self.settle(vm).await?;
         self.pools.drop_copies(vm).await?;
+        if matches!(moved, Ok(Transferred::Interrupted)) && NewDisk::of(&self.record(vm).await?, which).pool != *to {
+            job.task.cancel();
+        }
         moved
     }
 
@@ -124,13 +139,13 @@ impl Jobs {
         drop(disks);
         let copy = async {
             let needs_pivot = if is_open { self.follow(job).await? } else { closed.await.map(|()| false)? };
-            Ok((job.queue.lock_disks().await, needs_pivot))
+            Ok::<_, JobError>((job.queue.lock_disks().await, needs_pivot))
         };
-        let copied = interrupt.run_until_cancelled(job.cancellable(copy)).await;
+        let copied = interrupt.run_until_cancelled(job.task.cancellable(copy)).await;
         drop(running);
         // After a failure, reconcile's next pass ends the guest's job.
         self.wake(vm);
-        let Some((_disks, needs_pivot)) = copied.map(Result::flatten).transpose()? else {
+        let Some((_disks, needs_pivot)) = copied.transpose()?.transpose()? else {
             return Ok(Transferred::Interrupted);
         };
         if !is_open {
@@ -154,10 +169,29 @@ impl Jobs {
             if running.is_ready {
                 return Ok(true);
             }
-            job.update(|info| info.progress = Some((running.done, running.total)));
+            job.task.progress(running.done, Some(running.total));
             tokio::time::sleep(pause).await;
             pause = LAST_LOOK.min(pause * 2);
         }
         Ok(false)
     }
+}
+
+/// Ends the task of a transfer. An interrupted one has no result.
+fn finish(job: &Job, result: Result<Transferred>) -> Result<Transferred> {
+    if !matches!(result, Ok(Transferred::Interrupted)) {
+        return job.task.finish(result);
+    }
+    if !job.task.is_cancelled() {
+        job.task.log("a change of the VM needed its disks; this work begins again as a new task");
+    }
+    result
+}
+
+/// Who last changed the pool of one of a VM's disks.
+fn mover(view: &View<'_>, vm: VmId) -> std::result::Result<Option<Actor>, ReadError> {
+    let query =
+        EventQuery { subject: Some(BySubject::Keys(vec![SubjectKey::Vm(vm)])), ..EventQuery::last(EVENTS_SEARCHED) };
+    let is_move = |change: &Change| change.field == "pool" || change.field.starts_with("disk_pools");
+    Ok(view.events(&query)?.into_iter().rfind(|event| event.changes.iter().any(is_move)).map(|event| event.actor))
 }

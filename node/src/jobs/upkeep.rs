@@ -3,7 +3,7 @@
 
 use super::{
     JobError, Jobs, Result,
-    queue::{Job, Problem, Queue},
+    queue::{Problem, Queue},
     retention,
     snapshots::Wanted,
     transfers::Transferred,
@@ -23,6 +23,7 @@ use waifud_model::{
     storage::{DiskSet, Keep, Retention, RuleChange, Schedule, Series, StorageCommand},
 };
 use waifud_storage::volumes::SnapshotKind;
+use waifud_tasks::Kind;
 
 /// How often to look for new schedules, and for upkeep that had to wait.
 const TICK: Duration = Duration::from_secs(2);
@@ -150,14 +151,15 @@ impl Jobs {
         let keep = self.rule_in_force(Series { vm: Some(vm), target: None }, keep, is_costly).await?;
         let mut taken = Ok(());
         if retention::is_due(&all, every, now) {
-            let job = Job::new(self.queue(vm), vm, "snapshot", format!("every {every}"));
-            // A VM whose pass waits for an image must not hold up the others.
-            drop(job.cancellable(job.queue.disks.lock()).await?);
-            let _turn = SCHEDULED_AT_ONCE.acquire().await;
-            taken = self
-                .take(&job, Wanted::new(SnapshotKind::Scheduled), retention::beyond(&all, keep, Some(now)).len())
-                .await
-                .map(drop);
+            let job = self.begin(vm, Kind::Snapshot, format!("every {every}"), None);
+            let take = async {
+                // A VM whose pass waits for an image must not hold up the others.
+                drop(job.task.cancellable(job.queue.disks.lock()).await?);
+                let _turn = SCHEDULED_AT_ONCE.acquire().await;
+                let expiring = retention::beyond(&all, keep, Some(now)).len();
+                self.take(&job, Wanted::new(SnapshotKind::Scheduled), expiring).await
+            };
+            taken = job.task.finish(take.await).map(drop);
         }
         self.expire(vm, retention::beyond(&self.pools.snapshots(vm).await?, keep, None)).await.and(taken)
     }
@@ -205,7 +207,8 @@ impl Jobs {
     async fn expire(&self, vm: VmId, snapshots: Vec<SnapshotId>) -> Result<usize> {
         let mut count = 0;
         for id in snapshots {
-            match self.remove(&Job::new(self.queue(vm), vm, "snapshot", "expire".to_owned()), id).await {
+            let job = self.begin(vm, Kind::Snapshot, "expire", None);
+            match job.task.finish(self.remove(&job, id).await) {
                 Err(JobError::BeingRestored) => continue,
                 other => other?,
             }

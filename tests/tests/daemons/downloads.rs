@@ -73,10 +73,14 @@ async fn download_is_shared_cancelled_and_taken_over() -> Result<()> {
     assert_eq!(cluster.waifuctl(1, &["task", "cancel", &id])?.status.code(), Some(Exit::NotFound.code().into()));
     wait("no partial downloads", async || partials(&cluster).is_empty().then_some(())).await?;
 
+    assert!(admin(&cluster, &["task", "list", "--all", "result=cancelled"])?.contains(&id));
+
+    // The download goes on without its client, and then without its node.
     let request = add(&cluster, 3);
+    wait("the download", async || cluster.client(1).tasks().await.ok()?.value.pop()).await?;
+    request.abort();
     half_way(&cluster, half).await?;
     cluster.daemon(3).kill9()?;
-    assert!(request.await?.is_err());
     wait("the version", async || (listed(&cluster).await.ok()? == [second, first]).then_some(())).await?;
     assert_eq!(server.answers(IMAGE), ["200", "200", "200", &format!("206 bytes={half}-")]);
 

@@ -97,14 +97,23 @@ async fn move_is_cancelled_or_begins_again_after_a_crash() -> Result<()> {
     ctl(&cluster, &format!("task cancel {}", task.id))?;
     wait("the target to go", async || (in_pool(&cluster, "volumes").ok()? == 0).then_some(())).await?;
     assert_eq!(cluster.client(2).vm(&"web".parse()?).await?.value.hardware.pool.as_str(), "big");
+    shows(&cluster, "task list --all result=cancelled", &task.id.to_string()).await?;
 
-    begin(&cluster).await?;
+    let crashed = begin(&cluster).await?.id.to_string();
+    let file = cluster.host(2).path("/var/lib/waifud/cluster/tasks.json");
+    wait("the task in its file", async || fs::read_to_string(&file).ok()?.contains(&crashed).then_some(())).await?;
     cluster.host(2).cut_power()?;
+    let listed = cluster.waifuctl(1, &["task", "list"])?;
+    assert!(String::from_utf8_lossy(&listed.stderr).contains("n2 does not answer"), "{listed:?}");
     cluster.host(2).exec("umount", ["--lazy", "/usr/bin/qemu-img"])?;
     cluster.boot(2)?;
     wait("the source to go", async || (in_pool(&cluster, "big").ok()? == 0).then_some(())).await?;
     assert_eq!(cluster.client(2).vm_disks(&"web".parse()?).await?.value.disks[0].pool.as_str(), "default");
-    Ok(())
+    shows(&cluster, &format!("task show {}", task.id), "cancelled").await?;
+    let waited = cluster.waifuctl(2, &["task", "wait", &crashed])?;
+    assert_eq!(waited.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&waited.stderr).contains("move of vm/web was interrupted"), "{waited:?}");
+    shows(&cluster, "task list --all kind=move result=done", "vm/web").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

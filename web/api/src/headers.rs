@@ -25,6 +25,9 @@ pub const WARNING: &str = "waifu-warning";
 /// Answer: the value of `after` for the next page of a list. Absent on the last page.
 pub const NEXT: &str = "waifu-next";
 
+/// Answer: the nodes whose part of a list is missing because they did not answer, separated by commas.
+pub const SILENT: &str = "waifu-silent";
+
 /// Answer: the name of the node that answered.
 pub const NODE: &str = "waifu-node";
 

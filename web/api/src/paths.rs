@@ -3,6 +3,7 @@
 //! All names and ids in paths consist of letters, digits, `-` and `.`, so nothing needs escaping.
 
 use crate::select::ObjectName;
+use crate::task::TasksQuery;
 use std::fmt::Display;
 use waifud_model::{
     ids::{TaskId, TokenId},
@@ -271,6 +272,12 @@ pub fn net_peer(template: &'static str, name: &PeerName) -> String {
 #[must_use]
 pub fn task(id: TaskId) -> String {
     filled(TASK, id)
+}
+
+/// [`TASKS`] with a query.
+#[must_use]
+pub fn tasks(TasksQuery { all, running, id }: TasksQuery) -> String {
+    format!("{TASKS}?all={all}&running={running}{}", id.map(|id| format!("&id={id}")).unwrap_or_default())
 }
 
 /// The path of one token: `template` is [`TOKEN`] or [`JOIN_TOKEN`].

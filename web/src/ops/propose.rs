@@ -19,6 +19,7 @@ use waifud_model::{
     scope::Scope,
     vm::Phase,
 };
+use waifud_tasks::Task;
 
 /// The author of a command and the request's key, which make a command an
 /// [`Envelope`](waifud_model::command::Envelope).
@@ -135,6 +136,13 @@ impl Author {
             Err(reject) => Err(rejected(consensus, &self.scope, reject).await),
         }
     }
+}
+
+/// Does the work of a task, and records its result in the words that the client gets.
+pub(crate) async fn as_task<T>(task: &Task, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let result = work.await;
+    task.end(result.as_ref().err().map(|failure| failure.problem().detail));
+    result
 }
 
 /// Asks a `rule` whether the cluster would accept a command that needs this feature level. A refusal is the failure

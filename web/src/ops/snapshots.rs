@@ -16,7 +16,7 @@ use waifud_common::nearest::nearest;
 use waifud_model::{
     command::Command,
     digest::Blake3,
-    ids::{SnapshotId, TaskId},
+    ids::SnapshotId,
     level,
     name::{PoolName, SnapshotName},
     reject::Reject,
@@ -29,7 +29,7 @@ pub(crate) fn of(vm: &Vm) -> impl FnOnce(StorageError) -> Failure {
     |error| Failure::Storage(vm.name.clone(), error)
 }
 
-pub(super) fn job(author: &Author, vm: &Vm) -> Requested {
+fn job(author: &Author, vm: &Vm) -> Requested {
     Requested { vm: vm.id, by: author.actor.clone() }
 }
 
@@ -135,16 +135,4 @@ pub(crate) async fn restore(
     let Some(author) = author else { return shown(app, Done::unchanged(&app.consensus, after)).await };
     app.storage.pin(vm, snapshot).await.map_err(of(vm))?;
     shown(app, propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, vm_of)?).await
-}
-
-/// Cancels a job. A move would begin again, so the record is changed back.
-pub(crate) async fn cancel(app: &App, author: &Author, id: TaskId) -> Result<Done<()>, Failure> {
-    match app.storage.tasks().into_iter().find(|task| task.shown.id == id).and_then(|task| Some((task.vm, task.undo?)))
-    {
-        Some((vm, undo)) => {
-            drop(author.propose(&app.consensus, Command::ChangeVm { vm, change: Box::new(undo), expect: None }).await?)
-        }
-        None => app.storage.cancel(id),
-    }
-    Ok(Done::unchanged(&app.consensus, ()))
 }

@@ -5,7 +5,7 @@
 
 use super::{
     propose::{self, Author, Done},
-    snapshots::{find_complete, job, of},
+    snapshots::{find_complete, of},
     template_add::{self, NewImage},
     vm_change::{shown, vm_of, within_limits},
 };
@@ -22,6 +22,7 @@ use waifud_model::{
     template::{GuestSystem, ImageFormat, Source, TemplateVersion},
     vm::{Desired, Vm},
 };
+use waifud_tasks::{Kind, Object};
 
 /// What is copied.
 struct Original {
@@ -75,14 +76,21 @@ pub(crate) async fn to_vm(
     if query.dry_run {
         return shown(app, Done::unchanged(&app.consensus, preview)).await;
     }
-    let copied = app.storage.copy(job(author, vm), snapshot, (id, &query.to)).await.map_err(of(vm))?;
-    let created = author.propose(&app.consensus, Command::CreateVm(Box::new(create(&copied)))).await;
-    let created = created.and_then(|committed| propose::expect(committed, vm_of));
-    // A repeated request gets the VM of the first one.
-    if created.as_ref().map_or_else(|failure| matches!(failure, Failure::Rejected { .. }), |done| done.value.id != id) {
-        app.storage.discard(id).await.map_err(of(vm))?;
-    }
-    shown(app, created?).await
+    let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), format!("to VM {}", query.to), author.person());
+    propose::as_task(&task, async {
+        let copied = app.storage.copy(&task, vm.id, snapshot, id).await.map_err(of(vm))?;
+        let created = author.propose(&app.consensus, Command::CreateVm(Box::new(create(&copied)))).await;
+        let created = created.and_then(|committed| propose::expect(committed, vm_of));
+        // A repeated request gets the VM of the first one.
+        if created
+            .as_ref()
+            .map_or_else(|failure| matches!(failure, Failure::Rejected { .. }), |done| done.value.id != id)
+        {
+            app.storage.discard(id).await.map_err(of(vm))?;
+        }
+        shown(app, created?).await
+    })
+    .await
 }
 
 pub(crate) async fn to_template(
@@ -99,12 +107,12 @@ pub(crate) async fn to_template(
         firmware: Some(disks.firmware).filter(|firmware| *firmware == Firmware::Uefi),
         ..version.map(|version| version.guest()).unwrap_or_default()
     };
-    let image = app.images.import(app.storage.export(job(author, vm), snapshot).await.map_err(of(vm))?, None).await?;
-    template_add::record(
-        app,
-        author,
-        name,
-        NewImage { image, source: Source::Upload, file_name: String::new(), system },
-    )
-    .await
+    let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), "to a template", author.person());
+    let work = async {
+        let disk = app.storage.export(&task, vm.id, snapshot).await.map_err(of(vm))?;
+        let image = task.cancellable(app.images.import(disk, None)).await.map_err(|end| of(vm)(end.into()))??;
+        let new = NewImage { image, source: Source::Upload, file_name: String::new(), system };
+        template_add::record(app, author, name, new).await
+    };
+    propose::as_task(&task, work).await
 }

@@ -15,6 +15,7 @@ use crate::{
     ports::{DiskBlocks, draw},
     problem::Failure,
 };
+use futures::{StreamExt as _, TryStreamExt as _};
 use std::{net::Ipv4Addr, time::Duration};
 use tokio::time::{Instant, sleep};
 use waifud_api::{
@@ -32,10 +33,12 @@ use waifud_model::{
     name::PoolName,
     node::Node,
     placement::{self, Spread},
+    size::ByteSize,
     storage::DiskSet,
     vm::{Desired, ImageRef, VmSpec},
     vm_value,
 };
+use waifud_tasks::{Kind, Object};
 
 /// How long finished disks wait for a quorum. An election or a restart must not undo hours of copying.
 const QUORUM_WITHIN: Duration = Duration::from_mins(1);
@@ -145,18 +148,32 @@ pub(crate) async fn run(
     let (id, name) = (create.id, create.name.clone());
     let failed = |error| Failure::Storage(name.clone(), error);
     let disks = DiskSet::of(&create.record(Ipv4Addr::UNSPECIFIED, app.clock.now()));
-    app.storage.import(id, disks, files, blocks).await.map_err(failed)?;
-    let created = record(app, author, create).await.and_then(|committed| propose::expect(committed, vm_of));
-    let is_unused = match &created {
-        // A repeated request gets the VM of the first one.
-        Ok(done) => done.value.id != id,
-        Err(Failure::Propose(error)) => !matches!(error, ProposeError::Unknown),
-        Err(failure) => matches!(failure, Failure::Rejected { .. } | Failure::Linearize(_)),
-    };
-    if is_unused {
-        app.storage.discard(id).await.map_err(failed)?;
-    }
-    shown(app, created?).await
+    let task = app.tasks.begin(Kind::Import, Object::NewVm(name.clone()), "from files", author.person());
+    let counted = task.clone();
+    let mut received = 0;
+    let blocks = blocks.inspect_ok(move |block| {
+        received += block.bytes.len() as u64;
+        counted.progress(ByteSize::bytes(received), None);
+    });
+    propose::as_task(&task, async {
+        match task.cancellable(app.storage.import(id, disks, files, blocks.boxed())).await {
+            Ok(imported) => imported,
+            Err(cancelled) => app.storage.discard(id).await.and(Err(cancelled.into())),
+        }
+        .map_err(failed)?;
+        let created = record(app, author, create).await.and_then(|committed| propose::expect(committed, vm_of));
+        let is_unused = match &created {
+            // A repeated request gets the VM of the first one.
+            Ok(done) => done.value.id != id,
+            Err(Failure::Propose(error)) => !matches!(error, ProposeError::Unknown),
+            Err(failure) => matches!(failure, Failure::Rejected { .. } | Failure::Linearize(_)),
+        };
+        if is_unused {
+            app.storage.discard(id).await.map_err(failed)?;
+        }
+        shown(app, created?).await
+    })
+    .await
 }
 
 /// Proposes the VM, and tries again while there is no quorum. The key makes that safe.

@@ -113,7 +113,7 @@ fn stays_crashed(app: &App, vm: &Vm) -> bool {
 async fn alone(app: &App, vm: &Vm, change: PowerChange, expect: IfMatch, failure: Failure) -> Result<(), Failure> {
     let id = vm.id;
     app.consensus.read(move |view| view.try_power(id, expect.0)).await?.map_err(|reject| about(vm, reject))?;
-    match app.tasks.power(vm, change.desired, change.grace).await {
+    match app.reconciler.power(vm, change.desired, change.grace).await {
         Ok(()) => Ok(()),
         Err(PowerError::NotRunning) => Err(about(vm, Reject::NotRunning(vm.id))),
         // The failure already explains what has to happen first.

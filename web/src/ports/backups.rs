@@ -3,21 +3,18 @@
 use super::Upload;
 use async_trait::async_trait;
 use std::fmt;
-use waifud_api::{
-    backup::{BackupEntry, BackupFileQuery},
-    task::Task,
-};
+use waifud_api::backup::{BackupEntry, BackupFileQuery};
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
     command::Actor,
     digest::Sha256,
-    ids::TaskId,
     node::Arch,
     size::ByteSize,
     vm::Vm,
 };
+use waifud_tasks::Task;
 
-/// Calls with an actor are tasks. They may take hours, and must not be dropped half-way.
+/// Calls with an actor or a task may take hours, and must not be dropped half-way.
 #[async_trait]
 pub trait Backups: Send + Sync + fmt::Debug {
     /// Opens a repository. Returns its id and whether it is new.
@@ -53,7 +50,7 @@ pub trait Backups: Send + Sync + fmt::Debug {
     async fn describe(&self, backup: &Backup) -> Result<(Vm, Arch), BackupsError>;
 
     /// Creates all disks of a VM that is not recorded yet, or none.
-    async fn restore(&self, backup: &Backup, vm: &Vm, by: Actor) -> Result<(), BackupsError>;
+    async fn restore(&self, task: &Task, backup: &Backup, vm: &Vm) -> Result<(), BackupsError>;
 
     /// Reads all data of a backup, and records the result.
     async fn verify(&self, backup: &Backup, by: Actor) -> Result<(), BackupsError>;
@@ -75,12 +72,6 @@ pub trait Backups: Send + Sync + fmt::Debug {
 
     /// Sends a message for a test.
     async fn test_notify(&self, settings: Notify) -> Result<(), BackupsError>;
-
-    /// The running tasks that are not jobs of a VM, and who asked for them.
-    fn tasks(&self) -> Vec<(Task, Option<Actor>)>;
-
-    /// Ends such a task at the next safe point.
-    fn cancel(&self, id: TaskId);
 }
 
 /// Which repository a location must have.

@@ -7,16 +7,15 @@ use std::{collections::BTreeMap, fmt, io};
 use waifud_api::{
     import::DiskFile,
     snapshot::{Snapshot, VmDisks},
-    task::Task,
 };
 use waifud_model::{
-    change::VmChange,
     command::Actor,
-    ids::{SnapshotId, TaskId, VmId},
-    name::{PoolName, SnapshotName, VmName},
+    ids::{SnapshotId, VmId},
+    name::{PoolName, SnapshotName},
     storage::{DiskSet, PoolReading},
     vm::Vm,
 };
+use waifud_tasks::{Cancelled, Task};
 
 /// What a node observes of its pools.
 pub type PoolReadings = BTreeMap<PoolName, PoolReading>;
@@ -48,12 +47,7 @@ pub trait Storage: Send + Sync + fmt::Debug {
     async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError>;
 
     /// Creates the disks of a new VM from a snapshot, or from the VM as it is. Returns what was copied.
-    async fn copy(
-        &self,
-        job: Requested,
-        from: Option<SnapshotId>,
-        to: (VmId, &VmName),
-    ) -> Result<DiskSet, StorageError>;
+    async fn copy(&self, task: &Task, vm: VmId, from: Option<SnapshotId>, to: VmId) -> Result<DiskSet, StorageError>;
 
     /// Creates the disks of a new VM from `files`, which are in the order of the disks. Leaves nothing if it fails.
     async fn import(
@@ -68,16 +62,10 @@ pub trait Storage: Send + Sync + fmt::Debug {
     async fn discard(&self, copy: VmId) -> Result<(), StorageError>;
 
     /// The root disk of a snapshot, or of the VM as it is, as an image.
-    async fn export(&self, job: Requested, from: Option<SnapshotId>) -> Result<Upload, StorageError>;
+    async fn export(&self, task: &Task, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError>;
 
     /// Whether the last scheduled snapshot, merge or move of a VM has failed.
     fn upkeep_has_failed(&self, vm: &Vm) -> bool;
-
-    /// The jobs that run or wait.
-    fn tasks(&self) -> Vec<OwnTask>;
-
-    /// Ends a job at the next safe point.
-    fn cancel(&self, id: TaskId);
 }
 
 /// The VM of a job, and who asks for it.
@@ -114,19 +102,6 @@ pub struct OwnSnapshot {
     pub disks: DiskSet,
 }
 
-/// A job on this node.
-#[derive(Debug, Clone)]
-pub struct OwnTask {
-    /// Its VM.
-    pub vm: VmId,
-    /// Who asked for it.
-    pub by: Option<Actor>,
-    /// How the API shows it, without the names of the VM, the node and the actor.
-    pub shown: Task,
-    /// The change that cancels it, if the VM's record asks for it.
-    pub undo: Option<VmChange>,
-}
-
 /// Why a job was not done, as text for users.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -151,4 +126,10 @@ pub enum StorageError {
     /// The storage or the hypervisor failed.
     #[error("{0}")]
     Failed(String),
+}
+
+impl From<Cancelled> for StorageError {
+    fn from(_: Cancelled) -> Self {
+        Self::NotNow("the task was cancelled".to_owned())
+    }
 }

@@ -30,10 +30,7 @@ use std::{
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
-use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _},
-    sync::oneshot,
-};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _};
 use tokio_util::io::StreamReader;
 use waifud_api::{
     headers::OCTET_STREAM,
@@ -106,12 +103,9 @@ pub(super) async fn import(
         return answer.map_err(|failure| if is_broken_off.load(Relaxed) { Failure::BrokenOff } else { failure });
     }
     // If the client leaves, the work must still delete the disks, or complete the VM.
-    let (sender, answer) = oneshot::channel();
-    request_id::spawn(async move {
-        let files = import.files().collect();
-        drop(sender.send(vm_import::run(&app, &author, plan.create, files, blocks(body)).await));
-    });
-    Ok(vm_changed(StatusCode::CREATED, answer.await.map_err(|_| Failure::Panicked)??))
+    let files = import.files().collect();
+    let work = async move { vm_import::run(&app, &author, plan.create, files, blocks(body)).await };
+    Ok(vm_changed(StatusCode::CREATED, request_id::detached(work).await?))
 }
 
 async fn first_line(body: &mut Reader) -> Result<Vec<u8>, Failure> {

@@ -3,10 +3,10 @@
 use super::answer::gone;
 use crate::{
     app::App,
-    caller::{Caller, Operator, Viewer},
-    extract::Path,
+    caller::{Operator, Viewer},
+    extract::{Path, Query},
     idempotency::Keyed,
-    ops::{Author, snapshots, upstream::change},
+    ops::{Author, Done, upstream::change},
     owner::OwnerRequest,
     problem::{Failure, Missing},
     view,
@@ -15,17 +15,30 @@ use axum::{
     Json,
     response::{IntoResponse as _, Response},
 };
-use waifud_api::{problem::Problem, task::Task};
-use waifud_model::ids::TaskId;
+use waifud_api::{
+    headers::SILENT,
+    problem::Problem,
+    task::{Task, TaskList, TasksQuery},
+};
+use waifud_model::{command::Command, ids::TaskId};
+use waifud_tasks::Object;
 
-/// List the running tasks.
-#[utoipa::path(get, path = "/api/v1/tasks", tag = "cluster", operation_id = "list_tasks",
-    responses((status = 200, body = Vec<Task>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
-pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest) -> Result<Response, Failure> {
-    Ok(Json(view::task::list(&request.app, &caller, request.is_forwarded()).await?).into_response())
+/// List the running tasks, or with `all` also those that ended in the last day.
+#[utoipa::path(get, path = "/api/v1/tasks", tag = "cluster", operation_id = "list_tasks", params(TasksQuery),
+    responses((status = 200, body = Vec<Task>,
+        headers(("Waifu-Silent" = String, description = "The nodes that did not answer, separated by commas"))),
+        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+pub(super) async fn list(
+    Viewer(caller): Viewer,
+    request: OwnerRequest,
+    Query(query): Query<TasksQuery>,
+) -> Result<Response, Failure> {
+    let TaskList { tasks, silent } = view::task::list(&request.app, &caller, query, request.is_forwarded()).await?;
+    let silent: Vec<_> = silent.iter().map(|node| node.as_str()).collect();
+    Ok(((!silent.is_empty()).then(|| [(SILENT, silent.join(","))]), Json(tasks)).into_response())
 }
 
-/// Show a running task.
+/// Show a running task. The list has the finished ones.
 #[utoipa::path(get, path = "/api/v1/tasks/{id}", tag = "cluster", operation_id = "show_task",
     params(("id" = String, Path)),
     responses((status = 200, body = Task), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
@@ -34,11 +47,9 @@ pub(super) async fn show(
     request: OwnerRequest,
     Path(id): Path<TaskId>,
 ) -> Result<Response, Failure> {
-    Ok(Json(find(&request, &caller, id).await?.ok_or(Failure::Missing(Missing::Task(id)))?).into_response())
-}
-
-async fn find(request: &OwnerRequest, caller: &Caller, id: TaskId) -> Result<Option<Task>, Failure> {
-    Ok(view::task::list(&request.app, caller, request.is_forwarded()).await?.into_iter().find(|task| task.id == id))
+    let query = TasksQuery { id: Some(id), ..TasksQuery::default() };
+    let task = view::task::list(&request.app, &caller, query, request.is_forwarded()).await?.tasks.pop();
+    Ok(Json(task.ok_or(Failure::Missing(Missing::Task(id)))?).into_response())
 }
 
 /// Cancel a task.
@@ -52,15 +63,19 @@ pub(super) async fn cancel(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let author = Author::new(caller.clone(), key);
-    let task = find(&request, &caller, id).await?.filter(|task| task.kind != view::task::DOWNLOAD);
-    match task.and_then(|task| task.node.parse().ok()) {
-        Some(node) => {
-            let work = async move |app: App| {
-                app.backups.cancel(id);
-                snapshots::cancel(&app, &author, id).await.map(gone)
-            };
-            request.answer_on(&caller, Some(node), work).await
+    let query = TasksQuery { all: true, running: true, id: Some(id) };
+    let task = view::task::list(&request.app, &caller, query, request.is_forwarded()).await?.tasks.pop();
+    let is_claimed = request.app.consensus.read(|view| view.claims()).await?.iter().any(|claim| claim.id == id);
+    let Some(node) = task.filter(|_| !is_claimed).and_then(|task| task.node.parse().ok()) else {
+        return change::cancel(&request.app, &author, id).await.map(gone);
+    };
+    let work = async move |app: App| {
+        if let Some((Object::Vm(vm), undo)) = app.tasks.undo(id) {
+            author.propose(&app.consensus, Command::ChangeVm { vm, change: Box::new(undo), expect: None }).await?;
+        } else {
+            app.tasks.cancel(|task| task.id == id);
         }
-        None => change::cancel(&request.app, &author, id).await.map(gone),
-    }
+        Ok(gone(Done::unchanged(&app.consensus, ())))
+    };
+    request.answer_on(&caller, Some(node), work).await
 }

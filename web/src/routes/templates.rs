@@ -10,6 +10,7 @@ use crate::{
     ops::{Author, template_add, template_change, template_delete, upstream},
     ports::Upload,
     problem::Failure,
+    request_id::detached,
     view,
 };
 use axum::{
@@ -123,7 +124,8 @@ pub(super) async fn add_version(
         if query != VersionUpload::default() && add.sha256.is_none() {
             return Err(Failure::Query("its parameters are for uploads; put them into the body".to_owned()));
         }
-        upstream::add::from_url(&app, &Author::new(caller, seal(&bytes)?), name, add).await?
+        let author = Author::new(caller, seal(&bytes)?);
+        detached(async move { upstream::add::from_url(&app, &author, name, add).await }).await?
     } else if is_bytes(&parts.headers) {
         // The image is not hashed a second time for the key. Two uploads count as the same request if their target and
         // checksum are equal.
@@ -148,7 +150,8 @@ pub(super) async fn from_catalog(
     Path(name): Path<TemplateName>,
     KeyedJson { key, body }: KeyedJson<CatalogDownload>,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::CREATED, upstream::add::from_catalog(&app, &Author::new(caller, key), name, body).await?))
+    let work = async move { upstream::add::from_catalog(&app, &Author::new(caller, key), name, body).await };
+    Ok(changed(StatusCode::CREATED, detached(work).await?))
 }
 
 /// Add a version if the template's upstream publishes another file than last time.
@@ -163,7 +166,8 @@ pub(super) async fn refresh(
     Path(name): Path<TemplateName>,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, upstream::refresh::run(&app, &Author::new(caller, key), name).await?))
+    let work = async move { upstream::refresh::run(&app, &Author::new(caller, key), name).await };
+    Ok(changed(StatusCode::OK, detached(work).await?))
 }
 
 /// Replace the settings of a template. Unused versions that it no longer keeps are deleted.

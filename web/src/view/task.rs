@@ -1,83 +1,110 @@
-//! The running tasks: downloads from their claims in the state, and all others from their nodes.
+//! The tasks of all nodes. Each node knows only its own, so the others are asked. A download with a claim is listed from
+//! the state, because it continues on another node if its own dies.
 
 use super::actor_text;
 use crate::{app::App, caller::Caller, owner::list_of, problem::Failure};
 use futures::future::join_all;
-use waifud_api::{paths, task::Task};
-use waifud_consensus::state::{BySubject, EventQuery, ReadError, SubjectKey, View};
+use waifud_api::{
+    paths,
+    task::{Task, TaskLine, TaskList, TasksQuery},
+};
+use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
-    command::Actor,
-    event::Change,
-    ids::VmId,
+    backup::short_id,
+    scope::Scope,
     template::{Claim, Progress},
 };
-
-/// How the object of a job of a VM begins.
-const OF_VM: &str = "vm/";
-/// The kind of task that a claim in the state stands for.
-pub(crate) const DOWNLOAD: &str = "download";
-/// How many of a VM's last events are searched for the request of a move.
-const EVENTS_SEARCHED: u32 = 100;
+use waifud_tasks::{Kind, Object, Outcome, Record};
 
 /// The progress that a live holder reports.
 pub(crate) fn progress(app: &App, claim: &Claim) -> Option<Progress> {
     app.downloads.reported(claim.node, claim.id).filter(|_| app.observed().takes_part(claim.node))
 }
 
-/// The tasks that the caller may see. With `here`, only those of this node, without downloads.
-pub(crate) async fn list(app: &App, caller: &Caller, here: bool) -> Result<Vec<Task>, Failure> {
-    let mut tasks = Vec::new();
-    for task in app.storage.tasks() {
-        let scope = caller.scope.clone();
-        let node = app.name.to_string();
-        let shown = app.consensus.read(move |view| {
-            let Some(vm) = view.vm(task.vm)?.filter(|vm| scope.has(&vm.spec.labels)) else { return Ok(None) };
-            let by = if task.undo.is_some() { mover(view, vm.id)? } else { task.by };
-            let started_by = by.map(|actor| actor_text(view, actor)).transpose()?;
-            Ok(Some(Task { object: format!("{OF_VM}{}", vm.name), node, started_by, ..task.shown }))
-        });
-        tasks.extend(shown.await?);
-    }
-    for (task, by) in app.backups.tasks().into_iter().filter(|_| caller.scope.is_whole()) {
-        let started_by = app.consensus.read(move |view| by.map(|actor| actor_text(view, actor)).transpose()).await?;
-        tasks.push(Task { started_by, ..task });
-    }
+/// The tasks that the caller may see, oldest first. With `here`, only those in this node's registry.
+pub(crate) async fn list(app: &App, caller: &Caller, query: TasksQuery, here: bool) -> Result<TaskList, Failure> {
+    let mut records = app.tasks.records();
+    // Nodes of 0.2.0 ask without `all`, and take every download for one with a claim.
+    records.retain(|record| query.all || !matches!(record.kind, Kind::Import | Kind::Download));
+    records.retain(|record| query.selects(record.id, record.end.is_some()));
+    let (owned, scope) = (app.clone(), caller.scope.clone());
+    let read = app.consensus.read(move |view| {
+        let mut tasks = Vec::new();
+        for record in records {
+            tasks.extend(shown(view, &scope, owned.name.to_string(), record)?);
+        }
+        let mut claimed = Vec::new();
+        for claim in view.claims()? {
+            let node = view.node(claim.node)?.map_or_else(|| claim.node.to_string(), |node| node.name.to_string());
+            claimed.extend(shown(view, &scope, node, download(&owned, claim))?);
+        }
+        Ok((tasks, claimed, view.nodes()?))
+    });
+    let (mut tasks, claimed, mut others) = read.await?;
+    let mut silent = Vec::new();
     if !here {
-        let others = app.consensus.read(|view| view.nodes()).await?.into_iter().filter(|node| node.id != app.node);
-        let answers = join_all(others.map(|node| list_of::<Vec<Task>>(app, caller, node.id, paths::TASKS))).await;
-        tasks.extend(answers.into_iter().flatten().flatten().chain(downloads(app).await?));
+        others.retain(|node| node.id != app.node);
+        let path = paths::tasks(query);
+        let answers = join_all(others.iter().map(|node| list_of::<Vec<Task>>(app, caller, node.id, &path))).await;
+        for (node, answer) in others.into_iter().zip(answers) {
+            match answer {
+                Some(theirs) => tasks.extend(theirs),
+                None => silent.push(node.name),
+            }
+        }
+        tasks.retain(|task| claimed.iter().all(|claim| claim.id != task.id));
+        tasks.extend(claimed);
+        // Nodes of 0.2.0 ignore the query.
+        tasks.retain(|task| query.selects(task.id, task.result.is_some()));
         tasks.sort_by_key(|task| task.started_at);
     }
-    Ok(tasks)
+    Ok(TaskList { tasks, silent })
 }
 
-/// Who last changed the pool of one of a VM's disks.
-fn mover(view: &View<'_>, vm: VmId) -> Result<Option<Actor>, ReadError> {
-    let query =
-        EventQuery { subject: Some(BySubject::Keys(vec![SubjectKey::Vm(vm)])), ..EventQuery::last(EVENTS_SEARCHED) };
-    let is_move = |change: &Change| change.field == "pool" || change.field.starts_with("disk_pools");
-    Ok(view.events(&query)?.into_iter().rfind(|event| event.changes.iter().any(is_move)).map(|event| event.actor))
-}
-
-async fn downloads(app: &App) -> Result<Vec<Task>, Failure> {
-    let owned = app.clone();
-    Ok(app
-        .consensus
-        .read(move |view| view.claims()?.into_iter().map(|claim| download(&owned, view, claim)).collect())
-        .await?)
-}
-
-fn download(app: &App, view: &View<'_>, claim: Claim) -> Result<Task, ReadError> {
-    let progress = progress(app, &claim);
-    Ok(Task {
+fn download(app: &App, claim: Claim) -> Record {
+    Record {
+        progress: progress(app, &claim),
         id: claim.id,
-        kind: DOWNLOAD.to_owned(),
-        object: format!("template/{}", claim.job.template),
+        kind: Kind::Download,
+        object: Object::Template(claim.job.template),
         detail: claim.job.file.url,
-        node: view.node(claim.node)?.map_or_else(|| claim.node.to_string(), |node| node.name.to_string()),
-        started_at: claim.since.into(),
-        started_by: claim.by.map(|actor| actor_text(view, actor)).transpose()?,
+        by: claim.by,
+        started_at: claim.since,
+        log: Vec::new(),
+        end: None,
+    }
+}
+
+/// None if the task is outside the scope.
+fn shown(view: &View<'_>, scope: &Scope, node: String, record: Record) -> Result<Option<Task>, ReadError> {
+    let Record { id, kind, object, detail, by, started_at, progress, log, end } = record;
+    let (object, is_visible) = match object {
+        Object::Vm(id) => match view.vm(id)? {
+            Some(vm) => (format!("vm/{}", vm.name), scope.has(&vm.spec.labels)),
+            None => (format!("vm/{id}"), scope.is_whole()),
+        },
+        Object::NewVm(name) => (format!("vm/{name}"), scope.is_whole()),
+        Object::Template(name) => (format!("template/{name}"), true),
+        Object::Backup(id) => (format!("backup/{}", short_id(id)), scope.is_whole()),
+        Object::Target(name) => (format!("target/{name}"), scope.is_whole()),
+        Object::Cluster => ("cluster".to_owned(), scope.is_whole()),
+    };
+    if !is_visible {
+        return Ok(None);
+    }
+    Ok(Some(Task {
+        id,
+        kind: kind.name().to_owned(),
+        object,
+        detail,
+        node,
+        started_at: started_at.into(),
+        started_by: by.map(|actor| actor_text(view, actor)).transpose()?,
         done: progress.map(|progress| progress.done),
         total: progress.and_then(|progress| progress.total),
-    })
+        log: log.into_iter().map(|(at, text)| TaskLine { at: at.into(), text }).collect(),
+        ended_at: end.as_ref().map(|end| end.at.into()),
+        result: end.as_ref().map(|end| end.outcome.name().to_owned()),
+        error: end.and_then(|end| if let Outcome::Failed(error) = end.outcome { Some(error) } else { None }),
+    }))
 }

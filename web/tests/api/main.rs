@@ -32,6 +32,7 @@ mod problems;
 mod scope;
 mod session;
 mod slow;
+mod tasks;
 mod templates;
 mod tokens;
 mod vms;

@@ -105,7 +105,7 @@ async fn panic_fails_only_its_own_request() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     node.post("/api/v1/vms", r#"{"name":"web-1","template":"tiny"}"#).await;
-    node.tasks.broken.store(true, Ordering::SeqCst);
+    node.reconciler.broken.store(true, Ordering::SeqCst);
     expect![[r#"
         500 internal: this node could not answer, because of a fault of its own
         → look for the request id in the log of the node, or ask another node

@@ -168,7 +168,7 @@ pub(crate) struct Bearer {
 
 impl Bearer {
     /// Creates a token for the VMs with the label team=web.
-    async fn of(node: &Node, role: &str) -> Self {
+    pub(crate) async fn of(node: &Node, role: &str) -> Self {
         let made = node.post("/api/v1/tokens", &format!(r#"{{"role":"{role}","scope":{{"team":"web"}}}}"#)).await;
         assert_eq!((made.status, &made.json()["info"]["scope"]), (StatusCode::CREATED, &json!({"team": "web"})));
         Self::with(node, made.json()["token"].as_str().unwrap())
@@ -199,7 +199,7 @@ impl Bearer {
 }
 
 /// Creates a VM with this team label as an admin.
-async fn make(node: &Node, name: &str, team: &str) -> Vm {
+pub(crate) async fn make(node: &Node, name: &str, team: &str) -> Vm {
     let body = format!(r#"{{"name":"{name}","template":"tiny","memory":"64M","labels":{{"team":"{team}"}}}}"#);
     let made = node.post("/api/v1/vms", &body).await;
     assert_eq!(made.status, StatusCode::CREATED, "{}", made.text());
@@ -485,5 +485,5 @@ async fn forwarded_requests_keep_the_scope() {
         assert_eq!(stopped.status, StatusCode::OK, "{}", stopped.text());
     }
     let alone = [(vms[0].id, Desired::Stopped, None); 2];
-    assert_eq!(*owner.tasks.alone.lock().unwrap(), alone);
+    assert_eq!(*owner.reconciler.alone.lock().unwrap(), alone);
 }

@@ -340,7 +340,7 @@ async fn vm_status_shows_the_owners_last_error() {
         restarts: 2,
         ..OwnerDetails::default()
     };
-    far.tasks.known.lock().unwrap().insert(vm.id, known);
+    far.reconciler.known.lock().unwrap().insert(vm.id, known);
 
     let shown = near.get("/api/v1/vms/web-1").await.json();
     expect![[r#"
@@ -418,7 +418,7 @@ async fn vm_started_without_quorum_cannot_be_paused() {
     assert_eq!(owner.post("/api/v1/vms/web-1/start", "").await.status, 200);
     let refused = owner.post("/api/v1/vms/web-1/pause", "").await;
     assert_eq!(refused.json()["code"], "no_quorum", "{}", refused.text());
-    assert_eq!(*owner.tasks.alone.lock().unwrap(), [(vm.id, Desired::Running, None)]);
+    assert_eq!(*owner.reconciler.alone.lock().unwrap(), [(vm.id, Desired::Running, None)]);
 }
 
 #[tokio::test]
@@ -440,7 +440,7 @@ async fn reachable_owner_starts_and_stops_vms_without_quorum() {
         http::Request::post("/api/v1/vms/web-1/stop").header("if-match", "\"7\"").body(axum::body::Body::empty());
     assert_eq!(other.call(stale.unwrap()).await.status, 412);
     assert_eq!(
-        *owner.tasks.alone.lock().unwrap(),
+        *owner.reconciler.alone.lock().unwrap(),
         [(vm.id, Desired::Stopped, Some(5)), (vm.id, Desired::Running, None)]
     );
 
@@ -448,5 +448,5 @@ async fn reachable_owner_starts_and_stops_vms_without_quorum() {
     cluster.cut();
     let refused = other.post("/api/v1/vms/web-1/stop", "").await;
     assert_eq!(refused.json()["code"], "no_quorum");
-    assert!(other.tasks.alone.lock().unwrap().is_empty());
+    assert!(other.reconciler.alone.lock().unwrap().is_empty());
 }

@@ -7,8 +7,8 @@ use super::{
 };
 use crate::{
     catalog::{CatalogCheck, CatalogDownload, CatalogEntry, CatalogEntrySet},
-    paths,
-    task::Task,
+    headers, paths,
+    task::{Task, TaskList, TasksQuery},
     template::{Refreshed, Template, TemplateSettings, TemplateVersion},
 };
 use reqwest::Method;
@@ -97,6 +97,19 @@ impl Client {
     /// As every call: see [`ClientError`].
     pub async fn tasks(&self) -> Result<Answer<Vec<Task>>, ClientError> {
         self.get(paths::TASKS).await
+    }
+
+    /// Lists the tasks that a query selects, and the nodes that did not answer.
+    pub async fn find_tasks(&self, query: TasksQuery) -> Result<Answer<TaskList>, ClientError> {
+        let request =
+            Request { answer_timeout: Some(self.inner.config.answer_timeout), ..Request::get(paths::tasks(query)) };
+        let (endpoint, response) = self.send(&request).await?;
+        let names = response.headers().get(headers::SILENT).and_then(|names| names.to_str().ok()).unwrap_or_default();
+        let silent = names.split(',').filter_map(|name| name.parse().ok()).collect();
+        let mut answer: Answer<Vec<Task>> = answer::json(&endpoint, response).await?;
+        // Nodes of 0.2.0 ignore the query.
+        answer.value.retain(|task| query.selects(task.id, task.result.is_some()));
+        Ok(answer.map(|tasks| TaskList { tasks, silent }))
     }
 
     /// Gets a running task.

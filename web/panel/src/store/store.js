@@ -5,13 +5,15 @@ import { completeVm } from "../logic/defaults.js";
 import { missingRight } from "../logic/rights.js";
 
 export const store = Alpine.reactive({
-  session: /** @type {Api.Session | undefined} */ (undefined),
+  session: /** @type {Session | undefined} */ (undefined),
   cluster: /** @type {Api.ClusterStatus | undefined} */ (undefined),
-  net: /** @type {Api.Net | undefined} */ (undefined),
+  net: /** @type {Net | undefined} */ (undefined),
   vms: /** @type {readonly Vm[]} */ ([]),
   nodes: /** @type {readonly ClusterNode[]} */ ([]),
   templates: /** @type {readonly Api.Template[]} */ ([]),
   tasks: /** @type {readonly Api.Task[]} */ ([]),
+  /** The nodes whose tasks are missing, separated by commas. */
+  missingTasks: /** @type {string | null} */ (null),
   /** The descriptions of tokens by id, which only admins can read. */
   tokenNames: /** @type {ReadonlyMap<string, string>} */ (new Map()),
   /** Why a part of the store could not be read, by the name of the part. */

@@ -43,7 +43,9 @@ const READERS = {
     store.net = await read("/net");
   },
   async tasks() {
-    store.tasks = await read("/tasks");
+    const { body, headers } = await readWithHeaders("/tasks?all=true&running=true");
+    store.tasks = body;
+    store.missingTasks = headers.get("waifu-silent");
   },
   async tokens() {
     /** @type {Api.ApiToken[]} */

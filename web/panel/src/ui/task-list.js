@@ -25,6 +25,7 @@ const VERBS = {
   restore: "Restoring",
   verify: "Verifying",
   prune: "Pruning",
+  import: "Importing",
 };
 
 /** @param {string} object such as `vm/web-1` */
@@ -33,13 +34,19 @@ function objectText(object) {
   return kind === "backup" ? `backup ${name.slice(0, 8)}` : (name ?? `the ${kind}`);
 }
 
+/** @param {Api.Task} task */
+export const taskTitle = (task) => `${VERBS[task.kind] ?? word(task.kind)} ${objectText(task.object)}`;
+
+/** @param {Partial<Api.Task>} task */
+export const starter = ({ started_by }) => store.tokenNames.get(started_by?.replace("token ", "") ?? "") || started_by;
+
 /** @type {() => Running[]} */
 export const runningTasks = memo(
   () => [store.tasks, store.vms],
   (tasks, vms) => [
     ...tasks.map((task) => ({
       ...task,
-      title: `${VERBS[task.kind] ?? word(task.kind)} ${objectText(task.object)}`,
+      title: taskTitle(task),
       canCancel: true,
     })),
     ...vms
@@ -108,10 +115,7 @@ export const taskList = view(html, () => ({
       },
       { title: "Progress", cell: ({ done, total }) => progress(fraction(done, total), sizeOf(done, total)) },
       { title: "Node", cell: (task) => task.node },
-      {
-        title: "Started by",
-        cell: ({ started_by }) => store.tokenNames.get(started_by?.replace("token ", "") ?? "") || started_by,
-      },
+      { title: "Started by", cell: starter },
       { title: "For", class: "num", cell: (task) => age(task.started_at, store.now) },
     ],
     actions: taskActions,

@@ -31,6 +31,7 @@ use waifud_model::{
     template::TemplateVersion,
     vm::{Desired, Phase, Vm},
 };
+use waifud_tasks::{Kind, Object};
 
 /// Leaves room for the end of a replaced VM's name.
 const STEM_MAX: usize = 52;
@@ -190,18 +191,27 @@ pub(crate) async fn run(app: &App, author: Option<&Author>, plan: Plan) -> Resul
     let done = match author {
         None => Done::unchanged(&app.consensus, vm),
         Some(author) => {
-            app.backups.restore(&backup, &vm, author.actor.clone()).await?;
-            let created =
-                author.propose(&app.consensus, Command::Backup(BackupCommand::Restore(Box::new(command)))).await;
-            let created = created.and_then(|committed| propose::expect(committed, vm_of));
-            // If the outcome is unknown, the disks stay. A repeated request gets the VM of the first one.
-            if created
-                .as_ref()
-                .map_or_else(|failure| matches!(failure, Failure::Rejected { .. }), |done| done.value.id != vm.id)
-            {
-                app.storage.discard(vm.id).await.map_err(|error| Failure::Storage(vm.name, error))?;
-            }
-            created?
+            let task = app.tasks.begin(
+                Kind::Restore,
+                Object::Backup(backup.id),
+                format!("as VM {}", vm.name),
+                author.person(),
+            );
+            propose::as_task(&task, async {
+                app.backups.restore(&task, &backup, &vm).await?;
+                let created =
+                    author.propose(&app.consensus, Command::Backup(BackupCommand::Restore(Box::new(command)))).await;
+                let created = created.and_then(|committed| propose::expect(committed, vm_of));
+                // If the outcome is unknown, the disks stay. A repeated request gets the VM of the first one.
+                if created
+                    .as_ref()
+                    .map_or_else(|failure| matches!(failure, Failure::Rejected { .. }), |done| done.value.id != vm.id)
+                {
+                    app.storage.discard(vm.id).await.map_err(|error| Failure::Storage(vm.name, error))?;
+                }
+                created
+            })
+            .await?
         }
     };
     Ok(shown(app, done).await?.map(|vm| Restored { vm, replaced, notes }))

@@ -11,7 +11,6 @@ use crate::{
     ports::ImportError,
     problem::Failure,
 };
-use tokio::sync::watch;
 use waifud_api::{
     catalog::CatalogDownload,
     problem::FieldError,
@@ -111,8 +110,8 @@ async fn run(app: &App, author: &Author, job: &DownloadJob) -> Added {
     let done = if let Some(earlier) = author.replay(&app.consensus).await? {
         propose::expect(earlier, version_of)?
     } else if is_like_an_upload(app, job).await? {
-        let image = claim::download(app, job, &watch::Sender::default()).await?;
-        return template_add::record(app, author, job.template.clone(), image).await;
+        let record = |image| template_add::record(app, author, job.template.clone(), image);
+        return claim::unclaimed(app, author, job, record).await;
     } else {
         if job.upstream.is_none() {
             warning = template_add::upstream_warning(app, job.template.clone()).await?;

@@ -16,7 +16,7 @@ use crate::{
     problem::Failure,
     public_url::public_url,
 };
-use std::{num::NonZeroU32, time::Duration};
+use std::{num::NonZeroU32, pin::pin, time::Duration};
 use tokio::{sync::watch, time::sleep};
 use waifud_model::{
     checksum::Checksum,
@@ -25,6 +25,7 @@ use waifud_model::{
     reject::Reject,
     template::{Claim, DownloadJob, Progress, Publication, Source, TemplateCommand, TemplateVersion},
 };
+use waifud_tasks::{Kind, Object, Task};
 
 /// How many versions a new template keeps if it is refreshed: enough to go back from a bad one.
 const KEEP: Option<NonZeroU32> = NonZeroU32::new(3);
@@ -63,7 +64,7 @@ pub(super) async fn attempt(
     job: &DownloadJob,
     replaces: Option<TaskId>,
 ) -> Result<Option<Recorded>, Failure> {
-    let id = TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref())));
+    let id = new_id(app);
     let claim = Claim { id, node: app.node, since: app.clock.now(), job: public(job), by: author.person() };
     let mut guard = ClaimGuard::new(app, id);
     let command = Command::Template(TemplateCommand::Claim { claim: Box::new(claim.clone()), replaces });
@@ -71,35 +72,85 @@ pub(super) async fn attempt(
         guard.has_ended = true;
         return if reject == Reject::ClaimChanged { Ok(None) } else { Err(Failure::rejected(reject)) };
     }
+    let task = begin(app, author, job, id);
+    let done = work_on(app, author, job, &task, &claim, guard).await;
+    if matches!(done, Ok(None)) {
+        task.log("another node has taken the download over");
+        return done;
+    }
+    propose::as_task(&task, async { done }).await
+}
+
+async fn work_on(
+    app: &App,
+    author: &Author,
+    job: &DownloadJob,
+    task: &Task,
+    claim: &Claim,
+    mut guard: ClaimGuard,
+) -> Result<Option<Recorded>, Failure> {
     app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
     let progress = watch::Sender::default();
     let version = tokio::select! {
-        version = obtain(app, job, &progress) => Some(version?),
-        ended = report(app, &claim, &progress) => ended.map(|()| None)?,
+        version = obtain(app, job, task, &progress) => Some(version?),
+        ended = report(app, claim, &progress) => ended.map(|()| None)?,
     };
     let done = match version {
-        Some(version) => match publish(app, author, job, Some(id), version).await {
+        Some(version) => match publish(app, author, job, Some(claim.id), version).await {
             Err(Failure::Rejected { reject: Reject::ClaimChanged, .. }) => None,
             done => Some(done?),
         },
         None => None,
     };
     guard.has_ended = true;
-    if done.is_some() || was_taken_over(app, &claim).await? {
+    if done.is_some() || was_taken_over(app, claim).await? {
         return Ok(done);
     }
+    task.cancel();
     app.downloads.discard(&job.file).await;
     Err(ImportError::Cancelled.into())
 }
 
-/// Downloads the job's file, with or without a claim.
-pub(super) async fn download(
+/// Downloads the job's file without a claim, and passes it to `record`.
+pub(super) async fn unclaimed<T, F: Future<Output = Result<T, Failure>>>(
+    app: &App,
+    author: &Author,
+    job: &DownloadJob,
+    record: impl FnOnce(NewImage) -> F,
+) -> Result<T, Failure> {
+    let task = begin(app, author, job, new_id(app));
+    propose::as_task(&task, async { record(download(app, job, &task, &watch::Sender::default()).await?).await }).await
+}
+
+fn new_id(app: &App) -> TaskId {
+    TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref())))
+}
+
+fn begin(app: &App, author: &Author, job: &DownloadJob, id: TaskId) -> Task {
+    let object = Object::Template(job.template.clone());
+    app.tasks.begin_with_id(id, Kind::Download, object, public_url(&job.file.url), author.person())
+}
+
+async fn download(
     app: &App,
     job: &DownloadJob,
+    task: &Task,
     progress: &watch::Sender<Progress>,
 ) -> Result<NewImage, Failure> {
     let url = &job.file.url;
-    let image = app.downloads.image(&job.file, progress).await.map_err(without_secrets(url))?;
+    let mut reported = progress.subscribe();
+    let mut image = pin!(task.cancellable(app.downloads.image(&job.file, progress)));
+    let image = loop {
+        tokio::select! {
+            biased;
+            Ok(()) = reported.changed() => {
+                let Progress { done, total } = *reported.borrow();
+                task.progress(done, total);
+            }
+            image = &mut image => break image,
+        }
+    };
+    let image = image.map_err(|_| ImportError::Cancelled)?.map_err(without_secrets(url))?;
     Ok(NewImage { image, source: Source::Url(public_url(url)), file_name: file_name(url), system: job.system.clone() })
 }
 
@@ -141,10 +192,15 @@ fn public(job: &DownloadJob) -> DownloadJob {
     public
 }
 
-async fn obtain(app: &App, job: &DownloadJob, progress: &watch::Sender<Progress>) -> Result<TemplateVersion, Failure> {
+async fn obtain(
+    app: &App,
+    job: &DownloadJob,
+    task: &Task,
+    progress: &watch::Sender<Progress>,
+) -> Result<TemplateVersion, Failure> {
     match known(app, job).await? {
         Some(Known { version, .. }) => Ok(TemplateVersion { origin: app.node, ..version }),
-        None => template_add::describe(app, job.template.clone(), download(app, job, progress).await?).await,
+        None => template_add::describe(app, job.template.clone(), download(app, job, task, progress).await?).await,
     }
 }
 
@@ -186,7 +242,7 @@ async fn known(app: &App, job: &DownloadJob) -> Result<Option<Known>, Failure> {
     Ok(is_available.then_some(Known { version, is_done }))
 }
 
-/// Shows other nodes that this one works on a claim. Releases the claim if the download fails or its request is dropped.
+/// Shows other nodes that this one works on a claim. Releases the claim if the download fails.
 struct ClaimGuard {
     app: App,
     id: TaskId,

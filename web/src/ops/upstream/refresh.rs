@@ -4,12 +4,14 @@ use super::{add, claim, locate};
 use crate::{
     app::App,
     catalog,
-    ops::{Author, Done, template_add},
+    ops::{
+        Author, Done,
+        template_add::{self, NewImage},
+    },
     problem::Failure,
     view,
 };
 use std::{collections::BTreeMap, path::PathBuf, sync::Mutex, time::Duration};
-use tokio::sync::watch;
 use waifud_api::{
     doctor::{Check, Finding},
     template::{self as wire, Refreshed},
@@ -18,7 +20,7 @@ use waifud_common::mutex::lock;
 use waifud_model::{
     name::TemplateName,
     reject::Reject,
-    template::{DownloadJob, Followed, GuestSystem, Upstream},
+    template::{DownloadJob, Followed, GuestSystem, RemoteFile, Upstream},
 };
 
 /// A node's settings for the catalog and for refreshes, and what it remembers of them.
@@ -109,17 +111,20 @@ async fn add_changed(
         return add::run_located(app, author, job, &upstream.location).await.map(Some);
     }
     // Only the content shows whether this file is new, and a claim would enter the log.
-    let new = claim::download(app, &job, &watch::Sender::default()).await?;
-    if new.image.sha256 == last.sha256 {
-        app.images.release(new.image.image).await;
-        lock(&app.upstreams.touched)
-            .insert(job.template, Followed { upstream, url: job.file.url, validator: job.file.validator, ..last });
-        return Ok(None);
-    }
-    let done =
-        claim::publish(app, author, &job, None, template_add::describe(app, template.clone(), new).await?).await?;
-    let shown = template_add::show(app, &done.value).await?;
-    Ok(Some(done.map(|_| shown)))
+    let job = &job;
+    let record = |new: NewImage| async move {
+        if new.image.sha256 == last.sha256 {
+            app.images.release(new.image.image).await;
+            let RemoteFile { url, validator, .. } = job.file.clone();
+            lock(&app.upstreams.touched).insert(template.clone(), Followed { upstream, url, validator, ..last });
+            return Ok(None);
+        }
+        let done =
+            claim::publish(app, author, job, None, template_add::describe(app, template.clone(), new).await?).await?;
+        let shown = template_add::show(app, &done.value).await?;
+        Ok(Some(done.map(|_| shown)))
+    };
+    claim::unclaimed(app, author, job, record).await
 }
 
 /// The upstream with the present location of its catalog entry.

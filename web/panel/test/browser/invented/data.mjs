@@ -194,6 +194,19 @@ export function inventCluster() {
         total: GIB,
       },
     ],
+    "/tasks?all=true": [
+      {
+        id: "k0",
+        kind: "prune",
+        object: "target/nas",
+        detail: "free space",
+        node: "yuzu",
+        started_at: ago(9),
+        log: [{ at: ago(8), text: "freed 2 GiB" }],
+        ended_at: ago(8),
+        result: "done",
+      },
+    ],
     "/events": events,
     "/history/*/*": { objects: [{ events: events.filter(({ subject }) => subject.name === shown.name) }] },
     "/audit": events.slice(1, -1).map(({ id, at, actor, ...effect }) => ({

@@ -1,0 +1,46 @@
+//! Keeps the list of tasks across a restart. The list only informs users, so the daemon also runs without its file.
+
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use waifud_common::{clock::SystemClock, files};
+use waifud_tasks::{Record, Tasks};
+
+/// The shortest time between two writes.
+const PACE: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Clone)]
+pub(super) struct TaskFile {
+    path: PathBuf,
+    pub(super) tasks: Tasks,
+}
+
+impl TaskFile {
+    pub(super) fn open(path: PathBuf) -> Self {
+        let read = || -> io::Result<Vec<Record>> {
+            files::read(&path)?.map_or(Ok(Vec::new()), |bytes| Ok(serde_json::from_slice(&bytes)?))
+        };
+        let earlier = read().unwrap_or_else(|error| {
+            tracing::warn!(%error, path = %path.display(), "could not read the earlier tasks");
+            Vec::new()
+        });
+        Self { path, tasks: Tasks::new(Arc::new(SystemClock), rand::random, earlier) }
+    }
+
+    /// Saves the list after each change. Never returns.
+    pub(super) async fn follow(self) {
+        let mut changes = self.tasks.changes();
+        loop {
+            if let Err(error) = self.save().await {
+                tracing::warn!(%error, "could not save the list of tasks");
+            }
+            tokio::time::sleep(PACE).await;
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(super) async fn save(&self) -> io::Result<()> {
+        let Self { path, tasks } = self.clone();
+        tokio::task::spawn_blocking(move || files::replace(&path, &serde_json::to_vec(&tasks.records())?)).await?
+    }
+}
