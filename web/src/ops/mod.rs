@@ -40,5 +40,6 @@ pub(crate) mod vm_create;
 pub(crate) mod vm_import;
 pub(crate) mod vm_power;
 pub(crate) mod vm_undelete;
+mod vm_with_disks;
 
 pub(crate) use propose::{Author, Done};

@@ -1,13 +1,11 @@
 //! Makes a new VM or a template version from the disks of a VM, on its owner.
-//!
-//! The disks are copied before the cluster records the VM, so it never exists without them. If the outcome of that is
-//! unknown, they stay, as unclaimed disks at worst.
 
 use super::{
     propose::{self, Author, Done},
     snapshots::{find_complete, of},
     template_add::{self, NewImage},
     vm_change::{shown, vm_of, within_limits},
+    vm_with_disks,
 };
 use crate::{app::App, caller::Caller, ports::draw, problem::Failure};
 use std::net::Ipv4Addr;
@@ -77,20 +75,11 @@ pub(crate) async fn to_vm(
         return shown(app, Done::unchanged(&app.consensus, preview)).await;
     }
     let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), format!("to VM {}", query.to), author.person());
-    propose::as_task(&task, async {
+    let write_disks = async {
         let copied = app.storage.copy(&task, vm.id, snapshot, id).await.map_err(of(vm))?;
-        let created = author.propose(&app.consensus, Command::CreateVm(Box::new(create(&copied)))).await;
-        let created = created.and_then(|committed| propose::expect(committed, vm_of));
-        // A repeated request gets the VM of the first one.
-        if created
-            .as_ref()
-            .map_or_else(|failure| matches!(failure, Failure::Rejected { .. }), |done| done.value.id != id)
-        {
-            app.storage.discard(id).await.map_err(of(vm))?;
-        }
-        shown(app, created?).await
-    })
-    .await
+        Ok(Command::CreateVm(Box::new(create(&copied))))
+    };
+    vm_with_disks::create(app, author, &task, &preview, write_disks).await
 }
 
 pub(crate) async fn to_template(

@@ -1,13 +1,11 @@
 //! Creates a VM from the disk files of another hypervisor.
-//!
-//! The owner creates the disks before the cluster records the VM, so it never exists without them. They are deleted
-//! again unless the cluster has recorded it, or may have.
 
 use super::{
     place::{self, ClusterNodes},
     propose::{self, Author, Done},
     vm_change::{shown, vm_of, within_limits},
     vm_create::choose_platform,
+    vm_with_disks,
 };
 use crate::{
     app::App,
@@ -16,13 +14,11 @@ use crate::{
     problem::Failure,
 };
 use futures::{StreamExt as _, TryStreamExt as _};
-use std::{net::Ipv4Addr, time::Duration};
-use tokio::time::{Instant, sleep};
+use std::net::Ipv4Addr;
 use waifud_api::{
     import::{DiskFile, VmImport},
     vm as wire,
 };
-use waifud_consensus::{Committed, ProposeError};
 use waifud_model::{
     change,
     command::{Command, CreateVm},
@@ -39,11 +35,6 @@ use waifud_model::{
     vm_value,
 };
 use waifud_tasks::{Kind, Object};
-
-/// How long finished disks wait for a quorum. An election or a restart must not undo hours of copying.
-const QUORUM_WITHIN: Duration = Duration::from_mins(1);
-/// The pause between two attempts in that time.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// A VM that the cluster would accept now.
 #[derive(Debug)]
@@ -145,54 +136,22 @@ pub(crate) async fn run(
     files: Vec<DiskFile>,
     blocks: DiskBlocks,
 ) -> Result<Done<wire::Vm>, Failure> {
-    let (id, name) = (create.id, create.name.clone());
-    let failed = |error| Failure::Storage(name.clone(), error);
-    let disks = DiskSet::of(&create.record(Ipv4Addr::UNSPECIFIED, app.clock.now()));
-    let task = app.tasks.begin(Kind::Import, Object::NewVm(name.clone()), "from files", author.person());
+    let planned = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());
+    let task = app.tasks.begin(Kind::Import, Object::NewVm(planned.name.clone()), "from files", author.person());
     let counted = task.clone();
     let mut received = 0;
     let blocks = blocks.inspect_ok(move |block| {
         received += block.bytes.len() as u64;
         counted.progress(ByteSize::bytes(received), None);
     });
-    propose::as_task(&task, async {
-        match task.cancellable(app.storage.import(id, disks, files, blocks.boxed())).await {
+    let write_disks = async {
+        let import = app.storage.import(planned.id, DiskSet::of(&planned), files, blocks.boxed());
+        let imported = match task.cancellable(import).await {
             Ok(imported) => imported,
-            Err(cancelled) => app.storage.discard(id).await.and(Err(cancelled.into())),
-        }
-        .map_err(failed)?;
-        let created = record(app, author, create).await.and_then(|committed| propose::expect(committed, vm_of));
-        let is_unused = match &created {
-            // A repeated request gets the VM of the first one.
-            Ok(done) => done.value.id != id,
-            Err(Failure::Propose(error)) => !matches!(error, ProposeError::Unknown),
-            Err(failure) => matches!(failure, Failure::Rejected { .. } | Failure::Linearize(_)),
+            Err(cancelled) => app.storage.discard(planned.id).await.and(Err(cancelled.into())),
         };
-        if is_unused {
-            app.storage.discard(id).await.map_err(failed)?;
-        }
-        shown(app, created?).await
-    })
-    .await
-}
-
-/// Proposes the VM, and tries again while there is no quorum. The key makes that safe.
-async fn record(app: &App, author: &Author, create: CreateVm) -> Result<Committed, Failure> {
-    let deadline = Instant::now() + QUORUM_WITHIN;
-    let mut may_be_recorded = false;
-    loop {
-        // A proposal to a leader that is gone has an unknown outcome, and the disks would have to stay.
-        let failure = match app.consensus.linearize(crate::LINEARIZE_WITHIN).await {
-            Ok(_) => match author.propose(&app.consensus, Command::CreateVm(Box::new(create.clone()))).await {
-                Err(failure @ Failure::Propose(_)) => failure,
-                decided => return decided,
-            },
-            Err(error) => Failure::Linearize(error),
-        };
-        may_be_recorded |= matches!(failure, Failure::Propose(ProposeError::Unknown));
-        if Instant::now() >= deadline {
-            return Err(if may_be_recorded { Failure::Propose(ProposeError::Unknown) } else { failure });
-        }
-        sleep(PAUSE).await;
-    }
+        imported.map_err(|error| Failure::Storage(planned.name.clone(), error))?;
+        Ok(Command::CreateVm(Box::new(create)))
+    };
+    vm_with_disks::create(app, author, &task, &planned, write_disks).await
 }

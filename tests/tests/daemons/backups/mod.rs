@@ -2,6 +2,7 @@
 
 mod failures;
 mod older_state;
+mod quorum;
 mod retention;
 mod schedules;
 

@@ -1,7 +1,6 @@
 //! Restores a VM from a backup, beside or over the one that has its name.
 //!
-//! The disks are written before the cluster records the VM, so it never exists without them, and the replaced VM runs
-//! until then. Its node is never asked, because it may be dead.
+//! The replaced VM runs until the new one is recorded. Its node is never asked, because it may be dead.
 
 use super::fit::{self, Wishes};
 use crate::{
@@ -9,6 +8,7 @@ use crate::{
     ops::{
         Author, Done, propose,
         vm_change::{about, owner_name, shown, vm_of},
+        vm_with_disks,
     },
     ports::{BackupsError, draw},
     problem::Failure,
@@ -189,32 +189,18 @@ pub(crate) async fn run(app: &App, author: Option<&Author>, plan: Plan) -> Resul
     let Plan { backup, command, vm, notes, .. } = plan;
     let replaced = command.replaces.as_ref().map(|old| old.name.clone());
     let done = match author {
-        None => Done::unchanged(&app.consensus, vm),
+        None => shown(app, Done::unchanged(&app.consensus, vm)).await?,
         Some(author) => {
-            let task = app.tasks.begin(
-                Kind::Restore,
-                Object::Backup(backup.id),
-                format!("as VM {}", vm.name),
-                author.person(),
-            );
-            propose::as_task(&task, async {
+            let detail = format!("as VM {}", vm.name);
+            let task = app.tasks.begin(Kind::Restore, Object::Backup(backup.id), detail, author.person());
+            let write_disks = async {
                 app.backups.restore(&task, &backup, &vm).await?;
-                let created =
-                    author.propose(&app.consensus, Command::Backup(BackupCommand::Restore(Box::new(command)))).await;
-                let created = created.and_then(|committed| propose::expect(committed, vm_of));
-                // If the outcome is unknown, the disks stay. A repeated request gets the VM of the first one.
-                if created
-                    .as_ref()
-                    .map_or_else(|failure| matches!(failure, Failure::Rejected { .. }), |done| done.value.id != vm.id)
-                {
-                    app.storage.discard(vm.id).await.map_err(|error| Failure::Storage(vm.name, error))?;
-                }
-                created
-            })
-            .await?
+                Ok(Command::Backup(BackupCommand::Restore(Box::new(command))))
+            };
+            vm_with_disks::create(app, author, &task, &vm, write_disks).await?
         }
     };
-    Ok(shown(app, done).await?.map(|vm| Restored { vm, replaced, notes }))
+    Ok(done.map(|vm| Restored { vm, replaced, notes }))
 }
 
 /// Plans a VM that only boots for a test, and is never recorded.

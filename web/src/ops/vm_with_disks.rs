@@ -1,0 +1,72 @@
+//! Creates a VM whose disks come first: a copy, a restore or an import.
+//!
+//! The owner writes the disks before the cluster records the VM, so the VM never exists without them. They are deleted
+//! again unless the cluster has recorded the VM, or may have.
+
+use super::{
+    propose::{self, Author, Done},
+    vm_change::{shown, vm_of},
+};
+use crate::{app::App, problem::Failure};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use waifud_api::vm as wire;
+use waifud_consensus::{Committed, ProposeError};
+use waifud_model::{command::Command, vm::Vm};
+use waifud_tasks::Task;
+
+/// How long finished disks wait for a quorum. An election or a restart must not undo hours of copying.
+const QUORUM_WITHIN: Duration = Duration::from_mins(1);
+/// The pause between two attempts in that time.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// `write_disks` creates all disks of `planned` or none, and returns the command that records it. Ends the task. Must not
+/// be dropped half-way.
+pub(super) async fn create(
+    app: &App,
+    author: &Author,
+    task: &Task,
+    planned: &Vm,
+    write_disks: impl Future<Output = Result<Command, Failure>>,
+) -> Result<Done<wire::Vm>, Failure> {
+    let work = async {
+        let recorded = record(app, author, task, planned, write_disks.await?).await;
+        let created = recorded.and_then(|committed| propose::expect(committed, vm_of));
+        let is_unused = match &created {
+            // A repeated request gets the VM of the first one.
+            Ok(done) => done.value.id != planned.id,
+            Err(Failure::Propose(error)) => !matches!(error, ProposeError::Unknown),
+            Err(failure) => matches!(failure, Failure::Rejected { .. } | Failure::Linearize(_) | Failure::Storage(..)),
+        };
+        if is_unused {
+            app.storage.discard(planned.id).await.map_err(|error| Failure::Storage(planned.name.clone(), error))?;
+            task.log("deleted the new disks, because no VM uses them");
+        }
+        created
+    };
+    shown(app, propose::as_task(task, work).await?).await
+}
+
+/// Proposes the VM, and tries again while there is no quorum. The request's key makes that safe.
+async fn record(app: &App, author: &Author, task: &Task, planned: &Vm, command: Command) -> Result<Committed, Failure> {
+    let deadline = Instant::now() + QUORUM_WITHIN;
+    let mut may_be_recorded = false;
+    loop {
+        // A proposal to a leader that is gone has an unknown outcome, and the disks would have to stay.
+        let failure = match app.consensus.linearize(crate::LINEARIZE_WITHIN).await {
+            Ok(_) => match author.propose(&app.consensus, command.clone()).await {
+                Err(failure @ Failure::Propose(_)) => failure,
+                decided => return decided,
+            },
+            Err(error) => Failure::Linearize(error),
+        };
+        may_be_recorded |= matches!(failure, Failure::Propose(ProposeError::Unknown));
+        task.log("the disks are complete; waiting for a quorum");
+        let failure = match task.cancellable(sleep(PAUSE)).await {
+            Ok(()) if Instant::now() < deadline => continue,
+            Ok(()) => failure,
+            Err(cancelled) => Failure::Storage(planned.name.clone(), cancelled.into()),
+        };
+        return Err(if may_be_recorded { Failure::Propose(ProposeError::Unknown) } else { failure });
+    }
+}
