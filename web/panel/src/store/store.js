@@ -5,9 +5,9 @@ import { completeVm } from "../logic/defaults.js";
 import { missingRight } from "../logic/rights.js";
 
 export const store = Alpine.reactive({
-  session: /** @type {Session | undefined} */ (undefined),
+  session: /** @type {Api.Session | undefined} */ (undefined),
   cluster: /** @type {Api.ClusterStatus | undefined} */ (undefined),
-  net: /** @type {Net | undefined} */ (undefined),
+  net: /** @type {Api.Net | undefined} */ (undefined),
   vms: /** @type {readonly Vm[]} */ ([]),
   nodes: /** @type {readonly ClusterNode[]} */ ([]),
   templates: /** @type {readonly Api.Template[]} */ ([]),
