@@ -22,7 +22,7 @@ use http::{Request, Response};
 use std::{sync::Arc, time::Duration};
 use waifud_consensus::Handle;
 use waifud_model::{ids::NodeId, name::NodeName};
-use waifud_tasks::Tasks;
+use waifud_tasks::{Periodic, Tasks};
 
 /// Everything that the router needs.
 #[derive(Debug, Clone)]
@@ -57,6 +57,8 @@ pub struct App {
     pub reconciler: Arc<dyn Reconciler>,
     /// This node's running and finished tasks.
     pub tasks: Tasks,
+    /// The driver of this node's periodic work.
+    pub periodic: Periodic,
     /// The consoles of this node's guests.
     pub consoles: Arc<dyn Consoles>,
     /// The agents in this node's guests.

@@ -20,6 +20,7 @@ use prometheus_client::{
 };
 use std::{collections::BTreeMap, fmt, time::Duration};
 use waifud_api::{backup::BackupStatus, time::Time};
+use waifud_tasks::LastRound;
 
 /// Upper bounds in seconds: a read of the local replica, a write on a good disk, one on a slow disk, the deadline.
 const BUCKETS: [f64; 10] = [0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0];
@@ -120,6 +121,8 @@ pub(crate) struct Gauges {
     pub(crate) upkeep_failed: Vec<String>,
     /// The backups of the cluster's state and of this node's VMs.
     pub(crate) backups: Vec<BackupStatus>,
+    /// The last round of each kind of periodic work.
+    pub(crate) periodic: BTreeMap<&'static str, LastRound>,
     /// Readings of this node's host.
     pub(crate) host: HostReadings,
     /// The last applied index.
@@ -205,6 +208,20 @@ fn register_backups(now: &mut Registry, all: &[BackupStatus]) {
     }
 }
 
+fn register_periodic(now: &mut Registry, all: &BTreeMap<&'static str, LastRound>) {
+    let [ended, failures] = std::array::from_fn(|_| Family::<Vec<(&str, &str)>, Gauge>::default());
+    let rounds = Family::<Vec<(&str, &str)>, Counter>::default();
+    for (name, last) in all {
+        let labels = vec![("work", *name)];
+        ended.get_or_create(&labels).set(gauge_value(last.ended_at.0 / 1000));
+        failures.get_or_create(&labels).set(last.failures.into());
+        rounds.get_or_create(&labels).inc_by(last.number);
+    }
+    now.register("periodic_timestamp_seconds", "When the last round of each periodic work ended", ended);
+    now.register("periodic_failures", "Rounds of each periodic work that have failed in a row", failures);
+    now.register("periodic_rounds", "Rounds of each periodic work", rounds);
+}
+
 fn gauge_value(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
@@ -224,6 +241,7 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     let help = "1 for each VM of this node whose last scheduled snapshot, merge or move has failed";
     now.register("vm_disk_upkeep_failed", help, by_vm(&gauges.upkeep_failed));
     register_host(&mut now, &gauges.host);
+    register_periodic(&mut now, &gauges.periodic);
     if !gauges.backups.is_empty() {
         register_backups(&mut now, &gauges.backups);
     }

@@ -36,6 +36,7 @@ use std::{
     path::PathBuf,
     sync::{Arc, Mutex},
 };
+use tokio::sync::watch;
 use waifud_backup::BackupError;
 use waifud_common::mutex::lock;
 use waifud_consensus::{Handle, ReadError, recover::epoch};
@@ -121,12 +122,22 @@ pub(crate) struct Backups {
     unrecorded: Mutex<Vec<Backup>>,
     /// What an earlier daemon left in [`Node::unfinished`].
     leftovers: Mutex<Vec<VmId>>,
+    memories: Mutex<upkeep::Memories>,
+    /// Changes when upkeep has more to do than the state shows.
+    due: watch::Sender<()>,
 }
 
 impl Backups {
     pub(crate) fn new(node: Node) -> Self {
         let leftovers = Mutex::new(restore::unfinished(&node.unfinished));
-        Self { node, targets: Default::default(), unrecorded: Mutex::default(), leftovers }
+        Self {
+            node,
+            targets: Default::default(),
+            unrecorded: Mutex::default(),
+            leftovers,
+            memories: Mutex::default(),
+            due: watch::Sender::default(),
+        }
     }
 
     async fn target(&self, name: &TargetName) -> Result<Target> {

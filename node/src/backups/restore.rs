@@ -172,6 +172,7 @@ impl Backups {
         if let Err(error) = removed.await {
             tracing::warn!(%vm, error = chain(&error), "could not remove the disks of an unfinished restore yet");
             lock(&self.leftovers).push(vm);
+            self.due.send_replace(());
         }
     }
 

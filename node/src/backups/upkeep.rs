@@ -5,7 +5,6 @@
 
 use super::{Backups, Error, Result};
 use crate::reconcile::ProposeFailure;
-use futures::{StreamExt as _, stream::FuturesUnordered};
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},
@@ -15,6 +14,7 @@ use tokio::time::Instant;
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
+    mutex::lock,
 };
 use waifud_consensus::Role;
 use waifud_model::{
@@ -24,8 +24,9 @@ use waifud_model::{
     storage::{Interval, Keep, Series},
     vm::{Phase, Vm},
 };
+use waifud_tasks::{Next, Periodic, backoff};
 
-/// How often to look for new settings.
+/// The shortest time between two looks at the settings, and between two runs of a duty.
 const TICK: Duration = Duration::from_secs(2);
 /// How often all VMs are checked.
 const ROUND: Duration = Duration::from_secs(60);
@@ -39,7 +40,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// One kind of work on a target. Each runs once at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Duty {
+pub(super) enum Duty {
     /// The schedule of a VM, or of the cluster's state.
     Schedule(Option<VmId>),
     /// The weekly check of their backups.
@@ -49,9 +50,11 @@ enum Duty {
     Prune,
 }
 
+pub(super) type Memories = BTreeMap<(TargetName, Duty), Memory>;
+
 /// What is remembered of a duty.
 #[derive(Debug, Clone, Copy, Default)]
-struct Memory {
+pub(super) struct Memory {
     is_running: bool,
     is_done: bool,
     failures: u32,
@@ -76,56 +79,80 @@ struct Settings {
     schedules: Vec<BackupSchedule>,
     hour: u64,
     leads: bool,
+    level: u32,
 }
 
 impl Backups {
     /// Never returns.
-    pub(crate) async fn keep(self: Arc<Self>) {
-        let mut memories = BTreeMap::<(TargetName, Duty), Memory>::new();
-        let mut running = FuturesUnordered::new();
-        let mut last: Option<(Instant, Settings)> = None;
-        loop {
-            let rested =
-                |memory: &Memory| !memory.is_running && memory.rests_until.is_some_and(|at| at <= Instant::now());
-            if memories.values().any(rested) {
-                memories.values_mut().filter(|memory| rested(memory)).for_each(|memory| memory.rests_until = None);
-                last = None;
-            }
-            let found = self.round(&mut last).await.unwrap_or_else(|error| {
-                tracing::warn!(error = chain(&error), "could not check which backups are due");
-                Vec::new()
-            });
-            for due in found {
-                let key = (due.target.name.clone(), due.duty);
-                let memory = memories.entry(key.clone()).or_default();
-                if !memory.is_running && !memory.is_done && memory.rests_until.is_none() {
-                    memory.is_running = true;
-                    let (this, memory) = (Arc::clone(&self), *memory);
-                    let attempt = tokio::spawn(async move { this.attempt(due, memory).await });
-                    running.push(async move { (key, attempt.await.unwrap_or_else(|_| failed(memory, LAST_RETRY))) });
-                }
-            }
-            tokio::select! {
-                () = tokio::time::sleep(TICK) => {}
-                Some((key, memory)) = running.next() => drop(memories.insert(key, memory)),
-            }
-            memories.retain(|_, memory| {
-                memory.is_running || memory.is_done || memory.failures > 0 || memory.rests_until.is_some()
-            });
-        }
+    pub(crate) async fn keep(self: Arc<Self>, periodic: Periodic) {
+        let work = periodic.work("backup schedules", ROUND).at_most_every(TICK).retry_after(TICK);
+        let work = work.woken_by(self.node.consensus.applied()).woken_by(self.due.subscribe());
+        let mut last = None;
+        work.run(async move || Ok(self.start_due(&mut last).await?)).await;
     }
 
-    async fn round(&self, last: &mut Option<(Instant, Settings)>) -> Result<Vec<Due>> {
+    /// `last` has the time of the next check of all VMs, and the settings at the previous one.
+    async fn start_due(self: &Arc<Self>, last: &mut Option<(Instant, Settings)>) -> Result<Next> {
+        let now = Instant::now();
+        lock(&self.memories).retain(|_, memory| {
+            if memory.rests_until.take_if(|until| *until <= now).is_some() {
+                *last = None;
+            }
+            memory.is_running || memory.is_done || memory.failures > 0 || memory.rests_until.is_some()
+        });
+        let settings = self.settings().await?;
+        let check_at = match last.take() {
+            Some((at, known)) if now < at && known == settings => at,
+            _ => {
+                let (found, pause) = self.round(&settings).await?;
+                found.into_iter().for_each(|due| self.start(due));
+                if settings.targets.is_empty() && lock(&self.leftovers).is_empty() && lock(&self.unrecorded).is_empty()
+                {
+                    *last = Some((now + pause, settings));
+                    return Ok(Next::WhenWoken);
+                }
+                now + pause
+            }
+        };
+        let next_hour = Duration::from_millis(((settings.hour + 1) * HOUR_MS).saturating_sub(SystemClock.now().0));
+        *last = Some((check_at, settings));
+        let next = lock(&self.memories).values().filter_map(|memory| memory.rests_until).fold(check_at, Instant::min);
+        Ok(Next::After(next_hour.min(next - Instant::now())))
+    }
+
+    async fn settings(&self) -> Result<Settings> {
         let consensus = &self.node.consensus;
         let (targets, schedules) =
             consensus.read(|view| Ok((view.backup_targets()?, view.backup_schedules()?))).await?;
-        let now = SystemClock.now();
         let leads = consensus.status().borrow().role == Role::Leader;
-        let settings = Settings { targets, schedules, hour: now.0 / HOUR_MS, leads };
-        if last.as_ref().is_some_and(|(at, known)| at.elapsed() < ROUND && *known == settings) {
-            return Ok(Vec::new());
+        let level = consensus.applied().borrow().level;
+        Ok(Settings { targets, schedules, hour: SystemClock.now().0 / HOUR_MS, leads, level })
+    }
+
+    /// Starts a duty, unless it runs, rests or is done.
+    fn start(self: &Arc<Self>, due: Due) {
+        let key = (due.target.name.clone(), due.duty);
+        let mut memories = lock(&self.memories);
+        let memory = memories.entry(key.clone()).or_default();
+        if memory.is_running || memory.is_done || memory.rests_until.is_some() {
+            return;
         }
-        let (began, Settings { targets, schedules, .. }) = last.insert((Instant::now(), settings));
+        memory.is_running = true;
+        let memory = *memory;
+        let this = Arc::clone(self);
+        let attempt = tokio::spawn(Arc::clone(self).attempt(due, memory));
+        tokio::spawn(async move {
+            let memory = attempt.await.unwrap_or_else(|_| failed(memory, LAST_RETRY));
+            lock(&this.memories).insert(key, memory);
+            this.due.send_replace(());
+        });
+    }
+
+    /// Returns what is due, and the time until the next round.
+    async fn round(&self, settings: &Settings) -> Result<(Vec<Due>, Duration)> {
+        let &Settings { ref targets, ref schedules, leads, .. } = settings;
+        let consensus = &self.node.consensus;
+        let now = SystemClock.now();
         self.targets.retain(targets);
         self.discard_leftovers().await?;
         self.record_all().await;
@@ -134,7 +161,7 @@ impl Backups {
             if leads {
                 self.lineage().await?;
             }
-            return Ok(found);
+            return Ok((found, ROUND));
         }
         for target in targets.iter() {
             let duties =
@@ -146,9 +173,6 @@ impl Backups {
         let mut vms = consensus.read(move |view| view.vms_on(me)).await?;
         vms.retain(|vm| vm.phase == Phase::Live);
         let (seen, unseen): (Vec<_>, Vec<_>) = vms.into_iter().partition(|vm| self.node.jobs.has_seen(vm.id));
-        if !unseen.is_empty() {
-            *began = began.checked_sub(ROUND - TICK).unwrap_or(*began);
-        }
         for vm in seen.into_iter().map(Some).chain(leads.then_some(None)) {
             let all = self.known(vm.as_ref().map(Vm::guest_id)).await?;
             let rules = BackupSchedule::combined(schedules, vm.as_ref());
@@ -169,7 +193,7 @@ impl Backups {
                 found.extend(backup::to_verify(&all, name, now).map(|_| due(Duty::Verify(id))));
             }
         }
-        Ok(found)
+        Ok((found, if unseen.is_empty() { ROUND } else { TICK }))
     }
 
     fn needs_prune(&self, target: &Target) -> bool {
@@ -178,7 +202,7 @@ impl Backups {
         pruning.claim.map_or(now.since(pruning.ended_at) >= pause, |holder| !self.is_pruning(holder, target))
     }
 
-    async fn attempt(&self, due: Due, mut memory: Memory) -> Memory {
+    async fn attempt(self: Arc<Self>, due: Due, mut memory: Memory) -> Memory {
         let Due { duty, target, vm, rule } = &due;
         let done = match (duty, rule) {
             (Duty::Schedule(_), Some(rule)) => self.follow_schedule(vm.as_ref(), target, *rule, &mut memory).await,
@@ -200,7 +224,7 @@ impl Backups {
             Err(error) if error.is_cancelled() => failed(memory, LAST_RETRY),
             Err(error) => {
                 tracing::info!(?duty, target = %target.name, error = chain(&error), "this work on backups is tried again");
-                failed(memory, FIRST_RETRY.saturating_mul(2_u32.saturating_pow(memory.failures)).min(LAST_RETRY))
+                failed(memory, backoff(FIRST_RETRY, LAST_RETRY, memory.failures + 1))
             }
         }
     }

@@ -19,7 +19,7 @@ use waifud_model::{
     size::ByteSize,
     vm::Vm,
 };
-use waifud_tasks::Task;
+use waifud_tasks::{Periodic, Task};
 use waifud_web::ports::{self, BackupsError, Upload, WantedRepository};
 
 /// How long a request waits for a node that has just started or joined.
@@ -34,12 +34,12 @@ pub(super) struct NodeBackups(Arc<SetOnce<Arc<Backups>>>);
 
 impl NodeBackups {
     /// Returns the upkeep, which never ends.
-    pub(super) fn attach(&self, node: backups::Node) -> impl Future<Output = ()> + use<> {
+    pub(super) fn attach(&self, node: backups::Node, periodic: Periodic) -> impl Future<Output = ()> + use<> {
         let backups = Arc::new(Backups::new(node));
         if self.0.set(Arc::clone(&backups)).is_err() {
             tracing::error!("backups were started twice");
         }
-        backups.keep()
+        backups.keep(periodic)
     }
 
     async fn get(&self) -> Result<&Arc<Backups>, BackupsError> {

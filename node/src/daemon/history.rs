@@ -12,8 +12,6 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 use waifud_consensus::{
     Handle, ReadError,
     recover::{epoch, takeovers},
@@ -21,6 +19,7 @@ use waifud_consensus::{
 };
 use waifud_gossip::membership::{Gossip, NodeObservations};
 use waifud_model::event::{EventPosition, Subject, SubjectKind};
+use waifud_tasks::{Next, Periodic};
 
 /// The gossip key for the history of a node's copy of the state, and its value without a copy.
 pub(super) const EPOCH: &str = "node/epoch";
@@ -42,42 +41,34 @@ pub(super) fn note_began(dir: &Path, index: u64) -> io::Result<()> {
     fs::write(dir.join("began"), index.to_string())
 }
 
-/// Publishes until `stop`.
-pub(super) async fn publish(consensus: Handle, gossip: Gossip, dir: PathBuf, stop: CancellationToken) {
+/// Never returns.
+pub(super) async fn publish(consensus: Handle, gossip: Gossip, dir: PathBuf, periodic: Periodic) {
     // Only a node that took over has this file.
     let began: Option<u64> = fs::read_to_string(dir.join("began")).ok().and_then(|text| text.trim().parse().ok());
-    let publish = |key: &'static str, value: String| {
-        if let Err(error) = gossip.publish(key, value) {
-            tracing::warn!(key, %error, "could not publish the history of this node's copy of the state");
-        }
-    };
-    if let Some(began) = began {
-        publish(BEGAN, began.to_string());
-    }
-    let (mut published, mut published_changes) = (String::new(), None);
-    loop {
+    let mut published = String::new();
+    let mut published_changes = None;
+    let round = async move || {
         let status = consensus.status().borrow().clone();
         let history = consensus.history();
         gossip.peers().note_history(history.filter(|_| status.is_led && status.applied > 0).unwrap_or(0));
         let now = history.map_or_else(|| NO_EPOCH.to_owned(), |history| history.to_string());
         if published != now {
-            publish(EPOCH, now.clone());
+            if let Some(began) = began {
+                gossip.publish(BEGAN, began.to_string())?;
+            }
+            gossip.publish(EPOCH, now.clone())?;
             published = now;
         }
         let applied = consensus.applied().borrow().index;
         if let Some(since) =
             diverged_since(&gossip, status.term, began).filter(|since| published_changes != Some((*since, applied)))
         {
-            match changed_since(&consensus, since).await {
-                Ok(names) => publish(CHANGED, names),
-                Err(error) => tracing::error!(%error, "could not list the VMs that were changed here"),
-            }
+            gossip.publish(CHANGED, changed_since(&consensus, since).await?)?;
             published_changes = Some((since, applied));
         }
-        if stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await.is_none() {
-            return;
-        }
-    }
+        Ok(Next::Interval)
+    };
+    periodic.work("history report", CHECK_INTERVAL).run(round).await;
 }
 
 /// The index from which the histories differ. None while all nodes share one history.

@@ -10,8 +10,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
+use tokio::time::Instant;
 use waifud_api::disk::HostDisk;
 use waifud_model::{
     command::Command,
@@ -23,6 +22,7 @@ use waifud_model::{
     vm::Vm,
 };
 use waifud_storage::volumes::{Deleted, DiskFile, PoolStatus, Pools, VolumeError, Which};
+use waifud_tasks::{Next, Periodic};
 use waifud_web::ports::{Disks, DisksError};
 
 /// How often to check for deleted VMs whose disks are due.
@@ -49,21 +49,17 @@ impl NodeDisks {
         Ok(tokio::task::spawn_blocking(move || work(deleted)).await??)
     }
 
-    /// Deletes the disks of deleted VMs when their retention time ends, or when the file system fills up. Ends with `stop`.
-    pub(super) async fn keep(self, stop: CancellationToken) {
-        let work = async {
-            let mut last = Instant::now();
-            loop {
-                sleep(CHECK_INTERVAL.min(self.keep.max(Duration::from_secs(1)))).await;
-                let run = last.elapsed();
-                // Only whole seconds are recorded; the remainder counts next time.
-                last += Duration::from_secs(run.as_secs());
-                if let Err(error) = self.sweep(run).await {
-                    tracing::warn!(error = &*error, "could not delete the disks of deleted VMs; trying again later");
-                }
-            }
+    /// Deletes the disks of deleted VMs when their retention time ends, or when the file system fills up. Never returns.
+    pub(super) async fn keep(self, periodic: Periodic) {
+        let work = periodic.work("deleted disks", CHECK_INTERVAL.min(self.keep.max(Duration::from_secs(1))));
+        let mut last = Instant::now();
+        let round = async move || {
+            let run = last.elapsed();
+            // Only whole seconds are recorded; the remainder counts next time.
+            last += Duration::from_secs(run.as_secs());
+            self.sweep(run).await.map(|()| Next::Interval)
         };
-        stop.run_until_cancelled(work).await;
+        work.run(round).await;
     }
 
     async fn sweep(&self, run: Duration) -> Result<(), DisksError> {

@@ -30,6 +30,7 @@ use tokio_rustls::TlsAcceptor;
 use waifud_common::causes::chain;
 use waifud_gossip::{PeerTableWatch, membership::Gossip};
 use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node};
+use waifud_tasks::{Next, Periodic};
 
 /// The age at which a certificate is replaced; it is valid for three times as long.
 const RENEW_AFTER: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -93,34 +94,27 @@ pub(super) fn announce_panel(
     table: PeerTableWatch,
     certificate: TailscaleCertificate,
     gossip: Gossip,
+    periodic: Periodic,
 ) -> impl Future<Output = ()> + use<> {
     let tailscale =
         (config.network.tailscale && config.api.tls_cert.is_none()).then(|| Tailscale::new(TAILSCALE_SOCKET));
     let port = config.api.listen.port();
-    async move {
-        let mut logged = None;
-        loop {
-            if let Some(tailscale) = &tailscale {
-                let error = certificate.refresh(tailscale).await.err().map(|error| chain(&*error));
-                if error.is_some() && error != logged {
-                    tracing::warn!(error, "could not get a certificate for HTTPS from tailscaled");
-                }
-                logged = error;
-            }
-            // Without a value, other nodes use this one's present address.
-            let address = table.borrow().get(&me).filter(|this| this.addr.port() != port).map(|this| this.addr.ip());
-            let address = address.map(|ip| SocketAddr::new(ip, port).to_string());
-            match certificate.name().map(|name| format!("{name}:{port}")).or(address) {
-                None => gossip.withdraw(PANEL),
-                Some(authority) => {
-                    if let Err(error) = gossip.publish(PANEL, serde_json::json!(authority).to_string()) {
-                        tracing::warn!(%error, "could not publish the address of the panel");
-                    }
-                }
-            }
-            tokio::time::sleep(ANNOUNCE_EVERY).await;
+    periodic.work("panel address", ANNOUNCE_EVERY).run(async move || {
+        let refreshed = match &tailscale {
+            Some(tailscale) => certificate.refresh(tailscale).await,
+            None => Ok(()),
+        };
+        // Without a value, other nodes use this one's present address.
+        let address = table.borrow().get(&me).filter(|this| this.addr.port() != port).map(|this| this.addr.ip());
+        let address = address.map(|ip| SocketAddr::new(ip, port).to_string());
+        match certificate.name().map(|name| format!("{name}:{port}")).or(address) {
+            None => gossip.withdraw(PANEL),
+            Some(authority) => gossip.publish(PANEL, serde_json::json!(authority).to_string())?,
         }
-    }
+        refreshed
+            .map_err(|error| format!("could not get a certificate for HTTPS from tailscaled: {}", chain(&*error)))?;
+        Ok(Next::Interval)
+    })
 }
 
 fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, HttpsError> {

@@ -22,6 +22,7 @@ use waifud_model::{
     storage::{NodePools, PoolHealth, PoolReading, PoolRecord, StorageCommand},
 };
 use waifud_storage::volumes::{CHAIN_MAX, PoolStatus};
+use waifud_tasks::{Next, Periodic, RoundError};
 use waifud_web::ports::PoolReadings;
 
 /// The key in gossip for the readings, as JSON.
@@ -51,31 +52,35 @@ impl PoolMonitor {
     }
 
     /// Never returns.
-    pub(super) async fn run(self: Arc<Self>) {
-        tokio::join!(self.watch(), self.keep_record(), self.sweep());
+    pub(super) async fn run(self: Arc<Self>, periodic: Periodic) {
+        let this = Arc::clone(&self);
+        let mut published = PoolReadings::new();
+        let look = periodic.work("pool readings", LOOK_EVERY).run(async move || this.look(&mut published).await);
+        let this = Arc::clone(&self);
+        let sweep = periodic.work("pool sweep", SWEEP_EVERY).run(async move || {
+            let foreign = this.jobs.pools.sweep().await?;
+            *lock(&this.foreign) = foreign;
+            Ok(Next::Interval)
+        });
+        tokio::join!(look, self.keep_record(), sweep);
     }
 
-    async fn watch(&self) {
-        let mut published = PoolReadings::new();
-        loop {
-            let statuses = self.jobs.pools.statuses().await;
-            let reading =
-                |pool: &PoolStatus| PoolReading { health: pool.health, size: pool.room.all, free: pool.room.free };
-            let now: PoolReadings = statuses.iter().map(|pool| (pool.settings.name.clone(), reading(pool))).collect();
-            let pairs = || published.values().zip(now.values());
-            let has_changed = pairs().any(|(old, new)| old.health != new.health);
-            if has_changed {
-                self.jobs.wake_all();
-            }
-            if published.is_empty() || has_changed || pairs().any(|(old, new)| differs(old.free, new.free, new.size)) {
-                match self.gossip.publish(POOLS, serde_json::json!(now).to_string()) {
-                    Ok(()) => published = now,
-                    Err(error) => tracing::warn!(%error, "could not publish the state of this node's pools"),
-                }
-            }
-            self.statuses.send_replace(statuses);
-            sleep(LOOK_EVERY).await;
+    async fn look(&self, published: &mut PoolReadings) -> Result<Next, RoundError> {
+        let statuses = self.jobs.pools.statuses().await;
+        let reading =
+            |pool: &PoolStatus| PoolReading { health: pool.health, size: pool.room.all, free: pool.room.free };
+        let now: PoolReadings = statuses.iter().map(|pool| (pool.settings.name.clone(), reading(pool))).collect();
+        let pairs = || published.values().zip(now.values());
+        let has_changed = pairs().any(|(old, new)| old.health != new.health);
+        if has_changed {
+            self.jobs.wake_all();
         }
+        self.statuses.send_replace(statuses);
+        if published.is_empty() || has_changed || pairs().any(|(old, new)| differs(old.free, new.free, new.size)) {
+            self.gossip.publish(POOLS, serde_json::json!(now).to_string())?;
+            *published = now;
+        }
+        Ok(Next::Interval)
     }
 
     async fn keep_record(&self) {
@@ -94,16 +99,6 @@ impl PoolMonitor {
                 tracing::error!(%reject, "the cluster refused this node's pools");
                 sleep(SWEEP_EVERY).await;
             }
-        }
-    }
-
-    async fn sweep(&self) {
-        loop {
-            match self.jobs.pools.sweep().await {
-                Ok(foreign) => *lock(&self.foreign) = foreign,
-                Err(error) => tracing::warn!(error = chain(&error), "could not free the space of deleted disks"),
-            }
-            sleep(SWEEP_EVERY).await;
         }
     }
 }

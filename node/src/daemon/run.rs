@@ -47,10 +47,11 @@ use crate::{
     facts::{self, Facts},
 };
 use axum::{Extension, middleware::from_fn_with_state};
+use futures::future::BoxFuture;
 use std::{path::Path, sync::Arc};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use waifud_common::files;
+use waifud_common::{clock::SystemClock, files};
 use waifud_consensus::{Config as ConsensusConfig, Handle, Liveness, Timing, config::VoterRule};
 use waifud_gossip::{
     PeerTable, addresses,
@@ -60,6 +61,7 @@ use waifud_gossip::{
 };
 use waifud_model::{ids::NodeId, name::NodeName, node::Node, state::ClusterInfo};
 use waifud_storage::images::Store;
+use waifud_tasks::Periodic;
 use waifud_web::{Finder, bearer};
 
 /// The version that `waifud --version` prints.
@@ -123,6 +125,7 @@ struct LocalNode {
     backups: NodeBackups,
     usage: usage::History,
     task_file: TaskFile,
+    periodic: Periodic,
 }
 
 impl LocalNode {
@@ -188,6 +191,9 @@ impl LocalNode {
             backups: NodeBackups::default(),
             usage: usage::History::default(),
             task_file: TaskFile::open(cluster.tasks()),
+            periodic: Periodic::new(Arc::new(SystemClock), |work, error| {
+                tracing::warn!(work, error, "periodic work failed")
+            }),
         })
     }
 
@@ -203,6 +209,9 @@ impl LocalNode {
     ) -> Result<(), RunError> {
         let (member_state, mut known) = watch::channel(MemberState::CatchingUp);
         let (consensus, gossip) = (&self.consensus, &self.gossip);
+        let periodic = &self.periodic;
+        let until_stop =
+            |work: BoxFuture<'static, ()>| drop(tracker.spawn(stop.clone().run_until_cancelled_owned(work)));
         tracker.spawn(membership::follow_table(
             self.me,
             consensus.clone(),
@@ -211,8 +220,13 @@ impl LocalNode {
             stop.clone(),
         ));
         let remember = membership::remember_table(self.table.subscribe(), layout.cluster().members());
-        tracker.spawn(stop.clone().run_until_cancelled_owned(remember));
-        tracker.spawn(history::publish(consensus.clone(), gossip.clone(), layout.cluster().raft(), stop.clone()));
+        until_stop(Box::pin(remember));
+        until_stop(Box::pin(history::publish(
+            consensus.clone(),
+            gossip.clone(),
+            layout.cluster().raft(),
+            periodic.clone(),
+        )));
         tracker.spawn(membership::follow_members(
             self.me,
             gossip.clone(),
@@ -220,8 +234,8 @@ impl LocalNode {
             self.liveness.clone(),
             stop.clone(),
         ));
-        tracker.spawn(stop.clone().run_until_cancelled_owned(self.task_file.clone().follow()));
-        tracker.spawn(skew::publish(gossip.clone(), stop.clone()));
+        until_stop(Box::pin(self.task_file.clone().follow(periodic.clone())));
+        until_stop(Box::pin(skew::publish(gossip.clone(), periodic.clone())));
         let bridge = config.network.bridge.clone();
         let around = move |table: &PeerTable| nearby::around(&bridge, table);
         tracker.spawn(addresses::keep(self.peers.clone(), gossip.clone(), around, stop.clone()));
@@ -233,7 +247,7 @@ impl LocalNode {
         publish(gossip, STARTED, clock::now().0.to_string());
 
         tracker.spawn(upkeep::publish_halt(consensus.clone(), gossip.clone(), stop.clone()));
-        tracker.spawn(upkeep::publish_progress(consensus.clone(), gossip.clone(), stop.clone()));
+        until_stop(Box::pin(upkeep::publish_progress(consensus.clone(), gossip.clone(), periodic.clone())));
         tracker.spawn(copies::publish(consensus.clone(), gossip.clone(), stop.clone()));
 
         let store = Arc::new(Store::open(
@@ -245,9 +259,8 @@ impl LocalNode {
         let (liveness, identity) = (self.liveness.subscribe(), self.identity.subscribe());
         let doctor = Arc::new(NodeDoctor::new(self.me, config, &facts, consensus.clone(), liveness, identity));
         let app = self.app(config, &store, &reconciler, (&consoles, &agents), doctor.clone(), stop);
-        let (level, until) = (waifud_web::keep_feature_level(app.clone()), stop.clone());
-        tracker.spawn(async move { until.run_until_cancelled(level).await });
-        tracker.spawn(stop.clone().run_until_cancelled_owned(waifud_web::keep_templates(app.clone())));
+        until_stop(Box::pin(waifud_web::keep_feature_level(app.clone())));
+        until_stop(Box::pin(waifud_web::keep_templates(app.clone())));
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
         let router = waifud_web::router(app.clone()).layer(Extension(finder.clone()));
         self.peers.register(Protocol::Raft, Arc::new(RaftCalls(consensus.clone())));
@@ -272,8 +285,9 @@ impl LocalNode {
         let cas = https_ca::follow(consensus, tracker, stop).await?;
         let tailscale = TailscaleCertificate::default();
         let tls = https::acceptor(config, cas.clone(), &record, self.table.subscribe(), tailscale.clone())?;
-        let announce = https::announce_panel(config, self.me, self.table.subscribe(), tailscale, gossip.clone());
-        tracker.spawn(stop.clone().run_until_cancelled_owned(announce));
+        let announce =
+            https::announce_panel(config, self.me, self.table.subscribe(), tailscale, gossip.clone(), periodic.clone());
+        until_stop(Box::pin(announce));
         let observer = app.observer.clone();
         let public =
             waifud_web::router(app.clone()).layer(Extension(finder)).layer(from_fn_with_state(app, bearer::identify));
@@ -290,21 +304,22 @@ impl LocalNode {
             configured,
             stop.clone(),
         ));
-        tracker.spawn(upkeep::renew_certificate(
+        until_stop(Box::pin(upkeep::renew_certificate(
             consensus.clone(),
             self.identity_dir.clone(),
             self.identity.clone(),
-            stop.clone(),
-        ));
+            periodic.clone(),
+        )));
 
         let tasks = self.task_file.tasks.clone();
         let workload =
-            Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, tasks, stop).await?;
+            Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, tasks, periodic, stop)
+                .await?;
         self.storage.attach(workload.jobs.clone());
         let pools = Arc::new(PoolMonitor::new(self.me, workload.jobs.clone(), consensus.clone(), gossip.clone()));
-        tracker.spawn(stop.clone().run_until_cancelled_owned(pools.clone().run()));
-        tracker.spawn(stop.clone().run_until_cancelled_owned(workload.jobs.clone().keep(self.me)));
-        tracker.spawn(stop.clone().run_until_cancelled_owned(self.backups.attach(backups::Node {
+        until_stop(Box::pin(pools.clone().run(periodic.clone())));
+        until_stop(Box::pin(workload.jobs.clone().keep(self.me, periodic.clone())));
+        let node = backups::Node {
             id: self.me,
             name: self.name.clone(),
             cluster: cluster.id,
@@ -314,10 +329,16 @@ impl LocalNode {
             domains: workload.domain_defaults.clone(),
             unfinished: layout.restoring(),
             is_drill: layout.cluster().drill().exists(),
-        })));
-        tracker.spawn(usage::publish(workload.hypervisor(), gossip.clone(), self.usage.clone(), stop.clone()));
-        tracker.spawn(stop.clone().run_until_cancelled_owned(workload.jobs.notes.clone().keep(workload.jobs.clone())));
-        tracker.spawn(self.disks(config).keep(stop.clone()));
+        };
+        until_stop(Box::pin(self.backups.attach(node, periodic.clone())));
+        until_stop(Box::pin(usage::publish(
+            workload.hypervisor(),
+            gossip.clone(),
+            self.usage.clone(),
+            periodic.clone(),
+        )));
+        until_stop(Box::pin(workload.jobs.notes.clone().keep(workload.jobs.clone())));
+        until_stop(Box::pin(self.disks(config).keep(periodic.clone())));
         doctor.add_probe(Arc::new(self.disks(config).unused_disks));
         doctor.add_probe(pools);
         doctor.add_probe(Arc::new(workload.jobs.notes.clone()));

@@ -8,9 +8,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tokio_util::sync::CancellationToken;
 use waifud_gossip::membership::Gossip;
 use waifud_model::{ids::NodeId, time::Timestamp};
+use waifud_tasks::{Next, Periodic};
 
 /// The gossip key for a node's clock, in milliseconds since the epoch.
 pub(super) const CLOCK: &str = "node/clock";
@@ -21,16 +21,10 @@ const INTERVAL: Duration = Duration::from_secs(30);
 /// Differences are rounded to this step, so that transmission delays do not look like changes.
 const STEP_MS: i64 = 10_000;
 
-/// Publishes this node's clock regularly. Ends with `stop`.
-pub(super) async fn publish(gossip: Gossip, stop: CancellationToken) {
-    loop {
-        if let Err(error) = gossip.publish(CLOCK, clock::now().0.to_string()) {
-            tracing::warn!(%error, "could not publish this node's clock to other nodes");
-        }
-        if stop.run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_none() {
-            return;
-        }
-    }
+/// Publishes this node's clock regularly. Never returns.
+pub(super) async fn publish(gossip: Gossip, periodic: Periodic) {
+    let round = async move || Ok(gossip.publish(CLOCK, clock::now().0.to_string()).map(|()| Next::Interval)?);
+    periodic.work("clock report", INTERVAL).run(round).await;
 }
 
 /// The other nodes' clocks, as received.

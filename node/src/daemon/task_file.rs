@@ -2,10 +2,12 @@
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use waifud_common::{clock::SystemClock, files};
-use waifud_tasks::{Record, Tasks};
+use waifud_tasks::{Next, Periodic, Record, Tasks};
 
 /// The shortest time between two writes.
 const PACE: Duration = Duration::from_millis(250);
+/// The longest pause after a failed write.
+const RETRY_MAX: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone)]
 pub(super) struct TaskFile {
@@ -26,17 +28,9 @@ impl TaskFile {
     }
 
     /// Saves the list after each change. Never returns.
-    pub(super) async fn follow(self) {
-        let mut changes = self.tasks.changes();
-        loop {
-            if let Err(error) = self.save().await {
-                tracing::warn!(%error, "could not save the list of tasks");
-            }
-            tokio::time::sleep(PACE).await;
-            if changes.changed().await.is_err() {
-                return;
-            }
-        }
+    pub(super) async fn follow(self, periodic: Periodic) {
+        let work = periodic.work("task list", RETRY_MAX).retry_after(PACE).woken_by(self.tasks.changes());
+        work.at_most_every(PACE).run(async move || Ok(self.save().await.map(|()| Next::WhenWoken)?)).await;
     }
 
     pub(super) async fn save(&self) -> io::Result<()> {

@@ -21,7 +21,6 @@ use std::{
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use waifud_common::clock::timestamp;
 use waifud_consensus::{Handle, ReadError};
 use waifud_gossip::{
     addresses::{self, AddressStatus},
@@ -29,6 +28,7 @@ use waifud_gossip::{
     membership::Gossip,
 };
 use waifud_model::{command::Command, ids::NodeId, level, node::Node, reject::Reject};
+use waifud_tasks::{Next, Periodic};
 
 /// Delay after a failed attempt.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -158,61 +158,35 @@ pub(super) async fn publish_halt(consensus: Handle, gossip: Gossip, stop: Cancel
     }
 }
 
-/// Publishes how far this node has applied the log, at most once in [`PROGRESS_INTERVAL`]. Ends with `stop`.
-pub(super) async fn publish_progress(consensus: Handle, gossip: Gossip, stop: CancellationToken) {
-    let mut applied = consensus.applied();
-    loop {
-        let index = applied.borrow_and_update().index;
+/// Publishes how far this node has applied the log, at most once in [`PROGRESS_INTERVAL`]. Never returns.
+pub(super) async fn publish_progress(consensus: Handle, gossip: Gossip, periodic: Periodic) {
+    let work = periodic.work("progress report", PROGRESS_INTERVAL).woken_by(consensus.applied());
+    let round = async move || {
+        let index = consensus.applied().borrow().index;
         gossip.peers().note_applied(index);
-        if let Err(error) = gossip.publish(APPLIED, index.to_string()) {
-            tracing::warn!(%error, "could not publish this node's progress to other nodes");
-        }
-        let next = async {
-            tokio::time::sleep(PROGRESS_INTERVAL).await;
-            applied.changed().await
-        };
-        if !matches!(stop.run_until_cancelled(next).await, Some(Ok(()))) {
-            return;
-        }
-    }
+        gossip.publish(APPLIED, index.to_string())?;
+        Ok(Next::WhenWoken)
+    };
+    work.at_most_every(PROGRESS_INTERVAL).run(round).await;
 }
 
-/// Renews the certificate at two thirds of its life, and when the cluster has a new CA. Ends with `stop`.
+/// Renews the certificate at two thirds of its life, and when the cluster has a new CA. Never returns.
 pub(super) async fn renew_certificate(
     consensus: Handle,
     dir: IdentityDir,
     identity: watch::Sender<Arc<Identity>>,
-    stop: CancellationToken,
+    periodic: Periodic,
 ) {
-    let mut applied = consensus.applied();
-    loop {
-        applied.mark_unchanged();
+    let work = periodic.work("certificate renewal", CHECK_INTERVAL).woken_by(consensus.applied());
+    let round = async move || {
         let current = identity.borrow().clone();
-        let renewed = renew(&consensus, &dir, &current, SystemTime::now()).await;
-        let failed = renewed.is_err();
-        match renewed {
-            Ok(Some(fresh)) => {
-                tracing::info!("this node's certificate was renewed");
-                identity.send_replace(Arc::new(fresh));
-            }
-            Ok(None) => {}
-            Err(error) => tracing::error!(
-                error = &error as &dyn std::error::Error,
-                expires = timestamp(current.expires_at()).0,
-                "could not renew this node's certificate"
-            ),
+        if let Some(fresh) = renew(&consensus, &dir, &current, SystemTime::now()).await? {
+            tracing::info!("this node's certificate was renewed");
+            identity.send_replace(Arc::new(fresh));
         }
-        let next = async {
-            tokio::time::sleep(CA_PACE).await;
-            tokio::select! {
-                Ok(()) = applied.changed(), if !failed => {}
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
-            }
-        };
-        if stop.run_until_cancelled(next).await.is_none() {
-            return;
-        }
-    }
+        Ok(Next::Interval)
+    };
+    work.at_most_every(CA_PACE).run(round).await;
 }
 
 /// Why a certificate could not be renewed. The node tries again; the current certificate is valid for another third of its life.

@@ -39,7 +39,7 @@ use waifud_storage::{
     images::{ImageError, Store},
     volumes::{Pools, VolumeError},
 };
-use waifud_tasks::Tasks;
+use waifud_tasks::{Periodic, Tasks};
 
 /// Delay before setting up the guests' network is retried.
 const NETWORK_AGAIN: Duration = Duration::from_secs(5);
@@ -103,6 +103,7 @@ impl Workload {
         gossip: &Gossip,
         consensus: &Handle,
         tasks: Tasks,
+        periodic: &Periodic,
         stop: &CancellationToken,
     ) -> Result<Self, WorkloadError> {
         let consoles = layout.serial();
@@ -178,10 +179,10 @@ impl Workload {
             network: tokio::spawn(network_task),
             node_addresses,
             network_probe,
-            base_images_task: tokio::spawn(Arc::clone(&base_images).run(stop.clone())),
+            base_images_task: tokio::spawn(Arc::clone(&base_images).run(periodic.clone())),
             base_images,
             image_copier: tokio::spawn(image_copier.run(stop.clone())),
-            garbage: tokio::spawn(garbage.run(stop.clone())),
+            garbage: tokio::spawn(garbage.run(periodic.clone())),
             override_replay: tokio::spawn(replay.run(stop.clone())),
             jobs,
             domain_defaults,

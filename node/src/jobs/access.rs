@@ -22,7 +22,7 @@ impl Jobs {
     pub(crate) async fn exclusive(&self, vm: VmId) -> impl Send + use<> {
         let queue = self.queue(vm);
         let guard = queue.lock_disks().await;
-        self.need_upkeep(&queue);
+        queue.need_upkeep();
         self.interrupt(vm).await;
         guard
     }
@@ -37,7 +37,7 @@ impl Jobs {
         for (which, wanted, _) in Which::all(&DiskSet::of(vm)) {
             let pool = places.get(&which).unwrap_or(&wanted);
             if *pool != wanted {
-                self.need_upkeep(queue);
+                queue.need_upkeep();
             }
             used.insert(pool.clone());
         }
@@ -88,6 +88,7 @@ impl DiskJobs for Jobs {
                 state.needs_upkeep |= state.problem.is_some();
                 state.problem.take_if(|problem| !problem.is_merge || generation.is_none());
                 state.rests_until = None;
+                self.due.send_replace(());
             }
             match (vm, &state.moving) {
                 (None, _) => self.tasks.cancel(|task| task.object == Object::Vm(id)),
@@ -126,7 +127,7 @@ impl DiskJobs for Jobs {
     }
 
     async fn save_replaced(&self, vm: &Vm) -> std::result::Result<(), DiskJobError> {
-        self.need_upkeep(&self.queue(vm.id));
+        self.queue(vm.id).need_upkeep();
         Ok(self.take_safety_snapshots(vm).await?)
     }
 

@@ -63,7 +63,10 @@ impl Jobs {
             Err(AgentError::Off) if self.hypervisor.open_files(vm).await.is_ok_and(|open| open.is_empty()) => {
                 self.forget_freeze(vm)
             }
-            Err(error) => tracing::warn!(%vm, %error, "could not thaw the guest's file systems; trying again"),
+            Err(error) => {
+                tracing::warn!(%vm, %error, "could not thaw the guest's file systems; trying again");
+                self.due.send_replace(());
+            }
         }
     }
 

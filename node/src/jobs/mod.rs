@@ -43,7 +43,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use waifud_common::mutex::lock;
 use waifud_consensus::{Handle, ReadError};
 use waifud_model::{
@@ -129,8 +129,8 @@ pub(crate) struct Jobs {
     /// A directory with an empty file for each guest that may be frozen.
     frozen: PathBuf,
     queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
-    /// A VM needs upkeep now.
-    due: Notify,
+    /// Changes when a VM may need upkeep.
+    due: watch::Sender<()>,
     /// The VMs that reconcile has to look at.
     changed: (Mutex<BTreeSet<VmId>>, Notify),
 }
@@ -154,7 +154,7 @@ impl Jobs {
             tasks,
             frozen,
             queues: Mutex::default(),
-            due: Notify::new(),
+            due: watch::Sender::default(),
             changed: Default::default(),
         }
     }
@@ -177,7 +177,7 @@ impl Jobs {
     }
 
     fn queue(&self, vm: VmId) -> Arc<Queue> {
-        Arc::clone(lock(&self.queues).entry(vm).or_default())
+        Arc::clone(lock(&self.queues).entry(vm).or_insert_with(|| Queue::new(self.due.clone())))
     }
 
     fn begin(&self, vm: VmId, kind: Kind, detail: impl Into<String>, by: Option<Actor>) -> Job {

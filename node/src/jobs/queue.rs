@@ -1,8 +1,11 @@
 //! The queue of one VM, and the locks that its jobs share with reconcile.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::{
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
 use tokio::{
-    sync::{Mutex as Turn, OwnedMutexGuard},
+    sync::{Mutex as Turn, OwnedMutexGuard, watch},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
@@ -35,6 +38,7 @@ pub(super) struct Queue {
     /// The snapshot whose restore is being proposed: since when, and for which life of the VM.
     pub(super) pinned: Turn<Option<(SnapshotId, Instant, u32)>>,
     state: Mutex<State>,
+    due: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -56,7 +60,25 @@ pub(super) struct State {
     pub(super) asked_domain: Option<Instant>,
 }
 
+impl State {
+    /// How long until upkeep may start; none if it is not needed. Only VMs that reconcile has seen count, because it
+    /// knows when this node may act on its state.
+    pub(super) fn upkeep_in(&self, now: Instant, may_be_frozen: bool) -> Option<Duration> {
+        let rest = self.rests_until.filter(|_| !may_be_frozen).map_or(Duration::ZERO, |until| until - now);
+        (self.generation.is_some() && !self.in_upkeep && (self.needs_upkeep || may_be_frozen)).then_some(rest)
+    }
+}
+
 impl Queue {
+    pub(super) fn new(due: watch::Sender<()>) -> Arc<Self> {
+        Arc::new(Self { due, ..Self::default() })
+    }
+
+    pub(super) fn need_upkeep(&self) {
+        self.state().needs_upkeep = true;
+        self.due.send_replace(());
+    }
+
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }

@@ -27,9 +27,8 @@ pub(crate) struct Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         self.guard = None;
-        let mut state = self.queue.state();
-        state.rests_until = None;
-        state.needs_upkeep = true;
+        self.queue.state().rests_until = None;
+        self.queue.need_upkeep();
     }
 }
 

@@ -80,7 +80,7 @@ impl Jobs {
         let _turn = job.task.cancellable(job.queue.turn.lock()).await?;
         let done = work.await;
         job.queue.state().rests_until = None;
-        self.need_upkeep(&job.queue);
+        job.queue.need_upkeep();
         done
     }
 }

@@ -40,7 +40,7 @@ impl Jobs {
         if self.pools.is_unsettled(vm).await? {
             self.hypervisor.end_block_job(vm, false).await?;
             self.pools.settle(vm, &self.hypervisor.open_files(vm).await?).await?;
-            self.need_upkeep(&self.queue(vm));
+            self.queue(vm).need_upkeep();
         }
         Ok(())
     }

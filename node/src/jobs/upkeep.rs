@@ -1,13 +1,7 @@
 //! Does what a VM's storage needs without a request: scheduled snapshots, their retention, merges, and the moves that its
 //! record asks for.
 
-use super::{
-    JobError, Jobs, Result,
-    queue::{Problem, Queue},
-    retention,
-    snapshots::Wanted,
-    transfers::Transferred,
-};
+use super::{JobError, Jobs, Result, queue::Problem, retention, snapshots::Wanted, transfers::Transferred};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, task::JoinSet, time::Instant};
 use waifud_common::{
@@ -23,9 +17,9 @@ use waifud_model::{
     storage::{DiskSet, Keep, Retention, RuleChange, Schedule, Series, StorageCommand},
 };
 use waifud_storage::volumes::SnapshotKind;
-use waifud_tasks::Kind;
+use waifud_tasks::{Kind, Next, Periodic};
 
-/// How often to look for new schedules, and for upkeep that had to wait.
+/// The shortest time between two looks at the schedules, and between two runs of a VM's upkeep.
 const TICK: Duration = Duration::from_secs(2);
 /// How often VMs with snapshots or schedules are checked, and failed upkeep is tried again.
 const ROUND: Duration = Duration::from_secs(60);
@@ -36,61 +30,53 @@ static SCHEDULED_AT_ONCE: Semaphore = Semaphore::const_new(2);
 
 impl Jobs {
     /// Runs the upkeep of the VMs of node `me`; never returns.
-    pub(crate) async fn keep(self: Arc<Self>, me: NodeId) {
-        let mut running = JoinSet::new();
+    pub(crate) async fn keep(self: Arc<Self>, me: NodeId, periodic: Periodic) {
+        let this = Arc::clone(&self);
         let mut last = None;
-        loop {
-            if let Err(error) = self.find_due(me, &mut last).await {
-                tracing::warn!(error = chain(&error), "could not check which snapshots are due");
+        let schedules = periodic.work("snapshot schedules", ROUND).woken_by(self.consensus.applied());
+        let schedules =
+            schedules.at_most_every(TICK).retry_after(TICK).run(async move || Ok(this.find_due(me, &mut last).await?));
+        let mut running = JoinSet::new();
+        let upkeep = periodic.work("disk upkeep", TICK).woken_by(self.due.subscribe()).run(async move || {
+            let next = self.start_due(&mut running);
+            while let Some(ended) = running.try_join_next() {
+                ended?;
             }
-            for vm in self.take_due() {
-                running.spawn(Arc::clone(&self).upkeep(vm));
-            }
-            tokio::select! {
-                () = self.due.notified() => {}
-                () = tokio::time::sleep(TICK) => {}
-                Some(_) = running.join_next() => {}
-            }
-        }
+            Ok(next)
+        });
+        tokio::join!(schedules, upkeep);
     }
 
-    pub(super) fn need_upkeep(&self, queue: &Queue) {
-        let mut state = queue.state();
-        state.needs_upkeep = true;
-        if !state.in_upkeep {
-            self.due.notify_one();
-        }
-    }
-
-    async fn find_due(&self, me: NodeId, last: &mut Option<(Instant, Vec<Schedule>)>) -> Result<()> {
+    /// Asks for the upkeep of all VMs with snapshots or schedules: once a round, and when the schedules change.
+    async fn find_due(&self, me: NodeId, last: &mut Option<(Instant, Vec<Schedule>)>) -> Result<Next> {
         let schedules = self.consensus.read(|view| view.schedules()).await?;
-        if last.as_ref().is_some_and(|(at, known)| at.elapsed() < ROUND && *known == schedules) {
-            return Ok(());
+        if let Some((at, _)) = last.as_ref().filter(|(at, known)| at.elapsed() < ROUND && *known == schedules) {
+            return Ok(Next::After(ROUND.saturating_sub(at.elapsed())));
         }
-        *last = Some((Instant::now(), schedules.clone()));
         let with_snapshots = self.pools.inventory().await?.into_iter().filter(|item| item.which.is_none());
         let mut due: BTreeSet<_> = with_snapshots.map(|item| item.vm).collect();
-        if !schedules.is_empty() {
-            let vms = self.consensus.read(move |view| view.vms_on(me)).await?;
-            due.extend(vms.iter().filter(|vm| Schedule::combined(&schedules, vm).is_some()).map(|vm| vm.id));
-        }
+        let vms = self.consensus.read(move |view| view.vms_on(me)).await?;
+        due.extend(vms.iter().filter(|vm| Schedule::combined(&schedules, vm).is_some()).map(|vm| vm.id));
         lock(&self.queues).retain(|_, queue| {
             queue.state().generation.is_some() || Arc::strong_count(queue) > 1 || Arc::strong_count(&queue.disks) > 1
         });
-        due.into_iter().for_each(|vm| self.queue(vm).state().needs_upkeep = true);
-        Ok(())
+        due.into_iter().for_each(|vm| self.queue(vm).need_upkeep());
+        *last = Some((Instant::now(), schedules));
+        Ok(if vms.is_empty() { Next::WhenWoken } else { Next::Interval })
     }
 
-    /// Only VMs that reconcile has seen count, because it knows when this node may act on its state.
-    fn take_due(&self) -> Vec<VmId> {
-        let is_due = |(vm, queue): &(&VmId, &Arc<Queue>)| {
-            let mut state = queue.state();
-            let is_wanted = state.needs_upkeep && state.rests_until.is_none_or(|until| until <= Instant::now());
-            let is_due = state.generation.is_some() && !state.in_upkeep && (is_wanted || self.may_be_frozen(**vm));
-            state.in_upkeep |= is_due;
-            is_due
-        };
-        lock(&self.queues).iter().filter(is_due).map(|(vm, _)| *vm).collect()
+    fn start_due(self: &Arc<Self>, running: &mut JoinSet<()>) -> Next {
+        let mut rests = Vec::new();
+        for (vm, queue) in lock(&self.queues).iter() {
+            let rest = queue.state().upkeep_in(Instant::now(), self.may_be_frozen(*vm));
+            if rest == Some(Duration::ZERO) {
+                queue.state().in_upkeep = true;
+                running.spawn(Arc::clone(self).upkeep(*vm));
+            } else {
+                rests.extend(rest);
+            }
+        }
+        rests.into_iter().min().map_or(Next::WhenWoken, Next::After)
     }
 
     async fn upkeep(self: Arc<Self>, vm: VmId) {
@@ -126,6 +112,7 @@ impl Jobs {
             tokio::time::sleep(TICK).await;
         }
         queue.state().in_upkeep = false;
+        self.due.send_replace(());
     }
 
     /// Each part is tried even if another one fails, because it may free the room that the other one needs.

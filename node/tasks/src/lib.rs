@@ -1,11 +1,13 @@
 //! The long-running work of one node.
 //!
-//! Work that has an end is a [`Task`], and [`Tasks`] lists it. This crate needs no quorum and does no I/O. It gets the
-//! clock and new ids from its caller.
+//! Work that has an end is a [`Task`], and [`Tasks`] lists it. [`Periodic`] drives the work that repeats. This crate needs
+//! no quorum and does no I/O. It gets the clock and new ids from its caller.
 #![allow(missing_docs)]
 
+mod periodic;
 mod record;
 mod registry;
 
+pub use periodic::{LastRound, Next, Periodic, RoundError, Work, backoff};
 pub use record::{End, Kind, Object, Outcome, Record};
 pub use registry::{Cancelled, Task, Tasks};

@@ -13,6 +13,7 @@ use waifud_model::{
     level,
     time::Timestamp,
 };
+use waifud_tasks::Next;
 
 /// How often [`keep`] checks the nodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,27 +21,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Raises the level automatically, one step at a time, once all relevant nodes have supported the next one for
 /// [`App::upgrade_after`]. Until then a failed upgrade can be undone. Runs until it is dropped.
 pub async fn keep(app: App) {
-    loop {
-        sleep(CHECK_INTERVAL).await;
-        let status = app.consensus.status().borrow().clone();
-        if status.leader != Some(app.node) {
-            continue;
-        }
-        match blocking_nodes(&app, app.upgrade_after).await {
-            Ok((level, None, _)) => tracing::debug!(level, "the feature level is the newest that this build knows"),
-            Ok((_, Some(next), found)) if found.is_empty() => {
-                match Author::node(&app).propose(&app.consensus, Command::RaiseFeatureLevel(next)).await {
-                    Ok(_) => tracing::info!(
-                        level = next,
-                        "all nodes run a version that knows this feature level: it was raised"
-                    ),
-                    Err(failure) => tracing::warn!(?failure, "the feature level could not be raised"),
-                }
-            }
-            Ok((_, Some(next), found)) => tracing::debug!(next, ?found, "the feature level waits for these nodes"),
-            Err(failure) => tracing::warn!(?failure, "the nodes of the cluster could not be read"),
-        }
+    sleep(CHECK_INTERVAL).await;
+    let work = app.periodic.work("feature level", CHECK_INTERVAL);
+    work.run(async move || Ok(raise_if_due(&app).await.map_err(|failure| failure.problem().detail)?)).await;
+}
+
+async fn raise_if_due(app: &App) -> Result<Next, Failure> {
+    let (_, Some(next), found) = blocking_nodes(app, app.upgrade_after).await? else { return Ok(Next::WhenWoken) };
+    if found.is_empty() && app.consensus.status().borrow().leader == Some(app.node) {
+        Author::node(app).propose(&app.consensus, Command::RaiseFeatureLevel(next)).await?;
+        tracing::info!(level = next, "all nodes run a version that knows this feature level: it was raised");
     }
+    Ok(Next::Interval)
 }
 
 /// Raises the level now, unless a relevant node does not support the next one.

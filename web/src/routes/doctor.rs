@@ -29,6 +29,9 @@ use waifud_model::{name::NodeName, token::Role};
 /// seconds.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Fewer failures of periodic work in a row are normal, for example during an election.
+const WARN_AT_FAILURES: u32 = 3;
+
 /// Run a node's self-check and show its findings.
 #[utoipa::path(get, path = "/api/v1/nodes/{name}/doctor", tag = "nodes", params(("name" = String, Path)),
     responses((status = 200, body = NodeReport), (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -46,6 +49,7 @@ pub(super) async fn report(
             backup::findings::of(&app, &caller.scope),
             retention::findings(&app, &caller)
         );
+        findings.extend(periodic_work(&app));
         findings.retain(|finding| may_see(&caller, finding));
         findings.extend(refresh::findings(&app).await);
         findings.extend(of_backups.into_iter().chain(of_retention));
@@ -56,6 +60,24 @@ pub(super) async fn report(
     }
     let path = paths::node(paths::NODE_DOCTOR, &record.name);
     at_node(&app, &caller, &record, Method::GET, path, &headers, TIMEOUT).await
+}
+
+fn periodic_work(app: &App) -> impl Iterator<Item = Finding> {
+    let all = app.periodic.last_rounds();
+    let mut found = Vec::new();
+    for (name, last) in &all {
+        let Some(error) = &last.error else { continue };
+        found.push(if last.failures < WARN_AT_FAILURES {
+            Finding::well(Check::Other, format!("{name} failed, and is tried again: {error}"))
+        } else {
+            let seen = format!("{name} failed {} times in a row: {error}", last.failures);
+            Finding::warning(Check::Other, seen, "this work is not done", "remove the cause; the node tries again")
+        });
+    }
+    if found.is_empty() && !all.is_empty() {
+        found.push(Finding::well(Check::Other, "every kind succeeded in its last round"));
+    }
+    found.into_iter().map(|finding| finding.about("periodic work"))
 }
 
 /// Only administrators may list the domains of other programs. A scope gets only the checks that never name a VM.

@@ -37,6 +37,7 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
         ]),
         host: crate::ports::HostReadings { pools: app.observer.pools(app.node), ..app.doctor.readings() },
         backups: view::backup_status::own(app, scope).await?,
+        periodic: app.periodic.last_rounds(),
         ..Gauges::default()
     };
     for vm in records.vms() {

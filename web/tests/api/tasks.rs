@@ -5,7 +5,8 @@ use crate::{
     placement::raise_level,
     scope::{Bearer, make},
 };
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::watch;
 use waifud_api::{headers::SILENT, paths::TASKS, task::Task};
 use waifud_model::ids::VmId;
 use waifud_tasks::{Kind, Object};
@@ -76,7 +77,7 @@ async fn scope_hides_the_tasks_of_other_objects() {
         Object::Cluster,
     ];
     let bearer = Bearer::of(node, "viewer").await;
-    cluster.nodes[1].consensus.linearize(std::time::Duration::from_secs(10)).await.unwrap();
+    cluster.nodes[1].consensus.linearize(Duration::from_secs(10)).await.unwrap();
     for object in objects {
         cluster.nodes[1].app.tasks.begin(Kind::Copy, object, "", None).end(None);
     }
@@ -95,4 +96,25 @@ async fn download_leaves_its_result_without_the_secret() {
     assert!(!all.text().contains("secret"), "{}", all.text());
     assert!(summary(&all).contains(&"download template/good done".to_owned()), "{}", all.text());
     assert_eq!(node.app.tasks.records()[1].end.as_ref().unwrap().outcome.name(), "failed");
+}
+
+#[tokio::test]
+async fn doctor_and_metrics_show_failing_periodic_work() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    let (rounds, mut counted) = watch::channel(0);
+    let work = node.app.periodic.work("sweep", Duration::from_millis(1)).run(async || {
+        rounds.send_modify(|rounds| *rounds += 1);
+        Err("the pool is gone".into())
+    });
+    tokio::select! {
+        biased;
+        _ = counted.wait_for(|rounds| *rounds == 3) => {}
+        () = work => {}
+    }
+    let report = node.get("/api/v1/nodes/n1/doctor").await.json();
+    let finding =
+        report["findings"].as_array().unwrap().iter().find(|found| found["topic"] == "periodic work").unwrap();
+    assert_eq!([&finding["verdict"], &finding["seen"]], ["warning", "sweep failed 3 times in a row: the pool is gone"]);
+    assert!(node.get("/metrics").await.text().contains("waifud_periodic_failures{work=\"sweep\"} 3\n"));
 }

@@ -12,7 +12,6 @@ use std::{
     time::Duration,
 };
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
 use waifud_common::mutex::lock;
@@ -21,6 +20,7 @@ use waifud_gossip::membership::Gossip;
 use waifud_model::{digest::Blake3, ids::NodeId, observed::image_key, template::TemplateVersion};
 use waifud_storage::images::{Dependents, ImageError, ImageStore as _, Store, check_confinement};
 use waifud_storage::volumes::Pools;
+use waifud_tasks::{Next, Periodic};
 
 /// How often to check the image files for changes. After an accidental deletion, the guests that need the file may stop soon.
 const GLANCE: Duration = Duration::from_secs(5);
@@ -60,24 +60,19 @@ impl BaseImageMonitor {
         Self { me, store, gossip, consensus, pools, failures: Mutex::default() }
     }
 
-    /// Works until `stop`.
-    pub(in crate::daemon) async fn run(self: Arc<Self>, stop: CancellationToken) {
+    /// Never returns.
+    pub(in crate::daemon) async fn run(self: Arc<Self>, periodic: Periodic) {
         let mut memory = Memory::default();
-        let work = async {
-            loop {
-                if let Err(error) = self.check(&mut memory).await {
-                    tracing::warn!(error, "the images of this node's disks could not be checked");
-                }
-                let looked = Instant::now();
-                loop {
-                    tokio::time::sleep(GLANCE).await;
-                    if looked.elapsed() >= CHECK_INTERVAL || self.has_changed(&memory).await {
-                        break;
-                    }
-                }
+        let mut checked: Option<Instant> = None;
+        let round = async move || {
+            if checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) || self.has_changed(&memory).await {
+                checked = None;
+                self.check(&mut memory).await?;
+                checked = Some(Instant::now());
             }
+            Ok(Next::After(GLANCE))
         };
-        stop.run_until_cancelled(work).await;
+        periodic.work("image check", CHECK_INTERVAL).retry_after(GLANCE).run(round).await;
     }
 
     /// Whether an image was added, removed or changed since the last check.

@@ -9,13 +9,13 @@ use std::{
     time::Duration,
 };
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use waifud_common::causes::chain;
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_model::{digest::Blake3, observed::image_key};
 use waifud_storage::images::{Dependents, Store};
 use waifud_storage::volumes::Pools;
+use waifud_tasks::{Next, Periodic};
 
 /// An import is in the store before its template is in the state, so younger images are kept.
 const GRACE: Duration = Duration::from_secs(300);
@@ -42,24 +42,13 @@ pub(in crate::daemon) struct Collector {
 }
 
 impl Collector {
-    /// Works until `stop`.
-    pub(in crate::daemon) async fn run(self, stop: CancellationToken) {
+    /// Never returns.
+    pub(in crate::daemon) async fn run(self, periodic: Periodic) {
+        // A deleted template's space is freed soon; the interval finds all other images.
+        let work = periodic.work("unused images", GRACE / 5).woken_by(self.consensus.applied());
         let mut unreferenced = Unreferenced::default();
-        let mut applied = self.consensus.applied();
-        loop {
-            if let Err(error) = self.collect(&mut unreferenced).await {
-                tracing::debug!(error, "unused images are kept for now");
-            }
-            // A deleted template's space is freed soon; the timeout finds all other images.
-            let next = async {
-                if tokio::time::timeout(GRACE / 5, applied.changed()).await.is_ok() {
-                    tokio::time::sleep(GATHER).await;
-                }
-            };
-            if stop.run_until_cancelled(next).await.is_none() {
-                return;
-            }
-        }
+        let round = async move || Ok(self.collect(&mut unreferenced).await.map(|()| Next::Interval)?);
+        work.at_most_every(GATHER).retry_after(GATHER).run(round).await;
     }
 
     async fn collect(&self, unreferenced: &mut Unreferenced) -> Result<(), String> {

@@ -53,6 +53,7 @@ impl LocalNode {
             backups: Arc::new(self.backups.clone()),
             domains: Arc::new(self.storage.clone()),
             reconciler: Arc::new(reconciler.clone()),
+            periodic: self.periodic.clone(),
             tasks: self.task_file.tasks.clone(),
             consoles: Arc::new(consoles.clone()),
             agents: Arc::new(agents.clone()),

@@ -20,5 +20,5 @@ use crate::app::App;
 
 /// Refreshes templates, and takes over the downloads of dead nodes. Runs until it is dropped.
 pub async fn keep(app: App) {
-    tokio::join!(schedule::run(&app), standby::run(&app));
+    tokio::join!(schedule::run(app.clone()), standby::run(&app));
 }

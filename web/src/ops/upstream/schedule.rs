@@ -7,21 +7,26 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::{Instant, sleep};
 use waifud_common::mutex::lock;
 use waifud_model::{command::Command, name::TemplateName, template::TemplateCommand};
+use waifud_tasks::Next;
 
 /// The time between two rounds. Failed refreshes are repeated in the next one, and a cluster that is switched off every
 /// night gets its refresh in the first.
 const ROUND: Duration = Duration::from_mins(30);
 
-pub(super) async fn run(app: &App) {
+pub(super) async fn run(app: App) {
+    let interval = ROUND.min(app.upstreams.every);
+    sleep(jittered(&app, interval)).await;
     let mut due = BTreeMap::new();
-    loop {
-        sleep(jittered(app, ROUND.min(app.upstreams.every))).await;
-        if app.consensus.status().borrow().leader != Some(app.node) {
+    let work = app.periodic.work("template refresh", interval);
+    work.run(async move || {
+        if app.consensus.status().borrow().leader == Some(app.node) {
+            round(&app, &mut due).await.map_err(|failure| failure.problem().detail)?;
+        } else {
             lock(&app.upstreams.failures).clear();
-        } else if let Err(failure) = round(app, &mut due).await {
-            tracing::warn!(error = failure.problem().detail, "could not refresh the templates");
         }
-    }
+        Ok(Next::After(jittered(&app, interval)))
+    })
+    .await;
 }
 
 async fn round(app: &App, due: &mut BTreeMap<TemplateName, Instant>) -> Result<(), Failure> {
