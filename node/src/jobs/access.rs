@@ -1,9 +1,12 @@
 //! What reconcile needs from the jobs: access to a VM's disks, and whether its pools let it run.
 
-use super::{JobError, Jobs, Result, queue::Queue};
+use super::{
+    JobError, Jobs, Result,
+    queue::{Queue, Work},
+};
 use crate::reconcile::{DiskAccess, DiskJobError, DiskJobs, Obstacle};
 use async_trait::async_trait;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 use waifud_common::{causes::chain, files, mutex::lock};
 use waifud_model::{
     hardware::Firmware,
@@ -21,7 +24,7 @@ impl Jobs {
     /// Keeps reconcile and the jobs away from the files of a VM while the result exists.
     pub(crate) async fn exclusive(&self, vm: VmId) -> impl Send + use<> {
         let queue = self.queue(vm);
-        let guard = queue.lock_disks().await;
+        let guard = queue.start(Work::Change).await;
         queue.need_upkeep();
         self.interrupt(vm).await;
         guard
@@ -29,7 +32,7 @@ impl Jobs {
 
     /// Returns the reason if the guest must be paused, and an error if its disks cannot be used.
     async fn check(&self, vm: &Vm, queue: &Queue) -> Result<Option<String>> {
-        if queue.transfer.try_lock().is_ok() {
+        if !queue.state().has(Work::Transfer) {
             self.settle(vm.id).await?;
         }
         let places = self.pools.places(vm.id).await?;
@@ -80,7 +83,7 @@ impl DiskJobs for Jobs {
         let is_released = vm.is_some_and(Vm::is_released);
         let vm = vm.filter(|vm| vm.phase == Phase::Live);
         let queue = self.queue(id);
-        let guard = Some(Arc::clone(&queue.disks).lock_owned().await);
+        let guard = queue.start(Work::Pass).await;
         let job_ran = {
             let mut state = queue.state();
             let generation = vm.map(|vm| vm.generation);
@@ -97,14 +100,14 @@ impl DiskJobs for Jobs {
             }
             std::mem::take(&mut state.job_ran)
         };
-        let mut access = DiskAccess { guard, job_ran, ..DiskAccess::default() };
+        let mut access = DiskAccess { guard: Some(Box::new(guard)), job_ran, ..DiskAccess::default() };
         let looked = match vm {
             Some(vm) => {
                 access.obstacle = self.obstacle(vm, &queue).await;
                 self.pools.user_disks(id).await.map_err(JobError::from)
             }
             // Only the running guest shows which files an interrupted move has left it with.
-            None if is_released && queue.transfer.try_lock().is_ok() => {
+            None if is_released && !queue.state().has(Work::Transfer) => {
                 self.settle(id).await.map(|()| Default::default())
             }
             None => return access,
@@ -118,11 +121,11 @@ impl DiskJobs for Jobs {
 
     async fn interrupt(&self, vm: VmId) -> bool {
         let queue = self.queue(vm);
-        if queue.transfer.try_lock().is_ok() {
+        if !queue.state().has(Work::Transfer) {
             return false;
         }
         queue.state().interrupt.cancel();
-        drop(queue.transfer.lock().await);
+        drop(queue.start(Work::Transfer).await);
         true
     }
 

@@ -1,8 +1,10 @@
 //! Lends a backup a snapshot of a VM. Meanwhile the VM's queue is free, so a slow target delays only merges and moves.
 
-use super::{JobError, Jobs, Result, queue::Queue, snapshots::Wanted};
-use std::sync::Arc;
-use tokio::sync::OwnedMutexGuard;
+use super::{
+    JobError, Jobs, Result,
+    queue::{Place, Work},
+    snapshots::Wanted,
+};
 use waifud_common::causes::chain;
 use waifud_model::{ids::VmId, vm::Vm};
 use waifud_storage::volumes::{OpenDisk, Snapshot, SnapshotKind, Which};
@@ -15,21 +17,6 @@ pub(crate) struct Moment {
     pub(crate) snapshot: Snapshot,
     pub(crate) disks: Vec<(Which, OpenDisk)>,
     pub(crate) variables: Vec<u8>,
-}
-
-/// Keeps the snapshot until it is dropped.
-#[derive(Debug)]
-pub(crate) struct Lease {
-    queue: Arc<Queue>,
-    guard: Option<OwnedMutexGuard<()>>,
-}
-
-impl Drop for Lease {
-    fn drop(&mut self) {
-        self.guard = None;
-        self.queue.state().rests_until = None;
-        self.queue.need_upkeep();
-    }
 }
 
 impl Jobs {
@@ -57,12 +44,11 @@ impl Jobs {
         Ok(())
     }
 
-    /// Takes a temporary snapshot and opens its disks.
-    pub(crate) async fn lend(&self, vm: VmId, task: &Task) -> Result<(Moment, Lease)> {
+    /// Takes a temporary snapshot and opens its disks. It stays until the place is dropped.
+    pub(crate) async fn lend(&self, vm: VmId, task: &Task) -> Result<(Moment, Place)> {
         let job = &self.job(vm, task);
-        let guard = job.task.cancellable(Arc::clone(&job.queue.reading).lock_owned()).await?;
-        let lease = Lease { queue: Arc::clone(&job.queue), guard: Some(guard) };
-        let _turn = job.task.cancellable(job.queue.turn.lock()).await?;
+        let lease = job.start(Work::Backup).await?;
+        let _turn = job.start(Work::Job).await?;
         // Backups that follow each other would otherwise leave no time for this.
         if let Err(error) = self.expire_and_merge(job.vm).await {
             tracing::warn!(vm = %job.vm, error = chain(&error), "could not merge before a backup");

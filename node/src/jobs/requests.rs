@@ -1,6 +1,10 @@
 //! The jobs that users ask for. Callers must not drop them half-way; `task cancel` ends them at a safe point.
 
-use super::{Jobs, Result, queue::Job, snapshots::Wanted};
+use super::{
+    Jobs, Result,
+    queue::{Job, Work},
+    snapshots::Wanted,
+};
 use std::fs::File;
 use tokio::time::Instant;
 use waifud_model::{
@@ -40,7 +44,9 @@ impl Jobs {
 
     /// Keeps a snapshot from being deleted while its restore is proposed.
     pub(crate) async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<()> {
-        *self.queue(vm.id).pinned.lock().await = Some((id, Instant::now(), vm.disk_life));
+        let queue = self.queue(vm.id);
+        let _place = queue.start(Work::Pin).await;
+        queue.state().pinned = Some((id, Instant::now(), vm.disk_life));
         Ok(self.pools.snapshot(vm.id, id).await.map(drop)?)
     }
 
@@ -77,7 +83,7 @@ impl Jobs {
     }
 
     async fn in_turn<T>(&self, job: &Job, work: impl Future<Output = Result<T>>) -> Result<T> {
-        let _turn = job.task.cancellable(job.queue.turn.lock()).await?;
+        let _turn = job.start(Work::Job).await?;
         let done = work.await;
         job.queue.state().rests_until = None;
         job.queue.need_upkeep();

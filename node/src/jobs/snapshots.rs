@@ -1,9 +1,12 @@
 //! Takes and deletes snapshots.
 
-use super::{JobError, Jobs, Problem, Result, queue::Job};
+use super::{
+    JobError, Jobs, Problem, Result,
+    queue::{Job, Place, Work},
+};
 use crate::hypervisor::Hypervisor as _;
 use std::time::Duration;
-use tokio::{sync::OwnedMutexGuard, time::Instant};
+use tokio::time::Instant;
 use waifud_common::{
     clock::{Clock as _, SystemClock},
     files,
@@ -96,10 +99,10 @@ impl Jobs {
     }
 
     /// Waits until the VM has the disks of its record, and no earlier root disk.
-    async fn ready(&self, job: &Job) -> Result<(OwnedMutexGuard<()>, Vm)> {
+    async fn ready(&self, job: &Job) -> Result<(Place, Vm)> {
         let until = Instant::now() + READY_WITHIN;
         while Instant::now() < until {
-            let guard = job.queue.lock_disks().await;
+            let guard = job.queue.start(Work::Change).await;
             let vm = self.record(job.vm).await?;
             let places = self.pools.places(vm.id).await?;
             if Which::all(&DiskSet::of(&vm)).iter().all(|(which, ..)| places.contains_key(which))
@@ -211,7 +214,7 @@ impl Jobs {
 
     /// Makes a snapshot a manual one.
     pub(super) async fn make_manual(&self, job: &Job, id: SnapshotId) -> Result<Snapshot> {
-        let _disks = job.task.cancellable(job.queue.lock_disks()).await?;
+        let _disks = job.start(Work::Change).await?;
         let snapshot = self.pools.snapshot(job.vm, id).await?;
         if !counts(snapshot.kind) {
             self.check_count(job.vm, &self.pools.snapshots(job.vm).await?, 0).await?;
@@ -235,8 +238,8 @@ impl Jobs {
 
     /// Deletes a snapshot, unless a restore still needs it.
     pub(super) async fn remove(&self, job: &Job, id: SnapshotId) -> Result<()> {
-        let _disks = job.task.cancellable(job.queue.lock_disks()).await?;
-        let pinned = job.queue.pinned.lock().await;
+        let _disks = job.start(Work::Change).await?;
+        let pinned = job.queue.state().pinned;
         let vm = self.record(job.vm).await?;
         let places = self.pools.places(vm.id).await?;
         let needs_it = |which: &Which| NewDisk::of(&vm, which).snapshot == Some(id) && !places.contains_key(which);

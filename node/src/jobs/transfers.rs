@@ -1,8 +1,10 @@
 //! Merges and moves. While their data is copied, reconcile goes on, and interrupts them if it needs the disks.
 
-use super::{JobError, Jobs, Result, queue::Job};
+use super::{
+    JobError, Jobs, Result,
+    queue::{Job, Place, Work},
+};
 use std::{path::Path, time::Duration};
-use tokio::sync::OwnedMutexGuard;
 use tokio_util::sync::CancellationToken;
 use waifud_consensus::state::{BySubject, EventQuery, ReadError, SubjectKey, View};
 use waifud_model::{change::VmChange, command::Actor, event::Change, ids::VmId, name::PoolName, storage::DiskSet};
@@ -50,7 +52,7 @@ impl Jobs {
         let mut failed = Vec::new();
         let mut result = Ok(Transferred::Nothing);
         loop {
-            let disks = self.queue(vm).lock_disks().await;
+            let disks = self.queue(vm).start(Work::Change).await;
             self.record(vm).await?;
             self.settle(vm).await?;
             let Some(merge) = self.pools.tidy(vm, &failed).await? else { return result };
@@ -65,7 +67,7 @@ impl Jobs {
         }
     }
 
-    async fn merge(&self, vm: VmId, disks: OwnedMutexGuard<()>, merge: &Merge) -> Result<Transferred> {
+    async fn merge(&self, vm: VmId, disks: Place, merge: &Merge) -> Result<Transferred> {
         self.pools.check_room_to_merge(merge).await?;
         let job = self.begin(vm, Kind::Merge, format!("two files in pool {}", merge.pool), None);
         let closed = self.pools.merge_closed(vm, merge);
@@ -76,7 +78,7 @@ impl Jobs {
     /// Moves one disk that is not in the pool that the record names.
     pub(super) async fn move_one(&self, vm: VmId) -> Result<Transferred> {
         let queue = self.queue(vm);
-        let disks = queue.lock_disks().await;
+        let disks = queue.start(Work::Change).await;
         self.settle(vm).await?;
         let mut places = self.pools.places(vm).await?;
         let misplaced = Which::all(&DiskSet::of(&self.record(vm).await?)).into_iter().find_map(|(which, to, size)| {
@@ -99,13 +101,7 @@ impl Jobs {
         finish(&job, self.move_disk(&job, disks, &which, &to).await)
     }
 
-    async fn move_disk(
-        &self,
-        job: &Job,
-        disks: OwnedMutexGuard<()>,
-        which: &Which,
-        to: &PoolName,
-    ) -> Result<Transferred> {
+    async fn move_disk(&self, job: &Job, disks: Place, which: &Which, to: &PoolName) -> Result<Transferred> {
         let vm = job.vm;
         let begun = self.pools.begin_move(vm, which, to).await?;
         job.queue.state().moving = Some((which.clone(), to.clone()));
@@ -114,7 +110,7 @@ impl Jobs {
         let moved = self.transfer(job, disks, transfer).await;
         job.queue.state().moving = None;
         // One of the two copies is not needed now, and may fill its pool.
-        let _disks = job.queue.lock_disks().await;
+        let _disks = job.queue.start(Work::Change).await;
         self.settle(vm).await?;
         self.pools.drop_copies(vm).await?;
         if matches!(moved, Ok(Transferred::Interrupted)) && NewDisk::of(&self.record(vm).await?, which).pool != *to {
@@ -123,7 +119,7 @@ impl Jobs {
         moved
     }
 
-    async fn transfer<F>(&self, job: &Job, disks: OwnedMutexGuard<()>, transfer: Transfer<'_, F>) -> Result<Transferred>
+    async fn transfer<F>(&self, job: &Job, disks: Place, transfer: Transfer<'_, F>) -> Result<Transferred>
     where
         F: Future<Output = std::result::Result<(), VolumeError>>,
     {
@@ -135,11 +131,11 @@ impl Jobs {
         }
         let interrupt = CancellationToken::new();
         job.queue.state().interrupt = interrupt.clone();
-        let running = job.queue.transfer.lock().await;
+        let running = job.queue.start(Work::Transfer).await;
         drop(disks);
         let copy = async {
             let needs_pivot = if is_open { self.follow(job).await? } else { closed.await.map(|()| false)? };
-            Ok::<_, JobError>((job.queue.lock_disks().await, needs_pivot))
+            Ok::<_, JobError>((job.queue.start(Work::Change).await, needs_pivot))
         };
         let copied = interrupt.run_until_cancelled(job.task.cancellable(copy)).await;
         drop(running);

@@ -1,7 +1,13 @@
 //! Does what a VM's storage needs without a request: scheduled snapshots, their retention, merges, and the moves that its
 //! record asks for.
 
-use super::{JobError, Jobs, Result, queue::Problem, retention, snapshots::Wanted, transfers::Transferred};
+use super::{
+    JobError, Jobs, Result,
+    queue::{Place, Problem, Work},
+    retention,
+    snapshots::Wanted,
+    transfers::Transferred,
+};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, task::JoinSet, time::Instant};
 use waifud_common::{
@@ -57,9 +63,7 @@ impl Jobs {
         let mut due: BTreeSet<_> = with_snapshots.map(|item| item.vm).collect();
         let vms = self.consensus.read(move |view| view.vms_on(me)).await?;
         due.extend(vms.iter().filter(|vm| Schedule::combined(&schedules, vm).is_some()).map(|vm| vm.id));
-        lock(&self.queues).retain(|_, queue| {
-            queue.state().generation.is_some() || Arc::strong_count(queue) > 1 || Arc::strong_count(&queue.disks) > 1
-        });
+        lock(&self.queues).retain(|_, queue| queue.state().generation.is_some() || Arc::strong_count(queue) > 1);
         due.into_iter().for_each(|vm| self.queue(vm).need_upkeep());
         *last = Some((Instant::now(), schedules));
         Ok(if vms.is_empty() { Next::WhenWoken } else { Next::Interval })
@@ -70,8 +74,7 @@ impl Jobs {
         for (vm, queue) in lock(&self.queues).iter() {
             let rest = queue.state().upkeep_in(Instant::now(), self.may_be_frozen(*vm));
             if rest == Some(Duration::ZERO) {
-                queue.state().in_upkeep = true;
-                running.spawn(Arc::clone(self).upkeep(*vm));
+                running.spawn(Arc::clone(self).upkeep(*vm, queue.start(Work::Upkeep)));
             } else {
                 rests.extend(rest);
             }
@@ -79,14 +82,15 @@ impl Jobs {
         rests.into_iter().min().map_or(Next::WhenWoken, Next::After)
     }
 
-    async fn upkeep(self: Arc<Self>, vm: VmId) {
+    async fn upkeep(self: Arc<Self>, vm: VmId, place: impl Future<Output = Place>) {
+        let _place = place.await;
         let queue = self.queue(vm);
-        let turn = queue.turn.lock().await;
+        let turn = queue.start(Work::Job).await;
         queue.state().needs_upkeep = false;
         self.thaw(vm).await;
         let scheduled = self.follow_schedule(vm).await;
         // Merges and moves wait for a backup, whose end asks for upkeep again.
-        let must_wait = queue.reading.try_lock().is_err();
+        let must_wait = queue.state().has(Work::Backup);
         let transferred = if must_wait { Ok(Transferred::Nothing) } else { self.merge_and_move(vm).await };
         // The failure of a merge comes first, because it may be the cause of the other one.
         let (rest, problem) = match transferred.and_then(|end| scheduled.map(|()| end)) {
@@ -111,8 +115,6 @@ impl Jobs {
         if self.may_be_frozen(vm) {
             tokio::time::sleep(TICK).await;
         }
-        queue.state().in_upkeep = false;
-        self.due.send_replace(());
     }
 
     /// Each part is tried even if another one fails, because it may free the room that the other one needs.
@@ -141,7 +143,7 @@ impl Jobs {
             let job = self.begin(vm, Kind::Snapshot, format!("every {every}"), None);
             let take = async {
                 // A VM whose pass waits for an image must not hold up the others.
-                drop(job.task.cancellable(job.queue.disks.lock()).await?);
+                drop(job.start(Work::Pass).await?);
                 let _turn = SCHEDULED_AT_ONCE.acquire().await;
                 let expiring = retention::beyond(&all, keep, Some(now)).len();
                 self.take(&job, Wanted::new(SnapshotKind::Scheduled), expiring).await

@@ -4,7 +4,6 @@
 use super::plan::Obstacle;
 use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, fmt::Debug, path::PathBuf};
-use tokio::sync::OwnedMutexGuard;
 use waifud_model::{ids::VmId, vm::Vm};
 
 /// An error of the jobs.
@@ -14,7 +13,7 @@ pub type DiskJobError = Box<dyn Error + Send + Sync>;
 #[derive(Debug, Default)]
 pub struct DiskAccess {
     /// Keeps the jobs out.
-    pub guard: Option<OwnedMutexGuard<()>>,
+    pub guard: Option<Box<dyn Debug + Send + Sync>>,
     /// Why the guest must not run.
     pub obstacle: Option<Obstacle>,
     /// Whether a job has had access since the last call.
