@@ -11,7 +11,7 @@ use std::{
     process::Command,
 };
 
-const STUB: &str = include_str!("src/panel/stub.html");
+const STUB: &str = include_str!("src/routes/panel/stub.html");
 const SOURCES: [&str; 5] = ["build.mjs", "package.json", "package-lock.json", "src", "tsconfig.json"];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -2,13 +2,19 @@
 
 mod ahead;
 pub mod backups;
+mod cluster;
 pub mod config;
 pub mod console;
 pub mod daemon;
+mod doctor;
 pub mod facts;
+mod guests;
+mod host;
 pub mod hypervisor;
+mod images;
 mod import;
 mod jobs;
+mod listeners;
 pub mod names;
 pub mod net;
 pub mod reconcile;

@@ -79,7 +79,7 @@ openapi() {
 	cargo_test --test daemons openapi::
 }
 
-suite packages slow 10 {ctl,node}/Cargo.toml node/{package,docs/waifud.example.toml} node/src/{cli,daemon} 'tests/lab/package*'
+suite packages slow 10 {ctl,node}/Cargo.toml node/{package,docs/waifud.example.toml} node/src/{cli,cluster,daemon,guests,host,listeners} 'tests/lab/package*'
 packages() { tests/lab/package-test.sh; }
 
 suite bench slow 10 node/backup/examples tests/lab/bench.sh tests/src/{bench,bin/waifud-bench.rs} "${hosts[@]}"

@@ -320,3 +320,36 @@ fn new_fields_of_commands_have_a_feature_level() {
         "Command::level needs an arm for each new field, after a comment `// Type.field`, or a reason there",
     );
 }
+
+#[test]
+fn folders_of_the_web_crate_import_only_those_below_them() {
+    let floors =
+        ["caller", "ports", "problem", "app", "auth", "request", "catalog", "view", "console", "ops", "routes"];
+    let mut findings = Vec::new();
+    for (path, text) in files(&[".rs"]) {
+        let Some(folder) = path.strip_prefix("web/src/").and_then(|rest| rest.split(['/', '.']).next()) else {
+            continue;
+        };
+        let Some(floor) = floors.iter().position(|known| *known == folder) else {
+            findings.extend((folder != "lib").then(|| format!("{path} is on no floor")));
+            continue;
+        };
+        let imports = text.split("\nuse crate::").skip(1).filter_map(|rest| rest.split(';').next());
+        for root in imports.flat_map(first_segments).filter(|root| floors[floor + 1..].contains(&root.as_str())) {
+            findings.push(format!("{path} imports {root}"));
+        }
+    }
+    none(&findings, "imports must not form a cycle");
+}
+
+/// `a` and `d` for `{a::{b, c}, d}`.
+fn first_segments(tree: &str) -> Vec<String> {
+    let mut depth = 0;
+    let outer: String = (tree.strip_prefix('{').unwrap_or(tree).chars())
+        .filter(|c| {
+            depth += i32::from(*c == '{') - i32::from(*c == '}');
+            depth == 0
+        })
+        .collect();
+    outer.split(',').filter_map(|path| path.trim().split("::").next()).map(str::to_owned).collect()
+}

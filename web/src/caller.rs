@@ -1,16 +1,11 @@
 //! The authenticated caller of a request. The listener adds a [`Caller`] (from socket credentials, a bearer token, or
-//! a peer's stream), and the extractors here check its role.
+//! a peer's stream).
 //!
-//! The extractors are `Viewer`, `VmOperator`, `Operator` and `Admin`. A handler that takes one of them cannot run
-//! without that role. Nothing here may read identity headers: only the listener knows whether a stream may set them.
+//! Nothing here may read identity headers: only the listener knows whether a stream may set them.
 
-use crate::problem::Failure;
-use axum::extract::FromRequestParts;
-use http::request::Parts;
 use std::{collections::BTreeMap, fmt, str::FromStr};
 use waifud_model::{
     command::Actor,
-    reject::Reject,
     scope::Scope,
     token::{ApiToken, Role},
 };
@@ -35,10 +30,6 @@ impl Caller {
     /// The header that carries the caller between nodes, on streams that are authenticated as a member's. All other
     /// listeners must remove it.
     pub const HEADER: &'static str = "waifu-caller";
-
-    fn require(&self, needed: Role) -> Result<(), Failure> {
-        if self.role >= needed { Ok(()) } else { Err(Failure::NotAllowed { needed, role: self.role }) }
-    }
 }
 
 impl From<ApiToken> for Caller {
@@ -78,76 +69,6 @@ impl FromStr for Caller {
             Some(Self { actor, role, scope: Scope::new(labels.try_into().ok()?) })
         };
         parse().ok_or_else(|| CallerError(text.chars().take(80).collect()))
-    }
-}
-
-/// A caller who may read. Of the VMs, only those in the caller's scope.
-#[derive(Debug, Clone)]
-pub(crate) struct Viewer(pub(crate) Caller);
-
-/// A caller without a scope, who may read everything that viewers may.
-#[derive(Debug, Clone)]
-pub(crate) struct WholeViewer;
-
-/// A caller who may change the VMs in the caller's scope.
-#[derive(Debug, Clone)]
-pub(crate) struct VmOperator(pub(crate) Caller);
-
-/// An operator without a scope, who may change everything that operators may.
-#[derive(Debug, Clone)]
-pub(crate) struct Operator(pub(crate) Caller);
-
-/// A caller who may do everything.
-#[derive(Debug, Clone)]
-pub(crate) struct Admin(pub(crate) Caller);
-
-fn extract(parts: &Parts, needed: Role) -> Result<Caller, Failure> {
-    let caller = parts.extensions.get::<Caller>().ok_or(Failure::Unauthenticated)?;
-    caller.require(needed)?;
-    Ok(caller.clone())
-}
-
-fn extract_whole(parts: &Parts, needed: Role) -> Result<Caller, Failure> {
-    Some(extract(parts, needed)?).filter(|caller| caller.scope.is_whole()).ok_or(Failure::rejected(Reject::VmsOnly))
-}
-
-impl<S: Sync> FromRequestParts<S> for WholeViewer {
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract_whole(parts, Role::Viewer).map(|_| Self)
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for Viewer {
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract(parts, Role::Viewer).map(Self)
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for VmOperator {
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract(parts, Role::Operator).map(Self)
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for Operator {
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract_whole(parts, Role::Operator).map(Self)
-    }
-}
-
-impl<S: Sync> FromRequestParts<S> for Admin {
-    type Rejection = Failure;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
-        extract(parts, Role::Admin).map(Self)
     }
 }
 

@@ -11,54 +11,30 @@
 //!                                     problem (JSON)  <── Failure ──┘
 //! ```
 
-mod api_secret;
 mod app;
-pub mod bearer;
-mod ca_generator;
+mod auth;
 pub mod caller;
 mod catalog;
-mod cluster_metrics;
-mod conditional;
-pub mod console;
-mod cookie;
-mod digest;
-mod exposition;
-mod extract;
-mod field_errors;
-mod finder;
-mod freshness;
-mod host_readings;
-mod idempotency;
-mod layers;
-mod lookup;
-mod merge_patch;
-mod metrics;
+mod console;
 mod ops;
-mod owner;
-mod panel;
 pub mod ports;
 mod problem;
-mod public_url;
-mod quorum_status;
-mod rates;
-mod refusal;
-mod request_id;
+mod request;
 mod routes;
-mod sse;
-mod unread_body;
 mod view;
-mod vm_ref;
 
 pub use app::App;
+pub use app::digest::DigestCache;
+pub use app::metrics::Metrics;
+pub use app::placing::Placing;
+pub use app::rates::Rates;
+pub use app::upstreams::Upstreams;
+pub use auth::bearer;
 pub use caller::Caller;
-pub use digest::DigestCache;
-pub use finder::{FindError, Finder};
-pub use metrics::Metrics;
 pub use ops::level_raise::keep as keep_feature_level;
-pub use ops::placing::Placing;
-pub use ops::upstream::{keep as keep_templates, refresh::Upstreams};
-pub use panel::HAS_PANEL;
-pub use rates::Rates;
+pub use ops::upstream::keep as keep_templates;
+pub use ports::finder::{FindError, Finder};
+pub use routes::panel::HAS_PANEL;
 pub use view::apply_document;
 
 use std::time::Duration;

@@ -4,20 +4,27 @@
 //! local reconciler ([`Reconciler`]), the encoder of join tokens ([`JoinTokens`]), the wall clock and the source of
 //! randomness. No trait here may refer to QUIC, gossip or libvirt, so that tests can use small fakes.
 
+pub(crate) mod agents;
 mod backups;
+pub(crate) mod ca_generator;
+pub(crate) mod consoles;
 mod domains;
 mod downloads;
+pub(crate) mod finder;
+pub(crate) mod host_readings;
 mod images;
 mod storage;
 
-pub use crate::ca_generator::{CaGenerator, GenerateCaError};
 use crate::caller::Caller;
-pub use crate::host_readings::{DiskSpace, HostReadings};
+pub use agents::{AgentError, GuestAgents, NewFile};
 use async_trait::async_trait;
 use axum::body::Body;
 pub use backups::{Backups, BackupsError, WantedRepository};
+pub use ca_generator::{CaGenerator, GenerateCaError};
+pub use consoles::{Attached, ConsoleError, Consoles, FromViewer, Line, Log, ToViewer, Viewer};
 pub use domains::{Domains, OwnDomain};
 pub use downloads::Downloads;
+pub use host_readings::{DiskSpace, HostReadings};
 pub use images::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,7 +1,7 @@
 //! Reports to the cluster and to the doctor where this node is ahead, and removes the notes of VMs that have nothing here.
 
 use super::{Note, Notes};
-use crate::{daemon::doctor::Probe, jobs::Jobs};
+use crate::{doctor::Probe, jobs::Jobs};
 use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, sync::Arc, time::Duration};
 use tokio::time::Instant;

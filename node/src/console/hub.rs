@@ -38,7 +38,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use waifud_api::console::{FromConsole, Seat, ToConsole};
 use waifud_model::{ids::VmId, name::NodeName};
-use waifud_web::console::{Attached, ConsoleError, FromViewer, Viewer as Who};
+use waifud_web::ports::{Attached, ConsoleError, FromViewer, Viewer as Who};
 
 /// How much is read from a port at once.
 const CHUNK: usize = 8 << 10;

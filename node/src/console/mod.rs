@@ -43,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 use waifud_api::console::LogsQuery;
 use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, name::NodeName};
-use waifud_web::console::{Attached, ConsoleError, Line, Log, Viewer};
+use waifud_web::ports::{Attached, ConsoleError, Line, Log, Viewer};
 
 /// How many viewers may wait for a hub, which accepts them at once.
 const JOINS: usize = 8;

@@ -6,19 +6,18 @@
 //!   guest ──> dnsmasq ──> names ──> Replica
 //! ```
 
-use super::{
-    cache::{self, OpenCacheError},
-    doctor::NodeDoctor,
-    guests::ReplicaGuests,
-    host_registration::HostRegistration,
-    layout::Layout,
-    membership::MemberState,
-    mesh::{self, MeshSettings},
-    mesh_probe::MeshProbe,
-    observer::Connections,
-};
 use crate::{
+    cluster::{connections::Connections, membership::MemberState},
     config::Config,
+    doctor::NodeDoctor,
+    guests::{
+        cache::{self, OpenCacheError},
+        documents::ReplicaGuests,
+        host_registration::HostRegistration,
+        mesh::{self, MeshSettings},
+        mesh_probe::MeshProbe,
+    },
+    host::layout::Layout,
     hypervisor::Hypervisor,
     names::{NameServer, Replica, Zone},
     net::{MESH, METADATA, OwnNetwork, TAILSCALE_SOCKET, Tailscale},

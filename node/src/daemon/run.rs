@@ -9,42 +9,42 @@ mod kept_bridge;
 pub use error::RunError;
 
 use super::{
-    advertised::Configured,
-    agent_ports::NodeAgents,
-    backup_ports::NodeBackups,
-    ballast::Ballast,
-    clock,
-    console_ports::GuestConsoles,
-    copies,
-    doctor::{NodeDoctor, Probe},
-    domain_ports::DomainsProbe,
-    guest_services, history, https,
-    https_ca::{self},
-    image_ports::{GossipImagePeers, ImageBlocks},
-    join_handler::ReplicaJoinHandler,
-    layout::Layout,
-    level,
-    listen::{Https, LocalSocket},
-    membership::{self, MemberState},
-    nearby,
-    observer::{LEVEL, STARTED, VERSION},
-    peer_http::{PeerForwarder, PeerHttp},
-    pool_monitor::PoolMonitor,
-    raft_link::{RaftCalls, RaftLink, RaftSnapshots},
-    reconcile_ports::NodeReconciler,
-    recover, skew,
-    storage_ports::NodeStorage,
-    systemd,
-    tailscale_certificate::TailscaleCertificate,
+    guest_services,
+    ports::{
+        agents::NodeAgents, backups::NodeBackups, consoles::GuestConsoles, domains::DomainsProbe,
+        reconcile::NodeReconciler, storage::NodeStorage,
+    },
     task_file::TaskFile,
-    upkeep, usage, watchdog,
     workload::Workload,
 };
 use crate::{
     backups,
+    cluster::{
+        advertised::Configured,
+        ballast::Ballast,
+        copies, history, https_ca,
+        join_handler::ReplicaJoinHandler,
+        keys::{LEVEL, STARTED, VERSION},
+        level,
+        membership::{self, MemberState},
+        nearby, own_record,
+        peer_http::{PeerForwarder, PeerHttp},
+        pool_monitor::PoolMonitor,
+        raft_link::{RaftCalls, RaftLink, RaftSnapshots},
+        recover, skew,
+    },
     config::Config,
     console::{Consoles, SerialLogs},
+    doctor::{NodeDoctor, Probe},
     facts::{self, Facts},
+    guests::usage,
+    host::{clock, layout::Layout, systemd, watchdog},
+    images::{GossipImagePeers, ImageBlocks},
+    listeners::{
+        https,
+        listen::{Https, LocalSocket},
+        tailscale_certificate::TailscaleCertificate,
+    },
 };
 use axum::{Extension, middleware::from_fn_with_state};
 use futures::future::BoxFuture;
@@ -246,8 +246,8 @@ impl LocalNode {
         publish(gossip, VERSION, BUILD.to_owned());
         publish(gossip, STARTED, clock::now().0.to_string());
 
-        tracker.spawn(upkeep::publish_halt(consensus.clone(), gossip.clone(), stop.clone()));
-        until_stop(Box::pin(upkeep::publish_progress(consensus.clone(), gossip.clone(), periodic.clone())));
+        tracker.spawn(own_record::publish_halt(consensus.clone(), gossip.clone(), stop.clone()));
+        until_stop(Box::pin(own_record::publish_progress(consensus.clone(), gossip.clone(), periodic.clone())));
         tracker.spawn(copies::publish(consensus.clone(), gossip.clone(), stop.clone()));
 
         let store = Arc::new(Store::open(
@@ -296,7 +296,7 @@ impl LocalNode {
         let open = stop.child_token();
         tracker.spawn(door.serve(tls, public, open.clone()));
         tracker.spawn(membership::close_when_removed(confirmed.clone(), open));
-        tracker.spawn(upkeep::keep_record(
+        tracker.spawn(own_record::keep_record(
             self.me,
             consensus.clone(),
             gossip.clone(),
@@ -304,7 +304,7 @@ impl LocalNode {
             configured,
             stop.clone(),
         ));
-        until_stop(Box::pin(upkeep::renew_certificate(
+        until_stop(Box::pin(own_record::renew_certificate(
             consensus.clone(),
             self.identity_dir.clone(),
             self.identity.clone(),

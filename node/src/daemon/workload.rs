@@ -6,26 +6,26 @@
 mod network_probe;
 mod node_addresses;
 
-use super::{
-    doctor::Probe,
-    image_ports::{AnnouncedStore, BaseImageMonitor, Collector, ImageCopier},
-    layout::Layout,
-    override_replay::OverrideReplay,
-    overrides::{Overrides, OverridesError},
-    random,
-    reconcile_ports::{GossipObservations, NodeProposer, ReplicaIntent},
-};
+use super::ports::reconcile::{GossipObservations, ReplicaIntent};
 use crate::{
     ahead::Notes,
+    cluster::proposer::NodeProposer,
     config::Config,
+    doctor::Probe,
     facts::Facts,
+    host::{layout::Layout, random},
     hypervisor::{
         Hypervisor, HypervisorError,
         libvirt::{Libvirt, LibvirtConfig},
     },
+    images::{AnnouncedStore, BaseImageMonitor, Collector, ImageCopier},
     jobs::Jobs,
     net::{Access, LibvirtNetwork, NetworkLayout},
-    reconcile::{DomainDefaults, Reconciler, Services, Settings},
+    reconcile::{
+        DomainDefaults, Reconciler, Services, Settings,
+        override_replay::OverrideReplay,
+        overrides::{Overrides, OverridesError},
+    },
 };
 use network_probe::NetworkProbe;
 use std::{io, path::PathBuf, sync::Arc, time::Duration};

@@ -21,6 +21,8 @@ mod domain_spec;
 mod execute;
 mod guest_probe;
 mod history;
+pub(crate) mod override_replay;
+pub(crate) mod overrides;
 mod plan;
 mod ports;
 mod reports;

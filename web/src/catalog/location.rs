@@ -1,7 +1,7 @@
 //! Interprets the places where images are published: patterns in file names, files of checksums, and how well a
 //! download is protected. Pure.
 
-use crate::public_url::public_url;
+use super::public_url::public_url;
 use percent_encoding::percent_decode_str;
 use waifud_model::template::Location;
 

@@ -3,6 +3,7 @@
 
 mod file;
 pub(crate) mod location;
+pub(crate) mod public_url;
 
 use crate::{
     app::App,

@@ -1,28 +1,29 @@
 //! Consoles of guests: the serial port and the screen as WebSockets, and the log as a stream.
 //!
-//! Any node accepts the request. The VM's owner connects the WebSocket to its [`Consoles`]. Any other node forwards
+//! Any node accepts the request. The VM's owner connects the WebSocket to its [`Consoles`](crate::ports::Consoles). Any other node forwards
 //! the request through a tunnel to the owner. Nothing here needs a quorum, and no request waits longer than a second
 //! before it gets an answer or a problem.
 //!
 //! ```text
-//!   routes/console ──> owner? ──┬── here:  session.rs  WebSocket <──> Consoles (port.rs) <──> the node's hub
+//!   routes/console ──> owner? ──┬── here:  session.rs  WebSocket <──> Consoles <──> the node's hub
 //!                               └── there: tunnel.rs   bytes <──> peer's stream <──> the same, on the owner
 //! ```
 //!
-//! Commands and files in guests take the same way to the owner, where `agent.rs` is the port to the guests' agents.
+//! Commands and files in guests take the same way to the owner, which asks the guests' agents.
 
-mod agent;
-mod port;
 mod session;
 mod tunnel;
 
-pub(crate) use agent::problem as agent_problem;
-pub use agent::{AgentError, GuestAgents, NewFile};
-pub use port::{Attached, ConsoleError, Consoles, FromViewer, Line, Log, ToViewer, Viewer};
 pub(crate) use session::{Reader, screen, serial};
 pub(crate) use tunnel::{pass_on, pass_whole};
 
-use crate::{app::App, caller::Caller, lookup::look_up, problem::Failure, view, vm_ref::VmRef};
+use crate::{
+    app::App,
+    caller::Caller,
+    problem::Failure,
+    request::{lookup::look_up, vm_ref::VmRef},
+    view,
+};
 use axum::extract::{FromRequestParts as _, ws::WebSocketUpgrade};
 use http::{HeaderMap, header, request::Parts};
 use std::time::Duration;

@@ -3,8 +3,12 @@
 //! A session also ends if the viewer stops responding, if the viewer's token is revoked or expires, or if the VM
 //! leaves the token's scope. The permission is checked repeatedly, because a console can stay open for a long time.
 
-use super::port::{Attached, FromViewer, Line, ToViewer};
-use crate::{app::App, caller::Caller, sse::may_look};
+use crate::{
+    app::App,
+    caller::Caller,
+    ports::consoles::{Attached, FromViewer, Line, ToViewer},
+    view::token::may_look,
+};
 use axum::extract::ws::{CloseFrame, Message, WebSocket, close_code};
 use bytes::{Bytes, BytesMut};
 use futures::{

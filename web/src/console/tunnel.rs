@@ -5,7 +5,7 @@
 //! a console waits at most a second.
 
 use super::OWNER_WITHIN;
-use crate::{app::App, caller::Caller, owner::HOPS, problem::Failure};
+use crate::{app::App, caller::Caller, problem::Failure, request::forward::HOPS};
 use axum::{
     body::Body,
     extract::Request,
@@ -69,7 +69,7 @@ pub(crate) async fn pass_whole(
     // The connection to the peer needs a path, even if the client sent an absolute URI.
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
     let mut headers = http::HeaderMap::new();
-    let path = crate::vm_ref::for_owner(app, &vm, path, &mut headers);
+    let path = crate::request::vm_ref::for_owner(app, &vm, path, &mut headers);
     let mut passed = http::Request::builder().method(parts.method).uri(path);
     passed.headers_mut().into_iter().for_each(|passed| passed.extend(headers.clone()));
     let vm = vm.name;

@@ -6,7 +6,7 @@ use super::console_open;
 use crate::{
     app::App,
     caller::Caller,
-    console::{AgentError, NewFile},
+    ports::{AgentError, NewFile},
     problem::Failure,
 };
 use axum::body::Body;

@@ -8,7 +8,11 @@ use super::{
     propose::{self, Author, Done},
     vm_change::find,
 };
-use crate::{app::App, conditional::IfMatch, extract::Unchecked, problem::Failure, vm_ref::VmRef};
+use crate::{
+    app::App,
+    problem::Failure,
+    request::{conditional::IfMatch, extract::Unchecked, vm_ref::VmRef},
+};
 use waifud_api::cloud_init as wire;
 use waifud_model::{
     cloud_init::{CloudDefaults, CloudInit},

@@ -3,7 +3,11 @@
 //! This runs in the background after the console is open, because consoles must also work without a quorum.
 
 use super::Author;
-use crate::{app::App, caller::Caller, idempotency, request_id};
+use crate::{
+    app::{App, request_id},
+    caller::Caller,
+    request::idempotency,
+};
 use std::error::Error;
 use waifud_model::{
     command::Command,

@@ -5,16 +5,18 @@
 //! name.
 
 use super::{
+    answer::vm_changed,
     propose::{self, Author, expect},
     vm_change::{about, find, shown, vm_of},
 };
 use crate::{
     app::App,
-    owner::{WHILE_ALIVE, at_node},
     problem::Failure,
-    routes::vm_changed,
+    request::{
+        forward::{WHILE_ALIVE, at_node},
+        vm_ref::VmRef,
+    },
     view,
-    vm_ref::VmRef,
 };
 use axum::response::Response;
 use http::{HeaderMap, Method, StatusCode};
@@ -31,8 +33,9 @@ pub(crate) async fn run(
     (path, headers): (&str, &HeaderMap),
 ) -> Result<Response, Failure> {
     let found = node.clone();
-    let record =
-        crate::lookup::look_up(app, move |view| view::find_node(view, &found)).await?.map_err(Failure::Missing)?;
+    let record = crate::request::lookup::look_up(app, move |view| view::find_node(view, &found))
+        .await?
+        .map_err(Failure::Missing)?;
     if record.id != app.node {
         return at_node(app, caller, &record, Method::POST, path.to_owned(), headers, WHILE_ALIVE).await;
     }

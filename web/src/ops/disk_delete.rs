@@ -1,12 +1,7 @@
 //! Deletes a disk that no VM uses. The cluster first records who requested it, then the disk's node deletes it.
 
-use super::propose::Author;
-use crate::{
-    app::App,
-    owner::{WORK_WITHIN, at_node},
-    problem::Failure,
-    view,
-};
+use super::{owner::WORK_WITHIN, propose::Author};
+use crate::{app::App, problem::Failure, request::forward::at_node, view};
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderMap, Method, StatusCode};
 use waifud_api::disk::HostDisk;
@@ -21,7 +16,9 @@ pub(crate) async fn run(
 ) -> Result<Response, Failure> {
     let record = {
         let node = node.clone();
-        crate::lookup::look_up(app, move |view| view::find_node(view, &node)).await?.map_err(Failure::Missing)?
+        crate::request::lookup::look_up(app, move |view| view::find_node(view, &node))
+            .await?
+            .map_err(Failure::Missing)?
     };
     if record.id != app.node {
         return at_node(app, caller, &record, Method::DELETE, path.to_owned(), headers, WORK_WITHIN).await;

@@ -4,7 +4,7 @@
 //! The result is a list of warnings, or the first error, with line numbers. Neither answers nor logs may repeat the
 //! documents' content, because it may contain secrets.
 
-use crate::{extract::Unchecked, problem::Failure};
+use crate::{problem::Failure, request::extract::Unchecked};
 use waifud_cloudinit::user_data::{CheckError, Warning, check, check_network_config};
 use waifud_model::cloud_init::{
     CloudInit, Contradiction, UserData,

@@ -8,10 +8,9 @@ use super::{
 };
 use crate::{
     app::App,
-    conditional::IfMatch,
     ports::{OwnDomain, draw},
     problem::Failure,
-    vm_ref::VmRef,
+    request::{conditional::IfMatch, vm_ref::VmRef},
 };
 use std::net::Ipv4Addr;
 use waifud_api::{

@@ -6,6 +6,7 @@
 //! checks everything again. A repeated request must also reach the state machine, which remembers the first reply.
 
 pub(crate) mod agent;
+pub(crate) mod answer;
 pub(crate) mod backup;
 pub(crate) mod cloud_init_set;
 pub(crate) mod console_open;
@@ -20,8 +21,8 @@ pub(crate) mod level_raise;
 pub(crate) mod net_peer_change;
 pub(crate) mod node_ca_replace;
 pub(crate) mod node_change;
+pub(crate) mod owner;
 pub(crate) mod place;
-pub(crate) mod placing;
 mod propose;
 pub(crate) mod retention;
 pub(crate) mod schedules;

@@ -1,7 +1,7 @@
 //! Adds and removes peers: machines that are not nodes but may reach the guests.
 
 use super::propose::{self, Author, Done};
-use crate::{app::App, conditional::IfRevision, problem::Failure, view};
+use crate::{app::App, problem::Failure, request::conditional::IfRevision, view};
 use waifud_api::net as wire;
 use waifud_model::{
     command::{Command, Reply},

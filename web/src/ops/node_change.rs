@@ -6,9 +6,11 @@ use super::{
 };
 use crate::{
     app::App,
-    conditional::{IfRevision, Revision},
-    lookup::look_up,
     problem::Failure,
+    request::{
+        conditional::{IfRevision, Revision},
+        lookup::look_up,
+    },
     view,
 };
 use std::time::Duration;

@@ -2,11 +2,10 @@
 //! cluster rejects a command.
 
 use crate::{
-    app::App,
+    app::{App, request_id},
     caller::Caller,
     ports::draw,
     problem::{Failure, Names},
-    request_id,
 };
 use waifud_consensus::{
     Committed, Handle, Proposal, ProposeError,

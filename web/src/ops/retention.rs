@@ -1,7 +1,7 @@
 //! What retention rules that have become smaller will delete: for warnings, for the doctor, and to delete it now.
 
 use super::propose::{Author, Done};
-use crate::{app::App, caller::Caller, owner::list_of, problem::Failure};
+use crate::{app::App, caller::Caller, problem::Failure, request::forward::list_of};
 use futures::{StreamExt as _, stream};
 use std::time::Duration;
 use waifud_api::{

@@ -4,7 +4,7 @@ use super::{
     propose::{self, Author, Done},
     snapshots, vm_change,
 };
-use crate::{app::App, ports::StorageError, problem::Failure, vm_ref::VmRef};
+use crate::{app::App, ports::StorageError, problem::Failure, request::vm_ref::VmRef};
 use http::HeaderMap;
 use waifud_api::snapshot as wire;
 use waifud_consensus::state::{ReadError, View};

@@ -4,7 +4,14 @@ use super::{
     join_token_create::log_time,
     propose::{Author, Done},
 };
-use crate::{api_secret::ApiSecret, app::App, bearer, caller::Caller, cookie, ports::draw, problem::Failure, view};
+use crate::{
+    app::App,
+    auth::{api_secret::ApiSecret, bearer, cookie},
+    caller::Caller,
+    ports::draw,
+    problem::Failure,
+    view,
+};
 use std::time::Duration;
 use waifud_api::session::{Session, SignInLink};
 use waifud_model::{

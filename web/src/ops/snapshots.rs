@@ -7,9 +7,9 @@ use super::{
 use crate::{
     app::App,
     caller::Caller,
-    conditional::IfMatch,
     ports::{OwnSnapshot, Requested, StorageError},
     problem::Failure,
+    request::conditional::IfMatch,
 };
 use waifud_api::{snapshot::Snapshot, vm as wire};
 use waifud_common::nearest::nearest;

@@ -1,7 +1,7 @@
 //! Changes what is recorded about a template version, or makes it the newest one.
 
 use super::propose::{self, Author, Done};
-use crate::{app::App, conditional::IfRevision, problem::Failure, view};
+use crate::{app::App, problem::Failure, request::conditional::IfRevision, view};
 use waifud_api::template::{self as wire, TemplateSelector, VersionUpdate};
 use waifud_model::{
     command::{Command, Reply},

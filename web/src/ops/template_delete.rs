@@ -4,7 +4,7 @@ use super::{
     propose::{Author, Done},
     template_change::find,
 };
-use crate::{app::App, conditional::IfRevision, problem::Failure};
+use crate::{app::App, problem::Failure, request::conditional::IfRevision};
 use waifud_api::template::{TemplateSelector, VersionPrefix};
 use waifud_model::{command::Command, digest::Blake3, name::TemplateName};
 

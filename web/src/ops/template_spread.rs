@@ -3,7 +3,11 @@
 //! Copying continues in the background after a request has ended, so that a repeated request finds more of it done.
 //! The templates of a node that is off cannot be copied. They are listed, and only lost if the caller accepts that.
 
-use crate::{app::App, ports::Copying, problem::Failure};
+use crate::{
+    app::App,
+    ports::Copying,
+    problem::{Failure, template_spread::SpreadError},
+};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
 use waifud_model::{digest::Blake3, ids::NodeId, name::NodeName, size::ByteSize, template::TemplateVersion};
@@ -13,23 +17,6 @@ const WITHIN: Duration = Duration::from_secs(3);
 /// How long after a node's start the others know which images it has.
 const LISTED: Duration = Duration::from_secs(4);
 const GLANCE: Duration = Duration::from_millis(100);
-
-/// Why a node cannot be removed yet, or not without losing templates.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SpreadError {
-    /// Copying takes longer than a request.
-    #[error("{templates} are being copied from {node}: {done} of {total}")]
-    Copying { node: NodeName, templates: String, done: ByteSize, total: ByteSize },
-    /// The node is off and has the only copies.
-    #[error("{node} is off and has the only copies of {templates}")]
-    Silent { node: NodeName, templates: String },
-    /// The node was asked to remove itself.
-    #[error("{node} has the only copies of {templates}, and cannot copy them to others itself")]
-    Itself { node: NodeName, templates: String },
-    /// A copy failed.
-    #[error("{template} is only on {node}, and could not be copied to {here}: {why}")]
-    Failed { node: NodeName, here: NodeName, template: String, why: String },
-}
 
 /// Copies the templates that only `leaving` has. With `force`, templates that cannot be copied are lost.
 pub(crate) async fn before_removal(app: &App, leaving: NodeId, name: &NodeName, force: bool) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use super::{
     join_token_create::log_time,
     propose::{Author, Done},
 };
-use crate::{api_secret::ApiSecret, app::App, ports::draw, problem::Failure, view};
+use crate::{app::App, auth::api_secret::ApiSecret, ports::draw, problem::Failure, view};
 use std::time::Duration;
 use waifud_api::token::{ApiTokenCreated, LimitedTokenCreate};
 use waifud_model::{

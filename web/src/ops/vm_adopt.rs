@@ -5,7 +5,7 @@ use super::{
     propose::{Author, expect},
     vm_change::{shown, vm_of},
 };
-use crate::{app::App, ports::BackupsError, problem::Failure, vm_ref::VmRef};
+use crate::{app::App, ports::BackupsError, problem::Failure, request::vm_ref::VmRef};
 use waifud_api::{disk::Unrecorded, vm::Vm};
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{

@@ -12,11 +12,9 @@ use super::{
 use crate::{
     app::App,
     caller::Caller,
-    conditional::IfMatch,
-    lookup::look_up,
     problem::{Failure, Missing, Names},
+    request::{conditional::IfMatch, lookup::look_up, vm_ref::VmRef},
     view,
-    vm_ref::VmRef,
 };
 use waifud_api::{
     template::TemplateSelector,

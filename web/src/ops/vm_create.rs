@@ -12,17 +12,15 @@ use super::{
     documents,
     hardware::{self, least_cpu},
     place::{self, ClusterNodes},
-    placing::Turn,
     propose::{self, Author, Done},
     vm_change::{owner_name, vm_of, within, within_limits},
 };
 use crate::{
-    app::App,
+    app::{App, placing::Turn},
     caller::Caller,
-    extract::Unchecked,
-    lookup::look_up,
     ports::{Observed, Random, draw},
     problem::Failure,
+    request::{extract::Unchecked, lookup::look_up},
     view,
 };
 use rand::{SeedableRng, rngs::StdRng};

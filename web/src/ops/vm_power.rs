@@ -13,8 +13,12 @@ use super::{
     vm_change::{about, checked, commit, find},
 };
 use crate::{
-    app::App, caller::Caller, conditional::IfMatch, owner::HOPS, ports::PowerError, problem::Failure, view,
-    vm_ref::VmRef,
+    app::App,
+    caller::Caller,
+    ports::PowerError,
+    problem::Failure,
+    request::{conditional::IfMatch, forward::HOPS, vm_ref::VmRef},
+    view,
 };
 use axum::body::Body;
 use http::{HeaderMap, Request, Response, header};

@@ -1,16 +1,19 @@
 //! Restores a deleted VM. Its node keeps the disks and the record for a while, and creates the VM again as it was.
 
 use super::{
+    answer::vm_changed,
+    owner::WORK_WITHIN,
     propose::{self, Author, expect},
     vm_change::{shown, vm_of},
 };
 use crate::{
     app::App,
-    owner::{HOPS, WORK_WITHIN, at_node},
     problem::Failure,
-    routes::vm_changed,
+    request::{
+        forward::{HOPS, at_node},
+        vm_ref::VmRef,
+    },
     view,
-    vm_ref::VmRef,
 };
 use axum::response::Response;
 use http::{HeaderMap, Method, StatusCode};

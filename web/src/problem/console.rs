@@ -1,6 +1,6 @@
 //! Problems for consoles that could not be opened.
 
-use crate::console::ConsoleError;
+use crate::ports::ConsoleError;
 use http::StatusCode;
 use waifud_api::problem::{Problem, ProblemCode};
 use waifud_model::name::{NodeName, VmName};

@@ -13,20 +13,19 @@ mod reject;
 mod removal;
 mod request;
 mod storage;
-mod template_spread;
+pub(crate) mod template_spread;
 
-use crate::{
-    conditional::Revision,
-    console::{AgentError, ConsoleError, agent_problem},
-    ops::template_spread::SpreadError,
-    ports::{BackupsError, DisksError, ImportError, MintError, StorageError},
+use crate::ports::{
+    AgentError, BackupsError, ConsoleError, DisksError, ImportError, MintError, StorageError, agents::agent_problem,
 };
 use axum::{
     Json,
     response::{IntoResponse, Response},
 };
 use http::{HeaderValue, StatusCode, header};
+use http_body_util::BodyExt as _;
 use std::{collections::BTreeMap, time::Duration};
+use template_spread::SpreadError;
 use waifud_api::{
     headers::PROBLEM_JSON,
     problem::{FieldError, Problem, ProblemCode},
@@ -34,6 +33,7 @@ use waifud_api::{
 use waifud_consensus::{ProposeError, ReadError, RemovalError, backup::BackupError};
 use waifud_model::{
     digest::Blake3,
+    ids::Generation,
     ids::{NodeId, VmId},
     name::{BridgeName, NodeName, TemplateName, VmName},
     placement::PlacementError,
@@ -46,6 +46,9 @@ pub(crate) use consensus::{AFTER_REMOVAL, REJOIN};
 
 pub(crate) use objects::Missing;
 pub(crate) use request::cut;
+
+/// Stands for tags that are of no generation. No object ever reaches it.
+pub(crate) const FOREIGN_TAG: Generation = Generation(u64::MAX);
 
 /// Everything that ends a request without a success.
 #[derive(Debug, thiserror::Error)]
@@ -115,7 +118,7 @@ pub(crate) enum Failure {
     Panicked,
     /// The object has changed since the client read it.
     #[error("the revision is {now}, not {seen}")]
-    Changed { seen: String, now: Revision },
+    Changed { seen: String, now: String },
     /// There is no such object.
     #[error("no such object: {0:?}")]
     Missing(Missing),
@@ -346,7 +349,7 @@ impl IntoResponse for Failure {
         };
         let mut response = respond(problem);
         if is_from_replica {
-            response.extensions_mut().insert(crate::refusal::FromReplica);
+            response.extensions_mut().insert(FromReplica);
         }
         response
     }
@@ -382,3 +385,7 @@ pub(crate) fn vms(count: u32) -> String {
 fn short(version: &Blake3) -> String {
     format!("{}…", version.short())
 }
+
+/// Marks an answer that a newer state could make false.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FromReplica;

@@ -1,7 +1,7 @@
 //! Problems for commands that the cluster rejected. A reject has ids; people get names.
 
 use super::{Names, short, vms};
-use crate::conditional::IfMatch;
+use crate::problem::FOREIGN_TAG;
 use waifud_api::problem::{Problem, ProblemCode};
 use waifud_common::nearest::nearest;
 use waifud_model::{
@@ -263,7 +263,7 @@ fn peers(reject: &Reject) -> Problem {
 
 /// The generation that a request was made for.
 fn asked_for(generation: Generation) -> String {
-    if generation == IfMatch::FOREIGN { "another object".to_owned() } else { generation.to_string() }
+    if generation == FOREIGN_TAG { "another object".to_owned() } else { generation.to_string() }
 }
 
 fn amount(resource: Resource, n: u64) -> String {

@@ -3,15 +3,12 @@
 
 use crate::{
     app::App,
-    caller::VmOperator,
+    auth::roles::VmOperator,
     console::{self, Place, Reader, pass_whole},
-    extract::Query,
-    idempotency,
-    lookup::look_up,
     ops::{agent, console_open},
     problem::Failure,
+    request::{extract::Query, idempotency, lookup::look_up, vm_ref::VmRef},
     view,
-    vm_ref::VmRef,
 };
 use axum::{
     body::{Body, to_bytes},

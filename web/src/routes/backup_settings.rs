@@ -1,18 +1,20 @@
 //! The targets and schedules of backups, and who is notified of failures.
 
-use super::answer::{changed, gone, uncached, with_warning};
 use crate::{
     app::App,
-    caller::{Admin, Operator, WholeViewer},
-    extract::{Path, Query},
-    idempotency::{Keyed, KeyedJson},
+    auth::roles::{Admin, Operator, WholeViewer},
     ops::{
         Author, Done,
+        answer::{changed, gone, uncached, with_warning},
         backup::{self, settings},
+        owner::OwnerRequest,
         retention::{self, Kinds},
     },
-    owner::OwnerRequest,
     problem::Failure,
+    request::{
+        extract::{Path, Query},
+        idempotency::{Keyed, KeyedJson},
+    },
     view,
 };
 use axum::{

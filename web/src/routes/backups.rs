@@ -1,23 +1,23 @@
 //! Backups: making, listing, checking, restoring and deleting them, and the files in them.
 
-use super::{
-    agent::broken_off_by,
-    answer::{changed, gone, uncached, with_warning},
-};
+use super::agent::broken_off_by;
 use crate::{
     app::App,
-    caller::{Admin, Operator, Viewer, WholeViewer},
+    auth::roles::{Admin, Operator, Viewer, WholeViewer},
     console::Reader,
-    extract::{Path, Query},
-    idempotency::Keyed,
     ops::{
         Author, Done,
+        answer::{changed, gone, uncached, with_warning},
         backup::{self, restore},
+        owner::OwnerRequest,
     },
-    owner::OwnerRequest,
     problem::Failure,
+    request::{
+        extract::{Path, Query},
+        idempotency::Keyed,
+        vm_ref::VmRef,
+    },
     view,
-    vm_ref::VmRef,
 };
 use axum::{
     Json,

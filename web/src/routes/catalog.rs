@@ -1,17 +1,19 @@
 //! `/catalog`.
 
-use super::answer::{changed, gone};
 use crate::{
     app::App,
-    caller::{Operator, Viewer},
+    auth::roles::{Operator, Viewer},
     catalog,
-    extract::{Path, Query},
-    idempotency::{Keyed, KeyedJson},
     ops::{
         Author,
+        answer::{changed, gone},
         upstream::{change, locate},
     },
     problem::Failure,
+    request::{
+        extract::{Path, Query},
+        idempotency::{Keyed, KeyedJson},
+    },
 };
 use axum::{
     Json,

@@ -1,18 +1,23 @@
 //! `/vms/{name}/cloud-init` and `/cluster/cloud-init`: the full cloud-init data. Only operators may read it, and no
 //! cache may keep it.
 
-use super::answer::{changed, tagged, uncached};
 use crate::{
     app::App,
-    caller::{Admin, Operator, VmOperator},
-    conditional::{self, IfMatch},
-    extract::{Query, Unchecked},
-    idempotency::KeyedJson,
-    lookup::look_up,
-    ops::{Author, cloud_init_set},
+    auth::roles::{Admin, Operator, VmOperator},
+    ops::{
+        Author,
+        answer::{changed, tagged, uncached},
+        cloud_init_set,
+    },
     problem::Failure,
+    request::{
+        conditional::{self, IfMatch},
+        extract::{Query, Unchecked},
+        idempotency::KeyedJson,
+        lookup::look_up,
+        vm_ref::VmRef,
+    },
     view,
-    vm_ref::VmRef,
 };
 use axum::{
     Json,

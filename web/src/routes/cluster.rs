@@ -1,14 +1,19 @@
 //! `/cluster` and its join tokens.
 
-use super::answer::{changed, gone, part};
 use crate::{
     app::App,
-    caller::{Admin, Viewer},
-    extract::{Path, Query},
-    finder::Finder,
-    idempotency::{Keyed, KeyedJson},
-    ops::{Author, https_ca_change, join_token_create, level_raise, node_ca_replace, token_change},
+    auth::roles::{Admin, Viewer},
+    ops::{
+        Author,
+        answer::{changed, gone, part},
+        https_ca_change, join_token_create, level_raise, node_ca_replace, token_change,
+    },
+    ports::finder::Finder,
     problem::Failure,
+    request::{
+        extract::{Path, Query},
+        idempotency::{Keyed, KeyedJson},
+    },
     view,
 };
 use axum::{

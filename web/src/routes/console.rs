@@ -2,12 +2,13 @@
 
 use crate::{
     app::App,
-    caller::VmOperator,
-    console::{self, HYPERVISOR_WITHIN, Place, Reader, Viewer, pass_on},
-    extract::Query,
+    auth::roles::VmOperator,
+    console::{self, HYPERVISOR_WITHIN, Place, Reader, pass_on},
     ops::console_open,
+    ports::ConsoleError,
+    ports::Viewer,
     problem::Failure,
-    vm_ref::VmRef,
+    request::{extract::Query, vm_ref::VmRef},
 };
 use axum::{
     body::Body,
@@ -121,7 +122,7 @@ pub(super) async fn logs(
     Ok((headers, Body::from_stream(bytes)).into_response())
 }
 
-async fn opened<T>(vm: &VmName, opening: impl Future<Output = Result<T, console::ConsoleError>>) -> Result<T, Failure> {
+async fn opened<T>(vm: &VmName, opening: impl Future<Output = Result<T, ConsoleError>>) -> Result<T, Failure> {
     let opened = tokio::time::timeout(HYPERVISOR_WITHIN, opening).await;
-    opened.unwrap_or(Err(console::ConsoleError::Silent)).map_err(|error| Failure::Console { vm: vm.clone(), error })
+    opened.unwrap_or(Err(ConsoleError::Silent)).map_err(|error| Failure::Console { vm: vm.clone(), error })
 }

@@ -2,14 +2,16 @@
 
 use crate::{
     app::App,
-    caller::{Admin, Operator, Viewer, WholeViewer},
-    extract::{Pair, Query},
-    idempotency::Keyed,
+    auth::roles::{Admin, Operator, Viewer, WholeViewer},
     ops::{Author, disk_attach, disk_delete, vm_adopt, vm_undelete},
-    owner::HOPS,
     problem::Failure,
+    request::{
+        extract::{Pair, Query},
+        forward::HOPS,
+        idempotency::Keyed,
+        vm_ref::VmRef,
+    },
     view,
-    vm_ref::VmRef,
 };
 use axum::{Json, extract::State, response::Response};
 use http::{HeaderMap, StatusCode, Uri};
@@ -105,5 +107,5 @@ pub(super) async fn adopt(
     name: VmRef,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(super::vm_changed(StatusCode::OK, vm_adopt::run(&app, &Author::new(caller, key), name).await?))
+    Ok(crate::ops::answer::vm_changed(StatusCode::OK, vm_adopt::run(&app, &Author::new(caller, key), name).await?))
 }

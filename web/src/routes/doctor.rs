@@ -3,12 +3,11 @@
 
 use crate::{
     app::App,
-    caller::{Caller, Viewer},
-    extract::Path,
-    lookup::look_up,
+    auth::roles::Viewer,
+    caller::Caller,
     ops::{backup, retention, upstream::refresh},
-    owner::at_node,
     problem::Failure,
+    request::{extract::Path, forward::at_node, lookup::look_up},
     view,
 };
 use axum::{

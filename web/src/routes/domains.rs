@@ -1,18 +1,24 @@
 //! `/domains`, and the routes by which a VM or one of its disks leaves.
 
-use super::answer::{changed, vm_changed};
 use crate::{
     app::App,
-    caller::{Admin, Operator},
-    conditional::IfMatch,
-    extract::{Pair, Query},
-    idempotency::Keyed,
-    lookup::look_up,
-    ops::{Author, domains},
-    owner::{OwnerRequest, WHILE_ALIVE, at_node},
+    auth::roles::{Admin, Operator},
+    ops::{
+        Author,
+        answer::{changed, vm_changed},
+        domains,
+        owner::OwnerRequest,
+    },
     problem::Failure,
+    request::{
+        conditional::IfMatch,
+        extract::{Pair, Query},
+        forward::{WHILE_ALIVE, at_node},
+        idempotency::Keyed,
+        lookup::look_up,
+        vm_ref::{VmPart, VmRef},
+    },
     view,
-    vm_ref::{VmPart, VmRef},
 };
 use axum::{
     Json,

@@ -1,11 +1,12 @@
 //! `/events` as a list or a live stream, `/history` and `/audit`.
 
+use super::sse;
 use crate::{
     app::App,
-    caller::{Admin, Caller, Viewer},
-    extract::{ObjectPath, Query},
+    auth::roles::{Admin, Viewer},
+    caller::Caller,
     problem::{Failure, Missing},
-    sse,
+    request::extract::{ObjectPath, Query},
     view::{self, DocumentAccess, EventNames},
 };
 use axum::{

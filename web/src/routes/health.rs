@@ -1,14 +1,11 @@
 //! Routes for monitoring: liveness, readiness and metrics.
 
+use super::cluster_metrics;
 use crate::{
-    app::App,
-    caller::Viewer,
-    cluster_metrics,
-    exposition::Exposition,
-    extract::Query,
-    metrics,
+    app::{App, exposition::Exposition, metrics, quorum_status},
+    auth::roles::Viewer,
     problem::{self, Failure},
-    quorum_status,
+    request::extract::Query,
     view::{self, VmList},
 };
 use axum::{

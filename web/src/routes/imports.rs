@@ -1,18 +1,17 @@
 //! `/imports`: VMs from the disk files of other hypervisors.
 
-use super::{
-    answer::vm_changed,
-    templates::{is_bytes, upload},
-};
+use super::templates::{is_bytes, upload};
 use crate::{
-    app::App,
-    caller::Operator,
-    idempotency::{self, KeyedJson},
-    ops::{Author, vm_import},
-    owner::{self, HOPS, WHILE_ALIVE},
+    app::{App, request_id},
+    auth::roles::Operator,
+    ops::{Author, answer::vm_changed, vm_import},
     ports::{DiskBlock, DiskBlocks, Upload},
     problem::Failure,
-    request_id,
+    request::forward::send_to,
+    request::{
+        forward::{HOPS, WHILE_ALIVE},
+        idempotency::{self, KeyedJson},
+    },
 };
 use axum::{
     Json,
@@ -98,7 +97,7 @@ pub(super) async fn import(
         *request.method_mut() = parts.method;
         *request.uri_mut() = http::Uri::from_static(paths::IMPORTS);
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(OCTET_STREAM));
-        let answer = owner::send_to(&app, &caller, &plan.owner, request, &parts.headers, WHILE_ALIVE).await;
+        let answer = send_to(&app, &caller, &plan.owner, request, &parts.headers, WHILE_ALIVE).await;
         // A body that the client does not finish is not the owner's fault.
         return answer.map_err(|failure| if is_broken_off.load(Relaxed) { Failure::BrokenOff } else { failure });
     }

@@ -4,12 +4,12 @@
 //! Handlers decide nothing themselves. The required role is an argument type, so a handler cannot forget to check it.
 
 mod agent;
-mod answer;
 mod backup_settings;
 mod backups;
 mod catalog;
 mod cloud_init;
 mod cluster;
+pub(crate) mod cluster_metrics;
 mod console;
 mod describe;
 mod disks;
@@ -17,13 +17,16 @@ mod doctor;
 mod domains;
 mod events;
 mod health;
+mod if_match;
 mod imports;
 mod net;
 mod nodes;
 mod openapi;
+pub(crate) mod panel;
 mod schema;
 mod session;
 mod snapshots;
+pub(crate) mod sse;
 mod tasks;
 mod templates;
 mod tokens;
@@ -31,9 +34,11 @@ mod usage;
 mod vm_verbs;
 mod vms;
 
-pub(crate) use answer::vm_changed;
-
-use crate::{app::App, conditional, freshness, layers, refusal, view::VmList};
+use crate::{
+    app::App,
+    request::{conditional, freshness, layers, refusal},
+    view::VmList,
+};
 use axum::{Router, extract::DefaultBodyLimit, middleware::from_fn, middleware::from_fn_with_state};
 use std::sync::Arc;
 use utoipa::OpenApi as _;
@@ -163,7 +168,7 @@ pub(crate) fn router(app: App) -> Router {
         .layer(axum::Extension(schema::Apply::default()))
         .layer(axum::Extension(Arc::new(VmList::default())))
         .layer(from_fn(conditional::for_first_release))
-        .fallback(crate::panel::serve)
+        .fallback(panel::serve)
         .layer(from_fn_with_state(app.clone(), layers::observed))
         .with_state(app)
 }

@@ -1,14 +1,19 @@
 //! `/net`: subnets, the mesh, and the peers (outside machines that may reach the guests).
 
-use super::answer::{changed, gone, located, part, shown, tagged};
 use crate::{
     app::App,
-    caller::{Admin, Viewer},
-    conditional::IfRevision,
-    extract::{Path, Query},
-    idempotency::{Keyed, KeyedJson},
-    ops::{Author, net_peer_change},
+    auth::roles::{Admin, Viewer},
+    ops::{
+        Author,
+        answer::{changed, gone, located, part, shown, tagged},
+        net_peer_change,
+    },
     problem::Failure,
+    request::{
+        conditional::IfRevision,
+        extract::{Path, Query},
+        idempotency::{Keyed, KeyedJson},
+    },
     view,
 };
 use axum::{

@@ -1,16 +1,21 @@
 //! `/nodes`.
 
-use super::answer::{changed, gone, part, shown, tagged};
 use crate::{
     app::App,
-    caller::{Admin, Viewer},
-    conditional::{IfRevision, Revision},
-    extract::{Path, Query},
-    idempotency::{Keyed, KeyedPatch},
-    lookup::look_up_newest,
-    merge_patch::without,
-    ops::{Author, Done, node_change},
+    auth::roles::{Admin, Viewer},
+    ops::{
+        Author, Done,
+        answer::{changed, gone, part, shown, tagged},
+        node_change,
+    },
     problem::Failure,
+    request::{
+        conditional::{IfRevision, Revision},
+        extract::{Path, Query},
+        idempotency::{Keyed, KeyedPatch},
+        lookup::look_up_newest,
+        merge_patch::without,
+    },
     view,
 };
 use axum::{

@@ -1,7 +1,7 @@
 //! The OpenAPI document, generated from the handlers.
 
 use super::describe;
-use crate::{caller::Viewer, problem::Failure};
+use crate::{auth::roles::Viewer, problem::Failure};
 use axum::{Extension, response::IntoResponse};
 use bytes::Bytes;
 use http::header;

@@ -1,6 +1,6 @@
 //! `/schema/…`: JSON Schemas of files that users write.
 
-use crate::caller::Viewer;
+use crate::auth::roles::Viewer;
 use axum::{Extension, response::IntoResponse};
 use bytes::Bytes;
 use http::header;

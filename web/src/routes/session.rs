@@ -1,13 +1,15 @@
 //! `/session`: who the caller is, and signing a browser in and out.
 
-use super::answer::{changed, warned};
 use crate::{
     app::App,
-    caller::Viewer,
-    cookie,
-    idempotency::{Keyed, KeyedJson},
-    ops::{Author, session},
+    auth::{cookie, roles::Viewer},
+    ops::{
+        Author,
+        answer::{changed, warned},
+        session,
+    },
     problem::Failure,
+    request::idempotency::{Keyed, KeyedJson},
 };
 use axum::{
     Json,

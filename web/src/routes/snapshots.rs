@@ -1,20 +1,22 @@
 //! Snapshots, their schedules, and copies.
 
-use super::answer::{changed, vm_changed, warned, with_warning};
 use crate::{
     app::App,
-    caller::{Operator, Viewer, VmOperator},
-    conditional::IfMatch,
-    extract::{Path, Query},
-    idempotency::{Keyed, KeyedJson},
+    auth::roles::{Operator, Viewer, VmOperator},
     ops::{
         Author,
+        answer::{changed, vm_changed, warned, with_warning},
+        owner::OwnerRequest,
         retention::{self, Kinds},
         schedules, snapshots, vm_copy,
     },
-    owner::OwnerRequest,
     problem::Failure,
-    vm_ref::{VmPart, VmRef},
+    request::{
+        conditional::IfMatch,
+        extract::{Path, Query},
+        idempotency::{Keyed, KeyedJson},
+        vm_ref::{VmPart, VmRef},
+    },
 };
 use axum::{
     Json,

@@ -1,14 +1,14 @@
 //! `/tasks`.
 
-use super::answer::gone;
 use crate::{
     app::App,
-    caller::{Operator, Viewer},
-    extract::{Path, Query},
-    idempotency::Keyed,
-    ops::{Author, Done, upstream::change},
-    owner::OwnerRequest,
+    auth::roles::{Operator, Viewer},
+    ops::{Author, Done, answer::gone, owner::OwnerRequest, upstream::change},
     problem::{Failure, Missing},
+    request::{
+        extract::{Path, Query},
+        idempotency::Keyed,
+    },
     view,
 };
 use axum::{

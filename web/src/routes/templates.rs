@@ -1,16 +1,20 @@
 //! `/templates`.
 
-use super::answer::{changed, gone, part, shown};
 use crate::{
-    app::App,
-    caller::{Operator, Viewer},
-    conditional::IfRevision,
-    extract::{Path, Query},
-    idempotency::{self, Keyed, KeyedJson},
-    ops::{Author, template_add, template_change, template_delete, upstream},
+    app::{App, request_id::detached},
+    auth::roles::{Operator, Viewer},
+    ops::{
+        Author,
+        answer::{changed, gone, part, shown},
+        template_add, template_change, template_delete, upstream,
+    },
     ports::Upload,
     problem::Failure,
-    request_id::detached,
+    request::{
+        conditional::IfRevision,
+        extract::{Path, Query},
+        idempotency::{self, Keyed, KeyedJson},
+    },
     view,
 };
 use axum::{

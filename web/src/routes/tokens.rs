@@ -1,13 +1,18 @@
 //! `/tokens`: API tokens.
 
-use super::answer::{changed, gone, part, warned};
 use crate::{
     app::App,
-    caller::Admin,
-    extract::{Path, Query},
-    idempotency::{Keyed, KeyedJson},
-    ops::{Author, token_change},
+    auth::roles::Admin,
+    ops::{
+        Author,
+        answer::{changed, gone, part, warned},
+        token_change,
+    },
     problem::Failure,
+    request::{
+        extract::{Path, Query},
+        idempotency::{Keyed, KeyedJson},
+    },
     view,
 };
 use axum::{extract::State, response::Response};

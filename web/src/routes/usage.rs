@@ -1,6 +1,6 @@
 //! `/vms/{name}/usage`: the last hour of a guest.
 
-use crate::{app::App, caller::Viewer, owner::OwnerRequest, problem::Failure, vm_ref::VmRef};
+use crate::{app::App, auth::roles::Viewer, ops::owner::OwnerRequest, problem::Failure, request::vm_ref::VmRef};
 use axum::{
     Json,
     response::{IntoResponse as _, Response},

@@ -1,23 +1,26 @@
 //! `/vms/{name}/…`: operations on an existing VM.
 
-use super::answer::{tagged, vm_changed, vm_unchanged, warned, with_warning};
 use crate::{
     app::App,
-    caller::VmOperator,
-    conditional::{self, IfMatch},
-    extract::Query,
-    idempotency::{Keyed, KeyedJson, KeyedPatch},
-    lookup::look_up_newest,
-    merge_patch::without,
+    auth::roles::VmOperator,
     ops::{
-        Author, domains,
+        Author,
+        answer::{tagged, vm_changed, vm_unchanged, warned, with_warning},
+        domains,
         retention::{self, Kinds},
         vm_change,
         vm_power::{self, PowerChange, Powered},
     },
     problem::Failure,
+    request::{
+        conditional::{self, IfMatch},
+        extract::Query,
+        idempotency::{Keyed, KeyedJson, KeyedPatch},
+        lookup::look_up_newest,
+        merge_patch::without,
+        vm_ref::VmRef,
+    },
     view,
-    vm_ref::VmRef,
 };
 use axum::{
     Json,

@@ -1,18 +1,22 @@
 //! `/vms`: list, create and show VMs.
 
-use super::answer::{changed, located, part, shown, tagged};
 use crate::{
     app::App,
-    caller::{Viewer, VmOperator},
-    conditional,
-    extract::{Query, Unchecked},
-    idempotency::{KeyedJson, KeyedVm},
-    lookup::look_up,
-    ops::{Author, vm_create},
-    owner,
+    auth::roles::{Viewer, VmOperator},
+    ops::{
+        Author,
+        answer::{changed, located, part, shown, tagged},
+        owner, vm_create,
+    },
     problem::Failure,
+    request::{
+        conditional,
+        extract::{Query, Unchecked},
+        idempotency::{KeyedJson, KeyedVm},
+        lookup::look_up,
+        vm_ref::VmRef,
+    },
     view::{self, VmList},
-    vm_ref::VmRef,
 };
 use axum::{
     Extension, Json,

@@ -4,9 +4,9 @@
 
 use super::diverged::{diverged, former_members};
 use crate::{
+    app::quorum_status::QuorumStatus,
     ports::{NodeSeen, Observed},
     problem::{self, AFTER_REMOVAL, REJOIN},
-    quorum_status::QuorumStatus,
 };
 use std::collections::BTreeMap;
 use waifud_api::{cluster::Advice, time::Time};

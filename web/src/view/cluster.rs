@@ -1,7 +1,11 @@
 //! The status of the cluster as a whole, with advice.
 
 use super::advice::advice;
-use crate::{digest::DigestCache, ports::Observed, problem::Failure, quorum_status};
+use crate::{
+    app::{digest::DigestCache, quorum_status},
+    ports::Observed,
+    problem::Failure,
+};
 use sha2::{Digest as _, Sha256};
 use waifud_api::cluster::{Advice, CaFingerprint, ClusterStatus, HttpsCas, Member};
 use waifud_consensus::{Handle, Status};

@@ -1,7 +1,7 @@
 //! The disks of all nodes. Each node knows only its own disks, so the others are asked. A silent node does not delay
 //! the answer.
 
-use crate::{app::App, caller::Caller, owner::list_of, problem::Failure};
+use crate::{app::App, caller::Caller, problem::Failure, request::forward::list_of};
 use futures::future::join_all;
 use waifud_api::{
     disk::{HostDisk, HostDisks},

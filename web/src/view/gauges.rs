@@ -1,7 +1,11 @@
 //! Computes the gauges for `/metrics` from the state at the time of the scrape.
 
 use super::list::VmList;
-use crate::{app::App, metrics::Gauges, problem::Failure, quorum_status, view};
+use crate::{
+    app::{App, metrics::Gauges, quorum_status},
+    problem::Failure,
+    view,
+};
 use std::collections::BTreeMap;
 use waifud_consensus::Role;
 use waifud_model::{

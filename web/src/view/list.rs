@@ -15,7 +15,7 @@ use super::{
     event::DocumentAccess,
     vm::{merge_brief, node_names},
 };
-use crate::{caller::Caller, conditional::Whole, ports::Observed, problem::Failure};
+use crate::{caller::Caller, ports::Observed, problem::Failure, request::conditional::Whole};
 use bytes::Bytes;
 use serde::Serializer as _;
 use std::{collections::BTreeMap, sync::Arc};

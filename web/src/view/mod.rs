@@ -20,7 +20,7 @@ mod net;
 mod node;
 pub(crate) mod task;
 mod template;
-mod token;
+pub(crate) mod token;
 mod vm;
 
 pub use backup::apply_document;

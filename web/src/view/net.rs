@@ -1,8 +1,8 @@
 //! The network: subnets, the nodes' mesh endpoints, and the peers (outside machines that may reach the guests).
 
 use crate::{
-    conditional::Revision,
     problem::{Failure, Missing},
+    request::conditional::Revision,
 };
 use std::net::SocketAddr;
 use waifud_api::net as wire;

@@ -1,10 +1,9 @@
 //! Nodes: the record, the capacity allocated to VMs, and the observed state.
 
 use crate::{
-    app::App,
-    conditional::Revision,
+    app::{App, quorum_status},
     problem::{Failure, Missing},
-    quorum_status,
+    request::conditional::Revision,
 };
 use waifud_api::node::{self as wire, Resources};
 use waifud_common::nearest::nearest;

@@ -2,7 +2,7 @@
 //! the state, because it continues on another node if its own dies.
 
 use super::actor_text;
-use crate::{app::App, caller::Caller, owner::list_of, problem::Failure};
+use crate::{app::App, caller::Caller, problem::Failure, request::forward::list_of};
 use futures::future::join_all;
 use waifud_api::{
     paths,

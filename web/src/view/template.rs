@@ -1,10 +1,10 @@
 //! Templates: their versions, the nodes that have the images, and the lookup of a version by selector.
 
 use crate::{
-    conditional::Revision,
+    catalog::public_url::public_url,
     ports::Observed,
     problem::{Failure, Missing},
-    public_url::public_url,
+    request::conditional::Revision,
 };
 use std::collections::BTreeMap;
 use waifud_api::template::{self as wire, TemplateSelector, VersionPrefix};

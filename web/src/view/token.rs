@@ -3,7 +3,9 @@
 use crate::problem::Failure;
 use waifud_api::token as wire;
 use waifud_consensus::Handle;
+use waifud_consensus::state::{self, View};
 use waifud_model::token::{ApiToken, JoinToken};
+use waifud_model::{command::Actor, time::Timestamp};
 
 /// All join tokens, by id.
 pub(crate) async fn join_tokens(consensus: &Handle) -> Result<Vec<wire::JoinToken>, Failure> {
@@ -43,5 +45,16 @@ pub(crate) fn api_token(token: &ApiToken) -> wire::ApiToken {
         max_cpus: quota.cpus,
         max_memory: quota.memory,
         max_disk: quota.disk,
+    }
+}
+
+/// True if the reader still has permission, which is checked repeatedly while a stream is open. Revoking a token is an
+/// event, so it ends the stream immediately.
+pub(crate) fn may_look(view: &View<'_>, reader: &Actor, now: Timestamp) -> Result<bool, state::ReadError> {
+    match reader {
+        Actor::Token(id) => {
+            Ok(view.api_token(*id)?.is_some_and(|token| token.expires_at.is_none_or(|until| now < until)))
+        }
+        Actor::Local { .. } | Actor::Node(_) => Ok(true),
     }
 }

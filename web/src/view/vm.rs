@@ -3,7 +3,7 @@
 use crate::{
     ports::{NodeSeen, Observed},
     problem::Missing,
-    vm_ref::VmRef,
+    request::vm_ref::VmRef,
 };
 use std::collections::BTreeMap;
 use waifud_api::{

@@ -21,7 +21,7 @@ use waifud_model::{
     time::Timestamp,
     token::Role,
 };
-use waifud_web::{Caller, console::AgentError};
+use waifud_web::{Caller, ports::AgentError};
 
 /// Three nodes, with vm-0 on n1, vm-1 on n2 and vm-2 on n3.
 async fn start() -> Cluster {

@@ -20,7 +20,7 @@ use waifud_model::{
     template::ImageFormat,
     vm::Mac,
 };
-use waifud_web::console::ToViewer;
+use waifud_web::ports::ToViewer;
 
 const SOON: Duration = Duration::from_secs(20);
 

@@ -1,19 +1,16 @@
 //! Gives the web crate the ports to this node.
 
 use super::{BUILD, LocalNode};
-use crate::config::Config;
-use crate::daemon::{
-    agent_ports::NodeAgents,
-    console_ports::GuestConsoles,
+use crate::{
+    cluster::{https_ca::NewCas, join_handler::JoinTokenEncoder, peer_http::PeerForwarder},
+    config::Config,
+    daemon::ports::{
+        agents::NodeAgents, consoles::GuestConsoles, disks::NodeDisks, observer::GossipObserver,
+        reconcile::NodeReconciler, unused_disks::UnusedDisks,
+    },
     doctor::NodeDoctor,
-    host_disks::NodeDisks,
-    https_ca::NewCas,
-    image_ports::WebImages,
-    join_handler::JoinTokenEncoder,
-    observer::GossipObserver,
-    peer_http::PeerForwarder,
-    random::SystemRandom,
-    reconcile_ports::{NodeReconciler, UnusedDisks},
+    host::random::SystemRandom,
+    images::WebImages,
 };
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;

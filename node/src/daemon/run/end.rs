@@ -1,7 +1,7 @@
 //! Waits for the end of the daemon's run.
 
 use super::RunError;
-use crate::daemon::membership::MemberState;
+use crate::cluster::membership::MemberState;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -1,11 +1,10 @@
 //! Why the daemon could not start, or had to stop.
 
 use crate::{
-    daemon::{
-        guest_services::GuestServicesError, https::HttpsError, listen::ListenError, recover::RecoverError,
-        workload::WorkloadError,
-    },
+    cluster::recover::RecoverError,
+    daemon::{guest_services::GuestServicesError, workload::WorkloadError},
     facts::FactsError,
+    listeners::{https::HttpsError, listen::ListenError},
 };
 use std::{io, path::PathBuf};
 use waifud_consensus::StartError;

@@ -1,6 +1,6 @@
 //! Translates the configuration into the settings of the image store.
 
-use crate::{config::Config, daemon::layout::Layout};
+use crate::{config::Config, host::layout::Layout};
 use waifud_model::size::ByteSize;
 use waifud_storage::images::{AddressPolicy, DownloadSettings, Limits, StoreSettings};
 

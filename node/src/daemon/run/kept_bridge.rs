@@ -3,7 +3,7 @@
 //! Packet filters, routes and the services for guests all name the bridge, so the whole daemon must use the one that
 //! the guests are on. The doctor reports the setting that waits.
 
-use crate::{daemon::doctor::Probe, net};
+use crate::{doctor::Probe, net};
 use async_trait::async_trait;
 use std::sync::Arc;
 use waifud_api::doctor::{Check, Finding};

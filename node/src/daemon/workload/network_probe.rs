@@ -2,7 +2,7 @@
 //! and packet filters of other programs that drop packets of guests.
 
 use crate::{
-    daemon::doctor::Probe,
+    doctor::Probe,
     net::{LibvirtNetwork, NetworkError, OtherFirewall},
 };
 use async_trait::async_trait;

@@ -10,7 +10,7 @@ use super::{
     propose::{self, Author, Done},
     vm_change::about,
 };
-use crate::{app::App, caller::Caller, lookup::look_up, ports::BackupsError, problem::Failure, view};
+use crate::{app::App, caller::Caller, ports::BackupsError, problem::Failure, request::lookup::look_up, view};
 use waifud_api::backup as wire;
 use waifud_model::{
     backup::{Backup, BackupCommand, Target, short_id},

@@ -3,12 +3,11 @@
 use super::{commit, target};
 use crate::{
     app::App,
-    lookup::look_up_newest,
     ops::{Author, Done, vm_change},
     ports::{BackupsError, WantedRepository, draw},
     problem::Failure,
+    request::{lookup::look_up_newest, vm_ref::VmRef},
     view,
-    vm_ref::VmRef,
 };
 use http::HeaderMap;
 use waifud_api::backup::{self as wire, BackupTargetSet, MailSettings, NotifySettings};

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     app::App,
-    catalog::location::file_name,
+    catalog::{location::file_name, public_url::public_url},
     ops::{
         Author, Done, propose,
         template_add::{self, NewImage},
@@ -14,7 +14,6 @@ use crate::{
     },
     ports::{ImportError, draw},
     problem::Failure,
-    public_url::public_url,
 };
 use std::{num::NonZeroU32, pin::pin, time::Duration};
 use tokio::{sync::watch, time::sleep};

@@ -2,9 +2,11 @@
 
 use crate::{
     app::App,
-    catalog::location::{file_name, newest, split, sums_url},
+    catalog::{
+        location::{file_name, newest, split, sums_url},
+        public_url::public_url,
+    },
     ports::ImportError,
-    public_url::public_url,
 };
 use waifud_api::catalog::CatalogCheck;
 use waifud_model::{

@@ -11,7 +11,6 @@ use crate::{
     problem::Failure,
     view,
 };
-use std::{collections::BTreeMap, path::PathBuf, sync::Mutex, time::Duration};
 use waifud_api::{
     doctor::{Check, Finding},
     template::{self as wire, Refreshed},
@@ -22,25 +21,6 @@ use waifud_model::{
     reject::Reject,
     template::{DownloadJob, Followed, GuestSystem, RemoteFile, Upstream},
 };
-
-/// A node's settings for the catalog and for refreshes, and what it remembers of them.
-#[derive(Debug)]
-pub struct Upstreams {
-    pub(crate) catalog: Option<PathBuf>,
-    pub(super) every: Duration,
-    /// Why the last scheduled refresh failed, unless one has succeeded since.
-    pub(super) failures: Mutex<BTreeMap<TemplateName, String>>,
-    /// Files that got a new validator without new content. They would otherwise be downloaded at every refresh.
-    touched: Mutex<BTreeMap<TemplateName, Followed>>,
-}
-
-impl Upstreams {
-    /// With the node's own file of catalog entries, and the time between two refreshes.
-    #[must_use]
-    pub fn new(catalog: Option<PathBuf>, every: Duration) -> Self {
-        Self { catalog, every, failures: Mutex::default(), touched: Mutex::default() }
-    }
-}
 
 /// Refreshes a template.
 pub(crate) async fn run(app: &App, author: &Author, template: TemplateName) -> Result<Done<Refreshed>, Failure> {

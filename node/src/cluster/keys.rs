@@ -1,0 +1,19 @@
+//! The gossip keys under which a node tells the others about itself.
+
+/// The gossip key for the time when a node started, in milliseconds since the epoch.
+pub(crate) const STARTED: &str = "node/started";
+
+/// The gossip key for the version that a node runs.
+pub(crate) const VERSION: &str = "node/version";
+
+/// The gossip key for the feature level that a node knows, and since when. Nodes of the first release do not publish it.
+pub(crate) const LEVEL: &str = "node/level";
+
+/// The gossip key for how far a node has applied the log.
+pub(crate) const APPLIED: &str = "node/applied";
+
+/// The gossip key for the reason why a node has stopped taking part in the consensus.
+pub(crate) const HALTED: &str = "node/halted";
+
+/// The gossip key for how many bytes of images a node can still store.
+pub(crate) const IMAGE_ROOM: &str = "node/image-room";

@@ -1,0 +1,24 @@
+//! The feature level of this build, and since when this node runs a build with that level.
+//!
+//! The cluster's level rises automatically after all nodes have run such a build for a while. Until then an upgrade can be undone.
+
+use crate::host::{clock, layout::ClusterDir};
+use std::{fs, io};
+use waifud_common::files;
+use waifud_model::level;
+use waifud_web::ports::KnownLevel;
+
+/// Returns the time recorded when this node first ran a build of this level. Records it if this is the first time.
+///
+/// # Errors
+/// If it cannot be written.
+pub(crate) fn known(cluster: &ClusterDir) -> io::Result<KnownLevel> {
+    let path = cluster.level();
+    let noted = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
+    if let Some(noted) = noted.filter(|noted: &KnownLevel| noted.level == level::NEWEST) {
+        return Ok(noted);
+    }
+    let now = KnownLevel { level: level::NEWEST, since: clock::now() };
+    files::replace(&path, now.to_string().as_bytes())?;
+    Ok(now)
+}

@@ -1,0 +1,184 @@
+//! Finds members that joined while this node was off.
+//!
+//! A node that returns only knows the members from before it stopped. If one that joined since is the leader, this node refuses it and
+//! never receives the log that would introduce it. So when a node with a certificate of the cluster's CA is refused, this node asks the
+//! members that it knows for the current list, over their authenticated links. Such a certificate alone must not be enough: removed nodes
+//! keep theirs, and they had access to the CA's key. A refused certificate of an unknown CA causes the same question,
+//! because the cluster may have replaced its CA.
+//!
+//! If all known members were replaced, there is none left to ask. Then a person vouches for the new ones with a join token of theirs:
+//! `waifud join` writes the list that it received to a file.
+//!
+//! In: refused nodes, answers of members, that file. Out: [`Peers::introduce`].
+
+use super::{
+    history::{EPOCH, NO_EPOCH},
+    membership,
+    peer_http::PeerForwarder,
+};
+use axum::body::Body;
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use http::Request;
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use waifud_api::{headers::APPLIED, node::Node, paths};
+use waifud_gossip::{Peer, PeerTable, membership::Gossip, peers::Peers};
+use waifud_model::{command::Actor, ids::NodeId, scope::Scope, token::Role};
+use waifud_web::{caller::Caller, ports::Forwarder as _};
+
+/// Delay before asking. A replica that is only a moment behind learns of a new member by itself.
+const SETTLE: Duration = Duration::from_millis(300);
+/// How often to check for the file of `waifud join`, and how long the file is valid.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+const VOUCHED: Duration = Duration::from_secs(60 * 60);
+/// How long the replica may take to catch up before the members in the file are introduced again.
+const CATCH_UP: Duration = Duration::from_secs(60);
+/// Time limit for the answer of one member.
+const ANSWER: Duration = Duration::from_secs(3);
+/// Maximum size of a list of nodes.
+const LIST_MAX: usize = 16 << 20;
+/// Delay between two rounds of requests.
+const AGAIN: Duration = Duration::from_secs(2);
+/// The longest delay between rounds without a new result: removed nodes keep trying to connect as long as they run.
+const AGAIN_MAX: Duration = Duration::from_secs(60);
+
+/// Where `waifud join` writes the list of members on a machine that is a member already.
+pub(crate) fn file(cluster: &Path) -> PathBuf {
+    cluster.join("introduction")
+}
+
+/// Looks for new members when unknown nodes are refused, or when `file` appears. Ends with `stop`.
+pub(crate) async fn search(gossip: Gossip, file: PathBuf, stop: CancellationToken) {
+    let peers = gossip.peers();
+    let mut unknown_nodes = peers.unknown_nodes();
+    let mut pause = AGAIN;
+    let meeting = async {
+        loop {
+            let has_unknown_ca = tokio::select! {
+                refused = unknown_nodes.wait_for(|unknown_nodes| !unknown_nodes.is_empty()) => match refused {
+                    Ok(_) => false,
+                    // The endpoint is gone.
+                    Err(_) => return,
+                },
+                () = peers.refused_unknown_ca() => true,
+            };
+            tokio::time::sleep(SETTLE).await;
+            if unknown_nodes.borrow_and_update().is_empty() && !has_unknown_ca {
+                continue;
+            }
+            if let Some(members) = members_from_join(&file) {
+                if introduce(peers, members).await {
+                    forget(&file);
+                }
+                continue;
+            }
+            if let Some(members) = newest(&gossip).await {
+                peers.introduce(members);
+            }
+            pause =
+                if unknown_nodes.borrow().is_empty() && !has_unknown_ca { AGAIN } else { (pause * 2).min(AGAIN_MAX) };
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                // Both start another round at once. If the endpoint is gone, that round ends the loop.
+                _ = unknown_nodes.changed() => {}
+                () = appears(&file) => {}
+            }
+        }
+    };
+    stop.run_until_cancelled(meeting).await;
+}
+
+async fn appears(file: &Path) {
+    while !file.exists() {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// The members in the file of `waifud join`, if it is recent.
+fn members_from_join(file: &Path) -> Option<PeerTable> {
+    let age = file.metadata().ok()?.modified().ok()?.elapsed().unwrap_or_default();
+    if age > VOUCHED {
+        forget(file);
+        return None;
+    }
+    membership::read_first_table(file)
+        .inspect_err(|error| tracing::warn!(%error, file = %file.display(), "could not read the introduction"))
+        .ok()
+}
+
+/// Introduces `members`, and waits until the replica contains them. Returns false if that takes too long.
+async fn introduce(peers: &Peers, members: PeerTable) -> bool {
+    let mut table = peers.table();
+    let known = table.borrow().clone();
+    let new: Vec<NodeId> = members.keys().filter(|id| !known.contains_key(id)).copied().collect();
+    tracing::info!(unknown = new.len(), "accepting members that a join token vouches for");
+    peers.introduce(members);
+    let caught_up = table.wait_for(|table| new.iter().all(|id| table.contains_key(id)));
+    matches!(timeout(CATCH_UP, caught_up).await, Ok(Ok(_)))
+}
+
+fn forget(file: &Path) {
+    if let Err(error) = std::fs::remove_file(file) {
+        tracing::warn!(%error, file = %file.display(), "could not remove an introduction that is no longer needed");
+    }
+}
+
+/// The list of members from the one that has applied most of the log. Members with another history are not asked: they may list nodes
+/// that were removed.
+async fn newest(gossip: &Gossip) -> Option<PeerTable> {
+    let peers = gossip.peers();
+    let observations = gossip.observations().borrow().clone();
+    let history = |node: &NodeId| observations.get(node).and_then(|seen| seen.get(EPOCH)).unwrap_or("0");
+    let own = history(&peers.me());
+    let table = peers.table().borrow().clone();
+    let asked = table
+        .keys()
+        .filter(|id| **id != peers.me() && (own == NO_EPOCH || history(id) == own))
+        .map(|id| timeout(ANSWER, ask(peers, *id)));
+    let mut asked: FuturesUnordered<_> = asked.collect();
+    let mut best: Option<(u64, Vec<Node>)> = None;
+    while let Some(answer) = asked.next().await {
+        match answer {
+            Ok(Ok(answer)) if best.as_ref().is_none_or(|best| best.0 < answer.0) => best = Some(answer),
+            Ok(Err(error)) => tracing::debug!(error = &*error, "a member did not list the nodes"),
+            Ok(Ok(_)) | Err(_) => {}
+        }
+    }
+    let mut members = PeerTable::new();
+    for node in best?.1 {
+        let (id, name) = (node.id, node.name.clone());
+        if let Some(peer) = peer(peers, &table, node).await
+            && members.insert(id, peer).is_none()
+            && !table.contains_key(&id)
+        {
+            tracing::info!(node = %id, %name, "found a node that joined while this one was off");
+        }
+    }
+    Some(members)
+}
+
+/// How far `member` has applied the log, and the nodes in its state.
+async fn ask(peers: &Peers, member: NodeId) -> Result<(u64, Vec<Node>), Box<dyn std::error::Error + Send + Sync>> {
+    let caller = Caller { actor: Actor::Node(peers.me()), role: Role::Viewer, scope: Scope::default() };
+    let request = Request::get(paths::NODES).body(Body::empty())?;
+    let answer = PeerForwarder::new(peers.clone()).forward(member, &caller, request).await?;
+    let applied = answer.headers().get(APPLIED).and_then(|value| value.to_str().ok()?.parse().ok());
+    let applied = applied.ok_or_else(|| format!("{member} did not report its progress: {}", answer.status()))?;
+    let body = axum::body::to_bytes(answer.into_body(), LIST_MAX).await?;
+    Ok((applied, serde_json::from_slice(&body)?))
+}
+
+/// The data needed to connect to `node`. Older members do not list keys. Then the key is taken from the node that answers at the listed
+/// address with a certificate for this id.
+async fn peer(peers: &Peers, table: &PeerTable, node: Node) -> Option<Peer> {
+    let known = table.get(&node.id).map(|peer| peer.fingerprint);
+    let fingerprint = match node.fingerprint.or(known) {
+        Some(fingerprint) => fingerprint,
+        None => peers.key_at(node.id, node.address).await?,
+    };
+    Some(Peer { name: node.name, addr: node.address, fingerprint })
+}

@@ -1,0 +1,217 @@
+//! Watches this node's pools, and reports them to reconcile, the other nodes, the node's record and the doctor.
+
+use super::own_record::complete_record;
+use crate::{
+    doctor::Probe,
+    jobs::{Jobs, Problem},
+};
+use async_trait::async_trait;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::{sync::watch, time::sleep};
+use waifud_api::doctor::{Check, Finding};
+use waifud_common::{causes::chain, mutex::lock};
+use waifud_consensus::Handle;
+use waifud_gossip::membership::Gossip;
+use waifud_model::{
+    command::Command,
+    ids::NodeId,
+    level,
+    name::VmName,
+    node::Node,
+    size::ByteSize,
+    storage::{NodePools, PoolHealth, PoolReading, PoolRecord, StorageCommand},
+};
+use waifud_storage::volumes::{CHAIN_MAX, PoolStatus};
+use waifud_tasks::{Next, Periodic, RoundError};
+use waifud_web::ports::PoolReadings;
+
+/// The key in gossip for the readings, as JSON.
+pub(crate) const POOLS: &str = "pools";
+/// Guests must write 2.5 GiB in a second to use up half of the default reserve between two looks.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+const SWEEP_EVERY: Duration = Duration::from_mins(5);
+/// A change of less than this share of a pool's size is not published.
+const NOTABLE_SHARE: u64 = 200;
+const WARN_AT_PERCENT: u64 = 80;
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct PoolMonitor {
+    me: NodeId,
+    jobs: Arc<Jobs>,
+    consensus: Handle,
+    gossip: Gossip,
+    statuses: watch::Sender<Vec<PoolStatus>>,
+    /// What other programs have put into the datasets of deleted VMs.
+    foreign: Mutex<Vec<String>>,
+}
+
+impl PoolMonitor {
+    pub(crate) fn new(me: NodeId, jobs: Arc<Jobs>, consensus: Handle, gossip: Gossip) -> Self {
+        Self { me, jobs, consensus, gossip, statuses: watch::Sender::default(), foreign: Mutex::default() }
+    }
+
+    /// Never returns.
+    pub(crate) async fn run(self: Arc<Self>, periodic: Periodic) {
+        let this = Arc::clone(&self);
+        let mut published = PoolReadings::new();
+        let look = periodic.work("pool readings", LOOK_EVERY).run(async move || this.look(&mut published).await);
+        let this = Arc::clone(&self);
+        let sweep = periodic.work("pool sweep", SWEEP_EVERY).run(async move || {
+            let foreign = this.jobs.pools.sweep().await?;
+            *lock(&this.foreign) = foreign;
+            Ok(Next::Interval)
+        });
+        tokio::join!(look, self.keep_record(), sweep);
+    }
+
+    async fn look(&self, published: &mut PoolReadings) -> Result<Next, RoundError> {
+        let statuses = self.jobs.pools.statuses().await;
+        let reading =
+            |pool: &PoolStatus| PoolReading { health: pool.health, size: pool.room.all, free: pool.room.free };
+        let now: PoolReadings = statuses.iter().map(|pool| (pool.settings.name.clone(), reading(pool))).collect();
+        let pairs = || published.values().zip(now.values());
+        let has_changed = pairs().any(|(old, new)| old.health != new.health);
+        if has_changed {
+            self.jobs.wake_all();
+        }
+        self.statuses.send_replace(statuses);
+        if published.is_empty() || has_changed || pairs().any(|(old, new)| differs(old.free, new.free, new.size)) {
+            self.gossip.publish(POOLS, serde_json::json!(now).to_string())?;
+            *published = now;
+        }
+        Ok(Next::Interval)
+    }
+
+    async fn keep_record(&self) {
+        let mut statuses = self.statuses.subscribe();
+        statuses.mark_changed();
+        if self.consensus.applied().wait_for(|applied| applied.level >= level::SECOND).await.is_err() {
+            return;
+        }
+        while statuses.changed().await.is_ok() {
+            let lacks = |known: &Node| {
+                let pools = records(&self.statuses.borrow(), &known.pools);
+                (pools != known.pools && !pools.is_empty())
+                    .then_some(Command::Storage(StorageCommand::SetPools { node: self.me, pools }))
+            };
+            if let Err(reject) = complete_record(self.me, &self.consensus, "pools", lacks).await {
+                tracing::error!(%reject, "the cluster refused this node's pools");
+                sleep(SWEEP_EVERY).await;
+            }
+        }
+    }
+}
+
+fn differs(old: ByteSize, new: ByteSize, size: ByteSize) -> bool {
+    old.as_bytes().abs_diff(new.as_bytes()) > size.as_bytes() / NOTABLE_SHARE
+}
+
+/// What the node's record should say. An unavailable pool keeps its entry.
+fn records(statuses: &[PoolStatus], known: &NodePools) -> NodePools {
+    let record = |pool: &PoolStatus| {
+        let known = known.get(&pool.settings.name);
+        if pool.health == PoolHealth::Unavailable {
+            return known.cloned();
+        }
+        // The size of a ZFS dataset changes with the use of its neighbours.
+        let now = pool.room.all.saturating_sub(pool.reserve());
+        let capacity = known.map(|known| known.capacity).filter(|old| !differs(*old, now, now)).unwrap_or(now);
+        Some(PoolRecord {
+            kind: pool.settings.kind,
+            id: pool.id.clone(),
+            capacity,
+            chains_snapshots: pool.chains_snapshots,
+        })
+    };
+    statuses.iter().filter_map(|pool| Some((pool.settings.name.clone(), record(pool)?))).collect()
+}
+
+fn judge(pool: &PoolStatus) -> Finding {
+    let name = &pool.settings.name;
+    let used = (pool.room.all.saturating_sub(pool.room.free).as_bytes() * 100)
+        .checked_div(pool.room.all.as_bytes())
+        .unwrap_or(0);
+    let seen = format!("pool {name} is {used} % full: {} of {} are free", pool.room.free, pool.room.all);
+    let remedy = "delete snapshots or unclaimed disks (waifuctl disk list --unclaimed), move disks (waifuctl disk move), or enlarge it";
+    let problem = pool.problem.clone().unwrap_or_default();
+    let reserve = pool.reserve();
+    match pool.health {
+        PoolHealth::Unavailable => {
+            Finding::wrong(Check::Other, format!("pool {name} is unavailable"), "its VMs wait", problem)
+        }
+        PoolHealth::Full => Finding::wrong(Check::Other, seen, "its VMs are paused until there is room", remedy),
+        PoolHealth::Low => {
+            let means = format!(
+                "it takes no new disks and scheduled snapshots; at half of its reserve of {reserve}, its VMs are paused"
+            );
+            Finding::warning(Check::Other, seen, means, remedy)
+        }
+        PoolHealth::Degraded => Finding::warning(
+            Check::Other,
+            format!("pool {name} is degraded"),
+            "it may not survive another failure",
+            problem,
+        ),
+        PoolHealth::Ok if used >= WARN_AT_PERCENT => Finding::warning(
+            Check::Other,
+            seen,
+            format!("with less than {reserve} free, it takes no new disks"),
+            remedy,
+        ),
+        PoolHealth::Ok => Finding::well(Check::Other, seen),
+    }
+}
+
+fn judge_upkeep(vm: &VmName, Problem { cause, is_merge }: Problem, is_at_limit: bool) -> Finding {
+    let seen = format!("VM {vm}: {cause}");
+    if !is_merge {
+        let means = "a scheduled snapshot or a move fails, and is retried every minute";
+        return Finding::warning(Check::Other, seen, means, format!("waifuctl snapshot list {vm}"));
+    }
+    let remedy = format!(
+        "remove the cause; if only the running guest is in the way: waifuctl stop {vm}, and start it when this is gone"
+    );
+    if is_at_limit {
+        return Finding::wrong(Check::Other, seen, "its snapshots and backups fail until files are merged", remedy);
+    }
+    let means = format!(
+        "deleted snapshots keep their files; when a disk has {CHAIN_MAX}, its snapshots and backups fail. The merge is retried \
+         every minute"
+    );
+    Finding::warning(Check::Other, seen, means, remedy)
+}
+
+#[async_trait]
+impl Probe for PoolMonitor {
+    fn topic(&self) -> &'static str {
+        "pools"
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let mut findings: Vec<_> = self.statuses.borrow().iter().map(judge).collect();
+        findings.extend(lock(&self.foreign).first().map(|dataset| {
+            let seen = format!("another program has created {dataset} on a disk that is deleted now");
+            Finding::warning(
+                Check::Other,
+                seen,
+                "its space is not freed",
+                format!("if you do not need it: zfs destroy {dataset}"),
+            )
+        }));
+        let me = self.me;
+        match self.consensus.read(move |view| view.vms_on(me)).await {
+            Ok(vms) => {
+                for (vm, problem) in vms.iter().filter_map(|vm| Some((vm, self.jobs.problem_of(vm)?))) {
+                    let is_at_limit = self.jobs.pools.longest_chain(vm.id).await.is_ok_and(|files| files >= CHAIN_MAX);
+                    findings.push(judge_upkeep(&vm.name, problem, is_at_limit));
+                }
+            }
+            Err(error) => findings.push(Finding::unknown(Check::Other, chain(&error))),
+        }
+        findings.into_iter().map(|finding| finding.about(self.topic())).collect()
+    }
+}

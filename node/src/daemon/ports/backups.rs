@@ -1,0 +1,150 @@
+//! Gives the web crate this node's part in backups.
+
+use crate::{
+    backups::{self, Backups, Error},
+    jobs::JobError,
+    reconcile::ProposeFailure,
+};
+use async_trait::async_trait;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::SetOnce;
+use waifud_api::backup::{BackupEntry, BackupFileQuery};
+use waifud_backup::BackupError;
+use waifud_common::causes::chain;
+use waifud_model::{
+    backup::{Access, Backup, Notify, Target},
+    command::Actor,
+    digest::Sha256,
+    node::Arch,
+    size::ByteSize,
+    vm::Vm,
+};
+use waifud_tasks::{Periodic, Task};
+use waifud_web::ports::{self, BackupsError, Upload, WantedRepository};
+
+/// How long a request waits for a node that has just started or joined.
+const READY_WITHIN: Duration = Duration::from_secs(3);
+/// How long the doctor waits for a target.
+const PROBE_WITHIN: Duration = Duration::from_millis(1500);
+const ROOM_WITHIN: Duration = Duration::from_millis(300);
+
+/// Empty until the pools are open.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NodeBackups(Arc<SetOnce<Arc<Backups>>>);
+
+impl NodeBackups {
+    /// Returns the upkeep, which never ends.
+    pub(crate) fn attach(&self, node: backups::Node, periodic: Periodic) -> impl Future<Output = ()> + use<> {
+        let backups = Arc::new(Backups::new(node));
+        if self.0.set(Arc::clone(&backups)).is_err() {
+            tracing::error!("backups were started twice");
+        }
+        backups.keep(periodic)
+    }
+
+    async fn get(&self) -> Result<&Arc<Backups>, BackupsError> {
+        let backups = tokio::time::timeout(READY_WITHIN, self.0.wait()).await;
+        backups.map_err(|_| BackupsError::NotNow("this node has not opened its pools yet".to_owned()))
+    }
+}
+
+impl From<Error> for BackupsError {
+    fn from(error: Error) -> Self {
+        let kind = match &error {
+            Error::Repository(BackupError::Location(_) | BackupError::Unsupported(_))
+            | Error::ReadOnly(_)
+            | Error::Drill => Self::Invalid,
+            Error::Repository(BackupError::WrongPassword) => Self::WrongPassword,
+            Error::Repository(BackupError::NoFile(_)) | Error::NoTarget(_) => Self::Missing,
+            Error::Repository(BackupError::Locked(_) | BackupError::Cancelled)
+            | Error::Job(JobError::Cancelled | JobError::Deleted | JobError::NotReady)
+            | Error::Propose(ProposeFailure::NotNow(_))
+            | Error::Claimed => Self::NotNow,
+            _ => Self::Failed,
+        };
+        kind(chain(&error))
+    }
+}
+
+#[async_trait]
+impl ports::Backups for NodeBackups {
+    async fn open_target(&self, access: Access, wanted: WantedRepository) -> Result<(String, bool), BackupsError> {
+        let is_wanted = wanted == WantedRepository::Existing;
+        match backups::open_or_create(access, wanted).await {
+            Err(error @ Error::Repository(BackupError::Missing(_))) if is_wanted => {
+                Err(BackupsError::Missing(chain(&error)))
+            }
+            opened => Ok(opened?),
+        }
+    }
+
+    async fn room(&self, target: &Target) -> Option<(ByteSize, ByteSize)> {
+        tokio::time::timeout(ROOM_WITHIN, self.0.get()?.room(target)).await.ok()?
+    }
+
+    async fn reach(&self, target: &Target) -> Option<Result<(), String>> {
+        self.0.get()?.reach(target, PROBE_WITHIN).await
+    }
+
+    fn is_drill(&self) -> bool {
+        self.0.get().is_some_and(|backups| backups.is_drill())
+    }
+
+    async fn sync(&self, target: &Target) -> Result<(), BackupsError> {
+        Ok(self.get().await?.sync(target).await?)
+    }
+
+    async fn forget(&self, target: &Target, id: Sha256) -> Result<(), BackupsError> {
+        Ok(self.get().await?.forget(target, Some(vec![id])).await?)
+    }
+
+    async fn prune(&self, target: &Target, by: Actor) -> Result<(ByteSize, bool), BackupsError> {
+        let pruned = self.get().await?.prune(target, Some(by)).await?;
+        Ok((ByteSize::bytes(pruned.freed), pruned.is_cramped))
+    }
+
+    async fn create(&self, vm: Option<&Vm>, target: &Target, by: Actor) -> Result<(Backup, bool), BackupsError> {
+        let backups = self.get().await?;
+        let made = backups.create(vm, target, Some(by)).await;
+        if let Some(error) = made.as_ref().err().filter(|error| !error.is_cancelled()) {
+            backups.report(vm, target, error, true).await;
+        }
+        Ok(made?)
+    }
+
+    async fn describe(&self, backup: &Backup) -> Result<(Vm, Arch), BackupsError> {
+        Ok(self.get().await?.describe(backup).await?)
+    }
+
+    async fn restore(&self, task: &Task, backup: &Backup, vm: &Vm) -> Result<(), BackupsError> {
+        Ok(self.get().await?.restore(task, backup, vm).await?)
+    }
+
+    async fn verify(&self, backup: &Backup, by: Actor) -> Result<(), BackupsError> {
+        Ok(self.get().await?.verify(backup, Some(by)).await?)
+    }
+
+    async fn boot(&self, backup: &Backup, vm: &Vm, expect: Option<&str>, by: Actor) -> Result<(), BackupsError> {
+        Ok(self.get().await?.boot(backup, vm, expect, by).await?)
+    }
+
+    async fn directory(&self, backup: &Backup, query: BackupFileQuery) -> Result<Vec<BackupEntry>, BackupsError> {
+        Ok(self.get().await?.directory(backup, query).await?)
+    }
+
+    async fn file(&self, backup: &Backup, query: BackupFileQuery) -> Result<(u64, Upload), BackupsError> {
+        Ok(self.get().await?.file(backup, query).await?)
+    }
+
+    fn check_notify(&self, settings: &Notify) -> Result<(), BackupsError> {
+        backups::check_notify(settings).map_err(BackupsError::Invalid)
+    }
+
+    async fn test_notify(&self, settings: Notify) -> Result<(), BackupsError> {
+        let body = "Messages about failed and damaged backups arrive like this one.".to_owned();
+        let fields = serde_json::json!({ "event": "test" });
+        backups::send_notification(settings, "waifud: a test".to_owned(), body, fields)
+            .await
+            .map_err(BackupsError::Failed)
+    }
+}

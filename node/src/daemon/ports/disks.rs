@@ -1,0 +1,235 @@
+//! Lists the disk files on this node for users, and deletes those of deleted VMs.
+//!
+//! In: the directory of disks, and the cluster's records of their VMs. A disk that no VM uses must only be deleted after a request to
+//! delete it, or some time after a request to delete its VM.
+
+use super::unused_disks::UnusedDisks;
+use async_trait::async_trait;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::Instant;
+use waifud_api::disk::HostDisk;
+use waifud_model::{
+    command::Command,
+    hardware::DataDisk,
+    ids::VmId,
+    name::NodeName,
+    size::ByteSize,
+    storage::{DiskSet, StorageCommand, keeps_no_deleted},
+    vm::Vm,
+};
+use waifud_storage::volumes::{Deleted, DiskFile, PoolStatus, Pools, VolumeError, Which};
+use waifud_tasks::{Next, Periodic};
+use waifud_web::ports::{Disks, DisksError};
+
+/// How often to check for deleted VMs whose disks are due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeDisks {
+    pub(crate) unused_disks: UnusedDisks,
+    /// How long the disks of deleted VMs are kept.
+    pub(crate) keep: Duration,
+}
+
+impl NodeDisks {
+    async fn pools(&self) -> Result<&Arc<Pools>, DisksError> {
+        Ok(&self.unused_disks.storage.jobs().await?.pools)
+    }
+
+    async fn with_deleted<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(Deleted) -> Result<T, VolumeError> + Send + 'static,
+    ) -> Result<T, DisksError> {
+        let deleted = self.pools().await?.deleted();
+        Ok(tokio::task::spawn_blocking(move || work(deleted)).await??)
+    }
+
+    /// Deletes the disks of deleted VMs when their retention time ends, or when the file system fills up. Never returns.
+    pub(crate) async fn keep(self, periodic: Periodic) {
+        let work = periodic.work("deleted disks", CHECK_INTERVAL.min(self.keep.max(Duration::from_secs(1))));
+        let mut last = Instant::now();
+        let round = async move || {
+            let run = last.elapsed();
+            // Only whole seconds are recorded; the remainder counts next time.
+            last += Duration::from_secs(run.as_secs());
+            self.sweep(run).await.map(|()| Next::Interval)
+        };
+        work.run(round).await;
+    }
+
+    async fn sweep(&self, run: Duration) -> Result<(), DisksError> {
+        let pools = self.pools().await?;
+        let counted = self.with_deleted(move |deleted| deleted.add_run_time(run)).await;
+        let (run_time, all) = self.with_deleted(|deleted| Ok((deleted.run_time(), deleted.list()?))).await?;
+        let disks = if pools.statuses().await.iter().any(is_full) { pools.deleted_disks().await? } else { Vec::new() };
+        for (id, record) in all {
+            let mut is_due = self.left(record.run_time, run_time).is_zero();
+            for disk in disks.iter().filter(|disk| disk.vm == id && !disk.pool.is_outside()) {
+                is_due |= is_full(&pools.status(&disk.pool).await?);
+            }
+            // If the deletion was just undone, the VM gets its disks back.
+            if !is_due || self.unused_disks.consensus.read(move |view| view.vm(id)).await?.is_some() {
+                continue;
+            }
+            pools.purge(id).await?;
+            let name = record.vm.map(|vm| vm.name.to_string());
+            tracing::info!(vm = %id, name, "permanently deleted the disks of a deleted VM");
+        }
+        counted
+    }
+
+    /// A disk that no VM uses.
+    async fn unused(&self, file: &str) -> Result<DiskFile, DisksError> {
+        let all = self.unused_disks.examine().await?.into_iter();
+        let unclaimed =
+            all.filter(|(disk, owner)| owner.why_unused(disk.is_kept).is_some()).map(|(disk, _)| disk).collect();
+        let unused: [Vec<_>; 2] = [unclaimed, self.pools().await?.deleted_disks().await?];
+        Ok(unused
+            .into_iter()
+            .flatten()
+            .find(|disk| disk.name() == file)
+            .ok_or_else(|| format!("there is no disk {file} that no VM uses"))?)
+    }
+
+    /// How much longer to keep disks that were deleted when this node had run for `deleted` seconds, if it has now run for `run_time`.
+    fn left(&self, deleted: u64, run_time: u64) -> Duration {
+        self.keep.saturating_sub(Duration::from_secs(run_time.saturating_sub(deleted)))
+    }
+
+    async fn name(&self) -> Result<NodeName, DisksError> {
+        let me = self.unused_disks.me;
+        let node = self.unused_disks.consensus.read(move |view| view.node(me)).await?;
+        Ok(node.ok_or("this node is not in the cluster's state")?.name)
+    }
+}
+
+fn is_full(pool: &PoolStatus) -> bool {
+    keeps_no_deleted(pool.room.free, pool.room.all)
+}
+
+#[async_trait]
+impl Disks for NodeDisks {
+    async fn list(&self) -> Result<Vec<HostDisk>, DisksError> {
+        let node = self.name().await?;
+        let mut found = Vec::new();
+        for (disk, owner) in self.unused_disks.examine().await? {
+            let why = owner.why_unused(disk.is_kept);
+            let why =
+                why.map(|why| if disk.pool.is_outside() { format!("{why}; {}", disk.path.display()) } else { why });
+            // The snapshots of a VM have a list of their own.
+            if disk.which.is_none() && why.is_none() {
+                continue;
+            }
+            found.push(HostDisk {
+                node: node.clone(),
+                file: disk.name(),
+                pool: disk.pool,
+                size: disk.size,
+                changed_at: disk.changed_at.into(),
+                standing: if why.is_some() { HostDisk::UNCLAIMED } else { HostDisk::USED }.to_owned(),
+                vm_id: disk.vm,
+                vm: owner.name().and_then(|name| name.parse().ok()),
+                why,
+                deleted_at: None,
+                kept_seconds: None,
+            });
+        }
+        let (run_time, records) =
+            self.with_deleted(|deleted| Ok((deleted.run_time(), BTreeMap::from_iter(deleted.list()?)))).await?;
+        let mut deleted = self.pools().await?.deleted_disks().await?;
+        // Without these, a VM whose pool is away would seem to be gone.
+        let here: BTreeSet<_> = deleted.iter().map(|disk| disk.vm).collect();
+        for vm in records.values().filter_map(|record| record.vm.as_ref()).filter(|vm| !here.contains(&vm.id)) {
+            let (id, pools) = (vm.id, self.pools().await?);
+            let is_back = self.unused_disks.consensus.read(move |view| view.vm(id)).await?.is_some();
+            for (which, pool, _) in Which::all(&DiskSet::of(vm)) {
+                if !is_back && !pool.is_outside() && pools.status(&pool).await.is_err() {
+                    let (path, size, changed_at) = Default::default();
+                    let which = Some(which);
+                    deleted.push(DiskFile {
+                        vm: id,
+                        which,
+                        pool,
+                        path,
+                        size,
+                        changed_at,
+                        is_kept: false,
+                        is_deleted: true,
+                    });
+                }
+            }
+        }
+        for disk in deleted {
+            let record = records.get(&disk.vm);
+            found.push(HostDisk {
+                node: node.clone(),
+                file: disk.name(),
+                pool: disk.pool,
+                size: disk.size,
+                changed_at: record.map_or(disk.changed_at, |record| record.deleted_at).into(),
+                standing: HostDisk::DELETED.to_owned(),
+                vm_id: disk.vm,
+                vm: record.and_then(|record| Some(record.vm.as_ref()?.last_name().clone())),
+                why: Some("its VM was deleted".to_owned()),
+                deleted_at: record.map(|record| record.deleted_at.into()),
+                kept_seconds: record.map(|record| self.left(record.run_time, run_time).as_secs()),
+            });
+        }
+        Ok(found)
+    }
+
+    async fn renew(&self, vm: VmId) -> Result<Option<Vm>, DisksError> {
+        self.with_deleted(move |deleted| deleted.renew(vm)).await
+    }
+
+    async fn delete(&self, file: &str) -> Result<(), DisksError> {
+        let disk = self.unused(file).await?;
+        let _exclusive = self.unused_disks.storage.jobs().await?.exclusive(disk.vm).await;
+        Ok(self.pools().await?.delete_unused(&disk).await?)
+    }
+
+    async fn room(&self, file: &str) -> Result<ByteSize, DisksError> {
+        Ok(self.pools().await?.unused_size(&self.unused(file).await?).await?)
+    }
+
+    async fn rename(&self, file: &str, vm: VmId, disk: &DataDisk) -> Result<String, DisksError> {
+        let name = Which::Data(disk.into()).file(vm);
+        self.rename_back(file, &name).await?;
+        Ok(name)
+    }
+
+    async fn forget_detached(&self, vm: VmId, file: &str) {
+        let forget = async {
+            let read = self.unused_disks.consensus.read(move |view| Ok((view.vm(vm)?, view.orphans()?)));
+            // The file of an orphan has the id of no VM.
+            let candidates: Vec<_> = match read.await? {
+                (Some(record), _) => vec![(vm, record.history.detached)],
+                (None, all) => {
+                    let here = all.into_iter().filter(|orphans| orphans.node == self.unused_disks.me);
+                    here.map(|orphans| (orphans.vm, orphans.disks)).collect()
+                }
+            };
+            let mut detached =
+                candidates.into_iter().flat_map(|(of, disks)| disks.into_iter().map(move |disk| (of, disk)));
+            if let Some((of, disk)) = detached.find(|(_, disk)| Which::Data(disk.into()).file(vm) == file) {
+                let command = Command::Storage(StorageCommand::ForgetDetached(of, disk));
+                self.unused_disks.storage.jobs().await?.proposer.propose(&format!("detached/{file}"), command).await?;
+            }
+            Ok::<_, DisksError>(())
+        };
+        if let Err(error) = forget.await {
+            tracing::warn!(%vm, file, error = &*error, "a disk that is no longer detached stays in its VM's record");
+        }
+    }
+
+    async fn rename_back(&self, renamed: &str, file: &str) -> Result<(), DisksError> {
+        let disk = self.unused(renamed).await?;
+        let _exclusive = self.unused_disks.storage.jobs().await?.exclusive(disk.vm).await;
+        Ok(self.pools().await?.rename(&disk, file).await?)
+    }
+}

@@ -1,0 +1,82 @@
+//! Gives the web crate the libvirt domains of this node that are no VMs, and lets the doctor mention them.
+
+use super::storage::{NodeStorage, failed};
+use crate::{
+    doctor::Probe,
+    import::{Findings, Reading},
+};
+use async_trait::async_trait;
+use waifud_api::{
+    doctor::{Check, Finding},
+    domain::Domain,
+};
+use waifud_common::causes::chain;
+use waifud_model::{node::Node, vm::Vm};
+use waifud_web::ports::{Domains, OwnDomain, StorageError};
+
+/// The doctor names at most this many domains.
+const SHOWN: usize = 10;
+
+#[async_trait]
+impl Domains for NodeStorage {
+    async fn list(&self, node: &Node, only: Option<&str>) -> Result<Vec<OwnDomain>, StorageError> {
+        let found = self.jobs().await?.importable(node, only).await.map_err(failed)?;
+        let own = found.into_iter().map(|(domain, Reading { name, spec, findings })| {
+            let Findings { changes, losses, obstacles } = findings;
+            let disks = spec.hardware.imported.iter().flat_map(|imported| imported.disks());
+            let shown = Domain {
+                name: domain.name,
+                uuid: domain.uuid.to_string(),
+                node: node.name.clone(),
+                running: domain.state.is_active(),
+                vm: name,
+                cpus: spec.cpus,
+                memory: spec.memory,
+                disks: disks.map(|disk| disk.path.clone()).collect(),
+                changes,
+                losses,
+                obstacles,
+            };
+            OwnDomain { shown, spec }
+        });
+        Ok(own.collect())
+    }
+
+    async fn plan_release(&self, vm: &Vm) -> Result<(String, Vec<String>), StorageError> {
+        let plan = self.jobs().await?.plan_release(vm).await.map_err(failed)?;
+        Ok((plan.domain, plan.changes))
+    }
+}
+
+/// Mentions the domains that could be imported.
+#[derive(Debug)]
+pub(crate) struct DomainsProbe(pub(crate) NodeStorage);
+
+#[async_trait]
+impl Probe for DomainsProbe {
+    fn topic(&self) -> &'static str {
+        "domains"
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let listed = async { self.0.jobs().await?.hypervisor.foreign_domains().await.map_err(failed) };
+        let domains = match listed.await {
+            Ok(domains) => domains,
+            Err(error) => {
+                // The check of libvirt reports this.
+                tracing::debug!(error = chain(&error), "could not list the other domains");
+                return Vec::new();
+            }
+        };
+        let names: Vec<_> = domains.iter().filter(|domain| !domain.marked).map(|domain| domain.name.as_str()).collect();
+        if names.is_empty() {
+            return Vec::new();
+        }
+        let more = if names.len() > SHOWN { format!(" and {} more", names.len() - SHOWN) } else { String::new() };
+        let shown = names[..names.len().min(SHOWN)].join(", ");
+        let seen = format!(
+            "libvirt also has {shown}{more}, which waifud leaves alone; waifuctl import libvirt takes over domains"
+        );
+        vec![Finding::well(Check::Other, seen).about(self.topic())]
+    }
+}

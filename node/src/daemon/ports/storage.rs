@@ -1,0 +1,193 @@
+//! Gives the web crate the snapshots and jobs of this node's VMs.
+
+use crate::jobs::{JobError, Jobs, SAFETY_KEPT_FOR, why_undeletable};
+use async_trait::async_trait;
+use futures::TryStreamExt as _;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::SetOnce;
+use tokio_util::io::ReaderStream;
+use waifud_api::{
+    domain::OutsideDisk,
+    import::{DiskFile, DiskFormat},
+    snapshot as wire,
+};
+use waifud_common::causes::chain;
+use waifud_model::{
+    ids::{SnapshotId, VmId},
+    name::SnapshotName,
+    storage::DiskSet,
+    vm::Vm,
+};
+use waifud_storage::{
+    images::FileFormat,
+    volumes::{DiskImportError, IncomingBlock, IncomingDisk, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which},
+};
+use waifud_tasks::Task;
+use waifud_web::ports::{DiskBlock, DiskBlocks, OwnSnapshot, Requested, Storage, StorageError, Upload};
+
+/// How long a request waits for a node that has just started or joined.
+const READY_WITHIN: Duration = Duration::from_secs(3);
+/// The size of the pieces in which an exported disk is read.
+const PIECE: usize = 1 << 20;
+
+/// Empty until the pools are open: a machine that has just joined serves its API before it knows its record.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NodeStorage(Arc<SetOnce<Arc<Jobs>>>);
+
+impl NodeStorage {
+    pub(crate) fn attach(&self, jobs: Arc<Jobs>) {
+        if self.0.set(jobs).is_err() {
+            tracing::error!("the pools were opened twice");
+        }
+    }
+
+    pub(crate) async fn jobs(&self) -> Result<&Arc<Jobs>, StorageError> {
+        let jobs = tokio::time::timeout(READY_WITHIN, self.0.wait()).await;
+        jobs.map_err(|_| StorageError::NotNow("this node has not opened its pools yet".to_owned()))
+    }
+}
+
+pub(crate) fn failed(error: impl Into<JobError>) -> StorageError {
+    let error = error.into();
+    let kind = match error {
+        JobError::NameTaken(_) => StorageError::NameTaken,
+        JobError::TooMany | JobError::Unmerged(_) | JobError::Volume(VolumeError::LongChain(_)) => {
+            StorageError::TooMany
+        }
+        JobError::Volume(
+            VolumeError::Reserve { .. } | VolumeError::NoSpace { .. } | VolumeError::NoRoomToHandOver { .. },
+        ) => StorageError::Full,
+        JobError::Cancelled
+        | JobError::Deleted
+        | JobError::NotReady
+        | JobError::BeingRestored
+        | JobError::DomainInTheWay(_)
+        | JobError::Volume(VolumeError::Outside)
+        | JobError::Volume(VolumeError::Unavailable { .. } | VolumeError::NoSnapshot(_) | VolumeError::NoDisk(_)) => {
+            StorageError::NotNow
+        }
+        _ => StorageError::Failed,
+    };
+    kind(chain(&error))
+}
+
+fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, incomplete, .. }: Snapshot) -> OwnSnapshot {
+    let (kind, expires_at) = match kind {
+        SnapshotKind::Manual => ("manual", None),
+        SnapshotKind::Scheduled => ("scheduled", None),
+        SnapshotKind::Safety { .. } => ("safety", Some(at.plus(SAFETY_KEPT_FOR).into())),
+        SnapshotKind::Temporary => ("temporary", None),
+    };
+    let parts = Which::all(&disks).into_iter().map(|(which, pool, size)| wire::Disk {
+        name: which.name().cloned(),
+        pool,
+        size,
+    });
+    let shown = wire::Snapshot {
+        name,
+        created_at: at.into(),
+        kind: kind.to_owned(),
+        live,
+        frozen,
+        complete: !incomplete,
+        expires_at,
+        disks: parts.collect(),
+    };
+    OwnSnapshot { id, shown, disks }
+}
+
+#[async_trait]
+impl Storage for NodeStorage {
+    async fn disks(&self, vm: &Vm) -> Result<wire::VmDisks, StorageError> {
+        let jobs = self.jobs().await?;
+        let mut places = jobs.pools.places(vm.id).await.map_err(failed)?;
+        let disks = Which::all(&DiskSet::of(vm));
+        // A client that follows a move takes any problem for its failure.
+        let is_moving = disks.iter().any(|(which, pool, _)| places.get(which) != Some(pool));
+        let problem = jobs.problem_of(vm).filter(|problem| !(problem.is_merge && is_moving));
+        let disks = disks.into_iter().filter_map(|(which, _, size)| {
+            Some(wire::Disk { name: which.name().cloned(), pool: places.remove(&which)?, size })
+        });
+        let mut outside = Vec::new();
+        for (which, disk) in jobs.pools.user_disks(vm.id).await.map_err(failed)? {
+            let undeletable = why_undeletable(disk.path.clone().into()).await.map_err(failed)?.map(str::to_owned);
+            outside.push(OutsideDisk { name: which.name().cloned(), path: disk.path, undeletable });
+        }
+        Ok(wire::VmDisks { disks: disks.collect(), outside, problem: problem.map(|problem| problem.cause) })
+    }
+
+    async fn snapshots(&self, vm: VmId) -> Result<Vec<OwnSnapshot>, StorageError> {
+        let pools = &self.jobs().await?.pools;
+        let found = pools.snapshots(vm).await.map_err(failed)?;
+        // A pool that is not mounted must not look like one without snapshots.
+        if found.is_empty() {
+            pools.check(vm, &pools.places(vm).await.map_err(failed)?.into_values().collect()).await.map_err(failed)?;
+        }
+        Ok(found.into_iter().map(snapshot).collect())
+    }
+
+    async fn create_snapshot(
+        &self,
+        job: Requested,
+        id: SnapshotId,
+        name: Option<SnapshotName>,
+    ) -> Result<OwnSnapshot, StorageError> {
+        self.jobs().await?.create_snapshot(job.vm, job.by, id, name).await.map(snapshot).map_err(failed)
+    }
+
+    async fn delete_snapshot(&self, job: Requested, id: SnapshotId) -> Result<(), StorageError> {
+        self.jobs().await?.delete_snapshot(job.vm, job.by, id).await.map_err(failed)
+    }
+
+    async fn keep_snapshot(&self, job: Requested, id: SnapshotId) -> Result<OwnSnapshot, StorageError> {
+        self.jobs().await?.keep_snapshot(job.vm, job.by, id).await.map(snapshot).map_err(failed)
+    }
+
+    async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError> {
+        self.jobs().await?.pin(vm, id).await.map_err(failed)
+    }
+
+    async fn copy(&self, task: &Task, vm: VmId, from: Option<SnapshotId>, to: VmId) -> Result<DiskSet, StorageError> {
+        self.jobs().await?.copy(task, vm, from, to).await.map_err(failed)
+    }
+
+    async fn import(
+        &self,
+        vm: VmId,
+        disks: DiskSet,
+        files: Vec<DiskFile>,
+        blocks: DiskBlocks,
+    ) -> Result<(), StorageError> {
+        let disks = Which::all(&disks).into_iter().zip(files).map(|((which, pool, size), file)| {
+            let format = match file.format {
+                DiskFormat::Raw => FileFormat::Raw,
+                DiskFormat::Qcow2 => FileFormat::Qcow2,
+                DiskFormat::Vmdk => FileFormat::Vmdk,
+            };
+            IncomingDisk { which, pool, size, format, length: file.length }
+        });
+        let disks: Vec<_> = disks.collect();
+        let blocks = blocks.map_ok(|DiskBlock { file, offset, bytes }| IncomingBlock { disk: file, offset, bytes });
+        self.jobs().await?.pools.import_disks(vm, &disks, blocks).await.map_err(|error| match error {
+            DiskImportError::Volume(VolumeError::Reserve { .. } | VolumeError::NoSpace { .. }) => {
+                StorageError::Full(format!("the disks do not fit, so nothing was kept: {error}"))
+            }
+            DiskImportError::Volume(error) => failed(error),
+            DiskImportError::Check(_) => StorageError::Failed(chain(&error)),
+            DiskImportError::Upload(_) | DiskImportError::Refused { .. } => StorageError::BadFile(chain(&error)),
+        })
+    }
+
+    async fn discard(&self, copy: VmId) -> Result<(), StorageError> {
+        self.jobs().await?.pools.remove(copy).await.map_err(failed)
+    }
+
+    async fn export(&self, task: &Task, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError> {
+        let file = self.jobs().await?.export(task, vm, from).await.map_err(failed)?;
+        Ok(Box::pin(ReaderStream::with_capacity(tokio::fs::File::from_std(file), PIECE)))
+    }
+
+    fn upkeep_has_failed(&self, vm: &Vm) -> bool {
+        self.0.get().is_some_and(|jobs| jobs.problem_of(vm).is_some())
+    }
+}

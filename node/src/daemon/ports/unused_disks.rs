@@ -1,0 +1,186 @@
+//! Lists for the doctor the disks on this node that none of its VMs uses. They are kept until a user asks for their deletion, because they
+//! may be the only copy of some data.
+
+use super::storage::NodeStorage;
+use crate::{ahead::Notes, doctor::Probe};
+use async_trait::async_trait;
+use std::error::Error;
+use waifud_api::doctor::{Check, Finding};
+use waifud_consensus::{
+    Handle,
+    state::{BySubject, EventQuery, ReadError, SubjectKey, View},
+};
+use waifud_model::{
+    event::Subject,
+    ids::{NodeId, VmId},
+    size::ByteSize,
+    storage::{Ahead, Lead},
+};
+use waifud_storage::volumes::DiskFile;
+
+/// Maximum number of disks to list; the rest is only counted.
+const SHOWN: usize = 10;
+const ADOPT: &str = "waifuctl adopt";
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub(crate) struct UnusedDisks {
+    pub(crate) me: NodeId,
+    pub(crate) storage: NodeStorage,
+    pub(crate) consensus: Handle,
+}
+
+/// The cluster's record of a VM that has disks here.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// It is on this node.
+    Here(String),
+    /// It is on another node.
+    Elsewhere(String),
+    /// The cluster has no record of it. Its last name, if an event still contains it.
+    Unknown(Option<String>),
+    /// The cluster has no record of it, but this node has one that a user can adopt.
+    Adoptable(String),
+    /// It was deleted, and its disks will be too.
+    Deleted,
+}
+
+impl Owner {
+    fn of(view: &View<'_>, notes: &Notes, me: NodeId, vm: VmId) -> Result<Self, ReadError> {
+        Ok(match view.vm(vm)? {
+            Some(record) if record.node == me => Self::Here(record.name.to_string()),
+            Some(record) => Self::Elsewhere(record.name.to_string()),
+            None if let Some(Ahead { vm, lead: Lead::Disks }) = view.ahead(vm)? => Self::Adoptable(vm.name.to_string()),
+            None if let Some(vm) = notes.unrecorded(view, vm)? => Self::Unknown(Some(vm.name.to_string())),
+            None if view.was_deleted(vm)? => Self::Deleted,
+            None => {
+                let subject = Some(BySubject::Keys(vec![SubjectKey::Vm(vm)]));
+                let last = view.events(&EventQuery { subject, ..EventQuery::last(1) })?;
+                Self::Unknown(last.first().map(|event| &event.subject).map(Subject::name))
+            }
+        })
+    }
+
+    /// Its present or last known name.
+    pub(crate) fn name(&self) -> Option<&str> {
+        match self {
+            Self::Here(name) | Self::Elsewhere(name) | Self::Adoptable(name) | Self::Unknown(Some(name)) => Some(name),
+            Self::Unknown(None) | Self::Deleted => None,
+        }
+    }
+
+    /// Why no VM uses one of its disks. None if a VM does. `is_kept`: the disk was detached or replaced.
+    pub(crate) fn why_unused(&self, is_kept: bool) -> Option<String> {
+        Some(match self {
+            Self::Deleted => return None,
+            Self::Here(_) if !is_kept => return None,
+            Self::Here(name) => format!("VM {name} no longer uses it"),
+            Self::Elsewhere(name) => format!("VM {name} is on another node"),
+            Self::Unknown(Some(name)) => format!("last known as VM {name}"),
+            Self::Adoptable(name) => format!("last known as VM {name}, which {ADOPT} brings back"),
+            Self::Unknown(None) => "of an unknown VM".to_owned(),
+        })
+    }
+}
+
+/// The disks that no VM of this node uses, each with the reason.
+fn unused(disks: &[(DiskFile, Owner)]) -> Vec<(String, ByteSize)> {
+    let with_reason = disks.iter().filter_map(|(disk, owner)| Some((disk, owner.why_unused(disk.is_kept)?)));
+    let place = |disk: &DiskFile| match (disk.name(), disk.path.display()) {
+        (name, path) if disk.path.ends_with(&name) => path.to_string(),
+        (name, path) => format!("{name} at {path}"),
+    };
+    with_reason.map(|(disk, why)| (format!("{} ({}, {why})", place(disk), disk.size), disk.size)).collect()
+}
+
+impl UnusedDisks {
+    /// All disks here, except those of deleted VMs, and their owners.
+    pub(crate) async fn examine(&self) -> Result<Vec<(DiskFile, Owner)>, Box<dyn Error + Send + Sync>> {
+        let jobs = self.storage.jobs().await?;
+        let disks = jobs.pools.inventory().await?;
+        let (me, notes) = (self.me, jobs.notes.clone());
+        let owned = self.consensus.read(move |view| {
+            disks.into_iter().map(|disk| Owner::of(view, &notes, me, disk.vm).map(|owner| (disk, owner))).collect()
+        });
+        Ok(owned.await?)
+    }
+}
+
+fn judge(unused: &[(String, ByteSize)]) -> Finding {
+    if unused.is_empty() {
+        return Finding::well(Check::Other, "every VM disk here is used by a VM of this node");
+    }
+    let total: ByteSize = unused.iter().map(|(_, size)| *size).sum();
+    let shown: Vec<_> = unused.iter().take(SHOWN).map(|(disk, _)| disk.as_str()).collect();
+    let more = unused.len().saturating_sub(SHOWN);
+    let more = if more == 0 { String::new() } else { format!(", and {more} more") };
+    Finding::warning(
+        Check::Other,
+        format!("{} disks that no VM of this node uses take {total}: {}{more}", unused.len(), shown.join(", ")),
+        "no user asked for their deletion, so waifud keeps them: they may hold the only copy of a VM's data",
+        if unused.iter().any(|(disk, _)| disk.contains(ADOPT)) {
+            ADOPT
+        } else {
+            "give one to a VM of this node: waifuctl disk attach VM NAME FILE. Delete the others: waifuctl disk delete FILE"
+        },
+    )
+}
+
+#[async_trait]
+impl Probe for UnusedDisks {
+    fn topic(&self) -> &'static str {
+        "disks"
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let finding = match self.examine().await {
+            Ok(disks) => judge(&unused(&disks)),
+            Err(error) => Finding::unknown(Check::Other, error.to_string()),
+        };
+        vec![finding.about(self.topic())]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waifud_api::doctor::Verdict;
+    use waifud_model::time::Timestamp;
+
+    #[test]
+    fn disks_without_a_vm_are_listed_with_their_last_owner() {
+        let vm = |n: u8| VmId::from_random([n; 16]);
+        let disk = |n: u8, is_kept| DiskFile {
+            is_deleted: false,
+            pool: Default::default(),
+            which: Some(waifud_storage::volumes::Which::Root(1)),
+            vm: vm(n),
+            path: format!("/volumes/{}.qcow2", vm(n)).into(),
+            size: ByteSize::gib(1),
+            changed_at: Timestamp(0),
+            is_kept,
+        };
+        let name = || "web-1".to_owned();
+        let owner = |n| match n {
+            1 => Owner::Here(name()),
+            2 => Owner::Unknown(Some(name())),
+            3 => Owner::Deleted,
+            _ => Owner::Unknown(None),
+        };
+        let owned = |n, is_kept| (disk(n, is_kept), owner(n));
+        let well = judge(&unused(&[owned(1, false), owned(3, false)]));
+        assert_eq!(well.verdict, Verdict::Well, "{well:?}");
+        let found = judge(&unused(&[owned(1, false), owned(1, true), owned(2, false), owned(4, false)]));
+        assert_eq!(
+            found.seen,
+            format!(
+                "3 disks that no VM of this node uses take 3 GiB: /volumes/{}.qcow2 (1 GiB, VM web-1 no longer uses it), \
+                 /volumes/{}.qcow2 (1 GiB, last known as VM web-1), /volumes/{}.qcow2 (1 GiB, of an unknown VM)",
+                vm(1),
+                vm(2),
+                vm(4)
+            )
+        );
+        assert!(found.remedy.is_some_and(|remedy| remedy.contains("waifuctl disk attach")));
+    }
+}

@@ -1,0 +1,157 @@
+//! Writes the metadata of this node's guests to the shared cache: each VM when it is created or edited, all VMs after a start, and all of
+//! them again before they expire, or when the cluster replaces the CA whose key authenticates the entries. Only writes, and nothing waits
+//! for it.
+
+use super::instance;
+use crate::config::CacheConfig;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    error::Error,
+    fs, io,
+    net::Ipv4Addr,
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use waifud_cloudinit::Instance;
+use waifud_consensus::{
+    Handle,
+    state::{ReadError, View},
+};
+use waifud_metadata::cache::{Cache, CacheError, CacheSettings, entry::Entry};
+use waifud_model::{
+    ids::{Generation, NodeId, VmId},
+    state::ClusterInfo,
+};
+
+/// Minimum time between two reads of the replica, so that a busy cluster causes few of them.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Why a configured cache cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenCacheError {
+    /// The file with the CA cannot be read.
+    #[error("[cache] redis_ca: {path} cannot be read")]
+    Ca {
+        /// Which.
+        path: PathBuf,
+        /// Why not.
+        source: io::Error,
+    },
+    /// The Redis client does not accept the settings.
+    #[error("[cache] redis_url or redis_ca cannot be used")]
+    Settings(#[from] CacheError),
+}
+
+/// The configured cache, if there is one. Does not need a running server.
+///
+/// # Errors
+/// If the configuration cannot be used.
+pub(crate) fn open(config: &CacheConfig, cluster: &ClusterInfo) -> Result<Option<Arc<Cache>>, OpenCacheError> {
+    let Some(url) = config.redis_url.clone() else { return Ok(None) };
+    let read = |path: &PathBuf| fs::read(path).map_err(|source| OpenCacheError::Ca { path: path.clone(), source });
+    let ca = config.redis_ca.as_ref().map(read).transpose()?;
+    let settings = CacheSettings { url, ca, cluster: cluster.id, ttl: config.expire };
+    Ok(Some(Arc::new(Cache::connect(&settings, &cluster.ca_key)?)))
+}
+
+/// The version of a VM's metadata that was written last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Written {
+    generation: Generation,
+    defaults: Generation,
+    ip: Ipv4Addr,
+}
+
+/// Writes until `stop`.
+pub(crate) async fn fill(
+    cache: Arc<Cache>,
+    me: NodeId,
+    mtu: u16,
+    expire: Duration,
+    consensus: Handle,
+    stop: CancellationToken,
+) {
+    let mut applied = consensus.applied();
+    let mut written: BTreeMap<VmId, Written> = BTreeMap::new();
+    // Entries are rewritten twice in their lifetime, so that a lost one is soon replaced.
+    let mut renew_at = Instant::now() + expire / 2;
+    let mut secret = Vec::new();
+    loop {
+        applied.borrow_and_update();
+        if Instant::now() >= renew_at {
+            written.clear();
+            renew_at = Instant::now() + expire / 2;
+        }
+        let known = written.clone();
+        match consensus.read(move |view| Ok((view.cluster()?, changes(view, me, mtu, &known)?))).await {
+            Ok((Some(cluster), _)) if cluster.ca_key != secret => {
+                cache.use_secret(&cluster.ca_key);
+                secret = cluster.ca_key;
+                written.clear();
+                continue;
+            }
+            Ok((_, changes)) => write(&cache, changes, &mut written),
+            Err(error) => tracing::warn!(%error, "could not read the VMs to be cached"),
+        }
+        let changed = async {
+            tokio::select! {
+                changed = applied.changed() => changed.is_ok(),
+                () = tokio::time::sleep_until(renew_at) => true,
+            }
+        };
+        if stop.run_until_cancelled(changed).await != Some(true)
+            || stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_none()
+        {
+            return;
+        }
+    }
+}
+
+/// The changes to a node's VMs since the last write.
+#[derive(Debug, Default)]
+struct VmChanges {
+    /// All VMs of the node.
+    there: BTreeSet<VmId>,
+    /// The VMs whose present version was not written yet.
+    changed: Vec<(Written, Instance)>,
+}
+
+fn changes(view: &View<'_>, me: NodeId, mtu: u16, written: &BTreeMap<VmId, Written>) -> Result<VmChanges, ReadError> {
+    let mut changes = VmChanges::default();
+    let Some(owner) = view.node(me)? else { return Ok(changes) };
+    let defaults = view.cloud_defaults()?;
+    for vm in view.vms_on(me)? {
+        changes.there.insert(vm.id);
+        let now = Written { generation: vm.generation, defaults: defaults.generation, ip: vm.ip };
+        if written.get(&vm.id) != Some(&now) {
+            changes.changed.push((now, instance::made(&vm, &owner, defaults.clone(), mtu)));
+        }
+    }
+    Ok(changes)
+}
+
+fn write(cache: &Cache, changes: VmChanges, written: &mut BTreeMap<VmId, Written>) {
+    for (now, instance) in changes.changed {
+        let vm = instance.id;
+        let put = Entry::of(&instance, now.generation).map(|entry| cache.put(entry));
+        match put {
+            Ok(Ok(())) => drop(written.insert(vm, now)),
+            // Retried at the next change. Redis is slow or down if this happens.
+            Ok(Err(error)) => tracing::debug!(%vm, %error, "the cache's queue is full"),
+            Err(error) => tracing::warn!(%vm, error = &error as &dyn Error, "a VM could not be cached"),
+        }
+    }
+    written.retain(|vm, last| {
+        if changes.there.contains(vm) {
+            return true;
+        }
+        let forgotten = cache.forget(*vm, last.ip);
+        if let Err(error) = &forgotten {
+            tracing::debug!(%vm, %error, "the cache's queue is full");
+        }
+        forgotten.is_err()
+    });
+}

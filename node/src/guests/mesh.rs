@@ -1,0 +1,213 @@
+//! This node's part of the mesh: starts it, publishes its key and port to the cluster, and keeps its peers in step with the replica.
+//!
+//! In: the node's own key, generated on this machine; the nodes and peers of the replica. Out: a WireGuard interface with its routes
+//! and rules; a [`MeshEnd`] in the node's record; and a [`PacketLink`] for the metadata service, a new one after each restart of the
+//! interface.
+//!
+//! ```text
+//!   replica ──(at most once in PAUSE)──> Members ──┬──> Mesh::apply      peers, keys, endpoints
+//!   Places ──(nodes that moved)────────────────────┤
+//!                                                  └──> host::ensure     rules, routes, sysctls; again every LOOK
+//! ```
+
+use crate::{
+    cluster::own_record,
+    net::{Members, OwnNetwork},
+};
+use std::{collections::BTreeMap, error::Error, net::SocketAddr, sync::Arc, time::Duration};
+use tokio::{
+    sync::{mpsc, watch},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+use waifud_consensus::{Handle, ReadError};
+use waifud_gossip::addresses::ObservedAddresses;
+use waifud_mesh::{Interface, Mesh, MeshConfig, MeshError, PacketLink, PrivateKey, host};
+use waifud_model::{
+    command::Command,
+    ids::NodeId,
+    mesh::{MeshEnd, MeshKey},
+    node::Node,
+};
+
+/// Minimum time between two reads of the replica. A new node's guests are reachable within this time, and a busy cluster causes few
+/// reads.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How often to check that no rule or route was removed. systemd-networkd removes those of others when it restarts, and
+/// without them guests have no metadata.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Delay before failed routes are retried. It is short because the bridge is created at the same time as the mesh.
+const ROUTE_AGAIN: Duration = Duration::from_secs(1);
+/// Delay before the interface is started again after a failure.
+const AGAIN: Duration = Duration::from_secs(5);
+
+/// What the mesh needs.
+#[derive(Debug, Clone)]
+pub(crate) struct MeshSettings {
+    /// This node's own settings.
+    pub(crate) own: OwnNetwork,
+    /// Its private key.
+    pub(crate) key: PrivateKey,
+    /// The UDP port on which it listens.
+    pub(crate) port: u16,
+    /// Addresses of the other nodes, as this node observes them.
+    pub(crate) observed_addresses: watch::Receiver<Arc<ObservedAddresses>>,
+}
+
+/// The mesh while it is up, for the doctor.
+#[derive(Debug, Clone)]
+pub(crate) struct Running {
+    /// The data plane.
+    pub(crate) mesh: Arc<dyn Mesh>,
+    /// Its members.
+    pub(crate) members: Arc<Members>,
+}
+
+/// Keeps the mesh up until `stop`. The interface stays afterwards, so that a restart of the daemon interrupts traffic only briefly.
+pub(crate) async fn keep(
+    settings: MeshSettings,
+    consensus: Handle,
+    links: mpsc::Sender<PacketLink>,
+    running: watch::Sender<Option<Running>>,
+    stop: CancellationToken,
+) {
+    let publisher = tokio::spawn(publish_end(settings.clone(), consensus.clone()));
+    let task = MeshTask { settings, consensus, links, running };
+    while !stop.is_cancelled() {
+        let Err(error) = stop.run_until_cancelled(task.run()).await.unwrap_or(Ok(())) else { break };
+        task.running.send_replace(None);
+        tracing::error!(error = &error as &dyn Error, "the mesh is down; restarting it");
+        // The loop's condition handles cancellation.
+        let _ = stop.run_until_cancelled(tokio::time::sleep(AGAIN)).await;
+    }
+    publisher.abort();
+}
+
+struct MeshTask {
+    settings: MeshSettings,
+    consensus: Handle,
+    links: mpsc::Sender<PacketLink>,
+    running: watch::Sender<Option<Running>>,
+}
+
+/// Why the mesh is not up. The task tries again.
+#[derive(Debug, thiserror::Error)]
+enum MeshTaskError {
+    #[error("the members of the mesh could not be read")]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Mesh(#[from] MeshError),
+    #[error("the metadata service has stopped")]
+    NoService,
+}
+
+/// Stops the data plane when it is dropped, for example when the daemon stops.
+struct StopOnDrop(Arc<dyn Mesh>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        let mesh = Arc::clone(&self.0);
+        tokio::spawn(async move { mesh.stop().await });
+    }
+}
+
+impl MeshTask {
+    /// Starts the interface and serves it until it fails.
+    async fn run(&self) -> Result<(), MeshTaskError> {
+        let own = &self.settings.own;
+        let mut applied = self.consensus.applied();
+        let mut observed_addresses = self.settings.observed_addresses.clone();
+        let mut members = Arc::new(self.read().await?);
+        let mut moved = moved(&observed_addresses.borrow_and_update());
+        let interface = Interface { name: own.interface.clone(), mtu: own.mtu };
+        let (mesh, link) = waifud_mesh::start(&interface, &self.config(&members, &moved)).await?;
+        let mesh = StopOnDrop(mesh);
+        tracing::info!(kind = %mesh.0.kind(), interface = own.interface, "the mesh is up");
+        self.links.send(link).await.map_err(|_| MeshTaskError::NoService)?;
+        let show = |members: &Arc<Members>| {
+            self.running.send_replace(Some(Running { mesh: mesh.0.clone(), members: members.clone() }));
+        };
+        show(&members);
+        let mut look_at = Instant::now();
+        loop {
+            tokio::select! {
+                error = mesh.0.failed() => return Err(error.into()),
+                () = tokio::time::sleep_until(look_at) => look_at = self.route(&members).await,
+                changed = applied.changed() => {
+                    if changed.is_err() {
+                        return Ok(());
+                    }
+                    tokio::time::sleep(PAUSE).await;
+                    applied.borrow_and_update();
+                    let now = self.read().await?;
+                    if now != *members {
+                        members = Arc::new(now);
+                        show(&members);
+                        mesh.0.apply(&self.config(&members, &moved)).await?;
+                        look_at = self.route(&members).await;
+                    }
+                }
+                Ok(()) = observed_addresses.changed() => {
+                    let now = self::moved(&observed_addresses.borrow_and_update());
+                    if now != moved {
+                        moved = now;
+                        mesh.0.apply(&self.config(&members, &moved)).await?;
+                    }
+                }
+            }
+        }
+    }
+
+    fn config(&self, members: &Members, moved: &BTreeMap<NodeId, SocketAddr>) -> MeshConfig {
+        MeshConfig {
+            private_key: self.settings.key.clone(),
+            listen_port: self.settings.port,
+            peers: members.peers(&self.settings.own, moved),
+        }
+    }
+
+    async fn read(&self) -> Result<Members, ReadError> {
+        self.consensus
+            .read(|view| Ok(Members { nodes: view.nodes()?, peers: view.net_peers()?, addresses: view.addresses()? }))
+            .await
+    }
+
+    /// Corrects rules and routes, and returns when to check them again. They need the bridge, so without one it only waits.
+    async fn route(&self, members: &Members) -> Instant {
+        let bridge = self.settings.own.bridge.as_str();
+        if nix::net::if_::if_nametoindex(bridge).is_err() {
+            tracing::debug!(bridge, "the guests' network does not exist yet, so it has no routes");
+            return Instant::now() + ROUTE_AGAIN;
+        }
+        match host::ensure(&members.routing(&self.settings.own)).await {
+            Ok(_) => Instant::now() + CHECK_INTERVAL,
+            Err(error) => {
+                tracing::warn!(error = &error as &dyn Error, "could not set all mesh routes; trying again");
+                Instant::now() + ROUTE_AGAIN
+            }
+        }
+    }
+}
+
+/// Nodes whose address differs from their record: the address where they answer, or else the one they connect from.
+fn moved(observed_addresses: &ObservedAddresses) -> BTreeMap<NodeId, SocketAddr> {
+    let one = |(node, addr): (&NodeId, &Option<SocketAddr>)| {
+        Some((*node, addr.or(observed_addresses.seen.get(node).copied())?))
+    };
+    observed_addresses.moved.iter().filter_map(one).collect()
+}
+
+/// Ensures that this node's record contains its mesh key and port.
+async fn publish_end(settings: MeshSettings, consensus: Handle) {
+    let node = settings.own.node;
+    let end = MeshEnd { key: MeshKey(*settings.key.public().as_bytes()), port: settings.port };
+    let lacks = |known: &Node| (known.mesh != Some(end)).then_some(Command::SetMeshEnd { node, end });
+    match own_record::complete_record(node, &consensus, "mesh", lacks).await {
+        Ok(false) => {}
+        Ok(true) => tracing::info!(key = %end.key, "this node's mesh key and port are in its record"),
+        Err(error) => tracing::error!(
+            error = &error as &dyn Error,
+            "the cluster refused this node's mesh key and port; other nodes cannot reach its guests"
+        ),
+    }
+}

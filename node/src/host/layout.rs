@@ -1,0 +1,233 @@
+//! The paths in a node's data directory.
+//!
+//! ```text
+//!   <data>/cluster/identity   key, certificate, CA certificate
+//!   <data>/cluster/raft       log.db, state.db, snapshots; raft.before-1 and so on: copies that `recover` and similar replaced
+//!   <data>/cluster/mesh.key   this node's private key for the mesh
+//!   <data>/cluster/overrides.json  power commands accepted without quorum, until they are committed
+//!   <data>/cluster/addresses  last known addresses of nodes that moved
+//!   <data>/cluster/level      since when this node runs a build of its feature level
+//!   <data>/cluster/peers      the first peers to contact, until the replicated state names them
+//!   <data>/cluster/members    the last known members, for `rejoin` when the replicated state is damaged
+//!   <data>/cluster/drill      an empty file, if the cluster was restored for a drill
+//!   <data>/cluster.new/       the same while a cluster is being created or joined; renamed in one step, so that a machine is
+//!                             either a member or not
+//!   <data>/images  <data>/volumes  <data>/serial
+//!   <data>/volumes.made       which disks were created; outside of `volumes`, which may be a mount point
+//! ```
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+use waifud_common::files;
+use waifud_storage::mounts::{self, NotMounted};
+
+/// The paths of one data directory.
+#[derive(Debug, Clone)]
+pub(crate) struct Layout {
+    data: PathBuf,
+}
+
+/// Refuses a data directory that only looks like that of a new machine because its file system is not mounted. The next mount would hide
+/// everything created there.
+///
+/// # Errors
+/// If it is not mounted. The error names the mount point and the command that mounts it.
+pub fn check_mounted(data: &Path) -> Result<(), NotMounted> {
+    if Layout::new(data).is_member() { Ok(()) } else { mounts::check(data) }
+}
+
+/// The directory for this machine's membership in a cluster.
+#[derive(Debug, Clone)]
+pub(crate) struct ClusterDir {
+    root: PathBuf,
+}
+
+impl Layout {
+    /// The layout of this data directory.
+    #[must_use]
+    pub(crate) fn new(data: impl Into<PathBuf>) -> Self {
+        Self { data: data.into() }
+    }
+
+    /// The data directory itself.
+    #[must_use]
+    pub(crate) fn data(&self) -> &Path {
+        &self.data
+    }
+
+    /// The membership's directory. It exists only on members.
+    #[must_use]
+    pub(crate) fn cluster(&self) -> ClusterDir {
+        ClusterDir { root: self.data.join("cluster") }
+    }
+
+    /// The directory in which a new membership is prepared.
+    #[must_use]
+    pub(crate) fn cluster_in_the_making(&self) -> ClusterDir {
+        ClusterDir { root: self.data.join("cluster.new") }
+    }
+
+    /// True when this machine is a member of a cluster.
+    #[must_use]
+    pub(crate) fn is_member(&self) -> bool {
+        self.cluster().root.is_dir()
+    }
+
+    /// Turns the prepared membership into the real one. Its files must be synced before; their directory entries need not be.
+    ///
+    /// # Errors
+    /// If the directories cannot be renamed or synced.
+    pub(crate) fn commit_membership(&self) -> io::Result<()> {
+        let making = self.cluster_in_the_making().root;
+        files::sync(&making)?;
+        files::rename(&making, &self.cluster().root)
+    }
+
+    /// The file that exists if the cluster was restored for a drill.
+    #[must_use]
+    pub(crate) fn drill(&self) -> PathBuf {
+        self.cluster().drill()
+    }
+
+    /// Template versions.
+    #[must_use]
+    pub(crate) fn images(&self) -> PathBuf {
+        self.data.join("images")
+    }
+
+    /// VMs' disks.
+    #[must_use]
+    pub(crate) fn volumes(&self) -> PathBuf {
+        self.data.join("volumes")
+    }
+
+    /// The notes on restores of backups that have not ended.
+    pub(crate) fn restoring(&self) -> PathBuf {
+        self.data().join("restoring")
+    }
+
+    /// The last record of each VM that this node acted on.
+    pub(crate) fn records(&self) -> PathBuf {
+        self.data().join("records")
+    }
+
+    /// The notes on guests whose file systems may be frozen.
+    pub(crate) fn frozen(&self) -> PathBuf {
+        self.data().join("frozen")
+    }
+
+    /// VMs' serial logs.
+    #[must_use]
+    pub(crate) fn serial(&self) -> PathBuf {
+        self.data.join("serial")
+    }
+}
+
+impl ClusterDir {
+    /// The directory itself.
+    #[must_use]
+    pub(crate) fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Creates it, accessible to its owner only: it contains the node's key and the cluster's CA. The data directory above it stays
+    /// accessible, because the hypervisor's account must reach images and disks.
+    ///
+    /// # Errors
+    /// If the directory cannot be created.
+    pub(crate) fn make(&self) -> io::Result<()> {
+        files::private_dir(&self.root)
+    }
+
+    /// Key and certificates.
+    #[must_use]
+    pub(crate) fn identity(&self) -> PathBuf {
+        self.root.join("identity")
+    }
+
+    /// This node's private key for the mesh.
+    #[must_use]
+    pub(crate) fn mesh_key(&self) -> PathBuf {
+        self.root.join("mesh.key")
+    }
+
+    /// The running tasks, and those of the last day.
+    pub(crate) fn tasks(&self) -> PathBuf {
+        self.root.join("tasks.json")
+    }
+
+    /// Since when this node runs a build of its newest feature level.
+    #[must_use]
+    pub(crate) fn level(&self) -> PathBuf {
+        self.root.join("level")
+    }
+
+    /// The replicated state.
+    #[must_use]
+    pub(crate) fn raft(&self) -> PathBuf {
+        self.root.join("raft")
+    }
+
+    /// A copy of the replicated state that will replace the present one: see `recover`.
+    #[must_use]
+    pub(crate) fn raft_in_the_making(&self) -> PathBuf {
+        self.root.join("raft.new")
+    }
+
+    /// The first peers to contact.
+    #[must_use]
+    pub(crate) fn peers(&self) -> PathBuf {
+        self.root.join("peers")
+    }
+
+    /// The last known members. The daemon only writes this file.
+    #[must_use]
+    pub(crate) fn members(&self) -> PathBuf {
+        self.root.join("members")
+    }
+
+    /// See [`Layout::drill`].
+    #[must_use]
+    pub(crate) fn drill(&self) -> PathBuf {
+        self.root.join("drill")
+    }
+
+    /// The last known addresses of nodes that moved.
+    #[must_use]
+    pub(crate) fn addresses(&self) -> PathBuf {
+        self.root.join("addresses")
+    }
+
+    /// Power commands for this node's VMs that were accepted without quorum.
+    #[must_use]
+    pub(crate) fn overrides(&self) -> PathBuf {
+        self.root.join("overrides.json")
+    }
+
+    /// Gossip's counter of starts.
+    #[must_use]
+    pub(crate) fn gossip_generation(&self) -> PathBuf {
+        self.root.join("gossip-generation")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{fs, os::unix::fs::PermissionsExt as _};
+
+    #[test]
+    fn membership_directory_is_private_and_created_atomically() {
+        let data = tempfile::tempdir().unwrap();
+        let layout = Layout::new(data.path().join("below"));
+        layout.cluster_in_the_making().make().unwrap();
+        assert!(!layout.is_member());
+        layout.commit_membership().unwrap();
+        assert!(layout.is_member());
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        assert_eq!(mode(layout.cluster().root()), 0o700);
+        assert_ne!(mode(layout.data()), 0o700, "the hypervisor's account must reach images and disks");
+    }
+}

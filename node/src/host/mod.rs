@@ -1,0 +1,7 @@
+//! This machine: its clock, its randomness, the paths in its data directory, and its service manager.
+
+pub(crate) mod clock;
+pub(crate) mod layout;
+pub(crate) mod random;
+pub(crate) mod systemd;
+pub(crate) mod watchdog;

@@ -1,0 +1,216 @@
+//! The TLS certificate for HTTPS: the operator's own, or one signed by the cluster's CA for HTTPS. The latter is created at each start, and
+//! again when it gets old, or when the CA or the node's address changes.
+//!
+//! In: the configuration, and the CAs from the replicated state. Out: a [`TlsAcceptor`]. Clients that know the CA (`waifuctl login` pins it)
+//! can verify every node. Browsers show a warning once, unless the operator configures a certificate, or they use the node's name in
+//! Tailscale.
+
+use super::tailscale_certificate::TailscaleCertificate;
+use crate::{
+    cluster::https_ca::HttpsCas,
+    config::Config,
+    net::{TAILSCALE_SOCKET, Tailscale},
+};
+use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
+use rustls::{
+    ServerConfig,
+    crypto::{CryptoProvider, ring},
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    server::{ClientHello, ResolvesServerCert},
+    sign::CertifiedKey,
+};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+use tokio_rustls::TlsAcceptor;
+use waifud_common::causes::chain;
+use waifud_gossip::{PeerTableWatch, membership::Gossip};
+use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node};
+use waifud_tasks::{Next, Periodic};
+
+/// The age at which a certificate is replaced; it is valid for three times as long.
+const RENEW_AFTER: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+
+/// The gossip key for the name and port at which browsers should open the panel, as JSON.
+pub(crate) const PANEL: &str = "node/panel";
+/// How often to check them. tailscaled answers from its cache.
+const ANNOUNCE_EVERY: Duration = Duration::from_mins(1);
+
+/// Why HTTPS cannot be served.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpsError {
+    /// A configured file cannot be parsed.
+    #[error("{path} is not a PEM {what}")]
+    Pem {
+        /// Which file.
+        path: PathBuf,
+        /// "certificate" or "private key".
+        what: &'static str,
+        /// Why not.
+        source: rustls::pki_types::pem::Error,
+    },
+    /// Certificate and key do not match, or the key's type is not supported.
+    #[error("the TLS certificate and key cannot be used together")]
+    Unusable(#[from] rustls::Error),
+    /// The CA cannot sign.
+    #[error("the cluster's CA cannot sign a certificate for HTTPS")]
+    Sign(#[from] rcgen::Error),
+    /// The state contains no CA.
+    #[error("the cluster has no CA for HTTPS")]
+    NoCa,
+}
+
+/// The TLS acceptor for `node`, whose current address is in `table`.
+///
+/// # Errors
+/// If the configured files cannot be used, or the CA cannot sign.
+pub(crate) fn acceptor(
+    config: &Config,
+    cas: HttpsCas,
+    node: &Node,
+    table: PeerTableWatch,
+    tailscale: TailscaleCertificate,
+) -> Result<TlsAcceptor, HttpsError> {
+    let provider = Arc::new(ring::default_provider());
+    let builder = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_no_client_auth();
+    let mut server = match (&config.api.tls_cert, &config.api.tls_key) {
+        (Some(cert), Some(key)) => builder.with_single_cert(read_chain(cert)?, read_key(key)?)?,
+        _ => builder.with_cert_resolver(Arc::new(Signed::new(provider, cas, node.clone(), table, tailscale)?)),
+    };
+    server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(TlsAcceptor::from(Arc::new(server)))
+}
+
+/// Keeps the certificate from tailscaled fresh, and publishes where the panel is. Never returns.
+pub(crate) fn announce_panel(
+    config: &Config,
+    me: NodeId,
+    table: PeerTableWatch,
+    certificate: TailscaleCertificate,
+    gossip: Gossip,
+    periodic: Periodic,
+) -> impl Future<Output = ()> + use<> {
+    let tailscale =
+        (config.network.tailscale && config.api.tls_cert.is_none()).then(|| Tailscale::new(TAILSCALE_SOCKET));
+    let port = config.api.listen.port();
+    periodic.work("panel address", ANNOUNCE_EVERY).run(async move || {
+        let refreshed = match &tailscale {
+            Some(tailscale) => certificate.refresh(tailscale).await,
+            None => Ok(()),
+        };
+        // Without a value, other nodes use this one's present address.
+        let address = table.borrow().get(&me).filter(|this| this.addr.port() != port).map(|this| this.addr.ip());
+        let address = address.map(|ip| SocketAddr::new(ip, port).to_string());
+        match certificate.name().map(|name| format!("{name}:{port}")).or(address) {
+            None => gossip.withdraw(PANEL),
+            Some(authority) => gossip.publish(PANEL, serde_json::json!(authority).to_string())?,
+        }
+        refreshed
+            .map_err(|error| format!("could not get a certificate for HTTPS from tailscaled: {}", chain(&*error)))?;
+        Ok(Next::Interval)
+    })
+}
+
+fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, HttpsError> {
+    let failed = |source| HttpsError::Pem { path: path.to_owned(), what: "certificate", source };
+    CertificateDer::pem_file_iter(path).map_err(failed)?.collect::<Result<_, _>>().map_err(failed)
+}
+
+fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, HttpsError> {
+    PrivateKeyDer::from_pem_file(path).map_err(|source| HttpsError::Pem {
+        path: path.to_owned(),
+        what: "private key",
+        source,
+    })
+}
+
+/// The certificate in use.
+struct Current {
+    since: Instant,
+    address: IpAddr,
+    /// The certificate of the CA that signed it.
+    ca: Vec<u8>,
+    key: Arc<CertifiedKey>,
+}
+
+/// Certificates signed by the cluster's CA for HTTPS, replaced before they expire.
+struct Signed {
+    provider: Arc<CryptoProvider>,
+    cas: HttpsCas,
+    node: Node,
+    table: PeerTableWatch,
+    tailscale: TailscaleCertificate,
+    current: Mutex<Current>,
+}
+
+impl fmt::Debug for Signed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Signed").field("node", &self.node.name).finish_non_exhaustive()
+    }
+}
+
+impl Signed {
+    fn new(
+        provider: Arc<CryptoProvider>,
+        cas: HttpsCas,
+        node: Node,
+        table: PeerTableWatch,
+        tailscale: TailscaleCertificate,
+    ) -> Result<Self, HttpsError> {
+        let ca = cas.borrow().first().cloned().ok_or(HttpsError::NoCa)?;
+        let current = Mutex::new(sign(&provider, ca, &node, node.advertise.ip())?);
+        Ok(Self { provider, cas, node, table, tailscale, current })
+    }
+}
+
+impl ResolvesServerCert for Signed {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        if let Some(trusted) = hello.server_name().and_then(|name| self.tailscale.for_name(name)) {
+            return Some(trusted);
+        }
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let address = self.table.borrow().get(&self.node.id).map_or(current.address, |this| this.addr.ip());
+        let is_due = current.since.elapsed() > RENEW_AFTER || address != current.address;
+        let ca = self.cas.borrow().first().filter(|ca| is_due || ca.certificate != current.ca).cloned();
+        if let Some(ca) = ca {
+            match sign(&self.provider, ca, &self.node, address) {
+                Ok(new) => *current = new,
+                Err(error) => tracing::error!(%error, "could not renew the certificate for HTTPS"),
+            }
+        }
+        Some(current.key.clone())
+    }
+}
+
+fn sign(
+    provider: &CryptoProvider,
+    ca: CertificateAuthority,
+    node: &Node,
+    address: IpAddr,
+) -> Result<Current, HttpsError> {
+    let root = CertificateDer::from(ca.certificate.clone());
+    let issuer = Issuer::from_ca_cert_der(&root, KeyPair::try_from(ca.key.as_slice())?)?;
+    let key = KeyPair::generate()?;
+    let mut params = CertificateParams::new(vec![node.name.to_string(), "localhost".to_owned(), node.id.dns_name()])?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, node.name.to_string());
+    // Includes the configured address, because the table may not contain it yet.
+    let addresses = BTreeSet::from([node.advertise.ip(), address, IpAddr::from([127, 0, 0, 1])]);
+    params.subject_alt_names.extend(addresses.into_iter().map(SanType::IpAddress));
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let now = time::OffsetDateTime::now_utc();
+    params.not_before = now - time::Duration::minutes(5);
+    params.not_after = now + time::Duration::try_from(RENEW_AFTER * 3).unwrap_or(time::Duration::DAY);
+    let certificate = params.signed_by(&key, &issuer)?;
+    let private = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    let certificates = vec![certificate.der().clone(), root];
+    let key = Arc::new(CertifiedKey::from_der(certificates, private, provider)?);
+    Ok(Current { since: Instant::now(), address, ca: ca.certificate, key })
+}

@@ -1,0 +1,124 @@
+//! The shared state of request handlers: the replicated state and the ports. It is cloned for every request.
+//!
+//! This struct exists because axum's state is a single value. Prefer to pass the two or three fields that an operation
+//! needs.
+
+pub(crate) mod digest;
+pub(crate) mod exposition;
+pub(crate) mod metrics;
+pub(crate) mod placing;
+pub(crate) mod quorum_status;
+pub(crate) mod rates;
+pub(crate) mod request_id;
+pub(crate) mod upstreams;
+
+use crate::{
+    caller::Caller,
+    ports::{
+        Backups, CaGenerator, Clock, Consoles, Disks, Doctor, Domains, Downloads, ForwardError, Forwarder, GuestAgents,
+        Images, JoinTokens, NodeSeen, Observed, Observer, Random, Reconciler, Storage,
+    },
+};
+use axum::body::Body;
+use digest::DigestCache;
+use http::{Request, Response};
+use metrics::Metrics;
+use rates::Rates;
+use std::{sync::Arc, time::Duration};
+use upstreams::Upstreams;
+use waifud_consensus::Handle;
+use waifud_model::{ids::NodeId, name::NodeName};
+use waifud_tasks::{Periodic, Tasks};
+
+/// Everything that the router needs.
+#[derive(Debug, Clone)]
+pub struct App {
+    /// The node that answers.
+    pub node: NodeId,
+    /// Its name.
+    pub name: NodeName,
+    /// The version of waifud, as `waifud --version` prints it.
+    pub version: &'static str,
+    /// The replicated state.
+    pub consensus: Handle,
+    /// The observations of all nodes.
+    pub observer: Arc<dyn Observer>,
+    /// Forwards requests to other nodes.
+    pub forwarder: Arc<dyn Forwarder>,
+    /// This node's image store.
+    pub images: Arc<dyn Images>,
+    /// This node's downloads.
+    pub downloads: Arc<dyn Downloads>,
+    /// This node's settings for the catalog and for refreshes, and what it remembers of them.
+    pub upstreams: Arc<Upstreams>,
+    /// The files of this node's disks.
+    pub disks: Arc<dyn Disks>,
+    /// The snapshots and jobs of this node's VMs.
+    pub storage: Arc<dyn Storage>,
+    /// This node's part in backups.
+    pub backups: Arc<dyn Backups>,
+    /// This node's libvirt domains that are no VMs.
+    pub domains: Arc<dyn Domains>,
+    /// This node's reconciler.
+    pub reconciler: Arc<dyn Reconciler>,
+    /// This node's running and finished tasks.
+    pub tasks: Tasks,
+    /// The driver of this node's periodic work.
+    pub periodic: Periodic,
+    /// The consoles of this node's guests.
+    pub consoles: Arc<dyn Consoles>,
+    /// The agents in this node's guests.
+    pub agents: Arc<dyn GuestAgents>,
+    /// This node's self-check.
+    pub doctor: Arc<dyn Doctor>,
+    /// The encoder of join tokens.
+    pub join_tokens: Arc<dyn JoinTokens>,
+    /// The generator of new CAs.
+    pub ca_generator: Arc<dyn CaGenerator>,
+    /// The wall clock.
+    pub clock: Arc<dyn Clock>,
+    /// The source of randomness.
+    pub random: Arc<dyn Random>,
+    /// The request counters for `/metrics`.
+    pub metrics: Arc<Metrics>,
+    /// The rate limiter for HTTPS.
+    pub rates: Arc<Rates>,
+    /// The VMs that this node has placed, and the cluster has not recorded yet.
+    pub placing: Arc<placing::Placing>,
+    /// How long all nodes must run a new version before the cluster uses its features. A node that has been silent for
+    /// this long is not waited for.
+    pub upgrade_after: Duration,
+    /// The cached digest of the state.
+    pub digests: Arc<DigestCache>,
+}
+
+impl App {
+    /// The newest observations of all nodes.
+    pub(crate) fn observed(&self) -> Arc<Observed> {
+        let mut observed = self.observer.observed().borrow().clone();
+        // The generations of another history would pass for those of this one.
+        let own = observed.seen(self.node).and_then(|seen| seen.history);
+        let is_parted = |seen: &NodeSeen| own.zip(seen.history).is_some_and(|(own, theirs)| own != theirs);
+        if observed.nodes.values().any(|seen| is_parted(seen)) {
+            let parted = Arc::make_mut(&mut observed).nodes.values_mut().filter(|seen| is_parted(seen));
+            parted.for_each(|seen| Arc::make_mut(seen).vms.clear());
+        }
+        observed
+    }
+
+    /// Forwards a request to another node, with the id of the current request.
+    ///
+    /// # Errors
+    /// As [`Forwarder::forward`].
+    pub(crate) async fn forward(
+        &self,
+        node: NodeId,
+        caller: &Caller,
+        mut request: Request<Body>,
+    ) -> Result<Response<Body>, ForwardError> {
+        if let Some(id) = request_id::current() {
+            request_id::put(request.headers_mut(), &id);
+        }
+        self.forwarder.forward(node, caller, request).await
+    }
+}

@@ -1,0 +1,26 @@
+//! What monitoring systems watch on a node's host. The daemon reads it; `/metrics` shows it.
+
+use std::collections::BTreeMap;
+use waifud_model::{size::ByteSize, time::Timestamp};
+
+/// Readings of this node's host.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct HostReadings {
+    /// The file systems that waifud uses, each once.
+    pub disks: Vec<DiskSpace>,
+    /// The pools.
+    pub pools: super::PoolReadings,
+    /// When this node's certificates expire, by what they are for: `peers` or `https`.
+    pub certificates: BTreeMap<&'static str, Timestamp>,
+}
+
+/// The space on a file system.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// A directory of waifud on it.
+    pub directory: String,
+    /// How many bytes can still be written.
+    pub free: ByteSize,
+    /// How many bytes it has.
+    pub size: ByteSize,
+}
