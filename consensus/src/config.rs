@@ -13,9 +13,7 @@ pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 pub struct Config {
     /// Contains `log.db`, `state.db` and `snapshots/`; created if absent. Only one process can use it at a time.
     pub dir: PathBuf,
-    /// This node.
     pub node: NodeId,
-    /// Time limits.
     pub timing: Timing,
     /// Which threads do the database work, and whether it is durable.
     pub storage: Storage,
@@ -29,7 +27,6 @@ pub struct Config {
 
 impl Config {
     /// A configuration with the defaults for real machines.
-    #[must_use]
     pub fn new(dir: impl Into<PathBuf>, node: NodeId, clock: Clock) -> Self {
         Self {
             dir: dir.into(),

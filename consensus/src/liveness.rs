@@ -32,7 +32,6 @@ const CLOCK_TOLERANCE_MS: u64 = 5 * 60 * 1000;
 
 impl Liveness {
     /// Whether this node's clock is too far off to stamp commands.
-    #[must_use]
     pub const fn clock_is_wrong(&self) -> bool {
         self.clock_offset_ms.unsigned_abs() > CLOCK_TOLERANCE_MS
     }
@@ -40,7 +39,6 @@ impl Liveness {
     /// Whether a node whose log ends with `last` had more entries before, for example because its data directory was
     /// restored from a copy. It may have acknowledged entries that it now lacks, so a leader elected with its vote
     /// could lack them too.
-    #[must_use]
     pub(crate) fn has_lost_entries(&self, node: NodeId, last: Option<u64>) -> bool {
         self.reached.get(&node).is_some_and(|reached| last.is_none_or(|last| last < *reached))
     }

@@ -59,21 +59,16 @@ const FOLLOW: &str = "follow";
 const PIECE: u64 = 512;
 
 /// The part of a term that identifies its takeovers. Zero means none.
-#[must_use]
 pub const fn epoch(term: u64) -> u64 {
     term >> RANDOM_AT
 }
 
 /// The number of takeovers in a history, which is the [`epoch`] of its terms.
-#[must_use]
 pub const fn takeovers(history: u64) -> u64 {
     history >> (COUNT_AT - RANDOM_AT)
 }
 
 /// Makes the empty copy in `dir` accept this history only.
-///
-/// # Errors
-/// If the note cannot be written.
 pub fn follow(dir: &Path, history: u64) -> io::Result<()> {
     fs::write(dir.join(FOLLOW), history.to_string())
 }
@@ -96,13 +91,10 @@ pub struct StateCopy {
     pub last: u64,
     /// Its history: the [`epoch`] of its last entry.
     pub history: u64,
-    /// The VMs.
     pub vms: BTreeMap<VmId, VmName>,
-    /// The tokens for the API.
     pub tokens: Vec<ApiToken>,
     /// The voters according to Raft.
     pub voters: BTreeSet<NodeId>,
-    /// The members.
     pub nodes: Vec<Node>,
     /// The cluster that the copy belongs to; none before the cluster exists.
     pub cluster: Option<ClusterInfo>,
@@ -156,9 +148,6 @@ impl Files {
     /// before all others. Returns the index at which the new history begins.
     ///
     /// If this fails, the files are unusable. So call it only on a copy that can be discarded.
-    ///
-    /// # Errors
-    /// See [`TakeOverError`].
     pub async fn take_over(
         &self,
         me: NodeId,

@@ -48,7 +48,6 @@ pub enum RpcKind {
 }
 
 impl RpcKind {
-    /// All kinds.
     pub const ALL: [Self; 7] = [
         Self::AppendEntries,
         Self::Vote,
@@ -65,8 +64,6 @@ impl RpcKind {
         self as u8
     }
 
-    /// The kind for a byte.
-    #[must_use]
     pub fn from_byte(byte: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.byte() == byte)
     }
@@ -78,7 +75,6 @@ pub enum TransportError {
     /// There is no connection: the peer is unknown, down or cut off. The request was certainly not processed.
     #[error("node {node} cannot be reached: {why}")]
     Unreachable {
-        /// The peer.
         node: NodeId,
         /// The network error.
         why: String,
@@ -86,15 +82,12 @@ pub enum TransportError {
     /// No answer arrived in time. The request may have been processed.
     #[error("node {node} did not answer within {after:?}")]
     Timeout {
-        /// The peer.
         node: NodeId,
-        /// The timeout.
         after: Duration,
     },
     /// The connection broke after the request was sent, or the peer refused it. The request may have been processed.
     #[error("the connection to node {node} failed: {why}")]
     Broken {
-        /// The peer.
         node: NodeId,
         /// The network error.
         why: String,

@@ -8,7 +8,6 @@ use waifud_model::{checksum::Checksum, digest::Sha256};
 /// How much of a file to read at a time.
 const CHUNK: usize = 1 << 20;
 
-/// The checksum of a file.
 pub(crate) fn of_file(path: &Path) -> Result<Checksum, Failure> {
     let fault = |source| Failure::File { path: path.display().to_string(), source };
     let mut file = File::open(path).map_err(fault)?;

@@ -1,5 +1,6 @@
 //! What every command needs: the API client, progress, settings, timeouts, and how `output` writes results.
 
+use waifud_common::mutex::lock;
 use crate::{
     ca_file,
     endpoint::{Environment, Target},
@@ -159,7 +160,7 @@ impl Context {
 
     /// Prints the server's warnings, each only once.
     pub(crate) fn show_warnings(&self, freshness: &Freshness) {
-        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = lock(&self.warned);
         for warning in &freshness.warnings {
             if warned.insert(warning.clone()) {
                 self.hint(&format!("warning: {warning}"));

@@ -27,10 +27,8 @@ pub(crate) struct Settings {
     /// The default context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) current: Option<ContextName>,
-    /// Default options.
     #[serde(default, skip_serializing_if = "Defaults::is_empty")]
     pub(crate) defaults: Defaults,
-    /// The contexts, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) contexts: BTreeMap<ContextName, SavedContext>,
 }
@@ -41,7 +39,6 @@ pub(crate) struct Settings {
 pub(crate) struct SavedContext {
     /// Its endpoints; the first that answers is used.
     pub(crate) hosts: Vec<Host>,
-    /// A file with a token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token_file: Option<PathBuf>,
     /// A file with the certificate of its CA.
@@ -139,7 +136,6 @@ impl Defaults {
         Ok(())
     }
 
-    /// The output format.
     pub(crate) fn output(&self) -> Option<Format> {
         self.output.as_deref().and_then(|word| Format::from_str(word, false).ok())
     }
@@ -233,7 +229,6 @@ impl Settings {
         keep(FILE, text.as_bytes()).map(drop)
     }
 
-    /// The context with this name.
     pub(crate) fn place(&self, name: &ContextName) -> Result<&SavedContext, Failure> {
         self.contexts.get(name).ok_or_else(|| {
             let known: Vec<_> = self.contexts.keys().map(ToString::to_string).collect();

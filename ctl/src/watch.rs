@@ -84,7 +84,6 @@ fn moves_lists(item: &StreamItem) -> bool {
 enum ChangeKind {
     /// It is new, or this is the first output.
     There,
-    /// It has changed.
     Changed,
     /// It is deleted; the last known state is shown.
     Gone,

@@ -128,7 +128,6 @@ pub enum AddressStatus {
 
 /// The live members' verdict on the recorded address of `me`. A node changes its record only because of this: behind
 /// a router it does not know the address where others reach it.
-#[must_use]
 pub fn address_status(me: NodeId, members: &Members, observations: &Observations) -> AddressStatus {
     let living = members.iter().filter(|(node, member)| **node != me && member.alive);
     // Releases that do not publish this are not counted, neither for nor against the address.

@@ -12,7 +12,6 @@ use waifud_model::{digest::Fingerprint, ids::NodeId, name::NodeName, node::Node}
 /// The data needed to connect to a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Its name.
     pub name: NodeName,
     /// The UDP address where it listens.
     pub addr: SocketAddr,

@@ -45,17 +45,13 @@ pub enum FactsError {
     /// A file that every Linux has cannot be read.
     #[error("{path} cannot be read")]
     Read {
-        /// The file.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// A file that every Linux has lacks an expected entry.
     #[error("{path} does not contain {what}")]
     Missing {
-        /// The file.
         path: PathBuf,
-        /// The entry.
         what: &'static str,
     },
     /// The machine's instruction set is not supported.

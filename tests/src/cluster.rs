@@ -55,17 +55,11 @@ impl Cluster {
     }
 
     /// As [`Self::start`], with only the first `count` hosts. The others are machines on the same network without waifud.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn start_on(lab: Lab, count: usize, settings: &str) -> Result<Self> {
         Self::start_with(lab, count, settings, Vec::new(), None).await
     }
 
     /// As [`Self::start`], with the released programs in `WAIFUD_RELEASED` until [`Self::upgrade`] is called.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn start_released(lab: Lab, settings: &str) -> Result<Self> {
         let programs = std::env::var_os("WAIFUD_RELEASED").context("run this with tests/lab/upgrade.sh")?.into();
         let count = lab.hosts().len();
@@ -106,9 +100,6 @@ impl Cluster {
     }
 
     /// As [`Self::start`], with daemons that log at debug level.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn start_talkative(lab: Lab, settings: &str) -> Result<Self> {
         let count = lab.hosts().len();
         Self::start_with(lab, count, settings, vec!["WAIFUD_LOG=debug".into()], None).await
@@ -126,9 +117,6 @@ impl Cluster {
     }
 
     /// As [`Self::start`], with daemons that all read this clock.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn start_with_clock(lab: Lab, settings: &str, clock: &ShiftedClock) -> Result<Self> {
         let count = lab.hosts().len();
         Self::start_with(lab, count, settings, clock.environment(), None).await
@@ -149,9 +137,6 @@ impl Cluster {
     }
 
     /// Starts daemons on hosts whose data directories belong to an existing cluster. They all read this clock.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn resume(lab: Lab, settings: &str, clock: &ShiftedClock) -> Result<Self> {
         let mut cluster = Self { daemons: Vec::new(), environment: clock.environment(), released: None, lab };
         for index in 1..=cluster.lab.hosts().len() {
@@ -316,7 +301,6 @@ impl Cluster {
         self.daemons[index - 1].as_mut().expect("the daemon was started")
     }
 
-    /// The hosts.
     pub fn lab(&self) -> &Lab {
         &self.lab
     }

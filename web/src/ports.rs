@@ -104,7 +104,6 @@ pub struct Observed {
 /// What is known of one node by gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeSeen {
-    /// Whether it is alive.
     pub alive: bool,
     /// If it is alive, since when. If it is silent, when it was last heard. A time that the node itself publishes is
     /// preferred, so that all nodes show the same.
@@ -139,7 +138,6 @@ pub struct NodeSeen {
 /// `2 1766448000000`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KnownLevel {
-    /// The level.
     pub level: u32,
     /// Since when the node has supported it.
     pub since: Timestamp,
@@ -176,13 +174,11 @@ impl Observed {
     }
 
     /// The observations of a node, whether it is alive or silent.
-    #[must_use]
     pub fn seen(&self, node: NodeId) -> Option<&NodeSeen> {
         self.nodes.get(&node).map(Arc::as_ref)
     }
 
     /// The observations of a node, if it is alive.
-    #[must_use]
     pub fn alive(&self, node: NodeId) -> Option<&NodeSeen> {
         self.seen(node).filter(|seen| seen.alive)
     }
@@ -193,7 +189,6 @@ impl Observed {
     }
 
     /// True if the node is alive and takes part in the consensus.
-    #[must_use]
     pub fn takes_part(&self, node: NodeId) -> bool {
         self.alive(node).is_some_and(|seen| seen.halted.is_none())
     }
@@ -221,9 +216,7 @@ pub trait Forwarder: Send + Sync + fmt::Debug {
 #[derive(Debug, thiserror::Error)]
 #[error("node {to} did not answer")]
 pub struct ForwardError {
-    /// The node.
     pub to: NodeId,
-    /// The cause.
     #[source]
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
@@ -330,7 +323,6 @@ pub trait Doctor: Send + Sync + fmt::Debug {
     async fn examine(&self) -> Vec<Finding>;
 }
 
-/// Creates join tokens.
 pub trait JoinTokens: Send + Sync + fmt::Debug {
     /// Generates a secret for the token `id`, and encodes the token's text for the new machine.
     ///

@@ -27,7 +27,6 @@ impl fmt::Display for Causes<'_> {
 }
 
 /// An error and all its causes on one line.
-#[must_use]
 pub fn chain(error: &dyn Error) -> String {
     Causes(error).to_string()
 }

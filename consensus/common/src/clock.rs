@@ -20,7 +20,6 @@ impl Clock for SystemClock {
 }
 
 /// Converts a time. Times before 1970 become 1970.
-#[must_use]
 pub fn timestamp(time: SystemTime) -> Timestamp {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

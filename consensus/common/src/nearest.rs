@@ -9,7 +9,6 @@ fn tolerated(len: usize) -> usize {
 
 /// The name that is most similar to `typed`, if the difference may be a typing error; the first in order among equals.
 /// Upper and lower case count as the same.
-#[must_use]
 pub fn nearest<T: AsRef<str>>(typed: &str, names: impl IntoIterator<Item = T>) -> Option<T> {
     let typed = typed.to_lowercase();
     let limit = tolerated(typed.chars().count());

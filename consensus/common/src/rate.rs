@@ -37,7 +37,6 @@ pub struct Limiter<K> {
 
 impl<K: Eq + Hash> Limiter<K> {
     /// A limiter that allows `rate` for each caller.
-    #[must_use]
     pub fn new(rate: Rate) -> Self {
         let each = Duration::from_secs(1) / rate.per_second.max(1);
         Self { each, burst: each * rate.burst.max(1), used_until: Mutex::default() }

@@ -24,7 +24,6 @@ pub enum TextError {
 
 impl TextError {
     /// The line of the error, from one; none if the whole text is in the wrong encoding.
-    #[must_use]
     pub const fn line(&self) -> Option<usize> {
         match self {
             Self::NotUtf8 { line } | Self::NotUtf16 { line } => Some(*line),
@@ -64,14 +63,12 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
 }
 
 /// The text with `\n` at the end of every line, also where it had `\r\n` or, as old Macs write it, `\r`.
-#[must_use]
 pub fn unix_lines(text: &str) -> Cow<'_, str> {
     if text.contains('\r') { Cow::Owned(text.replace("\r\n", "\n").replace('\r', "\n")) } else { Cow::Borrowed(text) }
 }
 
 /// The name of a character that looks like a space or like nothing, but is neither to YAML and shells. Text that was
 /// copied from web pages and word processors contains such characters.
-#[must_use]
 pub const fn false_space(character: char) -> Option<&'static str> {
     Some(match character {
         '\u{a0}' => "a no-break space (U+00A0)",
@@ -89,7 +86,6 @@ pub const fn false_space(character: char) -> Option<&'static str> {
 
 /// Explains a parser's error in `line` by a [`false_space`] outside a comment, there or in the line before: parsers
 /// often notice one a line too late. Returns its line, from one, and a message.
-#[must_use]
 pub fn false_space_near(text: &str, line: usize) -> Option<(usize, String)> {
     (1..=line).zip(text.lines()).skip(line.saturating_sub(2)).find_map(|(number, content)| {
         let name = content.chars().take_while(|c| *c != '#').find_map(false_space)?;

@@ -19,7 +19,6 @@ pub struct Histogram<T = ()> {
 
 impl<T> Histogram<T> {
     /// Nothing recorded yet.
-    #[must_use]
     pub const fn new() -> Self {
         Self { counts: [0; BUCKETS], of: PhantomData }
     }
@@ -36,13 +35,11 @@ impl<T> Histogram<T> {
     }
 
     /// How many values were recorded.
-    #[must_use]
     pub fn total(&self) -> u64 {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
     /// The usual percentiles. Each is the least value of the bucket it falls into: at least half of the true one.
-    #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         let at = |per_mille| self.value_at(per_mille);
         PercentileStats {
@@ -95,7 +92,6 @@ pub struct PercentileStats {
     pub p5: u64,
     /// 10 %.
     pub p10: u64,
-    /// Half.
     pub p50: u64,
     /// 90 %.
     pub p90: u64,
@@ -119,7 +115,6 @@ pub struct AsciiChart(Vec<(String, Histogram)>);
 
 impl AsciiChart {
     /// No histogram yet.
-    #[must_use]
     pub const fn new() -> Self {
         Self(Vec::new())
     }
@@ -133,7 +128,6 @@ impl AsciiChart {
 
     /// A line for each histogram: the least value of each bucket in use, and how many fell into it. The real crate has a
     /// shorter form, too.
-    #[must_use]
     pub const fn detailed(&self) -> &Self {
         self
     }

@@ -25,7 +25,6 @@ use std::{collections::BTreeMap, fmt};
 pub const VANISHED: &str = "it has vanished from its target, and waifud did not delete it";
 
 /// The beginning of a backup's id, as restic shows it.
-#[must_use]
 pub fn short_id(id: Sha256) -> String {
     hex::encode(&id.0[..4])
 }
@@ -33,7 +32,6 @@ pub fn short_id(id: Sha256) -> String {
 /// A restic repository for backups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
-    /// Its name.
     pub name: TargetName,
     /// How to reach it.
     pub access: Access,
@@ -92,7 +90,6 @@ pub struct Pruning {
 pub struct Backup {
     /// The id of its restic snapshot.
     pub id: Sha256,
-    /// Its target.
     pub target: TargetName,
     /// Its VM; none for a backup of the cluster's state.
     pub of: Option<BackedUp>,
@@ -121,13 +118,11 @@ pub struct Backup {
 
 impl Backup {
     /// The guest that it is of; none for the cluster's state.
-    #[must_use]
     pub fn guest(&self) -> Option<VmId> {
         self.of.as_ref().map(|of| of.guest)
     }
 
     /// Whether it is neither deleted nor known to be damaged.
-    #[must_use]
     pub const fn is_usable(&self) -> bool {
         !self.deleted && self.proof.damage.is_none()
     }
@@ -140,7 +135,6 @@ pub struct Lineage(pub Vec<(u64, Timestamp)>);
 
 impl Lineage {
     /// The present history.
-    #[must_use]
     pub fn present(&self) -> u64 {
         self.0.last().map_or(0, |(history, _)| *history)
     }
@@ -157,7 +151,6 @@ impl Lineage {
 /// The VM of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackedUp {
-    /// Its id.
     pub vm: VmId,
     /// See [`Vm::guest_id`].
     pub guest: VmId,
@@ -203,9 +196,7 @@ impl Proof {
 pub struct FailedBackup {
     /// The VM; none for the cluster's state.
     pub vm: Option<VmId>,
-    /// The target.
     pub target: TargetName,
-    /// The reason.
     pub why: String,
 }
 
@@ -214,7 +205,6 @@ pub struct FailedBackup {
 pub struct BackupSchedule {
     /// Its VMs; none for the cluster's state.
     pub vms: Option<ScheduleTarget>,
-    /// Its target.
     pub target: TargetName,
     /// How often a backup is made.
     pub every: Interval,
@@ -224,7 +214,6 @@ pub struct BackupSchedule {
 
 impl BackupSchedule {
     /// What all schedules of a VM, or of the cluster's state, come to for each target.
-    #[must_use]
     pub fn combined(all: &[Self], vm: Option<&Vm>) -> BTreeMap<TargetName, (Interval, Keep)> {
         let covers = |schedule: &&Self| match (&schedule.vms, vm) {
             (Some(vms), Some(vm)) => vms.includes(vm),
@@ -247,7 +236,6 @@ impl BackupSchedule {
 pub struct Notify {
     /// A URL that gets a POST.
     pub webhook: Option<String>,
-    /// A mail.
     pub mail: Option<Mail>,
 }
 
@@ -256,9 +244,7 @@ pub struct Notify {
 pub struct Mail {
     /// The URL of the server, with its credentials.
     pub server: String,
-    /// The sender.
     pub from: String,
-    /// The recipient.
     pub to: String,
 }
 

@@ -33,7 +33,6 @@ pub enum Patch<T> {
 
 impl<T: Clone> Patch<T> {
     /// The value after the change.
-    #[must_use]
     pub fn applied(&self, before: Option<T>) -> Option<T> {
         match self {
             Self::Keep => before,
@@ -152,7 +151,6 @@ impl VmChange {
     }
 
     /// The feature level that the change needs because of the settings that it contains.
-    #[must_use]
     pub fn level(&self) -> u32 {
         let names = crate::vm_setting_names! { (plain_names) { self } all };
         let pools = (!self.disk_pools.is_empty()).then_some("disk_pools");

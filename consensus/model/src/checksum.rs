@@ -42,7 +42,6 @@ pub enum ChecksumError {
 
 impl Checksum {
     /// The stronger one of those that are given.
-    #[must_use]
     pub fn strongest(sha256: Option<Sha256>, sha512: Option<Sha512>) -> Option<Self> {
         sha512.map(Self::Sha512).or(sha256.map(Self::Sha256))
     }
@@ -65,7 +64,6 @@ impl Checksum {
     }
 
     /// The name of the algorithm.
-    #[must_use]
     pub const fn algorithm(&self) -> &'static str {
         match self {
             Self::Sha256(_) => "SHA-256",

@@ -146,7 +146,6 @@ pub struct WordError {
 ///
 /// The digits are the last 68 bits of the VM's id, XORed with `instance`. All of these bits are random except the two
 /// of the UUID's variant. So two lives of one VM always differ, and two VMs share an id only by chance.
-#[must_use]
 pub fn instance_id(vm: VmId, instance: u32) -> String {
     let digits = (u128::from_be_bytes(*vm.as_bytes()) & ((1 << 68) - 1)) ^ u128::from(instance);
     format!("i-{digits:017x}")
@@ -175,7 +174,6 @@ impl UserData {
     }
 
     /// The bytes.
-    #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }

@@ -79,7 +79,6 @@ pub enum Actor {
 impl Actor {
     /// Whose request keys these are. A local user who retries through another node's socket counts as the same
     /// requester: users of a local socket are admins everywhere, and a retry must find the first reply.
-    #[must_use]
     pub fn requester(&self) -> String {
         match self {
             Self::Local { uid, .. } => format!("uid:{uid}"),
@@ -133,7 +132,6 @@ pub enum Command {
     AddNode(Box<AddNode>),
     /// Updates a node's address and capacity.
     UpdateNode {
-        /// The node.
         node: NodeId,
         /// The address where peers now reach it.
         advertise: SocketAddr,
@@ -145,45 +143,37 @@ pub enum Command {
     },
     /// Records a node's renewed key; the old one is refused from then on.
     RotateNodeKey {
-        /// The node.
         node: NodeId,
         /// The new key.
         fingerprint: Fingerprint,
     },
     /// Sets or replaces a node's mesh key and port.
     SetMeshEnd {
-        /// The node.
         node: NodeId,
         /// Its public key and port.
         end: MeshEnd,
     },
     /// Stops or resumes placing new VMs on a node.
     SetCordon {
-        /// The node.
         node: NodeId,
         /// True: no new VMs.
         cordoned: bool,
     },
     /// Removes a node for good.
     RemoveNode {
-        /// The node.
         node: NodeId,
         /// Remove it even if VMs are placed on it; they are lost with it.
         force: bool,
     },
     /// Creates a token that lets machines join.
     CreateJoinToken(JoinToken),
-    /// Revokes a join token.
     RevokeJoinToken(TokenId),
-    /// Creates a token for the API.
     CreateApiToken(Box<ApiToken>),
-    /// Revokes an API token.
     RevokeApiToken(TokenId),
     /// Creates a VM on a node that was already chosen; apply checks the choice again.
     CreateVm(Box<CreateVm>),
     /// Start, stop, pause or resume a VM.
     SetPower {
-        /// The VM.
         vm: VmId,
         /// The desired power state.
         desired: Desired,
@@ -198,7 +188,6 @@ pub enum Command {
     },
     /// Reboots a VM, which also applies its pending changes.
     RebootVm {
-        /// The VM.
         vm: VmId,
         /// How long the guest may take to shut down, in seconds: see [`Vm::grace`].
         grace: Option<u32>,
@@ -207,25 +196,20 @@ pub enum Command {
     },
     /// Changes a VM's specification.
     ChangeVm {
-        /// The VM.
         vm: VmId,
         /// The fields to change.
         change: Box<VmChange>,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
     },
-    /// Renames a VM.
     RenameVm {
-        /// The VM.
         vm: VmId,
-        /// Its new name.
         name: VmName,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
     },
     /// Recreates a VM: it gets a new root disk from a version of its template, and its guest begins a new life.
     ReinitVm {
-        /// The VM.
         vm: VmId,
         /// The image for its root disk.
         image: ImageRef,
@@ -234,7 +218,6 @@ pub enum Command {
     },
     /// Changes labels of a node.
     SetNodeLabels {
-        /// The node.
         node: NodeId,
         /// The labels to add, change or remove.
         labels: LabelPatch,
@@ -245,7 +228,6 @@ pub enum Command {
     SetCloudDefaults(Box<SetCloudDefaults>),
     /// Lets a machine outside the cluster reach the guests; apply gives it an address.
     AddNetPeer {
-        /// Its name.
         name: PeerName,
         /// Its public key.
         key: MeshKey,
@@ -254,7 +236,6 @@ pub enum Command {
     RemoveNetPeer(PeerName),
     /// Deletes a VM and its disks.
     DeleteVm {
-        /// The VM.
         vm: VmId,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
@@ -264,12 +245,10 @@ pub enum Command {
     },
     /// The owner has removed everything of a VM in phase *deleting*: its name, address and MAC are free again.
     ConfirmVmGone {
-        /// The VM.
         vm: VmId,
     },
     /// Records that a user opened a console of a VM; changes nothing else.
     OpenConsole {
-        /// The VM.
         vm: VmId,
         /// The kind of console.
         console: Console,
@@ -278,7 +257,6 @@ pub enum Command {
     AddTemplateVersion(Box<TemplateVersion>),
     /// Deletes a template or one of its versions. Refused while VMs use it.
     DeleteTemplate {
-        /// The template.
         template: TemplateName,
         /// Only this version; none means all.
         version: Option<Blake3>,
@@ -291,7 +269,6 @@ pub enum Command {
     DeleteDisk {
         /// The node that holds it.
         node: NodeId,
-        /// Its file.
         disk: String,
     },
     /// Adds the CA that will replace the one for HTTPS. Since feature level 2.
@@ -348,7 +325,6 @@ impl fmt::Debug for InitCluster {
 pub struct NewNode {
     /// The id that was generated for it.
     pub id: NodeId,
-    /// Its name.
     pub name: NodeName,
     /// The address where peers reach it.
     pub advertise: SocketAddr,
@@ -361,7 +337,6 @@ pub struct NewNode {
 /// A machine joins with a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddNode {
-    /// The new node.
     pub node: NewNode,
     /// The token; this takes one of its uses.
     pub token: TokenId,
@@ -370,7 +345,6 @@ pub struct AddNode {
 /// Replaces a VM's cloud-init data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetCloudInit {
-    /// The VM.
     pub vm: VmId,
     /// The new data.
     pub cloud_init: CloudInit,
@@ -385,7 +359,6 @@ pub struct SetCloudInit {
 pub struct SetCloudDefaults {
     /// User-data that is merged with each VM's own; the VM's own wins.
     pub user_data: Option<UserData>,
-    /// Vendor-data.
     pub vendor_data: Option<UserData>,
     /// Refuse unless the defaults have this generation.
     pub expect: Option<Generation>,
@@ -394,9 +367,7 @@ pub struct SetCloudDefaults {
 /// What a node observed about one of its VMs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmReport {
-    /// The VM.
     pub vm: VmId,
-    /// What happened.
     pub kind: EventKind,
     /// The generation the node was working on. A report about an older one never changes the desired state.
     pub generation: Generation,

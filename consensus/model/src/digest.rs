@@ -21,7 +21,6 @@ macro_rules! digest {
 
         impl $name {
             /// The first twelve hex digits, for display.
-            #[must_use]
             pub fn short(&self) -> String {
                 hex::encode(&self.0[..6])
             }
@@ -87,7 +86,6 @@ digest!(
 
 impl Blake3 {
     /// Hashes `bytes`.
-    #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self(*blake3::hash(bytes).as_bytes())
     }

@@ -29,7 +29,6 @@ pub struct Event {
     pub command: String,
     /// The object that it is about.
     pub subject: Subject,
-    /// What happened.
     pub kind: EventKind,
     /// Which fields changed, and how; secrets appear only as digest and size.
     pub changes: Vec<Change>,
@@ -37,7 +36,6 @@ pub struct Event {
 
 impl Event {
     /// Its position in the order of all events.
-    #[must_use]
     pub const fn position(&self) -> EventPosition {
         EventPosition { index: self.index, seq: self.seq }
     }
@@ -54,7 +52,6 @@ pub struct EventPosition {
 
 impl EventPosition {
     /// The position after all events of an index.
-    #[must_use]
     pub const fn after_index(index: u64) -> Self {
         Self { index, seq: u32::MAX }
     }
@@ -63,7 +60,6 @@ impl EventPosition {
 /// The actor's role and token at the time; the token may have been deleted since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
-    /// Their role.
     pub role: Role,
     /// The description that the token's creator gave it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,11 +72,8 @@ pub struct Authority {
 pub enum Subject {
     /// The cluster as a whole.
     Cluster,
-    /// A node.
     Node(NodeId, NodeName),
-    /// A VM.
     Vm(VmId, VmName),
-    /// A template.
     Template(TemplateName),
     /// A join or API token.
     Token(TokenId),
@@ -90,7 +83,6 @@ pub enum Subject {
 
 impl Subject {
     /// The kind of object.
-    #[must_use]
     pub const fn kind(&self) -> SubjectKind {
         match self {
             Self::Cluster => SubjectKind::Cluster,
@@ -103,7 +95,6 @@ impl Subject {
     }
 
     /// The object's name. A token's name is its id, the cluster's is its kind.
-    #[must_use]
     pub fn name(&self) -> String {
         match self {
             Self::Cluster => SubjectKind::Cluster.to_string(),
@@ -122,11 +113,8 @@ impl Subject {
 pub enum SubjectKind {
     /// The cluster as a whole.
     Cluster,
-    /// Nodes.
     Node,
-    /// VMs.
     Vm,
-    /// Templates.
     Template,
     /// Join and API tokens.
     Token,
@@ -135,7 +123,6 @@ pub enum SubjectKind {
 }
 
 impl SubjectKind {
-    /// All kinds.
     pub const ALL: [Self; 6] = [Self::Cluster, Self::Node, Self::Vm, Self::Template, Self::Token, Self::Peer];
 
     /// The name in text.
@@ -171,7 +158,6 @@ impl FromStr for SubjectKind {
     }
 }
 
-/// What happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {

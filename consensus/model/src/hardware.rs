@@ -73,39 +73,32 @@ impl Default for Hardware {
 }
 
 impl Hardware {
-    /// The disk with that name.
-    #[must_use]
     pub fn disk(&self, name: &DiskName) -> Option<&DataDisk> {
         self.disks.iter().find(|disk| disk.name == *name)
     }
 
     /// The pool of a data disk.
-    #[must_use]
     pub fn pool_of(&self, disk: &DiskName) -> &PoolName {
         static DEFAULT: LazyLock<PoolName> = LazyLock::new(PoolName::default);
         self.disk_pools.get(disk).unwrap_or(&DEFAULT)
     }
 
     /// True if a disk is meant to stay outside the pools.
-    #[must_use]
     pub fn has_user_disks(&self) -> bool {
         self.pool.is_outside() || self.disk_pools.values().any(PoolName::is_outside)
     }
 
     /// The pool of a new data disk.
-    #[must_use]
     pub fn pool_for_new_disks(&self) -> PoolName {
         if self.pool.is_outside() { PoolName::default() } else { self.pool.clone() }
     }
 
     /// The lowest free slot.
-    #[must_use]
     pub fn free_slot(&self) -> Option<u8> {
         (0..).take(DISKS_MAX).find(|slot| self.disks.iter().all(|disk| disk.slot != *slot))
     }
 
     /// The total size of the data disks.
-    #[must_use]
     pub fn disks_size(&self) -> ByteSize {
         self.disks.iter().map(|disk| disk.size).sum()
     }
@@ -118,7 +111,6 @@ pub struct DataDisk {
     pub name: DiskName,
     /// Its slot, which never changes: slot 0 is `vdb`.
     pub slot: u8,
-    /// Its size.
     pub size: ByteSize,
     /// The generation of the VM's record in which the disk was added. It distinguishes a removed disk from a later
     /// one with the same name and slot. Records from before this field existed have none.
@@ -158,7 +150,6 @@ impl fmt::Display for Firmware {
 /// The MAC of a VM's network card on the host bridge with that number, counted from zero. Like [`Mac::of`] it is
 /// derived from an address, that in the VM's MAC, so it is unique in the cluster. The first octet differs for each card and stays
 /// locally administered.
-#[must_use]
 pub const fn bridge_mac(ip: Ipv4Addr, number: u8) -> Mac {
     let Mac([first, rest @ ..]) = Mac::of(ip);
     let [a, b, c, d, e] = rest;

@@ -109,13 +109,11 @@ id!(
 
 impl NodeId {
     /// The id for a stored number; none if the number is not a valid id.
-    #[must_use]
     pub const fn new(number: u64) -> Option<Self> {
         if positive(number) == number { Some(Self(number)) } else { None }
     }
 
     /// Makes an id from random bits; the top bit is dropped, zero becomes one.
-    #[must_use]
     pub const fn from_random(random: u64) -> Self {
         Self(positive(random))
     }
@@ -138,7 +136,6 @@ impl From<u64> for NodeId {
 
 impl SnapshotId {
     /// Makes an id from random bits.
-    #[must_use]
     pub const fn from_random(random: u64) -> Self {
         Self(positive(random))
     }
@@ -146,7 +143,6 @@ impl SnapshotId {
 
 impl TaskId {
     /// Makes an id from random bits.
-    #[must_use]
     pub const fn from_random(random: u64) -> Self {
         Self(positive(random))
     }
@@ -154,13 +150,11 @@ impl TaskId {
 
 impl TokenId {
     /// The id for a stored number; none if the number is not a valid id.
-    #[must_use]
     pub const fn new(number: u64) -> Option<Self> {
         if positive(number) == number { Some(Self(number)) } else { None }
     }
 
     /// Makes an id from random bits; the top bit is dropped, zero becomes one.
-    #[must_use]
     pub const fn from_random(random: u64) -> Self {
         Self(positive(random))
     }
@@ -168,7 +162,6 @@ impl TokenId {
 
 impl VmId {
     /// The id for stored bytes; none if they are not a valid id.
-    #[must_use]
     pub fn from_bytes(bytes: [u8; 16]) -> Option<Self> {
         let id = Self::from_random(bytes);
         (*id.as_bytes() == bytes).then_some(id)
@@ -185,7 +178,6 @@ impl VmId {
     }
 
     /// Makes an id from random bytes: a version 4 UUID (RFC 9562) whose first twelve bits are `ec2`.
-    #[must_use]
     pub fn from_random(mut random: [u8; 16]) -> Self {
         random[0] = 0xec;
         random[1] = 0x20 | (random[1] & 0x0f);
@@ -199,7 +191,6 @@ impl VmId {
     }
 
     /// The sixteen bytes, for storage in key order.
-    #[must_use]
     pub const fn as_bytes(&self) -> &[u8; 16] {
         self.0.as_bytes()
     }
@@ -207,7 +198,6 @@ impl VmId {
 
 impl ClusterId {
     /// Makes an id from random bytes: a version 4 UUID (RFC 9562).
-    #[must_use]
     pub fn from_random(random: [u8; 16]) -> Self {
         Self(uuid::Builder::from_random_bytes(random).into_uuid())
     }

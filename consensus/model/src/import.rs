@@ -27,7 +27,6 @@ pub struct Imported {
     pub domain: String,
     /// Its UUID, which the guest keeps as its system UUID.
     pub uuid: Uuid,
-    /// Its root disk.
     pub root: UserDisk,
     /// Its other disks, with the data disks that they became.
     pub data: Vec<(DataDisk, UserDisk)>,
@@ -40,7 +39,6 @@ impl Imported {
     }
 
     /// True if both name the same domain, or share a disk.
-    #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         self.uuid == other.uuid || self.disks().any(|ours| other.disks().any(|theirs| ours.path == theirs.path))
     }
@@ -51,7 +49,6 @@ impl Imported {
 pub struct UserDisk {
     /// The absolute path of its file or device.
     pub path: String,
-    /// Its format.
     pub format: ImageFormat,
     /// Its backing files, the nearest first.
     pub backing: Vec<String>,
@@ -92,7 +89,6 @@ impl VmSpec {
 
 impl Inherited {
     /// True for a VM that has none of it.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

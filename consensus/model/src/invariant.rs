@@ -24,7 +24,6 @@ pub enum Violation {
     /// A record is stored under another key than its own.
     #[error("{what} is filed under another id")]
     Misfiled {
-        /// The record.
         what: String,
     },
     /// Two objects share a value that must be unique.
@@ -34,23 +33,18 @@ pub enum Violation {
         what: &'static str,
         /// The shared value.
         value: String,
-        /// One holder.
         first: String,
-        /// The other.
         second: String,
     },
     /// A node's subnet is not part of the cluster's network.
     #[error("the subnet {subnet} of node {node} is not one of the cluster's")]
     StraySubnet {
-        /// The node.
         node: NodeId,
-        /// Its subnet.
         subnet: String,
     },
     /// A VM's owner is not a member.
     #[error("VM {vm} is placed on {node}, which is no member")]
     NoOwner {
-        /// The VM.
         vm: VmId,
         /// The missing node.
         node: NodeId,
@@ -58,9 +52,7 @@ pub enum Violation {
     /// A VM's address is not a guest address in its owner's subnet.
     #[error("VM {vm} has the address {ip}, which is no guest address of {subnet}")]
     StrayAddress {
-        /// The VM.
         vm: VmId,
-        /// Its address.
         ip: String,
         /// Its owner's subnet.
         subnet: String,
@@ -68,55 +60,42 @@ pub enum Violation {
     /// A VM's MAC does not match its address.
     #[error("VM {vm} has the MAC {mac}, which is not that of its address")]
     StrayMac {
-        /// The VM.
         vm: VmId,
-        /// Its MAC.
         mac: Mac,
     },
     /// A VM uses a template version that does not exist.
     #[error("VM {vm} stands on {template}@{version}, which does not exist")]
     NoVersion {
-        /// The VM.
         vm: VmId,
-        /// The template.
         template: String,
-        /// The version.
         version: String,
     },
     /// A VM's hardware breaks a rule.
     #[error("VM {vm}: {why}")]
     BadHardware {
-        /// The VM.
         vm: VmId,
-        /// The rule.
         why: String,
     },
     /// A VM's disk is smaller than its image.
     #[error("the disk of VM {vm} is smaller than its image")]
     SmallDisk {
-        /// The VM.
         vm: VmId,
     },
     /// A peer's address is outside the subnet for peers.
     #[error("peer {peer} has the address {ip}, which is not one for peers")]
     StrayPeer {
-        /// The peer.
         peer: String,
-        /// Its address.
         ip: String,
     },
     /// Generations and guests' lives start at one.
     #[error("VM {vm} has generation or life zero")]
     NoGeneration {
-        /// The VM.
         vm: VmId,
     },
     /// A node's VMs have more resources allocated than the node has.
     #[error("node {node} promises {promised} of {resource}, it has {has}")]
     Overbooked {
-        /// The node.
         node: NodeId,
-        /// The resource.
         resource: &'static str,
         /// How much is allocated.
         promised: u64,
@@ -126,13 +105,11 @@ pub enum Violation {
     /// A record has a later time than the last command.
     #[error("{what} is younger than the last command")]
     Future {
-        /// The record.
         what: String,
     },
 }
 
 /// Returns all violations; empty if the state is valid. Overbooked nodes are a separate check: [`overbooked`].
-#[must_use]
 pub fn check(state: &ClusterState) -> Vec<Violation> {
     let mut found = Vec::new();
     existence(state, &mut found);
@@ -146,7 +123,6 @@ pub fn check(state: &ClusterState) -> Vec<Violation> {
 /// The nodes with more resources allocated than they have. Apply never places a VM that does not fit, so this is
 /// empty unless a node [reports](crate::command::Command::UpdateNode) less capacity than before. Such a report states
 /// a fact and is never refused.
-#[must_use]
 pub fn overbooked(state: &ClusterState) -> Vec<Violation> {
     let mut promised: BTreeMap<NodeId, Reserved> = BTreeMap::new();
     for vm in state.vms.values() {

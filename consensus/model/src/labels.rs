@@ -47,7 +47,6 @@ fn check(key: &str, value: &str) -> Result<(), LabelError> {
 
 impl Labels {
     /// The value of `key`.
-    #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str)
     }
@@ -58,20 +57,17 @@ impl Labels {
     }
 
     /// True when there are none.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// True when `wanted` is here with the same value. A list such as `env=prod,team=web` needs all of its labels.
-    #[must_use]
     pub fn has(&self, wanted: &Label) -> bool {
         let is_here = |label: &Label| self.get(&label.key) == Some(label.value.as_str());
         is_here(wanted) || wanted.split().iter().all(is_here)
     }
 
     /// True when every label of `wanted` is here with the same value.
-    #[must_use]
     pub fn contains_all(&self, wanted: &Self) -> bool {
         wanted.iter().all(|(k, v)| self.get(k) == Some(v))
     }
@@ -99,7 +95,6 @@ impl LabelPatch {
     }
 
     /// True if it changes nothing.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -126,16 +121,13 @@ impl From<Labels> for BTreeMap<String, String> {
 /// One `key=value`, as given on a command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Label {
-    /// The key.
     pub key: String,
-    /// The value.
     pub value: String,
 }
 
 impl Label {
     /// The labels of a list such as `env=prod,team=web`. A comma belongs to the value unless another `key=` follows,
     /// because values may contain commas.
-    #[must_use]
     pub fn split(&self) -> Vec<Self> {
         let mut parts = self.value.split(',');
         let first = parts.next().unwrap_or_default().to_owned();

@@ -21,7 +21,6 @@ pub const NEWEST: u32 = THIRD;
 impl Command {
     /// The level from which the log may hold this command. There is no wildcard, so every new command must state its
     /// level here. A test asks for each field that was added since the last release.
-    #[must_use]
     pub fn level(&self) -> u32 {
         match self {
             Self::Storage(StorageCommand::Retain(..) | StorageCommand::ForgetDetached(..))

@@ -18,7 +18,6 @@ pub struct TokenLimits {
 impl TokenLimits {
     /// The first bridge to which a VM would get a new network card without permission. Cards that it already has may
     /// stay, because somebody else has added them.
-    #[must_use]
     pub fn forbidden_bridge<'a>(&self, before: &[BridgeName], after: &'a [BridgeName]) -> Option<&'a BridgeName> {
         let cards = |list: &[BridgeName], bridge: &BridgeName| list.iter().filter(|other| *other == bridge).count();
         after.iter().find(|bridge| !self.bridges.contains(*bridge) && cards(after, bridge) > cards(before, bridge))
@@ -32,10 +31,8 @@ pub struct Quota {
     /// The number of VMs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vms: Option<u64>,
-    /// Virtual CPUs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpus: Option<u64>,
-    /// Memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<ByteSize>,
     /// The space of all disks.
@@ -44,7 +41,6 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// The limited quantities, with their limits.
     pub fn limits(self) -> impl Iterator<Item = (Quantity, u64)> {
         let limits = [
             (Quantity::Vms, self.vms),
@@ -80,7 +76,6 @@ impl Quota {
 pub enum Quantity {
     /// The number of VMs.
     Vms,
-    /// Virtual CPUs.
     Cpus,
     /// Bytes of memory.
     Memory,
@@ -121,7 +116,6 @@ pub struct Usage {
 
 impl Usage {
     /// What one VM uses.
-    #[must_use]
     pub fn of(spec: &VmSpec) -> Self {
         Self { vms: 1, cpus: spec.cpus.into(), memory: spec.memory_promised(), disk: spec.disk_promised() }
     }
@@ -158,7 +152,6 @@ impl Sum for Usage {
 pub struct Excess {
     /// What is limited.
     pub quantity: Quantity,
-    /// The limit.
     pub limit: u64,
     /// How much all VMs use now.
     pub used: u64,

@@ -84,7 +84,6 @@ macro_rules! name {
             }
 
             /// The text.
-            #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -170,19 +169,16 @@ impl PoolName {
     const OUTSIDE: &str = "outside";
 
     /// What stands in the place of a pool for a [user's disk](crate::import).
-    #[must_use]
     pub fn outside() -> Self {
         Self(Self::OUTSIDE.to_owned())
     }
 
     /// See [`Self::outside`].
-    #[must_use]
     pub fn is_outside(&self) -> bool {
         self.0 == Self::OUTSIDE
     }
 
     /// True for the pool in the data directory, which every node has.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         self.0 == Self::DEFAULT
     }
@@ -196,7 +192,6 @@ impl Default for PoolName {
 
 impl TemplateName {
     /// The name that VMs without a template show.
-    #[must_use]
     pub fn none() -> Self {
         Self("no-template".to_owned())
     }
@@ -227,7 +222,6 @@ impl BridgeName {
     }
 
     /// The text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

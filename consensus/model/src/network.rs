@@ -41,7 +41,6 @@ pub enum CidrError {
     /// Bits beyond the prefix are set.
     #[error("{given} is an address within a network; the network is {meant}")]
     HostBits {
-        /// What was given.
         given: Ipv4Net,
         /// What was probably meant.
         meant: Ipv4Net,
@@ -85,7 +84,6 @@ pub fn check(cidr: Ipv4Net, subnet_prefix: u8) -> Result<(), CidrError> {
 /// Returns the host's `routes` that overlap with the cluster's network.
 ///
 /// Default routes cover everything and do not count. VPN clients write them as two halves (0/1 and 128/1).
-#[must_use]
 pub fn overlaps(cidr: Ipv4Net, routes: &[Ipv4Net]) -> Vec<Ipv4Net> {
     let hides = |route: &&Ipv4Net| route.prefix_len() > 1 && (route.contains(&cidr) || cidr.contains(*route));
     routes.iter().filter(hides).copied().collect()
@@ -118,20 +116,17 @@ pub fn next_subnet(
 
 /// The subnet for peers, which are machines outside the cluster. It is the last one, because next-fit reaches it
 /// last. None if the cluster has only one subnet, which its only node needs.
-#[must_use]
 pub fn peer_subnet(cidr: Ipv4Net, prefix: u8) -> Option<Ipv4Net> {
     let last = subnets(cidr, prefix, None).last();
     last.filter(|last| last.network() != cidr.network())
 }
 
 /// The node's own address in its subnet: the guests' gateway and name server.
-#[must_use]
 pub fn gateway(subnet: Ipv4Net) -> Ipv4Addr {
     Ipv4Addr::from_bits(subnet.network().to_bits().saturating_add(1))
 }
 
 /// True for addresses that a guest can have: within the subnet, but not its network, gateway or broadcast address.
-#[must_use]
 pub fn is_guest(subnet: Ipv4Net, ip: Ipv4Addr) -> bool {
     subnet.contains(&ip) && ip > gateway(subnet) && ip != subnet.broadcast()
 }

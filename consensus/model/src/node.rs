@@ -18,7 +18,6 @@ use std::{fmt, net::SocketAddr};
 /// A member of the cluster. Other nodes accept only certificates of members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Its id.
     pub id: NodeId,
     /// Its name; unique.
     pub name: NodeName,
@@ -58,7 +57,6 @@ pub struct Platform {
 
 impl Platform {
     /// What all nodes have in common that have reported it.
-    #[must_use]
     pub fn common(nodes: &[Node]) -> Self {
         let reported = || nodes.iter().filter_map(|node| node.platform.as_ref());
         let mut cpus = reported().filter_map(|platform| platform.cpu_model.as_ref());
@@ -82,7 +80,6 @@ pub struct Capacity {
     pub memory: ByteSize,
     /// Space in the default pool that can be allocated in total.
     pub disk: ByteSize,
-    /// Instruction set.
     pub arch: Arch,
     /// True if guests run with hardware virtualization, false if they are emulated.
     pub kvm: bool,

@@ -62,7 +62,6 @@ const STATES: [(VmState, &str); 11] = [
 
 impl VmState {
     /// The state of a VM that has reached this desired state.
-    #[must_use]
     pub const fn of(desired: Desired) -> Self {
         match desired {
             Desired::Running => Self::Running,
@@ -78,7 +77,6 @@ impl VmState {
     }
 
     /// The names of all states, in the order of a VM's life.
-    #[must_use]
     pub fn words() -> [&'static str; STATES.len()] {
         STATES.map(|(_, word)| word)
     }
@@ -133,9 +131,7 @@ pub type Sightings = LetterSet<Sighting>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Waiting {
-    /// Its CPUs.
     Cpus,
-    /// Its memory.
     Memory,
     /// The size of a disk, or a new or removed disk.
     Disks,
@@ -192,7 +188,6 @@ pub struct VmObservation {
 
 impl VmObservation {
     /// For a guest that was not detected yet and has no pending changes.
-    #[must_use]
     pub const fn new(state: VmState, generation: Generation, since: Timestamp) -> Self {
         Self {
             state,
@@ -206,13 +201,11 @@ impl VmObservation {
     }
 
     /// The gossip key of a VM's observation.
-    #[must_use]
     pub fn key(vm: VmId) -> String {
         format!("vm/{vm}")
     }
 
     /// The VM that a gossip key is about, if any.
-    #[must_use]
     pub fn vm_of_key(key: &str) -> Option<VmId> {
         key.strip_prefix("vm/")?.parse().ok()
     }
@@ -245,7 +238,6 @@ impl FromStr for VmObservation {
 }
 
 /// The gossip key by which a node announces that it holds a template version; its value is empty.
-#[must_use]
 pub fn image_key(version: crate::digest::Blake3) -> String {
     format!("image/{version}")
 }

@@ -38,11 +38,8 @@ pub const QEMU_MEMORY: ByteSize = ByteSize::mib(80);
 /// The VM to place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// Virtual CPUs.
     pub cpus: u32,
-    /// Memory.
     pub memory: ByteSize,
-    /// Disk.
     pub disk: ByteSize,
     /// The image's instruction set, if it is known.
     pub arch: Option<Arch>,
@@ -74,11 +71,8 @@ pub enum Spread {
 /// The resources that are allocated to a node's VMs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Reserved {
-    /// Virtual CPUs.
     pub cpus: u64,
-    /// Memory.
     pub memory: ByteSize,
-    /// Disk.
     pub disk: ByteSize,
     /// Number of VMs.
     pub vms: u32,
@@ -110,9 +104,7 @@ impl Reserved {
 /// What is known of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// Its id.
     pub id: NodeId,
-    /// Its name.
     pub name: NodeName,
     /// Whether its peers receive heartbeats from it.
     pub alive: bool,
@@ -124,7 +116,6 @@ pub struct Candidate {
     pub platform: Platform,
     /// How much of its capacity is allocated.
     pub reserved: Reserved,
-    /// Its labels.
     pub labels: Labels,
     /// Whether it holds the template version.
     pub has_template: bool,
@@ -137,9 +128,7 @@ pub struct Candidate {
 /// The chosen node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
-    /// The node.
     pub node: NodeId,
-    /// Its name.
     pub name: NodeName,
     /// Why it was chosen, for display: "most free memory of 3 nodes".
     pub reason: String,
@@ -153,7 +142,6 @@ pub enum PlacementError {
     /// The requested node does not exist.
     #[error("there is no node {0}")]
     NoSuchNode(NodeName),
-    /// There are no nodes at all.
     #[error("there are no nodes")]
     NoNodes,
     /// No node can take the VM; the reason for each, by name.
@@ -179,7 +167,6 @@ pub enum NodeRejection {
     NotX86,
     /// It cannot run the image.
     Arch {
-        /// What the node is.
         has: Arch,
         /// What the image is for.
         wanted: Arch,
@@ -214,7 +201,6 @@ pub enum NodeRejection {
     },
     /// It has VMs of the same group.
     Group {
-        /// How many.
         count: u32,
     },
     /// It does not have enough unallocated capacity.
@@ -226,7 +212,6 @@ pub enum NodeRejection {
 /// A resource of which a node does not have enough unallocated capacity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shortage {
-    /// The resource.
     pub resource: Resource,
     /// How much is needed; bytes or CPUs.
     pub wanted: u64,
@@ -279,7 +264,6 @@ impl fmt::Display for NodeRejection {
 }
 
 /// The resources that a node lacks for one more VM; empty if it fits. Apply uses the same function.
-#[must_use]
 pub fn shortages(
     capacity: &Capacity,
     reserved: &Reserved,
@@ -422,7 +406,6 @@ fn scores(request: &Request, fit: &[&Candidate]) -> Vec<Score> {
 }
 
 /// Why a node cannot provide this CPU or this machine type. What it has not reported is no reason.
-#[must_use]
 pub fn lacking_hardware(
     arch: Arch,
     node: &Platform,

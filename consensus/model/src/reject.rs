@@ -68,12 +68,9 @@ pub enum Reject {
     /// The node does not exist.
     #[error("there is no node {0}")]
     NoSuchNode(NodeId),
-    /// The node's name is taken.
     #[error("node name {name} is taken by node {holder}")]
     NodeNameTaken {
-        /// The name.
         name: NodeName,
-        /// The node that has it.
         holder: NodeId,
     },
     /// The node id, key or address is taken.
@@ -81,13 +78,11 @@ pub enum Reject {
     NodeTaken {
         /// "id", "key" or "address".
         what: String,
-        /// The node that has it.
         holder: NodeId,
     },
     /// VMs are placed on the node.
     #[error("{count} VMs are placed on node {node}")]
     NodeHasVms {
-        /// The node.
         node: NodeId,
         /// How many VMs.
         count: u32,
@@ -101,7 +96,6 @@ pub enum Reject {
     /// The join token cannot be used.
     #[error("join token {id} is {why}")]
     BadJoinToken {
-        /// The token.
         id: TokenId,
         /// "unknown", "expired" or "used up".
         why: String,
@@ -115,12 +109,9 @@ pub enum Reject {
     /// The VM does not exist.
     #[error("there is no VM {0}")]
     NoSuchVm(VmId),
-    /// The VM's name is taken.
     #[error("VM name {name} is taken by VM {holder} on node {node}")]
     VmNameTaken {
-        /// The name.
         name: VmName,
-        /// The VM that has it.
         holder: VmId,
         /// The node of that VM.
         node: NodeId,
@@ -128,7 +119,6 @@ pub enum Reject {
     /// The VM is being deleted.
     #[error("VM {0} is being deleted")]
     VmDeleting(VmId),
-    /// The VM is protected.
     #[error("VM {0} is protected")]
     Protected(VmId),
     /// The desired state must be running for a reboot, and must not be stopped for a pause.
@@ -137,7 +127,6 @@ pub enum Reject {
     /// The VM's node does not offer this bridge to VMs.
     #[error("node {node} has no bridge {bridge} for VMs")]
     NoSuchBridge {
-        /// The node.
         node: NodeId,
         /// The requested bridge.
         bridge: BridgeName,
@@ -145,7 +134,6 @@ pub enum Reject {
     /// Only an image of another format can be used for this.
     #[error("template {template} is not {wanted}")]
     WrongFormat {
-        /// The template.
         template: TemplateName,
         /// "a CD (ISO 9660)".
         wanted: String,
@@ -153,7 +141,6 @@ pub enum Reject {
     /// Somebody changed the VM in between.
     #[error("VM {vm} is at generation {actual}, not {expected}")]
     Stale {
-        /// The VM.
         vm: VmId,
         /// The generation that the request expected.
         expected: Generation,
@@ -169,15 +156,12 @@ pub enum Reject {
     /// A field of the VM's specification is outside its limits.
     #[error("{field}: {why}")]
     BadSpec {
-        /// The field.
         field: String,
-        /// The limit.
         why: String,
     },
     /// The VM does not (or no longer) fit on the chosen node; the caller must repeat the placement.
     #[error("node {node} has {free} of {resource} left to promise, {wanted} are wanted")]
     DoesNotFit {
-        /// The node.
         node: NodeId,
         /// Memory, disk or CPUs.
         resource: Resource,
@@ -223,9 +207,7 @@ pub enum Reject {
     /// The template has no such version.
     #[error("template {template} has no version {version}")]
     NoSuchVersion {
-        /// The template.
         template: TemplateName,
-        /// The version.
         version: Blake3,
     },
     /// The disk would be smaller than the image.
@@ -239,15 +221,12 @@ pub enum Reject {
     /// The template already has this version.
     #[error("template {template} has version {version} already")]
     VersionExists {
-        /// The template.
         template: TemplateName,
-        /// The version.
         version: Blake3,
     },
     /// VMs use the version.
     #[error("{count} VMs stand on template {template}")]
     TemplateInUse {
-        /// The template.
         template: TemplateName,
         /// How many VMs.
         count: u32,
@@ -284,7 +263,6 @@ impl From<LabelError> for Reject {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Resource {
-    /// Virtual CPUs.
     Cpus,
     /// Bytes of memory.
     Memory,

@@ -13,25 +13,21 @@ pub struct Scope(Labels);
 
 impl Scope {
     /// The scope of VMs with all of `labels`.
-    #[must_use]
     pub const fn new(labels: Labels) -> Self {
         Self(labels)
     }
 
     /// True if it includes all VMs.
-    #[must_use]
     pub fn is_whole(&self) -> bool {
         self.0.is_empty()
     }
 
     /// True if it includes a VM with these labels.
-    #[must_use]
     pub fn has(&self, labels: &Labels) -> bool {
         labels.contains_all(&self.0)
     }
 
     /// The labels that all its VMs have.
-    #[must_use]
     pub const fn labels(&self) -> &Labels {
         &self.0
     }
@@ -52,7 +48,6 @@ impl fmt::Display for Scope {
 pub enum Target<'a> {
     /// An existing VM.
     Vm(VmId),
-    /// A new VM with these labels.
     NewVm(&'a Labels),
     /// Anything else; scopes do not apply to it.
     Other,
@@ -60,7 +55,6 @@ pub enum Target<'a> {
 
 impl Command {
     /// The object of the command. There is no wildcard, so every new command must be listed here.
-    #[must_use]
     pub fn target(&self) -> Target<'_> {
         match self {
             Self::CreateVm(create) => Target::NewVm(&create.spec.labels),

@@ -267,21 +267,18 @@ macro_rules! lists {
         pub mod default {
             $(
                 #[doc = concat!("The default of `", stringify!($u), "`.")]
-                #[must_use]
                 pub fn $u() -> $u_type {
                     $u_default
                 }
             )*
             $(
                 #[doc = concat!("The default of `", stringify!($r), "`.")]
-                #[must_use]
                 pub fn $r() -> $r_type {
                     $r_default
                 }
             )*
             $(
                 #[doc = concat!("The default of `", stringify!($h), "`.")]
-                #[must_use]
                 pub fn $h() -> $h_type {
                     $h_default
                 }
@@ -304,7 +301,6 @@ impl Setting {
 }
 
 /// The feature level that a specification needs because of its settings: one that has its default needs none.
-#[must_use]
 pub fn level_of(spec: &VmSpec) -> u32 {
     let plain = VmSpec::new(spec.cpus, spec.memory, spec.disk, spec.image.clone());
     let levels = SETTINGS.iter().filter(|setting| setting.differs(&plain, spec)).map(|setting| setting.since);
@@ -312,20 +308,17 @@ pub fn level_of(spec: &VmSpec) -> u32 {
 }
 
 /// The setting with that name. A named value, such as `disks.data`, belongs to the setting before the point.
-#[must_use]
 pub fn find(field: &str) -> Option<&'static Setting> {
     let name = field.split('.').next()?;
     SETTINGS.iter().find(|setting| setting.name == name)
 }
 
 /// For settings that requests always contain.
-#[must_use]
 pub const fn never<T>(_: &T) -> bool {
     false
 }
 
 /// True if the value's text is empty, so that answers leave it out.
-#[must_use]
 pub fn is_blank(value: &impl fmt::Display) -> bool {
     value.to_string().is_empty()
 }

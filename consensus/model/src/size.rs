@@ -31,7 +31,6 @@ pub enum TypedSizeError {
     /// The unit is missing.
     #[error("{number} without a unit means bytes; write {remedy}")]
     NoUnit {
-        /// What was typed.
         number: String,
         /// The same number with each likely unit.
         remedy: String,
@@ -51,19 +50,16 @@ impl ByteSize {
     pub const ZERO: Self = Self(0);
 
     /// From a number of bytes.
-    #[must_use]
     pub const fn bytes(n: u64) -> Self {
         Self(n)
     }
 
     /// From mebibytes (2^20 bytes); saturates.
-    #[must_use]
     pub const fn mib(n: u64) -> Self {
         Self(n.saturating_mul(1 << 20))
     }
 
     /// From gibibytes (2^30 bytes); saturates.
-    #[must_use]
     pub const fn gib(n: u64) -> Self {
         Self(n.saturating_mul(1 << 30))
     }

@@ -25,11 +25,9 @@ pub struct ClusterState {
     pub cluster: Option<ClusterInfo>,
     /// The CAs for HTTPS: the one in use, then the one that will replace it, if there is one.
     pub https_cas: Vec<CertificateAuthority>,
-    /// All members.
     pub nodes: BTreeMap<NodeId, Node>,
     /// All VMs, including those being deleted.
     pub vms: BTreeMap<VmId, Vm>,
-    /// All template versions.
     pub templates: BTreeMap<(TemplateName, Blake3), TemplateVersion>,
     /// The recorded settings of templates.
     pub template_settings: BTreeMap<TemplateName, TemplateSettings>,
@@ -54,7 +52,6 @@ pub struct ClusterState {
 /// The cluster's properties.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterInfo {
-    /// Its identity.
     pub id: ClusterId,
     /// The certificate of the nodes' CA, DER.
     #[serde(with = "crate::bytes")]

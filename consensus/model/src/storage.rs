@@ -29,7 +29,6 @@ pub const CHAINED_SNAPSHOTS_MAX: usize = 14;
 pub const ZFS_BLOCK: u64 = 16 << 10;
 
 /// Whether a pool is so full that the disks of deleted VMs are not kept in it. False if its size is unknown.
-#[must_use]
 pub const fn keeps_no_deleted(free: ByteSize, size: ByteSize) -> bool {
     free.as_bytes() < size.as_bytes() / 10
 }
@@ -66,7 +65,6 @@ pub struct PoolRecord {
     pub chains_snapshots: bool,
 }
 
-/// The pools of a node.
 pub type NodePools = BTreeMap<PoolName, PoolRecord>;
 
 /// What a node observes of a pool. It travels by gossip.
@@ -74,7 +72,6 @@ pub type NodePools = BTreeMap<PoolName, PoolRecord>;
 pub struct PoolReading {
     /// Whether it can be used.
     pub health: PoolHealth,
-    /// Its size.
     pub size: ByteSize,
     /// What can still be written.
     pub free: ByteSize,
@@ -84,7 +81,6 @@ pub struct PoolReading {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PoolHealth {
-    /// It works.
     Ok,
     /// It works, but has lost a device.
     Degraded,
@@ -111,7 +107,6 @@ impl fmt::Display for PoolHealth {
 
 /// Why a node's pools cannot hold the disks of a VM, as the continuation of a sentence that begins with the node's name.
 /// `allocated` is what its VMs have of each pool, including `before`. The default pool is checked with the node's capacity.
-#[must_use]
 pub fn misfit(
     pools: &NodePools,
     allocated: &BTreeMap<PoolName, ByteSize>,
@@ -146,16 +141,12 @@ pub fn misfit(
 pub enum StorageCommand {
     /// Replaces the pools in a node's record.
     SetPools {
-        /// The node.
         node: NodeId,
-        /// Its pools.
         pools: NodePools,
     },
     /// Gives a VM new disks that start from a snapshot.
     Restore {
-        /// The VM.
         vm: VmId,
-        /// The snapshot.
         snapshot: SnapshotId,
         /// Its name, for the event.
         name: SnapshotName,
@@ -170,32 +161,26 @@ pub enum StorageCommand {
     DeleteSchedule(ScheduleTarget),
     /// Records an event about a VM's storage; changes nothing else.
     Record {
-        /// The VM.
         vm: VmId,
-        /// What happened.
         event: StorageEvent,
     },
     /// Creates a VM that takes over a libvirt domain of its node.
     Import(Box<CreateVm>),
     /// Deletes a VM, whose owner first makes a plain libvirt domain of it.
     Release {
-        /// The VM.
         vm: VmId,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
     },
     /// Deletes a VM at once, with the files of its disks outside the pools.
     DeleteWithUserDisks {
-        /// The VM.
         vm: VmId,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
     },
     /// Takes a data disk from a VM. Its owner keeps it.
     Detach {
-        /// The VM.
         vm: VmId,
-        /// The disk.
         disk: DiskName,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
@@ -225,7 +210,6 @@ pub enum StorageEvent {
 
 impl StorageCommand {
     /// The VM that the command is about, if a token with a scope may send it.
-    #[must_use]
     pub const fn vm(&self) -> Option<VmId> {
         match self {
             Self::Restore { vm, .. }

@@ -72,7 +72,6 @@ impl TemplateVersion {
     }
 
     /// The smallest root disk of a VM that uses it. A disk image is copied whole; an installer is not copied at all.
-    #[must_use]
     pub fn least_disk(&self) -> ByteSize {
         match self.format {
             ImageFormat::Qcow2 | ImageFormat::Raw => self.virtual_size,
@@ -81,7 +80,6 @@ impl TemplateVersion {
     }
 
     /// The system in the image: what is recorded, and otherwise what its URL and the template's name show.
-    #[must_use]
     pub fn guest(&self) -> GuestSystem {
         let url = match &self.source {
             Source::Url(url) => url,
@@ -96,9 +94,7 @@ impl TemplateVersion {
 /// A change of what is recorded about a template version. Its image stays the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionChange {
-    /// The template.
     pub template: TemplateName,
-    /// The version.
     pub version: Blake3,
     /// New values; those that are unknown here stay as they are.
     pub system: GuestSystem,

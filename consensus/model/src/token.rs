@@ -61,20 +61,17 @@ pub struct ApiToken {
 
 impl ApiToken {
     /// True if it is a one-time link that has not been used. Its secret then only opens the session.
-    #[must_use]
     pub fn is_link(&self) -> bool {
         self.session.as_ref().is_some_and(|session| session.link_until.is_some())
     }
 
     /// Whether it can no longer be used at this time.
-    #[must_use]
     pub fn has_expired(&self, now: Timestamp) -> bool {
         let link_until = self.session.as_ref().and_then(|session| session.link_until);
         self.expires_at.into_iter().chain(link_until).any(|end| end <= now)
     }
 
     /// The tokens that it descends from, the first one first.
-    #[must_use]
     pub fn ancestors(&self) -> &[TokenId] {
         self.session.as_ref().map_or(&[], |session| &session.ancestors)
     }
@@ -94,7 +91,6 @@ pub struct Session {
 pub enum SessionCommand {
     /// Creates a one-time link with the actor's rights, and deletes the sessions that have expired.
     CreateLink {
-        /// The id of the new token.
         id: TokenId,
         /// The hash of the link's secret.
         hash: Blake3,
@@ -113,7 +109,6 @@ pub enum SessionCommand {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Can read.
     Viewer,
     /// Can read, and change VMs and templates.
     Operator,

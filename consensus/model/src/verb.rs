@@ -10,7 +10,6 @@ use crate::{
 
 impl Command {
     /// The command's name.
-    #[must_use]
     pub const fn verb(&self) -> &'static str {
         match self {
             Self::InitCluster(_) => "init_cluster",

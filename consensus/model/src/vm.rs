@@ -26,7 +26,6 @@ pub struct Vm {
     pub name: VmName,
     /// The owner: the only node that may run its disk.
     pub node: NodeId,
-    /// Its specification.
     pub spec: VmSpec,
     /// The desired power state.
     pub desired: Desired,
@@ -78,7 +77,6 @@ impl Vm {
     }
 
     /// Its name, or the one that it had when it was deleted.
-    #[must_use]
     pub fn last_name(&self) -> &VmName {
         self.history.deletion.as_ref().map_or(&self.name, |deletion| &deletion.name)
     }
@@ -96,7 +94,6 @@ impl Vm {
     }
 
     /// What it takes of its node's capacity.
-    #[must_use]
     pub fn allocation(&self) -> Allocation {
         // From feature level 2 on, every record has the time of the last power command.
         let level = if self.power_at.is_some() { level::SECOND } else { level::FIRST };
@@ -107,7 +104,6 @@ impl Vm {
 /// What a VM takes of its node's capacity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Allocation {
-    /// Virtual CPUs.
     pub cpus: u32,
     /// Memory, without what QEMU itself needs.
     pub memory: ByteSize,
@@ -120,9 +116,7 @@ crate::vm_struct! {
     #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
     pub struct VmSpec {
         {
-            /// Virtual CPUs.
             pub cpus: u32,
-            /// Memory.
             pub memory: ByteSize,
             /// Size of the root disk.
             pub disk: ByteSize,
@@ -144,7 +138,6 @@ crate::vm_struct! {
 
 impl VmSpec {
     /// A VM with these sizes and defaults for everything else.
-    #[must_use]
     pub fn new(cpus: u32, memory: ByteSize, disk: ByteSize, image: ImageRef) -> Self {
         crate::vm_value! {
             Self {
@@ -159,7 +152,6 @@ impl VmSpec {
     /// What a VM with this specification takes of its node's capacity, as counted at a feature level. A stopped VM
     /// keeps its memory and disks, so that it can start again. Its CPUs count only at the first level: if too many CPUs
     /// are busy, guests are only slower.
-    #[must_use]
     pub fn allocation(&self, desired: Desired, feature_level: u32) -> Allocation {
         let takes_cpus = desired != Desired::Stopped || feature_level < level::SECOND;
         Allocation {
@@ -183,13 +175,11 @@ impl VmSpec {
     }
 
     /// The space that is allocated to it in a pool.
-    #[must_use]
     pub fn allocated_in(&self, pool: &PoolName) -> ByteSize {
         self.disks().filter(|(name, _)| *name == pool).map(|(_, size)| size).sum()
     }
 
     /// The disk space that is allocated to it: the total of all its disks.
-    #[must_use]
     pub fn disk_promised(&self) -> ByteSize {
         self.disk + self.hardware.disks_size()
     }
@@ -198,7 +188,6 @@ impl VmSpec {
 /// A template version, with the name of the template it was chosen from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageRef {
-    /// The template.
     pub template: TemplateName,
     /// BLAKE3 of the version's bytes. The VM keeps this version until it is recreated.
     pub version: Blake3,
@@ -208,13 +197,11 @@ impl ImageRef {
     const NO_VERSION: Blake3 = Blake3([0; 32]);
 
     /// What a VM without a template has, such as a copy. Since feature level 2.
-    #[must_use]
     pub fn none() -> Self {
         Self { template: TemplateName::none(), version: Self::NO_VERSION }
     }
 
     /// See [`Self::none`].
-    #[must_use]
     pub fn is_none(&self) -> bool {
         self.version == Self::NO_VERSION && self.template == TemplateName::none()
     }
@@ -315,7 +302,6 @@ impl Mac {
     /// The MAC for a guest address: QEMU's `52:54` (locally administered), followed by the four octets.
     ///
     /// Addresses are unique in the cluster, so MACs are too, and each can be computed from the other.
-    #[must_use]
     pub const fn of(ip: Ipv4Addr) -> Self {
         let [a, b, c, d] = ip.octets();
         Self([0x52, 0x54, a, b, c, d])

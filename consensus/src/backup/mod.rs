@@ -24,7 +24,6 @@ use std::{
 pub struct Backup {
     /// The file, positioned at its beginning.
     pub file: File,
-    /// Its size.
     pub bytes: u64,
     /// The last log entry that the backup includes.
     pub applied: Applied,
@@ -96,9 +95,6 @@ pub(crate) fn seal(
 }
 
 /// Decrypts `backup` into `dir`, so that a node can start from that state.
-///
-/// # Errors
-/// See [`UnsealError`].
 pub fn unseal(backup: &Path, password: &str, dir: &Path) -> Result<(), UnsealError> {
     fs::create_dir_all(dir)?;
     let state = fs::OpenOptions::new().create_new(true).write(true).mode(0o600).open(dir.join("state.db"))?;

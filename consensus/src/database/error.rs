@@ -16,7 +16,6 @@ pub(crate) enum DatabaseError {
     Sqlite {
         /// The operation that failed.
         doing: &'static str,
-        /// SQLite's error.
         source: rusqlite::Error,
     },
     /// A file could not be written, synced or moved.
@@ -35,13 +34,11 @@ pub(crate) enum DatabaseError {
     Apply {
         /// The entry's index.
         index: u64,
-        /// Why.
         source: Box<dyn Error + Send + Sync>,
     },
     /// The writer has stopped and refuses further work.
     #[error("the {name} database takes no more work: {why}")]
     Stopped {
-        /// The database.
         name: &'static str,
         /// Why it stopped.
         why: String,

@@ -1,5 +1,6 @@
 //! Read-only connections that are kept open and lent out one at a time.
 
+use waifud_common::mutex::lock;
 use super::DatabaseError;
 use crate::config::Storage;
 use rusqlite::Connection;
@@ -37,7 +38,7 @@ impl Readers {
 
     /// Closes the idle connections. SQLite cleans up the write-ahead log only if the writer is the last to close.
     pub(crate) fn close(&self) {
-        self.shared.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        lock(&self.shared.idle).clear();
     }
 
     /// Runs `read` on a connection: on a blocking thread, or on the caller if storage is inline.
@@ -64,7 +65,7 @@ impl Readers {
 
 impl Shared {
     fn lend<T, E: From<DatabaseError>>(&self, read: impl FnOnce(&mut Connection) -> Result<T, E>) -> Result<T, E> {
-        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let idle = lock(&self.idle).pop();
         let mut connection = match idle {
             Some(connection) => connection,
             None => (self.open)()?,
@@ -73,7 +74,7 @@ impl Shared {
         // Drop the connection after an error, since it may be the cause. One with an open transaction must never be
         // reused.
         if result.is_ok() && connection.is_autocommit() {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut idle = lock(&self.idle);
             if idle.len() < IDLE {
                 idle.push(connection);
             }

@@ -1,5 +1,6 @@
 //! The only connection that writes to a file, and its queue.
 
+use waifud_common::mutex::lock;
 use super::{DatabaseError, Halted};
 use crate::config::Storage;
 use rusqlite::{Connection, Transaction, TransactionBehavior};
@@ -24,7 +25,6 @@ type Exclusive = Box<dyn FnOnce(Result<&mut Connection, DatabaseError>) + Send>;
 /// Counters since the start, for metrics and benchmarks.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
-    /// Transactions committed.
     pub(crate) commits: AtomicU64,
     /// Jobs they contained.
     pub(crate) jobs: AtomicU64,
@@ -168,7 +168,7 @@ impl Writer {
                 }
             }
             Execution::Inline(connection) => {
-                let mut slot = connection.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut slot = lock(&connection);
                 match (job, slot.as_mut()) {
                     (Job::Close(done), _) => {
                         *slot = None;
@@ -240,7 +240,7 @@ impl Shared {
     }
 
     fn busy_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.busy_since.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.busy_since)
     }
 
     fn exclusive(&self, connection: &mut Connection, work: Exclusive) {

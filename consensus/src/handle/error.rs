@@ -62,7 +62,6 @@ pub enum ProposeError {
     Rejected {
         /// Its index in the log.
         index: u64,
-        /// The reason.
         #[source]
         reject: Reject,
     },
@@ -84,7 +83,6 @@ pub enum ProposeError {
     /// The leader's clock is more than five minutes off; nothing was written.
     #[error("the leader's clock is {offset_ms} ms off the cluster's")]
     ClockSkew {
-        /// The offset.
         offset_ms: i64,
     },
     /// Some nodes do not support the command; nothing was written.

@@ -2,6 +2,7 @@
 //!
 //! On followers it watches the leader's heartbeats, on the leader the answers of a majority.
 
+use waifud_common::mutex::lock;
 use super::Handle;
 use crate::raft::types::{Types, Vote};
 use openraft::{async_runtime::WatchReceiver, type_config::alias::InstantOf};
@@ -30,21 +31,20 @@ impl LastLeader {
     /// A leader with this vote sent entries or a heartbeat.
     pub(super) fn note(&self, vote: &Vote) {
         let activity = LeaderActivity { term: vote.leader_id.term, leader: vote.leader_id.node_id, at: Instant::now() };
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.0);
         if last.is_none_or(|last| last.term <= activity.term) {
             *last = Some(activity);
         }
     }
 
     fn last(&self) -> Option<LeaderActivity> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 }
 
 impl Handle {
     /// How long the current write to the log has been running; none if there is none. A disk that hangs reports no
     /// error.
-    #[must_use]
     pub fn log_write_under_way(&self) -> Option<Duration> {
         self.inner.log.writing_for()
     }

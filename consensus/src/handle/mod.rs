@@ -154,14 +154,12 @@ impl Handle {
     }
 
     /// The last entry that the local replica has applied; updated after every batch of entries.
-    #[must_use]
     pub fn applied(&self) -> watch::Receiver<Applied> {
         self.inner.state.watch()
     }
 
     /// What this node knows of Raft. Changes of role, leader and membership are reported at once, the rest within 50
     /// ms.
-    #[must_use]
     pub fn status(&self) -> watch::Receiver<Status> {
         self.inner.status.clone()
     }
@@ -177,9 +175,6 @@ impl Handle {
 
     /// Creates an encrypted copy of the local state. Only one at a time, because deriving the key from the password
     /// needs much memory.
-    ///
-    /// # Errors
-    /// See [`BackupError`].
     pub async fn backup(&self, password: String) -> Result<Backup, BackupError> {
         let _alone = self.inner.backing_up.lock().await;
         let (state, snapshots) = (self.inner.state.path().to_owned(), self.inner.snapshots.clone());
@@ -187,9 +182,6 @@ impl Handle {
     }
 
     /// The digest of the local state, and the index that it belongs to.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub async fn state_digest(&self) -> Result<(u64, Blake3), ReadError> {
         let readers = self.inner.state.readers();
         readers
@@ -202,20 +194,17 @@ impl Handle {
     }
 
     /// Counters since the start.
-    #[must_use]
     pub fn metrics(&self) -> Metrics {
         Metrics::of(&self.inner.log, &self.inner.state, &self.inner.snapshots, &self.inner.requests)
     }
 
     /// The history of this node's copy, or the one that its empty copy waits for. None if it accepts any.
-    #[must_use]
     pub fn history(&self) -> Option<u64> {
         let status = self.inner.status.borrow();
         if status.last_log > 0 { Some(epoch(status.term)) } else { self.inner.followed }
     }
 
     /// Whether this node stopped because its disk failed. Once the disk works again, a restart fixes that.
-    #[must_use]
     pub fn disk_failed(&self) -> bool {
         self.inner.halted.is_of_disk()
     }

@@ -4,6 +4,7 @@
 //! give up and retry. Otherwise each retry would add an entry with its own fsync and slow down all requests. Answers
 //! are not kept here afterwards, because apply remembers them.
 
+use waifud_common::mutex::lock;
 use crate::raft::wire::ProposalAnswer;
 use futures::{
     FutureExt,
@@ -60,7 +61,7 @@ impl Pending {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Id, Answer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

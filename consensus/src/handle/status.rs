@@ -1,5 +1,6 @@
 //! The status of Raft on this node, without openraft's types.
 
+use waifud_common::mutex::lock;
 use crate::{
     database::Halted,
     raft::{Raft, types::Types},
@@ -33,11 +34,11 @@ pub(super) struct Contact(Arc<Mutex<Option<Instant>>>);
 impl Contact {
     /// A leader has sent something that was accepted.
     pub(super) fn note(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *lock(&self.0) = Some(Instant::now());
     }
 
     fn is_recent(&self) -> bool {
-        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *lock(&self.0);
         last.is_some_and(|at| at.elapsed() <= LEADERLESS)
     }
 }
@@ -47,7 +48,6 @@ impl Contact {
 pub enum Role {
     /// It follows without a vote, or belongs to no cluster yet.
     Learner,
-    /// It follows.
     Follower,
     /// It asks for votes.
     Candidate,
@@ -60,9 +60,7 @@ pub enum Role {
 /// The status of Raft on a node at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// This node.
     pub node: NodeId,
-    /// Its role.
     pub role: Role,
     /// The current term.
     pub term: u64,

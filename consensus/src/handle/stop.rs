@@ -1,5 +1,6 @@
 //! Stopping a node, either with a handover of leadership or at once.
 
+use waifud_common::mutex::lock;
 use super::{Handle, Role};
 use crate::raft::disk_stall;
 use openraft::async_runtime::WatchReceiver;
@@ -30,7 +31,7 @@ impl Handle {
         }
         self.inner.log.close().await;
         self.inner.state.close().await;
-        self.inner.lock.lock().unwrap_or_else(PoisonError::into_inner).take();
+        lock(&self.inner.lock).take();
     }
 
     /// The node that should lead next, if this node leads now.

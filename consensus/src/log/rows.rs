@@ -153,7 +153,6 @@ pub(super) fn put<T: Serialize>(tx: &Transaction<'_>, note: Note, value: &T) -> 
         .map_err(DatabaseError::sqlite("write a note of the log"))
 }
 
-/// Reads a note.
 pub(super) fn get<T: DeserializeOwned>(db: &Connection, note: Note) -> Result<Option<T>, DatabaseError> {
     let found: Option<(Vec<u8>, [u8; 8])> = db
         .query_row("SELECT value, sum FROM notes WHERE key = ?1", [note.key()], |row| Ok((row.get(0)?, row.get(1)?)))

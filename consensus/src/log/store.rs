@@ -1,5 +1,6 @@
 //! openraft's interface to the log.
 
+use waifud_common::mutex::lock;
 use super::{
     rows::{self, EntryRow, Note},
     schema,
@@ -111,7 +112,7 @@ impl LogStore {
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.memory)
     }
 
     /// The index after the last entry.
@@ -250,7 +251,7 @@ impl RaftLogStorage<Types> for LogStore {
                 if result.is_ok()
                     && let Some(last) = last
                 {
-                    memory.lock().unwrap_or_else(PoisonError::into_inner).tail.durable(&last);
+                    lock(&memory).tail.durable(&last);
                 }
                 callback.io_completed(result.map_err(io_error));
             },

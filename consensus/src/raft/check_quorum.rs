@@ -10,6 +10,7 @@
 //! openraft). So a majority with slow disks looks like one that cannot answer. They are therefore sent a request that
 //! needs no disk, and an answer to it counts as a sign of life.
 
+use waifud_common::mutex::lock;
 use super::{Raft, network::HEARTBEAT};
 use crate::transport::{RpcKind, Transport};
 use bytes::Bytes;
@@ -37,11 +38,11 @@ pub(crate) struct MajorityContact(Arc<Mutex<Option<Instant>>>);
 
 impl MajorityContact {
     pub(crate) fn last(&self) -> Option<Instant> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 
     fn note(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *lock(&self.0) = Some(Instant::now());
     }
 }
 

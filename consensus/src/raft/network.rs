@@ -45,7 +45,6 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 const SMALL: usize = 16 << 10;
 const COPIES: u32 = 4;
 
-/// Creates clients.
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
     transport: Arc<dyn Transport>,

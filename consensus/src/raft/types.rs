@@ -44,7 +44,6 @@ impl Logged {
         rmp_serde::to_vec_named(envelope).map(Self::from)
     }
 
-    /// Decodes the envelope.
     pub(crate) fn decode(&self) -> Result<Envelope, rmp_serde::decode::Error> {
         rmp_serde::from_slice(&self.0)
     }
@@ -110,7 +109,6 @@ pub(crate) enum Outcome {
     Nothing,
     /// The command was accepted.
     Accepted {
-        /// Its reply.
         reply: Reply,
         /// True: it was accepted before, and this is the original reply.
         replayed: bool,

@@ -33,7 +33,6 @@ pub(crate) enum WireError {
 
 /// A Raft request and its answer type.
 pub(crate) trait Message: Serialize + DeserializeOwned {
-    /// The answer.
     type Answer: Serialize + DeserializeOwned;
 }
 
@@ -52,7 +51,6 @@ impl Message for TransferLeaderRequest<Types> {
 /// The answer to a Raft request, or the reason why the other node's Raft has halted.
 pub(crate) type Answered<T> = Result<T, String>;
 
-/// The answer to a snapshot.
 pub(crate) type SnapshotAnswer = Answered<SnapshotResponse<Types>>;
 
 /// Encodes a Raft message.
@@ -106,7 +104,6 @@ pub(crate) enum ProposalAnswer {
     Rejected {
         /// Its index in the log.
         index: u64,
-        /// The reason.
         reject: Reject,
     },
     /// The node does not lead, or may not accept writes now. Nothing was written.
@@ -123,7 +120,6 @@ pub(crate) enum ProposalAnswer {
     },
     /// Raft has stopped on that node.
     Halted {
-        /// The reason.
         why: String,
     },
 }
@@ -153,7 +149,6 @@ impl ProposalAnswer {
 pub(crate) enum ReadIndexAnswer {
     /// A reader that has applied this entry sees everything that was committed before the request.
     Upto {
-        /// Its index.
         index: u64,
     },
     /// The node does not lead, or no majority confirms that it does.
@@ -163,7 +158,6 @@ pub(crate) enum ReadIndexAnswer {
     },
     /// Raft has stopped on that node.
     Halted {
-        /// The reason.
         why: String,
     },
 }

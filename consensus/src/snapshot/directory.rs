@@ -1,5 +1,6 @@
 //! The directory of snapshots: keeps track of the current one and replaces it.
 
+use waifud_common::mutex::lock;
 use super::file::{SnapshotFile, digest_of};
 use crate::{
     config::Storage,
@@ -61,7 +62,7 @@ impl Snapshots {
 
     /// The newest snapshot.
     pub(crate) fn current(&self) -> Option<SnapshotFile> {
-        self.shared.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.shared.current).clone()
     }
 
     /// How many snapshots were built here, and how many were received, since the start.
@@ -106,7 +107,7 @@ impl Snapshots {
             files::rename(snapshot.path(), &path).map_err(DatabaseError::io("name a snapshot"))?;
             SnapshotFile::open(path, snapshot.digest())?
         };
-        let before = self.shared.current.lock().unwrap_or_else(PoisonError::into_inner).replace(kept.clone());
+        let before = lock(&self.shared.current).replace(kept.clone());
         if let Some(before) = before
             && before.path() != kept.path()
         {

@@ -38,7 +38,6 @@ impl SnapshotFile {
         Ok(Self(Arc::new(Inner { path, meta, digest, bytes, retired: AtomicBool::new(false) })))
     }
 
-    /// Its path.
     pub(crate) fn path(&self) -> &Path {
         &self.0.path
     }
@@ -53,7 +52,6 @@ impl SnapshotFile {
         self.0.digest
     }
 
-    /// Its size.
     pub(crate) fn bytes(&self) -> u64 {
         self.0.bytes
     }

@@ -37,17 +37,11 @@ pub(super) struct Cached {
 
 impl ApplyCache {
     /// The time of the last accepted command, as [`View::log_time`] returns it.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn log_time(&mut self, db: &Connection) -> Result<Timestamp, ReadError> {
         Ok(self.known(View::new(db))?.log_time.unwrap_or_default())
     }
 
     /// The log time and the cluster's feature level, which is zero before the cluster exists.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn time_and_level(&mut self, db: &Connection) -> Result<(Timestamp, u32), ReadError> {
         let known = self.known(View::new(db))?;
         Ok((known.log_time.unwrap_or_default(), known.level))

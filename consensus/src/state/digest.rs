@@ -7,7 +7,6 @@ use waifud_model::{digest::Blake3, level};
 /// A replicated table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Table {
-    /// Its name.
     pub name: &'static str,
     /// The columns of its key, as written in `ORDER BY`.
     pub key: &'static str,

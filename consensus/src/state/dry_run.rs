@@ -23,42 +23,27 @@ use waifud_model::{
 
 impl View<'_> {
     /// Whether a VM could be created now.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_create(&self, create: &CreateVm) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::vms::may_create(*self, create, self.log_time()?).map(drop))
     }
 
     /// A VM as it would be after a backup is restored, or why that is refused.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_restore_backup(&self, restore: &RestoreVm) -> Result<Result<Vm, Reject>, ReadError> {
         answer(rules::backups::may_restore(*self, restore, self.log_time()?).map(|takeover| takeover.new))
     }
 
     /// Whether a VM could take over a domain now.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_import(&self, create: &CreateVm) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::imports::may_import(*self, create, self.log_time()?).map(drop))
     }
 
     /// Whether a VM could be given back to libvirt now.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_release(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::imports::may_release(*self, id, expect).map(drop))
     }
 
     /// Whether the limits of the caller's token would allow the VM `id` to change from `before` to `after`. A new VM
     /// has no `before`.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_limits(
         &self,
         caller: &Actor,
@@ -73,9 +58,6 @@ impl View<'_> {
 
     /// A VM as it would be after a change, still at its old generation, and the list of changes; or why the change is
     /// refused.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_change(
         &self,
         id: VmId,
@@ -89,25 +71,16 @@ impl View<'_> {
     }
 
     /// Whether the power state of a VM could be changed now, as far as that does not depend on its present one.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_power(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::vms::find_changeable(*self, id, expect).map(drop))
     }
 
     /// Whether the cloud-init data of a VM could be replaced now.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_set_cloud_init(&self, set: &SetCloudInit) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::cloud_init::may_set(*self, set).map(drop))
     }
 
     /// Whether a VM could be recreated from this image now.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_recreate(
         &self,
         id: VmId,
@@ -118,9 +91,6 @@ impl View<'_> {
     }
 
     /// A VM as it would be after a snapshot of `disks` is restored, or why that is refused.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_restore(
         &self,
         id: VmId,
@@ -131,25 +101,16 @@ impl View<'_> {
     }
 
     /// Whether a VM could be deleted now.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_delete(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::vms::may_delete(*self, id, expect).map(drop))
     }
 
     /// The VMs that would be removed with a node, or why the node cannot be removed.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_remove_node(&self, node: NodeId, force: bool) -> Result<Result<Vec<Vm>, Reject>, ReadError> {
         answer(rules::nodes::vms_removed_with(*self, node, force))
     }
 
     /// Whether an existing template, or one version of it, could be deleted now.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
     pub fn try_delete_template(
         &self,
         template: &TemplateName,

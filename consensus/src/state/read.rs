@@ -3,13 +3,11 @@
 /// The state could not be read. A retry does not help in either case.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// SQLite failed.
     #[error("the state database failed")]
     Sqlite(#[from] rusqlite::Error),
     /// A row holds something that apply never wrote: the file is damaged, or was written by a newer build.
     #[error("table {table} holds a value that does not read")]
     Corrupt {
-        /// The table.
         table: &'static str,
         /// What is wrong with the value.
         source: Box<dyn std::error::Error + Send + Sync>,

@@ -29,7 +29,6 @@ const BUSY: Duration = Duration::from_secs(5);
 /// Why `state.db` could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// SQLite failed.
     #[error("the state database cannot be opened")]
     Sqlite(#[from] rusqlite::Error),
     /// The file was written by a newer build.

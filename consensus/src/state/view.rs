@@ -48,7 +48,6 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     /// Reads through `db`, a connection to `state.db`.
-    #[must_use]
     pub const fn new(db: &'a Connection) -> Self {
         Self { db }
     }
@@ -82,12 +81,10 @@ impl<'a> View<'a> {
         Ok(time.unwrap_or_default())
     }
 
-    /// One node.
     pub fn node(&self, id: NodeId) -> Result<Option<Node>, ReadError> {
         self.one(&format!("SELECT {} FROM nodes WHERE id = ?1", node::COLUMNS), [node::key(id)], node::read)
     }
 
-    /// One node, by name.
     pub fn node_by_name(&self, name: &NodeName) -> Result<Option<Node>, ReadError> {
         self.one(&format!("SELECT {} FROM nodes WHERE name = ?1", node::COLUMNS), [name.as_str()], node::read)
     }
@@ -114,12 +111,10 @@ impl<'a> View<'a> {
         Ok(self.one(&sql, [], cloud_defaults::read)?.unwrap_or_default())
     }
 
-    /// One VM.
     pub fn vm(&self, id: VmId) -> Result<Option<Vm>, ReadError> {
         self.one(&format!("SELECT {} FROM vms WHERE id = ?1", vm::COLUMNS), [id.as_bytes()], vm::read)
     }
 
-    /// One VM, by name.
     pub fn vm_by_name(&self, name: &VmName) -> Result<Option<Vm>, ReadError> {
         self.one(&format!("SELECT {} FROM vms WHERE name = ?1", vm::COLUMNS), [name.as_str()], vm::read)
     }
@@ -169,7 +164,6 @@ impl<'a> View<'a> {
         self.many(&sql, [], token::read_join)
     }
 
-    /// One join token.
     pub fn join_token(&self, id: TokenId) -> Result<Option<JoinToken>, ReadError> {
         let sql = format!("SELECT {} FROM join_tokens WHERE id = ?1", token::JOIN_COLUMNS);
         self.one(&sql, [token::key(id)], token::read_join)
@@ -181,7 +175,6 @@ impl<'a> View<'a> {
         self.many(&sql, [], token::read_api)
     }
 
-    /// One API token.
     pub fn api_token(&self, id: TokenId) -> Result<Option<ApiToken>, ReadError> {
         let sql = format!("SELECT {} FROM api_tokens WHERE id = ?1", token::API_COLUMNS);
         self.one(&sql, [token::key(id)], token::read_api)
@@ -208,7 +201,6 @@ impl<'a> View<'a> {
         events::sees(*self, scope, key)
     }
 
-    /// The newest event.
     pub fn newest_event(&self) -> Result<Option<EventPosition>, ReadError> {
         events::newest(*self)
     }

@@ -54,7 +54,6 @@ pub enum Step {
 ///
 /// Two voters would be worse than one, because the loss of either stops them. More than five cost more than they
 /// help.
-#[must_use]
 pub const fn target(nodes: usize) -> usize {
     match nodes {
         0..=2 => 1,
@@ -64,7 +63,6 @@ pub const fn target(nodes: usize) -> usize {
 }
 
 /// The next change; none if there is nothing to do, or if it must wait.
-#[must_use]
 pub fn plan(now: &Situation) -> Option<Step> {
     // Before the first command there is no node table, and the initial voter is correct.
     if now.members.is_empty() {
@@ -171,7 +169,6 @@ pub enum Obstacle {
 }
 
 /// Checks whether the votes can be moved so that a majority of the voters is alive without `node`.
-#[must_use]
 pub fn obstacle(now: &Situation, node: NodeId) -> Option<Obstacle> {
     let mut after = now.clone();
     after.leaving.insert(node);
@@ -188,7 +185,6 @@ pub fn obstacle(now: &Situation, node: NodeId) -> Option<Obstacle> {
 
 /// The same check for leaders of a version that cannot move the vote first. There the removal takes the vote away at
 /// once, so a majority of the current voters must be alive without the node.
-#[must_use]
 pub fn obstacle_at_once(now: &Situation, node: NodeId) -> Option<Obstacle> {
     // A node that is the only voter can still reach the others while it leaves, because their endpoints stay open for
     // Raft.

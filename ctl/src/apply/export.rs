@@ -38,7 +38,6 @@ pub(crate) fn node(node: &Node) -> NodeDocument {
     NodeDocument { name: node.name.clone(), labels: Some(node.labels.clone()) }
 }
 
-/// Documents as YAML.
 pub(crate) fn yaml(documents: &[Document]) -> Result<String, Failure> {
     let mut text = String::new();
     for document in documents {
@@ -65,7 +64,6 @@ struct Lists<'a> {
     vm: Vec<&'a VmDocument>,
 }
 
-/// Documents as TOML.
 pub(crate) fn toml(documents: &[Document]) -> Result<String, Failure> {
     let mut lists = Lists::default();
     for document in documents {

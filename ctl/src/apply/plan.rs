@@ -14,7 +14,6 @@ use waifud_api::{
 };
 use waifud_model::name::{NodeName, TemplateName};
 
-/// All steps.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     pub(crate) steps: Vec<Step>,
@@ -60,13 +59,11 @@ impl Object {
 /// The action of a [`Step`].
 #[derive(Debug)]
 pub(crate) enum Action {
-    /// Adds a version to a template.
     AddVersion { wanted: Box<WantedTemplate> },
     /// Changes what is recorded about the system in a template version.
     ChangeVersion { template: TemplateName, fields: Vec<Field>, update: VersionUpdate },
     /// Creates a VM. The placement is none if it is not known yet.
     Create { wanted: Box<WantedVm>, request: Box<VmCreate>, placement: Option<Placement> },
-    /// Changes a VM.
     Change { wanted: Box<WantedVm>, vm: Box<Vm>, difference: Box<Difference>, cloud_init: Option<Box<CloudInit>> },
     /// Changes the labels of a node.
     Label { node: NodeName, fields: Vec<Field>, update: NodeUpdate },

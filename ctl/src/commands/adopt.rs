@@ -8,7 +8,6 @@ use crate::{
 use waifud_api::{disk::Unrecorded, exit::Exit};
 use waifud_model::name::VmName;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl adopt --dry-run

@@ -14,7 +14,6 @@ use waifud_model::labels::Label;
 /// More skipped files than this are only counted.
 const LISTED: usize = 10;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(
     before_help = "Examples:

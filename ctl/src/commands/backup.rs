@@ -39,7 +39,6 @@ const PROGRESS_AGAIN: Duration = Duration::from_secs(1);
 /// More VMs than this are only counted in a hint.
 const NAMED: usize = 8;
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Manage where backups go: a directory, S3, or a restic REST server

@@ -18,7 +18,6 @@ use waifud_api::{
 };
 use waifud_model::ids::Generation;
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Show the cluster's cloud-init documents

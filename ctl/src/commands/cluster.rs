@@ -16,7 +16,6 @@ use std::time::Duration;
 use waifud_api::{exit::Exit, filter::Filter, problem::NodeEvidence, token::JoinTokenCreate};
 use waifud_model::ids::TokenId;
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Show the status of the cluster

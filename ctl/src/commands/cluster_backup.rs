@@ -9,7 +9,6 @@ use waifud_api::{client::Backup, cluster::ClusterBackup};
 use waifud_common::files::Replacement;
 use waifud_model::size::ByteSize;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// File to write; - is stdout

@@ -3,7 +3,6 @@
 use crate::{confirm, context::Context, exit::Failure, wait};
 use waifud_api::cluster::HttpsCas;
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Replace the CA for HTTPS, or the one that nodes use among themselves

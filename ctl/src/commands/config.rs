@@ -11,7 +11,6 @@ use serde::Serialize;
 use std::path::PathBuf;
 use waifud_api::exit::Exit;
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Print the default of an option

@@ -10,7 +10,6 @@ use crate::{
 use std::time::Duration;
 use waifud_model::name::VmName;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(
     before_help = "Examples:

@@ -12,7 +12,6 @@ use serde::Serialize;
 use std::path::{Path, PathBuf};
 use waifud_api::client::Endpoint;
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Add a context without connecting to it; waifuctl login also checks the connection

@@ -10,7 +10,6 @@ use crate::{
 use waifud_api::snapshot::{CopyQuery, FromVmQuery};
 use waifud_model::name::{NameError, VmName};
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl copy web-1 web-2

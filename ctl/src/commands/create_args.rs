@@ -26,7 +26,6 @@ const STATES: [(Goal, &str); 4] = [
     (Goal::CloudInit, "Its cloud-init has finished: reported by the guest or by its guest agent"),
 ];
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl create -t debian-12 -n web-1 -c 2 -m 4G --ssh-key ~/.ssh/id_ed25519.pub

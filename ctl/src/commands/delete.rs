@@ -18,7 +18,6 @@ const IN_POOLS: &str = "all disks in pools";
 const ASKED_AT_ONCE: usize = 8;
 const SNAPSHOTS_WITHIN: Duration = Duration::from_secs(5);
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl delete web-1

@@ -20,7 +20,6 @@ use waifud_model::name::{DiskName, PoolName, VmName};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The VM

@@ -33,7 +33,6 @@ use waifud_model::name::NodeName;
 /// Difference to a node's clock from which this machine's clock is reported. Both are read within the time of one request.
 const CLOCK_ODD_MS: u64 = 5_000;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl doctor

@@ -17,7 +17,6 @@ use waifud_api::{
 };
 use waifud_model::{ids::Generation, name::VmName, vm::Desired};
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl edit web-1

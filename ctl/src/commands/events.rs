@@ -17,7 +17,6 @@ use waifud_api::{
 /// How many past events are shown before new ones are followed.
 const BEFORE: u32 = 10;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl events --since 1h

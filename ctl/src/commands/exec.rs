@@ -16,7 +16,6 @@ use waifud_model::name::VmName;
 /// After this time without the end of stdin, a message says what is awaited.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(
     before_help = "Examples:

@@ -19,7 +19,6 @@ use waifud_model::{
 /// How many cloud-init documents to request in parallel.
 const AT_ONCE: usize = 8;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl export vm/web-1

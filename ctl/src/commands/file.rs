@@ -11,7 +11,6 @@ use std::{
 use waifud_api::agent::FileQuery;
 use waifud_model::name::VmName;
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Copy a file to a VM

@@ -16,7 +16,6 @@ use waifud_api::{
 };
 use waifud_model::{labels::Label, name::NodeName, observed::VmState};
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl list

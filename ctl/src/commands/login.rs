@@ -25,7 +25,6 @@ use waifud_api::{
     exit::Exit,
 };
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl login https://n1:7443

@@ -13,7 +13,6 @@ use waifud_model::name::VmName;
 /// The pause between attempts to reconnect.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(
     before_help = "Examples:

@@ -25,7 +25,6 @@ use waifud_api::{
 use waifud_common::{files, text};
 use waifud_model::{mesh::MeshKey, name::PeerName};
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// List the nodes' subnets, gateways and WireGuard endpoints

@@ -9,7 +9,6 @@ use waifud_api::{
 };
 use waifud_model::{labels::Label, name::NodeName};
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// List the nodes

@@ -4,7 +4,6 @@ use crate::{context::Context, documents::is_stdin, exit::Failure, secret, wait};
 use std::path::Path;
 use waifud_api::backup::{MailSettings, NotifySettings};
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Show who is notified; of URLs, only the host

@@ -15,7 +15,6 @@ use std::{
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl panel

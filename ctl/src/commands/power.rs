@@ -46,7 +46,6 @@ impl OffArgs {
     }
 }
 
-/// The operation.
 #[derive(Debug, Clone, Copy)]
 enum Verb {
     Start,

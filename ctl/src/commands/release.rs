@@ -9,7 +9,6 @@ use crate::{
 use waifud_api::{domain::Release, exit::Exit, vm::Vm};
 use waifud_model::{name::VmName, vm::Desired};
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl release web-1 --dry-run

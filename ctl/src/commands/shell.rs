@@ -13,7 +13,6 @@ use waifud_model::name::VmName;
 /// How long the guest must be silent after the end of a script on stdin.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(
     before_help = "Examples:

@@ -17,7 +17,6 @@ use waifud_model::{
     storage::{Interval, Keep},
 };
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Take a snapshot of all disks of a VM

@@ -9,7 +9,6 @@ use crate::{
 };
 use waifud_model::name::VmName;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl ssh web-1

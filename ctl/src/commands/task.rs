@@ -17,7 +17,6 @@ use waifud_model::ids::TaskId;
 
 const POLL: Duration = Duration::from_millis(500);
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// List the running tasks

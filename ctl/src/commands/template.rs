@@ -16,7 +16,6 @@ use waifud_api::{
 };
 use waifud_model::{digest::Blake3, name::TemplateName};
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// List the templates

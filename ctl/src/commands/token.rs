@@ -12,7 +12,6 @@ use waifud_model::{
     token::Role,
 };
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Create a token and print it; it is not shown again

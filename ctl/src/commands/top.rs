@@ -16,7 +16,6 @@ const ASKED_AT_ONCE: usize = 16;
 /// A third of the time between two measurements.
 const REDRAW_EVERY: Duration = Duration::from_secs(10);
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl top

@@ -22,7 +22,6 @@ use waifud_model::{name::VmName, observed::VmState};
 /// How much to read from a viewer at once: keys and mouse movements are small, pasted text is not.
 const CHUNK: usize = 16 << 10;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(
     before_help = "Examples:

@@ -22,7 +22,6 @@ const STATES: [(Goal, &str); 8] = [
     (Goal::Gone, "The VM is deleted"),
 ];
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl wait web-1 --for ip

@@ -3,6 +3,7 @@
 //! The terminal is restored on drop, and after a panic before its message is printed. The session turns signals into a normal end.
 //! Modes that the guest may have turned on (alternate screen, mouse, hidden cursor) are turned off.
 
+use waifud_common::mutex::lock;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::{
     io::{self, Write as _},
@@ -35,7 +36,7 @@ impl Raw {
             restore();
             hook(info);
         }));
-        *BEFORE.lock().unwrap_or_else(PoisonError::into_inner) = Some(before);
+        *lock(&BEFORE) = Some(before);
         tcsetattr(&stdin, OptionalActions::Drain, &raw)?;
         Ok(Self(()))
     }
@@ -49,7 +50,7 @@ impl Drop for Raw {
 
 /// Restores the terminal, unless that has already been done.
 fn restore() {
-    let before = BEFORE.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let before = lock(&BEFORE).take();
     if let Some(before) = before {
         // Fails only if the terminal no longer exists.
         let _ = io::stdout().lock().write_all(SANE).and_then(|()| io::stdout().lock().flush());

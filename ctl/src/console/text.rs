@@ -5,7 +5,6 @@
 
 use vte::{Parser, Perform};
 
-/// The converter.
 #[derive(Default)]
 pub(super) struct Plain {
     parser: Parser,

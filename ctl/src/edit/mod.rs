@@ -55,7 +55,6 @@ pub(crate) trait Target {
         documents: &Self::Documents,
         expect: Generation,
     ) -> impl Future<Output = Result<(), Failure>>;
-    /// Reads the documents and their generation.
     fn read(&self, context: &Context) -> impl Future<Output = Result<(Self::Documents, Generation), Failure>>;
     /// Replaces the documents if they still have this generation.
     fn save(

@@ -24,7 +24,6 @@ const UNSUPPORTED: [(u64, &[u8], &str); 5] = [
 /// How a user gets a file that can be imported.
 pub(super) const CONVERT: &str = "convert it first: qemu-img convert -O qcow2 FILE disk.qcow2";
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) name: DiskName,

@@ -9,7 +9,6 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-/// See the module.
 #[derive(Debug)]
 pub(super) enum Package {
     /// A directory, by a path without links.

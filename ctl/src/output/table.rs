@@ -20,7 +20,6 @@ pub(crate) trait Row: Serialize {
     fn name(&self) -> String;
 }
 
-/// A column.
 #[derive(Debug)]
 pub(crate) struct Column {
     /// Its heading; in lower case also its name for `--columns`.

@@ -19,7 +19,6 @@ const SIGN_IN: &str = "/waifu-sign-in/";
 /// How to answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// Forward it.
     Forward,
     /// The link is valid: set the cookie.
     SignIn,

@@ -19,7 +19,6 @@ use waifud_api::client::{Client, RelayBody, RelayRequest, reqwest};
 /// Smaller request bodies are read completely, so that the request can be repeated at another endpoint. Uploads are larger.
 const WHOLE_MAX: u64 = 1 << 20;
 
-/// The body of an answer.
 type Answer = BoxBody<Bytes, reqwest::Error>;
 
 /// Request headers that are not forwarded: hop-by-hop headers (RFC 9110, 7.6.1), and those that only concern the browser and this
@@ -48,7 +47,6 @@ const NOT_BACK: [HeaderName; 6] = [
     header::STRICT_TRANSPORT_SECURITY,
 ];
 
-/// Answers one request.
 pub(super) async fn handle(access: &Access, client: &Client, request: Request<Incoming>) -> Response<Answer> {
     match access.check(request.method(), request.uri().path(), request.headers()) {
         Decision::Forward => relay(client, request).await,

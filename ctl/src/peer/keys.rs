@@ -37,7 +37,6 @@ impl PrivateKey {
         Self(StaticSecret::from(bytes))
     }
 
-    /// The public key.
     pub(crate) fn public(&self) -> MeshKey {
         MeshKey(PublicKey::from(&self.0).to_bytes())
     }

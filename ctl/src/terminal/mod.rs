@@ -40,19 +40,15 @@ impl Terminal {
 /// The meaning of a word, which determines its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Tone {
-    /// No colour.
     #[default]
     Plain,
-    /// Good: green.
     Good,
     /// In progress or unknown: yellow.
     Warn,
-    /// Bad: red.
     Bad,
 }
 
 impl Tone {
-    /// The text in its colour.
     pub(crate) fn paint(self, text: &str, colour: bool) -> String {
         let code = match self {
             Self::Good => 32,

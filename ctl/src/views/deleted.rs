@@ -10,7 +10,6 @@ use waifud_model::{
     size::ByteSize,
 };
 
-/// See the module.
 #[derive(Debug, Serialize)]
 pub(crate) struct DeletedVm {
     pub(crate) name: VmName,

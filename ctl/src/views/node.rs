@@ -81,7 +81,6 @@ fn pool(Pool { name, kind, health, capacity, allocated, size, free }: &Pool, sty
     format!("{name} ({kind}): {health}; {} of {} allocated{space}", style.size(*allocated), style.size(*capacity))
 }
 
-/// The details of a node.
 pub(crate) fn details(node: &Node, style: &Style) -> Details {
     let ago = |text: String| if style.human { format!("{text} ago") } else { text };
     let labels = node.labels.iter().map(|(key, value)| format!("{key}={value}"));

@@ -113,7 +113,6 @@ const fn format(version: &TemplateVersion) -> &'static str {
     }
 }
 
-/// The details of a version.
 pub(crate) fn details(version: &TemplateVersion, style: &Style) -> Details {
     Details::default()
         .with("template", &version.template)

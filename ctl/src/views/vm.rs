@@ -144,7 +144,6 @@ fn address(vm: &Vm) -> String {
     format!("{} (allocated; {seen})", vm.ip)
 }
 
-/// The details of a VM.
 pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
     let ago = |text: String| if style.human { format!("{text} ago") } else { text };
     let last_error = vm.status.last_error.as_ref();

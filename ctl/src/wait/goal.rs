@@ -16,9 +16,7 @@ pub(crate) enum Goal {
     Ssh,
     /// It runs, and its guest has reported that cloud-init has finished.
     CloudInit,
-    /// It is stopped.
     Stopped,
-    /// It is paused.
     Paused,
     /// It is in its desired state, whatever that is. Changes that need a restart may still be pending.
     Settled,

@@ -26,7 +26,6 @@ const END_WITHIN: Duration = Duration::from_mins(2);
 enum CheckError {
     /// The SSH connection or login failed.
     NoLogin(Failure),
-    /// Anything else.
     Ended(Failure),
 }
 

@@ -55,25 +55,21 @@ impl Ca {
     }
 
     /// The cluster that it signs for.
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
     /// Its certificate, DER.
-    #[must_use]
     pub fn certificate(&self) -> &[u8] {
         &self.certificate
     }
 
     /// Its private key, PKCS #8 DER; for the replicated state only.
-    #[must_use]
     pub fn key_der(&self) -> Vec<u8> {
         self.issuer.key().serialize_der()
     }
 
     /// SHA-256 of its certificate, which a join token pins.
-    #[must_use]
     pub fn pin(&self) -> Sha256 {
         pin(&self.certificate)
     }

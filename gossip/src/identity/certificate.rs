@@ -34,9 +34,7 @@ pub enum CertificateError {
 /// The node that a certificate was issued for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subject {
-    /// Its cluster.
     pub cluster: ClusterId,
-    /// The node.
     pub node: NodeId,
 }
 

@@ -23,7 +23,6 @@ pub enum DirError {
     /// The file system returned an error.
     #[error("{path} could not be {action}", path = path.display())]
     Io {
-        /// The file.
         path: PathBuf,
         /// "read" or "written".
         action: &'static str,
@@ -33,7 +32,6 @@ pub enum DirError {
     /// A part of the file is missing.
     #[error("{path} does not hold {missing}", path = path.display())]
     Incomplete {
-        /// The file.
         path: PathBuf,
         /// The missing part.
         missing: &'static str,
@@ -41,17 +39,13 @@ pub enum DirError {
     /// The parts of a file do not form an identity.
     #[error("{path} does not hold an identity", path = path.display())]
     Identity {
-        /// The file.
         path: PathBuf,
-        /// The reason.
         source: IdentityError,
     },
     /// A key could not be parsed or created.
     #[error("{path} does not hold a key", path = path.display())]
     Key {
-        /// The file.
         path: PathBuf,
-        /// The reason.
         source: KeyError,
     },
 }

@@ -51,13 +51,11 @@ impl NodeKey {
     }
 
     /// SHA-256 of the subject public key info.
-    #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         fingerprint(&self.pair.subject_public_key_info())
     }
 
     /// The public half.
-    #[must_use]
     pub fn public(&self) -> PublicKey {
         PublicKey { der: self.pair.der_bytes().to_vec() }
     }
@@ -100,7 +98,6 @@ impl PublicKey {
     }
 
     /// SHA-256 of the subject public key info.
-    #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         fingerprint(&self.subject_public_key_info())
     }

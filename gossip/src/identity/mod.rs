@@ -96,7 +96,6 @@ impl Identity {
     }
 
     /// The same identity on another machine, as after cloning a disk.
-    #[must_use]
     pub fn cloned_elsewhere(&self) -> Self {
         Self { run_id: run_id::begin(), ..self.clone() }
     }
@@ -125,7 +124,6 @@ impl Identity {
     /// True after two thirds of the certificate's validity; the last third is a reserve for machines that were off.
     /// Also true if the certificate is not valid yet: then it was created while the clock was ahead, and peers refuse
     /// it until that day.
-    #[must_use]
     pub fn needs_renewal(&self, now: SystemTime) -> bool {
         let Certificate { not_before, not_after, .. } = *self.certificate;
         let lifetime = not_after.duration_since(not_before).unwrap_or_default();
@@ -133,37 +131,30 @@ impl Identity {
     }
 
     /// When the certificate expires.
-    #[must_use]
     pub fn expires_at(&self) -> SystemTime {
         self.certificate.not_after
     }
 
     /// The cluster and the node.
-    #[must_use]
     pub fn subject(&self) -> Subject {
         self.certificate.subject
     }
 
-    /// The node.
-    #[must_use]
     pub fn node(&self) -> NodeId {
         self.certificate.subject.node
     }
 
     /// The key's fingerprint, by which the replicated node table identifies this node.
-    #[must_use]
     pub fn fingerprint(&self) -> Fingerprint {
         self.certificate.fingerprint
     }
 
     /// The CA's certificate, DER.
-    #[must_use]
     pub fn ca_certificate(&self) -> &[u8] {
         &self.ca
     }
 
     /// The private key.
-    #[must_use]
     pub fn key(&self) -> &NodeKey {
         &self.key
     }
@@ -179,7 +170,6 @@ impl Identity {
         [&self.certificate.der, &self.ca].into_iter()
     }
 
-    /// The CA's certificate.
     pub(crate) fn ca(&self) -> &CertificateDer<'static> {
         &self.ca
     }

@@ -42,7 +42,6 @@ pub struct Applicant {
     pub advertise: SocketAddr,
     /// The capacity that it offers.
     pub capacity: Capacity,
-    /// Its key.
     pub fingerprint: Fingerprint,
 }
 
@@ -58,7 +57,6 @@ pub struct Prepared {
 /// The data that a new member gets.
 #[derive(Debug, Clone)]
 pub struct Admission {
-    /// Its id.
     pub node: NodeId,
     /// All members, including itself.
     pub peers: PeerTable,

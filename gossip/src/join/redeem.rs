@@ -82,7 +82,6 @@ pub enum JoinError {
     Refused {
         /// The member that refused.
         addr: SocketAddr,
-        /// The reason.
         refusal: JoinRefusal,
     },
     /// Joining failed at every address in the token.

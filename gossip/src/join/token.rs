@@ -82,7 +82,6 @@ impl JoinToken {
     }
 
     /// The text form. It contains the secret: show it only once, and never log it.
-    #[must_use]
     pub fn to_text(&self) -> String {
         // Serializing plain values into memory does not fail. An empty token would be refused as mistyped.
         let mut bytes = postcard::to_stdvec(&self.0).unwrap_or_default();
@@ -90,39 +89,32 @@ impl JoinToken {
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// The cluster that it is for.
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.0.cluster
     }
 
     /// SHA-256 of the cluster's CA certificate.
-    #[must_use]
     pub fn ca_pin(&self) -> Sha256 {
         self.0.ca_pin
     }
 
     /// Its public part.
-    #[must_use]
     pub fn id(&self) -> TokenId {
         self.0.id
     }
 
     /// The members' addresses when the token was created.
-    #[must_use]
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.0.addresses
     }
 
     /// The key that the cluster stores instead of the secret.
-    #[must_use]
     pub fn key(&self) -> [u8; 32] {
         token_key(&self.0.secret)
     }
 }
 
 /// The key that is stored for a token with this secret.
-#[must_use]
 pub fn token_key(secret: &[u8; SECRET_LEN]) -> [u8; 32] {
     blake3::derive_key("waifud 2026 join token v1", secret)
 }

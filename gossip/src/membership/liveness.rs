@@ -20,7 +20,6 @@ pub struct Member {
     pub since: Instant,
 }
 
-/// All members.
 pub type Members = BTreeMap<NodeId, Member>;
 
 /// After this node itself was suspended, other nodes do not count as dead for this long, because it could not receive

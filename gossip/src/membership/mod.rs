@@ -68,13 +68,11 @@ impl Default for GossipTiming {
 pub struct GossipConfig {
     /// The file for this node's generation, which increases with every start.
     pub generation_file: PathBuf,
-    /// The speed.
     pub timing: GossipTiming,
 }
 
 impl GossipConfig {
     /// The default speed, with the generation stored in `generation_file`.
-    #[must_use]
     pub fn new(generation_file: impl Into<PathBuf>) -> Self {
         Self { generation_file: generation_file.into(), timing: GossipTiming::default() }
     }
@@ -86,7 +84,6 @@ pub enum GossipError {
     /// The generation could not be stored. Without an increasing one, peers would treat new messages as old.
     #[error("the gossip generation in {path} could not be kept", path = path.display())]
     Generation {
-        /// The file.
         path: PathBuf,
         /// The system's error.
         source: io::Error,
@@ -94,7 +91,6 @@ pub enum GossipError {
     /// chitchat could not start.
     #[error("gossip could not start: {0}")]
     Spawn(String),
-    /// chitchat ended.
     #[error("gossip ended: {0}")]
     Ended(String),
 }
@@ -130,25 +126,21 @@ impl Gossip {
     }
 
     /// The directory with gossip's own file and the node's other membership data.
-    #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// The endpoint that gossip uses.
-    #[must_use]
     pub fn peers(&self) -> &Peers {
         &self.peers
     }
 
     /// All members, including this node and those never heard from, and whether they are alive.
-    #[must_use]
     pub fn members(&self) -> watch::Receiver<Arc<Members>> {
         self.members.clone()
     }
 
     /// The last known observations of every member, including this node and dead ones.
-    #[must_use]
     pub fn observations(&self) -> watch::Receiver<Arc<Observations>> {
         self.observations.clone()
     }

@@ -1,5 +1,6 @@
 //! Observations as keys and values: those that this node publishes, and snapshots of those of all nodes.
 
+use waifud_common::mutex::lock;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -29,7 +30,6 @@ pub enum PublishError {
     /// The value is too long.
     #[error("the observation {key} is {len} bytes long; at most {VALUE_MAX} are gossiped")]
     Value {
-        /// The key.
         key: String,
         /// The value's length.
         len: usize,
@@ -48,7 +48,7 @@ pub(super) struct Published {
 
 impl Published {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
-        self.values.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.values)
     }
 
     pub(super) fn set(&self, key: String, value: String) -> Result<(), PublishError> {
@@ -132,7 +132,6 @@ impl Stamp {
 
 impl NodeObservations {
     /// The value under `key`.
-    #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
     }

@@ -10,7 +10,6 @@ pub enum BindError {
     /// The address cannot be used for listening.
     #[error("could not listen on UDP {addr}")]
     Socket {
-        /// The address.
         addr: SocketAddr,
         /// The system's error.
         source: io::Error,
@@ -36,9 +35,7 @@ pub enum PeerError {
     /// No connection could be established.
     #[error("node {name} ({addr}) cannot be reached: {why}")]
     Unreachable {
-        /// The node.
         node: NodeId,
-        /// Its name.
         name: NodeName,
         /// The address that was tried.
         addr: SocketAddr,
@@ -48,11 +45,8 @@ pub enum PeerError {
     /// The peer refuses this node.
     #[error("node {name} ({addr}) refuses this node: {why}{}", remedy(.why))]
     Refused {
-        /// The node.
         node: NodeId,
-        /// Its name.
         name: NodeName,
-        /// Its address.
         addr: SocketAddr,
         /// The peer's reason.
         why: String,
@@ -62,7 +56,6 @@ pub enum PeerError {
     Impostor {
         /// The expected node.
         node: NodeId,
-        /// Its name.
         name: NodeName,
         /// The address that was tried.
         addr: SocketAddr,
@@ -72,15 +65,12 @@ pub enum PeerError {
     /// The connection or stream ended while it was in use.
     #[error("the connection to node {node} was lost: {why}")]
     Lost {
-        /// The node.
         node: NodeId,
-        /// The cause.
         why: String,
     },
     /// The peer's service reset the stream.
     #[error("node {node} reset the stream with code {code}")]
     Reset {
-        /// The node.
         node: NodeId,
         /// The service's error code.
         code: u64,
@@ -88,7 +78,6 @@ pub enum PeerError {
     /// The reply is longer than the caller accepts.
     #[error("the reply of node {node} is longer than {limit} bytes")]
     TooLong {
-        /// The node.
         node: NodeId,
         /// The caller's limit.
         limit: usize,
@@ -96,9 +85,7 @@ pub enum PeerError {
     /// No reply arrived in time.
     #[error("node {node} did not answer within {after:?}")]
     Timeout {
-        /// The node.
         node: NodeId,
-        /// The timeout.
         after: Duration,
     },
     /// This node's endpoint is closed.
@@ -108,14 +95,12 @@ pub enum PeerError {
 
 impl PeerError {
     /// If the peer refuses this node as no member: the history that it has named, or else zero.
-    #[must_use]
     pub fn no_member_in(&self) -> Option<u64> {
         let Self::Refused { why, .. } = self else { return None };
         Refusal::no_member_in(why)
     }
 
     /// True if the request certainly did not reach the peer, so that it can safely be repeated at another one.
-    #[must_use]
     pub fn never_sent(&self) -> bool {
         match self {
             Self::Unknown(_)

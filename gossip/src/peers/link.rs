@@ -21,6 +21,7 @@ mod survey;
 
 pub(super) use book::canonical;
 
+use waifud_common::mutex::lock;
 use super::{error::PeerError, protocol::CloseCode};
 use crate::{addresses::ObservedAddresses, table::PeerTable};
 use book::AddressBook;
@@ -72,7 +73,6 @@ struct Link {
 
 /// The next step for a caller that needs a connection.
 pub(super) enum Next {
-    /// Use this one.
     Use(quinn::Connection),
     /// Another caller is already dialling: try again when this closes.
     Wait(watch::Receiver<()>),
@@ -84,7 +84,7 @@ pub(super) enum Next {
 
 impl Links {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Link>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.links)
     }
 
     /// The next step for a caller that wants to communicate with `node`.
@@ -111,7 +111,6 @@ impl Links {
 
     /// Stores a connection to or from `node` if `still_member` returns true. That is checked under the lock, so that
     /// [`keep_members`](Self::keep_members) cannot miss a connection.
-    #[must_use]
     pub(super) fn add(&self, node: NodeId, connection: &quinn::Connection, still_member: impl Fn() -> bool) -> bool {
         let mut links = self.lock();
         if !still_member() {

@@ -198,26 +198,21 @@ impl Peers {
         tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(PeerError::Timeout { node: to, after: timeout }))
     }
 
-    /// This node.
-    #[must_use]
     pub fn me(&self) -> NodeId {
         self.inner.me()
     }
 
     /// The current table.
-    #[must_use]
     pub fn table(&self) -> PeerTableWatch {
         self.inner.members.replicated()
     }
 
     /// The last connection error of each member that is not connected.
-    #[must_use]
     pub fn failures(&self) -> watch::Receiver<Arc<Failures>> {
         self.inner.errors.subscribe()
     }
 
     /// Nodes with a certificate of the cluster's CA that were refused because they are not in the table.
-    #[must_use]
     pub fn unknown_nodes(&self) -> watch::Receiver<Arc<UnknownNodes>> {
         self.inner.refused.subscribe()
     }
@@ -244,7 +239,6 @@ impl Peers {
     }
 
     /// How the other members treat this node.
-    #[must_use]
     pub fn acceptance(&self) -> Acceptance {
         let inner = &self.inner;
         if inner.links.any() { Acceptance::Connected } else { inner.errors.acceptance(inner.me(), inner.applied()) }
@@ -263,13 +257,11 @@ impl Peers {
     }
 
     /// The addresses of nodes of this cluster that are no members, and have tried to connect in the last seconds.
-    #[must_use]
     pub fn former_members(&self) -> Vec<SocketAddr> {
         self.inner.refused.recent(&self.inner.table())
     }
 
     /// The address of another machine with this node's identity that a member has refused.
-    #[must_use]
     pub fn duplicate(&self) -> Option<SocketAddr> {
         *self.inner.duplicate.borrow()
     }

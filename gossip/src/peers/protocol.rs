@@ -36,9 +36,7 @@ pub(crate) const GOSSIP_MESSAGE_MAX: usize = 65_507 + 1_024;
 pub enum Protocol {
     /// Membership and observations; one unidirectional stream for each message.
     Gossip = 1,
-    /// Consensus calls.
     Raft = 2,
-    /// Consensus snapshots.
     Snapshot = 3,
     /// HTTP requests that another node must answer, including consoles.
     Api = 4,
@@ -93,14 +91,11 @@ pub struct RequestSender {
 pub struct AnsweredFlag(Arc<AtomicBool>);
 
 impl RequestSender {
-    /// Creates a request on this stream.
-    #[must_use]
     pub fn on(send: quinn::SendStream) -> Self {
         Self { send, answered: Arc::default() }
     }
 
     /// A handle to mark the request as answered, for callers that pass the stream on.
-    #[must_use]
     pub fn answered(&self) -> AnsweredFlag {
         AnsweredFlag(Arc::clone(&self.answered))
     }
@@ -172,7 +167,6 @@ impl CloseCode {
         }
     }
 
-    /// The number.
     pub(crate) fn code(self) -> VarInt {
         VarInt::from_u32(self as u32)
     }
@@ -206,7 +200,6 @@ pub(crate) enum StreamCode {
 }
 
 impl StreamCode {
-    /// The number.
     pub(crate) fn code(self) -> VarInt {
         VarInt::from_u32(self as u32)
     }

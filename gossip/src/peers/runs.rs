@@ -5,6 +5,7 @@
 //! answers, there is a second machine. A restart is not mistaken for one, because the old process no longer answers
 //! and its id never returns.
 
+use waifud_common::mutex::lock;
 use super::{admission::Refusal, link::canonical, protocol::Protocol};
 use crate::identity::RunId;
 use std::{
@@ -44,7 +45,7 @@ enum Verdict {
 
 impl DaemonRuns {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, KnownRuns>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Records that the run `run_id` of `node` has opened `connection`.

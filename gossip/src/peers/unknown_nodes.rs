@@ -5,6 +5,7 @@
 //! the daemon can ask known members about them. The certificate alone proves little, because removed nodes keep
 //! theirs and also know the CA's key.
 
+use waifud_common::mutex::lock;
 use super::admission::Refusal;
 use crate::table::PeerTable;
 use std::{
@@ -27,7 +28,6 @@ const RECENT: Duration = Duration::from_secs(15);
 pub struct UnknownNode {
     /// The address that it connected from.
     pub addr: SocketAddr,
-    /// Its key.
     pub fingerprint: Fingerprint,
 }
 
@@ -61,7 +61,7 @@ impl Refused {
             true
         });
         let known = self.0.borrow().clone();
-        let mut times = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = lock(&self.1);
         times.insert(*node, Instant::now());
         times.retain(|node, _| known.contains_key(node));
     }
@@ -69,7 +69,7 @@ impl Refused {
     /// The addresses of the nodes that are not in `table`, and still try to connect.
     pub(super) fn recent(&self, table: &PeerTable) -> Vec<SocketAddr> {
         let known = self.0.borrow().clone();
-        let times = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let times = lock(&self.1);
         let recent = times.iter().filter(|(node, at)| !table.contains_key(node) && at.elapsed() < RECENT);
         recent.filter_map(|(node, _)| Some(known.get(node)?.addr)).collect()
     }

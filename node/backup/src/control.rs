@@ -42,7 +42,6 @@ struct Shared {
 
 impl Control {
     /// `rate` limits the bytes per second that are read from the disks or from the target. Zero means no limit.
-    #[must_use]
     pub fn new(rate: Option<u64>) -> Self {
         Self {
             shared: Arc::new(Shared { rate: rate.filter(|rate| *rate > 0), ..Shared::default() }),

@@ -79,7 +79,6 @@ impl Repository {
 
 impl GuestFiles {
     /// All partitions, including those that cannot be read.
-    #[must_use]
     pub fn partitions(&self) -> Vec<Partition> {
         self.volumes.iter().map(|volume| volume.partition.clone()).collect()
     }
@@ -112,9 +111,6 @@ impl GuestFiles {
     }
 
     /// The size of a regular file. It fails for the same paths as [`Self::get`].
-    ///
-    /// # Errors
-    /// As [`Self::list`].
     pub fn size(&self, partition: Option<u32>, path: &str) -> Result<u64> {
         self.with(partition, path, |files, path| Ok(files.open(path)?.metadata().len()))
     }

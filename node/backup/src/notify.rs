@@ -31,9 +31,7 @@ const CONTENT_MAX: usize = 2000;
 /// What to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// One line.
     pub subject: String,
-    /// Plain text.
     pub body: String,
     /// An object whose members a webhook's JSON also gets, for programs.
     pub fields: Value,
@@ -51,9 +49,6 @@ pub enum NotifyError {
 }
 
 /// Checks the syntax of a webhook's URL, without any I/O.
-///
-/// # Errors
-/// [`NotifyError::Invalid`].
 pub fn check_webhook(url: &str) -> Result<(), NotifyError> {
     webhook_url(url).map(drop)
 }
@@ -77,9 +72,6 @@ pub fn webhook(url: &str, message: &Message) -> Result<(), NotifyError> {
 }
 
 /// Checks the syntax of the arguments of [`mail`], without any I/O.
-///
-/// # Errors
-/// [`NotifyError::Invalid`].
 pub fn check_mail(server_url: &str, from: &str, to: &str) -> Result<(), NotifyError> {
     Server::parse(server_url)?;
     addresses(from, to).map(drop)

@@ -125,7 +125,6 @@ impl Repository {
     }
 
     /// The id in the repository's config: 64 hexadecimal digits.
-    #[must_use]
     pub fn id(&self) -> String {
         self.0.unlocked.id.clone()
     }

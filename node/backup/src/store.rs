@@ -75,7 +75,6 @@ impl ReadAt for std::fs::File {
 
 impl NewFile {
     /// A file with this content.
-    #[must_use]
     pub fn of_bytes(name: &str, bytes: Vec<u8>) -> Self {
         let size = bytes.len() as u64;
         Self { name: name.to_owned(), size, data: std::iter::once(0..size).collect(), reader: Box::new(bytes) }

@@ -12,7 +12,6 @@ use serde_json::ser::{Formatter, PrettyFormatter, Serializer};
 use std::{collections::BTreeMap, fmt, io, sync::Arc};
 use waifud_model::{cloud_init::Imds, ids::VmId};
 
-/// One document.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Document {
     bytes: Arc<[u8]>,
@@ -27,14 +26,11 @@ impl fmt::Debug for Document {
 }
 
 impl Document {
-    /// The body.
-    #[must_use]
     pub const fn bytes(&self) -> &Arc<[u8]> {
         &self.bytes
     }
 
     /// The value of `Content-Type`.
-    #[must_use]
     pub const fn content_type(&self) -> &'static str {
         self.content_type
     }
@@ -76,7 +72,6 @@ pub struct Documents {
 
 impl Documents {
     /// Renders all documents. The same instance gives the same bytes on every node.
-    #[must_use]
     pub fn render(instance: &Instance) -> Self {
         let user_data = merge::user_data(instance.defaults.user_data.as_ref(), instance.cloud_init.user_data.as_ref());
         let user_data = user_data.as_deref();
@@ -94,31 +89,25 @@ impl Documents {
     }
 
     /// The VM that the documents belong to.
-    #[must_use]
     pub const fn vm(&self) -> VmId {
         self.vm
     }
 
-    /// The instance-id that the documents are for.
-    #[must_use]
     pub const fn instance_id(&self) -> &InstanceId {
         &self.instance_id
     }
 
     /// The VM's `instance` number that the documents are for.
-    #[must_use]
     pub const fn instance(&self) -> u32 {
         self.instance
     }
 
     /// Whether `instance_id` is this instance's id, as cloud-init reports it with any datasource.
-    #[must_use]
     pub fn is_for(&self, instance_id: &str) -> bool {
         instance_id == self.instance_id.as_str() || instance_id == self.openstack_uuid
     }
 
     /// Which requests for [`Self::ec2`] are accepted.
-    #[must_use]
     pub const fn imds(&self) -> Imds {
         self.imds
     }
@@ -127,14 +116,12 @@ impl Documents {
     /// slashes.
     ///
     /// All four always exist; those that the VM does not have are empty.
-    #[must_use]
     pub fn nocloud(&self, path: &str) -> Option<&Document> {
         self.nocloud.get(&segments(path).join("/"))
     }
 
     /// EC2's documents: `/` and everything under `/latest` and the dated versions, with and without a trailing slash:
     /// clients request leaves with one too (`user-data/`, `placement/availability-zone/`), and EC2 answers them.
-    #[must_use]
     pub fn ec2(&self, path: &str) -> Option<&Document> {
         let mut segments = segments(path);
         // Every version has the same tree, which is stored once; a path without a version is the list of versions.
@@ -149,7 +136,6 @@ impl Documents {
     }
 
     /// OpenStack's documents: `/openstack`, its versions, and the files of each.
-    #[must_use]
     pub fn openstack(&self, path: &str) -> Option<&Document> {
         let mut segments = segments(path);
         if let Some(version) = segments.get_mut(1) {

@@ -24,7 +24,6 @@ pub const DOMAIN: &str = "waifu.internal";
 /// The information that a guest gets about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
-    /// The VM.
     pub id: VmId,
     /// The number in the instance-id. It is incremented when cloud-init has to run again.
     pub instance: u32,
@@ -46,7 +45,6 @@ pub struct Instance {
     pub arch: Arch,
     /// The number of virtual CPUs.
     pub cpus: u32,
-    /// Memory.
     pub memory: ByteSize,
     /// The VM's own cloud-init settings: user-data, network-config (only supported by NoCloud), keys.
     pub cloud_init: CloudInit,
@@ -73,13 +71,11 @@ pub struct InstanceId(String);
 
 impl InstanceId {
     /// The instance-id of a VM with this `instance` number.
-    #[must_use]
     pub fn of(vm: VmId, instance: u32) -> Self {
         Self(waifud_model::cloud_init::instance_id(vm, instance))
     }
 
     /// The id as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -92,7 +88,6 @@ impl fmt::Display for InstanceId {
 }
 
 impl Instance {
-    /// The instance-id.
     #[must_use]
     pub fn instance_id(&self) -> InstanceId {
         InstanceId::of(self.guest_id.unwrap_or(self.id), self.instance)
@@ -112,7 +107,6 @@ impl Instance {
 
     /// The fully qualified name. cloud-init splits it into hostname and domain at the first dot (22.4
     /// `cloudinit/sources/__init__.py`, `get_hostname`).
-    #[must_use]
     pub fn fqdn(&self) -> String {
         format!("{}.{DOMAIN}", self.name)
     }

@@ -22,7 +22,6 @@ use waifud_model::cloud_init::UserData;
 const BASE64_LINE: usize = 76;
 
 /// The user-data that a guest gets, if any.
-#[must_use]
 pub fn user_data<'a>(default: Option<&'a UserData>, own: Option<&'a UserData>) -> Option<Cow<'a, [u8]>> {
     match (default.map(UserData::as_bytes), own.map(UserData::as_bytes)) {
         (None, None) => None,

@@ -56,7 +56,6 @@ const NAMES: [(&str, &str); 4] = [
 const REQUIRED: [&str; 2] = ["meta-data", "user-data"];
 
 /// Creates the image. The same documents give the same bytes.
-#[must_use]
 pub fn image(documents: &Documents) -> Vec<u8> {
     let found = NAMES.iter().filter_map(|&(name, iso)| Some((name, iso, documents.nocloud(name)?.bytes())));
     let files: Vec<_> = found.filter(|(name, _, bytes)| !bytes.is_empty() || REQUIRED.contains(name)).collect();

@@ -5,7 +5,7 @@
 //! separate process, so that its CPU time can be measured; the TCP stream between them is the same for all. It prints
 //! results and asserts nothing.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stdout, missing_docs, unreachable_pub)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stdout, unreachable_pub)]
 
 #[path = "../tests/mesh/lab.rs"]
 mod lab;

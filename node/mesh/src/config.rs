@@ -70,7 +70,6 @@ pub struct PeerConfig {
     pub keepalive: Option<u16>,
 }
 
-/// The status of one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
     /// The peer's identity.

@@ -44,7 +44,6 @@ pub enum MeshError {
     /// The kernel's WireGuard returned an error.
     #[error("the kernel's WireGuard refused to {what}")]
     Kernel {
-        /// The operation.
         what: &'static str,
         /// The error of the kernel.
         #[source]

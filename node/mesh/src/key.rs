@@ -26,7 +26,6 @@ pub enum KeyError {
     /// The file could not be read or created.
     #[error("could not read or create the key file {path}")]
     File {
-        /// The file.
         path: PathBuf,
         /// The error of the system.
         #[source]
@@ -56,7 +55,6 @@ impl PrivateKey {
     }
 
     /// The key with these bytes.
-    #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(x25519::StaticSecret::from(bytes))
     }
@@ -94,8 +92,6 @@ impl PrivateKey {
         files::replace(path, format!("{}\n", self.to_base64()).as_bytes())
     }
 
-    /// The public key.
-    #[must_use]
     pub fn public(&self) -> PublicKey {
         PublicKey(x25519::PublicKey::from(&self.0).to_bytes())
     }
@@ -107,7 +103,6 @@ impl PrivateKey {
     }
 
     /// The raw bytes, for the kernel.
-    #[must_use]
     pub fn to_bytes(&self) -> [u8; 32] {
         self.0.to_bytes()
     }
@@ -146,13 +141,11 @@ pub struct PublicKey([u8; 32]);
 
 impl PublicKey {
     /// The key with these bytes.
-    #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
     /// The raw bytes.
-    #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }

@@ -34,7 +34,6 @@ pub use userspace::UserspaceMesh;
 /// A running WireGuard interface.
 #[async_trait]
 pub trait Mesh: Send + Sync + std::fmt::Debug {
-    /// The implementation.
     fn kind(&self) -> Kind;
 
     /// Applies the key, port and peers of `config`. Peers that remain keep their sessions, even if their endpoint or

@@ -11,7 +11,6 @@ use waifud_model::{
     vm::{Phase, Vm},
 };
 
-/// The result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
     /// The state follows from the note.

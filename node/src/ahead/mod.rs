@@ -42,7 +42,6 @@ pub(crate) struct Note {
     is_confirmed: AtomicBool,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Notes {
     me: NodeId,

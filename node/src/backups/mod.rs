@@ -113,7 +113,6 @@ pub(crate) struct Node {
     pub(crate) is_drill: bool,
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Backups {
     node: Node,

@@ -45,9 +45,6 @@ fn is_one_line(sorted: &[Stored]) -> bool {
 }
 
 /// Fetches the backup whose id begins with `prefix`, or the newest one. Blocks.
-///
-/// # Errors
-/// See [`StateFileError`].
 pub fn fetch_state(target: Access, prefix: Option<&str>) -> Result<StateFile, StateFileError> {
     let repository = Repository::open(&access(target), None)?;
     let mut all = repository.list()?;

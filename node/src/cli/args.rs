@@ -8,7 +8,6 @@ use waifud_node::config::{Config, DEFAULT_FILE, Given, KEYS, LoadError, Place, l
 /// The parsed command line.
 #[derive(Debug)]
 pub(super) struct Invocation<'a> {
-    /// The command.
     pub(super) name: &'a str,
     /// Its own arguments.
     pub(super) matches: &'a ArgMatches,

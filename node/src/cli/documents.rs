@@ -28,9 +28,7 @@ pub(super) enum DocumentError {
     /// A page or its directory cannot be written.
     #[error("{path} cannot be written")]
     File {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// Standard output cannot be written.

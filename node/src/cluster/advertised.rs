@@ -1,6 +1,7 @@
 //! This node's configured address. If it is a name, it is resolved again from time to time, because its address may change while the node
 //! runs. While resolution fails, the last address stays valid.
 
+use waifud_common::mutex::lock;
 use crate::config::Advertise;
 use std::{
     net::SocketAddr,
@@ -31,7 +32,7 @@ impl Configured {
     /// None if no address is configured, or its name could never be resolved.
     pub(crate) async fn address(&self) -> Option<SocketAddr> {
         let advertise = self.advertise.as_ref()?;
-        let (known, asked) = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let (known, asked) = *lock(&self.last);
         if asked.is_some_and(|at| at.elapsed() < LOOK_UP) {
             return known;
         }
@@ -41,7 +42,7 @@ impl Configured {
             .inspect_err(|error| tracing::warn!(%advertise, %error, "could not resolve the configured name"))
             .ok();
         let now = (found.or(known), Some(Instant::now()));
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        *lock(&self.last) = now;
         now.0
     }
 }

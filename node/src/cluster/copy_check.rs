@@ -3,6 +3,7 @@
 //! It may if it is alone, so that guests start after a power failure even without quorum. It must not while it is connected to members with
 //! newer state, or if they report that it was removed: it would start VMs that have been deleted or now run elsewhere.
 
+use waifud_common::mutex::lock;
 use super::keys::APPLIED;
 use std::{
     sync::{Mutex, PoisonError},
@@ -43,7 +44,7 @@ impl CopyCheck {
 
     /// Whether this node may act on its copy of the state, which is applied up to `applied`. `led`: whether it knows a leader.
     pub(crate) fn may_act(&self, applied: u64, led: bool) -> bool {
-        let mut status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut status = lock(&self.status);
         let now = judge(*status, &self.gossip.peers().acceptance(), applied, self.farthest());
         if std::mem::replace(&mut *status, now) != now {
             now.log(applied);

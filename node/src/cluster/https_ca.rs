@@ -54,9 +54,6 @@ fn generate(cluster: ClusterId) -> Result<CertificateAuthority, rcgen::Error> {
 }
 
 /// The CAs in the replicated state, kept up to date until `stop`.
-///
-/// # Errors
-/// If the state cannot be read.
 pub(crate) async fn follow(
     consensus: &Handle,
     tracker: &TaskTracker,

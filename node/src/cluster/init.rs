@@ -70,7 +70,6 @@ pub enum InitError {
     Data {
         /// Which file or directory.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// No key could be generated.
@@ -102,7 +101,6 @@ pub enum InitError {
 /// The new cluster.
 #[derive(Debug, Clone)]
 pub struct Initialised {
-    /// The cluster's id.
     pub cluster: ClusterId,
     /// Its first member.
     pub node: Node,

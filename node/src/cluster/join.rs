@@ -50,7 +50,6 @@ pub enum JoinError {
     Data {
         /// Which file or directory.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
 }
@@ -58,7 +57,6 @@ pub enum JoinError {
 /// The result of joining.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Joined {
-    /// The cluster.
     pub cluster: ClusterId,
     /// This machine's node id.
     pub node: NodeId,

@@ -36,7 +36,6 @@ impl std::fmt::Debug for ReplicaJoinHandler {
 
 impl ReplicaJoinHandler {
     /// For node `me` and its replica; `now` is the wall clock.
-    #[must_use]
     pub(crate) fn new(me: NodeId, consensus: Handle, now: fn() -> Timestamp) -> Self {
         Self { me, consensus, now }
     }

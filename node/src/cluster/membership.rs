@@ -79,9 +79,6 @@ pub(crate) async fn remember_table(mut table: watch::Receiver<Arc<PeerTable>>, p
 }
 
 /// The peer table of the replicated state. Empty while the state contains no cluster.
-///
-/// # Errors
-/// If the state cannot be read.
 pub(crate) async fn replicated_table(consensus: &Handle) -> Result<PeerTable, waifud_consensus::ReadError> {
     let nodes = consensus.read(|view| view.nodes()).await?;
     Ok(nodes.iter().map(|node| (node.id, Peer::from(node))).collect())

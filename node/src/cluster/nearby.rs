@@ -60,7 +60,6 @@ fn broadcast(ip: Ipv4Addr, mask: Ipv4Addr) -> Option<Ipv4Addr> {
 }
 
 /// This machine's address towards others: that of its default route, IPv4 first.
-#[must_use]
 pub fn own_address() -> Option<IpAddr> {
     /// Any outside address works; these are for documentation (RFC 5737, RFC 3849).
     const OUTSIDE: [IpAddr; 2] =

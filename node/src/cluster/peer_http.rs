@@ -39,7 +39,6 @@ pub(crate) struct PeerForwarder {
 
 impl PeerForwarder {
     /// Forwards to these peers.
-    #[must_use]
     pub(crate) fn new(peers: Peers) -> Self {
         Self { peers }
     }

@@ -37,7 +37,6 @@ const SWEEP_EVERY: Duration = Duration::from_mins(5);
 const NOTABLE_SHARE: u64 = 200;
 const WARN_AT_PERCENT: u64 = 80;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct PoolMonitor {
     me: NodeId,

@@ -18,7 +18,6 @@ pub struct NodeProposer {
 
 impl NodeProposer {
     /// For node `me`.
-    #[must_use]
     pub fn new(me: NodeId, consensus: Handle) -> Self {
         Self { me, consensus }
     }

@@ -33,7 +33,6 @@ pub(crate) struct RaftLink {
 
 impl RaftLink {
     /// Sends to these peers.
-    #[must_use]
     pub(crate) fn new(peers: Peers) -> Self {
         Self { peers }
     }

@@ -69,9 +69,7 @@ pub enum RecoverError {
     /// The backup cannot be opened.
     #[error("{} cannot be restored", file.display())]
     Backup {
-        /// Which.
         file: PathBuf,
-        /// Why.
         source: UnsealError,
     },
     /// The backup is from another cluster than this machine's.
@@ -103,9 +101,7 @@ pub enum RecoverError {
     /// A file or directory cannot be read or written.
     #[error("{path} cannot be used")]
     Io {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
 }
@@ -147,7 +143,6 @@ impl Replica {
     }
 
     /// The history of its content.
-    #[must_use]
     pub fn history(&self) -> Option<u64> {
         self.copy.as_ref().ok().map(|copy| copy.history)
     }
@@ -189,14 +184,12 @@ impl Stopped {
     }
 
     /// This node's name.
-    #[must_use]
     pub fn name(&self) -> String {
         let me = self.identity.node();
         self.members.get(&me).map_or_else(|| me.to_string(), |own| own.name.to_string())
     }
 
     /// The directory of its membership.
-    #[must_use]
     pub fn directory(&self) -> &Path {
         self.cluster.root()
     }

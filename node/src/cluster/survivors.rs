@@ -35,14 +35,12 @@ const PAGE_MAX: usize = 4 << 20;
 pub struct Survey {
     /// The nodes that have a copy of the state.
     pub survivors: Vec<Survivor>,
-    /// All others.
     pub unasked: Vec<Unasked>,
 }
 
 /// A node that answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Survivor {
-    /// Its name.
     pub name: NodeName,
     /// The history of its copy.
     pub history: u64,
@@ -55,9 +53,7 @@ pub struct Survivor {
 /// A node about whose copy nothing is known.
 #[derive(Debug, Clone)]
 pub struct Unasked {
-    /// Its name.
     pub name: NodeName,
-    /// The reason.
     pub why: String,
     /// Whether it runs, and refuses this node.
     pub refuses: bool,
@@ -83,7 +79,6 @@ impl Survey {
     }
 
     /// A node through which `history` accepts changes.
-    #[must_use]
     pub fn working(&self, history: u64) -> Option<&Survivor> {
         self.of(history).find(|node| node.quorum)
     }

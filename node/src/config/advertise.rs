@@ -12,9 +12,7 @@ pub enum Advertise {
     Address(SocketAddr),
     /// A name, with the address that it has at the moment.
     Name {
-        /// The name.
         host: String,
-        /// The port.
         port: u16,
     },
 }

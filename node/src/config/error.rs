@@ -7,14 +7,11 @@ use std::{fmt, path::PathBuf};
 pub enum Place {
     /// A line of the file; the first is 1.
     File {
-        /// Which file.
         path: PathBuf,
-        /// Which line.
         line: usize,
     },
     /// An environment variable.
     Variable(String),
-    /// A flag.
     Flag(String),
     /// The configuration as a whole.
     Whole,

@@ -5,7 +5,6 @@ use super::Config;
 use std::{path::PathBuf, str::FromStr, time::Duration};
 use waifud_model::size::{ByteSize, TypedSize};
 
-/// One setting.
 #[derive(Debug)]
 pub struct Key {
     /// The section of the file.
@@ -24,20 +23,17 @@ pub struct Key {
 
 impl Key {
     /// The flag without leading dashes. Settings of `[node]` omit their section, because people type them most.
-    #[must_use]
     pub fn flag(&self) -> String {
         let name = self.name.replace('_', "-");
         if self.section == "node" { name } else { format!("{}-{name}", self.section) }
     }
 
     /// The environment variable.
-    #[must_use]
     pub fn variable(&self) -> String {
         format!("WAIFUD_{}_{}", self.section, self.name).to_uppercase()
     }
 
     /// The setting's name in error messages about the file.
-    #[must_use]
     pub fn path(&self) -> String {
         format!("[{}] {}", self.section, self.name)
     }

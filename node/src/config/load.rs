@@ -19,9 +19,7 @@ pub enum LoadError {
     /// The file cannot be read.
     #[error("{path} cannot be read")]
     File {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// It contains errors; all of them are listed.

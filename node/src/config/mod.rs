@@ -53,7 +53,6 @@ pub struct Config {
     pub network: NetworkConfig,
     /// A shared cache of guests' metadata.
     pub cache: CacheConfig,
-    /// The hypervisor.
     pub hypervisor: HypervisorConfig,
     /// Where images may come from, and how large they may be.
     pub images: ImagesConfig,

@@ -8,7 +8,6 @@ use waifud_common::nearest::nearest;
 /// A value given outside of the file.
 #[derive(Debug, Clone)]
 pub struct Given {
-    /// The setting.
     pub key: &'static Key,
     /// Where it was given.
     pub place: Place,

@@ -10,7 +10,6 @@ pub enum Accel {
     Auto,
     /// With KVM only.
     Kvm,
-    /// Emulated.
     Tcg,
 }
 

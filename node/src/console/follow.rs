@@ -18,9 +18,6 @@ use waifud_web::ports::Log;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Streams the requested part of the log.
-///
-/// # Errors
-/// If the log cannot be read.
 pub(super) async fn log(logs: SerialLogs, vm: VmId, asked: LogsQuery) -> io::Result<Log> {
     let (log, part) = blocking({
         let logs = logs.clone();

@@ -85,7 +85,6 @@ struct Piece {
     id: FileId,
 }
 
-/// The files of a log.
 #[derive(Debug)]
 pub(super) struct LogFiles {
     /// The files that do not grow any more, the oldest first.
@@ -167,7 +166,6 @@ impl LogFiles {
         Some(piece.begin + place.offset)
     }
 
-    /// The place at an offset.
     pub(super) fn place(&self, offset: u64) -> Place {
         let (piece, _) = self.piece(offset);
         Place { offset: offset.saturating_sub(piece.begin), file: Some(piece.id) }

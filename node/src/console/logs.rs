@@ -43,13 +43,11 @@ pub struct SerialLogs {
 
 impl SerialLogs {
     /// The logs in this directory.
-    #[must_use]
     pub fn new(dir: PathBuf) -> Self {
         Self { dir }
     }
 
     /// The log file of a guest.
-    #[must_use]
     pub fn path(&self, vm: VmId) -> PathBuf {
         self.dir.join(format!("{vm}.log"))
     }

@@ -64,7 +64,6 @@ pub struct Consoles {
 
 impl Consoles {
     /// Starts the background tasks, which run until `stop` is cancelled. HubContext a tokio runtime.
-    #[must_use]
     pub fn start(node: NodeName, hypervisor: Arc<dyn Hypervisor>, logs: SerialLogs, stop: CancellationToken) -> Self {
         tokio::spawn(keep_bounded(logs.clone(), stop.clone()));
         tokio::spawn(switch_off_hanging(Arc::clone(&hypervisor), logs.clone(), stop.clone()));
@@ -97,9 +96,6 @@ impl Consoles {
     }
 
     /// Reads a guest's serial log.
-    ///
-    /// # Errors
-    /// If the log cannot be read.
     pub async fn log(&self, vm: VmId, part: LogsQuery) -> Result<Log, ConsoleError> {
         follow::log(self.logs.clone(), vm, part).await.map_err(|error| ConsoleError::Failed(Box::new(error)))
     }

@@ -17,9 +17,6 @@ const LINE: u64 = 1 << 10;
 
 impl SerialLogs {
     /// Why the guest's kernel panicked, if the end of its log since the last start contains a panic.
-    ///
-    /// # Errors
-    /// If the log cannot be read.
     pub(crate) fn panic(&self, vm: VmId) -> io::Result<Option<String>> {
         Ok(reason(&self.last(vm, TRACE)?.1))
     }

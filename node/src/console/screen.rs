@@ -20,7 +20,6 @@ const MOST: Size = Size { rows: 200, cols: 500 };
 /// The size that guests assume for a serial port, which cannot report one.
 const USUAL: Size = Size { rows: 24, cols: 80 };
 
-/// A screen.
 pub(super) struct Screen {
     parser: vt100::Parser,
     size: Size,

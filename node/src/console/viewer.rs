@@ -18,7 +18,6 @@ const ROOM: usize = OUTPUT / 2;
 /// How many pieces of input may wait: a paste arrives in a few pieces, and the sender then waits.
 const INPUT: usize = 8;
 
-/// One viewer.
 #[derive(Debug)]
 pub(super) struct Viewer {
     pub(super) id: u64,

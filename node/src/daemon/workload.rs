@@ -50,9 +50,7 @@ pub enum WorkloadError {
     /// A directory cannot be created.
     #[error("{path} could not be created")]
     Directory {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// The disks' directory cannot be used.
@@ -191,31 +189,26 @@ impl Workload {
     }
 
     /// The hypervisor, which knows the guests that run here.
-    #[must_use]
     pub(super) fn hypervisor(&self) -> Arc<dyn Hypervisor> {
         self.hypervisor.clone()
     }
 
     /// Stores power commands given without quorum.
-    #[must_use]
     pub(super) fn overrides(&self) -> Arc<Overrides> {
         Arc::clone(&self.overrides)
     }
 
     /// The reconciler, which knows the VMs' status.
-    #[must_use]
     pub(super) fn reconciler(&self) -> Arc<Reconciler> {
         self.reconciler.clone()
     }
 
     /// Examines the guests' network.
-    #[must_use]
     pub(super) fn network_probe(&self) -> Arc<dyn Probe> {
         self.network_probe.clone()
     }
 
     /// Examines the base images of the disks here.
-    #[must_use]
     pub(super) fn images_probe(&self) -> Arc<dyn Probe> {
         self.base_images.clone()
     }

@@ -11,7 +11,6 @@ const TOPIC: &str = "consensus";
 /// A busy hard disk takes up to three seconds for a synced write; a longer one is reported.
 const SLOW: Duration = Duration::from_secs(3);
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct ConsensusProbe(pub(super) Handle);
 

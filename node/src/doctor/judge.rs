@@ -37,7 +37,6 @@ pub(super) struct FileSystemSpace {
     pub(super) inodes: u64,
 }
 
-/// A certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Certificate {
     pub(super) what: String,

@@ -47,7 +47,6 @@ const WITHIN: Duration = Duration::from_secs(2);
 /// Maximum size of the name server's answer to a query without records: a header and the question.
 const ANSWER_MAX: usize = 512;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct NodeDoctor {
     me: NodeId,

@@ -1,6 +1,7 @@
 //! Findings of other parts of the daemon. A part that can fail implements [`Probe`] in its own module, and the composition root adds
 //! it to the doctor. All probes run at the same time, each within [`WITHIN`].
 
+use waifud_common::mutex::lock;
 use super::WITHIN;
 use async_trait::async_trait;
 use futures::future::join_all;
@@ -26,12 +27,12 @@ pub(super) struct Probes(Mutex<Vec<Arc<dyn Probe>>>);
 
 impl Probes {
     pub(super) fn add(&self, probe: Arc<dyn Probe>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(probe);
+        lock(&self.0).push(probe);
     }
 
     /// The findings of all probes, in the order in which the probes were added.
     pub(super) async fn findings(&self) -> Vec<Finding> {
-        let probes = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let probes = lock(&self.0).clone();
         let asked = probes.iter().map(|probe| async {
             let late = format!("no answer in {} s", WITHIN.as_secs());
             tokio::time::timeout(WITHIN, probe.findings())

@@ -35,9 +35,7 @@ pub enum OpenCacheError {
     /// The file with the CA cannot be read.
     #[error("[cache] redis_ca: {path} cannot be read")]
     Ca {
-        /// Which.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
     /// The Redis client does not accept the settings.
@@ -46,9 +44,6 @@ pub enum OpenCacheError {
 }
 
 /// The configured cache, if there is one. Does not need a running server.
-///
-/// # Errors
-/// If the configuration cannot be used.
 pub(crate) fn open(config: &CacheConfig, cluster: &ClusterInfo) -> Result<Option<Arc<Cache>>, OpenCacheError> {
     let Some(url) = config.redis_url.clone() else { return Ok(None) };
     let read = |path: &PathBuf| fs::read(path).map_err(|source| OpenCacheError::Ca { path: path.clone(), source });

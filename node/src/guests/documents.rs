@@ -75,7 +75,6 @@ enum Found {
     Nobody,
     /// The cached documents are still current.
     Same(Version),
-    /// New documents.
     Fresh(Version, Arc<Documents>),
 }
 

@@ -46,7 +46,6 @@ const AGAIN: Duration = Duration::from_secs(5);
 pub(crate) struct MeshSettings {
     /// This node's own settings.
     pub(crate) own: OwnNetwork,
-    /// Its private key.
     pub(crate) key: PrivateKey,
     /// The UDP port on which it listens.
     pub(crate) port: u16,
@@ -59,7 +58,6 @@ pub(crate) struct MeshSettings {
 pub(crate) struct Running {
     /// The data plane.
     pub(crate) mesh: Arc<dyn Mesh>,
-    /// Its members.
     pub(crate) members: Arc<Members>,
 }
 

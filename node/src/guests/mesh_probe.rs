@@ -43,7 +43,6 @@ const SETTLED: Duration = Duration::from_secs(30);
 /// The port of the discard service (RFC 863), which nobody runs.
 const DISCARD: u16 = 9;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct MeshProbe {
     own: OwnNetwork,

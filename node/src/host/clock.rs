@@ -6,7 +6,6 @@ use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_model::time::Timestamp;
 
 /// The present time by this machine's clock.
-#[must_use]
 pub(crate) fn now() -> Timestamp {
     SystemClock.now()
 }
@@ -16,13 +15,11 @@ const BEHIND: Duration = Duration::from_secs(5 * 60);
 
 /// How far this clock is behind the last committed change, if that proves it wrong. This needs no other node, because time does not run
 /// backwards.
-#[must_use]
 pub(crate) fn behind(last_change: Timestamp) -> Option<Duration> {
     Some(last_change.since(now())).filter(|behind| *behind > BEHIND)
 }
 
 /// The clock as a function.
-#[must_use]
 pub(crate) fn wall() -> Arc<dyn Fn() -> Timestamp + Send + Sync> {
     Arc::new(now)
 }

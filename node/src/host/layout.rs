@@ -46,31 +46,26 @@ pub(crate) struct ClusterDir {
 
 impl Layout {
     /// The layout of this data directory.
-    #[must_use]
     pub(crate) fn new(data: impl Into<PathBuf>) -> Self {
         Self { data: data.into() }
     }
 
     /// The data directory itself.
-    #[must_use]
     pub(crate) fn data(&self) -> &Path {
         &self.data
     }
 
     /// The membership's directory. It exists only on members.
-    #[must_use]
     pub(crate) fn cluster(&self) -> ClusterDir {
         ClusterDir { root: self.data.join("cluster") }
     }
 
     /// The directory in which a new membership is prepared.
-    #[must_use]
     pub(crate) fn cluster_in_the_making(&self) -> ClusterDir {
         ClusterDir { root: self.data.join("cluster.new") }
     }
 
     /// True when this machine is a member of a cluster.
-    #[must_use]
     pub(crate) fn is_member(&self) -> bool {
         self.cluster().root.is_dir()
     }
@@ -86,19 +81,14 @@ impl Layout {
     }
 
     /// The file that exists if the cluster was restored for a drill.
-    #[must_use]
     pub(crate) fn drill(&self) -> PathBuf {
         self.cluster().drill()
     }
 
-    /// Template versions.
-    #[must_use]
     pub(crate) fn images(&self) -> PathBuf {
         self.data.join("images")
     }
 
-    /// VMs' disks.
-    #[must_use]
     pub(crate) fn volumes(&self) -> PathBuf {
         self.data.join("volumes")
     }
@@ -119,7 +109,6 @@ impl Layout {
     }
 
     /// VMs' serial logs.
-    #[must_use]
     pub(crate) fn serial(&self) -> PathBuf {
         self.data.join("serial")
     }
@@ -127,7 +116,6 @@ impl Layout {
 
 impl ClusterDir {
     /// The directory itself.
-    #[must_use]
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }
@@ -142,13 +130,11 @@ impl ClusterDir {
     }
 
     /// Key and certificates.
-    #[must_use]
     pub(crate) fn identity(&self) -> PathBuf {
         self.root.join("identity")
     }
 
     /// This node's private key for the mesh.
-    #[must_use]
     pub(crate) fn mesh_key(&self) -> PathBuf {
         self.root.join("mesh.key")
     }
@@ -159,55 +145,46 @@ impl ClusterDir {
     }
 
     /// Since when this node runs a build of its newest feature level.
-    #[must_use]
     pub(crate) fn level(&self) -> PathBuf {
         self.root.join("level")
     }
 
     /// The replicated state.
-    #[must_use]
     pub(crate) fn raft(&self) -> PathBuf {
         self.root.join("raft")
     }
 
     /// A copy of the replicated state that will replace the present one: see `recover`.
-    #[must_use]
     pub(crate) fn raft_in_the_making(&self) -> PathBuf {
         self.root.join("raft.new")
     }
 
     /// The first peers to contact.
-    #[must_use]
     pub(crate) fn peers(&self) -> PathBuf {
         self.root.join("peers")
     }
 
     /// The last known members. The daemon only writes this file.
-    #[must_use]
     pub(crate) fn members(&self) -> PathBuf {
         self.root.join("members")
     }
 
     /// See [`Layout::drill`].
-    #[must_use]
     pub(crate) fn drill(&self) -> PathBuf {
         self.root.join("drill")
     }
 
     /// The last known addresses of nodes that moved.
-    #[must_use]
     pub(crate) fn addresses(&self) -> PathBuf {
         self.root.join("addresses")
     }
 
     /// Power commands for this node's VMs that were accepted without quorum.
-    #[must_use]
     pub(crate) fn overrides(&self) -> PathBuf {
         self.root.join("overrides.json")
     }
 
     /// Gossip's counter of starts.
-    #[must_use]
     pub(crate) fn gossip_generation(&self) -> PathBuf {
         self.root.join("gossip-generation")
     }

@@ -28,9 +28,7 @@ pub struct DomainSpec {
     pub generation: Generation,
     /// The VM's name, shown by other tools such as virsh.
     pub title: VmName,
-    /// Virtual CPUs.
     pub cpus: Cpus,
-    /// Memory.
     pub memory: Memory,
     /// The root disk.
     pub disk: Disk,
@@ -40,9 +38,7 @@ pub struct DomainSpec {
     pub serial_log: PathBuf,
     /// Hardware virtualisation or emulation.
     pub accel: Accel,
-    /// Instruction set.
     pub arch: Arch,
-    /// Chipset.
     pub machine: Machine,
     /// Whether to add a channel for the QEMU guest agent.
     pub agent: bool,
@@ -87,7 +83,6 @@ pub enum Drive {
 /// always the VM's id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Smbios {
-    /// The manufacturer.
     pub manufacturer: String,
     /// The product name.
     pub product: String,
@@ -113,7 +108,6 @@ pub struct Memory {
     pub most: ByteSize,
 }
 
-/// A disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Disk {
     /// The path of its file; absolute.
@@ -146,7 +140,6 @@ pub struct ExtraDisk {
 pub struct Card {
     /// The MAC address.
     pub mac: Mac,
-    /// The bridge.
     pub bridge: BridgeName,
 }
 
@@ -200,7 +193,6 @@ pub enum Machine {
 
 impl Machine {
     /// The default machine type for an architecture.
-    #[must_use]
     pub const fn usual(arch: Arch) -> Self {
         match arch {
             Arch::X86_64 => Self::Q35,
@@ -243,7 +235,6 @@ pub struct Domain {
     pub live: Option<Live>,
 }
 
-/// The state of a domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DomainState {
     /// The guest runs.
@@ -298,7 +289,6 @@ pub enum OffReason {
 /// The resources that a running domain uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// The VM.
     pub vm: VmId,
     /// The CPU time of all its CPUs since the guest started, in nanoseconds.
     pub cpu_ns: u64,
@@ -320,7 +310,6 @@ pub struct Usage {
 pub struct DomainEvent {
     /// The VM; none if any VM may be affected, as after a lost connection.
     pub vm: Option<VmId>,
-    /// The kind of event.
     pub kind: DomainEventKind,
 }
 
@@ -344,7 +333,6 @@ pub enum DomainEventKind {
 pub enum Health {
     /// Not known yet.
     Unknown,
-    /// It responds.
     Up,
     /// It cannot be reached; waifud keeps trying to connect.
     Down(Cause),

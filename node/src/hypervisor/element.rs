@@ -15,7 +15,6 @@ pub(crate) struct Element {
     /// Its name, with the prefix of its namespace.
     pub(crate) name: String,
     attributes: Vec<(String, String)>,
-    /// The elements in it.
     pub(crate) children: Vec<Self>,
     /// The text before its first child, and that after its own end; both escaped.
     text: String,

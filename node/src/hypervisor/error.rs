@@ -12,7 +12,6 @@ pub enum HypervisorError {
     /// The call timed out. Whether it took effect is unknown.
     #[error("the hypervisor did not answer within {} s when asked to {what}", after.as_secs())]
     Hung {
-        /// The operation.
         what: &'static str,
         /// The deadline of the call.
         after: Duration,
@@ -20,9 +19,7 @@ pub enum HypervisorError {
     /// The hypervisor returned an error for an operation on one VM.
     #[error("the hypervisor could not {what} VM {vm}")]
     Refused {
-        /// The operation.
         what: &'static str,
-        /// The VM.
         vm: VmId,
         /// The hypervisor's error message.
         source: Cause,
@@ -30,7 +27,6 @@ pub enum HypervisorError {
     /// The hypervisor returned an error for an operation on the whole host.
     #[error("the hypervisor could not {what}")]
     Failed {
-        /// The operation.
         what: &'static str,
         /// The hypervisor's error message.
         source: Cause,
@@ -39,7 +35,6 @@ pub enum HypervisorError {
     /// change applies at the next start, so this is not a failure.
     #[error("the guest of VM {vm} cannot change its {what} while it runs: {why}")]
     NotLive {
-        /// The VM.
         vm: VmId,
         /// The setting that was to be changed.
         what: &'static str,
@@ -55,7 +50,6 @@ pub enum HypervisorError {
     /// The specification contains a value that cannot be passed to the hypervisor.
     #[error("{field} of the domain of VM {vm} {why}")]
     BadSpec {
-        /// The VM.
         vm: VmId,
         /// The invalid field.
         field: &'static str,
@@ -81,13 +75,11 @@ pub struct Cause {
 
 impl Cause {
     /// An error message without a remedy.
-    #[must_use]
     pub fn new(message: impl Into<String>) -> Self {
         Self { message: message.into(), remedy: None }
     }
 
     /// An error message with a remedy.
-    #[must_use]
     pub fn with_remedy(message: impl Into<String>, remedy: Option<&'static str>) -> Self {
         Self { message: message.into(), remedy }
     }

@@ -125,25 +125,21 @@ impl Default for FakeHypervisor {
 /// Inspection without a hypervisor call, and so without injected faults.
 impl FakeHypervisor {
     /// The specification that a domain was last defined from.
-    #[must_use]
     pub fn spec(&self, vm: VmId) -> Option<DomainSpec> {
         lock(&self.world).guests.get(&vm)?.spec.clone()
     }
 
     /// The state of a domain, including foreign ones.
-    #[must_use]
     pub fn state(&self, vm: VmId) -> Option<DomainState> {
         lock(&self.world).guests.get(&vm).map(|guest| guest.state)
     }
 
     /// The VMs of this cluster whose guests are on and so have their disks open.
-    #[must_use]
     pub fn active(&self) -> Vec<VmId> {
         lock(&self.world).guests.iter().filter(|(_, g)| g.ours && g.state.is_active()).map(|(vm, _)| *vm).collect()
     }
 
     /// Returns all recorded calls that change something, in order, and clears the record.
-    #[must_use]
     pub fn take_changes(&self) -> Vec<(HypervisorOp, VmId)> {
         std::mem::take(&mut lock(&self.world).changes)
     }

@@ -38,7 +38,6 @@ pub enum StartMode {
 /// The actual hardware of a running guest, which may differ from its current definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Live {
-    /// Its CPUs.
     pub cpus: Cpus,
     /// The memory. The current value is what the balloon driver leaves the guest; without a driver, it is all that
     /// the guest booted with.
@@ -55,7 +54,6 @@ pub struct Live {
     pub cpu_model: CpuModel,
     /// The machine type that it was started with.
     pub machine: MachineType,
-    /// The bus of its disks.
     pub disk_bus: DiskBus,
     /// The model of its network cards.
     pub card_model: CardModel,
@@ -97,14 +95,11 @@ pub enum Adjustment {
     Grow {
         /// The disk's slot; none for the root disk.
         slot: Option<u8>,
-        /// The new size.
         size: ByteSize,
     },
-    /// Attach a disk.
     Attach(ExtraDisk),
     /// Detach the disk in a slot.
     Detach {
-        /// The slot.
         slot: u8,
     },
     /// Change the image in the CD drive, or remove it.
@@ -120,7 +115,6 @@ pub enum Adjustment {
 
 impl Adjustment {
     /// The setting that it changes, worded to complete "cannot change its …".
-    #[must_use]
     pub const fn what(&self) -> &'static str {
         match self {
             Self::Cpus(_) => "number of CPUs",

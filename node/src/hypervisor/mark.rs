@@ -27,9 +27,7 @@ pub(super) const PREFIX: &str = "waifud";
 /// The owner of a domain, and what waifud last did with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mark {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The VM.
     pub vm: VmId,
     /// The generation of the definition.
     pub generation: Generation,
@@ -61,7 +59,6 @@ pub struct Mark {
 impl Mark {
     /// The element as libvirt accepts it in `<metadata>`. Every value is a number, an id or a plain name, so nothing
     /// needs escaping.
-    #[must_use]
     pub fn to_xml(&self) -> String {
         let mut xml = format!("<{PREFIX}:domain xmlns:{PREFIX}=\"{NAMESPACE}\"");
         // Writing to a String cannot fail.

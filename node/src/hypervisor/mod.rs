@@ -85,9 +85,6 @@ pub trait Hypervisor: Send + Sync + Debug {
     async fn agent_addresses(&self, vm: VmId) -> Result<Vec<Ipv4Addr>, HypervisorError>;
 
     /// Sends one request to the guest's agent, and returns its answer, both as JSON. Use [`agent::Agent`] instead.
-    ///
-    /// # Errors
-    /// See [`AgentError`].
     async fn ask_agent(&self, _vm: VmId, _request: String) -> Result<String, AgentError> {
         Err(AgentError::Absent)
     }

@@ -16,7 +16,6 @@ const RECORD: usize = 8192;
 
 /// True if the kernel killed this VM's QEMU within the last minute for lack of memory. False if the kernel's log
 /// cannot be read.
-#[must_use]
 pub(super) fn ran_out_of_memory(vm: VmId) -> bool {
     let found = now_us().and_then(|now| Ok((now, records()?)));
     match found {

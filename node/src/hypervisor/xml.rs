@@ -28,7 +28,6 @@ const SPARE_PORTS: usize = 8;
 /// libvirt's domain type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DomainType {
-    /// Hardware virtualisation.
     Kvm,
     /// Emulation by QEMU.
     Qemu,

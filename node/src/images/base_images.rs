@@ -28,7 +28,6 @@ const GLANCE: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct BaseImageMonitor {
     me: NodeId,

@@ -26,18 +26,13 @@ const CURRENT_WITHIN: Duration = Duration::from_secs(5);
 /// State changes that are closer together than this are processed together.
 const GATHER: Duration = Duration::from_secs(1);
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Collector {
-    /// The images.
     pub(crate) store: Arc<Store>,
     /// Announces the images on this node.
     pub(crate) gossip: Gossip,
-    /// The templates.
     pub(crate) consensus: Handle,
-    /// The domains.
     pub(crate) hypervisor: Arc<Libvirt>,
-    /// The disks.
     pub(crate) pools: Arc<Pools>,
 }
 

@@ -50,7 +50,6 @@ pub(crate) struct GossipImagePeers {
 
 impl GossipImagePeers {
     /// Uses these peers and their gossip.
-    #[must_use]
     pub(crate) fn new(peers: Peers, gossip: Gossip) -> Self {
         Self { peers, gossip }
     }
@@ -106,7 +105,6 @@ pub(crate) struct WebImages {
 
 impl WebImages {
     /// Uses this store, gossip and replica.
-    #[must_use]
     pub(crate) fn new(store: Arc<Store>, gossip: Gossip, consensus: Handle) -> Self {
         Self { store, gossip, consensus, copies: Arc::default() }
     }

@@ -31,7 +31,6 @@ const GATHER: Duration = Duration::from_millis(200);
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_mins(10);
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct ImageCopier {
     pub(crate) me: NodeId,

@@ -117,7 +117,6 @@ async fn on_file<T: Send + 'static>(
     done.unwrap_or_else(|error| Err(error.into())).map_err(|error| JobError::File(path, error))
 }
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Jobs {
     pub(crate) pools: Arc<Pools>,

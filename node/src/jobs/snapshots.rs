@@ -212,7 +212,6 @@ impl Jobs {
         Ok(())
     }
 
-    /// Makes a snapshot a manual one.
     pub(super) async fn make_manual(&self, job: &Job, id: SnapshotId) -> Result<Snapshot> {
         let _disks = job.start(Work::Change).await?;
         let snapshot = self.pools.snapshot(job.vm, id).await?;

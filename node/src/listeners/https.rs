@@ -5,6 +5,7 @@
 //! can verify every node. Browsers show a warning once, unless the operator configures a certificate, or they use the node's name in
 //! Tailscale.
 
+use waifud_common::mutex::lock;
 use super::tailscale_certificate::TailscaleCertificate;
 use crate::{
     cluster::https_ca::HttpsCas,
@@ -47,11 +48,9 @@ pub enum HttpsError {
     /// A configured file cannot be parsed.
     #[error("{path} is not a PEM {what}")]
     Pem {
-        /// Which file.
         path: PathBuf,
         /// "certificate" or "private key".
         what: &'static str,
-        /// Why not.
         source: rustls::pki_types::pem::Error,
     },
     /// Certificate and key do not match, or the key's type is not supported.
@@ -175,7 +174,7 @@ impl ResolvesServerCert for Signed {
         if let Some(trusted) = hello.server_name().and_then(|name| self.tailscale.for_name(name)) {
             return Some(trusted);
         }
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = lock(&self.current);
         let address = self.table.borrow().get(&self.node.id).map_or(current.address, |this| this.addr.ip());
         let is_due = current.since.elapsed() > RENEW_AFTER || address != current.address;
         let ca = self.cas.borrow().first().filter(|ca| is_due || ca.certificate != current.ca).cloned();

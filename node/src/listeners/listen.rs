@@ -63,9 +63,7 @@ pub enum ListenError {
     /// The socket cannot be created.
     #[error("cannot listen on {path}")]
     Socket {
-        /// Where.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// Another daemon is listening there.
@@ -77,9 +75,7 @@ pub enum ListenError {
     /// The TCP port cannot be opened.
     #[error("cannot listen on {addr}; another program may have the port: change [api] listen")]
     Tcp {
-        /// Where.
         addr: SocketAddr,
-        /// Why.
         source: io::Error,
     },
 }

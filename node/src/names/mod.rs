@@ -40,21 +40,12 @@ pub enum Owner {
 #[async_trait]
 pub trait Records: Send + Sync + Debug {
     /// The VM's address; none if there is no such VM.
-    ///
-    /// # Errors
-    /// If the records could not be read.
     async fn vm(&self, name: &VmName) -> Result<Option<Ipv4Addr>, RecordsError>;
 
     /// The node's address on its guests' bridge; none if there is no such node.
-    ///
-    /// # Errors
-    /// If the records could not be read.
     async fn node(&self, name: &NodeName) -> Result<Option<Ipv4Addr>, RecordsError>;
 
     /// The owner of the address; none if it is free.
-    ///
-    /// # Errors
-    /// If the records could not be read.
     async fn owner(&self, ip: Ipv4Addr) -> Result<Option<Owner>, RecordsError>;
 }
 

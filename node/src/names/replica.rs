@@ -16,7 +16,6 @@ pub struct Replica(Handle);
 
 impl Replica {
     /// Reads through `handle`.
-    #[must_use]
     pub const fn new(handle: Handle) -> Self {
         Self(handle)
     }

@@ -67,7 +67,6 @@ impl NameServer {
     }
 
     /// The address it listens on.
-    #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }

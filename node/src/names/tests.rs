@@ -1,5 +1,6 @@
 //! Tests of the zones as questions and answers, and of the server over the loopback interface.
 
+use waifud_common::mutex::lock;
 use super::{wire::respond, *};
 use expect_test::{Expect, expect};
 use hickory_proto::{
@@ -26,7 +27,7 @@ pub(crate) struct Book {
 
 impl Book {
     pub(crate) fn set(&self, vm: &str, ip: &str) {
-        self.vms.lock().unwrap_or_else(PoisonError::into_inner).insert(vm.to_owned(), ip.parse().unwrap());
+        lock(&self.vms).insert(vm.to_owned(), ip.parse().unwrap());
     }
 
     fn read<T>(&self, read: impl FnOnce(&BTreeMap<String, Ipv4Addr>) -> T) -> Result<T, RecordsError> {

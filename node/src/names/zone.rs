@@ -90,7 +90,6 @@ enum Found {
 
 impl Zone {
     /// The zones of a cluster with this address range.
-    #[must_use]
     pub fn new(cluster: Ipv4Net) -> Self {
         // These consist of constants and at most four numbers, so all of them parse.
         let reverse = reverse_zones(cluster).iter().filter_map(|zone| absolute(zone)).collect();
@@ -216,7 +215,6 @@ fn absolute(text: &str) -> Option<Name> {
 
 /// The reverse zones for the addresses of `net`, without a trailing dot. DNS divides addresses at octets, so a
 /// network with another prefix length needs several zones: a /20 needs sixteen of a /24. At most 128.
-#[must_use]
 pub fn reverse_zones(net: Ipv4Net) -> Vec<String> {
     let prefix = net.prefix_len().next_multiple_of(8).clamp(8, 32);
     let Ok(parts) = net.trunc().subnets(prefix) else { return Vec::new() };

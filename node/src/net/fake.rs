@@ -26,7 +26,6 @@ pub struct FakeNetwork {
     reservations: Mutex<BTreeSet<Reservation>>,
     /// The guests that were seen.
     pub seen_guests: Mutex<Vec<SeenGuest>>,
-    /// Injected faults.
     pub faults: Faults<NetworkOp>,
 }
 

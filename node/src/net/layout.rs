@@ -60,7 +60,6 @@ impl NetworkLayout {
     /// The classless static routes for DHCP (RFC 3442). Clients that use them ignore the router option, so the
     /// default route is included. The metadata address is included because some images assume that all of 169.254/16
     /// is on the link.
-    #[must_use]
     pub fn routes(&self) -> String {
         let gateway = self.gateway();
         format!("{METADATA}/32,{gateway},0.0.0.0/0,{gateway}")

@@ -19,7 +19,6 @@ pub(super) struct Lease {
     pub(super) ends: i64,
 }
 
-/// All leases of the network.
 pub(super) fn leases(network: &Network) -> Result<Vec<Lease>, Error> {
     let mut list: *mut sys::virNetworkDHCPLeasePtr = ptr::null_mut();
     // SAFETY: the network's handle is valid for the call, a null MAC asks for all, and `list` is a local that libvirt points

@@ -2,6 +2,7 @@
 //! network is used as it is if it matches the [`NetworkLayout`], and redefined if not. A network that guests are
 //! connected to must never be stopped.
 
+use waifud_common::mutex::lock;
 use super::{
     Attachment, GuestNetwork, NetworkError, Reservation, SeenGuest,
     calls::{CallError, Calls},
@@ -64,7 +65,7 @@ pub(super) struct Remembered(Arc<Mutex<Vec<Reservation>>>);
 
 impl Remembered {
     fn lock(&self) -> MutexGuard<'_, Vec<Reservation>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 
@@ -80,7 +81,6 @@ pub enum Setup {
 
 impl LibvirtNetwork {
     /// Creates the value; nothing is set up before [`Self::ensure`].
-    #[must_use]
     pub fn new(uri: &str, layout: NetworkLayout) -> Self {
         let (_, nodes) = watch::channel(BTreeSet::new());
         Self {
@@ -138,25 +138,21 @@ impl LibvirtNetwork {
 
     /// The parts that could not be set up, or that other programs removed and that could not be restored, with the
     /// reasons.
-    #[must_use]
     pub fn problems(&self) -> Vec<String> {
         self.problems.list()
     }
 
     /// The packet filters of other programs that drop packets by default and have no rule for guests.
-    ///
-    /// # Errors
-    /// If the packet filters could not be read.
     pub async fn other_firewalls(&self) -> Result<Vec<OtherFirewall>, NetworkError> {
         other_firewalls::without_rules_for_guests(&self.firewall).await
     }
 
     fn upkeep(&self) -> MutexGuard<'_, Option<AbortOnDropHandle<()>>> {
-        self.upkeep.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.upkeep)
     }
 
     fn unconfirmed(&self) -> MutexGuard<'_, BTreeSet<Reservation>> {
-        self.unconfirmed.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.unconfirmed)
     }
 
     /// Removes the network and the packet filters, for a node that leaves its cluster. Guests lose their connection.
@@ -241,7 +237,6 @@ pub(super) fn set_up(libvirt: &Connect, layout: &NetworkLayout, remembered: &Rem
 }
 
 /// The bridge of the running guests' network, if guests are connected to it.
-#[must_use]
 pub fn bridge_with_guests() -> Option<String> {
     running_bridge().filter(|bridge| has_guests(bridge))
 }

@@ -18,7 +18,6 @@ const KEEPALIVE: u16 = 25;
 /// The replica's records about the mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Members {
-    /// All nodes.
     pub nodes: Vec<Node>,
     /// The peers that are not nodes, such as laptops.
     pub peers: Vec<NetPeer>,
@@ -29,7 +28,6 @@ pub struct Members {
 /// The settings of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnNetwork {
-    /// This node.
     pub node: NodeId,
     /// The mesh's network interface.
     pub interface: String,
@@ -46,7 +44,6 @@ pub struct OwnNetwork {
 impl Members {
     /// The WireGuard configuration for all peers. Nodes that have not published their key yet are left out. `moved`
     /// contains the current addresses of nodes that differ from the recorded ones.
-    #[must_use]
     pub fn peers(&self, own: &OwnNetwork, moved: &BTreeMap<NodeId, SocketAddr>) -> Vec<PeerConfig> {
         let mut away = self.away();
         let others = self.nodes.iter().filter(|node| node.id != own.node);
@@ -76,7 +73,6 @@ impl Members {
     }
 
     /// The configuration of the host's routing.
-    #[must_use]
     pub fn routing(&self, own: &OwnNetwork) -> Routing {
         let mut away = self.away();
         let local = away.remove(&own.node).unwrap_or_default();

@@ -43,7 +43,6 @@ use waifud_model::{ids::VmId, observed::Sighting, time::Timestamp, vm::Mac};
 /// An address that is reserved for a VM.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reservation {
-    /// The address.
     pub ip: Ipv4Addr,
     /// The MAC address of the network card that gets it.
     pub mac: Mac,
@@ -51,7 +50,6 @@ pub struct Reservation {
 
 impl Reservation {
     /// True if the two reservations conflict: they share the IP or the MAC address.
-    #[must_use]
     pub fn collides(&self, other: &Self) -> bool {
         self.ip == other.ip || self.mac == other.mac
     }
@@ -98,9 +96,6 @@ pub trait GuestNetwork: Send + Sync + Debug {
     async fn release(&self, vm: VmId, ip: Ipv4Addr) -> Result<(), NetworkError>;
 
     /// All reservations, sorted by address.
-    ///
-    /// # Errors
-    /// If the reservations could not be read.
     async fn reserved(&self) -> Result<Vec<Reservation>, NetworkError>;
 
     /// The guests that were seen on this network recently: by their DHCP leases, and by their ARP replies.
@@ -127,7 +122,6 @@ pub enum NetworkError {
     /// libvirt returned an error, or cannot be reached.
     #[error("libvirt could not {doing}: {said}")]
     Libvirt {
-        /// The operation.
         doing: &'static str,
         /// The error message.
         said: String,
@@ -135,9 +129,7 @@ pub enum NetworkError {
     /// libvirt did not respond. Whether the change took effect is unknown; it may be retried.
     #[error("libvirt did not answer within {} s when asked to {doing}", after.as_secs())]
     Hung {
-        /// The operation.
         doing: &'static str,
-        /// The deadline.
         after: Duration,
     },
     /// The cluster's address range is in use on this host.
@@ -155,25 +147,19 @@ pub enum NetworkError {
     /// The kernel's routes could not be read.
     #[error("could not read the kernel's routes")]
     Routes {
-        /// The cause.
         source: rtnetlink::Error,
     },
     /// The address could not be added to the interface.
     #[error("could not add the address {address} to {interface}")]
     Address {
-        /// The address.
         address: Ipv4Addr,
-        /// The interface.
         interface: String,
-        /// The cause.
         source: rtnetlink::Error,
     },
     /// Guest interfaces could not be connected to their bridge.
     #[error("could not connect guests to the bridge {bridge}")]
     Bridge {
-        /// The bridge.
         bridge: String,
-        /// The cause.
         source: rtnetlink::Error,
     },
     /// libvirt has written its packet filters, but they are not in nftables.
@@ -187,13 +173,11 @@ pub enum NetworkError {
     /// The state of the network could not be read from the kernel.
     #[error("could not read this host's network settings")]
     Unreadable {
-        /// The cause.
         source: io::Error,
     },
     /// The kernel's ARP table could not be read or changed.
     #[error("could not access the kernel's ARP table")]
     Neighbours {
-        /// The cause.
         source: rtnetlink::Error,
     },
     /// IP forwarding could not be enabled.
@@ -201,7 +185,6 @@ pub enum NetworkError {
     Forwarding {
         /// The kernel's setting.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// iptables could not read or change the rules for guests in Docker's packet filter.
@@ -213,13 +196,11 @@ pub enum NetworkError {
     /// nft could not be run.
     #[error("could not run nft; is nftables installed?")]
     Firewall {
-        /// The cause.
         source: io::Error,
     },
     /// nft did not finish. Whether the firewall was applied is unknown; it may be applied again.
     #[error("nft did not finish within {} s; does another program hold its lock?", after.as_secs())]
     FirewallHung {
-        /// The deadline.
         after: Duration,
     },
     /// nft returned an error.

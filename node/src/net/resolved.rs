@@ -72,7 +72,6 @@ impl Default for Resolved {
 
 impl Resolved {
     /// Uses another program than the `resolvectl` in the path.
-    #[must_use]
     pub fn at(program: impl Into<OsString>) -> Self {
         Self { program: program.into() }
     }

@@ -54,7 +54,6 @@ fn in_order(found: impl Iterator<Item = UsedNetwork>) -> Vec<UsedNetwork> {
 }
 
 /// The networks that overlap `cidr` in such a way that one of the two would be unreachable. `own` are our interfaces.
-#[must_use]
 pub(super) fn overlaps(cidr: Ipv4Net, used: &[UsedNetwork], own: &[&str]) -> Vec<UsedNetwork> {
     let offered = |used: &UsedNetwork| used.interface == TAILSCALE && cidr.contains(&used.network);
     in_order(used.iter().filter(|used| meets(cidr, used, own) && !offered(used)).cloned())
@@ -63,7 +62,6 @@ pub(super) fn overlaps(cidr: Ipv4Net, used: &[UsedNetwork], own: &[&str]) -> Vec
 /// All networks of this host that overlap the cluster's address range, or the subnet of a node or peer, for people to
 /// check. `subnets` are those of nodes and peers; a Tailscale route to exactly one of them is no conflict. `own` are
 /// our interfaces.
-#[must_use]
 pub fn conflicts(cluster: Ipv4Net, subnets: &[Ipv4Net], used: &[UsedNetwork], own: &[&str]) -> Vec<UsedNetwork> {
     let ranges: Vec<_> = [cluster].into_iter().chain(subnets.iter().copied()).collect();
     let offered = |used: &UsedNetwork| used.interface == TAILSCALE && subnets.contains(&used.network);

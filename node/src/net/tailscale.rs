@@ -51,7 +51,6 @@ pub enum TailscaleError {
         socket = .socket.display()
     )]
     Permission {
-        /// The socket.
         socket: PathBuf,
     },
     /// The connection to tailscaled failed.
@@ -63,7 +62,6 @@ pub enum TailscaleError {
     /// tailscaled returned an error.
     #[error("tailscaled refuses to {doing} ({status}): {said}")]
     Refused {
-        /// The operation.
         doing: &'static str,
         /// The HTTP status.
         status: StatusCode,
@@ -108,7 +106,6 @@ pub struct Tailscale {
 
 impl Tailscale {
     /// The tailscaled that listens on `socket`, usually [`SOCKET`].
-    #[must_use]
     pub fn new(socket: impl Into<PathBuf>) -> Self {
         Self { socket: socket.into() }
     }

@@ -7,6 +7,7 @@
 //!   generation changed? ──► rules, ports ──► restore      by libvirt, whose filters they are
 //! ```
 
+use waifud_common::mutex::lock;
 use super::{
     NetworkError, Reservation, addresses,
     calls::{CallError, Calls},
@@ -66,11 +67,11 @@ pub(super) struct NetworkProblems(Arc<Mutex<Vec<String>>>);
 
 impl NetworkProblems {
     pub(super) fn list(&self) -> Vec<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.0).clone()
     }
 
     pub(super) fn set(&self, problems: Vec<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = problems;
+        *lock(&self.0) = problems;
     }
 
     fn set_missing(&self, broken: &[(Missing, NetworkError)]) {

@@ -19,7 +19,6 @@ impl fmt::Debug for Backoff {
 
 impl Backoff {
     /// Delays from `first` to `most`, without spread.
-    #[must_use]
     pub fn new(first: Duration, most: Duration) -> Self {
         Self { first, most, spread: Arc::new(|delay| delay) }
     }
@@ -31,7 +30,6 @@ impl Backoff {
     }
 
     /// The delay after this many consecutive failures; zero if there were none.
-    #[must_use]
     pub fn delay(&self, failures: u32) -> Duration {
         let Some(doublings) = failures.checked_sub(1) else { return Duration::ZERO };
         // 2^20 seconds are twelve days, which is above any sensible limit.

@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, fmt::Debug, path::PathBuf};
 use waifud_model::{ids::VmId, vm::Vm};
 
-/// An error of the jobs.
 pub type DiskJobError = Box<dyn Error + Send + Sync>;
 
 /// While this exists, no job changes which files a VM's disks are, or pauses its guest.
@@ -22,7 +21,6 @@ pub struct DiskAccess {
     pub user_disks: BTreeSet<PathBuf>,
 }
 
-/// See the module.
 #[async_trait]
 pub trait DiskJobs: Send + Sync + Debug {
     /// Called before each pass, with the VM's record. It never waits for a copy of data.

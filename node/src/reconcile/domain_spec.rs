@@ -93,7 +93,6 @@ pub(super) fn cards(vm: &Vm) -> Vec<Card> {
 
 impl DomainDefaults {
     /// The domain of `vm`.
-    #[must_use]
     pub fn domain(&self, vm: &Vm, files: Files, attachment: Attachment) -> DomainSpec {
         let current = vm.spec.cpus;
         DomainSpec {

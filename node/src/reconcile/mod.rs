@@ -66,7 +66,6 @@ use waifud_storage::{images::ImageStore, volumes::Volumes};
 /// The services that reconcile depends on.
 #[derive(Debug, Clone)]
 pub struct Services {
-    /// Runs guests.
     pub hypervisor: Arc<dyn Hypervisor>,
     /// Stores their disks.
     pub volumes: Arc<dyn Volumes>,
@@ -96,7 +95,6 @@ pub struct Reconciler {
 
 impl Reconciler {
     /// Starts reconciling. Must be called within a tokio runtime.
-    #[must_use]
     pub fn start(services: Services, domain_defaults: DomainDefaults, settings: Settings) -> Self {
         let Services { hypervisor, volumes, jobs, images, network, intent, proposer, observations, clock } = services;
         let shared = Arc::new(Shared {
@@ -129,13 +127,11 @@ impl Reconciler {
     }
 
     /// The status of a VM of this node, if known.
-    #[must_use]
     pub fn status(&self, vm: VmId) -> Option<VmStatus> {
         self.shared.statuses.get(vm)
     }
 
     /// The status of all VMs of this node. Only tests need it.
-    #[must_use]
     pub fn statuses(&self) -> BTreeMap<VmId, VmStatus> {
         self.shared.statuses.all()
     }

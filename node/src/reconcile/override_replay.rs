@@ -68,7 +68,6 @@ fn verdict(me: NodeId, request: &Override, record: Option<&Vm>, proposed: bool, 
 
 impl OverrideReplay {
     /// For the overrides of `me`, which `reconciler` carries out.
-    #[must_use]
     pub fn new(
         me: NodeId,
         overrides: Arc<Overrides>,

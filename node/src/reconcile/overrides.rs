@@ -49,7 +49,6 @@ pub struct Override {
 
 impl Override {
     /// An override based on this record.
-    #[must_use]
     pub fn new(vm: &Vm, desired: Desired, grace: Option<u32>, at: Timestamp) -> Self {
         let asked = vm.power_at.map(|last| at.max(last.plus(Duration::from_millis(1))));
         Self { desired, grace, base: vm.generation, asked, at }
@@ -151,13 +150,10 @@ impl Overrides {
         self.changed.subscribe()
     }
 
-    /// The override of a VM.
     pub(crate) fn of(&self, vm: VmId) -> Option<Override> {
         lock(&self.kept).get(&vm).copied()
     }
 
-    /// All overrides.
-    #[must_use]
     pub fn all(&self) -> BTreeMap<VmId, Override> {
         lock(&self.kept).clone()
     }
@@ -186,7 +182,6 @@ impl Overrides {
     }
 
     /// The power state that the owner should bring about: the override's, or else the record's.
-    #[must_use]
     fn desired(&self, vm: &Vm) -> Desired {
         self.of(vm.id).filter(|request| request.counts(vm)).map_or(vm.desired, |request| request.desired)
     }

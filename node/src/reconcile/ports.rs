@@ -13,7 +13,6 @@ use waifud_storage::volumes::DataVolume;
 /// A VM of this node, with the images that it uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DesiredVm {
-    /// The record.
     pub vm: Vm,
     /// The template version that `vm.spec.image` names; none if the replicated state lacks it, which is then reported as an error.
     pub image: Option<TemplateVersion>,
@@ -46,9 +45,6 @@ pub trait Intent: Send + Sync + Debug {
 
     /// The contents of the small disk that gives `vm`'s cloud-init the data it needs before it has a network; none if the VM needs no
     /// such disk.
-    ///
-    /// # Errors
-    /// If the replica cannot be read.
     async fn seed(&self, vm: &Vm) -> Result<Option<Vec<u8>>, IntentError>;
 
     /// What happened to a VM that exists on this node but is not assigned to it by the replica. Called before anything of the VM is
@@ -60,15 +56,9 @@ pub trait Intent: Send + Sync + Debug {
 
     /// True if a user removed this data disk from `vm`. A disk that the record does not name may also have been created after the
     /// backup that the state was restored from.
-    ///
-    /// # Errors
-    /// If the replica cannot be read.
     async fn was_removed(&self, vm: VmId, disk: &DataVolume) -> Result<bool, IntentError>;
 
     /// True if a guest of `vm` has used this disk, so that the disk must have existed. `None` is the root disk of the VM's current life.
-    ///
-    /// # Errors
-    /// If the replica cannot be read.
     async fn was_used(&self, vm: VmId, disk: Option<&DataVolume>) -> Result<bool, IntentError>;
 }
 

@@ -32,7 +32,6 @@ pub struct Settings {
 
 impl Settings {
     /// The defaults of a node, without spread.
-    #[must_use]
     pub fn new(boot: u64) -> Self {
         Self {
             timeouts: GuestTimeouts::default(),

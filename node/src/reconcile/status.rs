@@ -81,7 +81,6 @@ impl VmStatus {
     }
 
     /// Explains to users why a VM that is not as desired has to wait.
-    #[must_use]
     pub fn held(&self) -> Option<String> {
         let hold = self.hold.as_ref().filter(|hold| hold.is_worth_showing()).map(ToString::to_string);
         let unseen = self.observation.unseen.then(|| UNSEEN.to_owned());

@@ -63,7 +63,6 @@ pub(super) struct Notifier {
     /// The VM may have changed. This wakes only a task that is idle, not one that waits for a retry, because the failing step itself
     /// may cause these notifications.
     pub(super) check: Notify,
-    /// Retry now.
     pub(super) retry: Notify,
 }
 

@@ -16,7 +16,6 @@ use std::{
     dir = dir.display(), point = point.display()
 )]
 pub struct NotMounted {
-    /// The directory.
     pub dir: PathBuf,
     /// The mount point of its file system.
     pub point: PathBuf,

@@ -16,9 +16,7 @@ const RESERVE_MOST_SHARE: u64 = 5;
 /// The space on a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Room {
-    /// Available space.
     pub free: ByteSize,
-    /// Total size.
     pub all: ByteSize,
 }
 

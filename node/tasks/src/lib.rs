@@ -2,7 +2,6 @@
 //!
 //! Work that has an end is a [`Task`], and [`Tasks`] lists it. [`Periodic`] drives the work that repeats. This crate needs
 //! no quorum and does no I/O. It gets the clock and new ids from its caller.
-#![allow(missing_docs)]
 
 mod periodic;
 mod record;

@@ -12,7 +12,6 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-/// A client.
 pub(super) trait Writer: Send + 'static {
     /// Performs one durable write, from the request to its acknowledgement, or another operation to measure.
     fn write(&mut self) -> impl Future<Output = Result<()>> + Send;

@@ -50,11 +50,9 @@ const MESSAGE_MAX: usize = 64 << 20;
 pub(super) enum Order {
     /// Create a cluster of all peers, and answer when all are voters.
     Form,
-    /// Generate writes.
     Load {
         /// The number of parallel clients.
         clients: usize,
-        /// The duration.
         pace: Pace,
     },
     /// Only report the status.

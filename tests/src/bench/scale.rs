@@ -63,7 +63,6 @@ pub struct Scale {
 
 impl Scale {
     /// Large enough for meaningful figures.
-    #[must_use]
     pub fn full() -> Self {
         Self {
             pace: Pace { warm_up: Duration::from_secs(1), time: Duration::from_secs(5) },
@@ -87,7 +86,6 @@ impl Scale {
     }
 
     /// Just enough to check that all measurements work.
-    #[must_use]
     pub fn smoke() -> Self {
         Self {
             pace: Pace { warm_up: Duration::from_millis(50), time: Duration::from_millis(300) },

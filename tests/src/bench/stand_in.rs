@@ -116,7 +116,6 @@ impl StandIn {
         self.addresses[0]
     }
 
-    /// All addresses.
     pub(super) fn addresses(&self) -> &[Ipv4Addr] {
         &self.addresses
     }

@@ -73,7 +73,6 @@ enum Line {
     },
 }
 
-/// All results.
 #[derive(Debug, Default)]
 pub struct Table(Vec<Line>);
 

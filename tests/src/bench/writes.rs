@@ -152,7 +152,6 @@ pub(super) fn rows_of_idling(table: &mut Table, ours: Usage, etcd: Usage) {
     table.row("CPU, of one core", ours.cpu(), etcd.cpu(), "<= 0.5 %");
 }
 
-/// The usage of a cluster's idle daemons.
 pub(super) async fn daemons_idle(cluster: &mut Cluster, scale: &Scale) -> Result<Usage> {
     let nodes = cluster.lab().hosts().len();
     let pids: Vec<_> = (1..=nodes).map(|index| cluster.daemon(index).pid()).collect();

@@ -12,7 +12,6 @@ use std::{
 
 const HOUR_S: u64 = 3600;
 
-/// See the module.
 #[derive(Debug)]
 pub struct ShiftedClock {
     library: PathBuf,
@@ -31,9 +30,6 @@ impl ShiftedClock {
     }
 
     /// A clock at the beginning of the hour after this second since 1970, which may be in the past.
-    ///
-    /// # Errors
-    /// As [`Self::new`].
     pub fn after(lab: &Lab, second: u64) -> Result<Self> {
         let library = lab.library("shifted-clock")?;
         let file = library.with_extension("seconds");

@@ -17,7 +17,6 @@ use super::{Process, checked, eventually, holder};
 
 /// libvirtd's PID file. The default path is outside the directories that each host has for itself.
 const LIBVIRTD_PID: &str = "/run/libvirt/libvirtd.pid";
-/// libvirtd's log.
 const LIBVIRTD_LOG: &str = "/var/log/libvirt/libvirtd.log";
 /// After SIGTERM, libvirtd waits up to 30 s for its threads (`virNetDaemonRun`) and then exits without them.
 const LIBVIRTD_GRACE: Duration = Duration::from_secs(45);

@@ -29,9 +29,6 @@ pub fn debian_image() -> Result<PathBuf> {
 }
 
 /// Like [`debian_image`], with Debian 13 and without the guest agent. `/srv/mirror` in it is an apt repository that has the agent.
-///
-/// # Errors
-/// As [`debian_image`].
 pub fn debian_13_image() -> Result<PathBuf> {
     built("debian-image.sh", &["--13"])
 }

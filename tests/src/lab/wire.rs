@@ -48,17 +48,11 @@ impl Wire {
     }
 
     /// Drops only the packets that `from` sends to `to`.
-    ///
-    /// # Errors
-    /// See [`Wire::cut`].
     pub fn cut_one_way(&self, from: &Host, to: &Host) -> Result<()> {
         self.nft(&format!("add element bridge lab cut {{ {} . {} }}", from.name(), to.name()))
     }
 
     /// Disconnects every host of one side from every host of the other.
-    ///
-    /// # Errors
-    /// See [`Wire::cut`].
     pub fn partition(&self, one_side: &[&Host], other_side: &[&Host]) -> Result<()> {
         for one in one_side {
             for other in other_side {
@@ -69,9 +63,6 @@ impl Wire {
     }
 
     /// Drops a random percentage of all packets, at most 99, until [`Wire::heal`].
-    ///
-    /// # Errors
-    /// See [`Wire::cut`].
     pub fn lose(&self, percent: u8) -> Result<()> {
         self.nft(&format!(
             "flush chain bridge lab loss\nadd rule bridge lab loss numgen random mod 100 < {percent} drop"
@@ -79,9 +70,6 @@ impl Wire {
     }
 
     /// Reconnects all hosts and stops packet loss.
-    ///
-    /// # Errors
-    /// See [`Wire::cut`].
     pub fn heal(&self) -> Result<()> {
         self.nft("flush set bridge lab cut\nflush chain bridge lab loss")
     }

@@ -49,7 +49,6 @@ pub(crate) struct NodeAccess {
     pub(crate) clock: WallClock,
 }
 
-/// The client.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     pub(crate) oracle: Arc<Mutex<Oracle>>,

@@ -86,7 +86,6 @@ impl Fabric {
         Self { inner: Arc::new(Mutex::new(inner)), trace }
     }
 
-    /// One node's transport.
     pub(crate) fn transport(&self, from: NodeId) -> Arc<dyn Transport> {
         Arc::new(Line { from, fabric: self.clone() })
     }

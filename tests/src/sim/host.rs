@@ -13,7 +13,6 @@ use waifud_model::{
 use waifud_node::{hypervisor::fake::FakeHypervisor, net::fake::FakeNetwork};
 use waifud_storage::{images::fake::FakeImages, volumes::fake::FakeVolumes};
 
-/// One machine.
 #[derive(Debug, Clone)]
 pub(crate) struct Host {
     pub(crate) id: NodeId,

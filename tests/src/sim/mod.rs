@@ -75,7 +75,6 @@ impl fmt::Debug for Run {
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// The seed.
     pub seed: u64,
     /// BLAKE3 of the trace, in hex.
     pub trace: String,

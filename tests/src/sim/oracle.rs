@@ -28,7 +28,6 @@ pub(crate) enum Operation {
     },
     /// Change a VM, optionally only at the expected generation.
     Do { vm: VmId, verb: Verb, expect: Option<Generation> },
-    /// Delete a VM.
     Delete { vm: VmId },
     /// Add a template version.
     Template(Box<TemplateVersion>),
@@ -45,7 +44,6 @@ pub(crate) enum AttemptOutcome {
     Open,
     /// An answer that guarantees that nothing was or will be written.
     Never,
-    /// Acknowledged.
     Done,
 }
 

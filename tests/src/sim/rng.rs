@@ -8,7 +8,6 @@ pub struct SimRng(u64);
 
 impl SimRng {
     /// A generator whose output is determined by `seed`.
-    #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -19,7 +18,6 @@ impl SimRng {
         Self(self.number())
     }
 
-    /// Any number.
     pub fn number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

@@ -18,7 +18,6 @@ pub struct Tally {
     pub alone: u64,
     /// VMs that existed.
     pub vms: u64,
-    /// Raft terms.
     pub terms: u64,
     /// Crashes and shutdowns of nodes.
     pub crashes: u64,

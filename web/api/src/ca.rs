@@ -4,14 +4,12 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 
 /// The header's value for these certificates, DER.
-#[must_use]
 pub fn to_header(certificates: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
     let texts: Vec<_> = certificates.into_iter().map(|certificate| BASE64_STANDARD.encode(certificate)).collect();
     texts.join(",")
 }
 
 /// The certificates in the header's value, DER. None if it cannot be parsed.
-#[must_use]
 pub fn from_header(value: &str) -> Option<Vec<Vec<u8>>> {
     value.split(',').map(|text| BASE64_STANDARD.decode(text).ok().filter(|der| !der.is_empty())).collect()
 }

@@ -50,7 +50,6 @@ pub struct CaFingerprint(pub String);
 
 impl CaFingerprint {
     /// The text form of a 32-byte digest.
-    #[must_use]
     pub fn of(digest: [u8; 32]) -> Self {
         let pairs: Vec<_> = digest.iter().map(|byte| format!("{byte:02X}")).collect();
         Self(pairs.join(":"))

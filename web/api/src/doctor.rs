@@ -48,32 +48,27 @@ impl Finding {
     }
 
     /// The name of the check, for people.
-    #[must_use]
     pub fn name(&self) -> String {
         self.topic.clone().unwrap_or_else(|| self.check.to_string())
     }
 
     /// The check passed.
-    #[must_use]
     pub fn well(check: Check, seen: impl Into<String>) -> Self {
         Self { check, verdict: Verdict::Well, seen: seen.into(), means: None, remedy: None, topic: None }
     }
 
     /// The check could not be done, or does not apply.
-    #[must_use]
     pub fn unknown(check: Check, seen: impl Into<String>) -> Self {
         Self { verdict: Verdict::Unknown, ..Self::well(check, seen) }
     }
 
     /// It works, but needs attention.
-    #[must_use]
     pub fn warning(check: Check, seen: impl Into<String>, means: impl Into<String>, remedy: impl Into<String>) -> Self {
         let (means, remedy) = (Some(means.into()), Some(remedy.into()));
         Self { verdict: Verdict::Warning, means, remedy, ..Self::well(check, seen) }
     }
 
     /// The check failed.
-    #[must_use]
     pub fn wrong(check: Check, seen: impl Into<String>, means: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { verdict: Verdict::Wrong, ..Self::warning(check, seen, means, remedy) }
     }

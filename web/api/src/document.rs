@@ -29,7 +29,6 @@ use waifud_model::{
     vm_struct, vm_value,
 };
 
-/// One document.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Document {
@@ -139,7 +138,6 @@ vm_struct! {
 
 impl VmDocument {
     /// A document with only a name and a template.
-    #[must_use]
     pub const fn new(name: VmName, template: TemplateSelector) -> Self {
         vm_value! {
             Self {

@@ -22,7 +22,6 @@ pub struct Filter {
     terms: Vec<Term>,
 }
 
-/// One condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Term {
     /// `node=n1`: the VM is placed on this node.
@@ -54,7 +53,6 @@ pub enum FilterError {
     /// The value is invalid.
     #[error("{key}: {why}")]
     Value {
-        /// The key.
         key: String,
         /// What was expected.
         why: String,
@@ -70,13 +68,11 @@ impl Filter {
     }
 
     /// True if there is no condition.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.terms.is_empty()
     }
 
     /// True if the VM meets all conditions.
-    #[must_use]
     pub fn matches(&self, vm: &Vm) -> bool {
         self.terms.iter().all(|term| match term {
             Term::Node(node) => vm.node == *node,
@@ -98,7 +94,6 @@ impl FromIterator<Term> for Filter {
 
 /// Whether a word of a filter selects this name: with `*`, which stands for any characters, the word must match the
 /// whole name; otherwise the name must contain it.
-#[must_use]
 pub fn names(word: &str, name: &str) -> bool {
     let Some((first, rest)) = word.split_once('*') else { return name.contains(word) };
     let Some(mut left) = name.strip_prefix(first) else { return false };

@@ -123,7 +123,6 @@ pub struct BlockHeader {
 }
 
 impl BlockHeader {
-    /// The size of a header.
     pub const SIZE: usize = 16;
     /// The most bytes in a block.
     pub const LENGTH_MAX: u32 = 1 << 20;
@@ -137,7 +136,6 @@ impl BlockHeader {
     }
 
     /// The opposite of [`Self::to_bytes`].
-    #[must_use]
     pub const fn from_bytes(bytes: [u8; Self::SIZE]) -> Self {
         let all = u128::from_be_bytes(bytes);
         Self { file: (all >> 96) as u32, length: (all >> 64) as u32, offset: all as u64 }

@@ -69,7 +69,6 @@ pub trait Listed: DeserializeOwned {
     /// The key by which the list is sorted. It is unique for each item.
     type Cursor: Ord + Clone + fmt::Display + FromStr<Err: fmt::Display>;
 
-    /// The path of the list.
     const PATH: &str;
 
     /// The key of this item.
@@ -134,16 +133,13 @@ impl<C> PageQuery<C> {
     pub const ALL: Self = Self { limit: None, after: None };
 
     /// True if the query asks for the whole list.
-    #[must_use]
     pub const fn is_all(&self) -> bool {
         self.limit.is_none() && self.after.is_none()
     }
 }
 
-/// A page of a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T: Listed> {
-    /// Its items.
     pub items: Vec<T>,
     /// The value of `after` for the next page. `None` on the last page.
     pub next: Option<T::Cursor>,

@@ -225,13 +225,11 @@ pub const NOTIFY: &str = "/api/v1/notify";
 pub const NOTIFY_TEST: &str = "/api/v1/notify/test";
 
 /// The path of one backup or backup target, or of an operation on it, such as [`BACKUP_VERIFY`].
-#[must_use]
 pub fn backup(template: &'static str, id_or_name: impl Display) -> String {
     filled(template, id_or_name)
 }
 
 /// The path of a name's history.
-#[must_use]
 pub fn history(object: &ObjectName) -> String {
     filled(&filled(HISTORY, object.kind()), object.name())
 }
@@ -244,44 +242,37 @@ fn filled(template: &str, value: impl Display) -> String {
 
 /// The path of one VM or of an operation on it: `template` is one of [`VM`], [`VM_START`], [`VM_STOP`],
 /// [`VM_CLOUD_INIT`].
-#[must_use]
 pub fn vm(template: &'static str, name: &VmName) -> String {
     filled(template, name)
 }
 
 /// The path of one template or catalog entry, or of an operation on it, such as [`TEMPLATE_VERSIONS`].
-#[must_use]
 pub fn template(template: &'static str, name: &TemplateName) -> String {
     filled(template, name)
 }
 
 /// The path of one node or of an operation on it: `template` is one of [`NODE`], [`NODE_DOCTOR`], [`NODE_CORDON`],
 /// [`NODE_UNCORDON`].
-#[must_use]
 pub fn node(template: &'static str, name: &NodeName) -> String {
     filled(template, name)
 }
 
 /// The path of one peer: `template` is [`NET_PEER`].
-#[must_use]
 pub fn net_peer(template: &'static str, name: &PeerName) -> String {
     filled(template, name)
 }
 
 /// The path of one task.
-#[must_use]
 pub fn task(id: TaskId) -> String {
     filled(TASK, id)
 }
 
 /// [`TASKS`] with a query.
-#[must_use]
 pub fn tasks(TasksQuery { all, running, id }: TasksQuery) -> String {
     format!("{TASKS}?all={all}&running={running}{}", id.map(|id| format!("&id={id}")).unwrap_or_default())
 }
 
 /// The path of one token: `template` is [`TOKEN`] or [`JOIN_TOKEN`].
-#[must_use]
 pub fn token(template: &'static str, id: TokenId) -> String {
     filled(template, id)
 }

@@ -58,7 +58,6 @@ pub struct NodeEvidence {
 
 impl Problem {
     /// A problem of this kind, without remedy or evidence.
-    #[must_use]
     pub fn new(code: ProblemCode, detail: impl Into<String>) -> Self {
         Self {
             kind: code.uri(),
@@ -312,7 +311,6 @@ impl ProblemCode {
         self.facts().2
     }
 
-    /// The title of the problem.
     #[must_use]
     pub const fn title(self) -> &'static str {
         self.facts().3

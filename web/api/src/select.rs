@@ -45,14 +45,11 @@ impl ObjectName {
         }
     }
 
-    /// Its kind.
-    #[must_use]
     pub const fn kind(&self) -> SubjectKind {
         self.kind
     }
 
     /// Its name. A token's name is its id, and the cluster's name is `cluster`.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -87,7 +84,6 @@ impl fmt::Display for ObjectName {
 /// Selects events by object: all objects of a kind, or one name of that kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SubjectSelector {
-    /// The kind.
     pub kind: SubjectKind,
     /// The object's name at the time of the event; for a token, its id. `None` selects any name.
     pub name: Option<String>,

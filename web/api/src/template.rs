@@ -210,7 +210,6 @@ impl VersionPrefix {
     const LEAST: usize = 6;
 
     /// True if the version begins with this prefix.
-    #[must_use]
     pub fn matches(&self, version: Blake3) -> bool {
         version.to_string().starts_with(&self.0)
     }
@@ -255,7 +254,6 @@ impl fmt::Display for VersionPrefix {
 /// A template, or one of its versions: `debian-12`, `debian-12@9f3c21`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TemplateSelector {
-    /// The template.
     pub name: TemplateName,
     /// One version. `None` means the newest.
     pub version: Option<VersionPrefix>,

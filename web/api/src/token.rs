@@ -20,13 +20,10 @@ pub struct JoinTokenCreate {
 
 impl JoinTokenCreate {
     /// One hour: long enough to walk to the other machine, and short enough that a forgotten token does little harm.
-    #[must_use]
     pub const fn default_seconds() -> u64 {
         3600
     }
 
-    /// One machine.
-    #[must_use]
     pub const fn default_uses() -> u32 {
         1
     }

@@ -163,7 +163,6 @@ macro_rules! texts {
 
 impl Vm {
     /// Its plain settings apart from the hardware: names and texts.
-    #[must_use]
     pub fn settings(&self) -> Vec<(&'static str, String)> {
         vm_setting_names! { (texts) { self } general }
     }
@@ -171,13 +170,11 @@ impl Vm {
 
 impl Hardware {
     /// True if it has disks outside the pools.
-    #[must_use]
     pub fn has_user_disks(&self) -> bool {
         self.pool.is_outside() || self.disk_pools.values().any(PoolName::is_outside)
     }
 
     /// Its plain settings: names and texts.
-    #[must_use]
     pub fn settings(&self) -> Vec<(&'static str, String)> {
         vm_setting_names! { (texts) { self } hardware }
     }

@@ -35,7 +35,6 @@ use waifud_tasks::{Periodic, Tasks};
 pub struct App {
     /// The node that answers.
     pub node: NodeId,
-    /// Its name.
     pub name: NodeName,
     /// The version of waifud, as `waifud --version` prints it.
     pub version: &'static str,
@@ -107,9 +106,6 @@ impl App {
     }
 
     /// Forwards a request to another node, with the id of the current request.
-    ///
-    /// # Errors
-    /// As [`Forwarder::forward`].
     pub(crate) async fn forward(
         &self,
         node: NodeId,

@@ -17,7 +17,6 @@ use waifud_model::{
 
 type Placed = BTreeMap<VmId, (NodeId, Allocation)>;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub struct Placing(Mutex<Placed>);
 

@@ -16,7 +16,6 @@ pub struct Upstreams {
 
 impl Upstreams {
     /// With the node's own file of catalog entries, and the time between two refreshes.
-    #[must_use]
     pub fn new(catalog: Option<PathBuf>, every: Duration) -> Self {
         Self { catalog, every, failures: Mutex::default(), touched: Mutex::default() }
     }

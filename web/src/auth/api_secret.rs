@@ -20,19 +20,16 @@ pub(crate) struct ApiSecretError;
 
 impl ApiSecret {
     /// Puts a token together from its id and 32 fresh random bytes.
-    #[must_use]
     pub(crate) const fn new(id: TokenId, secret: [u8; 32]) -> Self {
         Self { id, secret }
     }
 
     /// Its public part.
-    #[must_use]
     pub(crate) const fn id(&self) -> TokenId {
         self.id
     }
 
     /// The hash of the secret, which the cluster stores.
-    #[must_use]
     pub(crate) fn hash(&self) -> Blake3 {
         Blake3::of(&self.secret)
     }

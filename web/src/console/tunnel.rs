@@ -38,9 +38,6 @@ const PASSED: [HeaderName; 9] = [
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Forwards the request about `vm` to `owner`, without its body.
-///
-/// # Errors
-/// [`Failure::OwnerSilent`].
 pub(crate) async fn pass_on(
     app: &App,
     caller: &Caller,
@@ -53,9 +50,6 @@ pub(crate) async fn pass_on(
 
 /// Forwards the request about `vm` to `owner`, with its body. `within` limits the time until the answer begins. Without
 /// it, only a lost connection ends the wait: an upload is answered after its last byte.
-///
-/// # Errors
-/// [`Failure::OwnerSilent`].
 pub(crate) async fn pass_whole(
     app: &App,
     caller: &Caller,

@@ -24,11 +24,9 @@ use waifud_tasks::Task;
 /// [`Envelope`](waifud_model::command::Envelope).
 #[derive(Debug, Clone)]
 pub(crate) struct Author {
-    /// The identity.
     pub(crate) actor: Actor,
     /// The scope, which limits the VMs that are visible.
     pub(crate) scope: Scope,
-    /// The request's key.
     pub(crate) key: RequestKey,
 }
 

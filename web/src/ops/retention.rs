@@ -31,7 +31,6 @@ const NAMED: usize = 4;
 #[derive(Debug, Clone)]
 pub(crate) enum Kinds {
     Snapshots,
-    /// In one target.
     Backups(TargetName),
     Both,
 }

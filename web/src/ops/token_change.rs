@@ -93,7 +93,6 @@ pub(crate) async fn revoke(app: &App, author: &Author, id: TokenId) -> Result<Do
     done(author, app, Command::RevokeApiToken(id)).await
 }
 
-/// Revokes a join token.
 pub(crate) async fn revoke_join(app: &App, author: &Author, id: TokenId) -> Result<Done<()>, Failure> {
     done(author, app, Command::RevokeJoinToken(id)).await
 }

@@ -241,7 +241,6 @@ async fn resolved(app: &App, update: VmUpdate) -> Result<VmChange, Failure> {
     })
 }
 
-/// Finds a VM in the scope.
 pub(super) async fn find(app: &App, scope: &Scope, name: VmRef) -> Result<Result<(Vm, NodeName), Missing>, Failure> {
     let scope = scope.clone();
     look_up(app, move |view| view::find_vm(view, &scope, &name)).await

@@ -26,9 +26,6 @@ pub trait GuestAgents: Send + Sync + fmt::Debug {
     async fn exec(&self, vm: VmId, command: ExecRequest) -> Result<BoxStream<'static, ExecOutput>, AgentError>;
 
     /// Reads a file.
-    ///
-    /// # Errors
-    /// See [`AgentError`].
     async fn read(&self, vm: VmId, path: String) -> Result<BoxStream<'static, io::Result<Bytes>>, AgentError>;
 
     /// Writes a file, and replaces its contents if it exists.

@@ -81,7 +81,6 @@ pub enum WantedRepository {
     Any,
     /// If it has none, the error is [`BackupsError::Missing`].
     Existing,
-    /// The one with this id.
     WithId(String),
 }
 

@@ -3,7 +3,6 @@
 use std::{error::Error, fmt};
 use waifud_model::{ca::CertificateAuthority, ids::ClusterId};
 
-/// Generates CAs.
 pub trait CaGenerator: Send + Sync + fmt::Debug {
     /// A new CA for HTTPS.
     ///
@@ -12,9 +11,6 @@ pub trait CaGenerator: Send + Sync + fmt::Debug {
     fn https_ca(&self, cluster: ClusterId) -> Result<CertificateAuthority, GenerateCaError>;
 
     /// A new CA for the nodes' certificates for each other.
-    ///
-    /// # Errors
-    /// As [`Self::https_ca`].
     fn node_ca(&self, cluster: ClusterId) -> Result<CertificateAuthority, GenerateCaError>;
 }
 

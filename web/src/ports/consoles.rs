@@ -18,15 +18,9 @@ use waifud_model::{ids::VmId, name::VmName};
 #[async_trait]
 pub trait Consoles: Send + Sync + fmt::Debug {
     /// Opens the serial console for one more viewer.
-    ///
-    /// # Errors
-    /// See [`ConsoleError`].
     async fn attach(&self, vm: VmId, viewer: Viewer) -> Result<Attached, ConsoleError>;
 
     /// Opens a separate RFB connection to the guest's screen.
-    ///
-    /// # Errors
-    /// See [`ConsoleError`].
     async fn screen(&self, vm: VmId) -> Result<Box<dyn Line>, ConsoleError>;
 
     /// The output of the guest's serial port.

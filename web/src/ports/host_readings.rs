@@ -8,7 +8,6 @@ use waifud_model::{size::ByteSize, time::Timestamp};
 pub struct HostReadings {
     /// The file systems that waifud uses, each once.
     pub disks: Vec<DiskSpace>,
-    /// The pools.
     pub pools: super::PoolReadings,
     /// When this node's certificates expire, by what they are for: `peers` or `https`.
     pub certificates: BTreeMap<&'static str, Timestamp>,

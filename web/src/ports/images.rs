@@ -76,7 +76,6 @@ pub struct Imported {
     pub size: ByteSize,
     /// Size of the disk a guest sees.
     pub virtual_size: ByteSize,
-    /// The format of the image.
     pub format: ImageFormat,
 }
 
@@ -86,9 +85,7 @@ pub enum ImportError {
     /// The data does not have the expected checksum.
     #[error("the bytes have {} {actual}, not {expected}", actual.algorithm())]
     Checksum {
-        /// The expected checksum.
         expected: Box<Checksum>,
-        /// The actual checksum.
         actual: Box<Checksum>,
     },
     /// The data is not an image, or the image is unsafe: truncated, with a backing file, or a decompression bomb.
@@ -125,7 +122,6 @@ pub enum ImportError {
 /// The copies of an image that was just added.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ImageCopies {
-    /// The nodes that have it.
     pub nodes: BTreeSet<NodeId>,
     /// Why only one node has it, if a second one should.
     pub missing: Option<String>,

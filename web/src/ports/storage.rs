@@ -37,7 +37,6 @@ pub trait Storage: Send + Sync + fmt::Debug {
         name: Option<SnapshotName>,
     ) -> Result<OwnSnapshot, StorageError>;
 
-    /// Deletes a snapshot.
     async fn delete_snapshot(&self, job: Requested, id: SnapshotId) -> Result<(), StorageError>;
 
     /// Makes a snapshot a manual one.
@@ -71,9 +70,7 @@ pub trait Storage: Send + Sync + fmt::Debug {
 /// The VM of a job, and who asks for it.
 #[derive(Debug, Clone)]
 pub struct Requested {
-    /// The VM.
     pub vm: VmId,
-    /// The actor.
     pub by: Actor,
 }
 
@@ -87,14 +84,12 @@ pub struct DiskBlock {
     pub file: usize,
     /// Where it belongs in the file.
     pub offset: u64,
-    /// Its content.
     pub bytes: Vec<u8>,
 }
 
 /// A snapshot on this node.
 #[derive(Debug, Clone)]
 pub struct OwnSnapshot {
-    /// Its id.
     pub id: SnapshotId,
     /// How the API shows it.
     pub shown: Snapshot,

@@ -224,7 +224,6 @@ pub(crate) enum Failure {
 /// The names of the objects in a failure. People see ids only where there is no name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Names {
-    /// Names of nodes.
     pub(crate) nodes: BTreeMap<NodeId, NodeName>,
     /// Names of VMs.
     pub(crate) vms: BTreeMap<VmId, VmName>,

@@ -15,7 +15,6 @@ use waifud_model::{
     vm_setting_names,
 };
 
-/// The media type of merge patches.
 pub(crate) const MEDIA_TYPE: &str = "application/merge-patch+json";
 
 /// Changes of an object that can be written as a merge patch.

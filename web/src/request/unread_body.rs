@@ -5,6 +5,7 @@
 //! answer: curl reports a framing error, and many libraries a broken pipe. So the answer is sent at once, and the rest
 //! of the body is read and discarded. Bodies must not be touched here while a handler reads them.
 
+use waifud_common::mutex::lock;
 use axum::{
     body::{Body, BodyDataStream, HttpBody as _},
     extract::Request,
@@ -54,7 +55,7 @@ impl UnreadBody {
 async fn discard(body: Arc<Mutex<BodyDataStream>>) {
     let mut left = BYTES;
     while let Some(Ok(chunk)) =
-        std::future::poll_fn(|context| body.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(context))
+        std::future::poll_fn(|context| lock(&body).poll_next_unpin(context))
             .await
     {
         left = left.saturating_sub(chunk.len());

@@ -32,7 +32,7 @@ use waifud_model::name::TargetName;
 
 /// List the targets of backups.
 #[utoipa::path(get, path = "/api/v1/backup-targets", tag = "backups", operation_id = "list_backup_targets",
-    responses((status = 200, body = Vec<BackupTarget>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<BackupTarget>)))]
 pub(super) async fn targets(_: WholeViewer, State(app): State<App>) -> Result<Response, Failure> {
     Ok(Json(app.consensus.read(view::backup::targets).await?).into_response())
 }
@@ -41,7 +41,7 @@ pub(super) async fn targets(_: WholeViewer, State(app): State<App>) -> Result<Re
 /// listed.
 #[utoipa::path(put, path = "/api/v1/backup-targets/{name}", tag = "backups", operation_id = "set_backup_target",
     params(("name" = String, Path), BackupTargetQuery), request_body = BackupTargetSet,
-    responses((status = 200, body = BackupTarget), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = BackupTarget)))]
 pub(super) async fn set_target(
     Admin(caller): Admin,
     request: OwnerRequest,
@@ -59,7 +59,7 @@ pub(super) async fn set_target(
 
 /// Remove a target and its schedules. Its repository stays as it is.
 #[utoipa::path(delete, path = "/api/v1/backup-targets/{name}", tag = "backups", operation_id = "remove_backup_target",
-    params(("name" = String, Path)), responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    params(("name" = String, Path)), responses((status = 204)))]
 pub(super) async fn remove_target(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -72,7 +72,7 @@ pub(super) async fn remove_target(
 /// Show the recovery sheet of a target, with all its secrets.
 #[utoipa::path(get, path = "/api/v1/backup-targets/{name}/sheet", tag = "backups", operation_id = "show_recovery_sheet",
     params(("name" = String, Path)),
-    responses((status = 200, content((RecoverySheet = "application/json"), (String = "text/plain"))), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, content((RecoverySheet = "application/json"), (String = "text/plain")))))]
 pub(super) async fn sheet(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -87,7 +87,7 @@ pub(super) async fn sheet(
 
 /// Confirm that the recovery sheet of a target is kept outside the cluster.
 #[utoipa::path(post, path = "/api/v1/backup-targets/{name}/confirm", tag = "backups", operation_id = "confirm_recovery_sheet",
-    params(("name" = String, Path)), responses((status = 200, body = BackupTarget), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    params(("name" = String, Path)), responses((status = 200, body = BackupTarget)))]
 pub(super) async fn confirm(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -99,7 +99,7 @@ pub(super) async fn confirm(
 
 /// List the backups of a target again, and free the space of deleted ones. This also happens once a day.
 #[utoipa::path(post, path = "/api/v1/backup-targets/{name}/prune", tag = "backups", operation_id = "prune_backup_target",
-    params(("name" = String, Path)), responses((status = 200, body = BackupTarget), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    params(("name" = String, Path)), responses((status = 200, body = BackupTarget)))]
 pub(super) async fn prune(
     Operator(caller): Operator,
     request: OwnerRequest,
@@ -118,14 +118,14 @@ pub(super) async fn prune(
 
 /// List the schedules of backups.
 #[utoipa::path(get, path = "/api/v1/backup-schedules", tag = "backups", operation_id = "list_backup_schedules",
-    responses((status = 200, body = Vec<BackupSchedule>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<BackupSchedule>)))]
 pub(super) async fn schedules(_: WholeViewer, State(app): State<App>) -> Result<Response, Failure> {
     Ok(Json(app.consensus.read(view::backup::schedules).await?).into_response())
 }
 
 /// Set or end a schedule of backups.
 #[utoipa::path(put, path = "/api/v1/backup-schedules", tag = "backups", operation_id = "set_backup_schedule",
-    request_body = BackupSchedule, responses((status = 200, body = BackupSchedule), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    request_body = BackupSchedule, responses((status = 200, body = BackupSchedule)))]
 pub(super) async fn set_schedule(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -143,7 +143,7 @@ pub(super) async fn set_schedule(
 
 /// Let the smaller retention rules of a schedule's VMs take effect now, instead of after seven days.
 #[utoipa::path(post, path = "/api/v1/backup-schedules/now", tag = "backups", operation_id = "expire_backups_now",
-    request_body = BackupSchedule, responses((status = 200, body = Expiring), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    request_body = BackupSchedule, responses((status = 200, body = Expiring)))]
 pub(super) async fn expire_now(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -156,14 +156,14 @@ pub(super) async fn expire_now(
 
 /// Show who is notified when a backup fails.
 #[utoipa::path(get, path = "/api/v1/notify", tag = "backups", operation_id = "show_notify",
-    responses((status = 200, body = NotifySettings), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = NotifySettings)))]
 pub(super) async fn notify(_: Admin, State(app): State<App>) -> Result<Response, Failure> {
     Ok(Json(view::backup::notify(app.consensus.read(|view| view.notify()).await?)).into_response())
 }
 
 /// Change who is notified.
 #[utoipa::path(put, path = "/api/v1/notify", tag = "backups", operation_id = "set_notify", request_body = NotifySettings,
-    responses((status = 200, body = NotifySettings), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = NotifySettings)))]
 pub(super) async fn set_notify(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -174,7 +174,7 @@ pub(super) async fn set_notify(
 
 /// Send a message for a test, from the node that answers.
 #[utoipa::path(post, path = "/api/v1/notify/test", tag = "backups", operation_id = "test_notify",
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn test_notify(_: Admin, State(app): State<App>) -> Result<Response, Failure> {
     settings::test_notify(&app).await.map(gone)
 }

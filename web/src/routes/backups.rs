@@ -38,7 +38,7 @@ use waifud_model::digest::Sha256;
 
 /// List the backups, oldest first. No target is asked.
 #[utoipa::path(get, path = "/api/v1/backups", tag = "backups", operation_id = "list_backups", params(BackupsQuery),
-    responses((status = 200, body = Vec<Backup>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<Backup>)))]
 pub(super) async fn list(
     Viewer(caller): Viewer,
     State(app): State<App>,
@@ -50,14 +50,14 @@ pub(super) async fn list(
 
 /// Show how well backups cover the cluster's state and each VM.
 #[utoipa::path(get, path = "/api/v1/backup-status", tag = "backups", operation_id = "show_backup_status",
-    responses((status = 200, body = Vec<BackupStatus>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<BackupStatus>)))]
 pub(super) async fn status(Viewer(caller): Viewer, State(app): State<App>) -> Result<Response, Failure> {
     Ok(Json(view::backup_status::all(&app, &caller.scope).await?).into_response())
 }
 
 /// Show a backup.
 #[utoipa::path(get, path = "/api/v1/backups/{id}", tag = "backups", operation_id = "show_backup", params(("id" = String, Path)),
-    responses((status = 200, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Backup)))]
 pub(super) async fn show(_: WholeViewer, State(app): State<App>, Path(id): Path<Sha256>) -> Result<Response, Failure> {
     Ok(Json(backup::shown(&app, id).await?).into_response())
 }
@@ -65,7 +65,7 @@ pub(super) async fn show(_: WholeViewer, State(app): State<App>, Path(id): Path<
 /// Back up a VM. The answer comes when the backup is complete. This needs no quorum.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/backups", tag = "backups", operation_id = "create_backup",
     params(("name" = String, Path), BackupQuery),
-    responses((status = 201, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = Backup)))]
 pub(super) async fn create(
     Operator(caller): Operator,
     request: OwnerRequest,
@@ -79,7 +79,7 @@ pub(super) async fn create(
 
 /// Back up the cluster's state into a target, with the password of that target.
 #[utoipa::path(post, path = "/api/v1/cluster/backups", tag = "backups", operation_id = "create_cluster_backup", params(BackupQuery),
-    responses((status = 201, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = Backup)))]
 pub(super) async fn create_for_cluster(
     Admin(caller): Admin,
     request: OwnerRequest,
@@ -96,7 +96,7 @@ fn created((done, warning): (Done<Backup>, Option<String>)) -> Response {
 
 /// Delete a backup. Its space is freed by the next prune.
 #[utoipa::path(delete, path = "/api/v1/backups/{id}", tag = "backups", operation_id = "delete_backup", params(("id" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn delete(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -110,7 +110,7 @@ pub(super) async fn delete(
 
 /// Keep a backup from expiring. It becomes a manual one.
 #[utoipa::path(post, path = "/api/v1/backups/{id}/keep", tag = "backups", operation_id = "keep_backup", params(("id" = String, Path)),
-    responses((status = 200, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Backup)))]
 pub(super) async fn keep(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -124,7 +124,7 @@ pub(super) async fn keep(
 /// Read and check all data of a backup, or boot it for a test. The answer comes when that is done.
 #[utoipa::path(post, path = "/api/v1/backups/{id}/verify", tag = "backups", operation_id = "verify_backup",
     params(("id" = String, Path), VerifyQuery),
-    responses((status = 200, body = Backup), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Backup)))]
 pub(super) async fn verify(
     Operator(caller): Operator,
     request: OwnerRequest,
@@ -158,8 +158,7 @@ pub(super) async fn verify(
 /// With `over`, the VM that has the name is then switched off and renamed, and keeps its disks. Its node is not needed.
 #[utoipa::path(post, path = "/api/v1/backups/{id}/restore", tag = "backups", operation_id = "restore_backup",
     params(("id" = String, Path), RestoreQuery),
-    responses((status = 201, body = Restored), (status = 200, body = Restored, description = "With `dry_run`: it could be restored"),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = Restored), (status = 200, body = Restored, description = "With `dry_run`: it could be restored")))]
 pub(super) async fn restore(
     Operator(caller): Operator,
     request: OwnerRequest,
@@ -189,7 +188,7 @@ pub(super) async fn restore(
 /// List a directory in a backup. This reads ext2, ext3 and ext4.
 #[utoipa::path(get, path = "/api/v1/backups/{id}/directory", tag = "backups", operation_id = "list_backup_directory",
     params(("id" = String, Path), BackupFileQuery),
-    responses((status = 200, body = Vec<BackupEntry>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<BackupEntry>)))]
 pub(super) async fn directory(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -203,7 +202,7 @@ pub(super) async fn directory(
 /// Read a file in a backup. The audit trail records that.
 #[utoipa::path(get, path = "/api/v1/backups/{id}/file", tag = "backups", operation_id = "read_backup_file",
     params(("id" = String, Path), BackupFileQuery),
-    responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream"), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream")))]
 pub(super) async fn file(
     Operator(caller): Operator,
     State(app): State<App>,

@@ -29,7 +29,7 @@ use waifud_model::name::TemplateName;
 
 /// List the images that can be added by their name.
 #[utoipa::path(get, path = "/api/v1/catalog", tag = "templates", operation_id = "list_catalog",
-    responses((status = 200, body = Vec<CatalogEntry>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<CatalogEntry>)))]
 pub(super) async fn list(_: Viewer, State(app): State<App>) -> Result<Response, Failure> {
     let nodes = app.consensus.read(|view| view.nodes()).await?;
     let entries = catalog::entries(&app).await?.into_iter().map(|(entry, origin)| catalog::show(entry, origin, &nodes));
@@ -39,7 +39,7 @@ pub(super) async fn list(_: Viewer, State(app): State<App>) -> Result<Response, 
 /// Add or replace an entry of the cluster's own catalog.
 #[utoipa::path(put, path = "/api/v1/catalog/{name}", tag = "templates", operation_id = "set_catalog_entry",
     params(("name" = String, Path)), request_body = CatalogEntrySet,
-    responses((status = 200, body = CatalogEntry), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = CatalogEntry)))]
 pub(super) async fn set(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -52,7 +52,7 @@ pub(super) async fn set(
 /// Delete the cluster's own entries with this name. Templates stay.
 #[utoipa::path(delete, path = "/api/v1/catalog/{name}", tag = "templates", operation_id = "delete_catalog_entry",
     params(("name" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn delete(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -66,8 +66,7 @@ pub(super) async fn delete(
 #[utoipa::path(get, path = "/api/v1/catalog/{name}/check", tag = "templates", operation_id = "check_catalog_entry",
     params(("name" = String, Path), CheckQuery),
     responses((status = 200, body = CatalogCheck),
-        (status = 502, description = "The server failed", body = Problem, content_type = "application/problem+json"),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+        (status = 502, description = "The server failed", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn check(
     _: Operator,
     State(app): State<App>,

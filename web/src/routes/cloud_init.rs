@@ -33,7 +33,7 @@ use waifud_api::{
 /// Show the cloud-init settings of a VM, including its user-data.
 #[utoipa::path(get, path = "/api/v1/vms/{name}/cloud-init", tag = "vms", operation_id = "show_cloud_init",
     params(("name" = String, Path)),
-    responses((status = 200, body = CloudInit), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = CloudInit)))]
 pub(super) async fn show(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
@@ -52,7 +52,7 @@ pub(super) async fn show(
 #[utoipa::path(put, path = "/api/v1/vms/{name}/cloud-init", tag = "vms", params(("name" = String, Path), CloudInitQuery,
         ("Waifu-Unchecked" = Option<String>, Header, nullable = false, description = "`true` stores documents that fail the checks")),
     request_body = CloudInit,
-    responses((status = 200, body = CloudInitSaved), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = CloudInitSaved)))]
 pub(super) async fn replace(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
@@ -75,7 +75,7 @@ pub(super) async fn replace(
 
 /// Show the cloud-init defaults, which apply to all VMs in addition to their own settings.
 #[utoipa::path(get, path = "/api/v1/cluster/cloud-init", tag = "cluster",
-    responses((status = 200, body = CloudDefaults), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = CloudDefaults)))]
 pub(super) async fn show_defaults(_: Operator, State(app): State<App>) -> Result<Response, Failure> {
     let defaults = app.consensus.read(|view| view.cloud_defaults()).await?;
     let generation = defaults.generation;
@@ -84,7 +84,7 @@ pub(super) async fn show_defaults(_: Operator, State(app): State<App>) -> Result
 
 /// Replace the cloud-init defaults, which apply to all VMs in addition to their own settings.
 #[utoipa::path(put, path = "/api/v1/cluster/cloud-init", tag = "cluster", request_body = CloudDefaults,
-    responses((status = 200, body = CloudInitSaved), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = CloudInitSaved)))]
 pub(super) async fn replace_defaults(
     Admin(caller): Admin,
     State(app): State<App>,

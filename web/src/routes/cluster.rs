@@ -51,7 +51,7 @@ pub(super) async fn status(Viewer(caller): Viewer, State(app): State<App>) -> Re
 /// For clusters whose nodes have lost each other. The other nodes reconnect by themselves, because nodes share the
 /// addresses they know. Needs no quorum.
 #[utoipa::path(post, path = "/api/v1/cluster/find", tag = "cluster", request_body = NodeFind,
-    responses((status = 200, body = NodeFound), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = NodeFound)))]
 pub(super) async fn find(
     _: Admin,
     State(app): State<App>,
@@ -70,7 +70,7 @@ pub(super) async fn find(
 /// Nodes with an older version cannot follow, and it cannot be undone. Without this request, the cluster raises the
 /// level itself some time after the last node was upgraded.
 #[utoipa::path(post, path = "/api/v1/cluster/upgrade", tag = "cluster", params(UpgradeQuery),
-    responses((status = 200, body = ClusterUpgrade), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = ClusterUpgrade)))]
 pub(super) async fn upgrade(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -85,7 +85,7 @@ pub(super) async fn upgrade(
 /// Nodes keep using the old CA until it is retired. Meanwhile they announce both in the header `Waifu-Cas`, so that
 /// clients can store the new one. Replaces a CA that was generated before and is not in use yet.
 #[utoipa::path(post, path = "/api/v1/cluster/https-ca", tag = "cluster",
-    responses((status = 200, body = HttpsCas), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = HttpsCas)))]
 pub(super) async fn add_https_ca(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -99,7 +99,7 @@ pub(super) async fn add_https_ca(
 ///
 /// Clients that do not know the new CA no longer trust the nodes.
 #[utoipa::path(post, path = "/api/v1/cluster/https-ca/retire", tag = "cluster",
-    responses((status = 200, body = HttpsCas), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = HttpsCas)))]
 pub(super) async fn retire_https_ca(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -113,7 +113,7 @@ pub(super) async fn retire_https_ca(
 ///
 /// All nodes get new certificates, also those that are off now, when they return.
 #[utoipa::path(post, path = "/api/v1/cluster/node-ca", tag = "cluster",
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn replace_node_ca(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -128,8 +128,7 @@ pub(super) async fn replace_node_ca(
 /// a cluster from it. It contains the cluster's keys. Needs no quorum; the response headers say how old this node's
 /// copy of the state is.
 #[utoipa::path(post, path = "/api/v1/cluster/backup", tag = "cluster", request_body = ClusterBackup,
-    responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream"),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream")))]
 pub(super) async fn backup(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -156,7 +155,7 @@ pub(super) async fn backup(
 
 /// List the join tokens.
 #[utoipa::path(get, path = "/api/v1/cluster/join-tokens", tag = "cluster", params(PageQuery::<TokenId>),
-    responses((status = 200, body = Vec<JoinToken>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<JoinToken>)))]
 pub(super) async fn list_join_tokens(
     _: Admin,
     State(app): State<App>,
@@ -169,7 +168,7 @@ pub(super) async fn list_join_tokens(
 ///
 /// The token's text is only in this answer, and it is never shown again.
 #[utoipa::path(post, path = "/api/v1/cluster/join-tokens", tag = "cluster", request_body = JoinTokenCreate,
-    responses((status = 201, body = JoinTokenCreated), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = JoinTokenCreated)))]
 pub(super) async fn create_join_token(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -181,7 +180,7 @@ pub(super) async fn create_join_token(
 
 /// Revoke a join token.
 #[utoipa::path(delete, path = "/api/v1/cluster/join-tokens/{id}", tag = "cluster", params(("id" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn revoke_join_token(
     Admin(caller): Admin,
     State(app): State<App>,

@@ -356,8 +356,6 @@ fn answers(operation: &mut Map<String, Value>, rules: &Operation<'_>) {
     let listed = operation["parameters"].as_array().is_some_and(|all| all.iter().any(|one| one["name"] == AFTER));
     let answers = operation.entry("responses").or_insert_with(|| json!({}));
     let Some(answers) = answers.as_object_mut() else { return };
-    // The annotations use `4XX` to stand for all the problems added below.
-    answers.remove("4XX");
     for (status, answer) in answers.iter_mut().filter(|(_, answer)| answer.get("$ref").is_none()) {
         if answer["description"].as_str().is_none_or(str::is_empty) {
             answer["description"] = description(status).into();
@@ -429,7 +427,7 @@ mod tests {
             "paths": { "/api/v1/vms/{name}": { "put": {
                 "requestBody": {},
                 "parameters": [{ "name": "name", "in": "path", "schema": { "type": "string" } }],
-                "responses": { "200": { "description": "", "headers": { "ETag": {} } }, "404": { "description": "mine" }, "4XX": {} }
+                "responses": { "200": { "description": "", "headers": { "ETag": {} } }, "404": { "description": "mine" } }
             } } }
         });
         complete(&mut document);

@@ -24,7 +24,7 @@ use waifud_model::{name::NodeName, reject::Reject};
 
 /// List all disks, including those of deleted VMs and those that no VM uses.
 #[utoipa::path(get, path = "/api/v1/disks", tag = "disks", operation_id = "list_disks",
-    responses((status = 200, body = HostDisks), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = HostDisks)))]
 pub(super) async fn list(
     Viewer(caller): Viewer,
     State(app): State<App>,
@@ -44,7 +44,7 @@ pub(super) async fn list(
 /// Delete a disk that no VM uses.
 #[utoipa::path(delete, path = "/api/v1/disks/{node}/{file}", tag = "disks", operation_id = "delete_disk",
     params(("node" = String, Path), ("file" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn delete(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -59,7 +59,7 @@ pub(super) async fn delete(
 /// Attach a disk that no VM uses to a VM on the same node.
 #[utoipa::path(post, path = "/api/v1/disks/{node}/{file}/attach", tag = "disks",
     params(("node" = String, Path), ("file" = String, Path), AttachQuery),
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn attach(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -77,7 +77,7 @@ pub(super) async fn attach(
 ///
 /// A name stands for the VM that was deleted last under it. `GET /disks` has the ids.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/undelete", tag = "vms", params(("name" = String, Path), UndeleteQuery),
-    responses((status = 201, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = Vm)))]
 pub(super) async fn undelete(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -93,14 +93,14 @@ pub(super) async fn undelete(
 
 /// List what nodes have of VMs that the cluster's state lacks, because an older state was put back.
 #[utoipa::path(get, path = "/api/v1/unrecorded", tag = "vms", operation_id = "list_unrecorded",
-    responses((status = 200, body = Vec<Unrecorded>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<Unrecorded>)))]
 pub(super) async fn unrecorded(_: WholeViewer, State(app): State<App>) -> Result<Json<Vec<Unrecorded>>, Failure> {
     Ok(Json(app.consensus.read(vm_adopt::list).await?))
 }
 
 /// Record what a VM's node has that the cluster's state lacks: newer disks, or the whole VM.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/adopt", tag = "vms", params(("name" = String, Path)),
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn adopt(
     Operator(caller): Operator,
     State(app): State<App>,

@@ -33,7 +33,7 @@ const WARN_AT_FAILURES: u32 = 3;
 
 /// Run a node's self-check and show its findings.
 #[utoipa::path(get, path = "/api/v1/nodes/{name}/doctor", tag = "nodes", params(("name" = String, Path)),
-    responses((status = 200, body = NodeReport), (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    responses((status = 200, body = NodeReport),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn report(
     Viewer(caller): Viewer,

@@ -46,8 +46,7 @@ async fn find_node(app: &App, name: NodeName) -> Result<Node, Failure> {
 
 /// List the libvirt domains of a node that are no VMs, and what their import would do.
 #[utoipa::path(get, path = "/api/v1/domains", tag = "vms", operation_id = "list_domains", params(DomainsQuery),
-    responses((status = 200, body = Vec<Domain>),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<Domain>)))]
 pub(super) async fn list(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -68,8 +67,7 @@ pub(super) async fn list(
 /// Its node shuts the guest down, removes the domain, and starts the VM from the same disks if the guest ran.
 #[utoipa::path(post, path = "/api/v1/domains/{node}/{uuid}/import", tag = "vms", operation_id = "import_domain",
     params(("node" = String, Path), ("uuid" = String, Path), ImportQuery),
-    responses((status = 201, body = Vm), (status = 200, body = Vm, description = "With `dry_run`"),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = Vm), (status = 200, body = Vm, description = "With `dry_run`")))]
 pub(super) async fn import(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -92,8 +90,7 @@ pub(super) async fn import(
 /// Its node shuts the guest down, defines a domain with its disks, and starts that if the VM ran. This cannot be undone.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/release", tag = "vms", operation_id = "release_vm",
     params(("name" = String, Path), DryRunQuery),
-    responses((status = 202, body = Release), (status = 200, body = Release, description = "With `dry_run`"),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 202, body = Release), (status = 200, body = Release, description = "With `dry_run`")))]
 pub(super) async fn release(
     Admin(caller): Admin,
     request: OwnerRequest,
@@ -113,7 +110,7 @@ pub(super) async fn release(
 /// When the guest has let go of it, it is an unclaimed disk, which can be attached to a VM on the same node.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/disks/{disk}/detach", tag = "disks", operation_id = "detach_disk",
     params(("name" = String, Path), ("disk" = String, Path)),
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn detach(
     Operator(caller): Operator,
     State(app): State<App>,

@@ -35,8 +35,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 ///
 /// With `Accept: text/event-stream` the answer is a live stream that begins after `Last-Event-ID` or `since`.
 #[utoipa::path(get, path = "/api/v1/events", tag = "events", params(EventsQuery),
-    responses((status = 200, content((Vec<Event> = "application/json"), (String = "text/event-stream"))),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, content((Vec<Event> = "application/json"), (String = "text/event-stream")))))]
 pub(super) async fn events(
     Viewer(caller): Viewer,
     State(app): State<App>,
@@ -105,8 +104,7 @@ fn last_event_id(headers: &HeaderMap) -> Result<Option<EventId>, Failure> {
 /// Show the history of a name: of every object that has or had it, including deleted ones.
 #[utoipa::path(get, path = "/api/v1/history/{kind}/{name}", tag = "events",
     params(("kind" = inline(schema::SubjectKind), Path), ("name" = String, Path), HistoryQuery),
-    responses((status = 200, body = History),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = History)))]
 pub(super) async fn history(
     Viewer(caller): Viewer,
     State(app): State<App>,
@@ -121,8 +119,7 @@ pub(super) async fn history(
 
 /// Show the audit log: the commands of people and their programs, oldest first.
 #[utoipa::path(get, path = "/api/v1/audit", tag = "events", params(AuditQuery),
-    responses((status = 200, body = Vec<AuditEntry>),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<AuditEntry>)))]
 pub(super) async fn audit(
     _: Admin,
     State(app): State<App>,

@@ -44,8 +44,7 @@ type Reader = StreamReader<Upload, Bytes>;
 /// Check whether a VM could be imported, and show where it would be placed.
 #[utoipa::path(post, path = "/api/v1/imports/preview", tag = "vms", operation_id = "preview_import",
     request_body = VmImport,
-    responses((status = 200, body = ImportPreview),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = ImportPreview)))]
 pub(super) async fn preview(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -62,8 +61,7 @@ pub(super) async fn preview(
 /// offset (8 bytes). What no block covers is zeros. The body ends with 16 bytes of 0xff.
 #[utoipa::path(post, path = "/api/v1/imports", tag = "vms", operation_id = "import_vm",
     request_body(content((Vec<u8> = "application/octet-stream"))),
-    responses((status = 201, body = Vm),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = Vm)))]
 pub(super) async fn import(
     Operator(caller): Operator,
     State(app): State<App>,

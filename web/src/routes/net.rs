@@ -39,7 +39,7 @@ pub(super) async fn show(_: Viewer, State(app): State<App>) -> Result<Json<Net>,
 
 /// List the peers: machines that are not nodes but may reach the guests.
 #[utoipa::path(get, path = "/api/v1/net/peers", tag = "net", params(PageQuery::<PeerName>),
-    responses((status = 200, body = Vec<NetPeer>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<NetPeer>)))]
 pub(super) async fn list_peers(
     _: Viewer,
     State(app): State<App>,
@@ -52,7 +52,7 @@ pub(super) async fn list_peers(
 ///
 /// The machine keeps its private key; only the public key is sent.
 #[utoipa::path(post, path = "/api/v1/net/peers", tag = "net", request_body = NetPeerCreate,
-    responses((status = 201, body = NetPeer), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = NetPeer)))]
 pub(super) async fn add_peer(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -78,7 +78,7 @@ pub(super) async fn show_peer(
 
 /// Remove a peer, which can then no longer reach the guests.
 #[utoipa::path(delete, path = "/api/v1/net/peers/{name}", tag = "net", params(("name" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn remove_peer(
     Admin(caller): Admin,
     State(app): State<App>,

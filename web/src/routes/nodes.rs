@@ -33,7 +33,7 @@ use waifud_model::name::NodeName;
 
 /// List the nodes, by name.
 #[utoipa::path(get, path = "/api/v1/nodes", tag = "nodes", operation_id = "list_nodes", params(PageQuery::<NodeName>),
-    responses((status = 200, body = Vec<Node>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<Node>)))]
 pub(super) async fn list(
     _: Viewer,
     State(app): State<App>,
@@ -61,7 +61,7 @@ fn node_changed(done: Done<(Node, Revision)>) -> Response {
 /// With `force`, this works even if VMs are placed on the node, and they are lost with it. With `dry_run`, it only
 /// checks whether the node could be removed.
 #[utoipa::path(delete, path = "/api/v1/nodes/{name}", tag = "nodes", params(("name" = String, Path), NodeRemoveQuery),
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn remove(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -83,7 +83,7 @@ pub(super) async fn remove(
 #[utoipa::path(patch, path = "/api/v1/nodes/{name}", tag = "nodes", operation_id = "update_node",
     params(("name" = String, Path)),
     request_body(content((NodeUpdate = "application/json"), (NodeUpdate = "application/merge-patch+json"))),
-    responses((status = 200, body = Node), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Node)))]
 pub(super) async fn update(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -104,7 +104,7 @@ pub(super) async fn update(
 
 /// Cordon a node: it gets no new VMs, and those that it has keep running.
 #[utoipa::path(post, path = "/api/v1/nodes/{name}/cordon", tag = "nodes", params(("name" = String, Path)),
-    responses((status = 200, body = Node), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Node)))]
 pub(super) async fn cordon(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -118,7 +118,7 @@ pub(super) async fn cordon(
 
 /// Uncordon a node, so that it can get new VMs again.
 #[utoipa::path(post, path = "/api/v1/nodes/{name}/uncordon", tag = "nodes", params(("name" = String, Path)),
-    responses((status = 200, body = Node), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Node)))]
 pub(super) async fn uncordon(
     Admin(caller): Admin,
     State(app): State<App>,

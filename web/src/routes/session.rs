@@ -24,7 +24,7 @@ use waifud_api::{
 
 /// Show who the caller is, and what it may do.
 #[utoipa::path(get, path = "/api/v1/session", tag = "tokens", operation_id = "show_session",
-    responses((status = 200, body = Session), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Session)))]
 pub(super) async fn show(
     Viewer(caller): Viewer,
     State(app): State<App>,
@@ -38,7 +38,7 @@ pub(super) async fn show(
 /// The answer sets a cookie that takes the place of `Authorization` for the pages of this node. The request must come
 /// from such a page, too.
 #[utoipa::path(post, path = "/api/v1/session", tag = "tokens", operation_id = "sign_in", request_body = SignIn,
-    responses((status = 200, body = Session), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Session)))]
 pub(super) async fn sign_in(
     State(app): State<App>,
     uri: Uri,
@@ -57,7 +57,7 @@ pub(super) async fn sign_in(
 ///
 /// A session from a one-time link is revoked, with those that its own links have opened. An API token stays valid.
 #[utoipa::path(delete, path = "/api/v1/session", tag = "tokens", operation_id = "sign_out",
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn sign_out(Viewer(caller): Viewer, State(app): State<App>, Keyed(key): Keyed) -> Response {
     let answer = (StatusCode::NO_CONTENT, cookie::header(None)).into_response();
     match session::close(&app, &Author::new(caller, key)).await {
@@ -70,7 +70,7 @@ pub(super) async fn sign_out(Viewer(caller): Viewer, State(app): State<App>, Key
 ///
 /// It can be used once, within ten minutes. The session is listed as an API token, and is revoked with the caller's.
 #[utoipa::path(post, path = "/api/v1/session/links", tag = "tokens", operation_id = "create_sign_in_link",
-    responses((status = 201, body = SignInLink), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = SignInLink)))]
 pub(super) async fn create_link(
     Viewer(caller): Viewer,
     State(app): State<App>,

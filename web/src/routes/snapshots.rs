@@ -36,8 +36,7 @@ use waifud_model::name::{SnapshotName, TemplateName};
 /// Show in which pools a VM's disks are now.
 #[utoipa::path(get, path = "/api/v1/vms/{name}/disks", tag = "disks", operation_id = "show_vm_disks",
     params(("name" = String, Path)),
-    responses((status = 200, body = VmDisks),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = VmDisks)))]
 pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
     let work = async |app: App, vm| Ok(Json(app.storage.disks(&vm).await.map_err(snapshots::of(&vm))?).into_response());
     request.answer(&caller, name, work).await
@@ -46,8 +45,7 @@ pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: V
 /// List the snapshots of a VM, oldest first.
 #[utoipa::path(get, path = "/api/v1/vms/{name}/snapshots", tag = "disks", operation_id = "list_snapshots",
     params(("name" = String, Path)),
-    responses((status = 200, body = Vec<Snapshot>),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<Snapshot>)))]
 pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
     let answer = request.answer(&caller, name, async |app, vm| {
         let all = app.storage.snapshots(vm.id).await.map_err(snapshots::of(&vm))?;
@@ -61,8 +59,7 @@ pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest, name: Vm
 /// It waits for the other tasks of the VM, and needs no quorum.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/snapshots", tag = "disks", operation_id = "create_snapshot",
     params(("name" = String, Path), SnapshotQuery),
-    responses((status = 201, body = Snapshot),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = Snapshot)))]
 pub(super) async fn create(
     VmOperator(caller): VmOperator,
     request: OwnerRequest,
@@ -86,8 +83,7 @@ pub(super) async fn create(
 /// Delete a snapshot. Its space is freed afterwards.
 #[utoipa::path(delete, path = "/api/v1/vms/{name}/snapshots/{snapshot}", tag = "disks", operation_id = "delete_snapshot",
     params(("name" = String, Path), ("snapshot" = String, Path), DryRunQuery),
-    responses((status = 200, body = Snapshot),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Snapshot)))]
 pub(super) async fn delete(
     VmOperator(caller): VmOperator,
     request: OwnerRequest,
@@ -105,8 +101,7 @@ pub(super) async fn delete(
 /// Keep a snapshot from expiring. It becomes a manual one.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/snapshots/{snapshot}/keep", tag = "disks", operation_id = "keep_snapshot",
     params(("name" = String, Path), ("snapshot" = String, Path)),
-    responses((status = 200, body = Snapshot),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Snapshot)))]
 pub(super) async fn keep(
     VmOperator(caller): VmOperator,
     request: OwnerRequest,
@@ -123,8 +118,7 @@ pub(super) async fn keep(
 /// The guest is stopped, and starts from new disks. All snapshots stay, and the previous state becomes one for seven days.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/snapshots/{snapshot}/restore", tag = "disks",
     operation_id = "restore_snapshot", params(("name" = String, Path), ("snapshot" = String, Path), DryRunQuery),
-    responses((status = 200, body = Vm),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn restore(
     VmOperator(caller): VmOperator,
     request: OwnerRequest,
@@ -144,8 +138,7 @@ pub(super) async fn restore(
 /// Create a VM with copies of another one's disks and settings, on the same node.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/copy", tag = "vms", operation_id = "copy_vm",
     params(("name" = String, Path), CopyQuery),
-    responses((status = 201, body = Vm), (status = 200, body = Vm, description = "With `dry_run`: it could be created"),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = Vm), (status = 200, body = Vm, description = "With `dry_run`: it could be created")))]
 pub(super) async fn copy(
     VmOperator(caller): VmOperator,
     request: OwnerRequest,
@@ -163,8 +156,7 @@ pub(super) async fn copy(
 /// Add the root disk of a VM as a version of a template.
 #[utoipa::path(post, path = "/api/v1/templates/{name}/from-vm", tag = "templates", operation_id = "add_from_vm",
     params(("name" = String, Path), FromVmQuery),
-    responses((status = 201, body = TemplateVersion),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = TemplateVersion)))]
 pub(super) async fn to_template(
     Operator(caller): Operator,
     request: OwnerRequest,
@@ -181,16 +173,14 @@ pub(super) async fn to_template(
 
 /// List the schedules of snapshots.
 #[utoipa::path(get, path = "/api/v1/snapshot-schedules", tag = "disks",
-    responses((status = 200, body = Vec<Schedule>),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<Schedule>)))]
 pub(super) async fn list_schedules(Viewer(caller): Viewer, State(app): State<App>) -> Result<Response, Failure> {
     Ok(Json(app.consensus.read(move |view| schedules::list(view, &caller.scope)).await?).into_response())
 }
 
 /// Set or end the schedule of a VM, or of all VMs with some labels.
 #[utoipa::path(put, path = "/api/v1/snapshot-schedules", tag = "disks", request_body = Schedule,
-    responses((status = 200, body = Schedule),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Schedule)))]
 pub(super) async fn set_schedule(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
@@ -208,8 +198,7 @@ pub(super) async fn set_schedule(
 /// Let the smaller retention rules of a schedule's VMs take effect now, instead of after seven days.
 #[utoipa::path(post, path = "/api/v1/snapshot-schedules/now", tag = "disks", operation_id = "expire_snapshots_now",
     request_body = Schedule,
-    responses((status = 200, body = Expiring),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Expiring)))]
 pub(super) async fn expire_now(
     VmOperator(caller): VmOperator,
     State(app): State<App>,

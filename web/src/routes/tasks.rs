@@ -26,8 +26,7 @@ use waifud_tasks::Object;
 /// List the running tasks, or with `all` also those that ended in the last day.
 #[utoipa::path(get, path = "/api/v1/tasks", tag = "cluster", operation_id = "list_tasks", params(TasksQuery),
     responses((status = 200, body = Vec<Task>,
-        headers(("Waifu-Silent" = String, description = "The nodes that did not answer, separated by commas"))),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+        headers(("Waifu-Silent" = String, description = "The nodes that did not answer, separated by commas")))))]
 pub(super) async fn list(
     Viewer(caller): Viewer,
     request: OwnerRequest,
@@ -41,7 +40,7 @@ pub(super) async fn list(
 /// Show a running task. The list has the finished ones.
 #[utoipa::path(get, path = "/api/v1/tasks/{id}", tag = "cluster", operation_id = "show_task",
     params(("id" = String, Path)),
-    responses((status = 200, body = Task), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Task)))]
 pub(super) async fn show(
     Viewer(caller): Viewer,
     request: OwnerRequest,
@@ -55,7 +54,7 @@ pub(super) async fn show(
 /// Cancel a task.
 #[utoipa::path(delete, path = "/api/v1/tasks/{id}", tag = "cluster", operation_id = "cancel_task",
     params(("id" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn cancel(
     Operator(caller): Operator,
     request: OwnerRequest,

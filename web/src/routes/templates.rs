@@ -44,7 +44,7 @@ const CHUNK_WITHIN: Duration = Duration::from_secs(30);
 /// List the templates, by name, each with its versions.
 #[utoipa::path(get, path = "/api/v1/templates", tag = "templates", operation_id = "list_templates",
     params(PageQuery::<TemplateName>),
-    responses((status = 200, body = Vec<Template>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<Template>)))]
 pub(super) async fn list(
     _: Viewer,
     State(app): State<App>,
@@ -69,7 +69,7 @@ pub(super) async fn show(
 /// Change what is recorded about a version of a template, or make it the newest one.
 #[utoipa::path(patch, path = "/api/v1/templates/{name}", tag = "templates", operation_id = "update_template",
     params(("name" = String, Path)), request_body = VersionUpdate,
-    responses((status = 200, body = TemplateVersion), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = TemplateVersion)))]
 pub(super) async fn update(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -85,7 +85,7 @@ pub(super) async fn update(
 /// Refused while VMs use it. With `dry_run`, it only checks whether the template could be deleted.
 #[utoipa::path(delete, path = "/api/v1/templates/{name}", tag = "templates", operation_id = "delete_template",
     params(("name" = String, Path), TemplateQuery),
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn delete(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -109,7 +109,6 @@ pub(super) async fn delete(
         ("Waifu-File-Name" = Option<String>, Header, nullable = false, description = "The name of the uploaded file")),
     request_body(content((VersionDownload = "application/json"), (Vec<u8> = "application/octet-stream"))),
     responses((status = 201, body = TemplateVersion),
-        (status = "4XX", body = Problem, content_type = "application/problem+json"),
         (status = 507, description = "The node's disk is full", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn add_version(
     Operator(caller): Operator,
@@ -146,8 +145,7 @@ pub(super) async fn add_version(
 #[utoipa::path(post, path = "/api/v1/templates/{name}/from-catalog", tag = "templates", operation_id = "add_from_catalog",
     params(("name" = String, Path)), request_body = CatalogDownload,
     responses((status = 201, body = TemplateVersion),
-        (status = 507, description = "The node's disk is full", body = Problem, content_type = "application/problem+json"),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+        (status = 507, description = "The node's disk is full", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn from_catalog(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -162,8 +160,7 @@ pub(super) async fn from_catalog(
 #[utoipa::path(post, path = "/api/v1/templates/{name}/refresh", tag = "templates", operation_id = "refresh_template",
     params(("name" = String, Path)),
     responses((status = 200, body = Refreshed),
-        (status = 507, description = "The node's disk is full", body = Problem, content_type = "application/problem+json"),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+        (status = 507, description = "The node's disk is full", body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn refresh(
     Operator(caller): Operator,
     State(app): State<App>,
@@ -177,7 +174,7 @@ pub(super) async fn refresh(
 /// Replace the settings of a template. Unused versions that it no longer keeps are deleted.
 #[utoipa::path(put, path = "/api/v1/templates/{name}/settings", tag = "templates", operation_id = "configure_template",
     params(("name" = String, Path)), request_body = TemplateSettings,
-    responses((status = 200, body = Template), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Template)))]
 pub(super) async fn configure(
     Operator(caller): Operator,
     State(app): State<App>,

@@ -26,7 +26,7 @@ use waifud_model::{ids::TokenId, name::NodeName};
 
 /// List the API tokens, without their secrets, which are not stored.
 #[utoipa::path(get, path = "/api/v1/tokens", tag = "tokens", operation_id = "list_tokens", params(PageQuery::<TokenId>),
-    responses((status = 200, body = Vec<ApiToken>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<ApiToken>)))]
 pub(super) async fn list(
     _: Admin,
     State(app): State<App>,
@@ -40,7 +40,7 @@ pub(super) async fn list(
 /// The token's text is only in this answer, and it is never shown again.
 #[utoipa::path(post, path = "/api/v1/tokens", tag = "tokens", operation_id = "create_token",
     request_body = LimitedTokenCreate,
-    responses((status = 201, body = ApiTokenCreated), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 201, body = ApiTokenCreated)))]
 pub(super) async fn create(
     Admin(caller): Admin,
     State(app): State<App>,
@@ -55,7 +55,7 @@ pub(super) async fn create(
 /// A node that is cut off from the others learns of it only when it is back. The header `Waifu-Warning` names such
 /// nodes.
 #[utoipa::path(delete, path = "/api/v1/tokens/{id}", tag = "tokens", params(("id" = String, Path)),
-    responses((status = 204), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 204)))]
 pub(super) async fn revoke(
     Admin(caller): Admin,
     State(app): State<App>,

@@ -11,8 +11,7 @@ use waifud_model::vm::Vm;
 /// Show what a guest has used in the last hour: CPU, memory, disks and network.
 #[utoipa::path(get, path = "/api/v1/vms/{name}/usage", tag = "vms", operation_id = "show_vm_usage",
     params(("name" = String, Path)),
-    responses((status = 200, body = UsageHistory),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = UsageHistory)))]
 pub(super) async fn show(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
     let work = async |app: App, vm: Vm| Ok(Json(app.observer.usage_history(vm.id)).into_response());
     request.answer(&caller, name, work).await

@@ -47,8 +47,7 @@ use waifud_model::{storage::ScheduleTarget, token::Role, vm::Desired};
 #[utoipa::path(patch, path = "/api/v1/vms/{name}", tag = "vms", operation_id = "update_vm",
     params(("name" = String, Path), DryRunQuery),
     request_body(content((VmUpdate = "application/json"), (VmUpdate = "application/merge-patch+json"))),
-    responses((status = 200, body = VmUpdateAnswer),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = VmUpdateAnswer)))]
 pub(super) async fn update(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
@@ -82,8 +81,7 @@ pub(super) async fn update(
 #[utoipa::path(delete, path = "/api/v1/vms/{name}", tag = "vms", operation_id = "delete_vm",
     params(("name" = String, Path), DeleteQuery),
     responses((status = 202, body = Vm),
-        (status = 200, body = Vm, description = "With `dry_run`: the VM could be deleted"),
-        (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+        (status = 200, body = Vm, description = "With `dry_run`: the VM could be deleted")))]
 pub(super) async fn delete(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
@@ -112,7 +110,7 @@ pub(super) async fn delete(
 
 /// Start a VM, or resume it if it is paused.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/start", tag = "vms", params(("name" = String, Path)),
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn start(
     operator: VmOperator,
     app: State<App>,
@@ -128,7 +126,7 @@ pub(super) async fn start(
 ///
 /// The guest is first asked to shut down, as if its power button were pressed.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/stop", tag = "vms", params(("name" = String, Path), GraceQuery),
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn stop(
     operator: VmOperator,
     app: State<App>,
@@ -144,7 +142,7 @@ pub(super) async fn stop(
 
 /// Pause a VM. Its memory is kept, and the guest executes nothing until it is resumed.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/pause", tag = "vms", params(("name" = String, Path)),
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn pause(
     operator: VmOperator,
     app: State<App>,
@@ -158,7 +156,7 @@ pub(super) async fn pause(
 
 /// Resume a paused VM.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/resume", tag = "vms", params(("name" = String, Path)),
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn resume(
     operator: VmOperator,
     app: State<App>,
@@ -191,7 +189,7 @@ async fn power(
 
 /// Reboot a VM, which applies its pending changes.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/reboot", tag = "vms", params(("name" = String, Path), GraceQuery),
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn reboot(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
@@ -207,7 +205,7 @@ pub(super) async fn reboot(
 /// Rename a VM. The guest gets the new name at its next start.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/rename", tag = "vms", params(("name" = String, Path)),
     request_body = VmRename,
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn rename(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
@@ -224,7 +222,7 @@ pub(super) async fn rename(
 /// The previous state is kept as a snapshot for seven days, and cloud-init runs as in a new VM. Name, address and additional disks are
 /// kept.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/reinit", tag = "vms", params(("name" = String, Path), ReinitQuery),
-    responses((status = 200, body = Vm), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vm)))]
 pub(super) async fn reinit(
     VmOperator(caller): VmOperator,
     State(app): State<App>,

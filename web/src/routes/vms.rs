@@ -35,7 +35,7 @@ use waifud_api::{
 
 /// List the VMs of the cluster, by name. A token with a scope sees only the VMs in its scope.
 #[utoipa::path(get, path = "/api/v1/vms", tag = "vms", operation_id = "list_vms", params(VmListQuery),
-    responses((status = 200, body = Vec<Vm>), (status = "4XX", body = Problem, content_type = "application/problem+json")))]
+    responses((status = 200, body = Vec<Vm>)))]
 pub(super) async fn list(
     Viewer(caller): Viewer,
     State(app): State<App>,
@@ -62,7 +62,6 @@ pub(super) async fn list(
         ("Waifu-Unchecked" = Option<String>, Header, nullable = false, description = "`true` stores documents that fail the checks")),
     request_body = VmCreate,
     responses((status = 201, body = VmCreated), (status = 200, body = PlacementPreview),
-        (status = "4XX", body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub(super) async fn create(
     VmOperator(caller): VmOperator,

@@ -17,7 +17,6 @@ use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved,
 const MAKE_ROOM: &str =
     "if its disk is full, make room: it then takes part again by itself. Otherwise fix the cause, then";
 
-/// All advice.
 pub(super) fn advice(
     nodes: &[Node],
     reserved: &BTreeMap<NodeId, Reserved>,

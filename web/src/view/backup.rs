@@ -18,7 +18,6 @@ use waifud_model::{
 };
 
 /// A VM as a document for `waifuctl apply`, with its user-data.
-#[must_use]
 pub fn apply_document(vm: &Vm, node: NodeName) -> Document {
     let shown = super::vm(vm, node, &Observed::default());
     Document::Vm(Box::new(describe_vm(&shown, Some(super::cloud_init(vm.spec.cloud_init.clone())), &[])))

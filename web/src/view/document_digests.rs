@@ -13,7 +13,6 @@ use waifud_consensus::{
 };
 use waifud_model::digest::Blake3;
 
-/// The key of these digests.
 #[derive(Clone)]
 pub(super) struct DigestKey([u8; 32]);
 

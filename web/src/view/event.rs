@@ -17,7 +17,6 @@ use waifud_model::{
     token::Role,
 };
 
-/// The names of the nodes, by id.
 #[derive(Debug)]
 pub(crate) struct Names(BTreeMap<NodeId, NodeName>);
 

@@ -45,7 +45,6 @@ pub(crate) async fn peers(consensus: &Handle) -> Result<Vec<wire::NetPeer>, Fail
     Ok(peers.into_iter().map(Into::into).collect())
 }
 
-/// One peer.
 pub(crate) async fn peer(consensus: &Handle, name: PeerName) -> Result<wire::NetPeer, Failure> {
     let found = consensus.read(move |view| find_peer(view, &name)).await?;
     found.map(Into::into).map_err(Failure::Missing)

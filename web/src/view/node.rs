@@ -21,7 +21,6 @@ pub(crate) async fn list(app: &App) -> Result<Vec<wire::Node>, Failure> {
     Ok(app.consensus.read(move |view| view.nodes()?.iter().map(|node| show(&owned, view, node)).collect()).await?)
 }
 
-/// One node, with its revision.
 pub(crate) async fn one(app: &App, name: NodeName) -> Result<(wire::Node, Revision), Failure> {
     let owned = app.clone();
     let read = app.consensus.read(move |view| match find(view, &name)? {

@@ -12,12 +12,10 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupCommand {
     /// Adds a target, or changes how the same repository is reached.
     SetTarget {
-        /// Its name.
         name: TargetName,
         /// How to reach it.
         access: Box<Access>,
@@ -39,7 +37,6 @@ pub enum BackupCommand {
     DeleteSchedule {
         /// Its VMs; none for the cluster's state.
         vms: Option<ScheduleTarget>,
-        /// Its target.
         target: TargetName,
     },
     /// Replaces who is notified.
@@ -50,7 +47,6 @@ pub enum BackupCommand {
     Fail(FailedBackup),
     /// A node has compared a target with the list.
     Sync {
-        /// The target.
         target: TargetName,
         /// Backups that the list lacks.
         found: Vec<Backup>,
@@ -65,14 +61,12 @@ pub enum BackupCommand {
     Expire(Vec<Sha256>),
     /// A node begins to prune a target.
     Claim {
-        /// The target.
         target: TargetName,
         /// The silent node whose claim it takes over.
         replaces: Option<NodeId>,
     },
     /// That node has ended.
     Release {
-        /// The target.
         target: TargetName,
         /// Why it failed.
         problem: Option<String>,
@@ -99,10 +93,8 @@ pub enum Verdict {
     Damaged(String),
 }
 
-/// A restored VM.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreVm {
-    /// The backup.
     pub backup: Sha256,
     /// The VM. It keeps the guest's [`Identity`](crate::storage::Identity) if its `past` has one.
     pub create: CreateVm,
@@ -113,15 +105,12 @@ pub struct RestoreVm {
 /// A VM that is stopped and renamed, and gives its labels and schedules to a restored one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replaced {
-    /// The VM.
     pub vm: VmId,
-    /// Its new name.
     pub name: VmName,
 }
 
 impl BackupCommand {
     /// The name in events and the audit trail.
-    #[must_use]
     pub const fn verb(&self) -> &'static str {
         match self {
             Self::SetTarget { .. } => "set_backup_target",

@@ -43,7 +43,6 @@ impl Coverage {
 }
 
 /// The order of a new backup: the time, unless a clock has gone back since an earlier one.
-#[must_use]
 pub fn next_order(all: &[Backup], now: Timestamp) -> u64 {
     all.iter().map(|backup| backup.order.saturating_add(1)).fold(now.0, u64::max)
 }
@@ -62,13 +61,11 @@ fn scheduled<'a>(all: &'a [Backup], target: &TargetName) -> Vec<&'a Backup> {
 }
 
 /// Whether the present period lacks its backup.
-#[must_use]
 pub fn is_due(all: &[Backup], target: &TargetName, every: Interval, now: Timestamp) -> bool {
     scheduled(all, target).iter().all(|backup| every.period(backup.at) != every.period(now))
 }
 
 /// The scheduled backups that the rule does not keep. The one that was made last is never among them.
-#[must_use]
 pub fn expired(all: &[Backup], target: &TargetName, keep: Keep) -> Vec<Sha256> {
     let scheduled = scheduled(all, target);
     let kept = keep.kept(&scheduled.iter().map(|backup| backup.at).collect::<Vec<_>>());
@@ -77,7 +74,6 @@ pub fn expired(all: &[Backup], target: &TargetName, keep: Keep) -> Vec<Sha256> {
 
 /// The newest backup in the target of an expiring one, changed so that it remembers the checks of that one. None if there
 /// is nothing to remember, or damage was found since.
-#[must_use]
 pub fn heir(all: &[Backup], expiring: &Backup) -> Option<Backup> {
     let later = || all.iter().filter(|other| other.target == expiring.target && other.order > expiring.order);
     let verified = expiring.proof.last_verified().filter(|_| later().all(|other| other.proof.damage.is_none()))?;
@@ -88,7 +84,6 @@ pub fn heir(all: &[Backup], expiring: &Backup) -> Option<Backup> {
 }
 
 /// The backup in a target that has to be verified now.
-#[must_use]
 pub fn to_verify<'a>(all: &'a [Backup], target: &TargetName, now: Timestamp) -> Option<&'a Backup> {
     let here = || all.iter().filter(|backup| backup.target == *target && !backup.foreign);
     let damaged = here().filter(|backup| backup.proof.damage.is_some()).map(|backup| backup.order).max();
@@ -99,7 +94,6 @@ pub fn to_verify<'a>(all: &'a [Backup], target: &TargetName, now: Timestamp) -> 
 }
 
 /// How well the backups cover a guest whose shortest schedule has this interval.
-#[must_use]
 pub fn coverage(all: &[Backup], every: Option<Interval>, now: Timestamp) -> Coverage {
     let own = || all.iter().filter(|backup| !backup.foreign);
     let Some(newest) = newest(own()) else { return Coverage::None };

@@ -61,13 +61,11 @@ const OPTIONS: [&str; 22] = [
 ];
 
 /// Whether the text contains a private key, in any common format. It may stand between public keys, or be only a part.
-#[must_use]
 pub fn has_private_key(text: &str) -> bool {
     PRIVATE.iter().any(|mark| text.contains(mark)) || text.lines().any(|line| is_private_der(line.trim()))
 }
 
 /// Whether the bytes are a private key in a binary format: DER, or a PKCS #12 container.
-#[must_use]
 pub fn is_binary_private_key(bytes: &[u8]) -> bool {
     let content = match bytes {
         [0x30, 0x82, _, _, content @ ..] | [0x30, 0x81, _, content @ ..] | [0x30, 0..=0x80, content @ ..] => content,
@@ -78,7 +76,6 @@ pub fn is_binary_private_key(bytes: &[u8]) -> bool {
 }
 
 /// Whether the line is a complete public key, with or without options in front.
-#[must_use]
 pub fn is_public_key(line: &str) -> bool {
     let (kind, blob) = kind_and_blob(line);
     is_key(kind, blob)

@@ -10,16 +10,13 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
 
-/// A VM to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateVm {
     /// The id that was generated for it.
     pub id: VmId,
-    /// Its name.
     pub name: VmName,
     /// The node that placement chose.
     pub node: NodeId,
-    /// Its specification.
     pub spec: VmSpec,
     /// The power state it starts with.
     pub desired: Desired,
@@ -59,7 +56,6 @@ impl From<&Vm> for PreservedState {
 
 impl CreateVm {
     /// The VM in its first generation, with the address `ip`.
-    #[must_use]
     pub fn record(&self, ip: Ipv4Addr, created_at: Timestamp) -> Vm {
         let past = self.past.as_ref();
         Vm {

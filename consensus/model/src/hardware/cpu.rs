@@ -30,7 +30,6 @@ pub struct CpuModelError(String);
 
 impl CpuModel {
     /// A baseline with some of the mitigations that are known here.
-    #[must_use]
     pub fn of(baseline: Baseline, has: impl Fn(&str) -> bool) -> Self {
         let mut name = baseline.name().to_owned();
         for mitigation in MITIGATIONS.into_iter().filter(|mitigation| has(mitigation)) {
@@ -41,13 +40,11 @@ impl CpuModel {
     }
 
     /// No model: the cluster chooses one. Only requests can have this value; it is never stored.
-    #[must_use]
     pub const fn unspecified() -> Self {
         Self(String::new())
     }
 
     /// True if the cluster chooses the model.
-    #[must_use]
     pub const fn is_unspecified(&self) -> bool {
         self.0.is_empty()
     }
@@ -58,8 +55,6 @@ impl CpuModel {
         Some(self.0.as_str()).filter(|name| *name != HOST)
     }
 
-    /// The baseline, if the model is one.
-    #[must_use]
     pub fn baseline(&self) -> Option<Baseline> {
         let name = self.0.split(SEPARATOR).next()?;
         Baseline::ALL.into_iter().find(|baseline| baseline.name() == name)
@@ -75,14 +70,12 @@ impl CpuModel {
     }
 
     /// What two baselines have in common; none if one of the models is not a baseline.
-    #[must_use]
     pub fn common(&self, other: &Self) -> Option<Self> {
         let baseline = self.baseline()?.min(other.baseline()?);
         Some(Self::of(baseline, |mitigation| self.has(mitigation) && other.has(mitigation)))
     }
 
     /// This baseline, raised to `least` if it is lower. Other models stay as they are.
-    #[must_use]
     pub fn at_least(&self, least: Baseline) -> Self {
         match self.baseline() {
             Some(baseline) if baseline < least => Self::of(least, |mitigation| self.has(mitigation)),
@@ -147,7 +140,6 @@ impl Baseline {
     /// All baselines, lowest first.
     pub const ALL: [Self; 3] = [Self::V2, Self::V2Aes, Self::V3];
 
-    /// Its name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -22,7 +22,6 @@ pub enum DiskBus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum CardModel {
-    /// virtio.
     #[default]
     Virtio,
     /// Intel 82574L.

@@ -16,7 +16,6 @@ const PREFIX: &str = "pc-q35-";
 
 impl Q35 {
     /// The version with QEMU's name `name`.
-    #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (major, minor) = name.strip_prefix(PREFIX)?.split_once('.')?;
         let number = |text: &str| text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()));
@@ -45,7 +44,6 @@ pub struct MachineTypeError(String);
 
 impl MachineType {
     /// True if the guest gets the newest machine type at each start.
-    #[must_use]
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
     pub const fn is_newest(&self) -> bool {
         self.0.is_none()

@@ -17,13 +17,11 @@ pub struct CardMacs(Vec<Option<Mac>>);
 
 impl CardMacs {
     /// True if no card has a chosen address.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The chosen address of a card.
-    #[must_use]
     pub fn of(&self, card: usize) -> Option<Mac> {
         *self.0.get(card)?
     }
@@ -35,7 +33,6 @@ impl CardMacs {
 
     /// The addresses after a change of the bridges. Each stays with its bridge, or with its card if no card is added or
     /// removed.
-    #[must_use]
     pub fn following(&self, before: &[BridgeName], after: &[BridgeName]) -> Self {
         if before.len() == after.len() {
             return self.clone();
@@ -63,7 +60,6 @@ impl CardMacs {
 }
 
 /// Whether [`bridge_mac`] can return this address.
-#[must_use]
 pub fn is_bridge_mac(mac: Mac) -> bool {
     (0..).take(BRIDGES_MAX).any(|card| bridge_mac(mac.last_octets(), card) == mac)
 }

@@ -29,13 +29,11 @@ impl VmUsage {
     pub const PREFIX: &str = "use/";
 
     /// The gossip key of a node's value number `n`, from 0.
-    #[must_use]
     pub fn key(n: usize) -> String {
         format!("{}{n}", Self::PREFIX)
     }
 
     /// The gossip values for `used`, in order.
-    #[must_use]
     pub fn pack(used: &[(VmId, Self)]) -> Vec<String> {
         let value = |some: &[(VmId, Self)]| {
             let bytes: Vec<u8> = some.iter().flat_map(|(vm, usage)| usage.bytes(*vm)).collect();
@@ -45,7 +43,6 @@ impl VmUsage {
     }
 
     /// Parses a value. The result is empty if it cannot be parsed, because it comes from a newer or faulty peer.
-    #[must_use]
     pub fn unpack(value: &str) -> Vec<(VmId, Self)> {
         let bytes = URL_SAFE_NO_PAD.decode(value).unwrap_or_default();
         let bytes = if bytes.len().is_multiple_of(VM_BYTES) { bytes } else { Vec::new() };

@@ -14,7 +14,6 @@ const HEADROOM_MAX: ByteSize = ByteSize::gib(2);
 ///
 /// The maximum is allocated to the VM, because a guest can use all of it until its balloon driver runs. `reserved` is
 /// what other VMs take.
-#[must_use]
 pub fn default_memory_max(memory: ByteSize, capacity: &Capacity, reserved: &Reserved) -> Option<ByteSize> {
     let unallocated = capacity.memory.saturating_sub(reserved.memory).saturating_sub(memory);
     let spare = unallocated.saturating_sub(ByteSize::bytes(capacity.memory.as_bytes() / 2));

@@ -4,7 +4,6 @@ use super::{DiskHistory, DiskSet};
 use crate::vm::{Phase, Vm};
 use serde::{Deserialize, Serialize};
 
-/// See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ahead {
     /// The last record that the node acted on.
@@ -26,7 +25,6 @@ pub enum Lead {
 
 impl Ahead {
     /// What the node has that `record` lacks, as text for users.
-    #[must_use]
     pub fn describe(&self, record: Option<&Vm>) -> String {
         let Some(record) = record.filter(|record| record.phase == Phase::Live) else {
             return format!("the whole VM, with the address {}", self.vm.ip);

@@ -27,13 +27,9 @@ pub struct DiskSet {
     pub disk_life: u32,
     /// The template version of the root disk.
     pub image: ImageRef,
-    /// The firmware.
     pub firmware: Firmware,
-    /// The size of the root disk.
     pub root: ByteSize,
-    /// Its pool.
     pub pool: PoolName,
-    /// The data disks.
     pub data: Vec<DataDisk>,
     /// The pools of those that are not in the default one.
     pub data_pools: BTreeMap<DiskName, PoolName>,
@@ -43,7 +39,6 @@ pub struct DiskSet {
 
 impl DiskSet {
     /// What the VM has now.
-    #[must_use]
     pub fn of(vm: &Vm) -> Self {
         let hardware = &vm.spec.hardware;
         Self {
@@ -61,14 +56,12 @@ impl DiskSet {
 
     /// Whether restoring this snapshot replaces a data disk of `present`. One that was added since is kept, even if it has
     /// the name of an earlier one.
-    #[must_use]
     pub fn replaces(&self, disk: &DataDisk, present: &Self) -> bool {
         let is_its_successor = |part: &DataDisk| disk.born == part.born || Some(disk.born) == present.restored;
         self.data.iter().any(|part| part.name == disk.name && is_its_successor(part))
     }
 
     /// `spec` with new disks like these, which are added in the generation `born`.
-    #[must_use]
     pub fn applied(&self, mut spec: VmSpec, born: Generation) -> VmSpec {
         let Self { image, firmware, root, pool, data, data_pools, .. } = self.clone();
         spec.image = image;
@@ -84,7 +77,6 @@ impl DiskSet {
 /// A request to restore a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// The snapshot.
     pub snapshot: SnapshotId,
     /// The root disk that starts from it.
     pub disk_life: u32,
@@ -116,7 +108,6 @@ pub struct Deletion {
 /// The detached disks of a VM that was deleted. They still count in the quotas of its labels. Since feature level 3.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orphans {
-    /// The VM.
     pub vm: VmId,
     /// The node that has the disks.
     pub node: NodeId,
@@ -126,7 +117,6 @@ pub struct Orphans {
     pub disks: Vec<DataDisk>,
 }
 
-/// See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DiskHistory {
     /// The highest [`Vm::instance`] before the last restore, which may have gone back to a lower one.
@@ -148,13 +138,10 @@ pub struct DiskHistory {
 
 impl DiskHistory {
     /// True if the VM was not restored or recreated since feature level 2, and no disk was detached.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The size of the detached disks.
-    #[must_use]
     pub fn detached_size(&self) -> ByteSize {
         self.detached.iter().map(|disk| disk.size).sum()
     }

@@ -22,7 +22,6 @@ pub struct Series {
 /// The last rule of a series. Since feature level 3.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
-    /// The series.
     pub series: Series,
     /// What its schedules kept when this was recorded.
     pub keep: Keep,
@@ -43,7 +42,6 @@ pub enum RuleChange {
 
 impl Retention {
     /// The record after the rule has become `keep`.
-    #[must_use]
     pub fn after(known: Option<Self>, series: Series, keep: Keep, change: RuleChange, now: Timestamp) -> Self {
         let until = now.plus(EARLIER_RULE_LASTS);
         let earlier = match (known, change) {

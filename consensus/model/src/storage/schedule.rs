@@ -13,7 +13,6 @@ const UNITS: [&str; 4] = ["h", "d", "w", "mo"];
 /// The shortest length of each in hours.
 const UNIT_HOURS: [u64; 4] = [1, 24, 7 * 24, 28 * 24];
 
-/// A schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     /// Its VMs. Each target has at most one schedule.
@@ -26,7 +25,6 @@ pub struct Schedule {
 
 impl Schedule {
     /// What all schedules of a VM come to: the shortest interval, and everything that one of them keeps.
-    #[must_use]
     pub fn combined(all: &[Self], vm: &Vm) -> Option<(Interval, Keep)> {
         let own = all.iter().filter(|schedule| schedule.target.includes(vm));
         own.map(|schedule| (schedule.every, schedule.keep)).reduce(Self::joined)
@@ -42,7 +40,6 @@ impl Schedule {
 /// The VMs of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleTarget {
-    /// One VM.
     Vm(VmId),
     /// All VMs that have these labels, now or later.
     Labels(Labels),
@@ -50,7 +47,6 @@ pub enum ScheduleTarget {
 
 impl ScheduleTarget {
     /// Whether the VM is one of them.
-    #[must_use]
     pub fn includes(&self, vm: &Vm) -> bool {
         match self {
             Self::Vm(id) => *id == vm.id,

@@ -5,12 +5,10 @@ use crate::{ids::TaskId, name::TemplateName};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
 
-/// See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TemplateCommand {
     /// Claims a download. The proposing node has judged that the holder of the replaced claim is dead.
     Claim {
-        /// The new claim.
         claim: Box<Claim>,
         /// The template's present claim. The command is refused if it has another one.
         replaces: Option<TaskId>,
@@ -21,7 +19,6 @@ pub enum TemplateCommand {
     Publish(Box<Publication>),
     /// Replaces the settings that operators choose.
     Configure {
-        /// The template.
         template: TemplateName,
         /// See [`TemplateSettings::keep`](super::TemplateSettings::keep).
         keep: Option<NonZeroU32>,
@@ -39,11 +36,9 @@ pub enum TemplateCommand {
 /// The result of a download.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publication {
-    /// The download.
     pub job: DownloadJob,
     /// Its claim, which ends. The command is refused if it has ended before.
     pub claim: Option<TaskId>,
-    /// The version.
     pub version: TemplateVersion,
     /// How many versions the template keeps, if this is its first.
     pub keep: Option<NonZeroU32>,

@@ -19,7 +19,6 @@ pub struct Claim {
     pub node: NodeId,
     /// When it was claimed, in log time.
     pub since: Timestamp,
-    /// What is downloaded.
     pub job: DownloadJob,
     /// Who asked for it; none if a node did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -29,9 +28,7 @@ pub struct Claim {
 /// Everything that a node needs to download and record a version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DownloadJob {
-    /// The template.
     pub template: TemplateName,
-    /// The file.
     pub file: RemoteFile,
     /// True if a password or a query was removed from the file's URL. Only a node with the request can download it.
     pub lacks_secret: bool,
@@ -46,7 +43,6 @@ pub struct DownloadJob {
 /// A published file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RemoteFile {
-    /// Its URL.
     pub url: String,
     /// The checksum that it must have.
     pub checksum: Option<Checksum>,
@@ -59,9 +55,7 @@ pub struct RemoteFile {
 pub struct RemoteHead {
     /// Its URL after redirects.
     pub url: String,
-    /// Its size.
     pub size: Option<ByteSize>,
-    /// Its validator.
     pub validator: Option<Validator>,
 }
 

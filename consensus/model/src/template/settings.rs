@@ -11,7 +11,6 @@ use std::num::NonZeroU32;
 /// The settings of a template. Since feature level 2.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TemplateSettings {
-    /// The template.
     pub template: TemplateName,
     /// Unused versions that are older than the newest this many are deleted. None keeps all.
     pub keep: Option<NonZeroU32>,
@@ -23,7 +22,6 @@ pub struct TemplateSettings {
 
 impl TemplateSettings {
     /// The settings of a template for which none are recorded.
-    #[must_use]
     pub const fn default_of(template: TemplateName) -> Self {
         Self { template, keep: None, auto_refresh: true, follows: None }
     }
@@ -41,7 +39,6 @@ impl TemplateSettings {
 /// version, so that it does not bring back a version that an operator has left or deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followed {
-    /// The upstream.
     pub upstream: Upstream,
     /// The file's SHA-256.
     pub sha256: Sha256,

@@ -24,26 +24,22 @@ pub struct GuestSystem {
 
 impl GuestSystem {
     /// What the name of a file, a directory or a template shows of the CPU.
-    #[must_use]
     pub fn cpu_in(name: &str) -> Self {
         Self { user: None, arch: arch_in(name), least_cpu: least_cpu_in(name), firmware: None }
     }
 
     /// What the name of an image's file shows.
-    #[must_use]
     pub fn of_file(name: &str) -> Self {
         let word = name.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
         Self { user: user_of(|image| word.eq_ignore_ascii_case(image)), ..Self::cpu_in(name) }
     }
 
     /// What the name of a template shows.
-    #[must_use]
     pub fn of_template(name: &str) -> Self {
         Self { user: user_of(|image| name.starts_with(image)), ..Self::cpu_in(name) }
     }
 
     /// What the URL of an image and the name of its template show. The file's name says more than the directories.
-    #[must_use]
     pub fn of_names(template: &str, url: &str) -> Self {
         let path = url.split(['?', '#']).next().unwrap_or_default();
         path.rsplit('/').map(Self::cpu_in).fold(Self::default(), Self::or).or(Self::of_template(template))
@@ -72,13 +68,11 @@ impl GuestSystem {
     }
 
     /// True if nothing is known.
-    #[must_use]
     pub fn is_unknown(&self) -> bool {
         *self == Self::default()
     }
 
     /// The names of the fields, and their values as texts.
-    #[must_use]
     pub fn fields(&self) -> [(&'static str, Option<String>); 4] {
         [
             ("user", self.user.as_ref().map(UserName::to_string)),

@@ -45,7 +45,6 @@ impl fmt::Display for Upstream {
 /// An image that can be added by its name. Name and instruction set identify an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogEntry {
-    /// Its name.
     pub name: TemplateName,
     /// Its instruction set.
     pub arch: Arch,
@@ -53,7 +52,6 @@ pub struct CatalogEntry {
     pub title: String,
     /// Where it is published.
     pub location: Location,
-    /// The system in it.
     pub system: GuestSystem,
     /// The least disk of a VM, for people who choose an image. Once it is downloaded, its true size counts.
     pub least_disk: Option<ByteSize>,

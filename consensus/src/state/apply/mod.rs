@@ -56,7 +56,6 @@ struct Work<'a> {
     view: View<'a>,
     /// The command's index in the log.
     index: i64,
-    /// Log time.
     now: Timestamp,
     /// The permissions of the command's actor.
     caller: Permissions,

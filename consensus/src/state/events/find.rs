@@ -46,7 +46,6 @@ pub struct EventQuery {
 
 impl EventQuery {
     /// All events, oldest first, at most `limit`.
-    #[must_use]
     pub fn first(limit: u32) -> Self {
         Self {
             after: None,
@@ -61,7 +60,6 @@ impl EventQuery {
     }
 
     /// The newest `limit` events.
-    #[must_use]
     pub fn last(limit: u32) -> Self {
         Self { newest: true, ..Self::first(limit) }
     }
@@ -218,7 +216,6 @@ pub(in crate::state) fn named(view: View<'_>, kind: SubjectKind, name: &str) -> 
     view.many(sql, params![name, from, to], |row| Cells::of("events", row).parsed())
 }
 
-/// The newest event.
 pub(in crate::state) fn newest(view: View<'_>) -> Result<Option<EventPosition>, ReadError> {
     view.one("SELECT place FROM events ORDER BY place DESC LIMIT 1", [], |row| {
         Ok(position(Cells::of("events", row).plain()?))

@@ -52,11 +52,8 @@ fn position(number: i64) -> EventPosition {
 pub enum SubjectKey {
     /// The cluster as a whole.
     Cluster,
-    /// A node.
     Node(NodeId),
-    /// A VM.
     Vm(VmId),
-    /// A template.
     Template(TemplateName),
     /// A join or API token.
     Token(TokenId),

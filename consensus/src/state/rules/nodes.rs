@@ -28,7 +28,6 @@ pub(in crate::state) enum Join {
     New(Ipv4Net),
 }
 
-/// The node with this id.
 pub(in crate::state) fn find(view: View<'_>, id: NodeId) -> Result<Node, RuleError> {
     view.node(id)?.ok_or_else(|| Reject::NoSuchNode(id).into())
 }

@@ -24,7 +24,6 @@ pub(in crate::state) struct Edit {
     pub(in crate::state) after: Vm,
 }
 
-/// The VM with this id.
 pub(in crate::state) fn find(view: View<'_>, id: VmId) -> Result<Vm, RuleError> {
     view.vm(id)?.ok_or_else(|| Reject::NoSuchVm(id).into())
 }

@@ -28,7 +28,6 @@ impl View<'_> {
         Ok(named::one(*self, "")?.unwrap_or_default())
     }
 
-    /// One target.
     pub fn backup_target(&self, name: &TargetName) -> Result<Option<Target>, ReadError> {
         named::one(*self, name.as_str())
     }
@@ -58,7 +57,6 @@ impl View<'_> {
         self.backups_where("SELECT record FROM backups WHERE guest = ?1", [backup::key(guest)])
     }
 
-    /// One backup.
     pub fn backup(&self, id: Sha256) -> Result<Option<Backup>, ReadError> {
         Ok(self.backups_where("SELECT record FROM backups WHERE id = ?1", [id.0])?.pop())
     }

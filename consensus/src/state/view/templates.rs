@@ -35,7 +35,6 @@ impl View<'_> {
         self.many(&sql, [name.as_str()], template::read)
     }
 
-    /// One version of a template.
     pub fn template_version(&self, name: &TemplateName, version: Blake3) -> Result<Option<TemplateVersion>, ReadError> {
         let sql = format!("SELECT {} FROM template_versions WHERE template = ?1 AND version = ?2", template::COLUMNS);
         self.one(&sql, params![name.as_str(), version.0], template::read)

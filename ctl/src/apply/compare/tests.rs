@@ -5,7 +5,6 @@ use crate::{apply::read, views::vm::tests::vm};
 use expect_test::{Expect, expect};
 use waifud_model::cloud_init::Imds;
 
-/// A VM document with these lines.
 pub(crate) fn document(lines: &str) -> VmDocument {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.yaml");

@@ -25,7 +25,6 @@ pub(crate) struct Fault {
     pub(crate) file: String,
     /// The line, if the error has one.
     pub(crate) line: Option<usize>,
-    /// The message.
     pub(crate) what: String,
 }
 

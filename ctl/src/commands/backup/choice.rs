@@ -14,7 +14,6 @@ use waifud_model::name::{NameError, VmName};
 const ID_MIN: usize = 6;
 const LATEST: &str = "latest";
 
-/// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Choice {
     /// A VM, or without `when` perhaps an id.

@@ -15,7 +15,6 @@ use waifud_api::{
 };
 use waifud_model::name::{NodeName, PoolName, VmName};
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The backup: VM for its newest one; VM@WHEN with a time, an age such as 2d, or an id; or an id alone

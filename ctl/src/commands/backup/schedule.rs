@@ -12,7 +12,6 @@ use waifud_model::{
     storage::{Interval, Keep},
 };
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("rule").args(["every", "off", "now"]).multiple(true))]
 pub(crate) struct Args {

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 use waifud_api::backup::{BackupTargetSet, RecoverySheet, SheetError};
 use waifud_model::{name::TargetName, size::ByteSize};
 
-/// See the module.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Add a target and print its recovery sheet, or change how a target is reached

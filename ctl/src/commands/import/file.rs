@@ -30,7 +30,6 @@ use waifud_model::{
     size::ByteSize,
 };
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Args {

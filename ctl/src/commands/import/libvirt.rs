@@ -14,7 +14,6 @@ use waifud_api::{
 use waifud_common::nearest::nearest;
 use waifud_model::name::{NodeName, VmName};
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
   waifuctl import libvirt

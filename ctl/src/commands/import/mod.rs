@@ -6,7 +6,6 @@ mod libvirt;
 use crate::{context::Context, exit::Failure};
 use std::path::PathBuf;
 
-/// See the module.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
 #[command(before_help = "Examples:

@@ -31,7 +31,6 @@ const READY: &str = "ready";
 
 /// A request, in short: `POST /api/v1/vms`.
 pub(crate) type Line = String;
-/// An answer.
 pub(crate) type Reply = Response<Full<Bytes>>;
 
 /// The function that answers a request with this head and body.
@@ -250,7 +249,6 @@ pub(crate) fn refuse(code: ProblemCode) -> Reply {
     problem(&Problem::new(code, "because"))
 }
 
-/// A VM in this state.
 pub(crate) fn vm(name: &str, state: &str) -> Value {
     json!({
         "id": "ec270707-0707-4707-8707-070707070707", "name": name, "node": "n2",

@@ -8,15 +8,11 @@ use waifud_model::ids::NodeId;
 
 impl Peers {
     /// Stores members' addresses in `file`, so that they survive a restart.
-    ///
-    /// # Errors
-    /// If the file exists but cannot be read.
     pub fn remember_addresses(&self, file: PathBuf) -> io::Result<()> {
         self.inner.links.book.keep_in(file)
     }
 
     /// The current addresses of members, as this node finds out.
-    #[must_use]
     pub fn observed_addresses(&self) -> watch::Receiver<Arc<ObservedAddresses>> {
         self.inner.links.observed_addresses.subscribe()
     }

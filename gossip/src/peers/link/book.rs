@@ -4,6 +4,7 @@
 //! dial, most likely ones first. No address is trusted: the peer must always prove the member's key. The book is kept
 //! on disk, because a cluster whose nodes all moved while they were off has no other way to find them.
 
+use waifud_common::mutex::lock;
 use crate::table::{Peer, PeerTable};
 use std::{
     collections::BTreeMap,
@@ -33,7 +34,7 @@ struct Book {
 
 impl AddressBook {
     fn lock(&self) -> MutexGuard<'_, Book> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Loads the book from `file` and saves it there from now on. Lines that cannot be parsed are skipped, because

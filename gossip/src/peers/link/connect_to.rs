@@ -31,15 +31,12 @@ pub enum ConnectError {
     /// There is no answer.
     #[error("no node answers at {addr}: {why}. Is waifud running there, and is UDP port {} open?", addr.port())]
     Silent {
-        /// The address.
         addr: SocketAddr,
-        /// The error.
         why: String,
     },
     /// Something other than a member answers.
     #[error("what answers at {addr} is no other member of this cluster: {why}")]
     NotAMember {
-        /// The address.
         addr: SocketAddr,
         /// How this was detected.
         why: String,

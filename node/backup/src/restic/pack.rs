@@ -31,7 +31,6 @@ const INDEX_EVERY: Duration = Duration::from_mins(2);
 pub(crate) struct Added {
     pub(crate) data_blobs: u64,
     pub(crate) tree_blobs: u64,
-    /// Before compression.
     pub(crate) content: u64,
     /// The size of the new packs.
     pub(crate) packed: u64,

@@ -62,7 +62,6 @@ const MIME_WITHIN: usize = 4096;
 
 impl Kind {
     /// The kind that the guest recognises in `bytes`.
-    #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         if bytes.starts_with(&[0x1f, 0x8b]) {
             return Self::Gzip;

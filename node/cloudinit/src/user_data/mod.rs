@@ -135,7 +135,6 @@ pub enum CheckError {
 
 impl CheckError {
     /// The line of the error, from 1; none if it is about the whole text.
-    #[must_use]
     pub const fn line(&self) -> Option<usize> {
         match self {
             Self::Empty | Self::TooLarge { .. } => None,
@@ -151,7 +150,6 @@ impl CheckError {
     }
 
     /// The column of the error, from 1, if it is known.
-    #[must_use]
     pub const fn column(&self) -> Option<usize> {
         match self {
             Self::Yaml { column, .. } | Self::Unloadable { column, .. } | Self::Json { column, .. } => Some(*column),

@@ -33,7 +33,6 @@ const DEDENTED: usize = 100;
 /// quoted line has no meaning.
 const MARGIN: usize = 2 * DEPTH;
 
-/// Reads a document.
 pub(super) fn parse(text: &str) -> Result<Document, CheckError> {
     characters::check_printable(text)?;
     let mut moved = Cow::Borrowed(text);
@@ -77,7 +76,6 @@ enum Stop {
     Dedented { line: usize },
     /// The text ends inside quotes.
     Unclosed { line: usize },
-    /// Anything else.
     Fault(CheckError),
 }
 

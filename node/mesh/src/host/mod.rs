@@ -28,7 +28,6 @@ pub enum HostError {
     /// The kernel returned an error.
     #[error("cannot {what}: {reason}")]
     Refused {
-        /// The operation.
         what: String,
         /// The error of the kernel.
         reason: String,
@@ -44,7 +43,6 @@ pub enum HostError {
     Sysctl {
         /// The name of the sysctl.
         name: String,
-        /// The cause.
         #[source]
         source: io::Error,
     },

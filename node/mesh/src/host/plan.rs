@@ -38,7 +38,6 @@ pub const CLUSTER_PREFERENCE: u32 = 5200;
 pub struct Routing {
     /// The mesh's interface.
     pub interface: String,
-    /// Its MTU.
     pub mtu: u16,
     /// The bridge of this node's guests.
     pub bridge: String,
@@ -67,7 +66,6 @@ pub struct Rule {
 /// A route in our table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
-    /// The destination.
     pub to: Ipv4Net,
     /// The way there.
     pub by: RouteTarget,
@@ -87,9 +85,7 @@ pub enum RouteTarget {
 /// One change. Each may be repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Add a rule.
     AddRule(Rule),
-    /// Remove a rule.
     RemoveRule(Rule),
     /// Add a route, or replace the one to the same network.
     SetRoute(Route),
@@ -130,7 +126,6 @@ impl std::fmt::Display for Route {
 }
 
 /// The rules that `routing` needs.
-#[must_use]
 pub fn rules(routing: &Routing) -> Vec<Rule> {
     vec![
         Rule { preference: METADATA_PREFERENCE, from_interface: Some(routing.bridge.clone()), to: metadata_network() },
@@ -139,7 +134,6 @@ pub fn rules(routing: &Routing) -> Vec<Rule> {
 }
 
 /// The routes that `routing` needs, one for each network. Local guests take precedence over networks behind the mesh.
-#[must_use]
 pub fn routes(routing: &Routing) -> Vec<Route> {
     let metadata = Route { to: metadata_network(), by: RouteTarget::Mesh(None) };
     let local = routing.local.iter().map(|to| Route { to: to.trunc(), by: RouteTarget::Throw });
@@ -155,7 +149,6 @@ pub fn routes(routing: &Routing) -> Vec<Route> {
 
 /// The steps from our existing rules and routes to the wanted ones. Routes are added before the rules that lead to
 /// them, and removed after them.
-#[must_use]
 pub fn plan(rules: &[Rule], routes: &[Route], rules_seen: &[Rule], routes_seen: &[Route]) -> Vec<Step> {
     let mut steps = Vec::new();
     steps.extend(routes.iter().filter(|route| !routes_seen.contains(route)).cloned().map(Step::SetRoute));

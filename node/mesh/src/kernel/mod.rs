@@ -9,6 +9,7 @@ mod plan;
 mod service;
 mod wire;
 
+use waifud_common::mutex::lock;
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -90,7 +91,7 @@ impl Mesh for KernelMesh {
 
     async fn apply(&self, config: &MeshConfig) -> Result<(), MeshError> {
         config.check()?;
-        let before = self.applied.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let before = lock(&self.applied).clone();
         let mut wire = WireguardNetlink::open()?;
         let device = wire.device(&self.name).await?;
         let mut wanted = config.peers.clone();
@@ -107,14 +108,14 @@ impl Mesh for KernelMesh {
         }
         wire.change(&self.name, &plan::plan(&wanted, &device.peers, &before)).await?;
         self.service.host_is(host_end(config));
-        *self.applied.lock().unwrap_or_else(PoisonError::into_inner) = config.peers.clone();
+        *lock(&self.applied) = config.peers.clone();
         Ok(())
     }
 
     async fn status(&self) -> Result<Vec<PeerStatus>, MeshError> {
         let device = WireguardNetlink::open()?.device(&self.name).await?;
         let mut seen: HashMap<_, _> = device.peers.into_iter().map(|peer| (peer.config.public_key, peer)).collect();
-        let applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        let applied = lock(&self.applied);
         Ok(applied.iter().filter_map(|peer| seen.remove(&peer.public_key)).map(|peer| peer.status()).collect())
     }
 

@@ -4,6 +4,7 @@
 //! channel; replies take the opposite way. Messages are passed between the ends by function calls, so no packet can
 //! leave the machine, and a flood of handshakes from outside cannot affect this tunnel.
 
+use waifud_common::mutex::lock;
 use std::sync::{Mutex, PoisonError};
 
 use boringtun::noise::{Tunn, TunnResult};
@@ -23,7 +24,6 @@ const MESSAGES_AT_ONCE: usize = 300;
 enum End {
     /// The interface's end.
     Host,
-    /// The service's end.
     Service,
 }
 
@@ -70,7 +70,7 @@ impl MetadataPeer {
     /// Passes a packet for the metadata address to the service. If there is no room, the packet is dropped, and its
     /// sender has to retransmit.
     pub(super) fn pass_to_service(&self, packet: &[u8]) {
-        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ends = lock(&self.ends);
         ends.send(End::Host, packet, &mut |end, packet| {
             if end == End::Service {
                 match self.to_service.try_send(Bytes::copy_from_slice(packet)) {
@@ -88,7 +88,7 @@ impl MetadataPeer {
             tracing::debug!("dropped a packet of the metadata service with a wrong source");
             return;
         }
-        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ends = lock(&self.ends);
         ends.send(End::Service, packet, &mut |end, packet| {
             if end == End::Host {
                 deliver(packet);
@@ -98,7 +98,7 @@ impl MetadataPeer {
 
     /// Must be called every 250 ms, to renew the keys.
     pub(super) fn tick(&self) {
-        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ends = lock(&self.ends);
         for end in [End::Host, End::Service] {
             let ends = &mut *ends;
             let tunn = match end {

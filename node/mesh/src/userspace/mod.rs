@@ -19,6 +19,7 @@ mod table;
 mod tun;
 mod udp;
 
+use waifud_common::mutex::lock;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -156,13 +157,12 @@ impl UserspaceMesh {
     }
 
     /// The UDP port in use: the configured one, or what the kernel chose for 0. `None` once the mesh is stopped.
-    #[must_use]
     pub fn port(&self) -> Option<u16> {
         self.with(|running| running.port).ok()
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Running) -> T) -> Result<T, MeshError> {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = lock(&self.running);
         let why = || self.ended.borrow().clone().unwrap_or_else(|| "as requested".to_owned());
         running.as_mut().map(work).ok_or_else(|| MeshError::Stopped(why()))
     }
@@ -198,8 +198,8 @@ impl Mesh for UserspaceMesh {
 
     async fn stop(&self) {
         self.stop.cancel();
-        self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
+        lock(&self.running).take();
+        let threads = std::mem::take(&mut *lock(&self.threads));
         for thread in threads {
             // An error also means that the thread has ended.
             let _ = thread.await;

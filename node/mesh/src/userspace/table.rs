@@ -3,6 +3,7 @@
 //! The next table is computed from the current one and the new configuration. Peers that remain keep their [`Peer`]
 //! with its sessions; new peers are returned in a list. Nothing here sends packets.
 
+use waifud_common::mutex::lock;
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -50,7 +51,7 @@ pub(super) struct Session {
 impl Peer {
     pub(super) fn lock(&self) -> MutexGuard<'_, Session> {
         // A panic in boringtun concerns one packet; the next handshake checks the state that it left.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     pub(super) fn status(&self) -> PeerStatus {

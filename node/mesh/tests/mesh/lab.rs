@@ -317,7 +317,6 @@ pub fn is_root() -> bool {
     nix::unistd::geteuid().is_root()
 }
 
-/// The status of one peer.
 pub fn status_of(mesh: &Arc<UserspaceMesh>, peer: &Host) -> waifud_mesh::PeerStatus {
     let mesh = Arc::clone(mesh);
     let key = peer.key.public();

@@ -29,7 +29,6 @@ pub(super) const FIELDS: [&str; 8] = ["vm", "ip", "generation", "instance", "exp
 /// The cloud-config of one VM, as rendered by its owner.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The VM.
     pub vm: VmId,
     /// The VM's IP address.
     pub ip: Ipv4Addr,

@@ -10,6 +10,7 @@
 //! If the server rejects a command (it is full, read-only, or denies access), it still works, so the breaker stays
 //! closed.
 
+use waifud_common::mutex::lock;
 use redis::{
     AsyncConnectionConfig, Client, ErrorKind, FromRedisValue, Pipeline, RedisError, aio::MultiplexedConnection,
 };
@@ -52,7 +53,7 @@ impl Link {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Checks whether a call is allowed now. While the breaker is open, one call in each pause is allowed.

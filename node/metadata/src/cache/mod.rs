@@ -29,7 +29,6 @@ pub use writer::QueueFull;
 /// after some seconds.
 pub const READ_WITHIN: Duration = Duration::from_millis(250);
 
-/// The settings of the cache.
 #[derive(Clone)]
 pub struct CacheSettings {
     /// `redis://`, `rediss://` (TLS) or `redis+unix://`, with user, password and database as in Redis clients.
@@ -169,9 +168,6 @@ impl Cache {
     ///
     /// After a VM is deleted, its address may be assigned to another VM, and the cache may be out of date. Before any
     /// of this is shown to a guest, compare the entry's VM with the one that has the address on this node.
-    ///
-    /// # Errors
-    /// As [`Self::get_by_vm`].
     pub async fn get_by_ip(&self, ip: Ipv4Addr) -> Result<Option<Entry>, CacheError> {
         let deadline = Instant::now() + READ_WITHIN;
         self.link.admit(Instant::now())?;

@@ -3,6 +3,7 @@
 //!
 //! A failed write stays in the queue until it succeeds or is replaced by a newer one. Callers never wait for it.
 
+use waifud_common::mutex::lock;
 use super::{
     entry::{Entry, FIELDS, Seal},
     link::{CallError, Link},
@@ -67,7 +68,7 @@ struct Waiting {
 
 impl Queue {
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiting)
     }
 
     pub(super) fn push(&self, vm: VmId, change: Change) -> Result<(), QueueFull> {

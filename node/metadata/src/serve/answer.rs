@@ -57,7 +57,6 @@ impl std::fmt::Debug for Service {
 
 impl Service {
     /// Serves these guests, with the limit `rate` for each.
-    #[must_use]
     pub fn new(guests: Arc<dyn Guests>, tokens: Tokens, rate: Rate) -> Self {
         let limiter = |rate| Arc::new(Limiter::new(rate));
         Self { guests, tokens, requests: limiter(rate), reports: limiter(phone_home::RATE) }

@@ -37,7 +37,6 @@ impl std::fmt::Debug for Tokens {
 impl Tokens {
     /// Tokens are valid as long as the secret stays the same. Anyone who knows the secret can create tokens for any
     /// VM of this node, so it should be specific to this node and have 256 bits of randomness.
-    #[must_use]
     pub fn new(secret: &[u8]) -> Self {
         Self { key: blake3::derive_key(CONTEXT, secret) }
     }

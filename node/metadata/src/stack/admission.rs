@@ -52,7 +52,6 @@ struct Count {
 /// The decision about a SYN.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Opening {
-    /// Accept it.
     Take,
     /// Accept it, after dropping this half-open connection.
     Instead(SocketAddrV4),
@@ -67,7 +66,6 @@ pub(super) enum Establishing {
     Take,
     /// Hand it over, after resetting a connection of this source.
     InsteadOfOneOf(Ipv4Addr),
-    /// Reset it.
     Refuse,
 }
 

@@ -3,6 +3,7 @@
 //! The stream (which reads and writes the socket's buffers) and the driver (which moves its packets) share the
 //! socket; each holds the lock only while it copies data, and never across an await.
 
+use waifud_common::mutex::lock;
 use smoltcp::{
     iface::{SocketHandle, SocketSet},
     socket::tcp,
@@ -76,7 +77,7 @@ impl Connection {
 
     /// Locks the socket. The lock ignores poisoning: if a packet makes smoltcp panic, the driver aborts that socket.
     pub(super) fn lock(&self) -> MutexGuard<'_, Socket> {
-        self.socket.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.socket)
     }
 
     pub(super) fn release(&self) {
@@ -101,7 +102,7 @@ impl Notifier {
     /// Queues this connection.
     pub(super) fn notify(&self, connection: &Connection) {
         if !connection.queued.swap(true, Ordering::AcqRel) {
-            self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push(connection.peer);
+            lock(&self.waiting).push(connection.peer);
             self.changed.notify_one();
         }
     }
@@ -119,6 +120,6 @@ impl Notifier {
 
     /// Moves the queued connections to `into`, which must be empty.
     pub(super) fn take(&self, into: &mut Vec<SocketAddrV4>) {
-        std::mem::swap(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner), into);
+        std::mem::swap(&mut *lock(&self.waiting), into);
     }
 }

@@ -48,7 +48,6 @@ impl Stack {
     ///
     /// The task ends when `rx` or `tx` is closed, or when the listener and all its streams are dropped. Open
     /// connections then fail; a new stack does not know them and replies with RST.
-    #[must_use]
     pub fn start<P>(rx: mpsc::Receiver<P>, tx: mpsc::Sender<P>, local: SocketAddrV4, limits: Limits) -> Listener
     where
         P: AsRef<[u8]> + From<Vec<u8>> + Send + 'static,

@@ -107,9 +107,6 @@ impl Restore {
     }
 
     /// Makes this machine the only voter of the restored cluster, at `address`. Returns where its previous state is kept.
-    ///
-    /// # Errors
-    /// If it fails.
     pub async fn carry_out(self, address: SocketAddr, is_drill: bool) -> Result<Option<PathBuf>, RecoverError> {
         let cluster = &self.cluster;
         begin(self.unsealed.path(), &self.identity, self.first_commands(address)).await?;
@@ -153,9 +150,6 @@ impl Restore {
 }
 
 /// Lets a machine that replaces `node` use its empty default pool, which would count as not mounted. Returns whether it was empty.
-///
-/// # Errors
-/// If the pool cannot be used.
 pub async fn replace_default_pool(config: &Config, node: &Node) -> Result<bool, VolumeError> {
     let Some(record) = node.pools.get(&PoolName::default()) else { return Ok(false) };
     Pools::open(&Layout::new(&config.node.data_dir).volumes(), None)?.replace_lost(&record.id).await

@@ -25,7 +25,6 @@ use waifud_web::ports::{AgentError as PortError, GuestAgents, NewFile};
 /// How long an answer about an agent is used again. An agent that hangs must not be asked for every viewer of its VM.
 const FRESH: Duration = Duration::from_secs(15);
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeAgents(Arc<Shared>);
 

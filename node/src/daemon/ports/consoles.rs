@@ -8,7 +8,6 @@ use waifud_api::console::LogsQuery;
 use waifud_model::ids::VmId;
 use waifud_web::ports::{Attached, ConsoleError, Consoles as Port, Line, Log, Viewer};
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GuestConsoles(Arc<OnceLock<Consoles>>);
 

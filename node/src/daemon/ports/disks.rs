@@ -28,7 +28,6 @@ use waifud_web::ports::{Disks, DisksError};
 /// How often to check for deleted VMs whose disks are due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeDisks {
     pub(crate) unused_disks: UnusedDisks,

@@ -85,7 +85,6 @@ impl GossipObserver {
     }
 
     /// Follows `gossip` until `stop`. Must be called inside a runtime.
-    #[must_use]
     pub(crate) fn start(gossip: &Gossip, history: History, stop: CancellationToken) -> Self {
         let (sender, observed) = watch::channel(Arc::default());
         // First completes what a node that was away for long knows about the others.

@@ -65,7 +65,6 @@ pub struct ReplicaIntent {
 impl ReplicaIntent {
     /// For node `me`, from its replica, with power commands accepted without quorum applied. `mtu` is the largest packet of its guests, in
     /// bytes. Must be called inside a runtime.
-    #[must_use]
     pub fn new(me: NodeId, consensus: Handle, mtu: u16, overrides: Arc<Overrides>) -> Self {
         let (sender, changed) = watch::channel(0);
         tokio::spawn(pass_on(consensus.applied(), overrides.changed(), sender));

@@ -22,7 +22,6 @@ use waifud_storage::volumes::DiskFile;
 const SHOWN: usize = 10;
 const ADOPT: &str = "waifuctl adopt";
 
-/// See the module.
 #[derive(Debug, Clone)]
 pub(crate) struct UnusedDisks {
     pub(crate) me: NodeId,

@@ -62,9 +62,7 @@ pub enum RunError {
     /// A file in the data directory cannot be read.
     #[error("{path} cannot be read")]
     Read {
-        /// Which.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// This machine cannot be examined, or does not support what the configuration requires.

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct NetworkProbe(pub(super) Arc<LibvirtNetwork>);
 

@@ -15,7 +15,6 @@ use waifud_model::{ids::VmId, observed::VmUsage, time::Timestamp};
 
 const KEPT_FOR: Duration = Duration::from_hours(1);
 
-/// See the module.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct History(Arc<Mutex<HashMap<VmId, Guest>>>);
 

@@ -32,9 +32,6 @@ struct Cpu {
 
 impl Agent<'_> {
     /// How many CPUs the guest uses.
-    ///
-    /// # Errors
-    /// See [`AgentError`].
     pub async fn online_cpus(self) -> Result<u32, AgentError> {
         self.cpus().await.map(|cpus| online(&cpus))
     }

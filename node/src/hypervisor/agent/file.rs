@@ -121,9 +121,6 @@ impl Agent<'_> {
 }
 
 /// Reads a file in a guest.
-///
-/// # Errors
-/// See [`AgentError`].
 pub async fn read_file(
     hypervisor: Arc<dyn Hypervisor>,
     vm: VmId,

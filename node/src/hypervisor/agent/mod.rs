@@ -103,7 +103,6 @@ struct CommandInfo {
 
 impl<'a> Agent<'a> {
     /// The agent of this VM's guest.
-    #[must_use]
     pub const fn new(hypervisor: &'a dyn Hypervisor, vm: VmId) -> Self {
         Self { hypervisor, vm, patience: Duration::ZERO }
     }
@@ -114,9 +113,6 @@ impl<'a> Agent<'a> {
     }
 
     /// What the agent says about itself.
-    ///
-    /// # Errors
-    /// See [`AgentError`].
     pub async fn info(self) -> Result<AgentInfo, AgentError> {
         let Info { version, supported_commands } = self.ask("guest-info", json!({})).await?;
         let blocked = supported_commands.into_iter().filter(|command| !command.enabled);
@@ -124,17 +120,11 @@ impl<'a> Agent<'a> {
     }
 
     /// Makes the guest's file systems consistent, and blocks writes to them. Returns their number.
-    ///
-    /// # Errors
-    /// See [`AgentError`].
     pub async fn freeze(self) -> Result<u32, AgentError> {
         self.ask("guest-fsfreeze-freeze", json!({})).await
     }
 
     /// Lets the guest write again.
-    ///
-    /// # Errors
-    /// See [`AgentError`].
     pub async fn thaw(self) -> Result<u32, AgentError> {
         self.ask("guest-fsfreeze-thaw", json!({})).await
     }

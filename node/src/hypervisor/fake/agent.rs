@@ -22,7 +22,6 @@ use waifud_model::ids::VmId;
 #[derive(Debug, Default)]
 pub(super) struct Agents(BTreeMap<VmId, Arc<Mutex<FakeAgent>>>);
 
-/// An agent.
 #[derive(Debug, Default)]
 struct FakeAgent {
     blocks: BTreeSet<String>,

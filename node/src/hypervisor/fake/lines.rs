@@ -30,13 +30,11 @@ impl Lines {
 impl FakeHypervisor {
     /// Takes the guest's end of its serial port, if the port was opened since the last call. It is closed when the
     /// guest stops, unless a test has taken it; then the test has to drop it.
-    #[must_use]
     pub fn take_console(&self, vm: VmId) -> Option<DuplexStream> {
         lock(&self.world).lines.consoles.remove(&vm)
     }
 
     /// Takes the guest's end of its screen, like [`Self::take_console`].
-    #[must_use]
     pub fn take_screen(&self, vm: VmId) -> Option<DuplexStream> {
         lock(&self.world).lines.screens.remove(&vm)
     }

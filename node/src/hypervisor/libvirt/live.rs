@@ -249,7 +249,6 @@ impl Description {
         model.and_then(|model| model.kind.parse().ok()).unwrap_or_default()
     }
 
-    /// The disk in a slot.
     pub(super) fn disk(&self, slot: Option<u8>) -> Option<&DiskDevice> {
         self.disks().into_iter().find(|(place, _)| *place == slot).map(|(_, disk)| disk)
     }

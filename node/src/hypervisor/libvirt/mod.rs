@@ -91,7 +91,6 @@ pub struct LibvirtConfig {
 
 impl LibvirtConfig {
     /// The system's libvirt, with the default deadlines.
-    #[must_use]
     pub fn system(cluster: ClusterId) -> Self {
         Self {
             uri: "qemu:///system".to_owned(),

@@ -50,7 +50,6 @@ const fn prefix(bus: DiskBus) -> &'static str {
 }
 
 /// The slot of the disk with this libvirt name, which is none for the root disk. None if waifud gives no such name.
-#[must_use]
 pub(crate) fn disk_place(bus: DiskBus, target: &str) -> Option<Option<u8>> {
     match target.strip_prefix(prefix(bus))?.as_bytes() {
         b"a" => Some(None),
@@ -96,12 +95,10 @@ pub(super) struct DiskXml<'a> {
 }
 
 impl<'a> DiskXml<'a> {
-    /// The root disk.
     pub(super) fn root(vm: VmId, disk: &'a Disk, bus: DiskBus) -> Result<Self, HypervisorError> {
         Self::new(vm, "the disk", disk, (bus, 'a'), None)
     }
 
-    /// A data disk.
     pub(super) fn data(vm: VmId, extra: &'a ExtraDisk, bus: DiskBus) -> Result<Self, HypervisorError> {
         let field = "the place of a data disk";
         let why = "is past the last";

@@ -2,6 +2,7 @@
 //!
 //! In: the address of a new connection. Out: a [`Place`], which the connection holds until it ends, or nothing.
 
+use waifud_common::mutex::lock;
 use std::{
     collections::HashMap,
     net::{IpAddr, Ipv6Addr},
@@ -11,9 +12,7 @@ use std::{
 /// How many connections may be open.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
-    /// In all.
     pub(super) all: usize,
-    /// From one address.
     pub(super) address: usize,
 }
 
@@ -38,7 +37,7 @@ impl Admission {
     /// The place of a new connection from `address`. None if there are too many connections.
     pub(super) fn admit(&self, address: IpAddr) -> Option<Place> {
         let address = counted(address);
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.open);
         let same = open.by_address.get(&address).copied().unwrap_or(0);
         if open.all >= self.limits.all || same >= self.limits.address {
             tracing::debug!(%address, all = open.all, same, "a connection was closed, because there are too many");
@@ -67,7 +66,7 @@ pub(super) struct Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.open);
         open.all -= 1;
         match open.by_address.get_mut(&self.address) {
             Some(count) if *count > 1 => *count -= 1,

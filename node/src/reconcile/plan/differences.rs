@@ -116,7 +116,6 @@ fn has_idle_balloon(vm: &Vm, seen: &Observed, live: &Live, recent: &Recent) -> b
 }
 
 /// All differences between the running guest and its record.
-#[must_use]
 pub fn differences(vm: &Vm, seen: &Observed, live: &Live) -> Vec<Difference> {
     let mut found = Found(Vec::new());
     cpus(vm, live, &mut found);

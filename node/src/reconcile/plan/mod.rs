@@ -49,7 +49,6 @@ use waifud_storage::volumes::{DataVolume, Disks};
 /// What exists of a VM on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Observed {
-    /// Its domain.
     pub domain: Option<Domain>,
     /// The values of `disk_life` whose root disks exist here.
     pub roots: BTreeSet<u32>,
@@ -72,7 +71,6 @@ pub struct Observed {
 
 impl Observed {
     /// True if the VM has no domain and no disks here. A reservation may remain: it does no harm.
-    #[must_use]
     pub fn is_nothing(&self) -> bool {
         self.domain.is_none() && !self.has_volumes()
     }
@@ -182,14 +180,12 @@ impl Plan {
     }
 
     /// The kinds of pending changes, in the short form that is sent to the other nodes.
-    #[must_use]
     pub fn waits(&self) -> Waits {
         self.pending.iter().map(|pending| pending.waiting).collect()
     }
 }
 
 /// Plans the steps for a VM. `desired` is none only if the cluster has confirmed that the VM is deleted.
-#[must_use]
 pub fn plan(desired: Option<&Vm>, seen: &Observed, recent: &Recent, timeouts: &GuestTimeouts) -> Plan {
     let Some(vm) = desired else { return remove(seen, false) };
     if vm.phase == Phase::Deleting {

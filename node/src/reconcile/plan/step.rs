@@ -25,7 +25,6 @@ pub enum Step {
     SaveReplaced,
     /// Remove the root disks of earlier lives.
     RemoveOldRoots,
-    /// Reserve the address.
     ReserveAddress,
     /// Define the domain, or update its definition.
     DefineDomain,
@@ -52,7 +51,6 @@ pub enum Step {
     HandOver,
     /// Remove all disks of the VM.
     RemoveVolumes,
-    /// Release the address.
     ReleaseAddress,
     /// Report that nothing of the VM is left.
     ConfirmGone,
@@ -60,7 +58,6 @@ pub enum Step {
 
 impl Step {
     /// True if it cannot run beside a merge or move. Each start of a guest is preceded by such a step.
-    #[must_use]
     pub const fn needs_disks(&self) -> bool {
         matches!(
             self,
@@ -120,7 +117,6 @@ pub enum Hold {
     Reported,
     /// The domain has a later generation than the record: this replica is behind.
     Behind {
-        /// The domain's generation.
         domain: Generation,
     },
     /// Another tool moved the guest to another host, where it may be running.
@@ -143,7 +139,6 @@ const MOUNTED_AGAIN: Duration = Duration::from_secs(10);
 
 impl Hold {
     /// When to check again if no event arrives before.
-    #[must_use]
     pub const fn look_again(&self) -> Option<Duration> {
         match self {
             Self::Asked(after)

@@ -8,7 +8,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// What may be downloaded from.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AddressPolicy {
-    /// Everything.
     pub allow_private: bool,
     /// These too: a host's name, `.example.org` for all hosts below it, an address, or a network.
     pub allowed_hosts: Vec<String>,

@@ -67,7 +67,6 @@ pub struct Files<'a> {
 /// Why a process has more rights than it needs.
 #[derive(Debug, thiserror::Error)]
 pub enum Unconfined {
-    /// There is no Landlock.
     #[error("this kernel has no Landlock, or it is switched off")]
     NoLandlock,
     /// Landlock returned an error.

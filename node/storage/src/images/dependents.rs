@@ -37,7 +37,6 @@ enum Base {
 
 impl Dependents {
     /// Examines every file below `volumes`, and `named`, which may lie anywhere.
-    #[must_use]
     pub fn find(volumes: &Path, named: impl IntoIterator<Item = PathBuf>) -> Self {
         let mut found = Self::default();
         let mut files = Vec::new();
@@ -63,7 +62,6 @@ impl Dependents {
     }
 
     /// Does a disk stand on `version`, or could it?
-    #[must_use]
     pub fn may_need(&self, version: Blake3) -> bool {
         !self.unread.is_empty() || self.disks.contains_key(&version)
     }

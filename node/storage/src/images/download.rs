@@ -44,7 +44,6 @@ const TEXT_MAX: ByteSize = ByteSize::mib(4);
 /// What may be downloaded, and how long it may take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DownloadSettings {
-    /// From where.
     pub addresses: AddressPolicy,
     /// How long the server may take to accept the connection, to begin its answer, and between two blocks of it.
     pub timeout: Duration,
@@ -77,7 +76,6 @@ impl Body {
     }
 }
 
-/// Downloads.
 #[derive(Debug)]
 pub struct Downloader {
     settings: DownloadSettings,

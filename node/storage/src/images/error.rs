@@ -15,13 +15,11 @@ pub enum ImageError {
     Checksum {
         /// What was promised.
         expected: Box<Checksum>,
-        /// What came.
         found: Box<Checksum>,
     },
     /// More bytes than are taken.
     #[error("the file has more than {max}, the most that is taken ([images] max_size)")]
     TooLarge {
-        /// The limit.
         max: ByteSize,
     },
     /// The disk is full, or would be.
@@ -37,7 +35,6 @@ pub enum ImageError {
     /// Whoever sent the bytes stopped before the end.
     #[error("the upload broke off")]
     Upload {
-        /// Why.
         source: io::Error,
     },
     /// It could not be downloaded.
@@ -49,7 +46,6 @@ pub enum ImageError {
     /// What the disk gave back is not what was written to it.
     #[error("{path} does not read back as what was written ({expected}); the disk may be failing", path = path.display())]
     Misread {
-        /// The file.
         path: PathBuf,
         /// The digest of what was written.
         expected: Blake3,
@@ -57,7 +53,6 @@ pub enum ImageError {
     /// The image is here, with bytes that are not its own.
     #[error("{path} is damaged and could not be repaired from another node", path = path.display())]
     Damaged {
-        /// The file.
         path: PathBuf,
         /// Why there is no good copy.
         source: Box<Self>,
@@ -70,9 +65,7 @@ pub enum ImageError {
     Io {
         /// What was tried: "create", "rename", "read".
         doing: &'static str,
-        /// On what.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
 }

@@ -41,7 +41,6 @@ const WINDOW: usize = 24;
 pub struct Patience {
     /// For a connection to a node.
     pub open: Duration,
-    /// For one part.
     pub part: Duration,
 }
 
@@ -94,7 +93,6 @@ pub enum FetchError {
     /// All who have it failed.
     #[error("image {} could not be fetched: {faults}", version.short())]
     Failed {
-        /// Which.
         version: Blake3,
         /// Who, and why.
         faults: PeerFaults,
@@ -102,9 +100,7 @@ pub enum FetchError {
     /// What came could not be stored.
     #[error("image {} could not be stored", version.short())]
     Store {
-        /// Which.
         version: Blake3,
-        /// Why not.
         source: io::Error,
     },
 }
@@ -117,7 +113,6 @@ struct Work {
     asked: usize,
 }
 
-/// One fetch.
 struct Fetch<'a> {
     version: Blake3,
     peers: &'a dyn ImagePeers,
@@ -137,7 +132,6 @@ struct Fetch<'a> {
 enum Fault {
     /// The node is at fault; another may do.
     Peer(PeerFault),
-    /// We are.
     Local(io::Error),
 }
 

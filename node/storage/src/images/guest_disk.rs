@@ -16,7 +16,6 @@ use waifud_model::{size::ByteSize, template::ImageFormat};
 pub enum FileFormat {
     /// The bytes that the guest sees.
     Raw,
-    /// QEMU's format.
     Qcow2,
     /// VMware's format, complete in one file.
     Vmdk,

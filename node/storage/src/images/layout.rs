@@ -92,7 +92,6 @@ impl Layout {
         Ok(found)
     }
 
-    /// What the image of this name is.
     pub(super) fn version_and_format(name: &str) -> Option<(Blake3, ImageFormat)> {
         let (version, format) = name.split_once('.')?;
         let format = FORMATS.into_iter().find(|known| suffix(*known) == format)?;

@@ -5,7 +5,6 @@ use std::{fmt::Debug, io};
 use tokio::io::{AsyncRead, AsyncWrite};
 use waifud_model::{digest::Blake3, ids::NodeId};
 
-/// What is read from a peer.
 pub type PeerReader = Box<dyn AsyncRead + Send + Unpin>;
 /// What is written to a peer.
 pub type PeerWriter = Box<dyn AsyncWrite + Send + Unpin>;

@@ -45,17 +45,13 @@ pub enum ToolError {
     /// The program could not be run.
     #[error("cannot run {program}; is it installed?")]
     Start {
-        /// The program.
         program: &'static str,
-        /// Why not.
         source: io::Error,
     },
     /// It took too long and was killed.
     #[error("{program} {command} did not end within {after:?}")]
     Timeout {
-        /// The program.
         program: &'static str,
-        /// Its sub-command.
         command: String,
         /// How long it was given.
         after: Duration,
@@ -63,9 +59,7 @@ pub enum ToolError {
     /// It ended with an error.
     #[error("{program} {command} failed ({status}): {said}")]
     Failed {
-        /// The program.
         program: &'static str,
-        /// Its sub-command.
         command: String,
         /// How it ended.
         status: ExitStatus,
@@ -75,9 +69,7 @@ pub enum ToolError {
     /// Its output could not be understood.
     #[error("{program} {command} gave an answer that cannot be read")]
     Answer {
-        /// The program.
         program: &'static str,
-        /// Its sub-command.
         command: String,
         /// What is wrong with it.
         source: serde_json::Error,
@@ -89,7 +81,6 @@ pub enum ToolError {
 pub struct Output {
     /// How it ended.
     pub status: ExitStatus,
-    /// Standard output.
     pub stdout: Vec<u8>,
     /// Standard error, on one line.
     pub said: String,
@@ -210,7 +201,6 @@ impl Output {
         Ok(Self { status, stdout, said })
     }
 
-    /// This output as an error.
     #[must_use]
     pub fn failed(self, command: &str) -> ToolError {
         ToolError::Failed { program: NAME, command: command.to_owned(), status: self.status, said: self.said }

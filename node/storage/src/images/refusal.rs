@@ -48,7 +48,6 @@ pub enum Refusal {
     TooLarge {
         /// The disk's size.
         size: ByteSize,
-        /// The limit.
         max: ByteSize,
     },
     /// Its contents are encrypted, and no one here has the key.
@@ -76,7 +75,6 @@ pub enum Refusal {
     /// Verified bytes turned out as something other than the template says.
     #[error("the image is {found}, but its template says {recorded}")]
     OtherThanRecorded {
-        /// What was found.
         found: String,
         /// What was expected.
         recorded: String,

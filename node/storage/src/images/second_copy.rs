@@ -20,9 +20,7 @@ const SLOWEST: u64 = 4 << 20;
 /// An image, and how long it has needed a copy.
 #[derive(Debug, Clone, Copy)]
 pub struct Image {
-    /// Its digest.
     pub version: Blake3,
-    /// Its size.
     pub size: ByteSize,
     /// The time since it was added.
     pub age: Duration,
@@ -33,7 +31,6 @@ pub struct Image {
 /// A node, as another one sees it.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeView {
-    /// The node.
     pub id: NodeId,
     /// How long it has been silent. `None` if it is alive.
     pub silent: Option<Duration>,

@@ -3,6 +3,7 @@
 
 mod downloads;
 
+use waifud_common::mutex::lock;
 use super::{
     ImageError, ImageStore,
     download::{DownloadSettings, Downloader},
@@ -84,9 +85,6 @@ pub struct Store {
 
 impl Store {
     /// Opens the directory, and removes what interrupted imports left in it.
-    ///
-    /// # Errors
-    /// If the directory cannot be used.
     pub fn open(settings: StoreSettings, peers: Arc<dyn ImagePeers>) -> Result<Self, ImageError> {
         Ok(Self {
             layout: Layout::open(settings.dir, settings.reserve)?,
@@ -168,7 +166,6 @@ impl Store {
     }
 
     /// How far the versions are that are being fetched now.
-    #[must_use]
     pub fn fetching(&self) -> watch::Receiver<BTreeMap<Blake3, Progress>> {
         self.progress.subscribe()
     }
@@ -183,9 +180,6 @@ impl Store {
     }
 
     /// All versions that are here, in order.
-    ///
-    /// # Errors
-    /// If the directory cannot be read.
     pub async fn list(&self) -> Result<Vec<Blake3>, ImageError> {
         let layout = self.layout.clone();
         blocking(move || layout.list()).await
@@ -193,9 +187,6 @@ impl Store {
 
     /// Versions of which a part was fetched and that are not whole: their parts are kept to go on from, until
     /// [`Self::remove`].
-    ///
-    /// # Errors
-    /// If the directory cannot be read.
     pub async fn unfinished(&self) -> Result<Vec<Blake3>, ImageError> {
         let layout = self.layout.clone();
         blocking(move || layout.parts()).await
@@ -230,7 +221,7 @@ impl Store {
 
     /// The lock of a version. Entries that nobody holds any more are swept out on the way.
     fn turn(&self, version: Blake3) -> Arc<tokio::sync::Mutex<()>> {
-        let mut fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut fetching = lock(&self.fetching);
         fetching.retain(|_, turn| turn.strong_count() > 0);
         if let Some(turn) = fetching.get(&version).and_then(Weak::upgrade) {
             return turn;
@@ -403,7 +394,6 @@ struct Imports {
     recorded: BTreeSet<Blake3>,
 }
 
-/// An import.
 #[derive(Debug)]
 struct TakenIn {
     version: Blake3,

@@ -25,7 +25,6 @@ const FRAME_MAX: u32 = 1024;
 /// What is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Request {
-    /// Of which version.
     pub(super) version: Blake3,
     /// From this byte.
     pub(super) start: u64,
@@ -33,7 +32,6 @@ pub(super) struct Request {
     pub(super) end: u64,
 }
 
-/// What is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Answer {
     /// So many bytes follow: the part as Bao encodes it.
@@ -64,7 +62,6 @@ pub(super) async fn ask(
     Ok((answer, receive_part(from, len, request.end - request.start).await?))
 }
 
-/// Sends a frame.
 pub(super) async fn send<T: Serialize + Sync>(to: &mut (impl AsyncWrite + Unpin), frame: &T) -> io::Result<()> {
     let bytes = postcard::to_stdvec(frame).map_err(io::Error::other)?;
     let len = u32::try_from(bytes.len()).map_err(io::Error::other)?;

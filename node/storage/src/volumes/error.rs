@@ -17,7 +17,6 @@ pub enum VolumeError {
     /// Disks never shrink: what a guest wrote at the end would be lost.
     #[error("the disk of VM {vm} has {have} already; it cannot become {wanted}")]
     Shrink {
-        /// Whose disk.
         vm: VmId,
         /// Its size, or that of its base.
         have: ByteSize,
@@ -27,9 +26,7 @@ pub enum VolumeError {
     /// The base is larger than the disk that was asked for.
     #[error("the image {base} makes a disk of {have}; VM {vm} cannot have one of {wanted}", base = base.display())]
     BelowBase {
-        /// Whose disk.
         vm: VmId,
-        /// The base.
         base: PathBuf,
         /// Its virtual size.
         have: ByteSize,
@@ -39,15 +36,12 @@ pub enum VolumeError {
     /// The base cannot be stood on.
     #[error("{base} is a CD image; VM {vm} needs an empty disk and the CD in its drive", base = base.display())]
     NotABase {
-        /// Whose disk.
         vm: VmId,
-        /// The base.
         base: PathBuf,
     },
     /// There is a disk, but it was made from something else.
     #[error("the disk of VM {vm} stands on {}, not on {}", base_name(have.as_deref()), base_name(wanted.as_deref()))]
     OtherBase {
-        /// Whose disk.
         vm: VmId,
         /// What it stands on, if on anything.
         have: Option<PathBuf>,
@@ -57,7 +51,6 @@ pub enum VolumeError {
     /// Nothing is left to write on.
     #[error("no space is left in {dir} for the disk of VM {vm}; free some, or move the data directory", dir = dir.display())]
     NoSpace {
-        /// Whose disk.
         vm: VmId,
         /// Where it should have been.
         dir: PathBuf,
@@ -65,13 +58,11 @@ pub enum VolumeError {
     /// The disk is open elsewhere on this machine, most likely by its running guest.
     #[error("the disk of VM {vm} is in use; see whether a guest uses it: virsh list")]
     InUse {
-        /// Whose disk.
         vm: VmId,
     },
     /// The file is there but is not a disk of ours.
     #[error("{path} is not a disk of this node: {why}", path = path.display())]
     Foreign {
-        /// The file.
         path: PathBuf,
         /// What is wrong with it.
         why: String,
@@ -83,7 +74,6 @@ pub enum VolumeError {
         path = path.display()
     )]
     Truncated {
-        /// The disk.
         path: PathBuf,
         /// What lies beyond the end.
         what: &'static str,
@@ -95,7 +85,6 @@ pub enum VolumeError {
     /// Nothing may be read, created or deleted in a pool.
     #[error("pool {pool} is unavailable: {why}")]
     Unavailable {
-        /// The pool.
         pool: PoolName,
         /// The reason and the remedy.
         why: String,
@@ -105,17 +94,14 @@ pub enum VolumeError {
         "pool {pool} has {free} free and keeps a reserve of {reserve}; delete snapshots, disks or other files there"
     )]
     Reserve {
-        /// The pool.
         pool: PoolName,
         /// Its free space.
         free: ByteSize,
-        /// Its reserve.
         reserve: ByteSize,
     },
     /// A merge needs room before it frees any.
     #[error("merging a deleted snapshot may need {needed} in pool {pool}, which has {free} free")]
     NoRoomToMerge {
-        /// The pool.
         pool: PoolName,
         /// How much the lower file may grow.
         needed: ByteSize,
@@ -136,7 +122,6 @@ pub enum VolumeError {
     /// The file that says which file is which disk cannot be used.
     #[error("the snapshot tree {path} {why}; restore it together with the VM's disks", path = path.display())]
     Tree {
-        /// The file.
         path: PathBuf,
         /// What is wrong with it.
         why: String,
@@ -155,7 +140,6 @@ pub enum VolumeError {
     /// The disks of a VM that is given back to libvirt do not fit into its directory.
     #[error("copies of the disks need {needed} in {dir}, which has {free} free beyond a reserve", dir = dir.display())]
     NoRoomToHandOver {
-        /// The directory.
         dir: PathBuf,
         /// The space that the copies may take.
         needed: ByteSize,
@@ -165,9 +149,7 @@ pub enum VolumeError {
     /// `zfs` failed.
     #[error("zfs {command} failed: {said}")]
     Zfs {
-        /// Its sub-command.
         command: String,
-        /// Its message.
         said: String,
     },
     /// A ZFS volume has no device.
@@ -184,9 +166,7 @@ pub enum VolumeError {
     Io {
         /// What was tried: "create", "rename", "read".
         doing: &'static str,
-        /// On what.
         path: PathBuf,
-        /// Why not.
         source: io::Error,
     },
 }

@@ -75,7 +75,6 @@ impl FakeVolumes {
     }
 
     /// The size of the root disk of its last life, if one is there.
-    #[must_use]
     pub fn size(&self, vm: VmId) -> Option<ByteSize> {
         let disks = lock(&self.disks);
         let mut roots = disks.iter().filter(|((whose, which), _)| *whose == vm && matches!(which, Which::Root(_)));
@@ -83,13 +82,11 @@ impl FakeVolumes {
     }
 
     /// True if any disk of it is there.
-    #[must_use]
     pub fn has(&self, vm: VmId) -> bool {
         lock(&self.disks).keys().any(|(whose, _)| *whose == vm)
     }
 
     /// The disks of a VM are not here for now, as when their file system is not mounted. Gives them, for [`Self::put_back`].
-    #[must_use]
     pub fn lose(&self, vm: VmId) -> LostDisks {
         let mut disks = lock(&self.disks);
         let lost = disks.extract_if(.., |(whose, _), _| *whose == vm).collect();

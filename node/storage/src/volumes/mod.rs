@@ -67,7 +67,6 @@ pub struct Volume {
 /// How a disk is created if it does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewDisk {
-    /// Its pool.
     pub pool: PoolName,
     /// The snapshot that it starts from. It is then created in the snapshot's pool.
     pub snapshot: Option<SnapshotId>,
@@ -75,7 +74,6 @@ pub struct NewDisk {
 
 impl NewDisk {
     /// What the record of a VM says about one of its disks.
-    #[must_use]
     pub fn of(vm: &Vm, which: &Which) -> Self {
         let hardware = &vm.spec.hardware;
         let (pool, restore) = match which {
@@ -91,7 +89,6 @@ impl NewDisk {
 /// A data disk that is here.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DataVolume {
-    /// Its place.
     pub slot: u8,
     /// What people call it. What is in a place under another name is another disk.
     pub name: DiskName,
@@ -171,21 +168,12 @@ pub trait Volumes: Send + Sync + Debug {
     }
 
     /// The root disk of a life of `vm`, if there is one.
-    ///
-    /// # Errors
-    /// If the pools cannot be read.
     async fn find(&self, vm: VmId, life: u32) -> Result<Option<Volume>, VolumeError>;
 
     /// All disks of `vm` that are here, seen in one look, without those that are [kept](Self::keep_data).
-    ///
-    /// # Errors
-    /// If the pools cannot be read.
     async fn disks(&self, vm: VmId) -> Result<Disks, VolumeError>;
 
     /// The disks of `vm` that were made here, were not removed, and are not here now.
-    ///
-    /// # Errors
-    /// If the records cannot be read.
     async fn missing(&self, vm: VmId) -> Result<Disks, VolumeError>;
 
     /// Removes the root disks of all lives of `vm` before `keep`, except those that were missing when the VM got its next one:
@@ -196,9 +184,6 @@ pub trait Volumes: Send + Sync + Debug {
     async fn remove_old_lives(&self, vm: VmId, keep: u32) -> Result<(), VolumeError>;
 
     /// Makes a data disk of `vm` if it is not there: `size` zeros. One that is there is treated as by [`Self::ensure`].
-    ///
-    /// # Errors
-    /// As [`Self::ensure`].
     async fn ensure_data(
         &self,
         vm: VmId,
@@ -208,9 +193,6 @@ pub trait Volumes: Send + Sync + Debug {
     ) -> Result<Volume, VolumeError>;
 
     /// A data disk of `vm`, if it is here.
-    ///
-    /// # Errors
-    /// If the pools cannot be read.
     async fn find_data(&self, vm: VmId, disk: &DataVolume) -> Result<Option<Volume>, VolumeError>;
 
     /// Deletes a data disk of `vm`; nothing happens if there is none.
@@ -252,8 +234,5 @@ pub trait Volumes: Send + Sync + Debug {
     async fn remove(&self, vm: VmId) -> Result<(), VolumeError>;
 
     /// All VMs that have a disk of any kind here that is in use, in the order of their ids.
-    ///
-    /// # Errors
-    /// If the pools cannot be read.
     async fn list(&self) -> Result<Vec<VmId>, VolumeError>;
 }

@@ -32,7 +32,6 @@ pub enum Which {
 
 impl Which {
     /// All disks of a set with their pools and sizes, the root disk first.
-    #[must_use]
     pub fn all(set: &DiskSet) -> Vec<(Self, PoolName, ByteSize)> {
         let pool = |name| set.data_pools.get(name).cloned().unwrap_or_default();
         let data = set.data.iter().map(|disk| (Self::Data(disk.into()), pool(&disk.name), disk.size));
@@ -40,7 +39,6 @@ impl Which {
     }
 
     /// The name of a data disk.
-    #[must_use]
     pub const fn name(&self) -> Option<&DiskName> {
         match self {
             Self::Root(_) => None,
@@ -49,7 +47,6 @@ impl Which {
     }
 
     /// The name of its first file, which identifies the disk in all kinds of pool.
-    #[must_use]
     pub fn file(&self, vm: VmId) -> String {
         match self {
             Self::Root(1) => format!("{vm}{SUFFIX}"),

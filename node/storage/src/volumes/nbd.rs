@@ -108,7 +108,6 @@ impl OpenDisk {
     }
 
     /// The size that a guest sees.
-    #[must_use]
     pub const fn size(&self) -> u64 {
         self.size
     }
@@ -147,9 +146,6 @@ impl OpenDisk {
     }
 
     /// Fills the buffer from this offset.
-    ///
-    /// # Errors
-    /// If a part of it could not be read.
     pub fn read_exact_at(&mut self, buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
         for part in buffer.chunks_mut(TRANSFER_MAX) {
             self.request(CMD_READ, offset, length(part.len())?)?;
@@ -179,10 +175,6 @@ impl OpenDisk {
         Ok(())
     }
 
-    /// Writes at this offset.
-    ///
-    /// # Errors
-    /// If a part of it could not be written.
     pub fn write_all_at(&mut self, data: &[u8], mut offset: u64) -> io::Result<()> {
         for part in data.chunks(TRANSFER_MAX) {
             self.request(CMD_WRITE, offset, length(part.len())?)?;

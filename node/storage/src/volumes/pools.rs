@@ -40,7 +40,6 @@ use waifud_model::{
     storage::{NodePools, PoolKind},
 };
 
-/// See the module.
 #[derive(Debug)]
 pub struct Pools {
     all: BTreeMap<PoolName, Arc<WatchedPool>>,
@@ -124,7 +123,6 @@ impl Pools {
     }
 
     /// The records of deleted VMs.
-    #[must_use]
     pub fn deleted(&self) -> Deleted {
         Deleted::new(&self.dir)
     }
@@ -150,9 +148,6 @@ impl Pools {
     }
 
     /// The pool of each disk that was created for a VM and is in use, whether or not it can be found now.
-    ///
-    /// # Errors
-    /// If the records cannot be read.
     pub async fn places(&self, vm: VmId) -> Result<BTreeMap<Which, PoolName>> {
         on_thread(&self.records, move |records| Ok(records.of(vm)?.made)).await
     }

@@ -33,7 +33,6 @@ const UEFI: &str = ".uefi";
 #[derive(Debug, Clone)]
 pub(super) struct Records(PathBuf);
 
-/// The records of one VM.
 #[derive(Debug, Default)]
 pub(super) struct VmRecords {
     pub(super) made: BTreeMap<Which, PoolName>,

@@ -18,9 +18,7 @@ pub const CHAIN_MAX: usize = 20;
 /// All disks of a VM at one moment. Each pool with one of the disks stores this description.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// Its id.
     pub id: SnapshotId,
-    /// Its name.
     pub name: SnapshotName,
     /// Orders the snapshots of a VM, whatever the clock did.
     pub number: u64,
@@ -32,7 +30,6 @@ pub struct Snapshot {
     pub live: bool,
     /// Whether the guest's file systems were frozen.
     pub frozen: bool,
-    /// Its disks.
     pub disks: DiskSet,
     /// Whether one of its disks is in no available pool.
     #[serde(skip)]
@@ -43,9 +40,7 @@ pub struct Snapshot {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotKind {
-    /// On request.
     Manual,
-    /// By a schedule.
     Scheduled,
     /// Before a restore or a recreation.
     Safety {
@@ -59,7 +54,6 @@ pub enum SnapshotKind {
 /// Two files that can become one, because no snapshot needs the lower one as it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Merge {
-    /// Their pool.
     pub pool: PoolName,
     /// The file whose data is copied.
     pub top: PathBuf,
@@ -78,7 +72,6 @@ pub enum GuestStep {
     Mirror {
         /// The file or device that the guest writes to.
         from: PathBuf,
-        /// The volume.
         to: Volume,
     },
 }

@@ -39,7 +39,6 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) oracle: &'a Oracle,
 }
 
-/// An invariant.
 pub(crate) trait Invariant: Debug {
     /// The name for reports.
     fn name(&self) -> &'static str;
@@ -51,7 +50,6 @@ pub(crate) trait Invariant: Debug {
     fn check(&mut self, view: &ClusterView<'_>) -> Result<(), String>;
 }
 
-/// All invariants.
 pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(not_halted::NotHalted),

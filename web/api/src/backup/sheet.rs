@@ -83,7 +83,6 @@ fn credentials(location: &str) -> [&'static str; 2] {
 
 impl RecoverySheet {
     /// The text, with all secrets.
-    #[must_use]
     pub fn text(&self) -> String {
         let [user, secret] = credentials(&self.location);
         let variables = [

@@ -46,9 +46,6 @@ impl fmt::Debug for Exec {
 
 impl Client {
     /// Starts a command in a VM's guest.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn exec(&self, vm: &VmName, command: &ExecRequest) -> Result<Exec, ClientError> {
         let request = Request {
             method: Method::POST,
@@ -63,9 +60,6 @@ impl Client {
     }
 
     /// Records in the audit trail that the caller opens a shell over SSH.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn announce_shell(&self, vm: &VmName) -> Result<(), ClientError> {
         let answer_timeout = Some(self.inner.config.answer_timeout);
         let request = Request { method: Method::POST, answer_timeout, ..Request::get(paths::vm(paths::VM_SHELL, vm)) };

@@ -26,9 +26,6 @@ pub struct Backup {
 
 impl Client {
     /// Requests an encrypted copy of the whole state, from which `waifud restore` creates a cluster.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn backup_cluster(&self, request: &ClusterBackup) -> Result<Answer<Backup>, ClientError> {
         let key = IdempotencyKey::random();
         let request = self.write(Method::POST, paths::CLUSTER_BACKUP.to_owned(), self.json(request)?, &key);

@@ -2,7 +2,6 @@
 //!
 //! Every call returns the errors that [`ClientError`] describes.
 
-#![allow(clippy::missing_errors_doc, reason = "the module says it once")]
 
 use super::{
     Answer, Client, ClientError, IdempotencyKey,
@@ -55,7 +54,6 @@ impl Client {
         self.post_job(with(&paths::backup(paths::BACKUP_RESTORE, id), query)).await
     }
 
-    /// Deletes a backup.
     pub async fn delete_backup(&self, id: Sha256) -> Result<Answer<()>, ClientError> {
         self.without_body(Method::DELETE, paths::backup(paths::BACKUP, id)).await
     }
@@ -127,7 +125,6 @@ impl Client {
         self.without_body(Method::DELETE, paths::backup(paths::BACKUP_TARGET, name)).await
     }
 
-    /// The recovery sheet of a target.
     pub async fn recovery_sheet(&self, name: &TargetName) -> Result<Answer<RecoverySheet>, ClientError> {
         self.get(paths::backup(paths::BACKUP_TARGET_SHEET, name)).await
     }

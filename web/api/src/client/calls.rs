@@ -31,7 +31,6 @@ pub struct IdempotencyKey(String);
 
 impl IdempotencyKey {
     /// A new unique key: 128 random bits.
-    #[must_use]
     pub fn random() -> Self {
         Self(format!("{:032x}", rand::random::<u128>()))
     }
@@ -82,9 +81,6 @@ fn node_path(name: &NodeName, force: bool, dry_run: bool) -> String {
 
 impl Client {
     /// Asks a VM's node what its guest has used in the last hour.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn vm_usage(&self, vm: &VmName) -> Result<Answer<crate::usage::UsageHistory>, ClientError> {
         self.get(paths::vm(paths::VM_USAGE, vm)).await
     }
@@ -137,18 +133,12 @@ impl Client {
     }
 
     /// Lists the VMs that match, by name.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn vms(&self, filter: &Filter) -> Result<Answer<Vec<Vm>>, ClientError> {
         let query = if filter.is_empty() { vec![] } else { vec![("filter", filter.to_string())] };
         self.get(with_query(paths::VMS, &query)).await.inspect(|answer: &Answer<Vec<Vm>>| self.note_vms(&answer.value))
     }
 
     /// Gets one VM.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         let by_name_alone = Self { known_vms: None, ..self.clone() };
         let answer: Answer<Vm> = by_name_alone.get(paths::vm(paths::VM, name)).await?;
@@ -157,9 +147,6 @@ impl Client {
     }
 
     /// Creates a VM. The answer arrives when the cluster has agreed. The VM's node then still has to prepare it.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn create_vm(&self, vm: &VmCreate, key: &IdempotencyKey) -> Result<Answer<VmCreated>, ClientError> {
         self.post(paths::VMS.to_owned(), self.json(vm)?, key).await
     }
@@ -180,9 +167,6 @@ impl Client {
     }
 
     /// Shows where a VM would be placed. Nothing is created.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn preview_vm(&self, vm: &VmCreate) -> Result<Answer<PlacementPreview>, ClientError> {
         let path = with_query(paths::VMS, &[("dry_run", true.to_string())]);
         self.post(path, self.json(vm)?, &IdempotencyKey::random()).await
@@ -190,9 +174,6 @@ impl Client {
 
     /// Deletes a VM and its disks. The answer arrives when the cluster has agreed. The VM's node then still has to
     /// delete it.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn delete_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         let request = self.write(Method::DELETE, paths::vm(paths::VM, name), Body::Empty, &IdempotencyKey::random());
         let (endpoint, response) = self.send(&request).await?;
@@ -200,26 +181,16 @@ impl Client {
     }
 
     /// All templates, by name.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn templates(&self) -> Result<Answer<Vec<Template>>, ClientError> {
         self.get(paths::TEMPLATES).await
     }
 
-    /// One template.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn template(&self, name: &TemplateName) -> Result<Answer<Template>, ClientError> {
         self.get(paths::template(paths::TEMPLATE, name)).await
     }
 
     /// Lets a node download a template version. The answer arrives when the image is stored and verified, however long
     /// that takes.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn download_template(
         &self,
         name: &TemplateName,
@@ -230,9 +201,6 @@ impl Client {
     }
 
     /// Like [`Self::download_template`], with other checksums and a description of the system in the image.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn download_version(
         &self,
         name: &TemplateName,
@@ -244,9 +212,6 @@ impl Client {
     }
 
     /// Changes what is recorded about a template version, or makes it the newest one.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn update_version(
         &self,
         name: &TemplateName,
@@ -259,41 +224,26 @@ impl Client {
     }
 
     /// Deletes a template, or one version of it.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn delete_template(&self, template: &TemplateSelector) -> Result<Answer<()>, ClientError> {
         self.remove(template_path(template, false)).await
     }
 
     /// Checks whether a template, or one version of it, could be deleted. Nothing is changed.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn preview_delete_template(&self, template: &TemplateSelector) -> Result<Answer<()>, ClientError> {
         self.remove(template_path(template, true)).await
     }
 
     /// Lists the nodes, by name.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn nodes(&self) -> Result<Answer<Vec<Node>>, ClientError> {
         self.get(paths::NODES).await
     }
 
     /// Gets one node.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn node(&self, name: &NodeName) -> Result<Answer<Node>, ClientError> {
         self.get(paths::node(paths::NODE, name)).await
     }
 
     /// Changes the labels of a node. Labels that are not named stay as they are.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn update_node(&self, name: &NodeName, update: &NodeUpdate) -> Result<Answer<Node>, ClientError> {
         let path = paths::node(paths::NODE, name);
         let request = self.write(Method::PATCH, path, self.json(update)?, &IdempotencyKey::random());
@@ -302,117 +252,72 @@ impl Client {
     }
 
     /// Cordons or uncordons a node. A cordoned node gets no new VMs.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn cordon_node(&self, name: &NodeName, cordoned: bool) -> Result<Answer<Node>, ClientError> {
         let template = if cordoned { paths::NODE_CORDON } else { paths::NODE_UNCORDON };
         self.post(paths::node(template, name), Body::Empty, &IdempotencyKey::random()).await
     }
 
     /// Removes a node permanently. With `force`, this works even if VMs are lost with it.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn remove_node(&self, name: &NodeName, force: bool) -> Result<Answer<()>, ClientError> {
         self.remove(node_path(name, force, false)).await
     }
 
     /// Checks whether a node could be removed. Nothing is changed.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn preview_remove_node(&self, name: &NodeName, force: bool) -> Result<Answer<()>, ClientError> {
         self.remove(node_path(name, force, true)).await
     }
 
     /// Gets the status of the cluster.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn cluster(&self) -> Result<Answer<ClusterStatus>, ClientError> {
         self.get(paths::CLUSTER).await
     }
 
     /// Connects the answering node to another one at an address, for nodes that have lost each other.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn find_node(&self, find: &NodeFind) -> Result<Answer<NodeFound>, ClientError> {
         self.post(paths::CLUSTER_FIND.to_owned(), self.json(find)?, &IdempotencyKey::random()).await
     }
 
     /// Lets the cluster use the features of the newest version of waifud, or reports which nodes are too old.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn upgrade_cluster(&self, dry_run: bool) -> Result<Answer<ClusterUpgrade>, ClientError> {
         let path = format!("{}?dry_run={dry_run}", paths::CLUSTER_UPGRADE);
         self.post(path, Body::Empty, &IdempotencyKey::random()).await
     }
 
     /// Generates the CA that will replace the one for HTTPS.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn add_https_ca(&self) -> Result<Answer<HttpsCas>, ClientError> {
         self.post(paths::CLUSTER_HTTPS_CA.to_owned(), Body::Empty, &IdempotencyKey::random()).await
     }
 
     /// Retires the old CA for HTTPS, so that nodes use the new one.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn retire_https_ca(&self) -> Result<Answer<HttpsCas>, ClientError> {
         self.post(paths::CLUSTER_HTTPS_CA_RETIRE.to_owned(), Body::Empty, &IdempotencyKey::random()).await
     }
 
     /// Replaces the CA that signs the nodes' certificates for each other, and revokes all join tokens.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn replace_node_ca(&self) -> Result<Answer<()>, ClientError> {
         let path = paths::CLUSTER_NODE_CA.to_owned();
         let (_, response) = self.send(&self.write(Method::POST, path, Body::Empty, &IdempotencyKey::random())).await?;
         Ok(Answer { value: (), freshness: answer::Freshness::of(response.headers()) })
     }
 
-    /// Creates a join token.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn create_join_token(&self, token: &JoinTokenCreate) -> Result<Answer<JoinTokenCreated>, ClientError> {
         self.post(paths::JOIN_TOKENS.to_owned(), self.json(token)?, &IdempotencyKey::random()).await
     }
 
     /// Lists the join tokens.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn join_tokens(&self) -> Result<Answer<Vec<JoinToken>>, ClientError> {
         self.get(paths::JOIN_TOKENS).await
     }
 
-    /// Revokes a join token.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn revoke_join_token(&self, id: TokenId) -> Result<Answer<()>, ClientError> {
         self.remove(paths::token(paths::JOIN_TOKEN, id)).await
     }
 
-    /// Creates an API token.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn create_api_token(&self, token: &ApiTokenCreate) -> Result<Answer<ApiTokenCreated>, ClientError> {
         self.post(paths::TOKENS.to_owned(), self.json(token)?, &IdempotencyKey::random()).await
     }
 
     /// Creates an API token that can have bridges and a quota.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn create_limited_token(
         &self,
         token: &LimitedTokenCreate,
@@ -421,17 +326,10 @@ impl Client {
     }
 
     /// Lists the API tokens.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn api_tokens(&self) -> Result<Answer<Vec<ApiToken>>, ClientError> {
         self.get(paths::TOKENS).await
     }
 
-    /// Revokes an API token.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn revoke_api_token(&self, id: TokenId) -> Result<Answer<()>, ClientError> {
         self.remove(paths::token(paths::TOKEN, id)).await
     }

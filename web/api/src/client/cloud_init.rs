@@ -46,9 +46,6 @@ impl Client {
     }
 
     /// Replaces the cloud-init defaults of the cluster, if they are still at generation `expect`.
-    ///
-    /// # Errors
-    /// As [`Client::set_cloud_init`].
     pub async fn set_cloud_defaults(
         &self,
         documents: &CloudDefaults,

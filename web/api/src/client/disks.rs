@@ -11,25 +11,16 @@ use waifud_model::name::{NodeName, VmName};
 
 impl Client {
     /// Lists all disks on the nodes that answer, including those that no VM uses.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn disks(&self) -> Result<Answer<HostDisks>, ClientError> {
         self.get(paths::DISKS.to_owned()).await
     }
 
     /// Deletes a disk that no VM uses.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn delete_disk(&self, node: &NodeName, file: &str) -> Result<Answer<()>, ClientError> {
         self.remove(escaped(paths::DISK, node, file)).await
     }
 
     /// Attaches a disk that no VM uses to a VM on the same node.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn attach_disk(&self, node: &NodeName, file: &str, to: &AttachQuery) -> Result<Answer<Vm>, ClientError> {
         let query = [("vm", to.vm.to_string()), ("disk", to.disk.to_string())];
         let path = with_query(&escaped(paths::DISK_ATTACH, node, file), &query);
@@ -47,26 +38,17 @@ impl Client {
     }
 
     /// Restores a deleted VM while its disks are still kept.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn undelete_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         self.post(paths::vm(paths::VM_UNDELETE, name), Body::Empty, &IdempotencyKey::random()).await
     }
 
     /// The same under another name. Nodes before version 0.3 ignore that name.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn undelete_vm_as(&self, name: &VmName, to: &VmName) -> Result<Answer<Vm>, ClientError> {
         let path = with_query(&paths::vm(paths::VM_UNDELETE, name), &[("as", to.to_string())]);
         self.post(path, Body::Empty, &IdempotencyKey::random()).await
     }
 
     /// Deletes a VM and its disks immediately, which cannot be undone.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn delete_vm_now(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         let path = format!("{}?now=true", paths::vm(paths::VM, name));
         let request = self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random());

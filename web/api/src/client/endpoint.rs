@@ -14,7 +14,6 @@ pub enum Endpoint {
     Https {
         /// A name, an IPv4 address, or an IPv6 address in brackets.
         host: String,
-        /// The port.
         port: u16,
     },
 }
@@ -26,7 +25,6 @@ pub struct EndpointError(String);
 
 impl Endpoint {
     /// The socket of the node on this machine.
-    #[must_use]
     pub fn local() -> Self {
         Self::Unix(PathBuf::from("/run/waifud/api.sock"))
     }

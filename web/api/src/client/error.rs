@@ -44,16 +44,13 @@ pub enum ClientError {
     /// A local file could not be read.
     #[error("{path:?} cannot be read")]
     File {
-        /// The file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
 }
 
 impl ClientError {
     /// The exit status of a command that ends with this error.
-    #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
             Self::Problem(problem) => problem.exit(),
@@ -64,7 +61,6 @@ impl ClientError {
     }
 
     /// The server's problem, if it sent one.
-    #[must_use]
     pub fn problem(&self) -> Option<&Problem> {
         match self {
             Self::Problem(problem) => Some(problem),
@@ -76,9 +72,7 @@ impl ClientError {
 /// Why one endpoint gave no answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// The endpoint.
     pub endpoint: Endpoint,
-    /// The reason.
     pub reason: String,
 }
 

@@ -29,7 +29,6 @@ struct EventStream {
     client: Client,
     /// The filter, and where to begin if no event has arrived yet.
     query: EventsQuery,
-    /// The last id in the stream.
     last_id: String,
     open: Option<Open>,
     waiting: VecDeque<Frame>,

@@ -29,9 +29,6 @@ pub(super) fn pairs(query: EventsQuery) -> Pairs {
 
 impl Client {
     /// Lists past events, oldest first.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn events(&self, query: EventsQuery) -> Result<Answer<Vec<Event>>, ClientError> {
         self.get(with_query(paths::EVENTS, &pairs(query).0)).await
     }
@@ -47,9 +44,6 @@ impl Client {
     }
 
     /// Gets the audit log: the commands of people and their programs, oldest first. Only for admins.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn audit(&self, query: AuditQuery) -> Result<Answer<Vec<AuditEntry>>, ClientError> {
         let AuditQuery { since, before, limit, actor, subject } = query;
         let pairs = Pairs::default().with("since", since).with("before", before).with("limit", limit);

@@ -19,18 +19,12 @@ use std::io;
 
 impl Client {
     /// Checks whether a VM could be imported, and where it would be placed.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn preview_import(&self, import: &VmImport) -> Result<Answer<ImportPreview>, ClientError> {
         self.post(paths::IMPORT_PREVIEW.to_owned(), self.json(import)?, &IdempotencyKey::random()).await
     }
 
     /// Creates a VM from files, however long that takes. `blocks` returns their data as [`crate::import`] describes it,
     /// and is called again if another endpoint must be tried.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn import_vm(
         &self,
         import: &VmImport,

@@ -8,7 +8,6 @@ use std::{
 };
 use waifud_model::{ids::VmId, name::VmName};
 
-/// The ids by name.
 #[derive(Debug, Default)]
 pub(super) struct KnownVms(Mutex<BTreeMap<VmName, VmId>>);
 

@@ -87,7 +87,6 @@ pub struct Config {
 
 impl Config {
     /// A configuration with these endpoints, default timeouts and no token.
-    #[must_use]
     pub fn new(endpoints: Vec<Endpoint>) -> Self {
         Self {
             endpoints,
@@ -165,7 +164,6 @@ impl Client {
     }
 
     /// The endpoint that answered last, or the first.
-    #[must_use]
     pub fn endpoint(&self) -> &Endpoint {
         let preferred = self.inner.preferred.load(std::sync::atomic::Ordering::Relaxed);
         &self.inner.hosts[preferred % self.inner.hosts.len()].endpoint
@@ -173,7 +171,6 @@ impl Client {
 
     /// The certificates (DER) of the CAs that clients should trust, as announced by the first node that answered over
     /// HTTPS. None if no node has announced any.
-    #[must_use]
     pub fn announced_cas(&self) -> Option<&[Vec<u8>]> {
         self.inner.cas.get().map(Vec::as_slice)
     }

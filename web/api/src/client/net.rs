@@ -9,25 +9,16 @@ use waifud_model::name::PeerName;
 
 impl Client {
     /// Gets the subnets and the mesh.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn net(&self) -> Result<Answer<Net>, ClientError> {
         self.get(paths::NET).await
     }
 
     /// Lists the peers, by name.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn net_peers(&self) -> Result<Answer<Vec<NetPeer>>, ClientError> {
         self.get(paths::NET_PEERS).await
     }
 
     /// Adds a peer. Only its public key is sent.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn add_net_peer(
         &self,
         peer: &NetPeerCreate,
@@ -37,9 +28,6 @@ impl Client {
     }
 
     /// Removes a peer.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn delete_net_peer(&self, name: &PeerName) -> Result<Answer<()>, ClientError> {
         self.remove(paths::net_peer(paths::NET_PEER, name)).await
     }

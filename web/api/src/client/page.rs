@@ -19,9 +19,6 @@ impl Client {
     }
 
     /// Gets a page of the VMs that match.
-    ///
-    /// # Errors
-    /// As [`Client::page`].
     pub async fn vms_page(&self, filter: &Filter, query: &PageQuery<VmName>) -> Result<Answer<Page<Vm>>, ClientError> {
         let filter = Some(filter).filter(|filter| !filter.is_empty());
         self.part(Pairs::default().with("filter", filter), query).await

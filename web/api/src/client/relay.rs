@@ -8,13 +8,10 @@ use std::sync::atomic::Ordering;
 /// A request to forward. Its headers are sent unchanged, so the caller must remove hop-by-hop headers.
 #[derive(Debug)]
 pub struct RelayRequest {
-    /// The method.
     pub method: Method,
     /// Path and query.
     pub path: String,
-    /// The headers.
     pub headers: HeaderMap,
-    /// The body.
     pub body: RelayBody,
 }
 

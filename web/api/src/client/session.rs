@@ -8,17 +8,11 @@ use crate::{
 
 impl Client {
     /// Asks who this client is to the cluster.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn session(&self) -> Result<Answer<Session>, ClientError> {
         self.get(paths::SESSION).await
     }
 
     /// Creates a link that signs one browser in with this client's rights.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn create_sign_in_link(&self) -> Result<Answer<SignInLink>, ClientError> {
         self.post(paths::SIGN_IN_LINKS.to_owned(), Body::Empty, &IdempotencyKey::random()).await
     }

@@ -13,25 +13,16 @@ use waifud_model::name::{SnapshotName, TemplateName, VmName};
 
 impl Client {
     /// Asks a VM's node where its disks are now.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn vm_disks(&self, vm: &VmName) -> Result<Answer<VmDisks>, ClientError> {
         self.get(paths::vm(paths::VM_DISKS, vm)).await
     }
 
     /// Lists the snapshots of a VM, oldest first.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn snapshots(&self, vm: &VmName) -> Result<Answer<Vec<Snapshot>>, ClientError> {
         self.get(paths::vm(paths::VM_SNAPSHOTS, vm)).await
     }
 
     /// Takes a snapshot, after the other jobs of the VM.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn create_snapshot(
         &self,
         vm: &VmName,
@@ -41,9 +32,6 @@ impl Client {
     }
 
     /// Deletes a snapshot, after the other jobs of the VM.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn delete_snapshot(
         &self,
         vm: &VmName,
@@ -55,9 +43,6 @@ impl Client {
     }
 
     /// Gives a VM new disks that start from a snapshot.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn restore_snapshot(
         &self,
         vm: &VmName,
@@ -68,9 +53,6 @@ impl Client {
     }
 
     /// Creates a VM with copies of another one's disks, however long that takes.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn copy_vm(&self, vm: &VmName, copy: &CopyQuery) -> Result<Answer<Vm>, ClientError> {
         let query = vec![
             ("to", copy.to.to_string()),
@@ -81,9 +63,6 @@ impl Client {
     }
 
     /// Adds the root disk of a VM to a template, however long that takes.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn add_from_vm(
         &self,
         name: &TemplateName,
@@ -94,33 +73,21 @@ impl Client {
     }
 
     /// Lists the schedules of snapshots.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn schedules(&self) -> Result<Answer<Vec<Schedule>>, ClientError> {
         self.get(paths::SCHEDULES).await
     }
 
     /// Sets or ends a schedule.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn set_schedule(&self, schedule: &Schedule) -> Result<Answer<Schedule>, ClientError> {
         self.put_json(paths::SCHEDULES.to_owned(), schedule).await
     }
 
     /// Lets the smaller retention rules of a schedule's VMs take effect now.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn expire_snapshots_now(&self, of: &Schedule) -> Result<Answer<crate::snapshot::Expiring>, ClientError> {
         self.post(paths::SCHEDULES_NOW.to_owned(), self.json(of)?, &IdempotencyKey::random()).await
     }
 
     /// Keeps a snapshot from expiring.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn keep_snapshot(&self, vm: &VmName, name: &SnapshotName) -> Result<Answer<Snapshot>, ClientError> {
         self.post_job(paths::vm(paths::VM_SNAPSHOT_KEEP, vm).replace("{snapshot}", name.as_str())).await
     }

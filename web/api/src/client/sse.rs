@@ -3,14 +3,12 @@
 /// The maximum length of a frame. Longer ones are cut, so that a faulty server cannot fill the memory.
 const FRAME_MAX: usize = 1 << 20;
 
-/// One event.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Frame {
     /// The last id in the stream, from this frame or an earlier one. Empty if there was none.
     pub(super) id: String,
     /// Its name. The default is `message`.
     pub(super) event: String,
-    /// Its data.
     pub(super) data: String,
 }
 

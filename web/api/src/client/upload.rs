@@ -47,9 +47,6 @@ impl Client {
     }
 
     /// Like [`Self::upload_template`], with other checksums and a description of the system in the image.
-    ///
-    /// # Errors
-    /// As [`Self::upload_template`].
     pub async fn upload_version(
         &self,
         name: &TemplateName,

@@ -17,17 +17,11 @@ use waifud_model::{ids::TaskId, name::TemplateName, node::Arch};
 
 impl Client {
     /// Lists the catalog.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn catalog(&self) -> Result<Answer<Vec<CatalogEntry>>, ClientError> {
         self.get(paths::CATALOG).await
     }
 
     /// Adds or replaces an entry of the cluster's own catalog.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn set_catalog_entry(
         &self,
         name: &TemplateName,
@@ -37,17 +31,11 @@ impl Client {
     }
 
     /// Deletes the cluster's own entries with this name.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn delete_catalog_entry(&self, name: &TemplateName) -> Result<Answer<()>, ClientError> {
         self.remove(paths::template(paths::CATALOG_ENTRY, name)).await
     }
 
     /// Lets a node ask the server of an entry for its checksum and the beginning of its image.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn check_catalog_entry(
         &self,
         name: &TemplateName,
@@ -58,9 +46,6 @@ impl Client {
     }
 
     /// Adds the present image of a catalog entry to a template, however long the download takes.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn add_from_catalog(
         &self,
         name: &TemplateName,
@@ -71,18 +56,12 @@ impl Client {
     }
 
     /// Adds a version if the published image has changed, however long the download takes.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn refresh_template(&self, name: &TemplateName) -> Result<Answer<Refreshed>, ClientError> {
         let path = paths::template(paths::TEMPLATE_REFRESH, name);
         self.without_timeout(self.write(Method::POST, path, Body::Empty, &IdempotencyKey::random())).await
     }
 
     /// Replaces the settings of a template. Unused versions that it no longer keeps are deleted.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn configure_template(
         &self,
         name: &TemplateName,
@@ -92,9 +71,6 @@ impl Client {
     }
 
     /// Lists the running tasks.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn tasks(&self) -> Result<Answer<Vec<Task>>, ClientError> {
         self.get(paths::TASKS).await
     }
@@ -113,17 +89,10 @@ impl Client {
     }
 
     /// Gets a running task.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn task(&self, id: TaskId) -> Result<Answer<Task>, ClientError> {
         self.get(paths::task(id)).await
     }
 
-    /// Cancels a task.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn cancel_task(&self, id: TaskId) -> Result<Answer<()>, ClientError> {
         self.remove(paths::task(id)).await
     }

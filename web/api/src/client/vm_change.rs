@@ -17,50 +17,32 @@ use waifud_model::{ids::Generation, name::VmName};
 
 impl Client {
     /// Starts a VM, or resumes it if it is paused.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn start_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         self.verb(paths::VM_START, name, &[]).await
     }
 
     /// Stops a VM. The guest has `grace` seconds to shut down before it is forced off, or the default time.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn stop_vm(&self, name: &VmName, grace: Option<u32>) -> Result<Answer<Vm>, ClientError> {
         self.verb(paths::VM_STOP, name, &within(grace)).await
     }
 
     /// Reboots a VM, which applies its pending changes. `grace` is as for [`Client::stop_vm`].
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn reboot_vm(&self, name: &VmName, grace: Option<u32>) -> Result<Answer<Vm>, ClientError> {
         self.verb(paths::VM_REBOOT, name, &within(grace)).await
     }
 
     /// Pauses a VM. Its memory is kept.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn pause_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         self.verb(paths::VM_PAUSE, name, &[]).await
     }
 
     /// Resumes a paused VM.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn resume_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         self.verb(paths::VM_RESUME, name, &[]).await
     }
 
     /// Recreates a VM with a new root disk from `template`, or from the newest version of its current template. All
     /// data on the old root disk is lost. With `dry_run`, only returns what the VM would be.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn reinit_vm(
         &self,
         name: &VmName,
@@ -72,19 +54,12 @@ impl Client {
         self.verb(paths::VM_REINIT, name, &query).await
     }
 
-    /// Renames a VM.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn rename_vm(&self, name: &VmName, new: &VmName) -> Result<Answer<Vm>, ClientError> {
         let body = self.json(&VmRename { name: new.clone() })?;
         self.post(paths::vm(paths::VM_RENAME, name), body, &IdempotencyKey::random()).await
     }
 
     /// Changes the configuration of a VM. With `expect`, only if it is still at that generation.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn update_vm(
         &self,
         name: &VmName,
@@ -96,9 +71,6 @@ impl Client {
     }
 
     /// Shows what an update would change. Nothing is changed.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn preview_update(
         &self,
         name: &VmName,
@@ -109,9 +81,6 @@ impl Client {
     }
 
     /// Checks whether a VM could be deleted. Nothing is changed.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn preview_delete(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         let path = with_query(&paths::vm(paths::VM, name), &said(true));
         let request = self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random());
@@ -120,9 +89,6 @@ impl Client {
 
     /// Deletes a VM and its disks, if it is still at that generation. This ensures that it is the intended VM, and
     /// that it has not changed since.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`].
     pub async fn delete_vm_at(
         &self,
         name: &VmName,

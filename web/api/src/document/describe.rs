@@ -24,7 +24,6 @@ macro_rules! export_plain {
 
 /// Describes a VM. `cloud_init` is its cloud-init data; without it the document leaves out user-data and network-config, so that `apply`
 /// does not change them. `templates` is used to decide whether the template's name needs a version.
-#[must_use]
 pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template]) -> VmDocument {
     let hardware = &vm.hardware;
     let mut document = VmDocument::new(vm.name.clone(), selector(&vm.template, templates));

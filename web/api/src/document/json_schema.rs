@@ -60,7 +60,6 @@ impl ToSchema for Size {
 }
 
 /// The schema of a file for `waifuctl apply`: one document, a list of them, or lists by kind.
-#[must_use]
 pub fn json_schema() -> Value {
     let schemas = [VmDocument::schema(), TemplateDocument::schema(), NodeDocument::schema()];
     let mut parts: Vec<_> = KINDS.map(str::to_owned).into_iter().zip(schemas).collect();

@@ -27,7 +27,6 @@ macro_rules! with_system {
 
         impl $name {
             /// The system in the image.
-            #[must_use]
             pub fn system(&self) -> waifud_model::template::GuestSystem {
                 let Self { user, arch, least_cpu, firmware, .. } = self.clone();
                 waifud_model::template::GuestSystem { user, arch, least_cpu, firmware }

@@ -104,7 +104,6 @@ vm_struct! {
 
 impl VmCreate {
     /// A VM from `template`, with defaults for everything else.
-    #[must_use]
     pub fn from_template(template: TemplateSelector) -> Self {
         let create = vm_value! {
             Self {
@@ -133,19 +132,15 @@ impl VmCreate {
     }
 
     /// The default number of virtual CPUs.
-    #[must_use]
     pub const fn default_cpus() -> u32 {
         1
     }
 
-    /// The default memory.
-    #[must_use]
     pub const fn default_memory() -> ByteSize {
         ByteSize::mib(512)
     }
 
     /// The default size of the root disk, unless the template needs more.
-    #[must_use]
     pub const fn default_disk() -> ByteSize {
         ByteSize::gib(10)
     }

@@ -45,7 +45,6 @@ pub(crate) async fn target(app: &App, name: Option<TargetName>) -> Result<Target
     Ok(look_up(app, move |view| Ok(find(view.backup_targets()?))).await??)
 }
 
-/// Finds a backup.
 pub(crate) async fn find(app: &App, id: Sha256) -> Result<Backup, Failure> {
     let missing = move || BackupsError::Missing(format!("no backup {}", short_id(id)));
     Ok(look_up(app, move |view| Ok(view.backup(id)?.ok_or_else(missing))).await??)

@@ -14,7 +14,6 @@ use waifud_model::{
     template::{Followed, Location, RemoteFile, Validator},
 };
 
-/// The file at a location.
 pub(super) async fn present(app: &App, location: &Location) -> Result<RemoteFile, ImportError> {
     changed(app, location, None).await?.ok_or_else(|| ImportError::Download("the server sent no content".to_owned()))
 }

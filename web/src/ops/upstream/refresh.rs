@@ -22,7 +22,6 @@ use waifud_model::{
     template::{DownloadJob, Followed, GuestSystem, RemoteFile, Upstream},
 };
 
-/// Refreshes a template.
 pub(crate) async fn run(app: &App, author: &Author, template: TemplateName) -> Result<Done<Refreshed>, Failure> {
     template_add::check_cluster(app, &GuestSystem::default()).await?;
     let name = template.clone();

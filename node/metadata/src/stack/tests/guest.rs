@@ -32,7 +32,6 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Starts delivering.
     pub(crate) fn new(mut from_stack: mpsc::Receiver<Vec<u8>>) -> Self {
         let wire = Self::default();
         let ends = wire.ends.clone();

@@ -79,7 +79,6 @@ pub enum DownloadError {
     Connect {
         /// What was asked for.
         url: String,
-        /// Why not.
         source: reqwest::Error,
     },
     /// The connection broke, or the server spoke something else.
@@ -87,13 +86,11 @@ pub enum DownloadError {
     Broken {
         /// What was asked for.
         url: String,
-        /// Why.
         source: reqwest::Error,
     },
     /// Certificates cannot be checked on this host.
     #[error("the host's trusted certificates cannot be used")]
     Trust {
-        /// Why not.
         source: rustls::Error,
     },
 }

@@ -233,7 +233,6 @@ struct Cluster {
 
 #[derive(Debug, Clone)]
 enum Behaviour {
-    /// Serves what its store has.
     Serve(Arc<Store>),
     /// Serves, and breaks the connection after so many bytes.
     Break(Arc<Store>, u64),

@@ -45,7 +45,6 @@ impl DomainNote {
 }
 
 impl Pools {
-    /// Reads a note.
     pub async fn domain_note(&self, vm: VmId, note: DomainNote) -> Result<Option<String>> {
         let text = on_thread(&self.records, move |records| records.read(&format!("{vm}{}", note.ending()))).await?;
         Ok(text.map(|text| String::from_utf8_lossy(&text).into_owned()))

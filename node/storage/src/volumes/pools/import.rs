@@ -33,11 +33,8 @@ const CHECK_EVERY: u64 = 8 << 20;
 pub struct IncomingDisk {
     /// Which disk of its VM it is.
     pub which: Which,
-    /// Its pool.
     pub pool: PoolName,
-    /// Its size.
     pub size: ByteSize,
-    /// The format of the file.
     pub format: FileFormat,
     /// The length of the file, including its holes.
     pub length: u64,
@@ -50,7 +47,6 @@ pub struct IncomingBlock {
     pub disk: usize,
     /// Where it belongs in the file.
     pub offset: u64,
-    /// Its content.
     pub bytes: Vec<u8>,
 }
 

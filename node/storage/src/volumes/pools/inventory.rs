@@ -19,7 +19,6 @@ pub struct DiskFile {
     pub vm: VmId,
     /// The disk; none for snapshots.
     pub which: Option<Which>,
-    /// Its pool.
     pub pool: PoolName,
     /// Its file or device.
     pub path: PathBuf,

@@ -17,13 +17,11 @@ pub struct Move {
     pool: PoolName,
     /// The file or device that the guest writes to.
     pub from: PathBuf,
-    /// The target.
     pub to: Volume,
 }
 
 impl Move {
     /// The step that copies the data of a running guest.
-    #[must_use]
     pub fn step(&self) -> GuestStep {
         GuestStep::Mirror { from: self.from.clone(), to: self.to.clone() }
     }

@@ -45,7 +45,6 @@ impl PreparedSnapshot {
     }
 
     /// Whether the guest must be paused, so that all disks have the content of the same moment.
-    #[must_use]
     pub fn needs_pause(&self) -> bool {
         self.native.len() + usize::from(!self.switch.is_empty()) > 1
     }
@@ -72,7 +71,6 @@ impl Pools {
         Ok(judged.collect())
     }
 
-    /// One snapshot.
     pub async fn snapshot(&self, vm: VmId, id: SnapshotId) -> Result<Snapshot> {
         self.snapshots(vm).await?.into_iter().find(|snapshot| snapshot.id == id).ok_or(VolumeError::NoSnapshot(id))
     }

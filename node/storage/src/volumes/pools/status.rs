@@ -28,7 +28,6 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 /// The configuration of a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolSettings {
-    /// Its name.
     pub name: PoolName,
     /// How it stores disks.
     pub kind: PoolKind,
@@ -41,7 +40,6 @@ pub struct PoolSettings {
 /// The state of a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolStatus {
-    /// Its configuration.
     pub settings: PoolSettings,
     /// Whether it can be used.
     pub health: PoolHealth,
