@@ -81,10 +81,7 @@ pub enum TransportError {
     },
     /// No answer arrived in time. The request may have been processed.
     #[error("node {node} did not answer within {after:?}")]
-    Timeout {
-        node: NodeId,
-        after: Duration,
-    },
+    Timeout { node: NodeId, after: Duration },
     /// The connection broke after the request was sent, or the peer refused it. The request may have been processed.
     #[error("the connection to node {node} failed: {why}")]
     Broken {

@@ -1,6 +1,5 @@
 //! What every command needs: the API client, progress, settings, timeouts, and how `output` writes results.
 
-use waifud_common::mutex::lock;
 use crate::{
     ca_file,
     endpoint::{Environment, Target},
@@ -15,13 +14,14 @@ use crate::{
 use std::{
     collections::BTreeSet,
     ops::Deref,
-    sync::{Mutex, Once, PoisonError},
+    sync::{Mutex, Once},
     time::Duration,
 };
 use waifud_api::{
     client::{Answer, Client, Freshness},
     time::Time,
 };
+use waifud_common::mutex::lock;
 
 /// What commands that use the API need.
 #[derive(Debug)]

@@ -44,7 +44,7 @@ pub struct ObservedAddresses {
 
 /// Shares addresses, and announces this node to the addresses from `around` while it hears from fewer than a majority
 /// of the members. Runs until `stop`.
-pub async fn keep(
+pub async fn maintain(
     peers: Peers,
     gossip: Gossip,
     around: impl Fn(&PeerTable) -> Vec<SocketAddr> + Send,
@@ -111,8 +111,8 @@ fn from_text(text: &str) -> BTreeMap<NodeId, Option<SocketAddr>> {
 }
 
 fn hints(observations: &Observations) -> Vec<(NodeId, SocketAddr)> {
-    let said = observations.values().filter_map(|seen| seen.get(KEY)).flat_map(from_text);
-    said.filter_map(|(node, addr)| Some((node, addr?))).collect()
+    let reports = observations.values().filter_map(|seen| seen.get(KEY)).flat_map(from_text);
+    reports.filter_map(|(node, addr)| Some((node, addr?))).collect()
 }
 
 /// Whether a node's recorded address is right, according to the other members.
@@ -134,11 +134,11 @@ pub fn address_status(me: NodeId, members: &Members, observations: &Observations
     judge(me, living.filter_map(|(node, _)| observations.get(node)?.get(KEY)))
 }
 
-fn judge<'a>(me: NodeId, said: impl Iterator<Item = &'a str>) -> AddressStatus {
+fn judge<'a>(me: NodeId, reports: impl Iterator<Item = &'a str>) -> AddressStatus {
     let mut votes: BTreeMap<SocketAddr, usize> = BTreeMap::new();
     let mut address_status = AddressStatus::Stays;
-    for said in said.map(from_text) {
-        match said.get(&me) {
+    for report in reports.map(from_text) {
+        match report.get(&me) {
             None => return AddressStatus::Stays,
             Some(None) => address_status = AddressStatus::Lost,
             Some(Some(addr)) => {
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn record_changes_only_if_unreachable_for_all() {
-        let judge = |said: &[&str]| judge(id(1), said.iter().copied());
+        let judge = |reports: &[&str]| judge(id(1), reports.iter().copied());
         let (new, other, lost) =
             (format!("{}={}", id(1), at(5)), format!("{}={}", id(1), at(6)), format!("{}=-", id(1)));
         assert_eq!(judge(&[&new, &lost]), AddressStatus::Moved(at(5)));

@@ -44,16 +44,10 @@ pub struct Facts {
 pub enum FactsError {
     /// A file that every Linux has cannot be read.
     #[error("{path} cannot be read")]
-    Read {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Read { path: PathBuf, source: io::Error },
     /// A file that every Linux has lacks an expected entry.
     #[error("{path} does not contain {what}")]
-    Missing {
-        path: PathBuf,
-        what: &'static str,
-    },
+    Missing { path: PathBuf, what: &'static str },
     /// The machine's instruction set is not supported.
     #[error("guests cannot run on {0}: only x86_64 and aarch64 are supported")]
     Arch(&'static str),

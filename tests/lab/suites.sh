@@ -62,7 +62,7 @@ suite pools slow 5 node/storage/src/volumes tests/lab/pools.sh
 pools() { tests/lab/pools.sh files; }
 
 suite upgrade slow 30 consensus/{model/src,src} gossip/src node/{backup,storage}/src node/src/backups tests/released \
-	tests/lab/{released,upgrade}.sh tests/tests/{daemons/mixed,guests/releases}.rs
+	tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases}.rs
 upgrade() { tests/lab/upgrade.sh; }
 
 suite debian slow 15 node/{cloudinit,metadata}/src node/templates node/src/{hypervisor,jobs/freeze.rs,net,reconcile/domain_spec.rs} \

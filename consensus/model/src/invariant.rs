@@ -23,9 +23,7 @@ pub enum Violation {
     NoNode,
     /// A record is stored under another key than its own.
     #[error("{what} is filed under another id")]
-    Misfiled {
-        what: String,
-    },
+    Misfiled { what: String },
     /// Two objects share a value that must be unique.
     #[error("{what} {value} belongs to {first} and to {second}")]
     Twice {
@@ -38,10 +36,7 @@ pub enum Violation {
     },
     /// A node's subnet is not part of the cluster's network.
     #[error("the subnet {subnet} of node {node} is not one of the cluster's")]
-    StraySubnet {
-        node: NodeId,
-        subnet: String,
-    },
+    StraySubnet { node: NodeId, subnet: String },
     /// A VM's owner is not a member.
     #[error("VM {vm} is placed on {node}, which is no member")]
     NoOwner {
@@ -59,39 +54,22 @@ pub enum Violation {
     },
     /// A VM's MAC does not match its address.
     #[error("VM {vm} has the MAC {mac}, which is not that of its address")]
-    StrayMac {
-        vm: VmId,
-        mac: Mac,
-    },
+    StrayMac { vm: VmId, mac: Mac },
     /// A VM uses a template version that does not exist.
     #[error("VM {vm} stands on {template}@{version}, which does not exist")]
-    NoVersion {
-        vm: VmId,
-        template: String,
-        version: String,
-    },
+    NoVersion { vm: VmId, template: String, version: String },
     /// A VM's hardware breaks a rule.
     #[error("VM {vm}: {why}")]
-    BadHardware {
-        vm: VmId,
-        why: String,
-    },
+    BadHardware { vm: VmId, why: String },
     /// A VM's disk is smaller than its image.
     #[error("the disk of VM {vm} is smaller than its image")]
-    SmallDisk {
-        vm: VmId,
-    },
+    SmallDisk { vm: VmId },
     /// A peer's address is outside the subnet for peers.
     #[error("peer {peer} has the address {ip}, which is not one for peers")]
-    StrayPeer {
-        peer: String,
-        ip: String,
-    },
+    StrayPeer { peer: String, ip: String },
     /// Generations and guests' lives start at one.
     #[error("VM {vm} has generation or life zero")]
-    NoGeneration {
-        vm: VmId,
-    },
+    NoGeneration { vm: VmId },
     /// A node's VMs have more resources allocated than the node has.
     #[error("node {node} promises {promised} of {resource}, it has {has}")]
     Overbooked {
@@ -104,9 +82,7 @@ pub enum Violation {
     },
     /// A record has a later time than the last command.
     #[error("{what} is younger than the last command")]
-    Future {
-        what: String,
-    },
+    Future { what: String },
 }
 
 /// Returns all violations; empty if the state is valid. Overbooked nodes are a separate check: [`overbooked`].

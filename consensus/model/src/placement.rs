@@ -200,9 +200,7 @@ pub enum NodeRejection {
         wanted: u32,
     },
     /// It has VMs of the same group.
-    Group {
-        count: u32,
-    },
+    Group { count: u32 },
     /// It does not have enough unallocated capacity.
     Short(Vec<Shortage>),
     /// Its pools cannot hold the VM's disks, for this reason.

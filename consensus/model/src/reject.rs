@@ -69,10 +69,7 @@ pub enum Reject {
     #[error("there is no node {0}")]
     NoSuchNode(NodeId),
     #[error("node name {name} is taken by node {holder}")]
-    NodeNameTaken {
-        name: NodeName,
-        holder: NodeId,
-    },
+    NodeNameTaken { name: NodeName, holder: NodeId },
     /// The node id, key or address is taken.
     #[error("the {what} of the new node is taken by node {holder}")]
     NodeTaken {
@@ -155,10 +152,7 @@ pub enum Reject {
     NotDeleting(VmId),
     /// A field of the VM's specification is outside its limits.
     #[error("{field}: {why}")]
-    BadSpec {
-        field: String,
-        why: String,
-    },
+    BadSpec { field: String, why: String },
     /// The VM does not (or no longer) fit on the chosen node; the caller must repeat the placement.
     #[error("node {node} has {free} of {resource} left to promise, {wanted} are wanted")]
     DoesNotFit {
@@ -206,10 +200,7 @@ pub enum Reject {
     NoSuchTemplate(TemplateName),
     /// The template has no such version.
     #[error("template {template} has no version {version}")]
-    NoSuchVersion {
-        template: TemplateName,
-        version: Blake3,
-    },
+    NoSuchVersion { template: TemplateName, version: Blake3 },
     /// The disk would be smaller than the image.
     #[error("a disk of {wanted} is smaller than the template's {least}")]
     DiskTooSmall {
@@ -220,10 +211,7 @@ pub enum Reject {
     },
     /// The template already has this version.
     #[error("template {template} has version {version} already")]
-    VersionExists {
-        template: TemplateName,
-        version: Blake3,
-    },
+    VersionExists { template: TemplateName, version: Blake3 },
     /// VMs use the version.
     #[error("{count} VMs stand on template {template}")]
     TemplateInUse {

@@ -140,10 +140,7 @@ pub fn misfit(
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StorageCommand {
     /// Replaces the pools in a node's record.
-    SetPools {
-        node: NodeId,
-        pools: NodePools,
-    },
+    SetPools { node: NodeId, pools: NodePools },
     /// Gives a VM new disks that start from a snapshot.
     Restore {
         vm: VmId,
@@ -160,10 +157,7 @@ pub enum StorageCommand {
     /// Ends a schedule. Its snapshots stay.
     DeleteSchedule(ScheduleTarget),
     /// Records an event about a VM's storage; changes nothing else.
-    Record {
-        vm: VmId,
-        event: StorageEvent,
-    },
+    Record { vm: VmId, event: StorageEvent },
     /// Creates a VM that takes over a libvirt domain of its node.
     Import(Box<CreateVm>),
     /// Deletes a VM, whose owner first makes a plain libvirt domain of it.

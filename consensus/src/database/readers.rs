@@ -1,13 +1,13 @@
 //! Read-only connections that are kept open and lent out one at a time.
 
-use waifud_common::mutex::lock;
 use super::DatabaseError;
 use crate::config::Storage;
 use rusqlite::Connection;
 use std::{
     fmt,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
+use waifud_common::mutex::lock;
 
 /// The most idle connections to keep open. More simultaneous readers are rare, and each connection costs a page
 /// cache.

@@ -1,19 +1,19 @@
 //! The only connection that writes to a file, and its queue.
 
-use waifud_common::mutex::lock;
 use super::{DatabaseError, Halted};
 use crate::config::Storage;
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use std::{
     fmt,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc,
     },
     time::{Duration, Instant},
 };
 use tokio::sync::oneshot;
+use waifud_common::mutex::lock;
 
 /// The most jobs in one transaction. With more, the saving in fsyncs is negligible and the first job waits too long.
 const GROUP: usize = 512;
@@ -168,7 +168,7 @@ impl Writer {
                 }
             }
             Execution::Inline(connection) => {
-                let mut slot = lock(&connection);
+                let mut slot = lock(connection);
                 match (job, slot.as_mut()) {
                     (Job::Close(done), _) => {
                         *slot = None;

@@ -82,9 +82,7 @@ pub enum ProposeError {
     Unknown,
     /// The leader's clock is more than five minutes off; nothing was written.
     #[error("the leader's clock is {offset_ms} ms off the cluster's")]
-    ClockSkew {
-        offset_ms: i64,
-    },
+    ClockSkew { offset_ms: i64 },
     /// Some nodes do not support the command; nothing was written.
     #[error("the cluster is at feature level {has}, and this needs level {needs}")]
     TooEarly {

@@ -2,15 +2,12 @@
 //!
 //! On followers it watches the leader's heartbeats, on the leader the answers of a majority.
 
-use waifud_common::mutex::lock;
 use super::Handle;
 use crate::raft::types::{Types, Vote};
 use openraft::{async_runtime::WatchReceiver, type_config::alias::InstantOf};
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Mutex, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until};
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// How often a waiting proposal checks for signs of life.

@@ -4,7 +4,6 @@
 //! give up and retry. Otherwise each retry would add an entry with its own fsync and slow down all requests. Answers
 //! are not kept here afterwards, because apply remembers them.
 
-use waifud_common::mutex::lock;
 use crate::raft::wire::ProposalAnswer;
 use futures::{
     FutureExt,
@@ -13,8 +12,9 @@ use futures::{
 use std::{
     collections::HashMap,
     future::Future,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
+use waifud_common::mutex::lock;
 use waifud_model::{
     command::{Actor, RequestKey},
     digest::Blake3,

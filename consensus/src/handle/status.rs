@@ -1,6 +1,5 @@
 //! The status of Raft on this node, without openraft's types.
 
-use waifud_common::mutex::lock;
 use crate::{
     database::Halted,
     raft::{Raft, types::Types},
@@ -9,10 +8,11 @@ use openraft::{Instant as _, RaftMetrics, ServerState, async_runtime::WatchRecei
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// Indexes change with every commit, but watchers need not be woken thousands of times a second.

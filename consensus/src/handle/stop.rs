@@ -1,11 +1,11 @@
 //! Stopping a node, either with a handover of leadership or at once.
 
-use waifud_common::mutex::lock;
 use super::{Handle, Role};
 use crate::raft::disk_stall;
 use openraft::async_runtime::WatchReceiver;
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 use tokio::task::AbortHandle;
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// A handover takes some ten milliseconds. If it does not succeed in this time, the other nodes elect a leader by

@@ -1,6 +1,5 @@
 //! openraft's interface to the log.
 
-use waifud_common::mutex::lock;
 use super::{
     rows::{self, EntryRow, Note},
     schema,
@@ -26,9 +25,10 @@ use std::{
     io,
     ops::{Bound, Range, RangeBounds},
     path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
+use waifud_common::mutex::lock;
 
 /// A request to a follower has at least one entry and no more after this size. At 50 Mbit/s this takes a tenth of a
 /// second, which is within a heartbeat's time limit.
@@ -43,12 +43,12 @@ const PIECE: u64 = 512;
 pub(crate) struct LogStore {
     writer: Writer,
     readers: Readers,
-    memory: Arc<Mutex<Memory>>,
+    memory: Arc<Mutex<Cached>>,
 }
 
 /// The part of the log's state that needs no disk access.
 #[derive(Debug)]
-struct Memory {
+struct Cached {
     tail: Tail,
     /// The index of the first entry. If there is none, the index that follows the purged entries.
     first: u64,
@@ -71,7 +71,7 @@ impl LogStore {
         let purged = rows::get::<Position>(&db, Note::Purged)?.map(LogId::from);
         let committed = rows::get::<Position>(&db, Note::Committed)?.map(LogId::from);
         let ends = rows::ends(&db)?;
-        let memory = Memory {
+        let memory = Cached {
             tail: Tail::default(),
             first: ends.map_or_else(|| after(purged), |(first, _)| first.index()),
             last: ends.map(|(_, last)| last).max(purged),
@@ -111,7 +111,7 @@ impl LogStore {
         self.writer.close().await;
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
+    fn memory(&self) -> MutexGuard<'_, Cached> {
         lock(&self.memory)
     }
 
@@ -302,7 +302,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 }
 
-impl Memory {
+impl Cached {
     /// The last committed entry, if `log.db` has not recorded it yet. The caller must write it now.
     fn news(&mut self) -> Option<LogId> {
         let news = self.committed.filter(|committed| self.noted != Some(*committed));

@@ -10,7 +10,6 @@
 //! openraft). So a majority with slow disks looks like one that cannot answer. They are therefore sent a request that
 //! needs no disk, and an answer to it counts as a sign of life.
 
-use waifud_common::mutex::lock;
 use super::{Raft, network::HEARTBEAT};
 use crate::transport::{RpcKind, Transport};
 use bytes::Bytes;
@@ -18,10 +17,11 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{Instant as _, async_runtime::WatchReceiver};
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::time::{Instant, sleep};
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// After so many leases without an answer from a majority, bad luck is ruled out, even with 20 % packet loss or a

@@ -119,9 +119,7 @@ pub(crate) enum ProposalAnswer {
         offset_ms: i64,
     },
     /// Raft has stopped on that node.
-    Halted {
-        why: String,
-    },
+    Halted { why: String },
 }
 
 impl ProposalAnswer {
@@ -148,16 +146,12 @@ impl ProposalAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReadIndexAnswer {
     /// A reader that has applied this entry sees everything that was committed before the request.
-    Upto {
-        index: u64,
-    },
+    Upto { index: u64 },
     /// The node does not lead, or no majority confirms that it does.
     NotLeader {
         /// The leader that the node knows.
         leader: Option<NodeId>,
     },
     /// Raft has stopped on that node.
-    Halted {
-        why: String,
-    },
+    Halted { why: String },
 }

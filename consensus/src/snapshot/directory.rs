@@ -1,6 +1,5 @@
 //! The directory of snapshots: keeps track of the current one and replaces it.
 
-use waifud_common::mutex::lock;
 use super::file::{SnapshotFile, digest_of};
 use crate::{
     config::Storage,
@@ -12,11 +11,12 @@ use std::{
     fs,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
 };
 use waifud_common::files;
+use waifud_common::mutex::lock;
 use waifud_model::digest::Blake3;
 
 /// Suffix of complete, synced files. The file name is the digest of the content.

@@ -113,11 +113,11 @@ async fn wait_for_missing_entry_times_out() {
 #[tokio::test(start_paused = true)]
 async fn requests_in_another_nodes_name_are_refused() {
     let cluster = Cluster::simulated().grown(1).await;
-    let said = |actor| bytes::Bytes::from(rmp_serde::to_vec_named(&Proposal { actor, ..write(1) }).unwrap());
+    let output = |actor| bytes::Bytes::from(rmp_serde::to_vec_named(&Proposal { actor, ..write(1) }).unwrap());
     let serve = async |from, body| cluster.node(1).serve_call(id(from), RpcKind::Propose, body).await;
-    let error = serve(2, said(Actor::Node(id(3)))).await.unwrap_err();
+    let error = serve(2, output(Actor::Node(id(3)))).await.unwrap_err();
     assert!(matches!(error, ServeError::Impostor { from, claimed } if (from, claimed) == (id(2), id(3))), "{error:?}");
-    serve(2, said(Actor::Node(id(2)))).await.unwrap();
+    serve(2, output(Actor::Node(id(2)))).await.unwrap();
     for kind in RpcKind::ALL.into_iter().filter(|kind| *kind != RpcKind::ReadIndex) {
         let error = cluster.node(1).serve_call(id(2), kind, b"\xff\xff garbage".as_slice().into()).await.unwrap_err();
         assert!(matches!(error, ServeError::Message(_)), "{kind:?}: {error:?}");

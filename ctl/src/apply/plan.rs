@@ -59,20 +59,45 @@ impl Object {
 /// The action of a [`Step`].
 #[derive(Debug)]
 pub(crate) enum Action {
-    AddVersion { wanted: Box<WantedTemplate> },
+    AddVersion {
+        wanted: Box<WantedTemplate>,
+    },
     /// Changes what is recorded about the system in a template version.
-    ChangeVersion { template: TemplateName, fields: Vec<Field>, update: VersionUpdate },
+    ChangeVersion {
+        template: TemplateName,
+        fields: Vec<Field>,
+        update: VersionUpdate,
+    },
     /// Creates a VM. The placement is none if it is not known yet.
-    Create { wanted: Box<WantedVm>, request: Box<VmCreate>, placement: Option<Placement> },
-    Change { wanted: Box<WantedVm>, vm: Box<Vm>, difference: Box<Difference>, cloud_init: Option<Box<CloudInit>> },
+    Create {
+        wanted: Box<WantedVm>,
+        request: Box<VmCreate>,
+        placement: Option<Placement>,
+    },
+    Change {
+        wanted: Box<WantedVm>,
+        vm: Box<Vm>,
+        difference: Box<Difference>,
+        cloud_init: Option<Box<CloudInit>>,
+    },
     /// Changes the labels of a node.
-    Label { node: NodeName, fields: Vec<Field>, update: NodeUpdate },
+    Label {
+        node: NodeName,
+        fields: Vec<Field>,
+        update: NodeUpdate,
+    },
     /// Nothing to do.
     Unchanged,
     /// Deletes a VM that has the label for pruning and is not in any file.
-    Delete { vm: Box<Vm> },
+    Delete {
+        vm: Box<Vm>,
+    },
     /// The wanted state cannot be reached; `why` gives the reasons and what to do instead.
-    Cannot { fields: Vec<Field>, why: Vec<String>, exit: waifud_api::exit::Exit },
+    Cannot {
+        fields: Vec<Field>,
+        why: Vec<String>,
+        exit: waifud_api::exit::Exit,
+    },
 }
 
 impl Action {

@@ -107,7 +107,7 @@ async fn labels(context: &Context, wanted: WantedNode) -> Result<Step, Failure> 
         Err(ClientError::Problem(problem)) if problem.exit() == Exit::NotFound => {
             let joins =
                 "a machine must join the cluster itself: waifud join, with a token from waifuctl cluster token create";
-            let (why, exit) = (vec![words(&problem), joins.to_owned()], problem.exit());
+            let (why, exit) = (vec![describe(&problem), joins.to_owned()], problem.exit());
             return Ok(Step { object, action: Action::Cannot { fields: Vec::new(), why, exit }, notes: Vec::new() });
         }
         Err(error) => return Err(error.into()),
@@ -204,7 +204,7 @@ async fn away(context: &Context, vm: Vm) -> Result<Step, Failure> {
     let action = match context.client.preview_delete(&vm.name).await {
         Ok(_) => Action::Delete { vm: Box::new(vm) },
         Err(ClientError::Problem(problem)) => {
-            let why = vec![format!("it is not in any file, but cannot be deleted: {}", words(&problem))];
+            let why = vec![format!("it is not in any file, but cannot be deleted: {}", describe(&problem))];
             Action::Cannot { fields: Vec::new(), why, exit: problem.exit() }
         }
         Err(error) => return Err(error.into()),
@@ -218,13 +218,13 @@ fn refused(object: Object, wanted: &WantedVm, difference: Difference, error: Cli
         Failure::Client(ClientError::Problem(problem)) => problem,
         other => return Err(other),
     };
-    let why = vec![words(&problem)];
+    let why = vec![describe(&problem)];
     let action = Action::Cannot { fields: difference.fields, why, exit: problem.exit() };
     Ok(Step { object, action, notes: Vec::new() })
 }
 
 /// A refusal in one line: the cause, the fields and nodes, the remedy.
-fn words(problem: &Problem) -> String {
+fn describe(problem: &Problem) -> String {
     let fields = field_errors(problem).map(|error| format!("{}: {}", error.field, error.message));
     let nodes = problem.nodes.iter().map(|node| format!("{} {}", node.node, node.reason));
     let more: Vec<_> = fields.chain(nodes).collect();

@@ -3,14 +3,14 @@
 //! The terminal is restored on drop, and after a panic before its message is printed. The session turns signals into a normal end.
 //! Modes that the guest may have turned on (alternate screen, mouse, hidden cursor) are turned off.
 
-use waifud_common::mutex::lock;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::{
     io::{self, Write as _},
     panic,
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
 };
 use waifud_api::console::Size;
+use waifud_common::mutex::lock;
 
 /// The original settings. A process has only one terminal.
 static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);

@@ -198,11 +198,11 @@ async fn cloud_init_over_ssh(context: &Context, vm: &Vm, target: &SshTarget) -> 
         return result.map_err(CheckError::Ended);
     }
     // The login failed, or something else than cloud-init answered. Cloud images tell root to log in as another user.
-    let said = if ended.stderr.is_empty() { ended.stdout } else { ended.stderr };
+    let printed = if ended.stderr.is_empty() { ended.stdout } else { ended.stderr };
     let message = format!(
         "could not check cloud-init of {} over SSH: {}",
         vm.name,
-        String::from_utf8_lossy(&said).trim().lines().next().unwrap_or_default()
+        String::from_utf8_lossy(&printed).trim().lines().next().unwrap_or_default()
     );
     Err(CheckError::NoLogin(Failure::ended(Exit::Failed, message, format!("waifuctl shell {}", vm.name))))
 }

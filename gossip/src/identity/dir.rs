@@ -38,16 +38,10 @@ pub enum DirError {
     },
     /// The parts of a file do not form an identity.
     #[error("{path} does not hold an identity", path = path.display())]
-    Identity {
-        path: PathBuf,
-        source: IdentityError,
-    },
+    Identity { path: PathBuf, source: IdentityError },
     /// A key could not be parsed or created.
     #[error("{path} does not hold a key", path = path.display())]
-    Key {
-        path: PathBuf,
-        source: KeyError,
-    },
+    Key { path: PathBuf, source: KeyError },
 }
 
 /// The directory with a node's identity. Its methods block; use them at start, join and renewal.

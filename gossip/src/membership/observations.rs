@@ -1,11 +1,11 @@
 //! Observations as keys and values: those that this node publishes, and snapshots of those of all nodes.
 
-use waifud_common::mutex::lock;
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 use tokio::sync::Notify;
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// Longest key, in bytes. A VM's is 39 bytes long, an image's 70.

@@ -64,10 +64,7 @@ pub enum PeerError {
     },
     /// The connection or stream ended while it was in use.
     #[error("the connection to node {node} was lost: {why}")]
-    Lost {
-        node: NodeId,
-        why: String,
-    },
+    Lost { node: NodeId, why: String },
     /// The peer's service reset the stream.
     #[error("node {node} reset the stream with code {code}")]
     Reset {
@@ -84,10 +81,7 @@ pub enum PeerError {
     },
     /// No reply arrived in time.
     #[error("node {node} did not answer within {after:?}")]
-    Timeout {
-        node: NodeId,
-        after: Duration,
-    },
+    Timeout { node: NodeId, after: Duration },
     /// This node's endpoint is closed.
     #[error("this node is shutting down")]
     ShuttingDown,

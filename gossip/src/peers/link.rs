@@ -21,20 +21,20 @@ mod survey;
 
 pub(super) use book::canonical;
 
-use waifud_common::mutex::lock;
 use super::{error::PeerError, protocol::CloseCode};
 use crate::{addresses::ObservedAddresses, table::PeerTable};
 use book::AddressBook;
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// Most connections to one peer. Two are normal if both sides dial at once. There are more only if a peer does not

@@ -5,16 +5,16 @@
 //! answers, there is a second machine. A restart is not mistaken for one, because the old process no longer answers
 //! and its id never returns.
 
-use waifud_common::mutex::lock;
 use super::{admission::Refusal, link::canonical, protocol::Protocol};
 use crate::identity::RunId;
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 use tokio::time::timeout;
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// How long the first machine may take to answer. The second one waits for this, so it is shorter than the time limit

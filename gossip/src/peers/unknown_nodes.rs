@@ -5,16 +5,16 @@
 //! the daemon can ask known members about them. The certificate alone proves little, because removed nodes keep
 //! theirs and also know the CA's key.
 
-use waifud_common::mutex::lock;
 use super::admission::Refusal;
 use crate::table::PeerTable;
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
+use waifud_common::mutex::lock;
 use waifud_model::{digest::Fingerprint, ids::NodeId};
 
 /// Most recorded nodes. Fewer nodes than this join while one is off, but a former member could invent any number.

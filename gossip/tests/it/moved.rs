@@ -26,7 +26,8 @@ fn everybody_moves(cluster: &Cluster) {
 /// Runs gossip on a node that announces itself to `around`.
 fn follows(cluster: &Cluster, node: &Node, around: Vec<SocketAddr>) -> Gossip {
     let gossip = node.gossip(cluster, fast_timing());
-    let keep = addresses::keep(node.peers.clone(), gossip.clone(), move |_| around.clone(), CancellationToken::new());
+    let keep =
+        addresses::maintain(node.peers.clone(), gossip.clone(), move |_| around.clone(), CancellationToken::new());
     node.runtime.spawn(keep);
     gossip
 }

@@ -141,8 +141,8 @@ fn restic(access: &Access, arguments: &[&str]) -> Vec<u8> {
 
 #[track_caller]
 fn succeeded(output: Output) -> Vec<u8> {
-    let said = || String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
-    assert!(output.status.success(), "{}", said());
+    let printed = || String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
+    assert!(output.status.success(), "{}", printed());
     output.stdout
 }
 

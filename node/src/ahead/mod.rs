@@ -51,7 +51,7 @@ pub(crate) struct Notes {
     all: Mutex<BTreeMap<VmId, Arc<Note>>>,
     is_current: AtomicBool,
     /// A VM is being deleted, so its note may soon be needless.
-    deleting: tokio::sync::Notify,
+    deleting: tokio::sync::watch::Sender<()>,
 }
 
 impl Notes {
@@ -140,7 +140,7 @@ impl Notes {
             tracing::warn!(%vm, %error, "could not note a VM's record");
         }
         if is_deleting {
-            self.deleting.notify_one();
+            self.deleting.send_replace(());
         }
     }
 

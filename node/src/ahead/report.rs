@@ -14,6 +14,7 @@ use waifud_model::{
     storage::{Ahead, Lead, StorageCommand},
     vm::{Phase, Vm},
 };
+use waifud_tasks::{Next, Periodic};
 
 /// How long to wait for a leader, and how often to compare while this node is ahead.
 const AGAIN: Duration = Duration::from_secs(2);
@@ -28,23 +29,15 @@ const SHOWN: usize = 10;
 
 impl Notes {
     /// Never returns.
-    pub(crate) async fn keep(self: Arc<Self>, jobs: Arc<Jobs>) {
+    pub(crate) async fn maintain(self: Arc<Self>, jobs: Arc<Jobs>, periodic: Periodic) {
         while !self.is_current() {
             match self.consensus.linearize(AGAIN).await {
                 Ok(_) => self.set_current(),
                 Err(_) => tokio::time::sleep(SOON).await,
             }
         }
-        loop {
-            let is_busy = self.round(&jobs).await.unwrap_or_else(|error| {
-                tracing::info!(error = &*error, "could not report which VMs are newer here than in the state");
-                true
-            });
-            tokio::select! {
-                () = tokio::time::sleep(if is_busy { AGAIN } else { SWEEP }) => {}
-                () = self.deleting.notified(), if !is_busy => {}
-            }
-        }
+        let work = periodic.work("older state report", SWEEP).retry_after(AGAIN).woken_by(self.deleting.subscribe());
+        work.run(async move || Ok(if self.round(&jobs).await? { Next::After(AGAIN) } else { Next::Interval })).await;
     }
 
     /// Waits a while for the state to know where this node is ahead. A client that waits for a change of disks would

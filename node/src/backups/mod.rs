@@ -121,7 +121,7 @@ pub(crate) struct Backups {
     unrecorded: Mutex<Vec<Backup>>,
     /// What an earlier daemon left in [`Node::unfinished`].
     leftovers: Mutex<Vec<VmId>>,
-    memories: Mutex<upkeep::Memories>,
+    all_attempts: Mutex<upkeep::AllAttempts>,
     /// Changes when upkeep has more to do than the state shows.
     due: watch::Sender<()>,
 }
@@ -134,7 +134,7 @@ impl Backups {
             targets: Default::default(),
             unrecorded: Mutex::default(),
             leftovers,
-            memories: Mutex::default(),
+            all_attempts: Mutex::default(),
             due: watch::Sender::default(),
         }
     }

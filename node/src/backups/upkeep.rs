@@ -26,7 +26,7 @@ use waifud_model::{
 };
 use waifud_tasks::{Next, Periodic, backoff};
 
-/// The shortest time between two looks at the settings, and between two runs of a duty.
+/// The shortest time between two looks at the settings, and between two runs of an activity.
 const TICK: Duration = Duration::from_secs(2);
 /// How often all VMs are checked.
 const ROUND: Duration = Duration::from_secs(60);
@@ -40,7 +40,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// One kind of work on a target. Each runs once at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Duty {
+pub(super) enum Activity {
     /// The schedule of a VM, or of the cluster's state.
     Schedule(Option<VmId>),
     /// The weekly check of their backups.
@@ -50,11 +50,11 @@ pub(super) enum Duty {
     Prune,
 }
 
-pub(super) type Memories = BTreeMap<(TargetName, Duty), Memory>;
+pub(super) type AllAttempts = BTreeMap<(TargetName, Activity), Attempts>;
 
-/// What is remembered of a duty.
+/// What is remembered of an activity.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Memory {
+pub(super) struct Attempts {
     is_running: bool,
     is_done: bool,
     failures: u32,
@@ -63,10 +63,10 @@ pub(super) struct Memory {
     reported: Option<(u64, bool)>,
 }
 
-/// A duty that has to be done now.
+/// An activity that has to be done now.
 #[derive(Debug)]
 struct Due {
-    duty: Duty,
+    activity: Activity,
     target: Target,
     vm: Option<Vm>,
     rule: Option<(Interval, Keep)>,
@@ -84,7 +84,7 @@ struct Settings {
 
 impl Backups {
     /// Never returns.
-    pub(crate) async fn keep(self: Arc<Self>, periodic: Periodic) {
+    pub(crate) async fn maintain(self: Arc<Self>, periodic: Periodic) {
         let work = periodic.work("backup schedules", ROUND).at_most_every(TICK).retry_after(TICK);
         let work = work.woken_by(self.node.consensus.applied()).woken_by(self.due.subscribe());
         let mut last = None;
@@ -94,11 +94,11 @@ impl Backups {
     /// `last` has the time of the next check of all VMs, and the settings at the previous one.
     async fn start_due(self: &Arc<Self>, last: &mut Option<(Instant, Settings)>) -> Result<Next> {
         let now = Instant::now();
-        lock(&self.memories).retain(|_, memory| {
-            if memory.rests_until.take_if(|until| *until <= now).is_some() {
+        lock(&self.all_attempts).retain(|_, attempts| {
+            if attempts.rests_until.take_if(|until| *until <= now).is_some() {
                 *last = None;
             }
-            memory.is_running || memory.is_done || memory.failures > 0 || memory.rests_until.is_some()
+            attempts.is_running || attempts.is_done || attempts.failures > 0 || attempts.rests_until.is_some()
         });
         let settings = self.settings().await?;
         let check_at = match last.take() {
@@ -116,7 +116,8 @@ impl Backups {
         };
         let next_hour = Duration::from_millis(((settings.hour + 1) * HOUR_MS).saturating_sub(SystemClock.now().0));
         *last = Some((check_at, settings));
-        let next = lock(&self.memories).values().filter_map(|memory| memory.rests_until).fold(check_at, Instant::min);
+        let next =
+            lock(&self.all_attempts).values().filter_map(|attempts| attempts.rests_until).fold(check_at, Instant::min);
         Ok(Next::After(next_hour.min(next - Instant::now())))
     }
 
@@ -129,21 +130,21 @@ impl Backups {
         Ok(Settings { targets, schedules, hour: SystemClock.now().0 / HOUR_MS, leads, level })
     }
 
-    /// Starts a duty, unless it runs, rests or is done.
+    /// Starts an activity, unless it runs, rests or is done.
     fn start(self: &Arc<Self>, due: Due) {
-        let key = (due.target.name.clone(), due.duty);
-        let mut memories = lock(&self.memories);
-        let memory = memories.entry(key.clone()).or_default();
-        if memory.is_running || memory.is_done || memory.rests_until.is_some() {
+        let key = (due.target.name.clone(), due.activity);
+        let mut all_attempts = lock(&self.all_attempts);
+        let attempts = all_attempts.entry(key.clone()).or_default();
+        if attempts.is_running || attempts.is_done || attempts.rests_until.is_some() {
             return;
         }
-        memory.is_running = true;
-        let memory = *memory;
+        attempts.is_running = true;
+        let attempts = *attempts;
         let this = Arc::clone(self);
-        let attempt = tokio::spawn(Arc::clone(self).attempt(due, memory));
+        let attempt = tokio::spawn(Arc::clone(self).attempt(due, attempts));
         tokio::spawn(async move {
-            let memory = attempt.await.unwrap_or_else(|_| failed(memory, LAST_RETRY));
-            lock(&this.memories).insert(key, memory);
+            let attempts = attempt.await.unwrap_or_else(|_| failed(attempts, LAST_RETRY));
+            lock(&this.all_attempts).insert(key, attempts);
             this.due.send_replace(());
         });
     }
@@ -164,10 +165,12 @@ impl Backups {
             return Ok((found, ROUND));
         }
         for target in targets.iter() {
-            let duties =
-                [(Duty::Sync, leads), (Duty::Prune, self.may_write(target).is_ok() && self.needs_prune(target))];
-            let due = |(duty, _)| Due { duty, target: target.clone(), vm: None, rule: None };
-            found.extend(duties.into_iter().filter(|(_, is_due)| *is_due).map(due));
+            let activities = [
+                (Activity::Sync, leads),
+                (Activity::Prune, self.may_write(target).is_ok() && self.needs_prune(target)),
+            ];
+            let due = |(activity, _)| Due { activity, target: target.clone(), vm: None, rule: None };
+            found.extend(activities.into_iter().filter(|(_, is_due)| *is_due).map(due));
         }
         let me = self.node.id;
         let mut vms = consensus.read(move |view| view.vms_on(me)).await?;
@@ -184,13 +187,13 @@ impl Backups {
                     let series = Series { vm: id, target: Some(name.clone()) };
                     *keep = self.node.jobs.rule_in_force(series, *keep, is_costly).await?;
                 }
-                let due = |duty| Due { duty, target: target.clone(), vm: vm.clone(), rule };
+                let due = |activity| Due { activity, target: target.clone(), vm: vm.clone(), rule };
                 if rule.is_some_and(|(every, keep)| {
                     backup::is_due(&all, name, every, now) || !backup::expired(&all, name, keep).is_empty()
                 }) {
-                    found.push(due(Duty::Schedule(id)));
+                    found.push(due(Activity::Schedule(id)));
                 }
-                found.extend(backup::to_verify(&all, name, now).map(|_| due(Duty::Verify(id))));
+                found.extend(backup::to_verify(&all, name, now).map(|_| due(Activity::Verify(id))));
             }
         }
         Ok((found, if unseen.is_empty() { ROUND } else { TICK }))
@@ -202,29 +205,33 @@ impl Backups {
         pruning.claim.map_or(now.since(pruning.ended_at) >= pause, |holder| !self.is_pruning(holder, target))
     }
 
-    async fn attempt(self: Arc<Self>, due: Due, mut memory: Memory) -> Memory {
-        let Due { duty, target, vm, rule } = &due;
-        let done = match (duty, rule) {
-            (Duty::Schedule(_), Some(rule)) => self.follow_schedule(vm.as_ref(), target, *rule, &mut memory).await,
-            (Duty::Schedule(_), None) => Ok(()),
-            (Duty::Verify(_), _) => self.check_weekly(vm.as_ref(), target).await,
-            (Duty::Sync, _) => self.sync(target).await,
-            (Duty::Prune, _) => self.prune(target, None).await.map(drop),
+    async fn attempt(self: Arc<Self>, due: Due, mut attempts: Attempts) -> Attempts {
+        let Due { activity, target, vm, rule } = &due;
+        let done = match (activity, rule) {
+            (Activity::Schedule(_), Some(rule)) => {
+                self.follow_schedule(vm.as_ref(), target, *rule, &mut attempts).await
+            }
+            (Activity::Schedule(_), None) => Ok(()),
+            (Activity::Verify(_), _) => self.check_weekly(vm.as_ref(), target).await,
+            (Activity::Sync, _) => self.sync(target).await,
+            (Activity::Prune, _) => self.prune(target, None).await.map(drop),
         };
         match done {
             // The pause ends with a new round, which finds what follows from this work.
             // It has no daily prune, which would list what its owner has written since.
             Ok(()) if self.may_write(target).is_err() => {
-                Memory { rests_until: Some(Instant::now() + LAST_RETRY), ..Memory::default() }
+                Attempts { rests_until: Some(Instant::now() + LAST_RETRY), ..Attempts::default() }
             }
-            Ok(()) => {
-                Memory { is_done: *duty == Duty::Sync, rests_until: Some(Instant::now() + TICK), ..Memory::default() }
-            }
-            Err(Error::Claimed) => failed(memory, ROUND),
-            Err(error) if error.is_cancelled() => failed(memory, LAST_RETRY),
+            Ok(()) => Attempts {
+                is_done: *activity == Activity::Sync,
+                rests_until: Some(Instant::now() + TICK),
+                ..Attempts::default()
+            },
+            Err(Error::Claimed) => failed(attempts, ROUND),
+            Err(error) if error.is_cancelled() => failed(attempts, LAST_RETRY),
             Err(error) => {
-                tracing::info!(?duty, target = %target.name, error = chain(&error), "this work on backups is tried again");
-                failed(memory, backoff(FIRST_RETRY, LAST_RETRY, memory.failures + 1))
+                tracing::info!(?activity, target = %target.name, error = chain(&error), "this work on backups is tried again");
+                failed(attempts, backoff(FIRST_RETRY, LAST_RETRY, attempts.failures + 1))
             }
         }
     }
@@ -234,7 +241,7 @@ impl Backups {
         vm: Option<&Vm>,
         target: &Target,
         (every, keep): (Interval, Keep),
-        memory: &mut Memory,
+        attempts: &mut Attempts,
     ) -> Result<()> {
         // An older state may have been put back. The next round then finds what the rule would cost.
         let synced = match self.targets.of(&target.name).is_synced.load(Ordering::Relaxed) {
@@ -250,9 +257,9 @@ impl Backups {
             && let Err(error) = self.create(vm, target, None).await
         {
             let period = every.period(now);
-            if !error.is_cancelled() && memory.reported != Some((period, true)) {
-                let is_first = memory.reported.is_none_or(|(reported, _)| reported != period);
-                memory.reported = Some((period, self.report(vm, target, &error, is_first).await));
+            if !error.is_cancelled() && attempts.reported != Some((period, true)) {
+                let is_first = attempts.reported.is_none_or(|(reported, _)| reported != period);
+                attempts.reported = Some((period, self.report(vm, target, &error, is_first).await));
             }
             return Err(error);
         }
@@ -282,6 +289,11 @@ impl Backups {
     }
 }
 
-fn failed(memory: Memory, pause: Duration) -> Memory {
-    Memory { is_running: false, failures: memory.failures + 1, rests_until: Some(Instant::now() + pause), ..memory }
+fn failed(attempts: Attempts, pause: Duration) -> Attempts {
+    Attempts {
+        is_running: false,
+        failures: attempts.failures + 1,
+        rests_until: Some(Instant::now() + pause),
+        ..attempts
+    }
 }

@@ -27,10 +27,7 @@ pub(super) const UNITS: [(&str, &str); 3] = [
 pub(super) enum DocumentError {
     /// A page or its directory cannot be written.
     #[error("{path} cannot be written")]
-    File {
-        path: PathBuf,
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
     /// Standard output cannot be written.
     #[error("could not write to standard output")]
     Stdout(#[from] io::Error),

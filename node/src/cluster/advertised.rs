@@ -1,13 +1,13 @@
 //! This node's configured address. If it is a name, it is resolved again from time to time, because its address may change while the node
 //! runs. While resolution fails, the last address stays valid.
 
-use waifud_common::mutex::lock;
 use crate::config::Advertise;
 use std::{
     net::SocketAddr,
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::{Duration, Instant},
 };
+use waifud_common::mutex::lock;
 
 /// How often the configured name is resolved.
 const LOOK_UP: Duration = Duration::from_secs(60);

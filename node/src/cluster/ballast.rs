@@ -10,10 +10,10 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
+use waifud_tasks::{Next, Periodic};
 
 use nix::{fcntl::posix_fallocate, sys::statvfs::statvfs};
 use tokio::{task::spawn_blocking, time::sleep};
-use tokio_util::sync::CancellationToken;
 use waifud_common::files;
 use waifud_consensus::Handle;
 
@@ -42,17 +42,14 @@ impl Ballast {
         self.dir.join("ballast")
     }
 
-    /// Creates the file when there is plenty of space, and deletes it when there is little. Ends with `stop`.
-    pub(crate) async fn keep(self, stop: CancellationToken) {
-        loop {
+    /// Creates the file when there is plenty of space, and deletes it when there is little. Never returns.
+    pub(crate) async fn maintain(self, periodic: Periodic) {
+        let round = async move || {
             let ballast = self.clone();
-            if let Ok(Err(error)) = spawn_blocking(move || ballast.adjust(free(&ballast.dir)?)).await {
-                tracing::debug!(%error, "could not reserve disk space");
-            }
-            if stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await.is_none() {
-                return;
-            }
-        }
+            spawn_blocking(move || ballast.adjust(free(&ballast.dir)?)).await??;
+            Ok(Next::Interval)
+        };
+        periodic.work("reserved space", CHECK_INTERVAL).run(round).await;
     }
 
     fn adjust(&self, free: u64) -> io::Result<()> {

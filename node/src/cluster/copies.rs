@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
 use waifud_api::cluster::StateDigest;
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
+use waifud_tasks::{Next, Periodic};
 
 /// The gossip key. Its value consists of the log index and the digest.
 pub(crate) const COPY: &str = "node/copy";
@@ -16,34 +16,29 @@ pub(crate) const COPY: &str = "node/copy";
 /// How long the state must not have changed before the digest is computed.
 const STILL: Duration = Duration::from_secs(5);
 
+const RETRY_MAX: Duration = Duration::from_mins(10);
 /// A digest reads all rows. Waiting this many times its duration limits it to one hundredth of a core.
 const SHARE: u32 = 100;
 
-/// Publishes until `stop`.
-pub(crate) async fn publish(consensus: Handle, gossip: Gossip, stop: CancellationToken) {
-    stop.run_until_cancelled(keep_publishing(consensus, gossip)).await;
-}
-
-async fn keep_publishing(consensus: Handle, gossip: Gossip) {
+/// Never returns.
+pub(crate) async fn publish(consensus: Handle, gossip: Gossip, periodic: Periodic) {
+    let work = periodic.work("state digest", RETRY_MAX).retry_after(STILL).woken_by(consensus.applied());
     let (mut last, mut published) = (0, 0);
-    loop {
-        sleep(STILL).await;
+    let round = async move || {
         let index = consensus.applied().borrow().index;
-        if std::mem::replace(&mut last, index) != index || published == index {
-            continue;
+        if published == index {
+            return Ok(Next::WhenWoken);
         }
-        let began = Instant::now();
-        match consensus.state_digest().await {
-            Ok((index, digest)) => {
-                if let Err(error) = gossip.publish(COPY, format!("{index} {digest}")) {
-                    tracing::warn!(%error, "other nodes cannot compare their copies of the state with this one");
-                }
-                published = index;
-            }
-            Err(error) => tracing::error!(%error, "this node's copy of the state could not be read"),
+        if std::mem::replace(&mut last, index) == index {
+            let began = Instant::now();
+            let (index, digest) = consensus.state_digest().await?;
+            gossip.publish(COPY, format!("{index} {digest}"))?;
+            published = index;
+            sleep(began.elapsed() * SHARE).await;
         }
-        sleep(began.elapsed() * SHARE).await;
-    }
+        Ok(Next::After(STILL))
+    };
+    work.at_most_every(STILL).run(round).await;
 }
 
 /// Parses a published value.

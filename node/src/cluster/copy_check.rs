@@ -3,13 +3,10 @@
 //! It may if it is alone, so that guests start after a power failure even without quorum. It must not while it is connected to members with
 //! newer state, or if they report that it was removed: it would start VMs that have been deleted or now run elsewhere.
 
-use waifud_common::mutex::lock;
 use super::keys::APPLIED;
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Mutex, time::Duration};
 use tokio::time::Instant;
+use waifud_common::mutex::lock;
 use waifud_gossip::{membership::Gossip, peers::Acceptance};
 
 /// How long to wait for members with newer state if there is no leader, for example because the others failed in a power failure.

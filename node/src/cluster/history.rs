@@ -29,7 +29,7 @@ const BEGAN: &str = "node/began";
 /// The gossip key for the names of the VMs that were changed since the histories split.
 pub(crate) const CHANGED: &str = "node/changed";
 
-/// How often to compare other nodes' histories with this node's.
+/// How often at most to compare other nodes' histories with this node's.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of events to search.
 const EVENTS_MAX: u32 = 10_000;
@@ -47,6 +47,8 @@ pub(crate) async fn publish(consensus: Handle, gossip: Gossip, dir: PathBuf, per
     let began: Option<u64> = fs::read_to_string(dir.join("began")).ok().and_then(|text| text.trim().parse().ok());
     let mut published = String::new();
     let mut published_changes = None;
+    let work = periodic.work("history report", CHECK_INTERVAL).at_most_every(CHECK_INTERVAL);
+    let work = work.woken_by(consensus.status()).woken_by(consensus.applied()).woken_by(gossip.observations());
     let round = async move || {
         let status = consensus.status().borrow().clone();
         let history = consensus.history();
@@ -66,9 +68,9 @@ pub(crate) async fn publish(consensus: Handle, gossip: Gossip, dir: PathBuf, per
             gossip.publish(CHANGED, changed_since(&consensus, since).await?)?;
             published_changes = Some((since, applied));
         }
-        Ok(Next::Interval)
+        Ok(Next::WhenWoken)
     };
-    periodic.work("history report", CHECK_INTERVAL).run(round).await;
+    work.run(round).await;
 }
 
 /// The index from which the histories differ. None while all nodes share one history.

@@ -49,18 +49,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const CA_PACE: Duration = Duration::from_secs(1);
 
 /// Keeps the capacity and address of `me` in the replicated record: the capacity in `facts`, and the address where other nodes reach
-/// this one. A configured `advertise` takes precedence over what they observe. Ends with `stop`.
-pub(crate) async fn keep_record(
+/// this one. A configured `advertise` takes precedence over what they observe. Never returns.
+pub(crate) async fn maintain(
     me: NodeId,
     consensus: Handle,
     gossip: Gossip,
     facts: Facts,
     configured: Configured,
-    stop: CancellationToken,
+    periodic: Periodic,
 ) {
     let (members, observations) = (gossip.members(), gossip.observations());
     let mut refused = 0;
-    while !stop.is_cancelled() {
+    let round = async move || {
         let is_parked = refused % PARK_AFTER == PARK_AFTER - 1;
         let advertise = configured.address().await;
         let lacks = |known: &Node| {
@@ -78,25 +78,15 @@ pub(crate) async fn keep_record(
                 || (platform.is_some() && known.platform != platform);
             differs.then(|| Command::UpdateNode { node: me, advertise, capacity: facts.capacity.clone(), platform })
         };
-        let pause = match stop.run_until_cancelled(complete_record(me, &consensus, "facts", lacks)).await {
-            None => return,
-            Some(Ok(changed)) => {
-                if changed {
-                    tracing::info!(capacity = ?facts.capacity, "this node's record is up to date");
-                }
-                // After parking, the node still has to get its real address, which another node may never give up.
-                refused = if is_parked { refused + 1 } else { 0 };
-                LOOK_AT_RECORD
-            }
-            Some(Err(reject)) => {
-                tracing::error!(%reject, "the cluster refused this node's capacity or address; retrying later");
-                refused += 1;
-                REFUSED.saturating_mul(refused).min(REFUSED_MAX)
-            }
-        };
-        // The loop's condition handles cancellation.
-        let _ = stop.run_until_cancelled(tokio::time::sleep(pause)).await;
-    }
+        let done = complete_record(me, &consensus, "facts", lacks).await;
+        // After parking, the node still has to get its real address, which another node may never give up.
+        refused = if done.is_ok() && !is_parked { 0 } else { refused + 1 };
+        if done.map_err(|reject| format!("the cluster refused this node's capacity or address: {reject}"))? {
+            tracing::info!(capacity = ?facts.capacity, "this node's record is up to date");
+        }
+        Ok(Next::After(LOOK_AT_RECORD))
+    };
+    periodic.work("node record", REFUSED_MAX).retry_after(REFUSED).run(round).await;
 }
 
 /// The address that the record should have if it now has `known`.

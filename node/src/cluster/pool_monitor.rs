@@ -57,17 +57,18 @@ impl PoolMonitor {
     pub(crate) async fn run(self: Arc<Self>, periodic: Periodic) {
         let this = Arc::clone(&self);
         let mut published = PoolReadings::new();
-        let look = periodic.work("pool readings", LOOK_EVERY).run(async move || this.look(&mut published).await);
+        let readings =
+            periodic.work("pool readings", LOOK_EVERY).run(async move || this.read_pools(&mut published).await);
         let this = Arc::clone(&self);
         let sweep = periodic.work("pool sweep", SWEEP_EVERY).run(async move || {
             let foreign = this.jobs.pools.sweep().await?;
             *lock(&this.foreign) = foreign;
             Ok(Next::Interval)
         });
-        tokio::join!(look, self.keep_record(), sweep);
+        tokio::join!(readings, self.keep_record(), sweep);
     }
 
-    async fn look(&self, published: &mut PoolReadings) -> Result<Next, RoundError> {
+    async fn read_pools(&self, published: &mut PoolReadings) -> Result<Next, RoundError> {
         let statuses = self.jobs.pools.statuses().await;
         let reading =
             |pool: &PoolStatus| PoolReading { health: pool.health, size: pool.room.all, free: pool.room.free };

@@ -68,10 +68,7 @@ pub enum RecoverError {
     Join(#[from] JoinError),
     /// The backup cannot be opened.
     #[error("{} cannot be restored", file.display())]
-    Backup {
-        file: PathBuf,
-        source: UnsealError,
-    },
+    Backup { file: PathBuf, source: UnsealError },
     /// The backup is from another cluster than this machine's.
     #[error("this machine belongs to another cluster than the backup. To restore it here, first give up that membership: rm -r {}", .0.display())]
     OtherCluster(PathBuf),
@@ -100,10 +97,7 @@ pub enum RecoverError {
     Ca(#[from] CertificateError),
     /// A file or directory cannot be read or written.
     #[error("{path} cannot be used")]
-    Io {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Io { path: PathBuf, source: io::Error },
 }
 
 fn io(path: &Path) -> impl FnOnce(io::Error) -> RecoverError {

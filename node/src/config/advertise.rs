@@ -11,10 +11,7 @@ pub enum Advertise {
     /// A fixed address.
     Address(SocketAddr),
     /// A name, with the address that it has at the moment.
-    Name {
-        host: String,
-        port: u16,
-    },
+    Name { host: String, port: u16 },
 }
 
 impl Advertise {

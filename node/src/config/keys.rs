@@ -46,10 +46,10 @@ where
 {
     let [value] = values else { return Err(format!("expected {expected}")) };
     value.parse().map_err(|error: T::Err| {
-        let said = error.to_string();
+        let output = error.to_string();
         // Errors of the model's types say what they expect; those of the standard library do not.
-        if said.contains(value.as_str()) || said.starts_with("expected") {
-            said
+        if output.contains(value.as_str()) || output.starts_with("expected") {
+            output
         } else {
             format!("{value:?} is not {expected}")
         }

@@ -18,10 +18,7 @@ pub const DEFAULT_FILE: &str = "/etc/waifud/waifud.toml";
 pub enum LoadError {
     /// The file cannot be read.
     #[error("{path} cannot be read")]
-    File {
-        path: PathBuf,
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
     /// It contains errors; all of them are listed.
     #[error("{}", Lines(.0))]
     Wrong(Vec<ConfigError>),

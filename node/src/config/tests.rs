@@ -14,11 +14,11 @@ fn check(text: &str, variables: &[(&str, &str)], flags: &[(&str, &str)], expecte
             text: (*text).to_owned(),
         })
         .collect();
-    let said = match parse(Path::new("waifud.toml"), text, Given::from_variables(lookup), flags) {
+    let output = match parse(Path::new("waifud.toml"), text, Given::from_variables(lookup), flags) {
         Ok(config) => format!("{config:#?}\n"),
         Err(errors) => errors.iter().map(|e| format!("{e}\n")).collect(),
     };
-    expected.assert_eq(&said);
+    expected.assert_eq(&output);
 }
 
 #[test]

@@ -121,7 +121,7 @@ pub(super) fn start(
     let (running, shown) = watch::channel(None);
     doctor.add_probe(Arc::new(Connections(peers.clone())));
     doctor.add_probe(Arc::new(MeshProbe::new(own.clone(), shown, liveness)));
-    tracker.spawn(mesh::keep(settings, consensus.clone(), links, running, stop.clone()));
+    tracker.spawn(mesh::maintain(settings, consensus.clone(), links, running, stop.clone()));
     tracker.spawn(serve_names(
         config.network.names_listen,
         Zone::new(cluster.cidr),
@@ -133,7 +133,7 @@ pub(super) fn start(
         tailscale: config.network.tailscale.then(|| Tailscale::new(TAILSCALE_SOCKET)),
         consensus: consensus.clone(),
     };
-    tracker.spawn(host_registration.keep(member_state, stop.clone()));
+    tracker.spawn(host_registration.maintain(member_state, stop.clone()));
     Ok(cache)
 }
 

@@ -84,7 +84,7 @@ pub async fn run(mut config: Config, stop: CancellationToken) -> Result<(), RunE
     let node = LocalNode::open(&config, &layout).await?;
     let tracker = TaskTracker::new();
     let ballast = Ballast::new(layout.cluster().root().to_owned());
-    tracker.spawn(ballast.clone().keep(stop.clone()));
+    tracker.spawn(stop.clone().run_until_cancelled_owned(ballast.clone().maintain(node.periodic.clone())));
     let (consensus, until) = (node.consensus.clone(), stop.clone());
     let restart = tracker.spawn(async move {
         let why = tokio::select! {
@@ -238,7 +238,7 @@ impl LocalNode {
         until_stop(Box::pin(skew::publish(gossip.clone(), periodic.clone())));
         let bridge = config.network.bridge.clone();
         let around = move |table: &PeerTable| nearby::around(&bridge, table);
-        tracker.spawn(addresses::keep(self.peers.clone(), gossip.clone(), around, stop.clone()));
+        tracker.spawn(addresses::maintain(self.peers.clone(), gossip.clone(), around, stop.clone()));
         // Published before the version, so that nodes that know this node's version also know its level.
         let level = level::known(&layout.cluster())
             .map_err(|source| RunError::Read { path: layout.cluster().level(), source })?;
@@ -248,10 +248,10 @@ impl LocalNode {
 
         tracker.spawn(own_record::publish_halt(consensus.clone(), gossip.clone(), stop.clone()));
         until_stop(Box::pin(own_record::publish_progress(consensus.clone(), gossip.clone(), periodic.clone())));
-        tracker.spawn(copies::publish(consensus.clone(), gossip.clone(), stop.clone()));
+        until_stop(Box::pin(copies::publish(consensus.clone(), gossip.clone(), periodic.clone())));
 
         let store = Arc::new(Store::open(
-            image_settings::of(config, layout),
+            image_settings::from_config(config, layout),
             Arc::new(GossipImagePeers::new(self.peers.clone(), gossip.clone())),
         )?);
         let (reconciler, consoles, agents) =
@@ -259,8 +259,8 @@ impl LocalNode {
         let (liveness, identity) = (self.liveness.subscribe(), self.identity.subscribe());
         let doctor = Arc::new(NodeDoctor::new(self.me, config, &facts, consensus.clone(), liveness, identity));
         let app = self.app(config, &store, &reconciler, (&consoles, &agents), doctor.clone(), stop);
-        until_stop(Box::pin(waifud_web::keep_feature_level(app.clone())));
-        until_stop(Box::pin(waifud_web::keep_templates(app.clone())));
+        until_stop(Box::pin(waifud_web::maintain_feature_level(app.clone())));
+        until_stop(Box::pin(waifud_web::maintain_templates(app.clone())));
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
         let router = waifud_web::router(app.clone()).layer(Extension(finder.clone()));
         self.peers.register(Protocol::Raft, Arc::new(RaftCalls(consensus.clone())));
@@ -272,7 +272,7 @@ impl LocalNode {
         let socket = LocalSocket::bind(&config.api.socket, config.api.socket_group.as_deref())?;
         tracker.spawn(socket.serve(self.me, router, stop.clone()));
         systemd::ready();
-        tracker.spawn(watchdog::keep(config.api.socket.clone(), systemd::alive, stop.clone()));
+        tracker.spawn(watchdog::maintain(config.api.socket.clone(), systemd::alive, stop.clone()));
         tracing::info!(node = %self.me, name = %self.name, socket = %config.api.socket.display(), "waifud serves");
 
         let Some((cluster, record)) = self.wait_for_record(&mut known, stop).await? else { return Ok(()) };
@@ -281,7 +281,7 @@ impl LocalNode {
         let configured = Configured::new(config.node.advertise.clone());
         let record = Node { advertise: configured.address().await.unwrap_or(record.advertise), ..record };
         // Bind only now: clients could connect to a bound port, and would then wait for a service that is not ready.
-        let door = Https::bind(config.api.listen).await?;
+        let listener = Https::bind(config.api.listen).await?;
         let cas = https_ca::follow(consensus, tracker, stop).await?;
         let tailscale = TailscaleCertificate::default();
         let tls = https::acceptor(config, cas.clone(), &record, self.table.subscribe(), tailscale.clone())?;
@@ -294,16 +294,16 @@ impl LocalNode {
         let public = https_ca::announce(public, config, cas);
         let confirmed = membership::confirmed_by_peers(known.clone(), self.peers.clone(), stop.clone());
         let open = stop.child_token();
-        tracker.spawn(door.serve(tls, public, open.clone()));
+        tracker.spawn(listener.serve(tls, public, open.clone()));
         tracker.spawn(membership::close_when_removed(confirmed.clone(), open));
-        tracker.spawn(own_record::keep_record(
+        until_stop(Box::pin(own_record::maintain(
             self.me,
             consensus.clone(),
             gossip.clone(),
             facts.clone(),
             configured,
-            stop.clone(),
-        ));
+            periodic.clone(),
+        )));
         until_stop(Box::pin(own_record::renew_certificate(
             consensus.clone(),
             self.identity_dir.clone(),
@@ -318,7 +318,7 @@ impl LocalNode {
         self.storage.attach(workload.jobs.clone());
         let pools = Arc::new(PoolMonitor::new(self.me, workload.jobs.clone(), consensus.clone(), gossip.clone()));
         until_stop(Box::pin(pools.clone().run(periodic.clone())));
-        until_stop(Box::pin(workload.jobs.clone().keep(self.me, periodic.clone())));
+        until_stop(Box::pin(workload.jobs.clone().maintain(self.me, periodic.clone())));
         let node = backups::Node {
             id: self.me,
             name: self.name.clone(),
@@ -337,8 +337,8 @@ impl LocalNode {
             self.usage.clone(),
             periodic.clone(),
         )));
-        until_stop(Box::pin(workload.jobs.notes.clone().keep(workload.jobs.clone())));
-        until_stop(Box::pin(self.disks(config).keep(periodic.clone())));
+        until_stop(Box::pin(workload.jobs.notes.clone().maintain(workload.jobs.clone(), periodic.clone())));
+        until_stop(Box::pin(self.disks(config).maintain(periodic.clone())));
         doctor.add_probe(Arc::new(self.disks(config).unused_disks));
         doctor.add_probe(pools);
         doctor.add_probe(Arc::new(workload.jobs.notes.clone()));

@@ -49,10 +49,7 @@ const NETWORK_AGAIN: Duration = Duration::from_secs(5);
 pub enum WorkloadError {
     /// A directory cannot be created.
     #[error("{path} could not be created")]
-    Directory {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Directory { path: PathBuf, source: io::Error },
     /// The disks' directory cannot be used.
     #[error("the disks' directory cannot be used")]
     Volumes(#[from] VolumeError),
@@ -179,7 +176,7 @@ impl Workload {
             network_probe,
             base_images_task: tokio::spawn(Arc::clone(&base_images).run(periodic.clone())),
             base_images,
-            image_copier: tokio::spawn(image_copier.run(stop.clone())),
+            image_copier: tokio::spawn(image_copier.run(periodic.clone())),
             garbage: tokio::spawn(garbage.run(periodic.clone())),
             override_replay: tokio::spawn(replay.run(stop.clone())),
             jobs,

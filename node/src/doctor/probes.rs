@@ -1,15 +1,15 @@
 //! Findings of other parts of the daemon. A part that can fail implements [`Probe`] in its own module, and the composition root adds
 //! it to the doctor. All probes run at the same time, each within [`WITHIN`].
 
-use waifud_common::mutex::lock;
 use super::WITHIN;
 use async_trait::async_trait;
 use futures::future::join_all;
 use std::{
     fmt::Debug,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 use waifud_api::doctor::{Check, Finding};
+use waifud_common::mutex::lock;
 
 /// A part of the daemon that can examine itself.
 #[async_trait]

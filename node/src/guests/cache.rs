@@ -34,10 +34,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub enum OpenCacheError {
     /// The file with the CA cannot be read.
     #[error("[cache] redis_ca: {path} cannot be read")]
-    Ca {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Ca { path: PathBuf, source: io::Error },
     /// The Redis client does not accept the settings.
     #[error("[cache] redis_url or redis_ca cannot be used")]
     Settings(#[from] CacheError),

@@ -43,7 +43,7 @@ struct Logged {
 
 impl HostRegistration {
     /// Keeps the registrations up to date until `stop`. If this node is removed, withdraws them, because another node may get its subnet.
-    pub(crate) async fn keep(self, mut member_state: watch::Receiver<MemberState>, stop: CancellationToken) {
+    pub(crate) async fn maintain(self, mut member_state: watch::Receiver<MemberState>, stop: CancellationToken) {
         let mut logged = Logged::default();
         let mut wait = FIRST;
         loop {

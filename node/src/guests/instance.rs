@@ -7,7 +7,7 @@ use waifud_consensus::state::{ReadError, View};
 use waifud_model::{cloud_init::CloudDefaults, network, node::Node, vm::Vm};
 
 /// The instance of `vm`. None while the replica does not contain its owner, which `apply` prevents.
-pub(crate) fn of(view: &View<'_>, vm: &Vm, mtu: u16) -> Result<Option<Instance>, ReadError> {
+pub(crate) fn describe(view: &View<'_>, vm: &Vm, mtu: u16) -> Result<Option<Instance>, ReadError> {
     let Some(owner) = view.node(vm.node)? else { return Ok(None) };
     Ok(Some(made(vm, &owner, view.cloud_defaults()?, mtu)))
 }

@@ -62,7 +62,7 @@ pub(crate) struct Running {
 }
 
 /// Keeps the mesh up until `stop`. The interface stays afterwards, so that a restart of the daemon interrupts traffic only briefly.
-pub(crate) async fn keep(
+pub(crate) async fn maintain(
     settings: MeshSettings,
     consensus: Handle,
     links: mpsc::Sender<PacketLink>,

@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn findings_name_the_port_or_mtu_to_change() {
         let name = |name: &str| NodeName::new(name).unwrap();
-        let said = |ways: &[(NodeName, Way)]| {
+        let output = |ways: &[(NodeName, Way)]| {
             let line = |finding: &Finding| {
                 let remedy = finding.remedy.clone().unwrap_or_default();
                 format!("{} {}: {} -> {remedy}\n", finding.name(), finding.verdict, finding.seen)
@@ -275,11 +275,11 @@ mod tests {
             mesh wrong: packets of 1420 bytes to n3, n4 are lost, and those of 1340 bytes arrive -> set `mtu = 1340` in [network] of waifud.toml on all nodes, and restart waifud there
             mesh unknown: the tunnel to n5 is up, and test packets get no answer: a firewall there may drop them -> 
         "#]]
-        .assert_eq(&said(&ways));
+        .assert_eq(&output(&ways));
         expect![[r#"
             mesh well: all 2 other nodes answer, also to packets of 1420 bytes -> 
         "#]]
-        .assert_eq(&said(&[(name("n2"), Way::Open), (name("n3"), Way::Open)]));
+        .assert_eq(&output(&[(name("n2"), Way::Open), (name("n3"), Way::Open)]));
     }
 
     #[test]

@@ -38,7 +38,7 @@ enum CheckError {
 }
 
 /// Checks and reports until `stop`. Returns at once if the manager has set no watchdog.
-pub(crate) async fn keep(socket: PathBuf, notify: impl Fn(), stop: CancellationToken) {
+pub(crate) async fn maintain(socket: PathBuf, notify: impl Fn(), stop: CancellationToken) {
     let Some(patience) = sd_notify::watchdog_enabled() else { return };
     let pace = patience / QUESTIONS;
     tokio::select! {

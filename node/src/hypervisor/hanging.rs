@@ -37,7 +37,7 @@ pub async fn switch_off_hanging(hypervisor: Arc<dyn Hypervisor>, logs: SerialLog
     let mut tick = interval(CHECK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while stop.run_until_cancelled(tick.tick()).await.is_some() {
-        let now = look(&*hypervisor, &logs).await;
+        let now = find_suspects(&*hypervisor, &logs).await;
         for (vm, suspect) in &now {
             if suspects.get(vm).is_some_and(|before| hangs(before, suspect)) {
                 tracing::warn!(%vm, "switching off a guest whose kernel hangs after a panic");
@@ -50,7 +50,7 @@ pub async fn switch_off_hanging(hypervisor: Arc<dyn Hypervisor>, logs: SerialLog
     }
 }
 
-async fn look(hypervisor: &dyn Hypervisor, logs: &SerialLogs) -> BTreeMap<VmId, Suspect> {
+async fn find_suspects(hypervisor: &dyn Hypervisor, logs: &SerialLogs) -> BTreeMap<VmId, Suspect> {
     let logs = logs.clone();
     let hanging = tokio::task::spawn_blocking(move || logs.hanging()).await.unwrap_or_default();
     if hanging.is_empty() {

@@ -41,7 +41,7 @@ pub(crate) struct BaseImageMonitor {
 
 /// What is remembered between checks.
 #[derive(Debug, Default)]
-struct Memory {
+struct Known {
     /// The images that were present or needed, and whether each was intact.
     images: BTreeMap<Blake3, bool>,
     /// The day, counted from 1970, of the last routine read of an unchanged image.
@@ -55,12 +55,12 @@ impl BaseImageMonitor {
 
     /// Never returns.
     pub(crate) async fn run(self: Arc<Self>, periodic: Periodic) {
-        let mut memory = Memory::default();
+        let mut seen = Known::default();
         let mut checked: Option<Instant> = None;
         let round = async move || {
-            if checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) || self.has_changed(&memory).await {
+            if checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) || self.has_changed(&seen).await {
                 checked = None;
-                self.check(&mut memory).await?;
+                self.check(&mut seen).await?;
                 checked = Some(Instant::now());
             }
             Ok(Next::After(GLANCE))
@@ -69,12 +69,12 @@ impl BaseImageMonitor {
     }
 
     /// Whether an image was added, removed or changed since the last check.
-    async fn has_changed(&self, memory: &Memory) -> bool {
+    async fn has_changed(&self, seen: &Known) -> bool {
         let held = self.store.list().await.unwrap_or_default();
-        if held.iter().any(|version| !memory.images.contains_key(version)) {
+        if held.iter().any(|version| !seen.images.contains_key(version)) {
             return true;
         }
-        for (version, was_whole) in &memory.images {
+        for (version, was_whole) in &seen.images {
             if self.store.present(*version).await != *was_whole {
                 return true;
             }
@@ -82,8 +82,8 @@ impl BaseImageMonitor {
         false
     }
 
-    async fn check(&self, memory: &mut Memory) -> Result<(), String> {
-        self.reread_one(memory).await.map_err(|e| chain(&e))?;
+    async fn check(&self, seen: &mut Known) -> Result<(), String> {
+        self.reread_one(seen).await.map_err(|e| chain(&e))?;
         let needed: BTreeSet<Blake3> = self.dependents().await?.disks.into_keys().collect();
         let held: BTreeSet<Blake3> = self.store.list().await.map_err(|e| chain(&e))?.into_iter().collect();
         let templates = self.templates().await?;
@@ -97,7 +97,7 @@ impl BaseImageMonitor {
             self.note(*version, result);
         }
         lock(&self.failures).retain(|version, _| needed.contains(version) || held.contains(version));
-        self.announce(memory, needed.union(&held).copied().collect()).await
+        self.announce(seen, needed.union(&held).copied().collect()).await
     }
 
     /// Restores a version, from this machine or from another node.
@@ -125,12 +125,12 @@ impl BaseImageMonitor {
     }
 
     /// Reads one image each day even if nothing indicates a change.
-    async fn reread_one(&self, memory: &mut Memory) -> Result<(), ImageError> {
+    async fn reread_one(&self, seen: &mut Known) -> Result<(), ImageError> {
         let today = clock::now().0 / DAY_MS;
-        if memory.reread_on == today {
+        if seen.reread_on == today {
             return Ok(());
         }
-        memory.reread_on = today;
+        seen.reread_on = today;
         let held = self.store.list().await?;
         let turn = usize::try_from(today).unwrap_or_default().checked_rem(held.len());
         if let Some(version) = turn.and_then(|turn| held.get(turn)) {
@@ -140,11 +140,11 @@ impl BaseImageMonitor {
     }
 
     /// Updates the announcements. Other nodes rely on them and only ask nodes that announce an image.
-    async fn announce(&self, memory: &mut Memory, images: BTreeSet<Blake3>) -> Result<(), String> {
-        for gone in memory.images.keys().filter(|version| !images.contains(version)) {
+    async fn announce(&self, seen: &mut Known, images: BTreeSet<Blake3>) -> Result<(), String> {
+        for gone in seen.images.keys().filter(|version| !images.contains(version)) {
             self.gossip.withdraw(&image_key(*gone));
         }
-        memory.images.clear();
+        seen.images.clear();
         for version in images {
             let is_whole = self.store.present(version).await;
             if is_whole {
@@ -152,7 +152,7 @@ impl BaseImageMonitor {
             } else {
                 self.gossip.withdraw(&image_key(version));
             }
-            memory.images.insert(version, is_whole);
+            seen.images.insert(version, is_whole);
         }
         let room = coarse(self.store.room().await.map_err(|e| chain(&e))?.as_bytes());
         self.gossip.publish(IMAGE_ROOM, room.to_string()).map_err(|e| chain(&e))
@@ -222,7 +222,7 @@ impl Probe for BaseImageMonitor {
 
     async fn findings(&self) -> Vec<Finding> {
         let mut found = match self.inventory().await {
-            Ok(inventory) => findings::of(&inventory),
+            Ok(inventory) => findings::judge(&inventory),
             Err(error) => vec![Finding::unknown(Check::Other, error).about(findings::TOPIC)],
         };
         found.extend(check_confinement().await.err().map(|error| findings::unconfined(&chain(&error))));

@@ -57,7 +57,7 @@ pub(super) fn owners(disks: &BTreeSet<PathBuf>, vms: &[Vm]) -> BTreeSet<String> 
 }
 
 /// All findings, or a single good one if there is no problem.
-pub(super) fn of(inventory: &Inventory) -> Vec<Finding> {
+pub(super) fn judge(inventory: &Inventory) -> Vec<Finding> {
     let mut findings: Vec<_> = inventory.images.iter().filter(|image| !image.is_here).map(lost).collect();
     findings.extend(unread(&inventory.unread));
     findings.extend(single(inventory));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     fn verdicts(inventory: &Inventory) -> Vec<(Verdict, String)> {
-        of(inventory).into_iter().map(|finding| (finding.verdict, finding.seen)).collect()
+        judge(inventory).into_iter().map(|finding| (finding.verdict, finding.seen)).collect()
     }
 
     #[test]
@@ -168,11 +168,11 @@ mod tests {
         assert_eq!(verdicts(&inventory(3, image(true, 1)))[0].0, Verdict::Well);
         assert_eq!(verdicts(&inventory(1, image(true, 0)))[0].0, Verdict::Well, "there is no other node");
 
-        let single = of(&inventory(3, image(true, 0)));
+        let single = judge(&inventory(3, image(true, 0)));
         assert_eq!((single.len(), single[0].verdict, single[0].name().as_str()), (1, Verdict::Warning, TOPIC));
         assert!(single[0].seen.starts_with("only this node has tiny@"), "{}", single[0].seen);
 
-        let lost = of(&inventory(3, Image { failure: Some("no node has it".to_owned()), ..image(false, 0) }));
+        let lost = judge(&inventory(3, Image { failure: Some("no node has it".to_owned()), ..image(false, 0) }));
         assert_eq!((lost.len(), lost[0].verdict), (1, Verdict::Wrong));
         assert!(lost[0].seen.ends_with("no node has it"), "{}", lost[0].seen);
         assert_eq!(lost[0].means.as_deref(), Some("web-1 cannot start again once stopped"));
@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn images_without_a_template_are_reported() {
-        let found = of(&Inventory { strays: vec!["/i/a.qcow2".into(), "/i/b.qcow2".into()], ..Inventory::default() });
+        let found =
+            judge(&Inventory { strays: vec!["/i/a.qcow2".into(), "/i/b.qcow2".into()], ..Inventory::default() });
         assert_eq!((found.len(), found[0].verdict), (1, Verdict::Warning));
         assert!(found[0].seen.starts_with("no template has /i/a.qcow2, and 1 more"), "{}", found[0].seen);
     }

@@ -9,8 +9,7 @@ use crate::{
     host::clock,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep, timeout_at};
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, timeout_at};
 use waifud_common::causes::chain;
 use waifud_consensus::{Handle, ReadError};
 use waifud_gossip::membership::{Gossip, NodeObservations};
@@ -21,10 +20,13 @@ use waifud_storage::images::{
     ImageError, ImageStore as _, Store,
     second_copy::{Decision, Image, NodeView, Obstacle, decide, turn},
 };
+use waifud_tasks::{Next, Periodic};
 use waifud_web::ports::ImageCopies;
 
 /// How often to check while no template changes: a node may have become silent.
 const INTERVAL: Duration = Duration::from_secs(10);
+/// The same while a copy is missing.
+const MISSING_AGAIN: Duration = Duration::from_secs(2);
 /// Changes that are closer together than this are processed together.
 const GATHER: Duration = Duration::from_millis(200);
 /// The pause after the first failed copy of an image. It doubles with each failure.
@@ -49,36 +51,20 @@ struct Missing {
 }
 
 impl ImageCopier {
-    /// Works until `stop`.
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        stop.run_until_cancelled(self.work()).await;
-    }
-
-    async fn work(&self) {
-        let (mut applied, mut observations) = (self.consensus.applied(), self.gossip.observations());
+    /// Never returns.
+    pub(crate) async fn run(self, periodic: Periodic) {
+        let work = periodic.work("second copies", INTERVAL).at_most_every(GATHER).woken_by(self.consensus.applied());
         let mut missing = BTreeMap::new();
-        loop {
-            match self.next(&mut missing).await {
-                Ok(Some(wanted)) => {
-                    let result = self.copy(&wanted).await;
-                    if let (Err(error), Some(missing)) = (result, missing.get_mut(&wanted.image())) {
-                        missing.failed(&wanted, &error);
-                    }
-                    continue;
+        let round = async move || {
+            while let Some(wanted) = self.next(&mut missing).await? {
+                let result = self.copy(&wanted).await;
+                if let (Err(error), Some(missing)) = (result, missing.get_mut(&wanted.image())) {
+                    missing.failed(&wanted, &error);
                 }
-                Ok(None) => {}
-                Err(error) => tracing::debug!(%error, "could not check whether images need another copy"),
             }
-            let is_followed = tokio::select! {
-                changed = applied.changed() => changed.is_ok(),
-                changed = observations.changed(), if !missing.is_empty() => changed.is_ok(),
-                () = sleep(INTERVAL) => true,
-            };
-            if !is_followed {
-                return;
-            }
-            sleep(GATHER).await;
-        }
+            Ok(if missing.is_empty() { Next::Interval } else { Next::After(MISSING_AGAIN) })
+        };
+        work.run(round).await;
     }
 
     /// The next image that this node should copy. Updates the images of which a copy is missing.

@@ -36,7 +36,7 @@ static SCHEDULED_AT_ONCE: Semaphore = Semaphore::const_new(2);
 
 impl Jobs {
     /// Runs the upkeep of the VMs of node `me`; never returns.
-    pub(crate) async fn keep(self: Arc<Self>, me: NodeId, periodic: Periodic) {
+    pub(crate) async fn maintain(self: Arc<Self>, me: NodeId, periodic: Periodic) {
         let this = Arc::clone(&self);
         let mut last = None;
         let schedules = periodic.work("snapshot schedules", ROUND).woken_by(self.consensus.applied());

@@ -5,7 +5,6 @@
 //! can verify every node. Browsers show a warning once, unless the operator configures a certificate, or they use the node's name in
 //! Tailscale.
 
-use waifud_common::mutex::lock;
 use super::tailscale_certificate::TailscaleCertificate;
 use crate::{
     cluster::https_ca::HttpsCas,
@@ -25,11 +24,12 @@ use std::{
     fmt,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use tokio_rustls::TlsAcceptor;
 use waifud_common::causes::chain;
+use waifud_common::mutex::lock;
 use waifud_gossip::{PeerTableWatch, membership::Gossip};
 use waifud_model::{ca::CertificateAuthority, ids::NodeId, node::Node};
 use waifud_tasks::{Next, Periodic};

@@ -62,10 +62,7 @@ const DRAIN: Duration = Duration::from_secs(3);
 pub enum ListenError {
     /// The socket cannot be created.
     #[error("cannot listen on {path}")]
-    Socket {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Socket { path: PathBuf, source: io::Error },
     /// Another daemon is listening there.
     #[error("another waifud listens on {0}; stop it first, or give this one its own [api] socket")]
     Taken(PathBuf),
@@ -74,10 +71,7 @@ pub enum ListenError {
     NoGroup(String),
     /// The TCP port cannot be opened.
     #[error("cannot listen on {addr}; another program may have the port: change [api] listen")]
-    Tcp {
-        addr: SocketAddr,
-        source: io::Error,
-    },
+    Tcp { addr: SocketAddr, source: io::Error },
 }
 
 /// The local socket. Root and the members of one group may use it, and all of them are admins.

@@ -1,6 +1,5 @@
 //! Tests of the zones as questions and answers, and of the server over the loopback interface.
 
-use waifud_common::mutex::lock;
 use super::{wire::respond, *};
 use expect_test::{Expect, expect};
 use hickory_proto::{
@@ -10,13 +9,14 @@ use hickory_proto::{
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
 };
+use waifud_common::mutex::lock;
 
 /// Records in memory.
 #[derive(Debug, Default)]
@@ -312,9 +312,9 @@ async fn unreadable_records_give_servfail() {
 async fn invalid_requests_get_the_right_error_code() {
     let mut edns = question("web.waifu.internal", RecordType::A);
     edns.set_edns(Edns::new());
-    let said = answer(&edns, &book()).await;
-    assert_eq!(said.edns.as_ref().unwrap().max_payload(), 1232);
-    assert_eq!((said.metadata.id, said.queries.len()), (edns.metadata.id, 1));
+    let output = answer(&edns, &book()).await;
+    assert_eq!(output.edns.as_ref().unwrap().max_payload(), 1232);
+    assert_eq!((output.metadata.id, output.queries.len()), (edns.metadata.id, 1));
 
     let mut newer = edns.clone();
     newer.edns.as_mut().unwrap().set_version(1);

@@ -99,7 +99,7 @@ impl Zone {
     /// Answers a question of class IN.
     pub(super) async fn answer(&self, name: &Name, kind: RecordType, records: &dyn Records) -> Answer {
         let Some((origin, place)) = self.find(name) else { return Answer::error(ResponseCode::Refused) };
-        match self.look(place, records).await {
+        match self.resolve(place, records).await {
             Ok(found) => reply(origin, name, kind, found),
             Err(error) => {
                 tracing::warn!(error = &error as &dyn std::error::Error, %name, "could not look up a name");
@@ -133,7 +133,7 @@ impl Zone {
         }
     }
 
-    async fn look(&self, place: Place, records: &dyn Records) -> Result<Found, RecordsError> {
+    async fn resolve(&self, place: Place, records: &dyn Records) -> Result<Found, RecordsError> {
         let address = |found: Option<Ipv4Addr>, or| found.map_or(or, Found::Address);
         Ok(match place {
             Place::Nowhere => Found::Nothing,

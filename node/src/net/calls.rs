@@ -43,7 +43,7 @@ impl Calls {
     ) -> Result<T, NetworkError> {
         let hung = |_| NetworkError::Hung { doing, after: patience };
         let answer = async {
-            let failed = |said: String| NetworkError::Libvirt { doing, said };
+            let failed = |message: String| NetworkError::Libvirt { doing, message };
             let turn = self.turn.clone().acquire_owned().await.map_err(|e| failed(e.to_string()))?;
             let (reply, answer) = oneshot::channel();
             let uri = self.uri.clone();

@@ -98,7 +98,7 @@ fn plan(listing: &str, wanted: &[String]) -> Vec<String> {
 
 /// Runs the `iptables` that Docker uses too, and returns its output.
 async fn iptables(arguments: &str) -> Result<String, NetworkError> {
-    let failed = |said: String| NetworkError::Docker { said };
+    let failed = |message: String| NetworkError::Docker { message };
     let run = Command::new("iptables")
         .args(WAIT_FOR_LOCK)
         .args(arguments.split(' '))

@@ -31,7 +31,7 @@ pub struct FakeNetwork {
 
 impl FakeNetwork {
     async fn meet(&self, operation: NetworkOp) -> Result<(), NetworkError> {
-        let refuse = |e: std::io::Error| NetworkError::Libvirt { doing: "use the network", said: e.to_string() };
+        let refuse = |e: std::io::Error| NetworkError::Libvirt { doing: "use the network", message: e.to_string() };
         self.faults.meet(operation).await.map_err(refuse)
     }
 }

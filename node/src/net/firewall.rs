@@ -290,8 +290,8 @@ pub(super) async fn nft(arguments: &[&str], input: &str) -> Result<String, Netwo
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-    Err(NetworkError::Ruleset { said })
+    let message = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+    Err(NetworkError::Ruleset { message })
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //! network is used as it is if it matches the [`NetworkLayout`], and redefined if not. A network that guests are
 //! connected to must never be stopped.
 
-use waifud_common::mutex::lock;
 use super::{
     Attachment, GuestNetwork, NetworkError, Reservation, SeenGuest,
     calls::{CallError, Calls},
@@ -23,7 +22,7 @@ use std::{
     fs, io,
     net::Ipv4Addr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -38,6 +37,7 @@ use virt::{
     },
 };
 use waifud_common::clock::{Clock as _, SystemClock};
+use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, observed::Sighting, time::Timestamp, vm::Mac};
 
 /// The lease time if the network does not define one: dnsmasq's default of one hour.

@@ -120,18 +120,15 @@ pub trait GuestNetwork: Send + Sync + Debug {
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
     /// libvirt returned an error, or cannot be reached.
-    #[error("libvirt could not {doing}: {said}")]
+    #[error("libvirt could not {doing}: {message}")]
     Libvirt {
         doing: &'static str,
         /// The error message.
-        said: String,
+        message: String,
     },
     /// libvirt did not respond. Whether the change took effect is unknown; it may be retried.
     #[error("libvirt did not answer within {} s when asked to {doing}", after.as_secs())]
-    Hung {
-        doing: &'static str,
-        after: Duration,
-    },
+    Hung { doing: &'static str, after: Duration },
     /// The cluster's address range is in use on this host.
     #[error(
         "the cluster's range for VMs, {cidr}, overlaps networks of this host ({}); give those other addresses, or remove \
@@ -146,22 +143,13 @@ pub enum NetworkError {
     },
     /// The kernel's routes could not be read.
     #[error("could not read the kernel's routes")]
-    Routes {
-        source: rtnetlink::Error,
-    },
+    Routes { source: rtnetlink::Error },
     /// The address could not be added to the interface.
     #[error("could not add the address {address} to {interface}")]
-    Address {
-        address: Ipv4Addr,
-        interface: String,
-        source: rtnetlink::Error,
-    },
+    Address { address: Ipv4Addr, interface: String, source: rtnetlink::Error },
     /// Guest interfaces could not be connected to their bridge.
     #[error("could not connect guests to the bridge {bridge}")]
-    Bridge {
-        bridge: String,
-        source: rtnetlink::Error,
-    },
+    Bridge { bridge: String, source: rtnetlink::Error },
     /// libvirt has written its packet filters, but they are not in nftables.
     #[error(
         "libvirt's packet filters of {} do not show in nftables; does it use the older ebtables?", interfaces.join(", ")
@@ -172,14 +160,10 @@ pub enum NetworkError {
     },
     /// The state of the network could not be read from the kernel.
     #[error("could not read this host's network settings")]
-    Unreadable {
-        source: io::Error,
-    },
+    Unreadable { source: io::Error },
     /// The kernel's ARP table could not be read or changed.
     #[error("could not access the kernel's ARP table")]
-    Neighbours {
-        source: rtnetlink::Error,
-    },
+    Neighbours { source: rtnetlink::Error },
     /// IP forwarding could not be enabled.
     #[error("could not enable IP forwarding ({path})", path = path.display())]
     Forwarding {
@@ -188,25 +172,21 @@ pub enum NetworkError {
         source: io::Error,
     },
     /// iptables could not read or change the rules for guests in Docker's packet filter.
-    #[error("iptables failed: {said}")]
+    #[error("iptables failed: {message}")]
     Docker {
         /// The error message.
-        said: String,
+        message: String,
     },
     /// nft could not be run.
     #[error("could not run nft; is nftables installed?")]
-    Firewall {
-        source: io::Error,
-    },
+    Firewall { source: io::Error },
     /// nft did not finish. Whether the firewall was applied is unknown; it may be applied again.
     #[error("nft did not finish within {} s; does another program hold its lock?", after.as_secs())]
-    FirewallHung {
-        after: Duration,
-    },
+    FirewallHung { after: Duration },
     /// nft returned an error.
-    #[error("nft rejected the guests' packet filter: {said}")]
+    #[error("nft rejected the guests' packet filter: {message}")]
     Ruleset {
         /// The error message.
-        said: String,
+        message: String,
     },
 }

@@ -168,8 +168,8 @@ mod tests {
             .env(INSIDE, "yes")
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&output.stdout);
+        let printed = String::from_utf8_lossy(&output.stdout);
         let complaint = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success() && said.contains("1 passed"), "{said}{complaint}");
+        assert!(output.status.success() && printed.contains("1 passed"), "{printed}{complaint}");
     }
 }

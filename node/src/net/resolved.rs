@@ -49,12 +49,12 @@ pub enum ResolvedError {
     #[error("resolvectl did not finish within {} s", TIMEOUT.as_secs())]
     Hung,
     /// resolvectl returned an error.
-    #[error("resolvectl {step}: {said}")]
+    #[error("resolvectl {step}: {message}")]
     Refused {
         /// The arguments of the call.
         step: String,
         /// The error message.
-        said: String,
+        message: String,
     },
 }
 
@@ -102,7 +102,7 @@ impl Resolved {
             return Ok(());
         }
         match self.call(&["revert".to_owned(), interface.to_owned()]).await {
-            Err(ResolvedError::Refused { said, .. }) if said.contains("No such device") => Ok(()),
+            Err(ResolvedError::Refused { message, .. }) if message.contains("No such device") => Ok(()),
             done => done,
         }
     }
@@ -111,8 +111,8 @@ impl Resolved {
     async fn runs(&self) -> Result<bool, ResolvedError> {
         match self.call(&["status".to_owned()]).await {
             Ok(()) => Ok(true),
-            Err(ResolvedError::Refused { said, .. }) => {
-                tracing::debug!(said, "systemd-resolved does not respond");
+            Err(ResolvedError::Refused { message, .. }) => {
+                tracing::debug!(message, "systemd-resolved does not respond");
                 Ok(false)
             }
             Err(ResolvedError::Run(error)) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -132,8 +132,8 @@ impl Resolved {
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-        Err(ResolvedError::Refused { step: step.join(" "), said })
+        let message = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        Err(ResolvedError::Refused { step: step.join(" "), message })
     }
 }
 

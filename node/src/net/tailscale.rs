@@ -50,9 +50,7 @@ pub enum TailscaleError {
         "{socket} cannot be used; waifud has to run as root, or as tailscale's operator (tailscale set --operator)",
         socket = .socket.display()
     )]
-    Permission {
-        socket: PathBuf,
-    },
+    Permission { socket: PathBuf },
     /// The connection to tailscaled failed.
     #[error("could not communicate with tailscaled")]
     Connection(#[source] Box<dyn std::error::Error + Send + Sync>),
@@ -60,13 +58,13 @@ pub enum TailscaleError {
     #[error("tailscaled did not answer within {} s", .0.as_secs())]
     Hung(Duration),
     /// tailscaled returned an error.
-    #[error("tailscaled refuses to {doing} ({status}): {said}")]
+    #[error("tailscaled refuses to {doing} ({status}): {message}")]
     Refused {
         doing: &'static str,
         /// The HTTP status.
         status: StatusCode,
         /// The error message.
-        said: String,
+        message: String,
     },
     /// The answer was not valid.
     #[error("could not parse tailscaled's answer")]
@@ -219,7 +217,7 @@ async fn request(
     if status == StatusCode::OK {
         return Ok(body.to_vec());
     }
-    Err(TailscaleError::Refused { doing, status, said: said(&body) })
+    Err(TailscaleError::Refused { doing, status, message: error_text(&body) })
 }
 
 fn broken(error: impl std::error::Error + Send + Sync + 'static) -> TailscaleError {
@@ -227,14 +225,14 @@ fn broken(error: impl std::error::Error + Send + Sync + 'static) -> TailscaleErr
 }
 
 /// The error message. tailscaled usually sends it in JSON, and for early errors in plain text.
-fn said(body: &[u8]) -> String {
+fn error_text(body: &[u8]) -> String {
     #[derive(Deserialize)]
     struct ErrorResponse {
         #[serde(alias = "Error")]
         error: String,
     }
     match serde_json::from_slice::<ErrorResponse>(body) {
-        Ok(said) => said.error,
+        Ok(message) => message.error,
         Err(_) => String::from_utf8_lossy(body).trim().to_owned(),
     }
 }

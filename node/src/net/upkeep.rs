@@ -7,7 +7,6 @@
 //!   generation changed? ──► rules, ports ──► restore      by libvirt, whose filters they are
 //! ```
 
-use waifud_common::mutex::lock;
 use super::{
     NetworkError, Reservation, addresses,
     calls::{CallError, Calls},
@@ -23,7 +22,7 @@ use std::{
     collections::BTreeMap,
     error::Error,
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -32,6 +31,7 @@ use virt::{
     network::Network,
     sys::{VIR_NETWORK_UPDATE_AFFECT_LIVE, VIR_NETWORK_UPDATE_COMMAND_ADD_LAST, VIR_NETWORK_UPDATE_COMMAND_DELETE},
 };
+use waifud_common::mutex::lock;
 use waifud_model::vm::Mac;
 
 /// The interval between two checks.

@@ -81,10 +81,10 @@ impl OverrideReplay {
     /// Works until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let applied = self.consensus.applied();
-        stop.run_until_cancelled_owned(self.keep(applied)).await;
+        stop.run_until_cancelled_owned(self.replay_changes(applied)).await;
     }
 
-    async fn keep(mut self, mut applied: watch::Receiver<Applied>) {
+    async fn replay_changes(mut self, mut applied: watch::Receiver<Applied>) {
         let mut changed = self.overrides.changed();
         let backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
         let mut failures = 0;

@@ -24,11 +24,11 @@ pub(crate) fn on_small_disk(test: &str, size: &str, body: impl FnOnce(&Path)) {
         .env(DIR, dir.path())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     // Requires "1 passed", because a renamed test would not run and would still succeed.
     assert!(
-        output.status.success() && said.contains("1 passed"),
-        "{said}\n{}",
+        output.status.success() && printed.contains("1 passed"),
+        "{printed}\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
 }

@@ -416,8 +416,8 @@ async fn guest_with_all_hardware_boots_with_uefi() {
     };
     let vm = spec.vm;
     stage.start(&spec).await;
-    let said = |text: &str| std::fs::read_to_string(&spec.serial_log).is_ok_and(|log| log.contains(text));
-    stage.until("the firmware logs its boot options", async || said("BdsDxe: ").then_some(())).await;
+    let message = |text: &str| std::fs::read_to_string(&spec.serial_log).is_ok_and(|log| log.contains(text));
+    stage.until("the firmware logs its boot options", async || message("BdsDxe: ").then_some(())).await;
     let live = stage.live(vm).await;
     assert_eq!((live.firmware, live.cpu_model, live.cd), (Firmware::Uefi, spec.cpu_model.clone(), Some(cd)));
     assert_eq!(live.disks.iter().map(|disk| disk.slot).collect::<Vec<_>>(), [None, Some(0), Some(15)]);

@@ -142,11 +142,11 @@ mod tests {
 
     #[test]
     fn iperf3_report_is_parsed() {
-        let said = r#"{"start":{},"end":{"streams":[],"sum_sent":{"bytes":9},"sum_received":{"start":0,"bytes":125000000,"bits_per_second":1e9,"sender":true}}}"#;
-        let received = serde_json::from_str::<Report>(said).unwrap().end.sum_received.unwrap();
+        let output = r#"{"start":{},"end":{"streams":[],"sum_sent":{"bytes":9},"sum_received":{"start":0,"bytes":125000000,"bits_per_second":1e9,"sender":true}}}"#;
+        let received = serde_json::from_str::<Report>(output).unwrap().end.sum_received.unwrap();
         assert_eq!((received.bytes, received.bits_per_second), (125e6, 1e9));
-        let said = r#"{"end":{},"error":"error - the server is busy"}"#;
-        assert!(serde_json::from_str::<Report>(said).unwrap().end.sum_received.is_none());
+        let output = r#"{"end":{},"error":"error - the server is busy"}"#;
+        assert!(serde_json::from_str::<Report>(output).unwrap().end.sum_received.is_none());
     }
 
     #[test]

@@ -97,8 +97,8 @@ struct Keys {
 
 impl Keys {
     fn make(host: &Host) -> Result<Self> {
-        let said = host.exec("sh", ["-euc", "key=$(wg genkey)\necho \"$key\"\necho \"$key\" | wg pubkey"])?;
-        let (private, public) = said.trim().split_once('\n').context("wg did not print two keys")?;
+        let printed = host.exec("sh", ["-euc", "key=$(wg genkey)\necho \"$key\"\necho \"$key\" | wg pubkey"])?;
+        let (private, public) = printed.trim().split_once('\n').context("wg did not print two keys")?;
         Ok(Self { private: private.to_owned(), public: public.to_owned() })
     }
 }

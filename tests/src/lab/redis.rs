@@ -37,7 +37,9 @@ impl Redis {
             ],
         )?;
         let redis = Self { process };
-        eventually("redis", Duration::from_secs(20), || Self::ask(host, &["ping"]).ok().filter(|said| said == "PONG"))?;
+        eventually("redis", Duration::from_secs(20), || {
+            Self::ask(host, &["ping"]).ok().filter(|output| output == "PONG")
+        })?;
         Ok(redis)
     }
 
@@ -46,8 +48,8 @@ impl Redis {
     /// # Errors
     /// When the server does not answer.
     pub fn ask(host: &Host, command: &[&str]) -> Result<String> {
-        let said = host.exec("timeout", [&["5", "redis-cli"], command].concat())?;
-        Ok(said.trim().to_owned())
+        let output = host.exec("timeout", [&["5", "redis-cli"], command].concat())?;
+        Ok(output.trim().to_owned())
     }
 
     /// The server's process, for killing or freezing it.

@@ -27,14 +27,26 @@ pub(crate) enum Operation {
         restart: RestartPolicy,
     },
     /// Change a VM, optionally only at the expected generation.
-    Do { vm: VmId, verb: Verb, expect: Option<Generation> },
-    Delete { vm: VmId },
+    Do {
+        vm: VmId,
+        verb: Verb,
+        expect: Option<Generation>,
+    },
+    Delete {
+        vm: VmId,
+    },
     /// Add a template version.
     Template(Box<TemplateVersion>),
     /// Cordon or uncordon a node.
-    Cordon { node: NodeId, cordoned: bool },
+    Cordon {
+        node: NodeId,
+        cordoned: bool,
+    },
     /// Change a node's labels.
-    Label { node: NodeId, labels: LabelPatch },
+    Label {
+        node: NodeId,
+        labels: LabelPatch,
+    },
 }
 
 /// What the client knows about one attempt.

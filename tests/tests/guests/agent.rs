@@ -48,7 +48,7 @@ fn exec(cluster: &Cluster, command: &[&str], stdin: &[u8]) -> Result<Output> {
 }
 
 /// The output of a command that succeeds.
-fn said(cluster: &Cluster, command: &[&str]) -> Result<String> {
+fn output_of(cluster: &Cluster, command: &[&str]) -> Result<String> {
     let output = exec(cluster, command, b"")?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{command:?}: {} {stderr}", output.status);
@@ -60,7 +60,7 @@ fn commands_behave_as_if_they_ran_here(cluster: &Cluster) -> Result<()> {
     let output = exec(cluster, &["sh", "-c", script, "sh", "a b", "*", "it's $HOME"], b"input")?;
     assert_eq!(String::from_utf8_lossy(&output.stdout), "<a b><*><it's $HOME>input");
     assert_eq!((String::from_utf8_lossy(&output.stderr).as_ref(), output.status.code()), ("oops\n", Some(42)));
-    assert_eq!(said(cluster, &["id", "-un"])?, "root");
+    assert_eq!(output_of(cluster, &["id", "-un"])?, "root");
     assert_eq!(exec(cluster, &["/no/such/program"], b"")?.status.code(), Some(127));
     let large = vec![b'x'; LARGE];
     assert!(exec(cluster, &["cat"], &large)?.stdout == large, "large input and output arrive whole");
@@ -80,7 +80,7 @@ fn files_are_copied_unchanged(cluster: &Cluster) -> Result<()> {
     let contents: Vec<u8> = (0..LARGE).map(|n| n.to_le_bytes()[1]).collect();
     fs::write(&local, &contents)?;
     ctl(cluster, 1, &["file", "push", path, "web-1:/srv/", "--mode", "640"])?;
-    assert_eq!(said(cluster, &["stat", "--format", "%a %U %s", "/srv/a file"])?, format!("640 root {LARGE}"));
+    assert_eq!(output_of(cluster, &["stat", "--format", "%a %U %s", "/srv/a file"])?, format!("640 root {LARGE}"));
     fs::remove_file(&local)?;
     ctl(cluster, 1, &["file", "pull", "web-1:/srv/a file", dir.path().to_str().context("the path is not UTF-8")?])?;
     assert!(fs::read(&local)? == contents);
@@ -98,9 +98,9 @@ fn agent_is_shown(cluster: &Cluster) -> Result<()> {
 
 /// Debian leaves a new CPU offline.
 fn new_cpu_is_online(cluster: &Cluster) -> Result<()> {
-    assert_eq!(said(cluster, &["nproc"])?, "1");
+    assert_eq!(output_of(cluster, &["nproc"])?, "1");
     ctl(cluster, 1, &["resize", "web-1", "-c", "2"])?;
-    assert_eq!(said(cluster, &["nproc"])?, "2");
+    assert_eq!(output_of(cluster, &["nproc"])?, "2");
     Ok(())
 }
 
@@ -112,7 +112,7 @@ fn snapshot_freezes_and_thaws(cluster: &Cluster) -> Result<()> {
             .filter(|taken| taken.contains("\"frozen\": true"))
     })?;
     // A frozen guest's agent runs no commands.
-    said(cluster, &["sh", "-c", "touch /srv/thawed && sync"]).map(drop)
+    output_of(cluster, &["sh", "-c", "touch /srv/thawed && sync"]).map(drop)
 }
 
 fn commands_are_in_the_audit_trail(cluster: &Cluster) -> Result<()> {
@@ -125,9 +125,9 @@ fn commands_are_in_the_audit_trail(cluster: &Cluster) -> Result<()> {
 }
 
 fn commands_run_without_a_network(cluster: &Cluster, guest: &Guest) -> Result<()> {
-    said(cluster, &["sh", "-c", "for card in /sys/class/net/e*; do ip link set ${card##*/} down; done"])?;
+    output_of(cluster, &["sh", "-c", "for card in /sys/class/net/e*; do ip link set ${card##*/} down; done"])?;
     let ping = guest.host(cluster).exec("ping", ["-c", "1", "-W", "1", &guest.ip]);
     assert!(ping.is_err(), "the guest has no network");
-    assert_eq!(said(cluster, &["hostname"])?, "web-1");
+    assert_eq!(output_of(cluster, &["hostname"])?, "web-1");
     Ok(())
 }

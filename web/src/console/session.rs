@@ -90,7 +90,7 @@ impl Reader {
 
     async fn ended(&self, consensus: &Handle) -> Option<End> {
         let (Self { actor, scope, vm, .. }, now) = (self.clone(), self.app.clock.now());
-        let look = move |view: &View<'_>| {
+        let check = move |view: &View<'_>| {
             let Some(vm) = vm else { return Ok((!may_look(view, &actor, now)?).then_some(End::Forbidden)) };
             if !may_look(view, &actor, now)? || !view.sees(&scope, &SubjectKey::Vm(vm))? {
                 return Ok(Some(End::Forbidden));
@@ -98,7 +98,7 @@ impl Reader {
             let is_there = view.vm(vm)?.is_some_and(|vm| vm.phase != Phase::Deleting);
             Ok((!is_there).then_some(End::Deleted))
         };
-        consensus.read(look).await.unwrap_or_else(|error| {
+        consensus.read(check).await.unwrap_or_else(|error| {
             // If the replica cannot be read, the viewer keeps access, and the next check follows soon.
             tracing::warn!(%error, "the permission of a viewer could not be checked");
             None

@@ -37,9 +37,9 @@ pub(super) fn of_vm(
         Err(Failure::Document { field, why, .. }) if unchecked || is_stored => Ok(vec![format!("{field}: {why}")]),
         other => other,
     };
-    let checked = look("user_data", user_data.as_ref(), user, CHECK_REMEDY);
+    let checked = examine("user_data", user_data.as_ref(), user, CHECK_REMEDY);
     let mut warnings = tolerate(checked, stored.is_some_and(|stored| stored.user_data == *user_data))?;
-    let checked = look("network_config", network_config.as_ref(), check_network_config, CHECK_REMEDY);
+    let checked = examine("network_config", network_config.as_ref(), check_network_config, CHECK_REMEDY);
     warnings.extend(tolerate(checked, stored.is_some_and(|stored| stored.network_config == *network_config))?);
     warnings.extend(keys(ssh_keys)?);
     Ok(warnings)
@@ -61,8 +61,8 @@ fn keys(keys: &[String]) -> Result<Vec<String>, Failure> {
 
 /// Checks the cloud-init defaults of the cluster. Vendor-data has the same formats as user-data.
 pub(super) fn of_cluster(user_data: Option<&UserData>, vendor_data: Option<&UserData>) -> Result<Vec<String>, Failure> {
-    let mut warnings = look("user_data", user_data, user, DEFAULTS_REMEDY)?;
-    warnings.extend(look("vendor_data", vendor_data, user, DEFAULTS_REMEDY)?);
+    let mut warnings = examine("user_data", user_data, user, DEFAULTS_REMEDY)?;
+    warnings.extend(examine("vendor_data", vendor_data, user, DEFAULTS_REMEDY)?);
     Ok(warnings)
 }
 
@@ -71,7 +71,7 @@ fn user(bytes: &[u8]) -> Result<Vec<Warning>, CheckError> {
 }
 
 /// Checks one optional document.
-fn look(
+fn examine(
     field: &'static str,
     document: Option<&UserData>,
     check: impl FnOnce(&[u8]) -> Result<Vec<Warning>, CheckError>,
@@ -80,11 +80,11 @@ fn look(
     let Some(document) = document else { return Ok(Vec::new()) };
     let warnings =
         check(document.as_bytes()).map_err(|error| Failure::Document { field, why: error.to_string(), remedy })?;
-    let said = |Warning { line, message }: Warning| match line {
+    let output = |Warning { line, message }: Warning| match line {
         Some(line) => format!("{field}: line {line}: {message}"),
         None => format!("{field}: {message}"),
     };
-    Ok(warnings.into_iter().map(said).collect())
+    Ok(warnings.into_iter().map(output).collect())
 }
 
 #[cfg(test)]

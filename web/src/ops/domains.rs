@@ -3,7 +3,7 @@
 
 use super::{
     propose::{self, Author, Done},
-    snapshots::of,
+    snapshots::failure_of,
     vm_change::{commit, shown, vm_of},
 };
 use crate::{
@@ -91,7 +91,7 @@ pub(crate) async fn release(
             let imported = vm.spec.hardware.imported.as_ref();
             (imported.map_or_else(|| vm.name.to_string(), |imported| imported.domain.clone()), Vec::new())
         }
-        planned => planned.map_err(of(&vm))?,
+        planned => planned.map_err(failure_of(&vm))?,
     };
     let done = if dry_run {
         Done::unchanged(&app.consensus, vm)

@@ -15,12 +15,12 @@ use waifud_model::{
 };
 use waifud_tasks::Next;
 
-/// How often [`keep`] checks the nodes.
+/// How often [`maintain`] checks the nodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Raises the level automatically, one step at a time, once all relevant nodes have supported the next one for
 /// [`App::upgrade_after`]. Until then a failed upgrade can be undone. Runs until it is dropped.
-pub async fn keep(app: App) {
+pub async fn maintain(app: App) {
     sleep(CHECK_INTERVAL).await;
     let work = app.periodic.work("feature level", CHECK_INTERVAL);
     work.run(async move || Ok(raise_if_due(&app).await.map_err(|failure| failure.problem().detail)?)).await;

@@ -85,7 +85,7 @@ fn check(view: &View<'_>, new: Schedule) -> Result<Result<Schedule, Failure>, Re
                 "{keep} needs {} snapshots, and a VM can have {CHAINED_SNAPSHOTS_MAX} in pool {pool}",
                 keep.most()
             );
-            return Ok(Err(snapshots::of(vm)(StorageError::TooMany(why))));
+            return Ok(Err(snapshots::failure_of(vm)(StorageError::TooMany(why))));
         }
     }
     Ok(Ok(new))

@@ -25,7 +25,7 @@ use waifud_model::{
 };
 
 /// Adds the VM to an error.
-pub(crate) fn of(vm: &Vm) -> impl FnOnce(StorageError) -> Failure {
+pub(crate) fn failure_of(vm: &Vm) -> impl FnOnce(StorageError) -> Failure {
     |error| Failure::Storage(vm.name.clone(), error)
 }
 
@@ -34,11 +34,11 @@ fn job(author: &Author, vm: &Vm) -> Requested {
 }
 
 async fn find(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Failure> {
-    let all = app.storage.snapshots(vm.id).await.map_err(of(vm))?;
+    let all = app.storage.snapshots(vm.id).await.map_err(failure_of(vm))?;
     all.iter().rfind(|snapshot| snapshot.shown.name == *name).cloned().ok_or_else(|| {
         let similar = nearest(name.as_str(), all.iter().map(|snapshot| snapshot.shown.name.as_str()));
         let guess = similar.map(|name| format!("; did you mean \"{name}\"?")).unwrap_or_default();
-        of(vm)(StorageError::Missing(format!("no snapshot \"{name}\"{guess}")))
+        failure_of(vm)(StorageError::Missing(format!("no snapshot \"{name}\"{guess}")))
     })
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn find_complete(app: &App, vm: &Vm, name: &SnapshotName) -> Re
     let why = format!("a disk of snapshot {name} is missing: its pool is unavailable, or the snapshot was interrupted");
     Some(find(app, vm, name).await?)
         .filter(|found| found.shown.complete)
-        .ok_or_else(|| of(vm)(StorageError::NotNow(why)))
+        .ok_or_else(|| failure_of(vm)(StorageError::NotNow(why)))
 }
 
 fn record(vm: &Vm, event: StorageEvent) -> Command {
@@ -64,7 +64,7 @@ pub(crate) async fn create(
     // A repeated request has the same id, and so gets the same snapshot.
     let Blake3([a, b, c, d, e, f, g, h, ..]) = Blake3::of(format!("{} {}", author.key.key, author.key.body).as_bytes());
     let id = SnapshotId::from_random(u64::from_be_bytes([a, b, c, d, e, f, g, h]));
-    let taken = app.storage.create_snapshot(job(author, vm), id, name).await.map_err(of(vm))?.shown;
+    let taken = app.storage.create_snapshot(job(author, vm), id, name).await.map_err(failure_of(vm))?.shown;
     let recorded = author.propose(&app.consensus, record(vm, StorageEvent::SnapshotCreated(taken.name.clone()))).await;
     if let Err(error) = &recorded {
         tracing::warn!(vm = %vm.name, actor = %author.actor, %error, "the cluster has no event of a snapshot");
@@ -75,13 +75,13 @@ pub(crate) async fn create(
 /// Refuses the snapshot of a running job.
 fn lasting(vm: &Vm, found: OwnSnapshot) -> Result<OwnSnapshot, Failure> {
     let why = format!("a backup or a copy uses snapshot {}, and deletes it when it ends", found.shown.name);
-    if found.shown.kind == "temporary" { Err(of(vm)(StorageError::NotNow(why))) } else { Ok(found) }
+    if found.shown.kind == "temporary" { Err(failure_of(vm)(StorageError::NotNow(why))) } else { Ok(found) }
 }
 
 /// Keeps a snapshot from expiring.
 pub(crate) async fn keep(app: &App, author: &Author, vm: &Vm, name: SnapshotName) -> Result<Done<Snapshot>, Failure> {
     let found = lasting(vm, find_complete(app, vm, &name).await?)?;
-    let kept = app.storage.keep_snapshot(job(author, vm), found.id).await.map_err(of(vm))?;
+    let kept = app.storage.keep_snapshot(job(author, vm), found.id).await.map_err(failure_of(vm))?;
     Ok(Done::unchanged(&app.consensus, kept.shown))
 }
 
@@ -98,13 +98,13 @@ pub(crate) async fn delete(
     let is_away = |pool: &&PoolName| readings.get(*pool).is_some_and(|pool| pool.health == PoolHealth::Unavailable);
     if let Some(pool) = found.shown.disks.iter().map(|disk| &disk.pool).find(is_away).filter(|_| !found.shown.complete)
     {
-        return Err(of(vm)(StorageError::NotNow(format!(
+        return Err(failure_of(vm)(StorageError::NotNow(format!(
             "a part of snapshot {name} is in pool {pool}, which is unavailable"
         ))));
     }
     if !dry_run {
         author.propose(&app.consensus, record(vm, StorageEvent::SnapshotDeleted(name))).await?;
-        app.storage.delete_snapshot(job(author, vm), found.id).await.map_err(of(vm))?;
+        app.storage.delete_snapshot(job(author, vm), found.id).await.map_err(failure_of(vm))?;
     } else if vm.spec.protected {
         return Err(about(vm, Reject::Protected(vm.id)));
     }
@@ -133,6 +133,6 @@ pub(crate) async fn restore(
     .await?;
     within_limits(app, caller, id, Some(vm.spec.clone()), after.spec.clone()).await?;
     let Some(author) = author else { return shown(app, Done::unchanged(&app.consensus, after)).await };
-    app.storage.pin(vm, snapshot).await.map_err(of(vm))?;
+    app.storage.pin(vm, snapshot).await.map_err(failure_of(vm))?;
     shown(app, propose::expect(author.propose(&app.consensus, Command::Storage(command)).await?, vm_of)?).await
 }

@@ -2,7 +2,7 @@
 
 use super::{
     propose::{self, Author, Done},
-    snapshots::{find_complete, of},
+    snapshots::{failure_of, find_complete},
     template_add::{self, NewImage},
     vm_change::{shown, vm_of, within_limits},
     vm_with_disks,
@@ -76,7 +76,7 @@ pub(crate) async fn to_vm(
     }
     let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), format!("to VM {}", query.to), author.person());
     let write_disks = async {
-        let copied = app.storage.copy(&task, vm.id, snapshot, id).await.map_err(of(vm))?;
+        let copied = app.storage.copy(&task, vm.id, snapshot, id).await.map_err(failure_of(vm))?;
         Ok(Command::CreateVm(Box::new(create(&copied))))
     };
     vm_with_disks::create(app, author, &task, &preview, write_disks).await
@@ -98,8 +98,9 @@ pub(crate) async fn to_template(
     };
     let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), "to a template", author.person());
     let work = async {
-        let disk = app.storage.export(&task, vm.id, snapshot).await.map_err(of(vm))?;
-        let image = task.cancellable(app.images.import(disk, None)).await.map_err(|end| of(vm)(end.into()))??;
+        let disk = app.storage.export(&task, vm.id, snapshot).await.map_err(failure_of(vm))?;
+        let image =
+            task.cancellable(app.images.import(disk, None)).await.map_err(|end| failure_of(vm)(end.into()))??;
         let new = NewImage { image, source: Source::Upload, file_name: String::new(), system };
         template_add::record(app, author, name, new).await
     };

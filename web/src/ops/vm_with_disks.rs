@@ -15,7 +15,7 @@ use waifud_consensus::{Committed, ProposeError};
 use waifud_model::{command::Command, vm::Vm};
 use waifud_tasks::Task;
 
-/// How long finished disks wait for a quorum. An election or a restart must not undo hours of copying.
+/// Finished disks wait for a quorum as long as they took, and at least this long. An election or a restart must not undo hours of copying.
 const QUORUM_WITHIN: Duration = Duration::from_mins(1);
 /// The pause between two attempts in that time.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -30,7 +30,10 @@ pub(super) async fn create(
     write_disks: impl Future<Output = Result<Command, Failure>>,
 ) -> Result<Done<wire::Vm>, Failure> {
     let work = async {
-        let recorded = record(app, author, task, planned, write_disks.await?).await;
+        let began = Instant::now();
+        let command = write_disks.await?;
+        let deadline = Instant::now() + began.elapsed().max(QUORUM_WITHIN);
+        let recorded = record(app, author, task, planned, command, deadline).await;
         let created = recorded.and_then(|committed| propose::expect(committed, vm_of));
         let is_unused = match &created {
             // A repeated request gets the VM of the first one.
@@ -48,8 +51,14 @@ pub(super) async fn create(
 }
 
 /// Proposes the VM, and tries again while there is no quorum. The request's key makes that safe.
-async fn record(app: &App, author: &Author, task: &Task, planned: &Vm, command: Command) -> Result<Committed, Failure> {
-    let deadline = Instant::now() + QUORUM_WITHIN;
+async fn record(
+    app: &App,
+    author: &Author,
+    task: &Task,
+    planned: &Vm,
+    command: Command,
+    deadline: Instant,
+) -> Result<Committed, Failure> {
     let mut may_be_recorded = false;
     loop {
         // A proposal to a leader that is gone has an unknown outcome, and the disks would have to stay.

@@ -84,10 +84,7 @@ pub struct Imported {
 pub enum ImportError {
     /// The data does not have the expected checksum.
     #[error("the bytes have {} {actual}, not {expected}", actual.algorithm())]
-    Checksum {
-        expected: Box<Checksum>,
-        actual: Box<Checksum>,
-    },
+    Checksum { expected: Box<Checksum>, actual: Box<Checksum> },
     /// The data is not an image, or the image is unsafe: truncated, with a backing file, or a decompression bomb.
     #[error("not a usable image: {0}")]
     NotAnImage(String),

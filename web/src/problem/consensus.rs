@@ -13,7 +13,7 @@ pub(crate) const AFTER_REMOVAL: &str =
 pub(super) fn propose(error: &ProposeError) -> Problem {
     match error {
         // The names were not looked up here. Callers that propose commands turn a reject into `Rejected`.
-        ProposeError::Rejected { reject, .. } => reject::words(reject, &Names::default()),
+        ProposeError::Rejected { reject, .. } => reject::describe(reject, &Names::default()),
         ProposeError::NoLeaderYet => no_leader(),
         ProposeError::NoQuorum { alive, voters } => no_quorum(*alive, *voters),
         ProposeError::Unknown => Problem::new(

@@ -28,7 +28,7 @@ pub(super) fn owner_silent(vm: &VmName, node: &NodeName) -> Problem {
 }
 
 /// The VM's node could not open the console.
-pub(super) fn words(vm: &VmName, error: &ConsoleError) -> Problem {
+pub(super) fn describe(vm: &VmName, error: &ConsoleError) -> Problem {
     match error {
         ConsoleError::Off => {
             Problem::new(ProblemCode::NotRunning, format!("{vm} is off: there is nothing to connect to"))

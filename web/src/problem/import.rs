@@ -4,7 +4,7 @@ use crate::ports::ImportError;
 use waifud_api::problem::{Problem, ProblemCode};
 
 /// The import failed.
-pub(super) fn words(error: &ImportError) -> Problem {
+pub(super) fn describe(error: &ImportError) -> Problem {
     let problem = |code| Problem::new(code, error.to_string());
     match error {
         ImportError::Checksum { .. } => problem(ProblemCode::ChecksumMismatch)

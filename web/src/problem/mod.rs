@@ -268,15 +268,15 @@ impl Failure {
         match self {
             Self::Missing(missing) => objects::missing(missing),
             Self::Ambiguous { template, prefix, count } => objects::ambiguous(template, prefix, *count),
-            Self::Refused(refusal) => refusal::words(refusal),
-            Self::Rejected { reject, names } => reject::words(reject, names),
+            Self::Refused(refusal) => refusal::describe(refusal),
+            Self::Rejected { reject, names } => reject::describe(reject, names),
             Self::Propose(error) => consensus::propose(error),
-            Self::Removal { node, silent, error } => removal::words(node, error, silent),
+            Self::Removal { node, silent, error } => removal::describe(node, error, silent),
             Self::Linearize(error) => consensus::linearize(error),
-            Self::Storage(vm, error) => storage::words(vm, error),
+            Self::Storage(vm, error) => storage::describe(vm, error),
             Self::Backups(error) => storage::backups(error),
-            Self::Import(error) => import::words(error),
-            Self::TemplateSpread(why) => template_spread::words(why),
+            Self::Import(error) => import::describe(error),
+            Self::TemplateSpread(why) => template_spread::describe(why),
             Self::Silent { node, why } => {
                 Problem::new(ProblemCode::NodeUnreachable, format!("{node} does not answer: {why}"))
                     .with_remedy("waifuctl cluster status; on the node itself: systemctl status waifud")
@@ -294,7 +294,7 @@ impl Failure {
             Self::NoWebSocket => console::no_websocket(),
             Self::CrossSite => console::cross_site(),
             Self::OwnerSilent { vm, node } => console::owner_silent(vm, node),
-            Self::Console { vm, error } => console::words(vm, error),
+            Self::Console { vm, error } => console::describe(vm, error),
             Self::Agent { vm, error } => agent_problem(vm, error),
             Self::NotInitialised => consensus::no_state(),
             Self::Removed => {
@@ -315,7 +315,7 @@ impl Failure {
                 Problem::new(ProblemCode::Internal, "this node could not answer, because of a fault of its own")
                     .with_remedy("look for the request id in the log of the node, or ask another node")
             }
-            other => request::words(other),
+            other => request::describe(other),
         }
     }
 }

@@ -7,7 +7,7 @@ use waifud_model::{
 };
 
 /// Placement found no node.
-pub(super) fn words(refusal: &PlacementError) -> Problem {
+pub(super) fn describe(refusal: &PlacementError) -> Problem {
     match refusal {
         PlacementError::NoSuchNode(name) => {
             Problem::new(ProblemCode::NoSuchNode, format!("no node \"{name}\"")).with_remedy("waifuctl node list")

@@ -12,7 +12,7 @@ use waifud_model::{
 };
 
 /// Rejects about access, nodes and tokens. The rest is in [`objects`].
-pub(super) fn words(reject: &Reject, names: &Names) -> Problem {
+pub(super) fn describe(reject: &Reject, names: &Names) -> Problem {
     match reject {
         Reject::AlreadyInitialised => Problem::new(ProblemCode::InUse, "the cluster is already initialised"),
         Reject::NotInitialised => super::consensus::no_state(),

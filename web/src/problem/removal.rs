@@ -5,7 +5,7 @@ use waifud_consensus::{ProposeError, RemovalError};
 use waifud_model::name::NodeName;
 
 /// The removal failed. `silent` are the names of the nodes that prevent it.
-pub(super) fn words(node: &NodeName, error: &RemovalError, silent: &[NodeName]) -> Problem {
+pub(super) fn describe(node: &NodeName, error: &RemovalError, silent: &[NodeName]) -> Problem {
     let silence = |error| super::consensus::propose(&error);
     match error {
         RemovalError::Blocked { .. } => blocked(node, silent),

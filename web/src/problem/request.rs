@@ -8,7 +8,7 @@ use waifud_api::problem::{FieldError, Problem, ProblemCode};
 const ECHO: usize = 200;
 
 /// The request itself is at fault.
-pub(super) fn words(failure: &Failure) -> Problem {
+pub(super) fn describe(failure: &Failure) -> Problem {
     match failure {
         Failure::Unauthenticated => Problem::new(
             ProblemCode::Unauthenticated,

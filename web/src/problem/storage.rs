@@ -4,7 +4,7 @@ use crate::ports::{BackupsError, StorageError};
 use waifud_api::problem::{Problem, ProblemCode};
 use waifud_model::name::VmName;
 
-pub(super) fn words(vm: &VmName, error: &StorageError) -> Problem {
+pub(super) fn describe(vm: &VmName, error: &StorageError) -> Problem {
     let problem = |code| Problem::new(code, format!("{vm}: {error}"));
     let other = |status, title| without_code(status, title, format!("{vm}: {error}"));
     let list = format!("waifuctl snapshot list {vm}");

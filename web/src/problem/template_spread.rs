@@ -3,7 +3,7 @@
 use waifud_api::problem::{Problem, ProblemCode};
 use waifud_model::{name::NodeName, size::ByteSize};
 
-pub(super) fn words(error: &SpreadError) -> Problem {
+pub(super) fn describe(error: &SpreadError) -> Problem {
     let problem = |code| Problem::new(code, error.to_string());
     match error {
         SpreadError::Copying { node, .. } => problem(ProblemCode::Busy)

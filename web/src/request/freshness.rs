@@ -66,11 +66,11 @@ fn demand(headers: &HeaderMap, query: Option<&str>) -> Result<Demand, Failure> {
     let in_header = in_header.map_err(|why| Failure::Header { name: "Waifu-Consistency", why })?;
     let mut in_query =
         query.into_iter().flat_map(|q| q.split('&')).filter_map(|pair| pair.strip_prefix("consistency="));
-    let said = in_query.next().map(word).transpose().map_err(|why| Failure::Query(format!("consistency: {why}")))?;
+    let output = in_query.next().map(word).transpose().map_err(|why| Failure::Query(format!("consistency: {why}")))?;
     if in_query.next().is_some() {
         return Err(Failure::Query("consistency: it is given more than once".to_owned()));
     }
-    let linearizable = in_header.or(said).unwrap_or(false);
+    let linearizable = in_header.or(output).unwrap_or(false);
     Ok(Demand { at_least, linearizable })
 }
 

@@ -5,17 +5,17 @@
 //! answer: curl reports a framing error, and many libraries a broken pipe. So the answer is sent at once, and the rest
 //! of the body is read and discarded. Bodies must not be touched here while a handler reads them.
 
-use waifud_common::mutex::lock;
 use axum::{
     body::{Body, BodyDataStream, HttpBody as _},
     extract::Request,
 };
 use futures::{StreamExt as _, stream};
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     task::Poll,
     time::Duration,
 };
+use waifud_common::mutex::lock;
 
 /// How many bytes are read. Programs that send their whole request before they read the answer get it up to this size.
 /// Reading costs no memory, and the client could send as much in new requests.
@@ -54,10 +54,7 @@ impl UnreadBody {
 
 async fn discard(body: Arc<Mutex<BodyDataStream>>) {
     let mut left = BYTES;
-    while let Some(Ok(chunk)) =
-        std::future::poll_fn(|context| lock(&body).poll_next_unpin(context))
-            .await
-    {
+    while let Some(Ok(chunk)) = std::future::poll_fn(|context| lock(&body).poll_next_unpin(context)).await {
         left = left.saturating_sub(chunk.len());
         if left == 0 {
             return;

@@ -25,7 +25,6 @@ use axum::{
 use http::{HeaderMap, StatusCode, header};
 use waifud_api::{
     backup::{BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, NotifySettings, RecoverySheet},
-    problem::Problem,
     snapshot::Expiring,
 };
 use waifud_model::name::TargetName;

@@ -32,7 +32,6 @@ use waifud_api::{
         VerifyQuery,
     },
     headers::OCTET_STREAM,
-    problem::Problem,
 };
 use waifud_model::digest::Sha256;
 

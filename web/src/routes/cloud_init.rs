@@ -25,10 +25,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http::StatusCode;
-use waifud_api::{
-    cloud_init::{CloudDefaults, CloudInit, CloudInitQuery, CloudInitSaved},
-    problem::Problem,
-};
+use waifud_api::cloud_init::{CloudDefaults, CloudInit, CloudInitQuery, CloudInitSaved};
 
 /// Show the cloud-init settings of a VM, including its user-data.
 #[utoipa::path(get, path = "/api/v1/vms/{name}/cloud-init", tag = "vms", operation_id = "show_cloud_init",

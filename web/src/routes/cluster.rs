@@ -29,7 +29,6 @@ use waifud_api::{
     cluster::{ClusterBackup, ClusterStatus, ClusterUpgrade, HttpsCas, NodeFind, NodeFound, UpgradeQuery},
     headers::OCTET_STREAM,
     page::{Page, PageQuery},
-    problem::Problem,
     token::{JoinToken, JoinTokenCreate, JoinTokenCreated},
 };
 use waifud_consensus::backup::Backup;

@@ -17,7 +17,6 @@ use axum::{Json, extract::State, response::Response};
 use http::{HeaderMap, StatusCode, Uri};
 use waifud_api::{
     disk::{AttachQuery, HostDisks, UndeleteQuery, Unrecorded},
-    problem::Problem,
     vm::Vm,
 };
 use waifud_model::{name::NodeName, reject::Reject};

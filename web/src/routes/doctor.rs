@@ -45,7 +45,7 @@ pub(super) async fn report(
     if record.id == app.node {
         let (mut findings, of_backups, of_retention) = tokio::join!(
             app.doctor.examine(),
-            backup::findings::of(&app, &caller.scope),
+            backup::findings::collect(&app, &caller.scope),
             retention::findings(&app, &caller)
         );
         findings.extend(periodic_work(&app));

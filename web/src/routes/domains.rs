@@ -28,7 +28,6 @@ use axum::{
 use http::{HeaderMap, Method, StatusCode, Uri};
 use waifud_api::{
     domain::{Domain, DomainsQuery, ImportQuery, Release},
-    problem::Problem,
     vm::Vm,
     vm_change::DryRunQuery,
 };

@@ -23,7 +23,6 @@ use waifud_api::{
     event::{Event, EventId, EventsQuery},
     headers::{EVENT_STREAM, LAST_EVENT_ID},
     history::{AuditEntry, AuditQuery, History, HistoryQuery},
-    problem::Problem,
     schema,
 };
 

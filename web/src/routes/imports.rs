@@ -35,7 +35,6 @@ use waifud_api::{
     headers::OCTET_STREAM,
     import::{BlockHeader, ImportPreview, VmImport},
     paths,
-    problem::Problem,
     vm::Vm,
 };
 

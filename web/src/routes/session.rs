@@ -17,10 +17,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use http::{HeaderMap, Method, StatusCode, Uri};
-use waifud_api::{
-    problem::Problem,
-    session::{Session, SignIn, SignInLink},
-};
+use waifud_api::session::{Session, SignIn, SignInLink};
 
 /// Show who the caller is, and what it may do.
 #[utoipa::path(get, path = "/api/v1/session", tag = "tokens", operation_id = "show_session",

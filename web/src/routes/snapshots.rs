@@ -25,7 +25,6 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode};
 use waifud_api::{
-    problem::Problem,
     snapshot::{CopyQuery, Expiring, FromVmQuery, Schedule, Snapshot, SnapshotQuery, VmDisks},
     template::TemplateVersion,
     vm::Vm,
@@ -38,7 +37,9 @@ use waifud_model::name::{SnapshotName, TemplateName};
     params(("name" = String, Path)),
     responses((status = 200, body = VmDisks)))]
 pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
-    let work = async |app: App, vm| Ok(Json(app.storage.disks(&vm).await.map_err(snapshots::of(&vm))?).into_response());
+    let work = async |app: App, vm| {
+        Ok(Json(app.storage.disks(&vm).await.map_err(snapshots::failure_of(&vm))?).into_response())
+    };
     request.answer(&caller, name, work).await
 }
 
@@ -48,7 +49,7 @@ pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: V
     responses((status = 200, body = Vec<Snapshot>)))]
 pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
     let answer = request.answer(&caller, name, async |app, vm| {
-        let all = app.storage.snapshots(vm.id).await.map_err(snapshots::of(&vm))?;
+        let all = app.storage.snapshots(vm.id).await.map_err(snapshots::failure_of(&vm))?;
         Ok(Json(all.into_iter().map(|snapshot| snapshot.shown).collect::<Vec<_>>()).into_response())
     });
     answer.await

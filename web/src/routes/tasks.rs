@@ -17,7 +17,6 @@ use axum::{
 };
 use waifud_api::{
     headers::SILENT,
-    problem::Problem,
     task::{Task, TaskList, TasksQuery},
 };
 use waifud_model::{command::Command, ids::TaskId};

@@ -19,7 +19,6 @@ use axum::{extract::State, response::Response};
 use http::StatusCode;
 use waifud_api::{
     page::{Page, PageQuery},
-    problem::Problem,
     token::{ApiToken, ApiTokenCreated, LimitedTokenCreate},
 };
 use waifud_model::{ids::TokenId, name::NodeName};

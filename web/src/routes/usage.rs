@@ -5,7 +5,7 @@ use axum::{
     Json,
     response::{IntoResponse as _, Response},
 };
-use waifud_api::{problem::Problem, usage::UsageHistory};
+use waifud_api::usage::UsageHistory;
 use waifud_model::vm::Vm;
 
 /// Show what a guest has used in the last hour: CPU, memory, disks and network.

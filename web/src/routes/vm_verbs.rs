@@ -29,7 +29,6 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode};
 use waifud_api::{
-    problem::Problem,
     vm::Vm,
     vm_change::{
         DeleteQuery, DryRunQuery, GraceQuery, ReinitQuery, VmRename, VmUpdate, VmUpdateAnswer, VmUpdatePreview,

@@ -18,7 +18,7 @@ pub(crate) async fn own(app: &App) -> Result<Vec<HostDisk>, Failure> {
 pub(crate) async fn all(app: &App, caller: &Caller) -> Result<HostDisks, Failure> {
     let nodes = app.consensus.read(|view| view.nodes()).await?;
 
-    let answers = join_all(nodes.iter().map(|node| of(app, caller, node))).await;
+    let answers = join_all(nodes.iter().map(|node| of_node(app, caller, node))).await;
     let mut found = HostDisks::default();
     for (node, answer) in nodes.into_iter().zip(answers) {
         match answer {
@@ -30,7 +30,7 @@ pub(crate) async fn all(app: &App, caller: &Caller) -> Result<HostDisks, Failure
     Ok(found)
 }
 
-async fn of(app: &App, caller: &Caller, node: &Node) -> Option<Vec<HostDisk>> {
+async fn of_node(app: &App, caller: &Caller, node: &Node) -> Option<Vec<HostDisk>> {
     if node.id == app.node {
         return own(app).await.ok();
     }

@@ -4,7 +4,6 @@
 //! dial, most likely ones first. No address is trusted: the peer must always prove the member's key. The book is kept
 //! on disk, because a cluster whose nodes all moved while they were off has no other way to find them.
 
-use waifud_common::mutex::lock;
 use crate::table::{Peer, PeerTable};
 use std::{
     collections::BTreeMap,
@@ -12,9 +11,10 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
 };
 use waifud_common::files;
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// Most addresses for one member: two networks with two address families each.

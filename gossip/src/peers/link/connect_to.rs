@@ -30,10 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub enum ConnectError {
     /// There is no answer.
     #[error("no node answers at {addr}: {why}. Is waifud running there, and is UDP port {} open?", addr.port())]
-    Silent {
-        addr: SocketAddr,
-        why: String,
-    },
+    Silent { addr: SocketAddr, why: String },
     /// Something other than a member answers.
     #[error("what answers at {addr} is no other member of this cluster: {why}")]
     NotAMember {

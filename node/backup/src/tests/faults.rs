@@ -89,8 +89,8 @@ fn full_or_read_only_target_still_restores() {
         let dir = tempfile::tempdir().unwrap();
         let mount = format!(r#"mount -t tmpfs -o size=18m small "${INNER}"; exec "$@""#);
         let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-ec", &mount, "sh"];
-        let said = succeeded(run_again(&wrapper, dir.path()).output().unwrap());
-        return assert!(String::from_utf8_lossy(&said).contains("1 passed"));
+        let printed = succeeded(run_again(&wrapper, dir.path()).output().unwrap());
+        return assert!(String::from_utf8_lossy(&printed).contains("1 passed"));
     };
     let repository = create(&access(&dir), quick());
     let control = Control::default();

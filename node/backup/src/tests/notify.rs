@@ -123,8 +123,8 @@ fn mail_with_tls_needs_a_trusted_server() {
         assert!(!server.join().unwrap().concat().contains("AUTH"));
         // The host's certificates can be replaced only through the environment.
         let dir = tempfile::tempdir().unwrap();
-        let said = run_again(&["env"], dir.path()).env("SSL_CERT_FILE", dir.path().join("ca")).output().unwrap();
-        return assert!(String::from_utf8_lossy(&succeeded(said)).contains("1 passed"));
+        let printed = run_again(&["env"], dir.path()).env("SSL_CERT_FILE", dir.path().join("ca")).output().unwrap();
+        return assert!(String::from_utf8_lossy(&succeeded(printed)).contains("1 passed"));
     };
     let [trusted, unknown] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
     fs::write(dir.join("ca"), trusted.cert.pem()).unwrap();

@@ -28,9 +28,9 @@ fn serve(mut command: Command) -> (Process, String) {
     let output = log.reopen().unwrap();
     let mut server = Process(command.stdout(output.try_clone().unwrap()).stderr(output).spawn().unwrap());
     let url = wait_for("the server's address", || {
-        let said = fs::read_to_string(log.path()).unwrap();
-        assert!(server.0.try_wait().unwrap().is_none(), "{said}");
-        let (before, rest) = said.split_once("://127.0.0.1:")?;
+        let printed = fs::read_to_string(log.path()).unwrap();
+        assert!(server.0.try_wait().unwrap().is_none(), "{printed}");
+        let (before, rest) = printed.split_once("://127.0.0.1:")?;
         let port = &rest[..rest.find(|c: char| !c.is_ascii_digit())?];
         Some(format!("{}://127.0.0.1:{port}", if before.ends_with('s') { "https" } else { "http" }))
     });

@@ -41,8 +41,8 @@ fn suite(access: &Access) {
     disk[100] ^= 1;
     let during = access.clone();
     let second = store_during(&repository, &disk, move || {
-        let said = String::from_utf8(try_restic(&during, &["prune"]).stderr).unwrap();
-        assert!(said.contains("already locked") && said.contains("waifud"), "{said}");
+        let output = String::from_utf8(try_restic(&during, &["prune"]).stderr).unwrap();
+        assert!(output.contains("already locked") && output.contains("waifud"), "{output}");
     })
     .unwrap();
     assert!((MIB..MIB + MIB / 8).contains(&(second.added as usize)), "{second:?}");

@@ -89,8 +89,8 @@ fn blkid_finds_the_volume() {
     let path = scratch.0.join("seed.iso");
     fs::write(&path, image(&documents())).unwrap();
     let out = Command::new("/sbin/blkid").args(["-p", "-o", "export"]).arg(&path).output().unwrap();
-    let said = String::from_utf8(out.stdout).unwrap();
-    assert!(said.lines().any(|l| l == "LABEL=cidata") && said.lines().any(|l| l == "TYPE=iso9660"), "{said}");
+    let printed = String::from_utf8(out.stdout).unwrap();
+    assert!(printed.lines().any(|l| l == "LABEL=cidata") && printed.lines().any(|l| l == "TYPE=iso9660"), "{printed}");
 }
 
 /// Tests with guests show that Linux reads it too.

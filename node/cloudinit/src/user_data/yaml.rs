@@ -73,9 +73,13 @@ pub(super) fn parse(text: &str) -> Result<Document, CheckError> {
 /// Why parsing stopped.
 enum Stop {
     /// A line of quoted text has too little indentation.
-    Dedented { line: usize },
+    Dedented {
+        line: usize,
+    },
     /// The text ends inside quotes.
-    Unclosed { line: usize },
+    Unclosed {
+        line: usize,
+    },
     Fault(CheckError),
 }
 

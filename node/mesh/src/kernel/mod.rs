@@ -9,12 +9,12 @@ mod plan;
 mod service;
 mod wire;
 
-use waifud_common::mutex::lock;
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+use waifud_common::mutex::lock;
 
 use async_trait::async_trait;
 

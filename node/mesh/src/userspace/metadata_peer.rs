@@ -4,8 +4,8 @@
 //! channel; replies take the opposite way. Messages are passed between the ends by function calls, so no packet can
 //! leave the machine, and a flood of handshakes from outside cannot affect this tunnel.
 
+use std::sync::Mutex;
 use waifud_common::mutex::lock;
-use std::sync::{Mutex, PoisonError};
 
 use boringtun::noise::{Tunn, TunnResult};
 use bytes::Bytes;

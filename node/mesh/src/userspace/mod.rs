@@ -19,9 +19,9 @@ mod table;
 mod tun;
 mod udp;
 
-use waifud_common::mutex::lock;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+use waifud_common::mutex::lock;
 
 use async_trait::async_trait;
 use tokio::sync::{oneshot, watch};

@@ -3,10 +3,10 @@
 //! The next table is computed from the current one and the new configuration. Peers that remain keep their [`Peer`]
 //! with its sessions; new peers are returned in a list. Nothing here sends packets.
 
-use waifud_common::mutex::lock;
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+use waifud_common::mutex::lock;
 
 use boringtun::noise::Tunn;
 use boringtun::noise::rate_limiter::RateLimiter;

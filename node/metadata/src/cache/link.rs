@@ -10,15 +10,15 @@
 //! If the server rejects a command (it is full, read-only, or denies access), it still works, so the breaker stays
 //! closed.
 
-use waifud_common::mutex::lock;
 use redis::{
     AsyncConnectionConfig, Client, ErrorKind, FromRedisValue, Pipeline, RedisError, aio::MultiplexedConnection,
 };
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 use tokio::time::{Instant, timeout_at};
+use waifud_common::mutex::lock;
 
 /// How long calls are blocked after a failure: initial and maximum.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));

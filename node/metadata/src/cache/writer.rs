@@ -3,7 +3,6 @@
 //!
 //! A failed write stays in the queue until it succeeds or is replaced by a newer one. Callers never wait for it.
 
-use waifud_common::mutex::lock;
 use super::{
     entry::{Entry, FIELDS, Seal},
     link::{CallError, Link},
@@ -14,11 +13,12 @@ use std::{
     collections::BTreeMap,
     net::Ipv4Addr,
     ops::Bound::{Excluded, Unbounded},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::sync::CancellationToken;
+use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
 /// The maximum size of the queue, in bytes: enough for a hundred VMs with the largest user-data, or some ten thousand

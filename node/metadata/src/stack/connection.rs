@@ -3,7 +3,6 @@
 //! The stream (which reads and writes the socket's buffers) and the driver (which moves its packets) share the
 //! socket; each holds the lock only while it copies data, and never across an await.
 
-use waifud_common::mutex::lock;
 use smoltcp::{
     iface::{SocketHandle, SocketSet},
     socket::tcp,
@@ -12,11 +11,12 @@ use smoltcp::{
 use std::{
     net::SocketAddrV4,
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
 };
 use tokio::sync::Notify;
+use waifud_common::mutex::lock;
 
 /// The size of the receive buffer. Requests have a few hundred bytes, and their headers are limited to twice this
 /// size; more data waits at the sender.

@@ -119,12 +119,12 @@ fn spec() -> DomainSpec {
 struct Ends(Attached);
 
 impl Ends {
-    async fn said(&mut self) -> Option<ToViewer> {
+    async fn next_message(&mut self) -> Option<ToViewer> {
         timeout(SOON, self.0.output.recv()).await.expect("something is said in time")
     }
 
     async fn notice(&mut self) -> FromConsole {
-        match self.said().await {
+        match self.next_message().await {
             Some(ToViewer::Control(message)) => message,
             other => panic!("not a word but {other:?}"),
         }
@@ -151,7 +151,7 @@ impl Ends {
     async fn sees(&mut self, end: &str) -> String {
         let mut seen = String::new();
         while !seen.ends_with(end) {
-            match self.said().await {
+            match self.next_message().await {
                 Some(ToViewer::Bytes(bytes)) => seen += &String::from_utf8_lossy(&bytes),
                 other => panic!("{other:?} after {seen:?}"),
             }
@@ -248,7 +248,7 @@ async fn slow_viewer_is_told_how_much_was_lost() {
         guest.write_all(line.as_bytes()).await.unwrap();
         sent += line.len();
         while seen < sent {
-            match quick.said().await.unwrap() {
+            match quick.next_message().await.unwrap() {
                 ToViewer::Bytes(bytes) => seen += bytes.len(),
                 ToViewer::Control(control) => panic!("{control:?}"),
             }
@@ -257,7 +257,7 @@ async fn slow_viewer_is_told_how_much_was_lost() {
     let (mut heard, mut lost) = (0, None);
     let mut after = Vec::new();
     while lost.is_none() || !String::from_utf8_lossy(&after).contains("line 1999") {
-        match slow.said().await.unwrap() {
+        match slow.next_message().await.unwrap() {
             ToViewer::Bytes(bytes) if lost.is_none() => heard += bytes.len(),
             ToViewer::Bytes(bytes) => after.extend_from_slice(&bytes),
             ToViewer::Control(FromConsole::Lost { bytes }) => lost = Some(bytes),
@@ -430,7 +430,7 @@ async fn viewers_are_limited_and_end_with_the_node() {
     assert!(matches!(node.attach("one more", |_| ()).await, Err(ConsoleError::Full(VIEWERS))));
     node.stop.cancel();
     for mut viewer in all {
-        while viewer.said().await.is_some() {}
+        while viewer.next_message().await.is_some() {}
     }
     node.hubs(0).await;
 }

@@ -39,7 +39,7 @@ impl NodeBackups {
         if self.0.set(Arc::clone(&backups)).is_err() {
             tracing::error!("backups were started twice");
         }
-        backups.keep(periodic)
+        backups.maintain(periodic)
     }
 
     async fn get(&self) -> Result<&Arc<Backups>, BackupsError> {

@@ -49,7 +49,7 @@ impl NodeDisks {
     }
 
     /// Deletes the disks of deleted VMs when their retention time ends, or when the file system fills up. Never returns.
-    pub(crate) async fn keep(self, periodic: Periodic) {
+    pub(crate) async fn maintain(self, periodic: Periodic) {
         let work = periodic.work("deleted disks", CHECK_INTERVAL.min(self.keep.max(Duration::from_secs(1))));
         let mut last = Instant::now();
         let round = async move || {

@@ -185,7 +185,7 @@ impl Intent for ReplicaIntent {
             return Ok(None);
         }
         let (vm, mtu) = (vm.clone(), self.mtu);
-        let read = self.consensus.read(move |view| instance::of(view, &vm, mtu));
+        let read = self.consensus.read(move |view| instance::describe(view, &vm, mtu));
         let instance = read.await.map_err(|error| IntentError::Unreadable(error.to_string()))?;
         Ok(instance.map(|instance| seed::image(&Documents::render(&instance))))
     }

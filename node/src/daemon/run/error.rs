@@ -61,10 +61,7 @@ pub enum RunError {
     Identity(#[from] DirError),
     /// A file in the data directory cannot be read.
     #[error("{path} cannot be read")]
-    Read {
-        path: PathBuf,
-        source: io::Error,
-    },
+    Read { path: PathBuf, source: io::Error },
     /// This machine cannot be examined, or does not support what the configuration requires.
     #[error("this machine cannot be a node with its present configuration")]
     Facts(#[from] FactsError),

@@ -7,7 +7,7 @@ use waifud_storage::images::{AddressPolicy, DownloadSettings, Limits, StoreSetti
 /// Downloads that stay slower than this are aborted: at this rate (16 KiB/s), an image of 1 GiB takes 18 hours.
 const SLOWEST_DOWNLOAD: ByteSize = ByteSize::bytes(16 << 10);
 
-pub(super) fn of(config: &Config, layout: &Layout) -> StoreSettings {
+pub(super) fn from_config(config: &Config, layout: &Layout) -> StoreSettings {
     StoreSettings {
         dir: layout.images(),
         reserve: config.node.disk_reserve,

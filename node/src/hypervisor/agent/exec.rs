@@ -89,8 +89,8 @@ impl Status {
 
     /// What our own script wrote to its standard error.
     fn message(&self) -> String {
-        let said = self.err_data.as_ref().map(|data| String::from_utf8_lossy(&data.0).trim().to_owned());
-        said.filter(|text| !text.is_empty()).unwrap_or_else(|| format!("exit code {}", self.code()))
+        let printed = self.err_data.as_ref().map(|data| String::from_utf8_lossy(&data.0).trim().to_owned());
+        printed.filter(|text| !text.is_empty()).unwrap_or_else(|| format!("exit code {}", self.code()))
     }
 }
 

@@ -146,9 +146,9 @@ impl FakeAgent {
         // The command may end without reading its input.
         std::thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(&input)));
         let errors = std::thread::spawn(move || -> io::Result<Vec<u8>> {
-            let mut said = Vec::new();
-            stderr.map_or(Ok(0), |mut stderr| stderr.read_to_end(&mut said))?;
-            Ok(said)
+            let mut output = Vec::new();
+            stderr.map_or(Ok(0), |mut stderr| stderr.read_to_end(&mut output))?;
+            Ok(output)
         });
         let pid = i64::from(child.id());
         self.processes.insert(pid, Process { child, errors });
@@ -162,9 +162,9 @@ impl FakeAgent {
         let Some(status) = ended.filter(|_| process.errors.is_finished()) else {
             return Ok(json!({ "exited": false }));
         };
-        let said = self.processes.remove(&pid).and_then(|process| process.errors.join().ok());
-        let said = said.transpose().map_err(refused)?;
-        let mut answer = json!({ "exited": true, "err-data": Base64(said.unwrap_or_default()) });
+        let output = self.processes.remove(&pid).and_then(|process| process.errors.join().ok());
+        let output = output.transpose().map_err(refused)?;
+        let mut answer = json!({ "exited": true, "err-data": Base64(output.unwrap_or_default()) });
         if let Some(code) = status.code() {
             answer["exitcode"] = code.into();
         }

@@ -59,17 +59,17 @@ mod tests {
 
     #[test]
     fn refusals_of_the_agent_are_recognised() {
-        let said =
+        let output =
             |why: &str| refusal(&format!("internal error: unable to execute QEMU agent command 'guest-exec': {why}"));
         for why in [
             "The command guest-exec has been disabled for this instance",
             "Command guest-exec has been disabled: the command is not allowed",
             "The command guest-exec has not been found",
         ] {
-            assert!(matches!(said(why), Some(AgentError::Blocked(command)) if command == "guest-exec"), "{why}");
+            assert!(matches!(output(why), Some(AgentError::Blocked(command)) if command == "guest-exec"), "{why}");
         }
         let missing = "failed to open file '/a': b' (mode: 'r'): No such file or directory";
-        assert!(matches!(said(missing), Some(AgentError::Refused(why)) if why == missing));
+        assert!(matches!(output(missing), Some(AgentError::Refused(why)) if why == missing));
         assert!(refusal("Guest agent is not responding: Guest agent not available for now").is_none());
     }
 }

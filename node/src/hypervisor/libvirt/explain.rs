@@ -68,8 +68,8 @@ mod tests {
 
     #[test]
     fn known_messages_get_a_remedy() {
-        let said = "Failed to connect socket to '/var/run/libvirt/libvirt-sock': No such file or directory";
-        assert_eq!(explain(said).to_string(), format!("{said} (is libvirtd running? `systemctl start libvirtd`)"));
+        let output = "Failed to connect socket to '/var/run/libvirt/libvirt-sock': No such file or directory";
+        assert_eq!(explain(output).to_string(), format!("{output} (is libvirtd running? `systemctl start libvirtd`)"));
         assert_eq!(explain("something new").to_string(), "something new");
     }
 

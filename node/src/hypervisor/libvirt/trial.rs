@@ -34,7 +34,7 @@ impl Libvirt {
     }
 
     pub(crate) async fn trial_state(&self, id: VmId) -> Result<TrialState> {
-        let look = move |session: &Session| {
+        let read = move |session: &Session| {
             let failed = |error| refused(WHAT, id, &error);
             Ok(match session.trial(id)? {
                 Some(handle) if has_agent(&handle.xml_desc(0).map_err(failed)?) => TrialState::HasAgent,
@@ -42,7 +42,7 @@ impl Libvirt {
                 _ => TrialState::Off,
             })
         };
-        self.look.call(WHAT, self.config.look, look).await
+        self.look.call(WHAT, self.config.look, read).await
     }
 
     /// Removes the domain, if there is one.

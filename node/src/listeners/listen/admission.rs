@@ -2,12 +2,12 @@
 //!
 //! In: the address of a new connection. Out: a [`Place`], which the connection holds until it ends, or nothing.
 
-use waifud_common::mutex::lock;
 use std::{
     collections::HashMap,
     net::{IpAddr, Ipv6Addr},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
+use waifud_common::mutex::lock;
 
 /// How many connections may be open.
 #[derive(Debug, Clone, Copy)]

@@ -31,10 +31,10 @@ fn local() -> (tempfile::TempDir, PathBuf) {
 
 /// Everything that the server sends until the connection ends, and how long that takes.
 async fn until_the_end(mut stream: impl AsyncRead + Unpin) -> (String, Duration) {
-    let (began, mut said) = (Instant::now(), Vec::new());
+    let (began, mut output) = (Instant::now(), Vec::new());
     // A reset connection has ended too.
-    let _ = stream.read_to_end(&mut said).await;
-    (String::from_utf8(said).unwrap(), began.elapsed())
+    let _ = stream.read_to_end(&mut output).await;
+    (String::from_utf8(output).unwrap(), began.elapsed())
 }
 
 #[tokio::test(start_paused = true)]
@@ -43,9 +43,9 @@ async fn connection_with_incomplete_request_head_is_closed() {
     for begun in ["", "GET / HTTP/1.1\r\nhost: n1\r\nx-slow: ", "GET / HTTP/1.1\r\nhost: n1\r\n\r\n"] {
         let mut stream = UnixStream::connect(&path).await.unwrap();
         stream.write_all(begun.as_bytes()).await.unwrap();
-        let (said, took) = until_the_end(stream).await;
+        let (output, took) = until_the_end(stream).await;
         assert!((30..32).contains(&took.as_secs()), "{begun:?}: {took:?}");
-        assert_eq!(said.contains("here"), begun.ends_with("\r\n\r\n"), "{begun:?}: {said}");
+        assert_eq!(output.contains("here"), begun.ends_with("\r\n\r\n"), "{begun:?}: {output}");
     }
     // Sending single bytes does not extend the limit either.
     let (answers, mut dribble) = UnixStream::connect(&path).await.unwrap().into_split();
@@ -71,8 +71,8 @@ async fn slow_request_body_is_read_to_the_end() {
         sleep(Duration::from_secs(25)).await;
         stream.write_all(b"x").await.unwrap();
     }
-    let (said, _) = until_the_end(stream).await;
-    assert!(said.starts_with("HTTP/1.1 200") && said.ends_with("10"), "{said}");
+    let (output, _) = until_the_end(stream).await;
+    assert!(output.starts_with("HTTP/1.1 200") && output.ends_with("10"), "{output}");
 }
 
 /// Serves HTTPS with the operator's own certificate, and returns its address and the trust roots for clients.
@@ -116,9 +116,9 @@ async fn https_with(dir: &Path, limits: Limits) -> (SocketAddr, RootCertStore) {
     };
     let (cas, table) = (tokio::sync::watch::channel(Arc::default()).1, tokio::sync::watch::channel(Arc::default()).1);
     let tls = acceptor(&config, cas, &node, table, Default::default()).unwrap();
-    let door = Https { limits, ..Https::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap() };
-    let address = door.listener.local_addr().unwrap();
-    tokio::spawn(door.serve(tls, router(), CancellationToken::new()));
+    let https_listener = Https { limits, ..Https::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap() };
+    let address = https_listener.listener.local_addr().unwrap();
+    tokio::spawn(https_listener.serve(tls, router(), CancellationToken::new()));
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
     (address, roots)
@@ -149,8 +149,8 @@ async fn connection_without_tls_hello_is_closed() {
     let dir = tempfile::tempdir().unwrap();
     let (address, _) = https(dir.path()).await;
     tokio::time::pause();
-    let (said, took) = until_the_end(TcpStream::connect(address).await.unwrap()).await;
-    assert_eq!(said, "");
+    let (output, took) = until_the_end(TcpStream::connect(address).await.unwrap()).await;
+    assert_eq!(output, "");
     assert!((10..12).contains(&took.as_secs()), "{took:?}");
 }
 

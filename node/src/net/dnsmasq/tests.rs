@@ -95,11 +95,11 @@ fn guests_resolve_all_current_vm_names() {
     command.args(["--map-root-user", "--net", "--mount", "sh", "-ec", LANDSCAPE, "sh"]).env("HOSTS", hosts);
     command.arg(std::env::current_exe().unwrap()).args(["--exact", NAME, "--nocapture"]).env(INSIDE, dir.path());
     let output = command.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     // Check for "1 passed": if the test's name had changed, no test would run, and that must not count as success.
     assert!(
-        output.status.success() && said.contains("1 passed"),
-        "{said}\n{}",
+        output.status.success() && printed.contains("1 passed"),
+        "{printed}\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
 }
@@ -197,8 +197,8 @@ async fn inside(dir: &Path) {
     // The same through the mesh. nslookup queries both address families, and accepts one of them.
     let laptop = ["netns", "exec", "laptop", "busybox", "nslookup", "-type=a", "db.waifu.internal", "10.77.3.1"];
     let output = tokio::process::Command::new("ip").args(laptop).output().await.unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.contains("Address: 10.77.200.10"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("Address: 10.77.200.10"), "{printed}");
 
     // Without waifud: VM names do not resolve, and never wrongly; everything else works.
     names.stop().await;

@@ -39,8 +39,8 @@ fn in_namespace(script: &str, input: &str) -> String {
         .unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}\n{input}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{printed}\n{input}");
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -153,11 +153,11 @@ fn outside_of_everything() {
     let mut command = Process::new("unshare");
     command.args(["--map-root-user", "--net", "--mount", "sh", "-ec", LANDSCAPE, "sh"]).env("RULES", rules);
     let output = again(command, "inside").output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     // Check for "1 passed": if the test's name had changed, no test would run, and that must not count as success.
     assert!(
-        output.status.success() && said.contains("1 passed"),
-        "{said}\n{}",
+        output.status.success() && printed.contains("1 passed"),
+        "{printed}\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
 }

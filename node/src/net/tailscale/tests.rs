@@ -66,8 +66,8 @@ async fn write(State(this): State<Arc<Tailscaled>>, headers: HeaderMap, body: St
         for route in change["AdvertiseRoutes"].as_array().into_iter().flatten() {
             let net: ipnet::IpNet = route.as_str().unwrap().parse().unwrap();
             if net.trunc() != net {
-                let said = json!({ "Error": format!("route {net} has non-address bits set") });
-                return Err((StatusCode::BAD_REQUEST, said.to_string()));
+                let output = json!({ "Error": format!("route {net} has non-address bits set") });
+                return Err((StatusCode::BAD_REQUEST, output.to_string()));
             }
         }
         prefs["AdvertiseRoutes"] = change["AdvertiseRoutes"].clone();

@@ -116,9 +116,7 @@ pub enum Hold {
     /// A report was sent; the record will change when the cluster accepts it.
     Reported,
     /// The domain has a later generation than the record: this replica is behind.
-    Behind {
-        domain: Generation,
-    },
+    Behind { domain: Generation },
     /// Another tool moved the guest to another host, where it may be running.
     MovedAway,
     /// The root disk was created but is missing now. A new one in its place would look like the old disk with its data lost.

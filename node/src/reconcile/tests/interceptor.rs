@@ -397,7 +397,7 @@ impl Intercepted<dyn GuestNetwork> {
     ) -> Result<T, NetworkError> {
         let fails = |fault| match fault {
             Fault::Hang => NetworkError::Hung { doing, after: HUNG },
-            fault => NetworkError::Libvirt { doing, said: format!("injected: {fault:?}") },
+            fault => NetworkError::Libvirt { doing, message: format!("injected: {fault:?}") },
         };
         self.interceptor.call(doing, Some(HUNG), fails, work).await
     }

@@ -177,7 +177,7 @@ impl<'a> Run<'a> {
         }
         if scenario.booted {
             let log = environment.consoles().join(format!("{vm}.log"));
-            let silent = async || Some(fs::read_to_string(&log).unwrap()).filter(|said| !said.contains("READY"));
+            let silent = async || Some(fs::read_to_string(&log).unwrap()).filter(|output| !output.contains("READY"));
             run.until("its guest has booted", silent).await;
         }
         run
@@ -356,10 +356,10 @@ async fn strike(environment: &Environment, scenario: &Scenario, at: Place, fault
             run.interceptor.heal();
         }
     }
-    let said = run.status().and_then(|status| status.failure).map(|failure| failure.error);
+    let output = run.status().and_then(|status| status.failure).map(|failure| failure.error);
     environment.mend().await;
     run.finish(&context).await;
-    struck.then(|| said.unwrap_or_default())
+    struck.then(|| output.unwrap_or_default())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -377,10 +377,10 @@ async fn operations_survive_faults_on_a_real_libvirtd() {
             let faults = if all { &Fault::ALL[..] } else { std::slice::from_ref(turn.next().unwrap()) };
             for fault in faults {
                 let begun = Instant::now();
-                let said = strike(&environment, scenario, at, *fault).await;
-                say(&format!("{:?} {}, {at:?}, {fault:?}: {said:?}", begun.elapsed(), scenario.name));
+                let output = strike(&environment, scenario, at, *fault).await;
+                say(&format!("{:?} {}, {at:?}, {fault:?}: {output:?}", begun.elapsed(), scenario.name));
                 let (struck, missed) = counts.entry((scenario.name, *fault)).or_default();
-                *(if said.is_some() { struck } else { missed }) += 1;
+                *(if output.is_some() { struck } else { missed }) += 1;
             }
         }
     }

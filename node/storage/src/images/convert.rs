@@ -4,7 +4,7 @@
 use super::{
     ImageError, Limits, Refusal,
     detect::{Wrapping, wrapping_of},
-    inspect::{argument, look, said},
+    inspect::{argument, examine, without_path},
     layout::Layout,
     qemu_img::{Budget, Files, Output, QemuImg},
     unpack::unpack,
@@ -32,7 +32,7 @@ pub(super) async fn convert(
         check_foreign(tool, limits.max_virtual_size, &file, format).await?;
         return to_qcow2(layout, tool, limits, &file, format).await;
     }
-    match look(file.to_path_buf(), limits.max_virtual_size).await?.format {
+    match examine(file.to_path_buf(), limits.max_virtual_size).await?.format {
         // Other nodes would copy and store all its zeros.
         ImageFormat::Raw => to_qcow2(layout, tool, limits, &file, "raw").await,
         ImageFormat::Qcow2 | ImageFormat::Iso => Ok(file),
@@ -125,6 +125,6 @@ fn succeeded(output: Output, file: &Path) -> Result<Output, Refusal> {
     Err(Refusal::Corrupt(format!(
         "QEMU cannot convert it ({}): {}",
         output.status,
-        said(&output.said, argument(file)?)
+        without_path(&output.message, argument(file)?)
     )))
 }

@@ -19,9 +19,7 @@ pub enum ImageError {
     },
     /// More bytes than are taken.
     #[error("the file has more than {max}, the most that is taken ([images] max_size)")]
-    TooLarge {
-        max: ByteSize,
-    },
+    TooLarge { max: ByteSize },
     /// The disk is full, or would be.
     #[error("there is no room for the image in {dir}: {needed} are needed, {free} are free", dir = dir.display())]
     NoSpace {
@@ -34,9 +32,7 @@ pub enum ImageError {
     },
     /// Whoever sent the bytes stopped before the end.
     #[error("the upload broke off")]
-    Upload {
-        source: io::Error,
-    },
+    Upload { source: io::Error },
     /// It could not be downloaded.
     #[error(transparent)]
     Download(#[from] DownloadError),

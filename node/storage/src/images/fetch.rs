@@ -99,10 +99,7 @@ pub enum FetchError {
     },
     /// What came could not be stored.
     #[error("image {} could not be stored", version.short())]
-    Store {
-        version: Blake3,
-        source: io::Error,
-    },
+    Store { version: Blake3, source: io::Error },
 }
 
 /// The parts that are still to come.

@@ -5,7 +5,7 @@ use super::{
     ImageError, Refusal,
     convert::{check_foreign, report},
     detect::{Wrapping, wrapping_of},
-    inspect::{inspect, said},
+    inspect::{inspect, without_path},
     qemu_img::QemuImg,
 };
 use std::path::Path;
@@ -67,5 +67,5 @@ pub(crate) async fn check(file: &Path, format: FileFormat) -> Result<Checked, Im
 
 /// The refusal of a file that passed [`check`], if its conversion has failed with this message.
 pub(crate) fn unconvertible(message: &str, file: &Path) -> Refusal {
-    Refusal::Corrupt(format!("QEMU cannot convert it: {}", said(message, &file.to_string_lossy())))
+    Refusal::Corrupt(format!("QEMU cannot convert it: {}", without_path(message, &file.to_string_lossy())))
 }

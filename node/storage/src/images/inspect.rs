@@ -30,7 +30,7 @@ pub(super) struct Inspected {
 /// # Errors
 /// [`ImageError::Refused`] if it must not be used, others if it cannot be told.
 pub(super) async fn inspect(tool: &QemuImg, path: &Path, max_virtual: ByteSize) -> Result<Inspected, ImageError> {
-    let seen = look(path.to_owned(), max_virtual).await?;
+    let seen = examine(path.to_owned(), max_virtual).await?;
     if seen.format == ImageFormat::Qcow2 {
         second_look(tool, argument(path)?, seen).await?;
     }
@@ -43,7 +43,7 @@ pub(super) fn argument(path: &Path) -> Result<&str, Refusal> {
 }
 
 /// Our own look, on a thread that may block.
-pub(super) async fn look(path: PathBuf, max_virtual: ByteSize) -> Result<Inspected, ImageError> {
+pub(super) async fn examine(path: PathBuf, max_virtual: ByteSize) -> Result<Inspected, ImageError> {
     let task = {
         let path = path.clone();
         tokio::task::spawn_blocking(move || look_at(&File::open(path)?, max_virtual))
@@ -97,7 +97,7 @@ struct Check {
 async fn second_look(tool: &QemuImg, path: &str, seen: Inspected) -> Result<(), ImageError> {
     let output = run(tool, "info", path).await?;
     if !output.status.success() {
-        return Err(Refusal::Corrupt(format!("QEMU does not open it: {}", said(&output.said, path))).into());
+        return Err(Refusal::Corrupt(format!("QEMU does not open it: {}", without_path(&output.message, path))).into());
     }
     let info: Info = output.json("info")?;
     if let Some(name) = info.backing_filename {
@@ -113,7 +113,7 @@ async fn second_look(tool: &QemuImg, path: &str, seen: Inspected) -> Result<(), 
     }
     let check: Check = output.json("check").unwrap_or_default();
     let why = match check.corruptions + check.check_errors {
-        0 => said(&output.said, path),
+        0 => without_path(&output.message, path),
         errors => format!("{errors} errors in its tables"),
     };
     Err(Refusal::Corrupt(why).into())
@@ -130,7 +130,7 @@ async fn run(tool: &QemuImg, command: &str, path: &str) -> Result<Output, ImageE
 }
 
 /// QEMU's words without the temporary path, which means nothing to whoever brought the image.
-pub(super) fn said(text: &str, path: &str) -> String {
+pub(super) fn without_path(text: &str, path: &str) -> String {
     text.replace(path, "FILE").replace("qemu-img: ", "").chars().take(300).collect()
 }
 

@@ -44,10 +44,7 @@ impl Budget {
 pub enum ToolError {
     /// The program could not be run.
     #[error("cannot run {program}; is it installed?")]
-    Start {
-        program: &'static str,
-        source: io::Error,
-    },
+    Start { program: &'static str, source: io::Error },
     /// It took too long and was killed.
     #[error("{program} {command} did not end within {after:?}")]
     Timeout {
@@ -57,14 +54,14 @@ pub enum ToolError {
         after: Duration,
     },
     /// It ended with an error.
-    #[error("{program} {command} failed ({status}): {said}")]
+    #[error("{program} {command} failed ({status}): {message}")]
     Failed {
         program: &'static str,
         command: String,
         /// How it ended.
         status: ExitStatus,
         /// Its standard error, on one line.
-        said: String,
+        message: String,
     },
     /// Its output could not be understood.
     #[error("{program} {command} gave an answer that cannot be read")]
@@ -83,7 +80,7 @@ pub struct Output {
     pub status: ExitStatus,
     pub stdout: Vec<u8>,
     /// Standard error, on one line.
-    pub said: String,
+    pub message: String,
 }
 
 /// The program and what may be changed about its cage.
@@ -193,17 +190,17 @@ async fn spawn_with_input(
 impl Output {
     /// The output of a process from [`spawn`]; an error if its program could not be run.
     pub(super) fn new(status: ExitStatus, stdout: Vec<u8>, stderr: &[u8]) -> io::Result<Self> {
-        let said = String::from_utf8_lossy(stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+        let message = String::from_utf8_lossy(stderr).split_whitespace().collect::<Vec<_>>().join(" ");
         if matches!(status.code(), Some(126 | 127)) {
             // These codes are those of prlimit. The programs themselves use lower ones.
-            return Err(io::Error::new(io::ErrorKind::NotFound, said));
+            return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
-        Ok(Self { status, stdout, said })
+        Ok(Self { status, stdout, message })
     }
 
     #[must_use]
     pub fn failed(self, command: &str) -> ToolError {
-        ToolError::Failed { program: NAME, command: command.to_owned(), status: self.status, said: self.said }
+        ToolError::Failed { program: NAME, command: command.to_owned(), status: self.status, message: self.message }
     }
 
     /// The standard output as JSON.

@@ -3,7 +3,6 @@
 
 mod downloads;
 
-use waifud_common::mutex::lock;
 use super::{
     ImageError, ImageStore,
     download::{DownloadSettings, Downloader},
@@ -29,7 +28,7 @@ use std::{
     io,
     os::unix::fs::MetadataExt as _,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 use tokio::{
@@ -37,6 +36,7 @@ use tokio::{
     sync::watch,
     time::Instant,
 };
+use waifud_common::mutex::lock;
 use waifud_model::{
     digest::Blake3,
     ids::NodeId,

@@ -4,7 +4,7 @@
 use super::{
     ImageError, Limits, Refusal,
     import::blocking,
-    inspect::{argument, said},
+    inspect::{argument, without_path},
     layout::Layout,
     qemu_img::{self, Budget, Files, Output, ToolError},
 };
@@ -50,8 +50,12 @@ pub(super) async fn unpack(
     if output.status.success() || (program == "gzip" && output.status.code() == Some(2)) {
         return Ok(unpacked);
     }
-    Err(Refusal::Corrupt(format!("{program} cannot unpack it ({}): {}", output.status, said(&output.said, name)))
-        .into())
+    Err(Refusal::Corrupt(format!(
+        "{program} cannot unpack it ({}): {}",
+        output.status,
+        without_path(&output.message, name)
+    ))
+    .into())
 }
 
 fn write_sparse(layout: &Layout, limits: Limits, pipe: &File) -> Result<TempPath, ImageError> {

@@ -35,10 +35,7 @@ pub enum VolumeError {
     },
     /// The base cannot be stood on.
     #[error("{base} is a CD image; VM {vm} needs an empty disk and the CD in its drive", base = base.display())]
-    NotABase {
-        vm: VmId,
-        base: PathBuf,
-    },
+    NotABase { vm: VmId, base: PathBuf },
     /// There is a disk, but it was made from something else.
     #[error("the disk of VM {vm} stands on {}, not on {}", base_name(have.as_deref()), base_name(wanted.as_deref()))]
     OtherBase {
@@ -57,9 +54,7 @@ pub enum VolumeError {
     },
     /// The disk is open elsewhere on this machine, most likely by its running guest.
     #[error("the disk of VM {vm} is in use; see whether a guest uses it: virsh list")]
-    InUse {
-        vm: VmId,
-    },
+    InUse { vm: VmId },
     /// The file is there but is not a disk of ours.
     #[error("{path} is not a disk of this node: {why}", path = path.display())]
     Foreign {
@@ -147,11 +142,8 @@ pub enum VolumeError {
         free: ByteSize,
     },
     /// `zfs` failed.
-    #[error("zfs {command} failed: {said}")]
-    Zfs {
-        command: String,
-        said: String,
-    },
+    #[error("zfs {command} failed: {message}")]
+    Zfs { command: String, message: String },
     /// A ZFS volume has no device.
     #[error("the device {} did not appear; check that udev runs, and that it has the rules of ZFS", .0.display())]
     NoDevice(PathBuf),

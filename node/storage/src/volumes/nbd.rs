@@ -68,14 +68,14 @@ impl OpenDisk {
         let (listener, stream) = connected().map_err(at("open", top))?;
         let arguments = [mode, "--format", format_name(source.format), utf8(top)?];
         let mut server = serve_nbd(&arguments, files, listener.into()).await.map_err(at("run qemu-nbd for", top))?;
-        let said = tokio::spawn(drain(server.stderr.take()));
+        let output = tokio::spawn(drain(server.stderr.take()));
         let opened = on_thread(top, move |top| Self::negotiate(stream).map_err(at("open", top))).await;
         if let Ok(disk) = opened {
             return Ok(Self { server: Some(server), ..disk });
         }
         drop(server);
-        let said = said.await.ok().and_then(io::Result::ok).filter(|said| !said.is_empty());
-        said.map_or(opened, |said| Err(at("open", top)(io::Error::other(String::from_utf8_lossy(&said).trim()))))
+        let output = output.await.ok().and_then(io::Result::ok).filter(|output| !output.is_empty());
+        output.map_or(opened, |output| Err(at("open", top)(io::Error::other(String::from_utf8_lossy(&output).trim()))))
     }
 
     fn negotiate(stream: UnixStream) -> io::Result<Self> {

@@ -55,11 +55,13 @@ pub(super) async fn qemu_img(
     let tool = if matches!(command, "convert" | "commit") { QemuImg::for_whole_disks() } else { QemuImg::default() };
     // It gives its reasons only as text.
     match tool.succeed(command, arguments, Files { read: &read, write }).await {
-        Err(ToolError::Failed { said, .. }) if said.contains("No space left on device") => Err(VolumeError::NoSpace {
-            vm,
-            dir: write.iter().find_map(|path| path.parent()).unwrap_or(Path::new("")).into(),
-        }),
-        Err(ToolError::Failed { said, .. }) if said.contains("Failed to get") && said.contains("lock") => {
+        Err(ToolError::Failed { message, .. }) if message.contains("No space left on device") => {
+            Err(VolumeError::NoSpace {
+                vm,
+                dir: write.iter().find_map(|path| path.parent()).unwrap_or(Path::new("")).into(),
+            })
+        }
+        Err(ToolError::Failed { message, .. }) if message.contains("Failed to get") && message.contains("lock") => {
             Err(VolumeError::InUse { vm })
         }
         other => Ok(other.map(drop)?),

@@ -2,7 +2,6 @@
 //!
 //! Every call returns the errors that [`ClientError`] describes.
 
-
 use super::{
     Answer, Client, ClientError, IdempotencyKey,
     answer::Freshness,

@@ -80,7 +80,7 @@ impl Client {
 
 /// Only sends parameters that are set, so that an older server still accepts the request.
 fn queried(path: &str, query: CloudInitQuery) -> String {
-    let said = [("rerun", query.rerun), ("dry_run", query.dry_run)];
-    let pairs: Vec<_> = said.into_iter().filter(|(_, on)| *on).map(|(name, on)| (name, on.to_string())).collect();
+    let output = [("rerun", query.rerun), ("dry_run", query.dry_run)];
+    let pairs: Vec<_> = output.into_iter().filter(|(_, on)| *on).map(|(name, on)| (name, on.to_string())).collect();
     with_query(path, &pairs)
 }

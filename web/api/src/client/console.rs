@@ -181,11 +181,11 @@ impl Client {
                         self.inner.preferred.store(number, Ordering::Relaxed);
                         return Ok((host.endpoint.clone(), response));
                     }
-                    let said = answer::problem(response).await;
-                    if !said.code.is_of_this_node() && !said.code.is_unreachable() {
-                        return Err(ClientError::Problem(Box::new(said)));
+                    let output = answer::problem(response).await;
+                    if !output.code.is_of_this_node() && !output.code.is_unreachable() {
+                        return Err(ClientError::Problem(Box::new(output)));
                     }
-                    problem.insert(said).detail.clone()
+                    problem.insert(output).detail.clone()
                 }
             };
             refusals.push(Refusal { endpoint: host.endpoint.clone(), reason });

@@ -43,10 +43,7 @@ pub enum ClientError {
     },
     /// A local file could not be read.
     #[error("{path:?} cannot be read")]
-    File {
-        path: PathBuf,
-        source: io::Error,
-    },
+    File { path: PathBuf, source: io::Error },
 }
 
 impl ClientError {

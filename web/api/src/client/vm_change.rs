@@ -50,7 +50,7 @@ impl Client {
         dry_run: bool,
     ) -> Result<Answer<Vm>, ClientError> {
         let mut query: Vec<_> = template.map(|template| ("template", template.to_string())).into_iter().collect();
-        query.extend(said(dry_run));
+        query.extend(dry_run_query(dry_run));
         self.verb(paths::VM_REINIT, name, &query).await
     }
 
@@ -76,13 +76,13 @@ impl Client {
         name: &VmName,
         update: &VmUpdate,
     ) -> Result<Answer<VmUpdatePreview>, ClientError> {
-        let path = with_query(&paths::vm(paths::VM, name), &said(true));
+        let path = with_query(&paths::vm(paths::VM, name), &dry_run_query(true));
         self.patch(path, update, None, &IdempotencyKey::random()).await
     }
 
     /// Checks whether a VM could be deleted. Nothing is changed.
     pub async fn preview_delete(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
-        let path = with_query(&paths::vm(paths::VM, name), &said(true));
+        let path = with_query(&paths::vm(paths::VM, name), &dry_run_query(true));
         let request = self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random());
         self.answered(request).await
     }
@@ -132,6 +132,6 @@ fn within(grace: Option<u32>) -> Vec<(&'static str, String)> {
     grace.map(|seconds| ("grace", seconds.to_string())).into_iter().collect()
 }
 
-fn said(dry_run: bool) -> Vec<(&'static str, String)> {
+fn dry_run_query(dry_run: bool) -> Vec<(&'static str, String)> {
     dry_run.then(|| ("dry_run", true.to_string())).into_iter().collect()
 }

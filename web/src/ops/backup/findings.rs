@@ -17,7 +17,7 @@ use waifud_model::{
 const NAMED: usize = 8;
 
 /// Nothing if the cluster has no target: backups may be made in another way.
-pub(crate) async fn of(app: &App, scope: &Scope) -> Vec<Finding> {
+pub(crate) async fn collect(app: &App, scope: &Scope) -> Vec<Finding> {
     let found =
         examine(app, scope).await.unwrap_or_else(|failure| vec![Finding::unknown(Check::Other, failure.to_string())]);
     found.into_iter().map(|finding| if finding.topic.is_some() { finding } else { finding.about("backups") }).collect()

@@ -19,6 +19,6 @@ mod standby;
 use crate::app::App;
 
 /// Refreshes templates, and takes over the downloads of dead nodes. Runs until it is dropped.
-pub async fn keep(app: App) {
+pub async fn maintain(app: App) {
     tokio::join!(schedule::run(app.clone()), standby::run(&app));
 }

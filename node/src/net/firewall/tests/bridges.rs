@@ -51,9 +51,9 @@ const SOON: Duration = Duration::from_secs(30);
 fn again(mut command: Process, role: &str) {
     command.arg(std::env::current_exe().unwrap()).args(["--exact", NAME, "--nocapture"]).env(ROLE, role);
     let output = command.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    let passed = output.status.success() && said.contains("1 passed");
-    assert!(passed, "{said}\n{}", String::from_utf8_lossy(&output.stderr));
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let passed = output.status.success() && printed.contains("1 passed");
+    assert!(passed, "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]

@@ -90,7 +90,5 @@ pub enum DownloadError {
     },
     /// Certificates cannot be checked on this host.
     #[error("the host's trusted certificates cannot be used")]
-    Trust {
-        source: rustls::Error,
-    },
+    Trust { source: rustls::Error },
 }

@@ -147,8 +147,8 @@ async fn a_server_that_nobody_vouches_for_is_refused() {
         acceptor.accept(stream).await.map(drop)
     });
     let error = error(&["localhost"], &format!("https://localhost:{port}/x")).await;
-    let said = format!("{error:?}");
-    assert!(matches!(error, DownloadError::Connect { .. }) && said.contains("UnknownIssuer"), "{said}");
+    let output = format!("{error:?}");
+    assert!(matches!(error, DownloadError::Connect { .. }) && output.contains("UnknownIssuer"), "{output}");
     assert!(server.await.unwrap().is_err(), "the handshake must not succeed");
 }
 

@@ -174,8 +174,8 @@ impl Pools {
             let volume = pool.create(vm, &disk.which, Origin::Zeros, disk.size.as_bytes()).await?;
             self.note_place(vm, &disk.which, &disk.pool).await?;
             match copy(vm, disk.format.name(), &[file.path().to_owned()], &volume).await {
-                Err(VolumeError::Tool(ToolError::Failed { said, .. })) => {
-                    return Err(disk.refused(guest_disk::unconvertible(&said, file.path())));
+                Err(VolumeError::Tool(ToolError::Failed { message, .. })) => {
+                    return Err(disk.refused(guest_disk::unconvertible(&message, file.path())));
                 }
                 copied => copied?,
             }

@@ -113,8 +113,9 @@ impl WatchedPool {
             last => last.as_ref().map_or(PoolHealth::Unavailable, |(_, status)| status.health),
         };
         let this = Arc::clone(self);
-        let look = async move { this.look(before).await.unwrap_or_else(|error| this.unavailable(chain(&error))) };
-        let (began, task) = looks.running.get_or_insert_with(|| (Instant::now(), tokio::spawn(look)));
+        let reading =
+            async move { this.read_status(before).await.unwrap_or_else(|error| this.unavailable(chain(&error))) };
+        let (began, task) = looks.running.get_or_insert_with(|| (Instant::now(), tokio::spawn(reading)));
         let began = *began;
         let Ok(status) = timeout_at(began + ANSWERS_WITHIN, task).await else {
             return self.unavailable(format!("{} does not answer; check its disks or its server", self.settings.place));
@@ -135,7 +136,7 @@ impl WatchedPool {
         }
     }
 
-    async fn look(&self, before: PoolHealth) -> Result<PoolStatus> {
+    async fn read_status(&self, before: PoolHealth) -> Result<PoolStatus> {
         let name = self.settings.name.clone();
         let known = on_thread(&self.records, move |records| records.pool_id(&name)).await?;
         let mut found = self.pool.examine().await?;

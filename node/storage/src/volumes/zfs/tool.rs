@@ -93,15 +93,15 @@ pub(super) async fn zfs(arguments: &[&str]) -> Result<String> {
     let until = Instant::now() + BUSY_FOR;
     loop {
         match run("zfs", arguments).await {
-            Err(said) if said.contains("is busy") && Instant::now() < until => sleep(BUSY_AGAIN).await,
-            other => return other.map_err(|said| failed(arguments[0], said)),
+            Err(message) if message.contains("is busy") && Instant::now() < until => sleep(BUSY_AGAIN).await,
+            other => return other.map_err(|message| failed(arguments[0], message)),
         }
     }
 }
 
 /// Runs `zfs list` for one dataset without waiting for other commands; none if the dataset does not exist.
 pub(super) async fn properties(dataset: &str, columns: &str) -> Result<Option<String>> {
-    if_exists(run("zfs", &["list", "-Hp", "-o", columns, dataset]).await.map_err(|said| failed("list", said)))
+    if_exists(run("zfs", &["list", "-Hp", "-o", columns, dataset]).await.map_err(|message| failed("list", message)))
 }
 
 /// A dataset with everything below it.
@@ -115,13 +115,13 @@ pub(super) fn unexpected(output: &str) -> VolumeError {
     failed("list", format!("unexpected output: {output}"))
 }
 
-fn failed(command: &str, said: String) -> VolumeError {
-    VolumeError::Zfs { command: command.to_owned(), said }
+fn failed(command: &str, message: String) -> VolumeError {
+    VolumeError::Zfs { command: command.to_owned(), message }
 }
 
 pub(super) fn if_exists<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
-        Err(VolumeError::Zfs { said, .. }) if said.contains("dataset does not exist") => Ok(None),
+        Err(VolumeError::Zfs { message, .. }) if message.contains("dataset does not exist") => Ok(None),
         other => other.map(Some),
     }
 }
@@ -136,9 +136,9 @@ async fn run(program: &str, arguments: &[&str]) -> std::result::Result<String, S
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
-    let is_denied = ["ermission denied", "not permitted"].iter().any(|words| said.contains(words));
-    Err(if is_denied { format!("{said}; waifud.service needs its drop-in for ZFS (storage.md)") } else { said })
+    let message = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+    let is_denied = ["ermission denied", "not permitted"].iter().any(|words| message.contains(words));
+    Err(if is_denied { format!("{message}; waifud.service needs its drop-in for ZFS (storage.md)") } else { message })
 }
 
 pub(super) fn device(volume: &str) -> PathBuf {
