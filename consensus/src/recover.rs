@@ -106,7 +106,6 @@ pub enum TakeOverError {
     /// The files could not be used.
     #[error(transparent)]
     Files(#[from] StartError),
-    /// The state refused one of the first commands.
     #[error("the state refused the first change: {0}")]
     Refused(Reject),
 }

@@ -74,21 +74,13 @@ impl RpcKind {
 pub enum TransportError {
     /// There is no connection: the peer is unknown, down or cut off. The request was certainly not processed.
     #[error("node {node} cannot be reached: {why}")]
-    Unreachable {
-        node: NodeId,
-        /// The network error.
-        why: String,
-    },
+    Unreachable { node: NodeId, why: String },
     /// No answer arrived in time. The request may have been processed.
     #[error("node {node} did not answer within {after:?}")]
     Timeout { node: NodeId, after: Duration },
     /// The connection broke after the request was sent, or the peer refused it. The request may have been processed.
     #[error("the connection to node {node} failed: {why}")]
-    Broken {
-        node: NodeId,
-        /// The network error.
-        why: String,
-    },
+    Broken { node: NodeId, why: String },
 }
 
 #[cfg(test)]

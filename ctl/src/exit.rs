@@ -45,7 +45,6 @@ pub(crate) enum Failure {
     /// The reader has closed the pipe. Not reported.
     #[error("the output was closed")]
     Closed,
-    /// The error has already been printed.
     #[error("some of it failed")]
     Reported(Exit),
 }

@@ -42,13 +42,10 @@ pub struct Facts {
 /// Why this machine cannot be a node.
 #[derive(Debug, thiserror::Error)]
 pub enum FactsError {
-    /// A file that every Linux has cannot be read.
     #[error("{path} cannot be read")]
     Read { path: PathBuf, source: io::Error },
-    /// A file that every Linux has lacks an expected entry.
     #[error("{path} does not contain {what}")]
     Missing { path: PathBuf, what: &'static str },
-    /// The machine's instruction set is not supported.
     #[error("guests cannot run on {0}: only x86_64 and aarch64 are supported")]
     Arch(&'static str),
     /// The configuration requires KVM, which is not available.
@@ -62,7 +59,6 @@ pub enum NoKvm {
     /// The CPU does not list the feature. On nested hosts `/dev/kvm` may exist all the same, but guests never boot.
     #[error("the CPU has no virtualisation (no vmx or svm in /proc/cpuinfo)")]
     Cpu,
-    /// The kernel does not provide it.
     #[error("/dev/kvm cannot be opened")]
     Device,
 }

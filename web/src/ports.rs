@@ -302,7 +302,6 @@ pub enum PowerError {
     /// The VM was started without the cluster. It can be paused once the cluster knows that it runs.
     #[error("it was started without the cluster, and can only be paused once the cluster knows this")]
     NotYet,
-    /// This node runs no VMs yet.
     #[error("this node runs no VMs yet")]
     NotReady,
     /// The change could not be stored, so it would be lost at a restart.

@@ -23,19 +23,15 @@ pub enum Checksum {
 /// Why a text contains no usable checksum.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChecksumError {
-    /// One line was expected.
     #[error("there are several lines; give only the one for this image")]
     SeveralLines,
-    /// The checksum has another algorithm.
     #[error("this is {0}, but a SHA-256 or a SHA-512 is needed")]
     Algorithm(String),
     /// The digits are wrong.
     #[error(transparent)]
     Digits(#[from] DigestError),
-    /// A file of checksums has none for this file.
     #[error("it has no SHA-256 or SHA-512 for {0}")]
     NotListed(String),
-    /// A file of checksums has several for this file.
     #[error("it has different checksums for {0}")]
     Ambiguous(String),
 }

@@ -15,13 +15,11 @@ use std::collections::BTreeMap;
 /// A rule that a state breaks. The text names the records involved, to help find the cause.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Violation {
-    /// Records exist before the cluster does.
     #[error("there are nodes, VMs, templates or tokens, but no cluster")]
     NoCluster,
     /// The cluster has no node, so it cannot be reached and cannot place VMs.
     #[error("the cluster has no node")]
     NoNode,
-    /// A record is stored under another key than its own.
     #[error("{what} is filed under another id")]
     Misfiled { what: String },
     /// Two objects share a value that must be unique.
@@ -29,58 +27,32 @@ pub enum Violation {
     Twice {
         /// The name of the unique value.
         what: &'static str,
-        /// The shared value.
         value: String,
         first: String,
         second: String,
     },
-    /// A node's subnet is not part of the cluster's network.
     #[error("the subnet {subnet} of node {node} is not one of the cluster's")]
     StraySubnet { node: NodeId, subnet: String },
-    /// A VM's owner is not a member.
     #[error("VM {vm} is placed on {node}, which is no member")]
-    NoOwner {
-        vm: VmId,
-        /// The missing node.
-        node: NodeId,
-    },
+    NoOwner { vm: VmId, node: NodeId },
     /// A VM's address is not a guest address in its owner's subnet.
     #[error("VM {vm} has the address {ip}, which is no guest address of {subnet}")]
-    StrayAddress {
-        vm: VmId,
-        ip: String,
-        /// Its owner's subnet.
-        subnet: String,
-    },
-    /// A VM's MAC does not match its address.
+    StrayAddress { vm: VmId, ip: String, subnet: String },
     #[error("VM {vm} has the MAC {mac}, which is not that of its address")]
     StrayMac { vm: VmId, mac: Mac },
-    /// A VM uses a template version that does not exist.
     #[error("VM {vm} stands on {template}@{version}, which does not exist")]
     NoVersion { vm: VmId, template: String, version: String },
-    /// A VM's hardware breaks a rule.
     #[error("VM {vm}: {why}")]
     BadHardware { vm: VmId, why: String },
-    /// A VM's disk is smaller than its image.
     #[error("the disk of VM {vm} is smaller than its image")]
     SmallDisk { vm: VmId },
-    /// A peer's address is outside the subnet for peers.
     #[error("peer {peer} has the address {ip}, which is not one for peers")]
     StrayPeer { peer: String, ip: String },
-    /// Generations and guests' lives start at one.
     #[error("VM {vm} has generation or life zero")]
     NoGeneration { vm: VmId },
     /// A node's VMs have more resources allocated than the node has.
     #[error("node {node} promises {promised} of {resource}, it has {has}")]
-    Overbooked {
-        node: NodeId,
-        resource: &'static str,
-        /// How much is allocated.
-        promised: u64,
-        /// How much it has.
-        has: u64,
-    },
-    /// A record has a later time than the last command.
+    Overbooked { node: NodeId, resource: &'static str, promised: u64, has: u64 },
     #[error("{what} is younger than the last command")]
     Future { what: String },
 }

@@ -26,10 +26,8 @@ pub enum LabelError {
         "{0:?} is not a label key: letters, digits, '.', '_', '-' and '/', at most 63, beginning with a letter or digit"
     )]
     Key(String),
-    /// The value is too long or has control characters.
     #[error("the value of label {0:?} has control characters or more than 4096 bytes")]
     Value(String),
-    /// There are too many labels.
     #[error("{0} labels are too many; at most 64")]
     Count(usize),
 }

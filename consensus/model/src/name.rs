@@ -10,7 +10,6 @@ pub const LABEL_MAX: usize = 63;
 /// Why a text is not a valid name. The message states the rule and how to fix the name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    /// The name is empty.
     #[error("a {kind} name must not be empty")]
     Empty {
         /// What the name is for: "VM", "node", "template".
@@ -19,7 +18,6 @@ pub enum NameError {
     /// The name has more characters than a DNS label can hold.
     #[error("{name:?} is {len} characters long; a {kind} name has at most 63")]
     TooLong {
-        /// What the name is for.
         kind: &'static str,
         /// The refused text, cut to 80 characters.
         name: String,
@@ -28,14 +26,7 @@ pub enum NameError {
     },
     /// A character is not allowed, or not allowed in this position.
     #[error("{name:?} is not a {kind} name: {why}")]
-    Character {
-        /// What the name is for.
-        kind: &'static str,
-        /// The refused text.
-        name: String,
-        /// The rule that was broken.
-        why: &'static str,
-    },
+    Character { kind: &'static str, name: String, why: &'static str },
 }
 
 fn check(kind: &'static str, name: &str, dots: bool) -> Result<(), NameError> {

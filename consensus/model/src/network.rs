@@ -38,23 +38,15 @@ const PRIVATE: [Ipv4Net; 5] = [
 /// Why a CIDR or a subnet size cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CidrError {
-    /// Bits beyond the prefix are set.
     #[error("{given} is an address within a network; the network is {meant}")]
-    HostBits {
-        given: Ipv4Net,
-        /// What was probably meant.
-        meant: Ipv4Net,
-    },
+    HostBits { given: Ipv4Net, meant: Ipv4Net },
     /// The network is not for private use, or cannot be routed.
     #[error("{0} is not for private use; take a network within 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16")]
     NotPrivate(Ipv4Net),
-    /// A node's subnet would be too large or too small.
     #[error("a node's subnet of /{0} is not possible; choose /16 to /28")]
     SubnetPrefix(u8),
-    /// The network is too small for even one node's subnet.
     #[error("a node's subnet of /{prefix} does not fit into {cidr}")]
     TooNarrow {
-        /// The cluster's network.
         cidr: Ipv4Net,
         /// The prefix length of a node's subnet.
         prefix: u8,

@@ -139,7 +139,6 @@ pub struct Decision {
 /// Why no node was chosen.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// The requested node does not exist.
     #[error("there is no node {0}")]
     NoSuchNode(NodeName),
     #[error("there are no nodes")]

@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 /// Why a command was refused. A refused command does not change the state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Reject {
-    /// The cluster already exists.
     #[error("the cluster is already initialised")]
     AlreadyInitialised,
     /// The first command must be [`InitCluster`](crate::command::Command::InitCluster).
@@ -25,7 +24,6 @@ pub enum Reject {
     /// The actor's token is unknown, revoked or expired.
     #[error("the token is unknown, expired or revoked")]
     UnknownActor,
-    /// The actor's role does not allow it.
     #[error("this needs the role {needed}")]
     NotAllowed {
         /// The lowest role that allows it.
@@ -36,14 +34,9 @@ pub enum Reject {
     VmsOnly,
     /// The resulting VM would be outside the scope of the actor's token.
     #[error("the VM would not have the labels {scope}")]
-    OutsideScope {
-        /// The token's scope.
-        scope: Scope,
-    },
-    /// The actor's token does not allow this bridge.
+    OutsideScope { scope: Scope },
     #[error("the token allows no new network card on bridge {bridge}")]
     BridgeNotAllowed {
-        /// The requested bridge.
         bridge: BridgeName,
         /// The bridges that the token allows.
         allowed: Vec<BridgeName>,
@@ -51,7 +44,6 @@ pub enum Reject {
     /// The VMs in the scope of the actor's token would exceed its quota.
     #[error("the quota for VMs with {scope} is {excess}")]
     OverQuota {
-        /// The token's scope.
         scope: Scope,
         /// The limit, and by how much it would be exceeded.
         excess: Excess,
@@ -62,10 +54,8 @@ pub enum Reject {
     /// Only nodes may do this, each for itself.
     #[error("only a node does this, on its own account")]
     NodesOnly,
-    /// The same request key was used with another body.
     #[error("the idempotency key was used for a different request")]
     KeyReused,
-    /// The node does not exist.
     #[error("there is no node {0}")]
     NoSuchNode(NodeId),
     #[error("node name {name} is taken by node {holder}")]
@@ -77,43 +67,26 @@ pub enum Reject {
         what: String,
         holder: NodeId,
     },
-    /// VMs are placed on the node.
     #[error("{count} VMs are placed on node {node}")]
-    NodeHasVms {
-        node: NodeId,
-        /// How many VMs.
-        count: u32,
-    },
-    /// The last member cannot be removed.
+    NodeHasVms { node: NodeId, count: u32 },
     #[error("the last node cannot be removed")]
     LastNode,
-    /// The node takes no new VMs.
     #[error("node {0} is cordoned")]
     Cordoned(NodeId),
-    /// The join token cannot be used.
     #[error("join token {id} is {why}")]
     BadJoinToken {
         id: TokenId,
         /// "unknown", "expired" or "used up".
         why: String,
     },
-    /// The token to revoke does not exist.
     #[error("there is no token {0}")]
     NoSuchToken(TokenId),
-    /// The id of the new object is taken.
     #[error("the id {0} is taken")]
     IdTaken(String),
-    /// The VM does not exist.
     #[error("there is no VM {0}")]
     NoSuchVm(VmId),
     #[error("VM name {name} is taken by VM {holder} on node {node}")]
-    VmNameTaken {
-        name: VmName,
-        holder: VmId,
-        /// The node of that VM.
-        node: NodeId,
-    },
-    /// The VM is being deleted.
+    VmNameTaken { name: VmName, holder: VmId, node: NodeId },
     #[error("VM {0} is being deleted")]
     VmDeleting(VmId),
     #[error("VM {0} is protected")]
@@ -121,13 +94,8 @@ pub enum Reject {
     /// The desired state must be running for a reboot, and must not be stopped for a pause.
     #[error("VM {0} is not to run")]
     NotRunning(VmId),
-    /// The VM's node does not offer this bridge to VMs.
     #[error("node {node} has no bridge {bridge} for VMs")]
-    NoSuchBridge {
-        node: NodeId,
-        /// The requested bridge.
-        bridge: BridgeName,
-    },
+    NoSuchBridge { node: NodeId, bridge: BridgeName },
     /// Only an image of another format can be used for this.
     #[error("template {template} is not {wanted}")]
     WrongFormat {
@@ -135,16 +103,13 @@ pub enum Reject {
         /// "a CD (ISO 9660)".
         wanted: String,
     },
-    /// Somebody changed the VM in between.
     #[error("VM {vm} is at generation {actual}, not {expected}")]
     Stale {
         vm: VmId,
         /// The generation that the request expected.
         expected: Generation,
-        /// The current generation.
         actual: Generation,
     },
-    /// Another power command was given in the meantime.
     #[error("VM {0} was given another power command meanwhile")]
     PowerChanged(VmId),
     /// Only a VM that is being deleted can be confirmed gone.
@@ -167,66 +132,39 @@ pub enum Reject {
     /// See [`CreateVm::beside_at_most`](crate::command::CreateVm::beside_at_most). Since feature level 3.
     #[error("node {0} has got other VMs since it was chosen")]
     Crowded(NodeId),
-    /// The peer does not exist.
     #[error("there is no peer {0}")]
     NoSuchPeer(PeerName),
-    /// A peer's name or key is taken.
     #[error("the {what} of the new peer is taken by {holder}")]
     PeerTaken {
-        /// "name" or "key".
         what: String,
         /// The holder: "peer laptop", "node 1f…".
         holder: String,
     },
-    /// No address is free for peers.
     #[error("no address is free for another peer")]
     NoPeerAddress,
-    /// The cluster's cloud-init defaults were changed in the meantime.
     #[error("the cluster's cloud-init defaults are at generation {actual}, not {expected}")]
     StaleDefaults {
         /// The generation that the request expected.
         expected: Generation,
-        /// The current generation.
         actual: Generation,
     },
-    /// No address is free in the node's subnet.
     #[error("no address is free in the subnet of node {0}")]
     NoAddress(NodeId),
-    /// No subnet is free in the cluster's CIDR.
     #[error("no subnet is free in the cluster's CIDR")]
     NoSubnet,
-    /// The template does not exist.
     #[error("there is no template {0}")]
     NoSuchTemplate(TemplateName),
-    /// The template has no such version.
     #[error("template {template} has no version {version}")]
     NoSuchVersion { template: TemplateName, version: Blake3 },
-    /// The disk would be smaller than the image.
     #[error("a disk of {wanted} is smaller than the template's {least}")]
-    DiskTooSmall {
-        /// The requested size.
-        wanted: ByteSize,
-        /// The image's size.
-        least: ByteSize,
-    },
-    /// The template already has this version.
+    DiskTooSmall { wanted: ByteSize, least: ByteSize },
     #[error("template {template} has version {version} already")]
     VersionExists { template: TemplateName, version: Blake3 },
-    /// VMs use the version.
     #[error("{count} VMs stand on template {template}")]
-    TemplateInUse {
-        template: TemplateName,
-        /// How many VMs.
-        count: u32,
-    },
+    TemplateInUse { template: TemplateName, count: u32 },
     /// Feature levels only rise, and only up to the newest that this build supports.
     #[error("feature level {wanted} cannot follow {current}")]
-    BadFeatureLevel {
-        /// The requested level.
-        wanted: u32,
-        /// The current level.
-        current: u32,
-    },
+    BadFeatureLevel { wanted: u32, current: u32 },
     /// A constraint of the database refused the command. Apply should have checked this rule itself.
     #[error("the state refused it: {0}")]
     Constraint(String),

@@ -28,7 +28,6 @@ pub enum TypedSizeError {
     /// It is not a size.
     #[error(transparent)]
     Invalid(#[from] SizeError),
-    /// The unit is missing.
     #[error("{number} without a unit means bytes; write {remedy}")]
     NoUnit {
         number: String,

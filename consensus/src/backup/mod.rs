@@ -55,13 +55,10 @@ impl From<io::Error> for BackupError {
 /// Why a backup could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum UnsealError {
-    /// The file is not a backup.
     #[error("this is no backup of a cluster")]
     NoBackup,
-    /// The password is wrong.
     #[error("the password is wrong")]
     Password,
-    /// The file was changed or truncated.
     #[error("the backup is damaged or incomplete")]
     Damaged,
     /// The file could not be read, or the state could not be written.

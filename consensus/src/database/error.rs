@@ -13,36 +13,17 @@ use waifud_common::causes::chain;
 pub(crate) enum DatabaseError {
     /// SQLite failed: the disk is full or unreadable, or the file is damaged.
     #[error("SQLite failed while it was to {doing}")]
-    Sqlite {
-        /// The operation that failed.
-        doing: &'static str,
-        source: rusqlite::Error,
-    },
+    Sqlite { doing: &'static str, source: rusqlite::Error },
     /// A file could not be written, synced or moved.
     #[error("the file system failed while it was to {doing}")]
-    Io {
-        /// The operation that failed.
-        doing: &'static str,
-        /// The kernel's error.
-        source: io::Error,
-    },
+    Io { doing: &'static str, source: io::Error },
     /// The file holds data that was never written there.
     #[error("the data on disk is damaged: {0}")]
     Corrupt(String),
-    /// An entry could not be applied.
     #[error("the entry at index {index} cannot be applied")]
-    Apply {
-        /// The entry's index.
-        index: u64,
-        source: Box<dyn Error + Send + Sync>,
-    },
-    /// The writer has stopped and refuses further work.
+    Apply { index: u64, source: Box<dyn Error + Send + Sync> },
     #[error("the {name} database takes no more work: {why}")]
-    Stopped {
-        name: &'static str,
-        /// Why it stopped.
-        why: String,
-    },
+    Stopped { name: &'static str, why: String },
 }
 
 impl DatabaseError {

@@ -9,10 +9,8 @@ use std::{
 /// Why the directory could not be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Another process holds the lock.
     #[error("another process uses this directory")]
     Taken,
-    /// The lock file could not be created or locked.
     #[error("the lock file cannot be used")]
     Io(#[from] io::Error),
 }

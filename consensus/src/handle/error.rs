@@ -11,10 +11,8 @@ use waifud_model::{ids::NodeId, reject::Reject};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The directory could not be created or used.
     #[error("the directory cannot be used")]
     Dir(#[source] io::Error),
-    /// Another process uses the directory.
     #[error("the directory is locked")]
     Locked(#[source] LockError),
     /// A database is damaged, was written by another build, or cannot be read.
@@ -29,10 +27,8 @@ pub enum StartError {
         /// The last index that was purged from the log.
         purged: u64,
     },
-    /// The configuration is inconsistent.
     #[error("the configuration is refused: {0}")]
     Config(String),
-    /// Raft refused the data on disk.
     #[error("Raft did not start: {0}")]
     Raft(String),
 }
@@ -46,10 +42,8 @@ impl From<DatabaseError> for StartError {
 /// Why a new cluster could not be created.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// This node already has a log or a vote.
     #[error("this node is or was a member of a cluster already")]
     NotPristine,
-    /// Raft has stopped.
     #[error("consensus has stopped: {0}")]
     Halted(String),
 }
@@ -60,7 +54,6 @@ pub enum ProposeError {
     /// Apply refused the command. It is in the log, and every node refuses it in the same way.
     #[error("refused")]
     Rejected {
-        /// Its index in the log.
         index: u64,
         #[source]
         reject: Reject,
@@ -74,7 +67,6 @@ pub enum ProposeError {
     NoQuorum {
         /// Number of voters that are alive.
         alive: u32,
-        /// Number of all voters.
         voters: u32,
     },
     /// The command may have been carried out, or may still be. It is safe to retry with the same key.
@@ -88,7 +80,6 @@ pub enum ProposeError {
     TooEarly {
         /// The feature level that the command needs.
         needs: u32,
-        /// The cluster's feature level.
         has: u32,
     },
     /// Consensus has stopped on this node; nothing was written.
@@ -99,18 +90,14 @@ pub enum ProposeError {
 /// Why a linearizable read is not possible.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LinearizeError {
-    /// No leader was found in time.
     #[error("there is no leader yet")]
     NoLeaderYet,
-    /// Fewer than a majority of the voters are alive.
     #[error("{alive} of {voters} voters are alive: no majority")]
     NoQuorum {
         /// Number of voters that are alive.
         alive: u32,
-        /// Number of all voters.
         voters: u32,
     },
-    /// The local replica did not catch up in time.
     #[error("the local replica is at index {applied}, not yet at {index}")]
     Behind {
         /// The index that it must reach.
@@ -118,7 +105,6 @@ pub enum LinearizeError {
         /// The index that it has reached.
         applied: u64,
     },
-    /// Consensus has stopped on this node.
     #[error("consensus has stopped on this node: {0}")]
     Halted(String),
 }
@@ -126,7 +112,6 @@ pub enum LinearizeError {
 /// Why a node cannot be removed now. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemovalError {
-    /// Too few voters would be alive without the node.
     #[error("too few voters would be alive without it")]
     Blocked {
         /// The unreachable nodes that must come back or be removed first.
@@ -136,18 +121,14 @@ pub enum RemovalError {
     /// removed.
     #[error("its vote could not be handed over in time")]
     Late,
-    /// No leader was found in time.
     #[error("there is no leader yet")]
     NoLeaderYet,
-    /// Fewer than a majority of the voters are alive.
     #[error("{alive} of {voters} voters are alive: no majority")]
     NoQuorum {
         /// Number of voters that are alive.
         alive: u32,
-        /// Number of all voters.
         voters: u32,
     },
-    /// Consensus has stopped on this node.
     #[error("consensus has stopped on this node: {0}")]
     Halted(String),
 }
@@ -155,10 +136,8 @@ pub enum RemovalError {
 /// Why the local replica could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The data could not be decoded.
     #[error("the local state does not read")]
     State(#[from] state::ReadError),
-    /// The database could not be opened.
     #[error("the local state cannot be opened")]
     Unavailable(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -175,10 +154,8 @@ pub enum ServeError {
     /// The request could not be decoded, or its answer could not be encoded.
     #[error("the message could not be handled")]
     Message(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The peer sent a request in another node's name.
     #[error("node {from} sent a request in the name of node {claimed}")]
     Impostor {
-        /// The actual sender.
         from: NodeId,
         /// The sender that the request names.
         claimed: NodeId,

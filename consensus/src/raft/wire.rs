@@ -20,13 +20,10 @@ use waifud_model::{
 /// A received message could not be decoded, or a value could not be encoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
-    /// A Raft message could not be encoded or decoded.
     #[error("a message of Raft does not read")]
     Raft(#[from] postcard::Error),
-    /// A proposal or its answer could not be encoded.
     #[error("a proposal could not be encoded")]
     Encode(#[from] rmp_serde::encode::Error),
-    /// A proposal or its answer could not be decoded.
     #[error("a proposal does not read")]
     Decode(#[from] rmp_serde::decode::Error),
 }

@@ -38,10 +38,8 @@ pub(crate) enum ReceiveError {
     /// The bytes could not be read or written.
     #[error("the snapshot could not be received")]
     Io(#[from] io::Error),
-    /// The content does not match the header.
     #[error("the snapshot does not match its header")]
     Mismatch,
-    /// The file is not a valid snapshot.
     #[error("the snapshot does not read")]
     Unreadable(#[source] DatabaseError),
 }

@@ -31,10 +31,8 @@ const BUSY: Duration = Duration::from_secs(5);
 pub enum OpenError {
     #[error("the state database cannot be opened")]
     Sqlite(#[from] rusqlite::Error),
-    /// The file was written by a newer build.
     #[error("the state database has layout {found}, this build knows {known}: a newer waifud wrote it")]
     Newer {
-        /// The layout of the file.
         found: u32,
         /// The newest layout that this build supports.
         known: u32,

@@ -8,24 +8,19 @@ use waifud_model::reject::Reject;
 /// others.
 #[derive(Debug, thiserror::Error)]
 pub enum Halt {
-    /// The state could not be read.
     #[error("the state cannot be read")]
     Read(#[from] ReadError),
     /// The state could not be written: the disk is full or failing, or the file is damaged.
     #[error("the state cannot be written")]
     Write(#[source] rusqlite::Error),
-    /// A record could not be encoded.
     #[error("a record cannot be encoded")]
     Encode(#[from] rmp_serde::encode::Error),
-    /// The cluster's feature level is higher than this build supports.
     #[error("the cluster is at feature level {wanted}, this build knows {known}: it must be upgraded")]
     TooOld {
-        /// The cluster's level.
         wanted: u32,
         /// The highest level that this build supports.
         known: u32,
     },
-    /// The caller passed an index that SQLite cannot store.
     #[error("{0} is not an index of the log")]
     Index(u64),
 }

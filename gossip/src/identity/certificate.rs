@@ -26,7 +26,6 @@ pub enum CertificateError {
     /// It does not contain the name of a waifud node or CA.
     #[error("the certificate is not for a waifud {0}")]
     Name(&'static str),
-    /// rcgen could not parse the certificate or its key.
     #[error("the certificate or its key could not be read")]
     Library(#[from] rcgen::Error),
 }

@@ -20,26 +20,12 @@ const PEM_COLUMNS: usize = 64;
 /// Why the identity could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum DirError {
-    /// The file system returned an error.
     #[error("{path} could not be {action}", path = path.display())]
-    Io {
-        path: PathBuf,
-        /// "read" or "written".
-        action: &'static str,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// A part of the file is missing.
+    Io { path: PathBuf, action: &'static str, source: io::Error },
     #[error("{path} does not hold {missing}", path = path.display())]
-    Incomplete {
-        path: PathBuf,
-        /// The missing part.
-        missing: &'static str,
-    },
-    /// The parts of a file do not form an identity.
+    Incomplete { path: PathBuf, missing: &'static str },
     #[error("{path} does not hold an identity", path = path.display())]
     Identity { path: PathBuf, source: IdentityError },
-    /// A key could not be parsed or created.
     #[error("{path} does not hold a key", path = path.display())]
     Key { path: PathBuf, source: KeyError },
 }

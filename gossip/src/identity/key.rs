@@ -12,7 +12,6 @@ pub enum KeyError {
     /// There is no randomness, or the library returned an error.
     #[error("a key could not be made or used")]
     Library(#[from] rcgen::Error),
-    /// The PEM file contains no private key.
     #[error("there is no private key in the file")]
     Pem(#[from] rustls::pki_types::pem::Error),
     /// The key is not of type P-256.

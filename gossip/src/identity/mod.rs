@@ -45,16 +45,13 @@ pub const BACKDATED: Duration = Duration::from_secs(5 * 60);
 /// Why a key, a certificate and a CA do not form an identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The node's or the CA's certificate could not be parsed.
     #[error("the certificate cannot be used")]
     Certificate(#[from] CertificateError),
     /// The key could not be parsed, or cannot sign.
     #[error("the key cannot be used")]
     Key(#[from] KeyError),
-    /// The certificate was issued for another key.
     #[error("the certificate belongs to another key")]
     OtherKey,
-    /// The certificate was not signed by this CA.
     #[error("the certificate was not signed by this cluster's CA")]
     OtherCa,
 }

@@ -70,22 +70,17 @@ pub enum JoinRefusal {
     /// The token does not exist or was revoked. A member whose replica is behind also returns this.
     #[error("the join token is unknown here, or was revoked")]
     UnknownToken,
-    /// The token has expired.
     #[error("the join token has expired; make a new one with `waifuctl cluster token create`")]
     Expired,
-    /// All uses of the token are taken.
     #[error("the join token is used up; make a new one with `waifuctl cluster token create`")]
     UsedUp,
-    /// The secret does not match the token.
     #[error("the join token's secret is wrong")]
     WrongSecret,
-    /// The request could not be decoded.
     #[error("the request to join cannot be used: {0}")]
     BadRequest(String),
     /// The name, the address or another unique value is taken.
     #[error("{0}")]
     Conflict(String),
-    /// The cluster cannot accept new nodes at the moment.
     #[error("the cluster cannot take a new node now: {0}")]
     Unavailable(String),
 }

@@ -60,10 +60,8 @@ pub enum AttemptError {
     /// The address responds, but does not belong to this cluster.
     #[error("what answers is not accepted as a member of the token's cluster: {0}")]
     NotTheCluster(String),
-    /// The connection ended.
     #[error("the connection ended: {0}")]
     Ended(String),
-    /// The answer could not be decoded.
     #[error("its answer cannot be used: {0}")]
     BadAnswer(String),
     /// The peer accepted the request but does not know the token: it is an impostor with the cluster's CA key.
@@ -79,24 +77,15 @@ pub enum AttemptError {
 pub enum JoinError {
     /// The cluster refused, and would do so again.
     #[error("{addr} refused: {refusal}")]
-    Refused {
-        /// The member that refused.
-        addr: SocketAddr,
-        refusal: JoinRefusal,
-    },
-    /// Joining failed at every address in the token.
+    Refused { addr: SocketAddr, refusal: JoinRefusal },
     #[error("no member could be joined; if all nodes have moved since the token was made, make a new one there{}", Attempts(.0))]
     Nobody(Vec<(SocketAddr, AttemptError)>),
-    /// The key cannot be used.
     #[error("this machine's key cannot be used")]
     Key(#[from] KeyError),
-    /// TLS could not be configured.
     #[error("TLS cannot be set up")]
     Tls(#[from] rustls::Error),
-    /// No socket could be opened.
     #[error("no UDP socket could be opened")]
     Socket(#[from] io::Error),
-    /// The request could not be encoded.
     #[error("the request to join cannot be encoded")]
     Encode(#[from] postcard::Error),
 }

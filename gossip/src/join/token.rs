@@ -27,16 +27,13 @@ pub const ADDRESSES_MAX: usize = 5;
 /// Why a text is not a join token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The text is something else.
     #[error("this is not a join token; one begins with {PREFIX:?} and is made by `waifuctl cluster token create`")]
     NotAToken,
     /// The token has a version that this build does not know.
     #[error("this join token was made by another version of waifud; install the cluster's version here")]
     OtherVersion,
-    /// Characters were lost or changed.
     #[error("this join token is incomplete or mistyped; copy the whole of it again")]
     Mistyped,
-    /// There are too few or too many addresses.
     #[error("a join token holds 1 to {ADDRESSES_MAX} addresses, not {0}")]
     Addresses(usize),
 }

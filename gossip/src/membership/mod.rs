@@ -83,12 +83,7 @@ impl GossipConfig {
 pub enum GossipError {
     /// The generation could not be stored. Without an increasing one, peers would treat new messages as old.
     #[error("the gossip generation in {path} could not be kept", path = path.display())]
-    Generation {
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// chitchat could not start.
+    Generation { path: PathBuf, source: io::Error },
     #[error("gossip could not start: {0}")]
     Spawn(String),
     #[error("gossip ended: {0}")]

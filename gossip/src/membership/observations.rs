@@ -27,14 +27,8 @@ pub enum PublishError {
     /// non-ASCII key would crash gossip on every node that receives it.
     #[error("{0:?} is not an observation's key: 1 to {KEY_MAX} printable ASCII characters, and not {GENERATION_KEY:?}")]
     Key(String),
-    /// The value is too long.
     #[error("the observation {key} is {len} bytes long; at most {VALUE_MAX} are gossiped")]
-    Value {
-        key: String,
-        /// The value's length.
-        len: usize,
-    },
-    /// There are too many keys.
+    Value { key: String, len: usize },
     #[error("a node publishes at most {KEYS_MAX} observations")]
     Count,
 }

@@ -7,17 +7,10 @@ use waifud_model::{ids::NodeId, name::NodeName};
 /// Why the endpoint could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
-    /// The address cannot be used for listening.
     #[error("could not listen on UDP {addr}")]
-    Socket {
-        addr: SocketAddr,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// The identity cannot be used for a TLS configuration.
+    Socket { addr: SocketAddr, source: io::Error },
     #[error("the node's identity cannot be used for TLS")]
     Tls(#[from] rustls::Error),
-    /// The TLS configuration cannot be used for QUIC.
     #[error("the TLS configuration cannot carry QUIC")]
     Quic(#[from] quinn::crypto::rustls::NoInitialCipherSuite),
 }
@@ -26,63 +19,31 @@ pub enum BindError {
 /// result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// The node is not a member.
     #[error("node {0} is not a member of this cluster")]
     Unknown(NodeId),
     /// The node is this one; nodes do not connect to themselves.
     #[error("node {0} is this node")]
     Myself(NodeId),
-    /// No connection could be established.
     #[error("node {name} ({addr}) cannot be reached: {why}")]
     Unreachable {
         node: NodeId,
         name: NodeName,
-        /// The address that was tried.
         addr: SocketAddr,
         /// The error of the last attempt.
         why: String,
     },
-    /// The peer refuses this node.
     #[error("node {name} ({addr}) refuses this node: {why}{}", remedy(.why))]
-    Refused {
-        node: NodeId,
-        name: NodeName,
-        addr: SocketAddr,
-        /// The peer's reason.
-        why: String,
-    },
-    /// Another node or program answered at this address.
+    Refused { node: NodeId, name: NodeName, addr: SocketAddr, why: String },
     #[error("what answers at {addr} is not node {name}: {why}{}", remedy(.why))]
-    Impostor {
-        /// The expected node.
-        node: NodeId,
-        name: NodeName,
-        /// The address that was tried.
-        addr: SocketAddr,
-        /// How this was detected.
-        why: String,
-    },
-    /// The connection or stream ended while it was in use.
+    Impostor { node: NodeId, name: NodeName, addr: SocketAddr, why: String },
     #[error("the connection to node {node} was lost: {why}")]
     Lost { node: NodeId, why: String },
-    /// The peer's service reset the stream.
     #[error("node {node} reset the stream with code {code}")]
-    Reset {
-        node: NodeId,
-        /// The service's error code.
-        code: u64,
-    },
-    /// The reply is longer than the caller accepts.
+    Reset { node: NodeId, code: u64 },
     #[error("the reply of node {node} is longer than {limit} bytes")]
-    TooLong {
-        node: NodeId,
-        /// The caller's limit.
-        limit: usize,
-    },
-    /// No reply arrived in time.
+    TooLong { node: NodeId, limit: usize },
     #[error("node {node} did not answer within {after:?}")]
     Timeout { node: NodeId, after: Duration },
-    /// This node's endpoint is closed.
     #[error("this node is shutting down")]
     ShuttingDown,
 }

@@ -6,7 +6,6 @@ pub enum BackupError {
     /// The location or a setting that belongs to it cannot be used.
     #[error("{0}")]
     Location(String),
-    /// There is no repository at this location.
     #[error("there is no backup repository at {0}; check the location, and that its file system is mounted")]
     Missing(String),
     /// The location now holds another repository.
@@ -15,21 +14,17 @@ pub enum BackupError {
          location as a new target"
     )]
     OtherRepository {
-        /// Where the repository should be.
         location: String,
         /// The id of the repository that should be there.
         expected: String,
     },
-    /// No key of the repository fits the password.
     #[error("the password does not open the backup repository; use the one on its recovery sheet")]
     WrongPassword,
     /// The target does not answer, or answers with errors that may pass.
     #[error("{0}; check the target and the network to it")]
     Unreachable(String),
-    /// The target does not accept the credentials.
     #[error("{0}; check the target's credentials and permissions")]
     Denied(String),
-    /// The target has no space left.
     #[error("{0} is full; free some space there, or delete old backups")]
     Full(String),
     /// The target is append-only or read-only.
@@ -38,7 +33,6 @@ pub enum BackupError {
     /// Another program holds a lock on the repository, or removed ours.
     #[error("{0}")]
     Locked(String),
-    /// The repository has no backup with this id.
     #[error("the repository has no backup {0}; it may have been deleted")]
     NoBackup(String),
     /// Data in the repository is missing or wrong.

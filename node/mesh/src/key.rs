@@ -17,17 +17,14 @@ use waifud_common::files;
 /// Why a key could not be read or created.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// The text is not a valid key.
     #[error("a WireGuard key is 32 bytes in base64, 44 characters")]
     Malformed,
     /// The file's permissions allow others to read the key, so it is no longer secret.
     #[error("{0} can be read by others (mode {1:03o}); remove it, and a new key will be created")]
     Readable(PathBuf, u32),
-    /// The file could not be read or created.
     #[error("could not read or create the key file {path}")]
     File {
         path: PathBuf,
-        /// The error of the system.
         #[source]
         source: io::Error,
     },

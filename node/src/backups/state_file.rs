@@ -21,7 +21,6 @@ pub enum StateFileError {
     /// The target could not be read.
     #[error(transparent)]
     Target(#[from] BackupError),
-    /// The copy could not be written.
     #[error("could not write a temporary file")]
     File(#[from] io::Error),
     /// There is no such backup.
@@ -30,7 +29,6 @@ pub enum StateFileError {
          one: waifuctl backup target add NAME --sheet FILE, then waifuctl backup restore --lost"
     )]
     Missing,
-    /// The choice is not clear.
     #[error("several backups fit; choose one with --backup ID:\n{0}")]
     Ambiguous(String),
 }

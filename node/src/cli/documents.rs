@@ -25,13 +25,10 @@ pub(super) const UNITS: [(&str, &str); 3] = [
 /// Why a document could not be written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DocumentError {
-    /// A page or its directory cannot be written.
     #[error("{path} cannot be written")]
     File { path: PathBuf, source: io::Error },
-    /// Standard output cannot be written.
     #[error("could not write to standard output")]
     Stdout(#[from] io::Error),
-    /// The units cannot name this program.
     #[error("systemd cannot use the path of this program; install it in /usr/local/bin")]
     Program,
     /// An option that only the other commands use.

@@ -54,43 +54,24 @@ pub enum InitError {
         found.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
         free.map_or_else(|| "`cidr`".to_owned(), |free| format!("`cidr = \"{free}\"`"))
     )]
-    Range {
-        /// The configured range.
-        cidr: Ipv4Net,
-        /// The networks that it overlaps.
-        found: Vec<UsedNetwork>,
-        /// A range that is free.
-        free: Option<Ipv4Net>,
-    },
-    /// This host's networks cannot be listed.
+    Range { cidr: Ipv4Net, found: Vec<UsedNetwork>, free: Option<Ipv4Net> },
     #[error("could not compare the range for VMs with this host's networks")]
     Networks(#[from] NetworkError),
-    /// The data directory cannot be written.
     #[error("{path} cannot be written")]
-    Data {
-        /// Which file or directory.
-        path: PathBuf,
-        source: io::Error,
-    },
-    /// No key could be generated.
+    Data { path: PathBuf, source: io::Error },
     #[error("no key could be generated")]
     Key(#[from] KeyError),
     /// No CA for HTTPS could be generated.
     #[error(transparent)]
     HttpsCa(#[from] GenerateCaError),
-    /// No identity could be created.
     #[error("this node's identity could not be created")]
     Identity(#[from] IdentityError),
-    /// The identity cannot be stored.
     #[error("this node's identity could not be stored")]
     Dir(#[from] DirError),
-    /// The state cannot be created.
     #[error("the replicated state could not be created")]
     Start(#[from] StartError),
-    /// The log cannot be started.
     #[error("the cluster's log could not be started")]
     Bootstrap(#[from] BootstrapError),
-    /// The state that was just written cannot be read.
     #[error("the new state could not be read")]
     Read(#[from] ReadError),
     /// The first command was refused, because the configuration contains something impossible.

@@ -36,22 +36,15 @@ pub enum JoinError {
          repeat this command"
     )]
     WasRemoved(PathBuf),
-    /// The token cannot be parsed.
     #[error("the join token cannot be used")]
     Token(#[from] TokenError),
     /// The cluster refused, or no member answered.
     #[error("this machine could not join the cluster")]
     Redeem(#[from] RedeemError),
-    /// The identity cannot be stored.
     #[error("this node's identity could not be stored")]
     Dir(#[from] DirError),
-    /// The data directory cannot be written.
     #[error("{path} cannot be written")]
-    Data {
-        /// Which file or directory.
-        path: PathBuf,
-        source: io::Error,
-    },
+    Data { path: PathBuf, source: io::Error },
 }
 
 /// The result of joining.

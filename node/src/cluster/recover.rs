@@ -48,28 +48,21 @@ use waifud_model::{command::Command, name::NodeName};
 /// Why recovery failed. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// This machine has no cluster state to continue with.
     #[error("{0} belongs to no cluster")]
     NoMember(PathBuf),
-    /// The daemon is running.
     #[error("waifud must not run meanwhile: systemctl stop waifud")]
     Running,
-    /// The files of a copy cannot be used.
     #[error("the copy of the cluster's state cannot be used")]
     State(#[from] StartError),
-    /// The state could not start a new history.
     #[error("the cluster's state cannot be used")]
     TakeOver(#[from] TakeOverError),
-    /// The other nodes cannot be queried.
     #[error("the other nodes could not be queried for their state")]
     Ask(#[from] BindError),
     /// Joining with the token failed.
     #[error(transparent)]
     Join(#[from] JoinError),
-    /// The backup cannot be opened.
     #[error("{} cannot be restored", file.display())]
     Backup { file: PathBuf, source: UnsealError },
-    /// The backup is from another cluster than this machine's.
     #[error("this machine belongs to another cluster than the backup. To restore it here, first give up that membership: rm -r {}", .0.display())]
     OtherCluster(PathBuf),
     /// The backup does not contain a node with this machine's name.
@@ -77,25 +70,15 @@ pub enum RecoverError {
         "the backup has no node {name}. Choose the node that this machine replaces, with --name: {}",
         nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
-    NoSuchNode {
-        /// This machine's name.
-        name: NodeName,
-        /// The nodes in the backup.
-        nodes: Vec<NodeName>,
-    },
-    /// The identity cannot be read or stored.
+    NoSuchNode { name: NodeName, nodes: Vec<NodeName> },
     #[error("this node's identity cannot be used")]
     Identity(#[from] DirError),
-    /// No identity could be created.
     #[error("this node's identity could not be created")]
     Issue(#[from] IdentityError),
-    /// No key could be generated.
     #[error("no key could be generated")]
     Key(#[from] KeyError),
-    /// The backup's CA cannot be parsed.
     #[error("the cluster's CA could not be parsed")]
     Ca(#[from] CertificateError),
-    /// A file or directory cannot be read or written.
     #[error("{path} cannot be used")]
     Io { path: PathBuf, source: io::Error },
 }

@@ -16,7 +16,6 @@ pub const DEFAULT_FILE: &str = "/etc/waifud/waifud.toml";
 /// Why the configuration could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The file cannot be read.
     #[error("{path} cannot be read")]
     File { path: PathBuf, source: io::Error },
     /// It contains errors; all of them are listed.

@@ -42,10 +42,8 @@ const AGAIN: Duration = Duration::from_secs(5);
 /// Why guests cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum GuestServicesError {
-    /// The mesh's key cannot be loaded or created.
     #[error("could not load or create this node's mesh key")]
     Key(#[from] KeyError),
-    /// A cache is configured but cannot be used.
     #[error("the shared cache cannot be used with its present configuration")]
     Cache(#[from] OpenCacheError),
 }

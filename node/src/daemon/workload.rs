@@ -47,19 +47,14 @@ const NETWORK_AGAIN: Duration = Duration::from_secs(5);
 /// Why guests cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkloadError {
-    /// A directory cannot be created.
     #[error("{path} could not be created")]
     Directory { path: PathBuf, source: io::Error },
-    /// The disks' directory cannot be used.
     #[error("the disks' directory cannot be used")]
     Volumes(#[from] VolumeError),
-    /// The power commands accepted without quorum cannot be read.
     #[error("the power commands that this node accepted without quorum could not be read")]
     Overrides(#[from] OverridesError),
-    /// The images' directory cannot be used.
     #[error("the images' directory cannot be used")]
     Images(#[from] ImageError),
-    /// The hypervisor cannot be used.
     #[error("the hypervisor cannot be used")]
     Hypervisor(#[from] HypervisorError),
 }

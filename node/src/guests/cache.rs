@@ -32,10 +32,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Why a configured cache cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenCacheError {
-    /// The file with the CA cannot be read.
     #[error("[cache] redis_ca: {path} cannot be read")]
     Ca { path: PathBuf, source: io::Error },
-    /// The Redis client does not accept the settings.
     #[error("[cache] redis_url or redis_ca cannot be used")]
     Settings(#[from] CacheError),
 }

@@ -46,7 +46,6 @@ pub enum StopGuestsError {
          use `waifuctl stop`, or stop the daemon first"
     )]
     DaemonRuns(PathBuf),
-    /// The identity cannot be loaded.
     #[error("this node's identity cannot be used")]
     Identity(#[from] DirError),
     /// The hypervisor does not answer, or a request to it failed.

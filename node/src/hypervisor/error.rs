@@ -11,26 +11,13 @@ pub enum HypervisorError {
     Unavailable(#[source] Cause),
     /// The call timed out. Whether it took effect is unknown.
     #[error("the hypervisor did not answer within {} s when asked to {what}", after.as_secs())]
-    Hung {
-        what: &'static str,
-        /// The deadline of the call.
-        after: Duration,
-    },
+    Hung { what: &'static str, after: Duration },
     /// The hypervisor returned an error for an operation on one VM.
     #[error("the hypervisor could not {what} VM {vm}")]
-    Refused {
-        what: &'static str,
-        vm: VmId,
-        /// The hypervisor's error message.
-        source: Cause,
-    },
+    Refused { what: &'static str, vm: VmId, source: Cause },
     /// The hypervisor returned an error for an operation on the whole host.
     #[error("the hypervisor could not {what}")]
-    Failed {
-        what: &'static str,
-        /// The hypervisor's error message.
-        source: Cause,
-    },
+    Failed { what: &'static str, source: Cause },
     /// The running guest cannot apply the change: it has no free slot or no driver for it, or does not react. The
     /// change applies at the next start, so this is not a failure.
     #[error("the guest of VM {vm} cannot change its {what} while it runs: {why}")]
@@ -41,21 +28,13 @@ pub enum HypervisorError {
         /// Why it cannot be changed now.
         why: Cause,
     },
-    /// The VM has no domain on this node.
     #[error("VM {0} has no domain on this node")]
     NoDomain(VmId),
-    /// A foreign domain already uses this name or UUID.
     #[error("a domain named {0} is on this node but does not belong to this cluster; move it away with virsh")]
     Foreign(VmId),
     /// The specification contains a value that cannot be passed to the hypervisor.
     #[error("{field} of the domain of VM {vm} {why}")]
-    BadSpec {
-        vm: VmId,
-        /// The invalid field.
-        field: &'static str,
-        /// What is wrong with it.
-        why: &'static str,
-    },
+    BadSpec { vm: VmId, field: &'static str, why: &'static str },
 }
 
 impl HypervisorError {

@@ -45,21 +45,13 @@ const ANNOUNCE_EVERY: Duration = Duration::from_mins(1);
 /// Why HTTPS cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpsError {
-    /// A configured file cannot be parsed.
     #[error("{path} is not a PEM {what}")]
-    Pem {
-        path: PathBuf,
-        /// "certificate" or "private key".
-        what: &'static str,
-        source: rustls::pki_types::pem::Error,
-    },
+    Pem { path: PathBuf, what: &'static str, source: rustls::pki_types::pem::Error },
     /// Certificate and key do not match, or the key's type is not supported.
     #[error("the TLS certificate and key cannot be used together")]
     Unusable(#[from] rustls::Error),
-    /// The CA cannot sign.
     #[error("the cluster's CA cannot sign a certificate for HTTPS")]
     Sign(#[from] rcgen::Error),
-    /// The state contains no CA.
     #[error("the cluster has no CA for HTTPS")]
     NoCa,
 }

@@ -60,16 +60,13 @@ const DRAIN: Duration = Duration::from_secs(3);
 /// Why a listener could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The socket cannot be created.
     #[error("cannot listen on {path}")]
     Socket { path: PathBuf, source: io::Error },
-    /// Another daemon is listening there.
     #[error("another waifud listens on {0}; stop it first, or give this one its own [api] socket")]
     Taken(PathBuf),
     /// The group that may use the socket does not exist.
     #[error("there is no group {0:?}; create it (groupadd --system {0}) or change [api] socket_group")]
     NoGroup(String),
-    /// The TCP port cannot be opened.
     #[error("cannot listen on {addr}; another program may have the port: change [api] listen")]
     Tcp { addr: SocketAddr, source: io::Error },
 }

@@ -121,11 +121,7 @@ pub trait GuestNetwork: Send + Sync + Debug {
 pub enum NetworkError {
     /// libvirt returned an error, or cannot be reached.
     #[error("libvirt could not {doing}: {message}")]
-    Libvirt {
-        doing: &'static str,
-        /// The error message.
-        message: String,
-    },
+    Libvirt { doing: &'static str, message: String },
     /// libvirt did not respond. Whether the change took effect is unknown; it may be retried.
     #[error("libvirt did not answer within {} s when asked to {doing}", after.as_secs())]
     Hung { doing: &'static str, after: Duration },
@@ -135,58 +131,33 @@ pub enum NetworkError {
          their routes",
         found.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
-    Overlap {
-        /// The cluster's address range.
-        cidr: Ipv4Net,
-        /// The networks that overlap it.
-        found: Vec<UsedNetwork>,
-    },
-    /// The kernel's routes could not be read.
+    Overlap { cidr: Ipv4Net, found: Vec<UsedNetwork> },
     #[error("could not read the kernel's routes")]
     Routes { source: rtnetlink::Error },
-    /// The address could not be added to the interface.
     #[error("could not add the address {address} to {interface}")]
     Address { address: Ipv4Addr, interface: String, source: rtnetlink::Error },
-    /// Guest interfaces could not be connected to their bridge.
     #[error("could not connect guests to the bridge {bridge}")]
     Bridge { bridge: String, source: rtnetlink::Error },
     /// libvirt has written its packet filters, but they are not in nftables.
     #[error(
         "libvirt's packet filters of {} do not show in nftables; does it use the older ebtables?", interfaces.join(", ")
     )]
-    Unfiltered {
-        /// The interfaces without a filter.
-        interfaces: Vec<String>,
-    },
+    Unfiltered { interfaces: Vec<String> },
     /// The state of the network could not be read from the kernel.
     #[error("could not read this host's network settings")]
     Unreadable { source: io::Error },
-    /// The kernel's ARP table could not be read or changed.
     #[error("could not access the kernel's ARP table")]
     Neighbours { source: rtnetlink::Error },
-    /// IP forwarding could not be enabled.
     #[error("could not enable IP forwarding ({path})", path = path.display())]
-    Forwarding {
-        /// The kernel's setting.
-        path: PathBuf,
-        source: io::Error,
-    },
+    Forwarding { path: PathBuf, source: io::Error },
     /// iptables could not read or change the rules for guests in Docker's packet filter.
     #[error("iptables failed: {message}")]
-    Docker {
-        /// The error message.
-        message: String,
-    },
-    /// nft could not be run.
+    Docker { message: String },
     #[error("could not run nft; is nftables installed?")]
     Firewall { source: io::Error },
     /// nft did not finish. Whether the firewall was applied is unknown; it may be applied again.
     #[error("nft did not finish within {} s; does another program hold its lock?", after.as_secs())]
     FirewallHung { after: Duration },
-    /// nft returned an error.
     #[error("nft rejected the guests' packet filter: {message}")]
-    Ruleset {
-        /// The error message.
-        message: String,
-    },
+    Ruleset { message: String },
 }

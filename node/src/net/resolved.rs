@@ -42,20 +42,12 @@ pub enum Registered {
 /// Why the registration failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ResolvedError {
-    /// resolvectl exists but could not be run.
     #[error("could not run resolvectl")]
     Run(#[from] io::Error),
-    /// resolvectl did not finish.
     #[error("resolvectl did not finish within {} s", TIMEOUT.as_secs())]
     Hung,
-    /// resolvectl returned an error.
     #[error("resolvectl {step}: {message}")]
-    Refused {
-        /// The arguments of the call.
-        step: String,
-        /// The error message.
-        message: String,
-    },
+    Refused { step: String, message: String },
 }
 
 /// Access to `resolvectl`.

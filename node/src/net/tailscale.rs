@@ -51,22 +51,12 @@ pub enum TailscaleError {
         socket = .socket.display()
     )]
     Permission { socket: PathBuf },
-    /// The connection to tailscaled failed.
     #[error("could not communicate with tailscaled")]
     Connection(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// tailscaled did not respond.
     #[error("tailscaled did not answer within {} s", .0.as_secs())]
     Hung(Duration),
-    /// tailscaled returned an error.
     #[error("tailscaled refuses to {doing} ({status}): {message}")]
-    Refused {
-        doing: &'static str,
-        /// The HTTP status.
-        status: StatusCode,
-        /// The error message.
-        message: String,
-    },
-    /// The answer was not valid.
+    Refused { doing: &'static str, status: StatusCode, message: String },
     #[error("could not parse tailscaled's answer")]
     Answer(#[source] serde_json::Error),
 }

@@ -77,13 +77,10 @@ pub enum VmLocation {
 /// Why the desired state is not available.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IntentError {
-    /// This node's replica has no cluster yet.
     #[error("this node has not heard from its cluster yet")]
     NotReady,
-    /// No majority of the nodes answers.
     #[error("the cluster has no quorum")]
     NoQuorum,
-    /// The replica cannot be read.
     #[error("the replicated state cannot be read: {0}")]
     Unreadable(String),
 }

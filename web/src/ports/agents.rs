@@ -52,16 +52,13 @@ pub struct NewFile {
 /// Why an agent did not do something.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// The guest is off.
     #[error("the guest is off")]
     Off,
-    /// The guest has started no agent.
     #[error("no guest agent runs")]
     Absent,
     /// The agent does not answer. Nothing was done.
     #[error("the guest agent does not answer")]
     Silent,
-    /// The guest's configuration blocks this command of the agent.
     #[error("the guest does not allow {0}")]
     Blocked(String),
     /// The agent refused, with this message.
@@ -70,10 +67,8 @@ pub enum AgentError {
     /// The agent has stopped answering. It may have done some of it.
     #[error("the guest agent has stopped answering")]
     Unanswered,
-    /// The client disconnected before the end of the file.
     #[error("the contents of the file are incomplete")]
     BrokenOff(#[source] io::Error),
-    /// The hypervisor failed.
     #[error("the guest agent cannot be reached")]
     Failed(#[source] Box<dyn std::error::Error + Send + Sync>),
 }

@@ -94,16 +94,13 @@ impl fmt::Debug for Log {
 /// Why a console could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ConsoleError {
-    /// The guest is off.
     #[error("the guest is off")]
     Off,
     /// The guest's state is unknown: the hypervisor does not answer, or the node has just started.
     #[error("the hypervisor of this node does not answer")]
     Silent,
-    /// The console already has the maximum number of viewers.
     #[error("the console already has {0} viewers")]
     Full(usize),
-    /// The console could not be opened.
     #[error("the console cannot be opened")]
     Failed(#[source] Box<dyn std::error::Error + Send + Sync>),
 }

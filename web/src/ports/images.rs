@@ -82,21 +82,17 @@ pub struct Imported {
 /// Why an image could not be imported. Each message is a sentence for the person who sent it.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// The data does not have the expected checksum.
     #[error("the bytes have {} {actual}, not {expected}", actual.algorithm())]
     Checksum { expected: Box<Checksum>, actual: Box<Checksum> },
     /// The data is not an image, or the image is unsafe: truncated, with a backing file, or a decompression bomb.
     #[error("not a usable image: {0}")]
     NotAnImage(String),
-    /// The image is larger than the store allows.
     #[error("the image is larger than {0}")]
     TooLarge(ByteSize),
-    /// The store's disk is full.
     #[error("no space is left in the image store; {needed} would be needed, {free} are free")]
     NoSpace {
         /// The space that is needed, as far as known.
         needed: ByteSize,
-        /// The free space.
         free: ByteSize,
     },
     /// Downloads from this URL are not allowed.
@@ -108,10 +104,8 @@ pub enum ImportError {
     /// The download was cancelled, or its template was deleted.
     #[error("the download was cancelled")]
     Cancelled,
-    /// The client disconnected before the end.
     #[error("the upload broke off")]
     BrokenOff(#[source] io::Error),
-    /// The store itself failed.
     #[error("the image store failed")]
     Store(#[source] Box<dyn std::error::Error + Send + Sync>),
 }

@@ -53,28 +53,20 @@ pub(crate) const FOREIGN_TAG: Generation = Generation(u64::MAX);
 /// Everything that ends a request without a success.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The caller is not authenticated.
     #[error("the caller is not authenticated")]
     Unauthenticated,
-    /// The caller's role does not allow the request.
     #[error("the role {role} is not enough, {needed} is needed")]
     NotAllowed { needed: Role, role: Role },
-    /// No route has this path.
     #[error("no route {0}")]
     NoSuchPath(String),
-    /// The path does not support this method.
     #[error("method {0} is not allowed")]
     Method(String),
-    /// The body has an unsupported media type.
     #[error("the media type is not {wanted}")]
     MediaType { wanted: &'static str },
-    /// The body is too large.
     #[error("the body has more than {limit}")]
     TooLarge { limit: ByteSize },
-    /// The connection closed before the end of the body.
     #[error("the body is incomplete")]
     BrokenOff,
-    /// The body is not JSON.
     #[error("the body is not JSON: {0}")]
     Syntax(String),
     /// The body is JSON, but no object.
@@ -83,19 +75,14 @@ pub(crate) enum Failure {
     /// Fields of the body are wrong. Released servers answered some wrong types with the status of a syntax error.
     #[error("bad fields: {errors:?}")]
     Fields { errors: Vec<FieldError>, is_syntax: bool },
-    /// The query could not be parsed.
     #[error("bad query: {0}")]
     Query(String),
-    /// Parameters of the query are wrong.
     #[error("bad parameters: {0:?}")]
     Parameters(Vec<FieldError>),
-    /// A part of the path could not be parsed.
     #[error("bad path: {0}")]
     Path(String),
-    /// A header could not be parsed.
     #[error("bad header {name}: {why}")]
     Header { name: &'static str, why: String },
-    /// A field is outside its limits.
     #[error("bad field {field}: {why}")]
     Field { field: &'static str, why: String },
     /// A cloud-init document is invalid. Messages never repeat its content, which may be secret.
@@ -104,34 +91,25 @@ pub(crate) enum Failure {
     /// A library answered with an error that is not a problem document.
     #[error("status {status}: {text}")]
     Plain { status: StatusCode, text: String },
-    /// The answer took too long.
     #[error("no answer within {0:?}")]
     TimedOut(Duration),
-    /// The body did not arrive in time.
     #[error("no body within {0:?}")]
     TooSlow(Duration),
-    /// The client sends too many requests.
     #[error("too many requests, the next one is allowed in {0:?}")]
     TooMany(Duration),
-    /// A handler panicked.
     #[error("a handler panicked")]
     Panicked,
-    /// The object has changed since the client read it.
     #[error("the revision is {now}, not {seen}")]
     Changed { seen: String, now: String },
-    /// There is no such object.
     #[error("no such object: {0:?}")]
     Missing(Missing),
-    /// The prefix matches more than one version.
     #[error("{prefix} matches {count} versions of {template}")]
     Ambiguous { template: TemplateName, prefix: String, count: usize },
-    /// Placement found no node.
     #[error("no node can take the VM: {0}")]
     Refused(PlacementError),
     /// The cluster refused the command.
     #[error("rejected: {reject}")]
     Rejected { reject: Reject, names: Box<Names> },
-    /// The command could not be proposed to the cluster.
     #[error("the command could not be proposed")]
     Propose(#[source] ProposeError),
     /// A node cannot be removed now, because its vote is needed. The `silent` nodes prevent it.
@@ -142,7 +120,6 @@ pub(crate) enum Failure {
         #[source]
         error: RemovalError,
     },
-    /// The disks on this node cannot be read or changed.
     #[error("the disks of this node cannot be used")]
     Disks(#[source] DisksError),
     /// A snapshot or another job of a VM was not done.
@@ -151,37 +128,30 @@ pub(crate) enum Failure {
     /// Something about backups was not done.
     #[error(transparent)]
     Backups(#[from] BackupsError),
-    /// The cluster's state could not be backed up.
     #[error("the cluster's state could not be backed up")]
     Backup(#[source] BackupError),
     /// No reachable node keeps the disks of a deleted VM with this name.
     #[error("no disks of a deleted VM {name} are kept")]
     NotKept { name: VmName, silent: Vec<NodeName> },
-    /// A linearizable read failed.
     #[error("the linearizable read failed")]
     Linearize(#[source] waifud_consensus::LinearizeError),
     /// The local replica has not yet applied an index that the client has seen.
     #[error("index {wanted} is not applied yet, only {applied}")]
     Behind { wanted: u64, applied: u64 },
-    /// The local replica cannot be read.
     #[error("the state cannot be read")]
     Read(#[source] ReadError),
-    /// The digest of the state could not be computed.
     #[error("the digest of the state cannot be computed")]
     Digest(#[source] ReadError),
     /// The cluster is not initialised.
     #[error("not initialised")]
     NotInitialised,
-    /// This node is no longer a member.
     #[error("this node was removed")]
     Removed,
     /// The request contradicts the state, in a way that has no code of its own.
     #[error("{detail}")]
     Conflict { code: ProblemCode, detail: String, remedy: String },
-    /// An image could not be imported.
     #[error("the image could not be imported")]
     Import(#[source] ImportError),
-    /// A join token could not be created.
     #[error("the join token could not be created")]
     Mint(#[source] MintError),
     /// The token's secret was already shown, and it is shown only once.
@@ -190,13 +160,11 @@ pub(crate) enum Failure {
     /// The path is for WebSockets, and the request is not a WebSocket handshake.
     #[error("the request is not a WebSocket handshake")]
     NoWebSocket,
-    /// The request comes from a page of another web site.
     #[error("the request comes from a page of another site")]
     CrossSite,
     /// Only the VM's owner can do this, and it does not answer.
     #[error("{node}, the owner of {vm}, does not answer")]
     OwnerSilent { vm: VmName, node: NodeName },
-    /// The console of a guest could not be opened.
     #[error("the console of {vm} could not be opened")]
     Console {
         vm: VmName,

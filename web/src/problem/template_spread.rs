@@ -25,16 +25,13 @@ pub(super) fn describe(error: &SpreadError) -> Problem {
 /// Why a node cannot be removed yet, or not without losing templates.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SpreadError {
-    /// Copying takes longer than a request.
     #[error("{templates} are being copied from {node}: {done} of {total}")]
     Copying { node: NodeName, templates: String, done: ByteSize, total: ByteSize },
     /// The node is off and has the only copies.
     #[error("{node} is off and has the only copies of {templates}")]
     Silent { node: NodeName, templates: String },
-    /// The node was asked to remove itself.
     #[error("{node} has the only copies of {templates}, and cannot copy them to others itself")]
     Itself { node: NodeName, templates: String },
-    /// A copy failed.
     #[error("{template} is only on {node}, and could not be copied to {here}: {why}")]
     Failed { node: NodeName, here: NodeName, template: String, why: String },
 }

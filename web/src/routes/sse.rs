@@ -101,10 +101,8 @@ pub(crate) fn feed(
 /// Why a stream ended. The reader can reconnect and resume.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FeedError {
-    /// The replica could not be read.
     #[error("the state cannot be read")]
     Read(#[from] waifud_consensus::ReadError),
-    /// An event could not be serialized.
     #[error("the event could not be serialized")]
     Write(#[from] axum::Error),
 }

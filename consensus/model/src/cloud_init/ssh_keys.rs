@@ -10,10 +10,8 @@ use std::str;
 /// Why a text is refused as a file of SSH public keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SshKeyError {
-    /// It contains a private key.
     #[error("it contains a private key")]
     Private,
-    /// It has no key at all.
     #[error("it contains no SSH key")]
     Empty,
     /// A line is no key, or one in another format.

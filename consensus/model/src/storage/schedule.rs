@@ -67,10 +67,8 @@ impl fmt::Display for ScheduleTarget {
 /// Why a text is not part of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
-    /// The number or the unit is wrong.
     #[error("{0:?} is not a number from 1 to {COUNT_MAX} with h, d, w or mo, such as 7d")]
     Interval(String),
-    /// A unit occurs twice.
     #[error("the unit {0} is given twice")]
     Twice(&'static str),
 }

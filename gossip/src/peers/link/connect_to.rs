@@ -28,16 +28,10 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Why no member was found at an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
-    /// There is no answer.
     #[error("no node answers at {addr}: {why}. Is waifud running there, and is UDP port {} open?", addr.port())]
     Silent { addr: SocketAddr, why: String },
-    /// Something other than a member answers.
     #[error("what answers at {addr} is no other member of this cluster: {why}")]
-    NotAMember {
-        addr: SocketAddr,
-        /// How this was detected.
-        why: String,
-    },
+    NotAMember { addr: SocketAddr, why: String },
 }
 
 /// Connects to the member at `addr` and stores the address.

@@ -56,16 +56,13 @@ impl Warning {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckError {
-    /// There is no data.
     #[error("it is empty; leave it out, or begin with #cloud-config or #!")]
     Empty,
-    /// The data is too large to be served.
     #[error("it has {len} bytes; at most {max} are allowed. Let it fetch what is large, by #include or from a script", max = UserData::MAX)]
     TooLarge {
         /// Its size in bytes.
         len: usize,
     },
-    /// It is neither text nor compressed.
     #[error("line {line}: it is not UTF-8; save it as UTF-8, or compress it with gzip")]
     NotText {
         /// The line of the first invalid byte.
@@ -79,20 +76,14 @@ pub enum CheckError {
         "line 1: it begins with a byte order mark, behind which cloud-init does not see the first line; save it as UTF-8 without one"
     )]
     ByteOrderMark,
-    /// cloud-init does not recognise the beginning.
     #[error("line 1: cloud-init would ignore it, because it does not begin with a line that says what it is; {fix}")]
-    Unrecognised {
-        /// How to fix it.
-        fix: &'static str,
-    },
-    /// It is not valid YAML.
+    Unrecognised { fix: &'static str },
     #[error("line {line}, column {column}: it is not YAML: {message}")]
     Yaml {
         /// The line, from 1.
         line: usize,
         /// The column, from 1, in characters.
         column: usize,
-        /// The violated rule.
         message: String,
     },
     /// It is valid YAML, but cloud-init's parser cannot build it, and then ignores the whole text.
@@ -109,11 +100,7 @@ pub enum CheckError {
     #[error(
         "line {line}: this is a template that was not rendered; render it first, or, in user-data, make the first line `## template: jinja` to let cloud-init do it"
     )]
-    Unrendered {
-        /// The line of the expression.
-        line: usize,
-    },
-    /// It is not valid JSON.
+    Unrendered { line: usize },
     #[error("line {line}, column {column}: it is not JSON")]
     Json {
         /// The line, from 1.
@@ -121,12 +108,10 @@ pub enum CheckError {
         /// The column, from 1.
         column: usize,
     },
-    /// The YAML or JSON has the wrong structure.
     #[error("line {line}: {what} must {expected}")]
     Shape {
         /// The line where the wrong element begins.
         line: usize,
-        /// The wrong element.
         what: String,
         /// What cloud-init expects, to complete "must …".
         expected: &'static str,

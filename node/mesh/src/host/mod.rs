@@ -22,26 +22,17 @@ use netlink::{Link, LinkKind, Netlink};
 /// Why the host's settings could not be read or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
-    /// The kernel's routing socket could not be opened.
     #[error("could not open the kernel's routing socket")]
     Socket(#[source] io::Error),
-    /// The kernel returned an error.
     #[error("cannot {what}: {reason}")]
-    Refused {
-        what: String,
-        /// The error of the kernel.
-        reason: String,
-    },
-    /// The interface does not exist (yet).
+    Refused { what: String, reason: String },
     #[error("the interface {0} does not exist")]
     NoInterface(String),
     /// An interface of that name exists but is neither a TUN device nor WireGuard.
     #[error("the interface {0} already exists and does not belong to waifud")]
     Foreign(String),
-    /// A sysctl could not be written.
     #[error("cannot set {name}")]
     Sysctl {
-        /// The name of the sysctl.
         name: String,
         #[source]
         source: io::Error,

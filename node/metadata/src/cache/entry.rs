@@ -56,7 +56,6 @@ pub enum EntryError {
     /// that another release of waifud wrote it.
     #[error("the cached configuration of a VM could not be parsed")]
     Config(#[source] serde_json::Error),
-    /// A field is missing or invalid.
     #[error("the cached entry has no usable field `{0}`")]
     Field(&'static str),
     /// The entry was not written by a node of this cluster.

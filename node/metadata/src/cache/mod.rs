@@ -51,13 +51,11 @@ impl std::fmt::Debug for CacheSettings {
 /// Why the cache returned no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum CacheError {
-    /// The URL or the certificates are invalid.
     #[error("the cache's settings are invalid")]
     Settings(#[source] redis::RedisError),
     /// Redis is not available, at least at the moment.
     #[error("the cache is not available: {0}")]
     Unavailable(&'static str),
-    /// Redis returned an error.
     #[error("the cache failed")]
     Redis(#[source] redis::RedisError),
     /// The cache contains an entry that cannot be trusted or parsed.

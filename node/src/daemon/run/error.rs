@@ -38,7 +38,6 @@ pub enum RunError {
     /// This machine is a member, but has no replica and does not wait for one.
     #[error("this node's copy of the cluster's state is missing in {0}: {MEND}")]
     NoState(PathBuf),
-    /// Another daemon uses the data directory.
     #[error("waifud is already running on this machine: waifud status")]
     Running,
     /// This node gave up a replica that contradicted the majority's.
@@ -47,49 +46,36 @@ pub enum RunError {
          restart to get theirs, which systemd does automatically"
     )]
     Outvoted,
-    /// That replica could not be set aside.
     #[error("this node's copy of the cluster's state contradicts that of the majority, and could not be set aside")]
     SetAside(#[from] RecoverError),
     /// The task that follows the node table ended unexpectedly: a bug in waifud.
     #[error("waifud no longer follows the node table, which is a bug in waifud; restart it")]
     FollowerDied,
-    /// This node's disk failed a write and is writable again.
     #[error("this node's disk failed a write and works again: waifud must restart, which systemd does automatically")]
     DiskRecovered,
-    /// The identity cannot be loaded.
     #[error("this node's identity cannot be used")]
     Identity(#[from] DirError),
-    /// A file in the data directory cannot be read.
     #[error("{path} cannot be read")]
     Read { path: PathBuf, source: io::Error },
     /// This machine cannot be examined, or does not support what the configuration requires.
     #[error("this machine cannot be a node with its present configuration")]
     Facts(#[from] FactsError),
-    /// The port for peers cannot be opened.
     #[error("cannot listen for peers; another program may use the port: change [node] listen")]
     Bind(#[from] BindError),
-    /// Gossip could not start.
     #[error("gossip could not start")]
     Gossip(#[from] GossipError),
-    /// The replicated state cannot be opened.
     #[error("the replicated state cannot be opened. If its files are damaged: {MEND}. The cause")]
     Consensus(#[from] StartError),
-    /// The replicated state cannot be read.
     #[error("the replicated state cannot be read. If its files are damaged: {MEND}. The cause")]
     State(#[from] waifud_consensus::ReadError),
-    /// The image store cannot be opened.
     #[error("the image store cannot be opened")]
     Images(#[from] ImageError),
-    /// Clients cannot be served.
     #[error("clients cannot be served")]
     Listen(#[from] ListenError),
-    /// HTTPS cannot be served.
     #[error("HTTPS cannot be served")]
     Https(#[from] HttpsError),
-    /// Guests cannot run.
     #[error("guests cannot run")]
     Workload(#[from] WorkloadError),
-    /// The services for guests cannot start.
     #[error("the services for guests could not start")]
     GuestServices(#[from] GuestServicesError),
 }

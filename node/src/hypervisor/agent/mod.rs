@@ -39,10 +39,8 @@ const AGAIN: Duration = Duration::from_millis(250);
 /// Why an agent did not do something.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// The guest is off.
     #[error("the guest is off")]
     Off,
-    /// The guest has started no agent.
     #[error("no guest agent runs")]
     Absent,
     /// The agent does not react, so the request was not sent.
@@ -51,13 +49,11 @@ pub enum AgentError {
     /// The request was sent and not answered in time. Whether it took effect is unknown.
     #[error("the guest agent has stopped answering")]
     Unanswered,
-    /// The guest's configuration blocks this command.
     #[error("the guest does not allow {0}")]
     Blocked(String),
     /// The agent refused, with this message.
     #[error("{0}")]
     Refused(String),
-    /// The new contents of a file could not be read.
     #[error("the contents of the file are incomplete")]
     Contents(#[source] io::Error),
     /// The hypervisor failed. Whether the request took effect is unknown.

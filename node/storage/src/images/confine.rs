@@ -69,16 +69,12 @@ pub struct Files<'a> {
 pub enum Unconfined {
     #[error("this kernel has no Landlock, or it is switched off")]
     NoLandlock,
-    /// Landlock returned an error.
     #[error("Landlock could not limit the files")]
     Files(#[from] RulesetError),
-    /// The seccomp filter could not be installed.
     #[error("system calls could not be refused")]
     Calls(#[from] seccompiler::Error),
-    /// The capabilities could not be changed.
     #[error("root's capabilities could not be dropped")]
     Capabilities(#[from] rustix::io::Errno),
-    /// There is no thread to restrict.
     #[error("no thread could be started")]
     Thread(#[source] io::Error),
 }

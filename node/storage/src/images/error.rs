@@ -12,22 +12,16 @@ pub enum ImageError {
     Refused(#[from] Refusal),
     /// The bytes are others than were promised.
     #[error("the file's {} is {found}, not {expected}", found.algorithm())]
-    Checksum {
-        /// What was promised.
-        expected: Box<Checksum>,
-        found: Box<Checksum>,
-    },
+    Checksum { expected: Box<Checksum>, found: Box<Checksum> },
     /// More bytes than are taken.
     #[error("the file has more than {max}, the most that is taken ([images] max_size)")]
     TooLarge { max: ByteSize },
     /// The disk is full, or would be.
     #[error("there is no room for the image in {dir}: {needed} are needed, {free} are free", dir = dir.display())]
     NoSpace {
-        /// Where it should go.
         dir: PathBuf,
         /// How much it needs; what had come when the disk was full, if nobody told.
         needed: ByteSize,
-        /// How much is left.
         free: ByteSize,
     },
     /// Whoever sent the bytes stopped before the end.
@@ -56,7 +50,6 @@ pub enum ImageError {
     /// `qemu-img` could not do it.
     #[error(transparent)]
     Tool(#[from] ToolError),
-    /// The file system refused.
     #[error("cannot {doing} {path}", path = path.display())]
     Io {
         /// What was tried: "create", "rename", "read".

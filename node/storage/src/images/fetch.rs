@@ -57,13 +57,10 @@ pub enum PeerFault {
     /// It could not be reached, or the connection broke.
     #[error("the connection failed: {0}")]
     Connection(io::Error),
-    /// It did not answer in time.
     #[error("it did not answer within {0:?}")]
     Silent(Duration),
-    /// It does not have the image after all.
     #[error("it no longer has the image")]
     NotHere,
-    /// It cannot read the image.
     #[error("it cannot read the image from its disk")]
     Unreadable,
     /// It sent bytes that are not the image's.
@@ -87,17 +84,14 @@ impl fmt::Display for PeerFaults {
 /// Why an image could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// Nobody has it.
     #[error("no reachable node has image {}", .0.short())]
     NoHolder(Blake3),
-    /// All who have it failed.
     #[error("image {} could not be fetched: {faults}", version.short())]
     Failed {
         version: Blake3,
         /// Who, and why.
         faults: PeerFaults,
     },
-    /// What came could not be stored.
     #[error("image {} could not be stored", version.short())]
     Store { version: Blake3, source: io::Error },
 }

@@ -42,35 +42,20 @@ impl Budget {
 /// Why a call gave no result.
 #[derive(Debug, thiserror::Error)]
 pub enum ToolError {
-    /// The program could not be run.
     #[error("cannot run {program}; is it installed?")]
     Start { program: &'static str, source: io::Error },
-    /// It took too long and was killed.
     #[error("{program} {command} did not end within {after:?}")]
-    Timeout {
-        program: &'static str,
-        command: String,
-        /// How long it was given.
-        after: Duration,
-    },
-    /// It ended with an error.
+    Timeout { program: &'static str, command: String, after: Duration },
     #[error("{program} {command} failed ({status}): {message}")]
     Failed {
         program: &'static str,
         command: String,
-        /// How it ended.
         status: ExitStatus,
         /// Its standard error, on one line.
         message: String,
     },
-    /// Its output could not be understood.
     #[error("{program} {command} gave an answer that cannot be read")]
-    Answer {
-        program: &'static str,
-        command: String,
-        /// What is wrong with it.
-        source: serde_json::Error,
-    },
+    Answer { program: &'static str, command: String, source: serde_json::Error },
 }
 
 /// How a call ended, and what it printed.

@@ -28,12 +28,10 @@ pub enum VolumeError {
     BelowBase {
         vm: VmId,
         base: PathBuf,
-        /// Its virtual size.
         have: ByteSize,
         /// The size that was asked for.
         wanted: ByteSize,
     },
-    /// The base cannot be stood on.
     #[error("{base} is a CD image; VM {vm} needs an empty disk and the CD in its drive", base = base.display())]
     NotABase { vm: VmId, base: PathBuf },
     /// There is a disk, but it was made from something else.
@@ -42,65 +40,36 @@ pub enum VolumeError {
         vm: VmId,
         /// What it stands on, if on anything.
         have: Option<PathBuf>,
-        /// What was asked for.
         wanted: Option<PathBuf>,
     },
-    /// Nothing is left to write on.
     #[error("no space is left in {dir} for the disk of VM {vm}; free some, or move the data directory", dir = dir.display())]
-    NoSpace {
-        vm: VmId,
-        /// Where it should have been.
-        dir: PathBuf,
-    },
+    NoSpace { vm: VmId, dir: PathBuf },
     /// The disk is open elsewhere on this machine, most likely by its running guest.
     #[error("the disk of VM {vm} is in use; see whether a guest uses it: virsh list")]
     InUse { vm: VmId },
     /// The file is there but is not a disk of ours.
     #[error("{path} is not a disk of this node: {why}", path = path.display())]
-    Foreign {
-        path: PathBuf,
-        /// What is wrong with it.
-        why: String,
-    },
+    Foreign { path: PathBuf, why: String },
     /// The file ends before its tables do. QEMU would read zeros there, and the guest would write over what is left.
     #[error(
         "the disk {path} is cut off: it has {have} bytes, and {what} would end at byte {end}. An interrupted copy leaves this: \
          copy the disk again, or put a backup of it in its place",
         path = path.display()
     )]
-    Truncated {
-        path: PathBuf,
-        /// What lies beyond the end.
-        what: &'static str,
-        /// Where that would end.
-        end: u64,
-        /// How long the file is.
-        have: u64,
-    },
+    Truncated { path: PathBuf, what: &'static str, end: u64, have: u64 },
     /// Nothing may be read, created or deleted in a pool.
     #[error("pool {pool} is unavailable: {why}")]
-    Unavailable {
-        pool: PoolName,
-        /// The reason and the remedy.
-        why: String,
-    },
+    Unavailable { pool: PoolName, why: String },
     /// Too little would stay free.
     #[error(
         "pool {pool} has {free} free and keeps a reserve of {reserve}; delete snapshots, disks or other files there"
     )]
-    Reserve {
-        pool: PoolName,
-        /// Its free space.
-        free: ByteSize,
-        reserve: ByteSize,
-    },
-    /// A merge needs room before it frees any.
+    Reserve { pool: PoolName, free: ByteSize, reserve: ByteSize },
     #[error("merging a deleted snapshot may need {needed} in pool {pool}, which has {free} free")]
     NoRoomToMerge {
         pool: PoolName,
         /// How much the lower file may grow.
         needed: ByteSize,
-        /// The free space.
         free: ByteSize,
     },
     /// The disk with this file name is in no available pool.
@@ -116,22 +85,12 @@ pub enum VolumeError {
     LongChain(usize),
     /// The file that says which file is which disk cannot be used.
     #[error("the snapshot tree {path} {why}; restore it together with the VM's disks", path = path.display())]
-    Tree {
-        path: PathBuf,
-        /// What is wrong with it.
-        why: String,
-    },
+    Tree { path: PathBuf, why: String },
     /// It needs a disk in a pool.
     #[error("{}", waifud_model::import::NEEDS_A_POOL)]
     Outside,
-    /// A disk outside the pools cannot be used for this.
     #[error("{path} cannot be used: {why}", path = path.display())]
-    Unusable {
-        /// Its file or device.
-        path: PathBuf,
-        /// The reason and the remedy.
-        why: String,
-    },
+    Unusable { path: PathBuf, why: String },
     /// The disks of a VM that is given back to libvirt do not fit into its directory.
     #[error("copies of the disks need {needed} in {dir}, which has {free} free beyond a reserve", dir = dir.display())]
     NoRoomToHandOver {
@@ -144,7 +103,6 @@ pub enum VolumeError {
     /// `zfs` failed.
     #[error("zfs {command} failed: {message}")]
     Zfs { command: String, message: String },
-    /// A ZFS volume has no device.
     #[error("the device {} did not appear; check that udev runs, and that it has the rules of ZFS", .0.display())]
     NoDevice(PathBuf),
     /// The disks' file system is not mounted.
@@ -153,7 +111,6 @@ pub enum VolumeError {
     /// `qemu-img` could not do it.
     #[error(transparent)]
     Tool(#[from] crate::images::qemu_img::ToolError),
-    /// The file system refused.
     #[error("cannot {doing} {path}", path = path.display())]
     Io {
         /// What was tried: "create", "rename", "read".

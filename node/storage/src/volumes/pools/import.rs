@@ -53,17 +53,11 @@ pub struct IncomingBlock {
 /// Why no disks were created.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskImportError {
-    /// The blocks did not arrive completely.
     #[error("the upload broke off")]
     Upload(#[source] io::Error),
     /// A file must not be used.
     #[error("disk {disk}: {why}")]
-    Refused {
-        /// The name of its disk.
-        disk: String,
-        /// What is wrong with it.
-        why: String,
-    },
+    Refused { disk: String, why: String },
     /// A file could not be checked.
     #[error(transparent)]
     Check(ImageError),
