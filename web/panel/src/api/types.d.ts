@@ -42,7 +42,7 @@ declare namespace Api {
   type Finding = { "check": Check; "means"?: string; "remedy"?: string; "seen": string; "topic"?: string; "verdict": Verdict };
   type Firmware = ("bios" | "uefi");
   type GuestAgent = { "answers": boolean; "blocks"?: string[]; "version"?: string };
-  type Hardware = { "bridges"?: string[]; "card_model"?: string; "cd"?: TemplateRef; "cpu_model"?: string; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "firmware"?: Firmware; "imported_from"?: string; "machine"?: string; "macs"?: string; "memory_max"?: number; "pool"?: string };
+  type Hardware = { "bridges"?: string[]; "card_model"?: string; "cd"?: TemplateRef; "cpu_model"?: string; "default_user"?: string; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "firmware"?: Firmware; "imported_from"?: string; "machine"?: string; "macs"?: string; "memory_max"?: number; "pool"?: string };
   type History = { "more"?: string; "objects": ObjectHistory[] };
   type HostDisk = { "changed_at": Time; "deleted_at"?: Time; "file": string; "kept_seconds"?: number; "node": string; "pool"?: string; "size": number; "standing": string; "vm"?: string; "vm_id": string; "why"?: string };
   type HostDisks = { "disks": HostDisk[]; "silent": string[] };
@@ -97,7 +97,8 @@ declare namespace Api {
   type Snapshot = { "complete": boolean; "created_at": Time; "disks": Disk[]; "expires_at"?: Time; "frozen": boolean; "kind": string; "live": boolean; "name": string };
   type StateDigest = { "digest": string; "index": number };
   type Subject = ({ "kind": "cluster" } | { "id": string; "kind": "node"; "name": string } | { "id": string; "kind": "vm"; "name": string } | { "kind": "template"; "name": string } | { "id": string; "kind": "token" } | { "kind": "peer"; "name": string });
-  type Task = { "detail": string; "done"?: number; "id": string; "kind": string; "node": string; "object": string; "started_at": Time; "started_by"?: string; "total"?: number };
+  type Task = { "detail": string; "done"?: number; "ended_at"?: Time; "error"?: string; "id": string; "kind": string; "log"?: TaskLine[]; "node": string; "object": string; "result"?: string; "started_at": Time; "started_by"?: string; "total"?: number };
+  type TaskLine = { "at": Time; "text": string };
   type Template = { "keep"?: number; "manual_refresh"?: boolean; "name": string; "upstream"?: string; "versions": TemplateVersion[] };
   type TemplateAdd = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "sha256"?: string; "sha512"?: string; "sums"?: string; "url": string; "user"?: string };
   type TemplateRef = { "name": string; "version": string };
