@@ -6,11 +6,13 @@ use waifud_model::{
     backup::{
         Access, BackedUp, Backup, BackupCommand, BackupSchedule, FailedBackup, Proof, Replaced, RestoreVm, Verdict,
     },
+    change::VmChange,
     command::{Actor, Command, CreateVm, PreservedState},
     digest::Sha256,
     hardware::DataDisk,
     ids::Generation,
     invariant,
+    labels::LabelPatch,
     name::TargetName,
     size::ByteSize,
     storage::{DiskHistory, Identity, Lead, RuleChange, ScheduleTarget, Series, StorageCommand},
@@ -299,4 +301,34 @@ fn commands_of_the_third_level_keep_their_bytes() {
     assert!(commands.iter().all(|command| command.level() == 3));
     let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");
     expect_test::expect_file!["golden/third.txt"].assert_eq(&lines.concat());
+}
+
+#[test]
+fn restore_respects_what_happened_to_the_present_vm_while_it_ran() {
+    let mut bench = at_third_level();
+    let command = Command::Backup(restore(&record(&bench, 0), 1, 1, Some(0)));
+    let change = |change| Command::ChangeVm { vm: vm_id(0), change: Box::new(change), expect: None };
+    let labels = LabelPatch([("team".to_owned(), Some("b".to_owned()))].into());
+    bench.done(change(VmChange { labels, protected: Some(true), ..VmChange::default() }));
+    assert!(bench.refused(command.clone()).contains("protected"));
+    bench.done(change(VmChange { protected: Some(false), ..VmChange::default() }));
+    let labels = record(&bench, 0).spec.labels;
+    bench.done(command);
+    assert_eq!(record(&bench, 1).spec.labels, labels);
+}
+
+#[test]
+fn restored_vm_is_adopted_with_its_name_and_address() {
+    let mut newer = at_third_level();
+    newer.done(Command::Backup(restore(&record(&newer, 0), 1, 1, Some(0))));
+    let mut older = at_third_level();
+    older.done(Command::CreateVm(Box::new(CreateVm { name: vm_name(100), ..vm(2, 0) })));
+    for n in [0, 1] {
+        older.by(node(n), crate::ahead::report(record(&newer, n), Lead::Disks)).unwrap();
+    }
+    for n in [0, 1] {
+        older.done(Command::Storage(StorageCommand::Adopt(vm_id(n))));
+    }
+    let adopted = record(&older, 1);
+    assert_eq!((adopted.name, adopted.ip), (vm_name(0), record(&newer, 1).ip));
 }

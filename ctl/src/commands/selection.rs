@@ -139,11 +139,17 @@ impl Selection {
         let selected = self.find(context).await?;
         let mut ends = selected.ends.clone();
         let mut rows = Vec::new();
-        for vm in &selected.names {
+        for (at, vm) in selected.names.iter().enumerate() {
             ends.push(match work(vm).await.map(|more| rows.extend(more)) {
                 Ok(()) => Exit::Done,
                 Err(failure) if self.allows(context, vm, &failure) => Exit::Done,
-                Err(failure) if selected.is_single() || failure.exit() == Exit::TimedOut => return Err(failure),
+                Err(failure) if selected.is_single() || failure.exit() == Exit::TimedOut => {
+                    let rest: Vec<_> = selected.names[at + 1..].iter().map(VmName::as_str).collect();
+                    if !rest.is_empty() {
+                        context.hint(&format!("nothing was begun for {}", rest.join(", ")));
+                    }
+                    return Err(failure);
+                }
                 Err(failure) => exit::report(&failure, context.terminal),
             });
         }

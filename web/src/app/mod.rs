@@ -105,6 +105,13 @@ impl App {
         observed
     }
 
+    /// Whether that node follows another history than this one.
+    pub(crate) fn is_parted_from(&self, node: NodeId) -> bool {
+        let observed = self.observed();
+        let history = |node| observed.seen(node)?.history;
+        history(self.node).zip(history(node)).is_some_and(|(own, theirs)| own != theirs)
+    }
+
     /// Forwards a request to another node, with the id of the current request.
     pub(crate) async fn forward(
         &self,

@@ -140,7 +140,8 @@ async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, s
         }
         return;
     }
-    if headers.contains_key(HOPS) || !worth_asking(shown) {
+    // An owner of another history may have reached the same generation by other changes.
+    if headers.contains_key(HOPS) || !worth_asking(shown) || app.is_parted_from(vm.node) {
         return;
     }
     match tokio::time::timeout(TIMEOUT, ask(app, caller, vm)).await {

@@ -23,7 +23,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http::{HeaderValue, StatusCode, header};
-use http_body_util::BodyExt as _;
 use std::{collections::BTreeMap, time::Duration};
 use template_spread::SpreadError;
 use waifud_api::{

@@ -62,8 +62,13 @@ pub(super) async fn cancel(
 ) -> Result<Response, Failure> {
     let author = Author::new(caller.clone(), key);
     let query = TasksQuery { all: true, running: true, id: Some(id) };
-    let task = view::task::list(&request.app, &caller, query, request.is_forwarded()).await?.tasks.pop();
+    let TaskList { mut tasks, mut silent } =
+        view::task::list(&request.app, &caller, query, request.is_forwarded()).await?;
+    let task = tasks.pop();
     let is_claimed = request.app.consensus.read(|view| view.claims()).await?.iter().any(|claim| claim.id == id);
+    if let Some(node) = silent.pop().filter(|_| task.is_none() && !is_claimed) {
+        return Err(Failure::Silent { node, why: "the task may be there; no other node runs it".to_owned() });
+    }
     let Some(node) = task.filter(|_| !is_claimed).and_then(|task| task.node.parse().ok()) else {
         return change::cancel(&request.app, &author, id).await.map(gone);
     };

@@ -2,20 +2,24 @@
 
 use super::vm::node_names;
 use crate::ports::Observed;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map::Entry};
 use waifud_api::{
     backup::{self as wire, MailSettings, NotifySettings},
     document::{Document, describe_vm},
 };
-use waifud_consensus::state::{ReadError, View};
+use waifud_consensus::state::{BySubject, EventQuery, ReadError, SubjectKey, View};
 use waifud_model::{
     backup::{Backup, BackupSchedule, Notify, Target},
+    event::Subject,
     ids::VmId,
     name::{NodeName, VmName},
     scope::Scope,
     storage::ScheduleTarget,
     vm::{Phase, Vm},
 };
+
+/// How far back a rename is searched.
+const EVENTS_MAX: u32 = 200;
 
 /// A VM as a document for `waifuctl apply`, with its user-data.
 pub fn apply_document(vm: &Vm, node: NodeName) -> Document {
@@ -57,6 +61,17 @@ pub(crate) fn shown(backup: Backup, vm: Option<&Vm>) -> wire::Backup {
     }
 }
 
+/// The name that a user gave last to a VM that is gone, if it was renamed.
+pub(crate) fn renamed_to(view: &View<'_>, vm: VmId) -> Result<Option<VmName>, ReadError> {
+    let query = EventQuery { subject: Some(BySubject::Keys(vec![SubjectKey::Vm(vm)])), ..EventQuery::last(EVENTS_MAX) };
+    Ok(view.events(&query)?.into_iter().rfind(|event| event.command == "rename_vm").and_then(|event| {
+        match event.subject {
+            Subject::Vm(_, name) => Some(name),
+            _ => None,
+        }
+    }))
+}
+
 /// One backup, with the present name of its VM.
 pub(crate) fn one(view: &View<'_>, backup: Backup) -> Result<wire::Backup, ReadError> {
     let vm = backup.guest().and_then(|guest| guests(view).map(|mut all| all.remove(&guest)).transpose()).transpose()?;
@@ -67,12 +82,23 @@ pub(crate) fn one(view: &View<'_>, backup: Backup) -> Result<wire::Backup, ReadE
 pub(crate) fn list(view: &View<'_>, scope: &Scope, name: Option<&VmName>) -> Result<Vec<wire::Backup>, ReadError> {
     let guests = guests(view)?;
     let is_named = |shown: &wire::Backup| name.is_none_or(|name| shown.is_of(name.as_str()));
-    let visible = |backup: Backup| {
+    let mut renamed = BTreeMap::new();
+    let mut found = Vec::new();
+    for backup in view.backups()? {
         let vm = backup.guest().and_then(|guest| guests.get(&guest));
-        let is_visible = scope.is_whole() || vm.is_some_and(|vm| scope.has(&vm.spec.labels));
-        Some(shown(backup, vm)).filter(|shown| is_visible && is_named(shown))
-    };
-    Ok(view.backups()?.into_iter().filter_map(visible).collect())
+        if !scope.is_whole() && !vm.is_some_and(|vm| scope.has(&vm.spec.labels)) {
+            continue;
+        }
+        let mut shown = shown(backup, vm);
+        if let (None, Some(id)) = (vm, shown.vm_id) {
+            if let Entry::Vacant(unread) = renamed.entry(id) {
+                unread.insert(renamed_to(view, id)?);
+            }
+            shown.vm = renamed[&id].clone().or(shown.vm);
+        }
+        found.extend(Some(shown).filter(is_named));
+    }
+    Ok(found)
 }
 
 pub(crate) fn targets(view: &View<'_>) -> Result<Vec<wire::BackupTarget>, ReadError> {

@@ -66,5 +66,12 @@ pub(in crate::state) fn may_adopt(view: View<'_>, mut vm: Vm, now: Timestamp) ->
             vm.name = other;
         }
     }
-    Ok(Adoption::New(Box::new(vms::may_create(view, &view.comeback(vm)?, now)?)))
+    let (ip, mac) = (vm.ip, vm.mac);
+    let mut new = vms::may_create(view, &view.comeback(vm)?, now)?;
+    // The VM that it has replaced may have the MAC of its address. It needs only the address, because it has another MAC.
+    let is_withheld = view.all_ahead()?.iter().any(|other| other.vm.ip == ip);
+    if new.ip != ip && new.mac == mac && !is_withheld && view.vms_brief()?.iter().all(|other| other.vm.ip != ip) {
+        new.ip = ip;
+    }
+    Ok(Adoption::New(Box::new(new)))
 }

@@ -114,6 +114,13 @@ pub(in crate::state) fn may_restore(
     }
     imports::may_create(view, &probe)?;
     let mut new = Vm { name: create.name.clone(), spec: create.spec.clone(), ..vms::may_add(view, &probe, now)? };
+    // They may have changed while the disks were written.
+    if view.level()? >= level::THIRD {
+        if before.spec.protected && !new.spec.protected {
+            return Err(Reject::Protected(before.id).into());
+        }
+        new.spec.labels = before.spec.labels.clone();
+    }
     let wanted = create.past.as_ref().and_then(|past| past.history.identity);
     if let Some(identity) = wanted.filter(|identity| identity.mac == before.mac) {
         after.mac = Mac::of(new.ip);

@@ -13,6 +13,7 @@ use waifud_model::{
     ids::{NodeId, VmId},
     level,
     name::PoolName,
+    name::VmName,
     size::ByteSize,
     storage::{Ahead, Orphans, Retention, Schedule, Series},
     vm::{ImageRef, Vm},
@@ -65,8 +66,13 @@ impl View<'_> {
             vm = Vm { ip: here.ip, mac: here.mac, ..vm };
             vm.history.identity = here.history.identity;
             vm.spec.labels = here.spec.labels.clone();
-            if self.vm_by_name(&here.name)?.is_none() {
-                vm.name = here.name.clone();
+            // It must give up its name in any case, for the VM that has replaced it.
+            let others = [VmName::new(format!("{}-adopted", here.name)).ok(), Some(vm.id.into())];
+            for name in [here.name.clone()].into_iter().chain(others.into_iter().flatten()) {
+                if self.vm_by_name(&name)?.is_none_or(|holder| holder.id == vm.id) {
+                    vm.name = name;
+                    break;
+                }
             }
         }
         Ok(vm)

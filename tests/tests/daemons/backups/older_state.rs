@@ -137,14 +137,15 @@ async fn change_of_disks_is_not_done_if_the_owner_returns_with_newer_ones() -> R
     for line in [&format!("{CREATE} db -N n2"), "backup create --cluster", "disk add db logs 16M"] {
         ctl(&cluster, line)?;
     }
-    cluster.daemon(2).terminate(SOON)?;
     cluster.daemon(1).terminate(SOON)?;
     cluster.host(1).exec(program("waifud")?, ["restore", &targets.text("nas.sheet")])?;
     cluster.start_daemon(1)?;
-    shows(&cluster, "backup status", "db").await?;
+    shows(&cluster, "cluster status", "n2 is left out").await?;
     let resize = format!("({} resize db -d 2G; echo exit $?) > /run/resize 2>&1 &", program("waifuctl")?.display());
     cluster.host(1).exec("sh", ["-c", &resize])?;
     shows(&cluster, "history db", "2 GiB").await?;
+    assert!(cluster.client(1).vm(&"db".parse()?).await?.value.status.pending, "n2 has that generation too");
+    cluster.daemon(2).terminate(SOON)?;
     cluster.host(2).exec(program("waifud")?, ["rejoin", "--yes"])?;
     cluster.start_daemon(2)?;
     let output = || cluster.host(1).exec("cat", ["/run/resize"]).ok().filter(|output| output.contains("exit "));
@@ -174,7 +175,10 @@ async fn earlier_vms_of_one_name_are_told_apart_by_id() -> Result<()> {
     assert_eq!(cluster.client(1).vm(&"db".parse()?).await?.value.memory.to_string(), "64 MiB");
     ctl(&cluster, "copy db twin --no-start")?;
     assert_eq!(cluster.client(1).vm(&"twin".parse()?).await?.value.hardware.default_user.as_deref(), Some("admin"));
-    Ok(())
+    for line in ["backup create twin", "rename twin third", "delete third --yes", "backup restore third --no-start"] {
+        ctl(&cluster, line)?;
+    }
+    ctl(&cluster, "show third").map(drop)
 }
 
 /// Adds the template `disk`, and the target `nas` with its sheet.

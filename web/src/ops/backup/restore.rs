@@ -61,7 +61,8 @@ impl Surroundings {
     /// Without `to`, the VM gets the name that its guest has now, or had last.
     fn read(view: &View<'_>, was: &Vm, to: Option<VmName>) -> Result<Self, ReadError> {
         let renamed = crate::view::backup::guests(view)?.remove(&was.guest_id()).map(|vm| vm.last_name().clone());
-        let name = to.or(renamed).unwrap_or_else(|| was.name.clone());
+        let name =
+            to.or(renamed).or(crate::view::backup::renamed_to(view, was.id)?).unwrap_or_else(|| was.name.clone());
         let holder = view.vm_by_name(&name)?.filter(|vm| vm.phase == Phase::Live);
         let holder = holder.map(|vm| Ok::<_, ReadError>((vm, free_name(view, &name)?))).transpose()?;
         let cd = was.spec.hardware.cd.as_ref().map(|cd| view.template_version(&cd.template, cd.version)).transpose()?;
