@@ -170,13 +170,19 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     let is_drill = matches.get_flag("drill");
     let restore =
         Restore::open(config, file, &password, name(config)?, is_drill && !matches.contains_id("name")).await?;
+    // The other nodes would take its new history for a recovery, and advise following it.
+    if is_drill && restore.is_real_member() {
+        return Err(
+            "this machine is a node of the cluster; a drill needs a spare machine that has not joined it".into()
+        );
+    }
     let (node, is_new) = (restore.node.clone(), restore.is_new);
     let address = address(config, node.advertise).await;
     if let Some(fetched) = &fetched {
         output::hint(&format!("the backup was made at {}", Time(fetched.at)));
     }
     say_content(&restore.backup, restore.replica.copy.as_ref().ok());
-    if !(is_drill && is_new) {
+    if !is_drill {
         warn_if_working(config, &restore).await;
     }
     if io::stdin().is_terminal() {

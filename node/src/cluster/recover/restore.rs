@@ -97,6 +97,11 @@ impl Restore {
         Ok(Self { layout, cluster, unsealed, identity, backup, replica, node, is_new })
     }
 
+    /// Whether this machine is a node of a real cluster.
+    pub fn is_real_member(&self) -> bool {
+        !self.is_new && !self.cluster.drill().exists()
+    }
+
     /// Asks the other nodes about their copies. They refuse a new machine, which shows that they run.
     ///
     /// # Errors

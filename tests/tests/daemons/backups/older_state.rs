@@ -138,6 +138,8 @@ async fn change_of_disks_is_not_done_if_the_owner_returns_with_newer_ones() -> R
         ctl(&cluster, line)?;
     }
     cluster.daemon(1).terminate(SOON)?;
+    let drill = cluster.host(1).exec(program("waifud")?, ["restore", &targets.text("nas.sheet"), "--drill"]);
+    assert!(drill.is_err_and(|error| format!("{error:#}").contains("needs a spare machine")));
     cluster.host(1).exec(program("waifud")?, ["restore", &targets.text("nas.sheet")])?;
     cluster.start_daemon(1)?;
     shows(&cluster, "cluster status", "n2 is left out").await?;
