@@ -61,7 +61,9 @@ pub(super) fn size_of_whole(file: &Span) -> Result<u64> {
 pub(super) fn is_descriptor(file: &Span) -> Result<bool> {
     let head = file.head()?;
     let text = String::from_utf8_lossy(&head);
-    Ok(!text.trim_end_matches('\0').contains('\0') && value(&text, "createType").is_some())
+    // QEMU rewrites the CID, of up to eight digits, in place. If it gets shorter, the old end stays after a zero byte.
+    let (text, rest) = text.split_once('\0').unwrap_or((&text, ""));
+    Ok(rest.trim_end_matches('\0').len() < 8 && value(text, "createType").is_some())
 }
 
 /// Opens the extents that a descriptor lists in lines like `RW 4192256 SPARSE "web-s001.vmdk"`.
@@ -69,7 +71,7 @@ pub(super) fn extents(file: &Span, open: &mut dyn FnMut(&str) -> Result<Span>) -
     let text = file.text()?;
     refuse_snapshot(file, &text)?;
     let mut extents = Vec::new();
-    for line in text.trim_end_matches('\0').lines() {
+    for line in text.split('\0').next().unwrap_or_default().lines() {
         let (start, rest) = line.split_once('"').unwrap_or((line, ""));
         let mut words = start.split_whitespace();
         if !matches!(words.next(), Some("RW" | "RDONLY" | "NOACCESS")) {

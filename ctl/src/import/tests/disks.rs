@@ -189,7 +189,10 @@ fn firmware_is_guessed_in_every_format() {
     for (name, kind) in [("a.vmdk", "monolithicSparse"), ("b.vmdk", "streamOptimized"), ("c.vmdk", "monolithicFlat")] {
         files.vmdk(name, kind);
     }
-    for name in "disk.raw disk.raw.gz a.qcow2 a.qcow2.zst b.qcow2 c.qcow2 a.vmdk b.vmdk c.vmdk".split(' ') {
+    // As QEMU leaves a descriptor whose CID has become two digits shorter.
+    let text = String::from_utf8(files.bytes("c.vmdk")).unwrap();
+    files.write("d.vmdk", format!("{}\0\n\0\0", text.split('\0').next().unwrap()));
+    for name in "disk.raw disk.raw.gz a.qcow2 a.qcow2.zst b.qcow2 c.qcow2 a.vmdk b.vmdk c.vmdk d.vmdk".split(' ') {
         let vm = files.import(name).plan.vm;
         assert_eq!((vm.firmware, vm.root.size.as_bytes()), (Firmware::Uefi, MIB), "{name}");
     }
