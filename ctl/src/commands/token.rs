@@ -64,7 +64,7 @@ pub(crate) struct Limits {
     /// Bridge to which the token can connect VMs; may be given several times [default: none]
     #[arg(long, value_name = "BRIDGE", requires = "scope")]
     bridge: Vec<BridgeName>,
-    /// Maximum number of VMs in the scope, whoever created them [default: no limit]
+    /// Maximum number of VMs in the scope, including those created by others [default: no limit]
     #[arg(long, value_name = "NUMBER", requires = "scope")]
     max_vms: Option<u64>,
     /// Maximum number of CPUs that all VMs in the scope have together
