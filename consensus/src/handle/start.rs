@@ -159,6 +159,8 @@ fn raft_config(timing: Timing, snapshot: SnapshotRule) -> Result<Arc<openraft::C
         // A power cut may erase the end of `state.db`. A leader that resumed its leadership without an election would
         // serve reads from such a state.
         enable_leader_restore: Some(false),
+        // A follower may return with a shorter log: from a copy, or after `waifud rejoin`. It then gets the entries again.
+        allow_log_reversion: Some(true),
         ..openraft::Config::default()
     };
     config.validate().map(Arc::new).map_err(|error| StartError::Config(error.to_string()))

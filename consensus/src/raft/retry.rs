@@ -5,7 +5,7 @@
 
 use super::Raft;
 use crate::liveness::Liveness;
-use openraft::{async_runtime::WatchReceiver, network::Backoff};
+use openraft::network::Backoff;
 use std::{collections::BTreeSet, iter, time::Duration};
 use tokio::sync::watch;
 use waifud_model::ids::NodeId;
@@ -51,46 +51,18 @@ pub(crate) async fn until_returned(target: NodeId, mut liveness: watch::Receiver
     }
 }
 
-/// Ends the pauses for nodes that gossip hears again. Also lets each follower restart with a shorter log than before:
-/// a node whose data directory was restored from a copy then gets the missing entries again. Otherwise openraft would
-/// treat this as a bug of its own and stop the leader, or never bring the node up to date. Runs until it is aborted.
+/// Ends the pauses for nodes that gossip hears again. Runs until it is aborted.
 pub(crate) async fn reset_pauses(raft: Raft, mut liveness: watch::Receiver<Liveness>) {
     let mut known = BTreeSet::new();
-    let mut server = raft.server_metrics();
     loop {
         let alive = liveness.borrow_and_update().alive.clone();
         let back: Vec<NodeId> = alive.difference(&known).copied().collect();
         known = alive;
         // An empty list would reset the pauses of all nodes. A node that does not lead has no pauses to end.
-        if !back.is_empty() && raft.trigger().reset_backoff(back).await.is_err() {
-            return;
-        }
-        for follower in followers(&raft) {
-            // The permission is valid for one restart and ends with this leadership. It is no error if this node no
-            // longer leads.
-            if raft.trigger().allow_next_revert(&follower, true).await.is_err() {
-                return;
-            }
-        }
-        let changed = tokio::select! {
-            biased;
-            changed = liveness.changed() => changed.is_ok(),
-            changed = server.changed() => changed.is_ok(),
-        };
-        if !changed {
+        if (!back.is_empty() && raft.trigger().reset_backoff(back).await.is_err()) || liveness.changed().await.is_err() {
             return;
         }
     }
-}
-
-/// The nodes that follow this one.
-fn followers(raft: &Raft) -> Vec<NodeId> {
-    let metrics = raft.metrics();
-    let metrics = metrics.borrow_watched();
-    if metrics.current_leader != Some(metrics.id) {
-        return Vec::new();
-    }
-    metrics.membership_config.membership().nodes().map(|(node, ())| *node).filter(|node| *node != metrics.id).collect()
 }
 
 #[cfg(test)]

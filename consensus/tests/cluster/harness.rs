@@ -329,6 +329,11 @@ impl Cluster {
         }
     }
 
+    /// A node learns nothing more by gossip. Dropping the result would tell it that gossip has ended.
+    pub(crate) fn stop_gossip_to(&mut self, n: u64) -> watch::Sender<Liveness> {
+        self.liveness.remove(&n).unwrap()
+    }
+
     pub(crate) fn node(&self, n: u64) -> &Handle {
         &self.handles[&n]
     }

@@ -50,6 +50,21 @@ async fn older_log_is_updated_by_the_same_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn log_is_lost_twice_before_gossip_notices() {
+    let mut cluster = led_by_the_first().await;
+    let _silent = cluster.stop_gossip_to(1);
+    for n in 0..2 {
+        cluster.propose(1, write(n)).await.unwrap();
+        cluster.digest().await;
+        cluster.kill(3).await;
+        std::fs::remove_dir_all(cluster.dir(3)).unwrap();
+        cluster.start(3).await;
+    }
+    cluster.digest().await;
+    assert_eq!(cluster.node(1).status().borrow().halted, None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn node_with_older_log_cannot_elect_a_leader() {
     let mut cluster = led_by_the_first().await;
     returned_with_older_log(&mut cluster).await;
