@@ -17,9 +17,15 @@ pub enum LockError {
 
 /// Held while the databases in the directory may be open.
 #[derive(Debug)]
-pub(crate) struct DirLock {
-    /// The kernel releases the lock when this is closed.
-    _file: File,
+pub(crate) struct DirLock(File);
+
+impl Drop for DirLock {
+    /// Closing the file is not enough: a child process that is being started has a copy of it for a moment.
+    fn drop(&mut self) {
+        if let Err(error) = self.0.unlock() {
+            tracing::warn!(%error, "could not unlock the directory of the cluster's state");
+        }
+    }
 }
 
 impl DirLock {
@@ -27,7 +33,7 @@ impl DirLock {
     pub(crate) fn take(dir: &Path) -> Result<Self, LockError> {
         let file = File::options().create(true).truncate(false).write(true).open(dir.join("lock"))?;
         match file.try_lock() {
-            Ok(()) => Ok(Self { _file: file }),
+            Ok(()) => Ok(Self(file)),
             Err(TryLockError::WouldBlock) => Err(LockError::Taken),
             Err(TryLockError::Error(error)) => Err(error.into()),
         }
@@ -43,6 +49,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let lock = DirLock::take(dir.path()).unwrap();
         assert!(matches!(DirLock::take(dir.path()), Err(LockError::Taken)));
+        let _inherited = lock.0.try_clone().unwrap();
         drop(lock);
         DirLock::take(dir.path()).unwrap();
     }
