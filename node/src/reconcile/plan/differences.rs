@@ -71,6 +71,12 @@ pub(super) struct Remedy {
     pub(super) look_again: Option<Duration>,
 }
 
+impl Remedy {
+    fn look_within(&mut self, time: Duration) {
+        self.look_again = Some(self.look_again.map_or(time, |soonest| soonest.min(time)));
+    }
+}
+
 /// Splits the differences into those to apply now and those that wait, based on earlier attempts.
 pub(super) fn remedy(vm: &Vm, seen: &Observed, live: &Live, recent: &Recent, timeouts: &GuestTimeouts) -> Remedy {
     let mut remedy = Remedy::default();
@@ -81,10 +87,15 @@ pub(super) fn remedy(vm: &Vm, seen: &Observed, live: &Live, recent: &Recent, tim
         let why = match way {
             Way::AtStart(why) => why,
             Way::Now(adjust) => match recent.adjusted.get(&adjust) {
-                Some(Attempt::Refused(why)) => why.clone(),
+                Some(Attempt::Refused(why)) => {
+                    // QEMU keeps the request, and a driver that is loaded later follows it.
+                    if matches!(adjust, Adjust::Memory(_)) {
+                        remedy.look_within(USUAL);
+                    }
+                    why.clone()
+                }
                 Some(Attempt::Requested(ago)) if *ago < timeouts.adjust_again => {
-                    let left = if *ago < USUAL { PEEK } else { timeouts.adjust_again - *ago };
-                    remedy.look_again = Some(remedy.look_again.map_or(left, |soonest| soonest.min(left)));
+                    remedy.look_within(if *ago < USUAL { PEEK } else { timeouts.adjust_again - *ago });
                     "the change was requested, and the guest has not applied it yet".to_owned()
                 }
                 _ => {

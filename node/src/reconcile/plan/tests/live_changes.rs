@@ -74,6 +74,7 @@ fn plan_for_live_changes_of_a_running_guest() {
     let refused = tried(&[(Adjust::Cpus(2), Attempt::Refused("it has no driver".to_owned()))]);
     let with_cd = Observed { cd: Some("/cd".into()), ..live(&before) };
     let roomy = Vm { generation: Generation(1), ..room.clone() };
+    let stuck = tried(&[(memory, Attempt::Refused("its driver does not react".to_owned()))]);
     let booted = |memory| Recent { boot_memory: Some(memory), ..idle() };
     check(
         &[
@@ -83,6 +84,7 @@ fn plan_for_live_changes_of_a_running_guest() {
             ("less memory, just requested", Some(&less), noted(live(&before)), requested(1)),
             ("less memory, requested a while ago", Some(&less), noted(live(&before)), requested(40)),
             ("less memory, requested again", Some(&less), noted(live(&before)), requested(60)),
+            ("less memory, refused", Some(&less), noted(live(&before)), stuck),
             ("more than its maximum", Some(&too_much), live(&before), idle()),
             ("a higher maximum", Some(&room), live(&before), idle()),
             ("its balloon driver does not run yet", Some(&roomy), deflated(&roomy), booted(roomy.spec.memory)),
@@ -105,6 +107,8 @@ fn plan_for_live_changes_of_a_running_guest() {
             less memory, requested a while ago: running (Adjusting(20s))
                 memory: 1 GiB → 512 MiB: the change was requested, and the guest has not applied it yet
             less memory, requested again: running Adjust(Memory(512 MiB))
+            less memory, refused: running (Adjusting(20s))
+                memory: 1 GiB → 512 MiB: its driver does not react
             more than its maximum: running DefineDomain Start
                 cpus: 1 → 8: the guest was started with room for 4 CPUs
                 memory: 1 GiB → 2 GiB: the guest was started with room for 1 GiB; --memory-max sets how much
