@@ -68,11 +68,13 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
         "waifud-tests",
         &[
             "waifud-api",
+            "waifud-backup",
             "waifud-consensus",
             "waifud-gossip",
             "waifud-model",
             "waifud-node",
             "waifud-storage",
+            "waifud-tasks",
             "waifud-web",
         ],
     ),

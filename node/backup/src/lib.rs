@@ -6,8 +6,10 @@
 //! All calls block. Make them on a thread of their own or through `spawn_blocking`, never in an async task.
 
 mod access;
+mod any;
 mod control;
 mod error;
+pub mod fake;
 mod guest;
 pub mod notify;
 mod parallel;
@@ -22,6 +24,7 @@ mod tests;
 mod verify;
 
 pub use access::{Access, check_location};
+pub use any::{AnyRepository, Repositories, Restic, WriteAt};
 pub use control::Control;
 pub use error::BackupError;
 pub use guest::{Entry, GuestFiles, Partition};

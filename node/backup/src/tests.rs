@@ -1,5 +1,6 @@
 //! Tests against real targets and stock `restic`. This file has what they share.
 
+mod contract;
 mod faults;
 mod guest;
 mod locks;

@@ -1,13 +1,13 @@
 //! Makes backups of VMs and of the cluster's state, and records them.
 
 use super::{
-    Backups, Error, Result,
+    Backups, Error, Repository, Result,
     catalog::{self, Label, Manifest},
     control::controlled,
 };
 use crate::{jobs::Moment, reconcile::ProposeFailure};
-use std::{fs::File, io, os::unix::fs::FileExt as _, time::Duration};
-use waifud_backup::{BackupError, NewBackup, NewFile, ReadAt, Repository, Stored};
+use std::{io, time::Duration};
+use waifud_backup::{BackupError, NewBackup, NewFile, ReadAt, Stored};
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
@@ -27,17 +27,9 @@ use waifud_tasks::{Kind, Object, Task};
 /// How often a backup looks whether its target is still being pruned.
 const PRUNED_AGAIN: Duration = Duration::from_secs(1);
 
-struct DiskReader(OpenDisk);
+struct DiskReader(Box<dyn OpenDisk>);
 
 impl ReadAt for DiskReader {
-    fn read_exact_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
-    }
-}
-
-struct FileReader(File);
-
-impl ReadAt for FileReader {
     fn read_exact_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.0.read_exact_at(buffer, offset)
     }
@@ -112,7 +104,7 @@ impl Backups {
         let mut new = self.describe_new(None, Vec::new(), SystemClock.now(), scheduled).await?;
         let copy = self.node.consensus.backup(target.access.password.clone()).await?;
         let data = std::iter::once(0..copy.bytes).collect();
-        let reader = Box::new(FileReader(copy.file));
+        let reader = Box::new(copy.file);
         new.files.push(NewFile { name: catalog::STATE.to_owned(), size: copy.bytes, data, reader });
         controlled(task, None, move |control| repository.store(new, control)).await
     }

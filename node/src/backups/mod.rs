@@ -37,7 +37,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 use tokio::sync::watch;
-use waifud_backup::BackupError;
+use waifud_backup::{AnyRepository, BackupError, Repositories};
 use waifud_common::mutex::lock;
 use waifud_consensus::{Handle, ReadError, recover::epoch};
 use waifud_model::{
@@ -50,6 +50,7 @@ use waifud_storage::volumes::VolumeError;
 use waifud_tasks::Cancelled;
 use waifud_web::ports::Observer;
 
+type Repository = Arc<dyn AnyRepository>;
 type Result<T> = std::result::Result<T, Error>;
 
 /// Why something was not done.
@@ -106,6 +107,7 @@ pub(crate) struct Node {
     pub(crate) consensus: Handle,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) jobs: Arc<Jobs>,
+    pub(crate) repositories: Arc<dyn Repositories>,
     pub(crate) domains: DomainDefaults,
     /// A directory with an empty file for each VM whose disks are being restored, or booted for a test.
     pub(crate) unfinished: PathBuf,

@@ -4,12 +4,12 @@
 //! half-written disks are removed after a crash instead of being offered for adoption.
 
 use super::{
-    Backups, Error, Result, blocking,
+    Backups, Error, Repository, Result, blocking,
     catalog::{self, Manifest},
     control::controlled,
 };
 use std::{fs, path::Path, time::Duration};
-use waifud_backup::{BackupError, Repository};
+use waifud_backup::BackupError;
 use waifud_common::{causes::chain, files, mutex::lock};
 use waifud_model::{
     backup::{Backup, BackupCommand, Target, Verdict},

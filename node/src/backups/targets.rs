@@ -1,6 +1,6 @@
 //! Opens the repositories of targets, and remembers whether this node can reach them.
 
-use super::{Backups, Result, blocking};
+use super::{Backups, Repository, Result, blocking};
 use std::path::Path;
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 use tokio::{sync::Mutex as Turn, time::timeout};
-use waifud_backup::{BackupError, Repository};
+use waifud_backup::{BackupError, Repositories};
 use waifud_common::{causes::chain, mutex::lock};
 use waifud_model::{
     backup::{Access, Target},
@@ -55,15 +55,15 @@ pub(super) fn access(Access { location, password, user, secret, region, ca }: Ac
 }
 
 /// Opens the repository at a location, and returns its id and whether it was created.
-pub(crate) async fn open_or_create(at: Access, wanted: WantedRepository) -> Result<(String, bool)> {
+pub(crate) async fn open_or_create(all: Arc<dyn Repositories>, at: Access, wanted: WantedRepository) -> Result<(String, bool)> {
     let open = move || {
         if at.location.starts_with('/') {
             mounts::check(Path::new(&at.location)).map_err(|error| BackupError::Location(error.to_string()))?;
         }
         match wanted {
-            WantedRepository::WithId(id) => Ok((Repository::open(&access(at), Some(&id))?, false)),
-            WantedRepository::Existing => Ok((Repository::open(&access(at), None)?, false)),
-            WantedRepository::Any => Repository::open_or_create(&access(at)),
+            WantedRepository::WithId(id) => Ok((all.open(&access(at), Some(&id))?, false)),
+            WantedRepository::Existing => Ok((all.open(&access(at), None)?, false)),
+            WantedRepository::Any => all.open_or_create(&access(at)),
         }
     };
     blocking(open).await.map(|(repository, created)| (repository.id(), created))
@@ -76,9 +76,10 @@ impl Backups {
         let mut open = known.open.lock().await;
         let kept = open.clone().filter(|(access, kept)| *access == target.access && kept.id() == target.repository);
         let (wanted, id) = (access(target.access.clone()), target.repository.clone());
+        let all = Arc::clone(&self.node.repositories);
         let reached = blocking(move || match kept {
             Some((_, kept)) => kept.check().map(|()| kept),
-            None => Repository::open(&wanted, Some(&id)),
+            None => all.open(&wanted, Some(&id)),
         })
         .await;
         *lock(&known.reached) = Some(reached.as_ref().map(drop).map_err(|error| chain(error)));

@@ -2,7 +2,7 @@
 
 use super::{Backups, Error, Result};
 use crate::{
-    hypervisor::{Drive, ExtraDisk, libvirt::TrialState},
+    hypervisor::{Drive, ExtraDisk, TrialState},
     net::Attachment,
     reconcile::{DiskJobs as _, Files},
 };

@@ -37,20 +37,31 @@ const SWEEP_EVERY: Duration = Duration::from_mins(5);
 const NOTABLE_SHARE: u64 = 200;
 const WARN_AT_PERCENT: u64 = 80;
 
+/// Tells the other nodes how full this node's pools are.
+pub trait PublishPools: Send + Sync + std::fmt::Debug {
+    fn publish_pools(&self, readings: &PoolReadings) -> Result<(), RoundError>;
+}
+
+impl PublishPools for Gossip {
+    fn publish_pools(&self, readings: &PoolReadings) -> Result<(), RoundError> {
+        Ok(self.publish(POOLS, serde_json::json!(readings).to_string())?)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct PoolMonitor {
     me: NodeId,
     jobs: Arc<Jobs>,
     consensus: Handle,
-    gossip: Gossip,
+    readings: Arc<dyn PublishPools>,
     statuses: watch::Sender<Vec<PoolStatus>>,
     /// What other programs have put into the datasets of deleted VMs.
     foreign: Mutex<Vec<String>>,
 }
 
 impl PoolMonitor {
-    pub(crate) fn new(me: NodeId, jobs: Arc<Jobs>, consensus: Handle, gossip: Gossip) -> Self {
-        Self { me, jobs, consensus, gossip, statuses: watch::Sender::default(), foreign: Mutex::default() }
+    pub(crate) fn new(me: NodeId, jobs: Arc<Jobs>, consensus: Handle, readings: Arc<dyn PublishPools>) -> Self {
+        Self { me, jobs, consensus, readings, statuses: watch::Sender::default(), foreign: Mutex::default() }
     }
 
     /// Never returns.
@@ -80,7 +91,7 @@ impl PoolMonitor {
         }
         self.statuses.send_replace(statuses);
         if published.is_empty() || has_changed || pairs().any(|(old, new)| differs(old.free, new.free, new.size)) {
-            self.gossip.publish(POOLS, serde_json::json!(now).to_string())?;
+            self.readings.publish_pools(&now)?;
             *published = now;
         }
         Ok(Next::Interval)

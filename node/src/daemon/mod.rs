@@ -15,6 +15,7 @@ mod guest_services;
 mod ports;
 mod run;
 mod task_file;
+mod vm_service;
 mod workload;
 
 pub use crate::cluster::init::{InitError, Initialised, init};
@@ -29,3 +30,6 @@ pub use crate::reconcile::override_replay::OverrideReplay;
 pub use crate::reconcile::overrides::{Override, Overrides, OverridesError};
 pub use ports::reconcile::ReplicaIntent;
 pub use run::{RunError, run};
+pub use crate::cluster::pool_monitor::PublishPools;
+pub use vm_service::{Machine, OtherPorts, Started, VmService};
+pub use workload::WorkloadError;

@@ -1,6 +1,5 @@
 //! `waifud run`: opens everything the daemon needs, serves until it is stopped, and closes everything.
 
-mod app;
 mod end;
 mod error;
 mod image_settings;
@@ -8,17 +7,13 @@ mod kept_bridge;
 
 pub use error::RunError;
 
+use super::{ports::observer::GossipObserver, vm_service::{OtherPorts, Started, VmService}};
+use waifud_backup::Restic;
 use super::{
     guest_services,
-    ports::{
-        agents::NodeAgents, backups::NodeBackups, consoles::GuestConsoles, domains::DomainsProbe,
-        reconcile::NodeReconciler, storage::NodeStorage,
-    },
-    task_file::TaskFile,
     workload::Workload,
 };
 use crate::{
-    backups,
     cluster::{
         advertised::Configured,
         ballast::Ballast,
@@ -29,17 +24,15 @@ use crate::{
         membership::{self, MemberState},
         nearby, own_record,
         peer_http::{PeerForwarder, PeerHttp},
-        pool_monitor::PoolMonitor,
         raft_link::{RaftCalls, RaftLink, RaftSnapshots},
         recover, skew,
     },
     config::Config,
-    console::{Consoles, SerialLogs},
     doctor::{NodeDoctor, Probe},
     facts::{self, Facts},
     guests::usage,
     host::{clock, layout::Layout, systemd, watchdog},
-    images::{GossipImagePeers, ImageBlocks},
+    images::{GossipImagePeers, ImageBlocks, WebImages},
     listeners::{
         https,
         listen::{Https, LocalSocket},
@@ -51,7 +44,7 @@ use futures::future::BoxFuture;
 use std::{path::Path, sync::Arc};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use waifud_common::{clock::SystemClock, files};
+use waifud_common::files;
 use waifud_consensus::{Config as ConsensusConfig, Handle, Liveness, Timing, config::VoterRule};
 use waifud_gossip::{
     PeerTable, addresses,
@@ -61,7 +54,6 @@ use waifud_gossip::{
 };
 use waifud_model::{ids::NodeId, name::NodeName, node::Node, state::ClusterInfo};
 use waifud_storage::images::Store;
-use waifud_tasks::Periodic;
 use waifud_web::{Finder, bearer};
 
 /// The version that `waifud --version` prints.
@@ -84,7 +76,7 @@ pub async fn run(mut config: Config, stop: CancellationToken) -> Result<(), RunE
     let node = LocalNode::open(&config, &layout).await?;
     let tracker = TaskTracker::new();
     let ballast = Ballast::new(layout.cluster().root().to_owned());
-    tracker.spawn(stop.clone().run_until_cancelled_owned(ballast.clone().maintain(node.periodic.clone())));
+    tracker.spawn(stop.clone().run_until_cancelled_owned(ballast.clone().maintain(node.vms.periodic.clone())));
     let (consensus, until) = (node.consensus.clone(), stop.clone());
     let restart = tracker.spawn(async move {
         let why = tokio::select! {
@@ -121,11 +113,8 @@ struct LocalNode {
     peers: Peers,
     gossip: Gossip,
     consensus: Handle,
-    storage: NodeStorage,
-    backups: NodeBackups,
     usage: usage::History,
-    task_file: TaskFile,
-    periodic: Periodic,
+    vms: VmService,
 }
 
 impl LocalNode {
@@ -177,6 +166,7 @@ impl LocalNode {
         let mut gossip_config = GossipConfig::new(cluster.gossip_generation());
         gossip_config.timing.interval = config.cluster.gossip_interval;
         let gossip = Gossip::start(peers.clone(), gossip_config).await?;
+        let vms = VmService::new(config, me, name.clone(), consensus.clone(), Arc::new(Restic));
         Ok(Self {
             me,
             name,
@@ -187,13 +177,8 @@ impl LocalNode {
             peers,
             gossip,
             consensus,
-            storage: NodeStorage::default(),
-            backups: NodeBackups::default(),
             usage: usage::History::default(),
-            task_file: TaskFile::open(cluster.tasks()),
-            periodic: Periodic::new(Arc::new(SystemClock), |work, error| {
-                tracing::warn!(work, error, "periodic work failed")
-            }),
+            vms,
         })
     }
 
@@ -209,7 +194,7 @@ impl LocalNode {
     ) -> Result<(), RunError> {
         let (member_state, mut known) = watch::channel(MemberState::CatchingUp);
         let (consensus, gossip) = (&self.consensus, &self.gossip);
-        let periodic = &self.periodic;
+        let periodic = &self.vms.periodic;
         let until_stop =
             |work: BoxFuture<'static, ()>| drop(tracker.spawn(stop.clone().run_until_cancelled_owned(work)));
         tracker.spawn(membership::follow_table(
@@ -234,7 +219,7 @@ impl LocalNode {
             self.liveness.clone(),
             stop.clone(),
         ));
-        until_stop(Box::pin(self.task_file.clone().follow(periodic.clone())));
+        until_stop(Box::pin(self.vms.task_file.clone().follow(periodic.clone())));
         until_stop(Box::pin(skew::publish(gossip.clone(), periodic.clone())));
         let bridge = config.network.bridge.clone();
         let around = move |table: &PeerTable| nearby::around(&bridge, table);
@@ -254,11 +239,17 @@ impl LocalNode {
             image_settings::from_config(config, layout),
             Arc::new(GossipImagePeers::new(self.peers.clone(), gossip.clone())),
         )?);
-        let (reconciler, consoles, agents) =
-            (NodeReconciler::default(), GuestConsoles::default(), NodeAgents::default());
         let (liveness, identity) = (self.liveness.subscribe(), self.identity.subscribe());
         let doctor = Arc::new(NodeDoctor::new(self.me, config, &facts, consensus.clone(), liveness, identity));
-        let app = self.app(config, &store, &reconciler, (&consoles, &agents), doctor.clone(), stop);
+        let images = Arc::new(WebImages::new(store.clone(), gossip.clone(), consensus.clone()));
+        let ports = OtherPorts {
+            observer: Arc::new(GossipObserver::start(gossip, self.usage.clone(), stop.clone())),
+            forwarder: Arc::new(PeerForwarder::new(self.peers.clone())),
+            images: images.clone(),
+            downloads: images,
+            doctor: doctor.clone(),
+        };
+        let app = self.vms.app(config, ports);
         until_stop(Box::pin(waifud_web::maintain_feature_level(app.clone())));
         until_stop(Box::pin(waifud_web::maintain_templates(app.clone())));
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
@@ -311,42 +302,16 @@ impl LocalNode {
             periodic.clone(),
         )));
 
-        let tasks = self.task_file.tasks.clone();
-        let workload =
-            Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, tasks, periodic, stop)
-                .await?;
-        self.storage.attach(workload.jobs.clone());
-        let pools = Arc::new(PoolMonitor::new(self.me, workload.jobs.clone(), consensus.clone(), gossip.clone()));
-        until_stop(Box::pin(pools.clone().run(periodic.clone())));
-        until_stop(Box::pin(workload.jobs.clone().maintain(self.me, periodic.clone())));
-        let node = backups::Node {
-            id: self.me,
-            name: self.name.clone(),
-            cluster: cluster.id,
-            consensus: consensus.clone(),
-            observer,
-            jobs: workload.jobs.clone(),
-            domains: workload.domain_defaults.clone(),
-            unfinished: layout.restoring(),
-            is_drill: layout.cluster().drill().exists(),
-        };
-        until_stop(Box::pin(self.backups.attach(node, periodic.clone())));
+        let (workload, machine) =
+            Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, observer, periodic).await?;
+        let Started { reconciler, notes, probes } = self.vms.start(config, machine, tracker, stop)?;
         until_stop(Box::pin(usage::publish(
             workload.hypervisor(),
             gossip.clone(),
             self.usage.clone(),
             periodic.clone(),
         )));
-        until_stop(Box::pin(workload.jobs.notes.clone().maintain(workload.jobs.clone(), periodic.clone())));
-        until_stop(Box::pin(self.disks(config).maintain(periodic.clone())));
-        doctor.add_probe(Arc::new(self.disks(config).unused_disks));
-        doctor.add_probe(pools);
-        doctor.add_probe(Arc::new(workload.jobs.notes.clone()));
-        doctor.add_probe(Arc::new(DomainsProbe(self.storage.clone())));
-        reconciler.attach(workload.reconciler(), workload.overrides());
-        let logs = SerialLogs::new(layout.serial());
-        agents.attach(workload.hypervisor());
-        consoles.attach(Consoles::start(self.name.clone(), workload.hypervisor(), logs, stop.clone()));
+        probes.into_iter().for_each(|probe| doctor.add_probe(probe));
         let dependencies = guest_services::Dependencies {
             config,
             layout,
@@ -357,8 +322,8 @@ impl LocalNode {
             peers: &self.peers,
             doctor: &doctor,
             hypervisor: workload.hypervisor(),
-            reconciler: workload.reconciler(),
-            notes: workload.jobs.notes.clone(),
+            reconciler: reconciler.clone(),
+            notes,
             member_state: confirmed,
         };
         let cache = guest_services::start(dependencies, tracker, stop)?;
@@ -368,7 +333,8 @@ impl LocalNode {
         doctor.add_probe(workload.images_probe());
         let ended = end::wait_for_end(&mut known, stop).await;
         systemd::stopping();
-        workload.stop().await;
+        workload.stop();
+        reconciler.stop().await;
         ended
     }
 
@@ -410,7 +376,7 @@ impl LocalNode {
         self.consensus.shutdown().await;
         self.gossip.shutdown();
         self.peers.shutdown().await;
-        if let Err(error) = self.task_file.save().await {
+        if let Err(error) = self.vms.task_file.save().await {
             tracing::warn!(%error, "could not save the list of tasks");
         }
     }

@@ -1,45 +1,41 @@
-//! Everything that runs guests: hypervisor, disks, network, and the reconciler that uses them. It starts once this node's subnet is known.
+//! Everything that runs guests: hypervisor, disks, images and network. It starts once this node's subnet is known.
 //!
-//! In: the node's record and facts. Out: a running [`Reconciler`]. If libvirtd is not available yet, this waits for it, and the VMs'
+//! In: the node's record and facts. Out: the [`Machine`] for the VMs. If libvirtd is not available yet, this waits for it, and the VMs'
 //! status shows that.
 
 mod network_probe;
 mod node_addresses;
 
-use super::ports::reconcile::{GossipObservations, ReplicaIntent};
+use super::vm_service::Machine;
+use waifud_web::ports::Observer;
+use super::ports::reconcile::GossipObservations;
 use crate::{
-    ahead::Notes,
-    cluster::proposer::NodeProposer,
     config::Config,
     doctor::Probe,
     facts::Facts,
-    host::{layout::Layout, random},
+    host::layout::Layout,
     hypervisor::{
         Hypervisor, HypervisorError,
         libvirt::{Libvirt, LibvirtConfig},
     },
     images::{AnnouncedStore, BaseImageMonitor, Collector, ImageCopier},
-    jobs::Jobs,
     net::{Access, LibvirtNetwork, NetworkLayout},
     reconcile::{
-        DomainDefaults, Reconciler, Services, Settings,
-        override_replay::OverrideReplay,
-        overrides::{Overrides, OverridesError},
+        DomainDefaults,
+        overrides::OverridesError,
     },
 };
 use network_probe::NetworkProbe;
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
-use waifud_common::clock::SystemClock;
-use waifud_consensus::{Handle, Storage};
+use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_model::{node::Node, state::ClusterInfo};
 use waifud_storage::{
     images::{ImageError, Store},
     volumes::{Pools, VolumeError},
 };
-use waifud_tasks::{Periodic, Tasks};
+use waifud_tasks::Periodic;
 
 /// Delay before setting up the guests' network is retried.
 const NETWORK_AGAIN: Duration = Duration::from_secs(5);
@@ -63,7 +59,6 @@ pub enum WorkloadError {
 #[derive(Debug)]
 pub(super) struct Workload {
     hypervisor: Arc<Libvirt>,
-    reconciler: Arc<Reconciler>,
     network: JoinHandle<()>,
     node_addresses: JoinHandle<()>,
     network_probe: Arc<NetworkProbe>,
@@ -71,10 +66,6 @@ pub(super) struct Workload {
     base_images_task: JoinHandle<()>,
     image_copier: JoinHandle<()>,
     garbage: JoinHandle<()>,
-    override_replay: JoinHandle<()>,
-    overrides: Arc<Overrides>,
-    pub(super) jobs: Arc<Jobs>,
-    pub(super) domain_defaults: DomainDefaults,
 }
 
 impl Workload {
@@ -92,13 +83,9 @@ impl Workload {
         store: Arc<Store>,
         gossip: &Gossip,
         consensus: &Handle,
-        tasks: Tasks,
+        observer: Arc<dyn Observer>,
         periodic: &Periodic,
-        stop: &CancellationToken,
-    ) -> Result<Self, WorkloadError> {
-        let consoles = layout.serial();
-        std::fs::create_dir_all(&consoles)
-            .map_err(|source| WorkloadError::Directory { path: consoles.clone(), source })?;
+    ) -> Result<(Self, Machine), WorkloadError> {
         let pools = Arc::new(Pools::open(&layout.volumes(), config.node.disk_reserve)?.with(
             &config.pools,
             cluster.id,
@@ -114,40 +101,22 @@ impl Workload {
         let network = Arc::new(network.with_access(access(config), nodes));
         let network_probe = Arc::new(NetworkProbe(network.clone()));
         let network_task = keep_network(network.clone(), hypervisor.clone());
-        let domain_defaults = DomainDefaults {
-            accel: facts.accel,
-            arch: facts.capacity.arch,
-            threads: facts.capacity.threads,
-
-            console_dir: consoles,
-        };
-        let mut settings = Settings::new(u64::from_be_bytes(random::bytes()));
-        settings.timeouts.grace = config.hypervisor.shutdown_grace;
-        let overrides = Overrides::open(layout.cluster().overrides(), Storage::Threads)?;
-        let proposer = Arc::new(NodeProposer::new(record.id, consensus.clone()));
-        let intent = ReplicaIntent::new(record.id, consensus.clone(), config.network.mtu, Arc::clone(&overrides));
-        let notes = Notes::open(layout.records(), record.id, cluster.id, consensus.clone())
-            .map(Arc::new)
-            .map_err(|source| WorkloadError::Directory { path: layout.records(), source })?;
-        let jobs = Arc::new(Jobs::new(
-            pools.clone(),
-            hypervisor.clone(),
-            consensus.clone(),
-            proposer.clone(),
-            Arc::clone(&notes),
-            tasks,
-            layout.frozen(),
-        ));
-        let services = Services {
+        let machine = Machine {
+            cluster: cluster.id,
             hypervisor: hypervisor.clone(),
-            volumes: pools.clone(),
-            jobs: jobs.clone(),
+            domains: DomainDefaults {
+                accel: facts.accel,
+                arch: facts.capacity.arch,
+                threads: facts.capacity.threads,
+                console_dir: layout.serial(),
+            },
+            pools: pools.clone(),
             images: Arc::new(AnnouncedStore::new(store.clone(), gossip.clone()).await?),
             network,
-            intent: Arc::new(intent.with_copy_check(gossip.clone()).with_notes(notes)),
-            proposer: proposer.clone(),
+            observer,
             observations: Arc::new(GossipObservations(gossip.clone())),
-            clock: Arc::new(SystemClock),
+            pool_readings: Arc::new(gossip.clone()),
+            gossip: Some(gossip.clone()),
         };
         let base_images =
             Arc::new(BaseImageMonitor::new(record.id, store.clone(), gossip.clone(), consensus.clone(), pools.clone()));
@@ -160,12 +129,8 @@ impl Workload {
             hypervisor: hypervisor.clone(),
             pools,
         };
-        let reconciler = Arc::new(Reconciler::start(services, domain_defaults.clone(), settings));
-        let replay =
-            OverrideReplay::new(record.id, overrides.clone(), consensus.clone(), proposer, Arc::clone(&reconciler));
-        Ok(Self {
+        let workload = Self {
             hypervisor,
-            reconciler,
             network: tokio::spawn(network_task),
             node_addresses,
             network_probe,
@@ -173,26 +138,13 @@ impl Workload {
             base_images,
             image_copier: tokio::spawn(image_copier.run(periodic.clone())),
             garbage: tokio::spawn(garbage.run(periodic.clone())),
-            override_replay: tokio::spawn(replay.run(stop.clone())),
-            jobs,
-            domain_defaults,
-            overrides,
-        })
+        };
+        Ok((workload, machine))
     }
 
     /// The hypervisor, which knows the guests that run here.
     pub(super) fn hypervisor(&self) -> Arc<dyn Hypervisor> {
         self.hypervisor.clone()
-    }
-
-    /// Stores power commands given without quorum.
-    pub(super) fn overrides(&self) -> Arc<Overrides> {
-        Arc::clone(&self.overrides)
-    }
-
-    /// The reconciler, which knows the VMs' status.
-    pub(super) fn reconciler(&self) -> Arc<Reconciler> {
-        self.reconciler.clone()
     }
 
     /// Examines the guests' network.
@@ -206,14 +158,12 @@ impl Workload {
     }
 
     /// Stops all tasks; guests keep running.
-    pub(super) async fn stop(self) {
+    pub(super) fn stop(self) {
         self.network.abort();
         self.node_addresses.abort();
         self.base_images_task.abort();
         self.image_copier.abort();
         self.garbage.abort();
-        self.override_replay.abort();
-        self.reconciler.stop().await;
     }
 }
 

@@ -11,7 +11,7 @@ use std::fmt;
 
 /// An XML element.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Element {
+pub struct Element {
     /// Its name, with the prefix of its namespace.
     pub(crate) name: String,
     attributes: Vec<(String, String)>,

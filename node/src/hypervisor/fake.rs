@@ -7,11 +7,14 @@
 
 mod agent;
 mod guest;
+mod jobs;
 mod lines;
 mod outside;
 
+use uuid::Uuid;
+use jobs::{OpenDisks, refused};
 use super::{
-    Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, Health, Hypervisor,
+    Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, ForeignDomain, Health, Hypervisor,
     HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
 };
 use agent::Agents;
@@ -21,6 +24,7 @@ use lines::Lines;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
+    path::PathBuf,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -31,7 +35,7 @@ use waifud_model::{
     ids::{Generation, VmId},
     size::ByteSize,
 };
-use waifud_storage::{faults::Faults, volumes::fake::FakeVolumes};
+use waifud_storage::{faults::Faults, volumes::{fake::FakeVolumes, fake_files::FakeFiles}};
 
 /// The same deadline as the real libvirt implementation.
 const DEADLINE: Duration = Duration::from_secs(25);
@@ -41,36 +45,26 @@ const EVENTS: usize = 256;
 /// The operations that can be made to fail and are recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HypervisorOp {
-    /// [`Hypervisor::list`].
     List,
-    /// [`Hypervisor::find`].
     Find,
     /// [`Hypervisor::agent_addresses`] and [`Hypervisor::ask_agent`].
     Agent,
-    /// [`Hypervisor::usage`].
     Usage,
-    /// [`Hypervisor::define`].
     Define,
-    /// [`Hypervisor::start`].
     Start,
-    /// [`Hypervisor::note_cloud_init`].
     NoteCloudInit,
-    /// [`Hypervisor::shutdown`].
     Shutdown,
-    /// [`Hypervisor::force_stop`].
     ForceStop,
-    /// [`Hypervisor::suspend`].
     Suspend,
-    /// [`Hypervisor::resume`].
     Resume,
-    /// [`Hypervisor::adjust`].
     Adjust,
-    /// [`Hypervisor::undefine`].
     Undefine,
-    /// [`Hypervisor::console`].
     Console,
-    /// [`Hypervisor::screen`].
     Screen,
+    /// The calls of [`BlockJobs`](super::BlockJobs) for one guest.
+    Disks,
+    /// The calls of [`ForeignDomains`](super::ForeignDomains).
+    Foreign,
 }
 
 #[derive(Debug)]
@@ -78,6 +72,11 @@ struct World {
     guests: BTreeMap<VmId, Guest>,
     /// The disks that the guests see.
     volumes: Option<Arc<FakeVolumes>>,
+    /// The files that the guests open, and the directory of their UEFI variables.
+    files: Option<FakeFiles>,
+    variables: PathBuf,
+    foreign: BTreeMap<Uuid, ForeignDomain>,
+    trials: BTreeSet<VmId>,
     /// The clock for start times.
     clock: Option<Arc<dyn Clock>>,
     changes: Vec<(HypervisorOp, VmId)>,
@@ -104,6 +103,10 @@ impl Default for FakeHypervisor {
         let world = World {
             guests: BTreeMap::new(),
             volumes: None,
+            files: None,
+            variables: PathBuf::from("/fake/variables"),
+            foreign: BTreeMap::new(),
+            trials: BTreeSet::new(),
             clock: None,
             changes: Vec::new(),
             shutdown_takes: Duration::from_secs(3),
@@ -287,15 +290,19 @@ impl Hypervisor for FakeHypervisor {
         if self.only_pretends(HypervisorOp::Start, "start", vm).await? {
             return Ok(());
         }
-        let (volumes, now) = {
+        let (volumes, files, now) = {
             let world = lock(&self.world);
-            (world.volumes.clone(), world.clock.as_ref().map(|clock| clock.now()))
+            (world.volumes.clone(), world.files.clone(), world.clock.as_ref().map(|clock| clock.now()))
         };
         let began = self.with(vm, |guest| {
-            guest.started = Some(generation);
             let off = !guest.state.is_active();
+            if let (true, Some(files), Some(spec)) = (off, &files, &guest.spec) {
+                guest.open = OpenDisks::open(files, spec).map_err(refused(vm))?;
+            }
+            guest.started = Some(generation);
             if off {
                 guest.boot(volumes.as_deref());
+                guest.with_disks(vm, |_| Ok(()))?;
                 guest.note_start(now);
                 if mode == StartMode::Paused {
                     guest.state = DomainState::Paused(PauseReason::Asked);
@@ -360,7 +367,14 @@ impl Hypervisor for FakeHypervisor {
             return Ok(());
         }
         let volumes = lock(&self.world).volumes.clone();
-        self.with(vm, |guest| guest.adjust(vm, adjustment, volumes.as_deref()))
+        let files = lock(&self.world).files.clone();
+        self.with(vm, |guest| {
+            if let Some(files) = files.filter(|_| guest.state.is_active() && !guest.refuses_live_changes) {
+                guest.with_disks(vm, |open| open.adjust(&files, adjustment))?;
+            }
+            guest.adjust(vm, adjustment, volumes.as_deref())?;
+            guest.with_disks(vm, |_| Ok(()))
+        })
     }
 
     async fn shutdown(&self, vm: VmId) -> Result<(), HypervisorError> {

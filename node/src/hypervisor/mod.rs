@@ -16,6 +16,7 @@ mod domain;
 mod element;
 mod error;
 pub mod fake;
+mod for_jobs;
 mod hanging;
 pub mod libvirt;
 mod live;
@@ -29,11 +30,12 @@ pub use domain::{
     Accel, Card, Cpus, Disk, DiskCache, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, Drive,
     ExtraDisk, Health, Machine, Memory, Nic, OffReason, PauseReason, Smbios, Usage,
 };
-pub(crate) use element::Element;
+pub use element::Element;
 pub use error::{Cause, HypervisorError};
+pub use for_jobs::{BlockJob, BlockJobs, DomainDetails, ForeignChange, ForeignDomain, ForeignDomains, FullHypervisor, TrialState, Trials};
 pub use hanging::switch_off_hanging;
 pub(crate) use libvirt::read_only_rules;
-pub use libvirt::{BlockJob, Libvirt, LibvirtConfig};
+pub use libvirt::{Libvirt, LibvirtConfig};
 pub use live::{Adjustment, Boot, Live, LiveCard, LiveDisk, StartMode};
 pub use mark::Mark;
 pub(crate) use xml::CARD_TAP;

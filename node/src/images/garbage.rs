@@ -2,7 +2,7 @@
 //! [`Store`]. An image must only be deleted if an up-to-date replica does not list it, nothing here depends on it, and its template was
 //! deleted or never added: a state that was restored from a backup does not contain the newest templates.
 
-use crate::hypervisor::Libvirt;
+use crate::hypervisor::FullHypervisor;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -32,7 +32,7 @@ pub(crate) struct Collector {
     /// Announces the images on this node.
     pub(crate) gossip: Gossip,
     pub(crate) consensus: Handle,
-    pub(crate) hypervisor: Arc<Libvirt>,
+    pub(crate) hypervisor: Arc<dyn FullHypervisor>,
     pub(crate) pools: Arc<Pools>,
 }
 

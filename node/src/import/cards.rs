@@ -3,7 +3,7 @@
 
 use super::{Findings, Host};
 use crate::{
-    hypervisor::{Element, libvirt::DomainDetails},
+    hypervisor::{Element, DomainDetails},
     net::NETWORK,
 };
 use waifud_model::{

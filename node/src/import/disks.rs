@@ -3,7 +3,7 @@
 use super::Findings;
 use crate::hypervisor::{
     Element,
-    libvirt::{DomainDetails, ForeignDomain},
+    DomainDetails, ForeignDomain,
 };
 use waifud_model::{
     hardware::{DISKS_MAX, DataDisk, DiskBus},

@@ -3,7 +3,7 @@
 use super::{Findings, cards, disks};
 use crate::hypervisor::{
     DomainState, Element,
-    libvirt::{DomainDetails, ForeignDomain},
+    DomainDetails, ForeignDomain,
 };
 use waifud_model::{
     change::DESCRIPTION_MAX,

@@ -3,7 +3,7 @@
 use super::{Host, Reading, read};
 use crate::hypervisor::{
     DomainState, Element,
-    libvirt::{DomainDetails, ForeignDomain},
+    DomainDetails, ForeignDomain,
 };
 use waifud_model::{node::Arch, size::ByteSize, vm::VmSpec};
 

@@ -32,7 +32,7 @@ pub(crate) use retention::SAFETY_KEPT_FOR;
 
 use crate::{
     ahead::Notes,
-    hypervisor::{HypervisorError, Libvirt},
+    hypervisor::{HypervisorError, FullHypervisor},
     reconcile::Proposer,
 };
 use queue::{Job, Queue};
@@ -43,7 +43,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use waifud_common::mutex::lock;
 use waifud_consensus::{Handle, ReadError};
 use waifud_model::{
@@ -120,7 +120,7 @@ async fn on_file<T: Send + 'static>(
 #[derive(Debug)]
 pub(crate) struct Jobs {
     pub(crate) pools: Arc<Pools>,
-    pub(crate) hypervisor: Arc<Libvirt>,
+    pub(crate) hypervisor: Arc<dyn FullHypervisor>,
     consensus: Handle,
     pub(crate) proposer: Arc<dyn Proposer>,
     pub(crate) notes: Arc<Notes>,
@@ -128,6 +128,7 @@ pub(crate) struct Jobs {
     /// A directory with an empty file for each guest that may be frozen.
     frozen: PathBuf,
     queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
+    scheduled: Semaphore,
     /// Changes when a VM may need upkeep.
     due: watch::Sender<()>,
     /// The VMs that reconcile has to look at.
@@ -137,7 +138,7 @@ pub(crate) struct Jobs {
 impl Jobs {
     pub(crate) fn new(
         pools: Arc<Pools>,
-        hypervisor: Arc<Libvirt>,
+        hypervisor: Arc<dyn FullHypervisor>,
         consensus: Handle,
         proposer: Arc<dyn Proposer>,
         notes: Arc<Notes>,
@@ -153,6 +154,7 @@ impl Jobs {
             tasks,
             frozen,
             queues: Mutex::default(),
+            scheduled: Semaphore::new(upkeep::SCHEDULED_AT_ONCE),
             due: watch::Sender::default(),
             changed: Default::default(),
         }

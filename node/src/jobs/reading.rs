@@ -15,7 +15,7 @@ use waifud_tasks::Task;
 pub(crate) struct Moment {
     pub(crate) vm: Vm,
     pub(crate) snapshot: Snapshot,
-    pub(crate) disks: Vec<(Which, OpenDisk)>,
+    pub(crate) disks: Vec<(Which, Box<dyn OpenDisk>)>,
     pub(crate) variables: Vec<u8>,
 }
 

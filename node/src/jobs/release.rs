@@ -6,7 +6,7 @@
 
 use super::{JobError, Jobs, Result, on_file};
 use crate::{
-    hypervisor::{Element, Hypervisor as _, HypervisorError, libvirt::ForeignChange},
+    hypervisor::{Element, Hypervisor as _, HypervisorError, ForeignChange},
     import::{self, Place, PlainDomain},
 };
 use std::path::Path;

@@ -9,7 +9,7 @@ use super::{JobError, Jobs, Result, queue::Queue};
 use crate::{
     hypervisor::{
         DomainState, PauseReason,
-        libvirt::{ForeignChange, ForeignDomain},
+        ForeignChange, ForeignDomain,
     },
     import::{self, Host, Reading},
 };

@@ -9,7 +9,7 @@ use super::{
     transfers::Transferred,
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::{sync::Semaphore, task::JoinSet, time::Instant};
+use tokio::{task::JoinSet, time::Instant};
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
@@ -32,7 +32,7 @@ const ROUND: Duration = Duration::from_secs(60);
 /// How long upkeep rests after a user has cancelled it.
 const AFTER_CANCEL: Duration = Duration::from_mins(10);
 /// The schedules of all VMs are due at the same moment, and frozen guests must not wait for each other.
-static SCHEDULED_AT_ONCE: Semaphore = Semaphore::const_new(2);
+pub(super) const SCHEDULED_AT_ONCE: usize = 2;
 
 impl Jobs {
     /// Runs the upkeep of the VMs of node `me`; never returns.
@@ -144,7 +144,7 @@ impl Jobs {
             let take = async {
                 // A VM whose pass waits for an image must not hold up the others.
                 drop(job.start(Work::Pass).await?);
-                let _turn = SCHEDULED_AT_ONCE.acquire().await;
+                let _turn = self.scheduled.acquire().await;
                 let expiring = retention::beyond(&all, keep, Some(now)).len();
                 self.take(&job, Wanted::new(SnapshotKind::Scheduled), expiring).await
             };

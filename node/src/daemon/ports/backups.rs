@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 use waifud_api::backup::{BackupEntry, BackupFileQuery};
-use waifud_backup::BackupError;
+use waifud_backup::{BackupError, Repositories};
 use waifud_common::causes::chain;
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
@@ -29,21 +29,28 @@ const PROBE_WITHIN: Duration = Duration::from_millis(1500);
 const ROOM_WITHIN: Duration = Duration::from_millis(300);
 
 /// Empty until the pools are open.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct NodeBackups(Arc<SetOnce<Arc<Backups>>>);
+#[derive(Debug, Clone)]
+pub(crate) struct NodeBackups {
+    started: Arc<SetOnce<Arc<Backups>>>,
+    pub(crate) repositories: Arc<dyn Repositories>,
+}
 
 impl NodeBackups {
+    pub(crate) fn new(repositories: Arc<dyn Repositories>) -> Self {
+        Self { started: Arc::default(), repositories }
+    }
+
     /// Returns the upkeep, which never ends.
     pub(crate) fn attach(&self, node: backups::Node, periodic: Periodic) -> impl Future<Output = ()> + use<> {
         let backups = Arc::new(Backups::new(node));
-        if self.0.set(Arc::clone(&backups)).is_err() {
+        if self.started.set(Arc::clone(&backups)).is_err() {
             tracing::error!("backups were started twice");
         }
         backups.maintain(periodic)
     }
 
     async fn get(&self) -> Result<&Arc<Backups>, BackupsError> {
-        let backups = tokio::time::timeout(READY_WITHIN, self.0.wait()).await;
+        let backups = tokio::time::timeout(READY_WITHIN, self.started.wait()).await;
         backups.map_err(|_| BackupsError::NotNow("this node has not opened its pools yet".to_owned()))
     }
 }
@@ -70,7 +77,7 @@ impl From<Error> for BackupsError {
 impl ports::Backups for NodeBackups {
     async fn open_target(&self, access: Access, wanted: WantedRepository) -> Result<(String, bool), BackupsError> {
         let is_wanted = wanted == WantedRepository::Existing;
-        match backups::open_or_create(access, wanted).await {
+        match backups::open_or_create(self.repositories.clone(), access, wanted).await {
             Err(error @ Error::Repository(BackupError::Missing(_))) if is_wanted => {
                 Err(BackupsError::Missing(chain(&error)))
             }
@@ -79,15 +86,15 @@ impl ports::Backups for NodeBackups {
     }
 
     async fn room(&self, target: &Target) -> Option<(ByteSize, ByteSize)> {
-        tokio::time::timeout(ROOM_WITHIN, self.0.get()?.room(target)).await.ok()?
+        tokio::time::timeout(ROOM_WITHIN, self.started.get()?.room(target)).await.ok()?
     }
 
     async fn reach(&self, target: &Target) -> Option<Result<(), String>> {
-        self.0.get()?.reach(target, PROBE_WITHIN).await
+        self.started.get()?.reach(target, PROBE_WITHIN).await
     }
 
     fn is_drill(&self) -> bool {
-        self.0.get().is_some_and(|backups| backups.is_drill())
+        self.started.get().is_some_and(|backups| backups.is_drill())
     }
 
     async fn sync(&self, target: &Target) -> Result<(), BackupsError> {

@@ -81,8 +81,8 @@ impl ReplicaIntent {
 
     /// After a start, acts only if the members in `gossip` do not object.
     #[must_use]
-    pub fn with_copy_check(self, gossip: Gossip) -> Self {
-        Self { copy_check: Some(CopyCheck::new(gossip)), ..self }
+    pub fn with_copy_check(self, gossip: Option<Gossip>) -> Self {
+        Self { copy_check: gossip.map(CopyCheck::new), ..self }
     }
 
     /// Notes each record before it is acted on, and keeps what an older state has forgotten.

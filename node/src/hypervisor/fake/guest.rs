@@ -1,5 +1,6 @@
 //! An in-memory domain: its definition, what its guest was started with, and the live changes since.
 
+use super::jobs::OpenDisks;
 use crate::hypervisor::{
     Adjustment, Boot, Card, Cause, Disk, Domain, DomainSpec, DomainState, ExtraDisk, HypervisorError, Live, LiveCard,
     LiveDisk, Machine, OffReason,
@@ -14,7 +15,7 @@ use waifud_model::{
 };
 use waifud_storage::volumes::fake::FakeVolumes;
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct Guest {
     pub(super) ours: bool,
     /// The current definition; none if another tool removed it.
@@ -27,7 +28,8 @@ pub(super) struct Guest {
     booted: Boot,
     pub(super) cloud_init_done: Option<u32>,
     /// The running guest's hardware and the sizes of its disks; only while it is on.
-    running: Option<(DomainSpec, Vec<LiveDisk>)>,
+    pub(super) running: Option<(DomainSpec, Vec<LiveDisk>)>,
+    pub(super) open: OpenDisks,
     /// The guest ignores its power button.
     pub(super) ignores_shutdown: bool,
     /// The guest rejects all live changes.
@@ -57,6 +59,7 @@ impl Guest {
             booted: Boot::default(),
             cloud_init_done: None,
             running: None,
+            open: OpenDisks::default(),
             ignores_shutdown: false,
             refuses_live_changes: false,
             start_count: 0,
@@ -144,6 +147,7 @@ impl Guest {
     pub(super) fn go_off(&mut self, reason: OffReason) {
         self.state = DomainState::Off(reason);
         self.running = None;
+        self.open = OpenDisks::default();
     }
 
     /// Applies a live change to the guest.

@@ -1,5 +1,6 @@
 //! Carries out the steps that the storage returns for running guests: switching to new files, merging, and copying.
 
+use async_trait::async_trait;
 use super::{
     Libvirt,
     apparmor::Profile,
@@ -7,7 +8,7 @@ use super::{
     live::{Description, Source, Target},
     session::{Result, Session, refused},
 };
-use crate::hypervisor::{Cause, HypervisorError, xml::mirror_xml};
+use crate::hypervisor::{BlockJob, BlockJobs, Cause, HypervisorError, xml::mirror_xml};
 use quick_xml::escape::escape;
 use serde::Deserialize;
 use std::{
@@ -19,17 +20,6 @@ use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::{GuestStep, Merge};
 
 const WHAT: &str = "change the disks of";
-
-/// A merge or copy that a guest is running.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BlockJob {
-    /// The bytes that are done.
-    pub done: ByteSize,
-    /// All bytes.
-    pub total: ByteSize,
-    /// True if it waits for the guest to change to its target. A merge below the top of a chain ends by itself.
-    pub is_ready: bool,
-}
 
 #[derive(Deserialize)]
 struct Domain {
@@ -174,25 +164,26 @@ fn cannot(vm: VmId, why: impl ToString) -> HypervisorError {
     HypervisorError::Refused { what: WHAT, vm, source: Cause::new(why.to_string()) }
 }
 
-impl Libvirt {
-    /// The files and devices that make up the disks of a guest; none if it is off.
-    pub async fn open_files(&self, vm: VmId) -> Result<BTreeSet<PathBuf>> {
+#[async_trait]
+impl BlockJobs for Libvirt {
+    async fn open_files(&self, vm: VmId) -> Result<BTreeSet<PathBuf>> {
         let files = |guest: &Guest| Ok(guest.disks.iter().flat_map(Disk::chain).map(Path::to_owned).collect());
         Ok(self.with_guest(vm, files).await?.unwrap_or_default())
     }
 
-    /// Carries out a switch, or begins a merge or a copy.
-    pub async fn begin_step(&self, vm: VmId, step: GuestStep) -> Result<()> {
+    async fn disk_files(&self) -> Result<BTreeSet<PathBuf>> {
+        self.look.call("list the disks of all domains", self.config.look, Session::disk_files).await
+    }
+
+    async fn begin_step(&self, vm: VmId, step: GuestStep) -> Result<()> {
         self.with_guest(vm, move |guest| guest.begin(&step)).await?.ok_or_else(|| cannot(vm, "the guest is off"))
     }
 
-    /// The merge or copy of a guest, until it has ended or failed.
-    pub async fn block_job(&self, vm: VmId) -> Result<Option<BlockJob>> {
+    async fn block_job(&self, vm: VmId) -> Result<Option<BlockJob>> {
         Ok(self.with_guest(vm, |guest| Ok(guest.job()?.map(|(_, job)| job))).await?.flatten())
     }
 
-    /// Ends the merge or copy of a guest, if it has one. With `pivot` the guest changes to its target, if it may write there.
-    pub async fn end_block_job(&self, vm: VmId, pivot: bool) -> Result<()> {
+    async fn end_block_job(&self, vm: VmId, pivot: bool) -> Result<()> {
         let end = move |guest: &Guest| {
             let Some((disk, _)) = guest.job()? else { return Ok(()) };
             guest.checked(guest.handle.end_block_job(disk.name(), pivot && guest.may_pivot(disk)?))
@@ -200,8 +191,7 @@ impl Libvirt {
         self.with_guest(vm, end).await.map(drop)
     }
 
-    /// The file for the UEFI variables of a domain. It exists from the first start on.
-    pub async fn variables_file(&self, vm: VmId) -> Result<PathBuf> {
+    async fn variables_file(&self, vm: VmId) -> Result<PathBuf> {
         let read = move |session: &Session| {
             let xml = match session.ours(vm) {
                 Err(HypervisorError::NoDomain(_)) => return Ok(None),
@@ -213,7 +203,9 @@ impl Libvirt {
         // Before version 9.2, libvirt names the file only while the guest runs.
         Ok(named.unwrap_or_else(|| format!("/var/lib/libvirt/qemu/nvram/{vm}_VARS.fd").into()))
     }
+}
 
+impl Libvirt {
     async fn with_guest<T: Send + 'static>(
         &self,
         vm: VmId,

@@ -1,8 +1,6 @@
-//! Domains that are not waifud's: listing them, and the few changes that an import or a release needs.
-//!
-//! The caller must have an administrator's request for the domain that it changes. A domain with the mark of any cluster is
-//! never changed here.
+//! [`ForeignDomains`] in libvirt.
 
+use async_trait::async_trait;
 use super::{
     Libvirt,
     explain::is,
@@ -10,8 +8,7 @@ use super::{
     session::{Result, Session, failed},
     state::domain_state,
 };
-use crate::hypervisor::{Cause, DomainState, Element, HypervisorError, Mark, mark::NAMESPACE};
-use std::collections::BTreeMap;
+use crate::hypervisor::{Cause, DomainDetails, ForeignChange, ForeignDomain, ForeignDomains, Element, HypervisorError, Mark, mark::NAMESPACE};
 use uuid::Uuid;
 use virt::{
     error::{Error, ErrorNumber},
@@ -21,47 +18,6 @@ use virt::{
 use waifud_model::{ids::VmId, size::ByteSize};
 
 const READ: &str = "read a domain";
-
-/// A domain that does not belong to this cluster.
-#[derive(Debug, Clone)]
-pub(crate) struct ForeignDomain {
-    pub(crate) name: String,
-    pub(crate) uuid: Uuid,
-    /// Its definition, with passwords.
-    pub(crate) xml: Element,
-    pub(crate) state: DomainState,
-    /// False if it has no definition, and so ends with its guest.
-    pub(crate) persistent: bool,
-    pub(crate) autostart: bool,
-    /// Whether its memory is saved, for the next start.
-    pub(crate) saved: bool,
-    /// Whether it has the mark of another cluster.
-    pub(crate) marked: bool,
-    /// The files and devices of its disks, by libvirt's names for the disks.
-    pub(crate) paths: BTreeMap<String, String>,
-}
-
-/// What libvirt knows about a domain besides its definition.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct DomainDetails {
-    /// The size of each disk in [`ForeignDomain::paths`], or why it is unknown.
-    pub(crate) sizes: BTreeMap<String, std::result::Result<ByteSize, String>>,
-    /// The bridges of the libvirt networks that it uses, if they have one.
-    pub(crate) bridges: BTreeMap<String, String>,
-    pub(crate) snapshots: u32,
-}
-
-/// A change of a foreign domain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ForeignChange {
-    Resume,
-    /// Press its power button.
-    ShutDown,
-    /// Remove its definition. Its disks, UEFI variables and TPM stay.
-    Undefine,
-    Autostart(bool),
-    Start,
-}
 
 impl Session {
     /// None for a domain of this cluster, and for one that was removed meanwhile.
@@ -174,9 +130,9 @@ impl Session {
     }
 }
 
-impl Libvirt {
-    /// All domains that do not belong to this cluster, by name.
-    pub(crate) async fn foreign_domains(&self) -> Result<Vec<ForeignDomain>> {
+#[async_trait]
+impl ForeignDomains for Libvirt {
+    async fn foreign_domains(&self) -> Result<Vec<ForeignDomain>> {
         let list = |session: &Session| {
             let all = statistics(&session.connection, sys::VIR_DOMAIN_STATS_STATE, 0);
             let mut domains = Vec::new();
@@ -192,23 +148,19 @@ impl Libvirt {
         self.on_foreign_lane(list).await
     }
 
-    /// One of them.
-    pub(crate) async fn foreign_domain(&self, uuid: Uuid) -> Result<Option<ForeignDomain>> {
+    async fn foreign_domain(&self, uuid: Uuid) -> Result<Option<ForeignDomain>> {
         self.on_foreign_lane(move |session| Ok(session.foreign(uuid)?.map(|(_, domain)| domain))).await
     }
 
-    /// Asks libvirt about the disks and networks of a foreign domain.
-    pub(crate) async fn foreign_details(&self, uuid: Uuid) -> Result<DomainDetails> {
+    async fn foreign_details(&self, uuid: Uuid) -> Result<DomainDetails> {
         self.on_foreign_lane(move |session| session.details(uuid)).await
     }
 
-    /// Whether libvirt has this network, with a bridge.
-    pub(crate) async fn has_network(&self, name: &'static str) -> Result<bool> {
+    async fn has_network(&self, name: &'static str) -> Result<bool> {
         self.on_foreign_lane(move |session| Ok(session.bridge_of(name)?.is_some())).await
     }
 
-    /// Whether a network runs. A guest with a card in it does not start otherwise.
-    pub(crate) async fn is_network_active(&self, name: &'static str) -> Result<bool> {
+    async fn is_network_active(&self, name: &'static str) -> Result<bool> {
         self.on_foreign_lane(move |session| {
             let is_active = session.connection.lookup_network_by_name(name).and_then(|network| network.is_active());
             is_active.map_err(|error| failed("read a network", &error))
@@ -216,13 +168,11 @@ impl Libvirt {
         .await
     }
 
-    /// Changes a foreign domain. Nothing happens if it is gone, or if its guest's state does not allow the change.
-    pub(crate) async fn change_foreign(&self, uuid: Uuid, change: ForeignChange) -> Result<()> {
+    async fn change_foreign(&self, uuid: Uuid, change: ForeignChange) -> Result<()> {
         self.on_foreign_lane(move |session| session.change_foreign(uuid, change)).await
     }
 
-    /// Defines a domain without a mark.
-    pub(crate) async fn define_foreign(&self, xml: String) -> Result<()> {
+    async fn define_foreign(&self, xml: String) -> Result<()> {
         self.on_foreign_lane(move |session| {
             let defined = session.connection.define_domain_xml(&xml).map(Handle::new);
             defined.map(drop).map_err(|error| failed("define a domain", &error))
@@ -230,15 +180,16 @@ impl Libvirt {
         .await
     }
 
-    /// The definition of a VM's own domain, if it has one.
-    pub(crate) async fn definition(&self, vm: VmId) -> Result<Option<String>> {
+    async fn definition(&self, vm: VmId) -> Result<Option<String>> {
         self.on_foreign_lane(move |session| match session.ours(vm) {
             Err(HypervisorError::NoDomain(_)) => Ok(None),
             found => found?.0.xml_desc(sys::VIR_DOMAIN_XML_INACTIVE).map(Some).map_err(|error| failed(READ, &error)),
         })
         .await
     }
+}
 
+impl Libvirt {
     async fn on_foreign_lane<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Session) -> Result<T> + Send + 'static,

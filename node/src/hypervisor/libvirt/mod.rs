@@ -34,9 +34,6 @@ mod state;
 mod trial;
 
 pub(crate) use apparmor::read_only_rules;
-pub use block_jobs::BlockJob;
-pub(crate) use foreign::{DomainDetails, ForeignChange, ForeignDomain};
-pub(crate) use trial::TrialState;
 
 use super::{
     Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, Health, Hypervisor,
@@ -47,9 +44,8 @@ use async_trait::async_trait;
 use lane::{Lane, Opener, Report};
 use session::{Marks, Session};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     net::Ipv4Addr,
-    path::PathBuf,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -168,14 +164,6 @@ impl Libvirt {
             events,
             health,
         })
-    }
-
-    /// The disk files of all domains on this host, including foreign ones.
-    ///
-    /// # Errors
-    /// If libvirt does not answer for all domains.
-    pub async fn disk_files(&self) -> Result<BTreeSet<PathBuf>, HypervisorError> {
-        self.look.call("list the disks of all domains", self.config.look, Session::disk_files).await
     }
 
     async fn rare_lane<'a>(&self, name: &'static str, lane: &'a OnceCell<Lane>) -> Result<&'a Lane, HypervisorError> {

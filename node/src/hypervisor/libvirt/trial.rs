@@ -1,29 +1,21 @@
-//! Boots a guest without network, to see whether a backup works. Its domain has no mark, and a random id that no VM has.
+//! [`Trials`] in libvirt.
 
+use async_trait::async_trait;
 use super::{
     Libvirt,
     explain::is,
     ffi::Handle,
     session::{Result, Session, has_agent, refused},
 };
-use crate::hypervisor::{DomainSpec, xml::trial_xml};
+use crate::hypervisor::{DomainSpec, TrialState, Trials, xml::trial_xml};
 use virt::{error::ErrorNumber, sys};
 use waifud_model::ids::VmId;
 
 const WHAT: &str = "boot for a test";
 
-/// What such a guest does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TrialState {
-    Off,
-    On,
-    /// Its agent has opened its channel.
-    HasAgent,
-}
-
-impl Libvirt {
-    /// Starts the guest. libvirt switches it off if this daemon ends.
-    pub(crate) async fn begin_trial(&self, spec: DomainSpec) -> Result<()> {
+#[async_trait]
+impl Trials for Libvirt {
+    async fn begin_trial(&self, spec: DomainSpec) -> Result<()> {
         self.change(WHAT, move |session| {
             let xml = trial_xml(&spec, session.cluster)?;
             let defined = session.connection.define_domain_xml(&xml).map(Handle::new);
@@ -33,7 +25,7 @@ impl Libvirt {
         .await
     }
 
-    pub(crate) async fn trial_state(&self, id: VmId) -> Result<TrialState> {
+    async fn trial_state(&self, id: VmId) -> Result<TrialState> {
         let read = move |session: &Session| {
             let failed = |error| refused(WHAT, id, &error);
             Ok(match session.trial(id)? {
@@ -45,8 +37,7 @@ impl Libvirt {
         self.look.call(WHAT, self.config.look, read).await
     }
 
-    /// Removes the domain, if there is one.
-    pub(crate) async fn end_trial(&self, id: VmId) -> Result<()> {
+    async fn end_trial(&self, id: VmId) -> Result<()> {
         self.on_stop_lane(WHAT, move |session| {
             let Some(handle) = session.trial(id)? else { return Ok(()) };
             let failed = |error| refused(WHAT, id, &error);

@@ -13,9 +13,10 @@ use super::{
     deleted::{DELETED, remove_if_empty},
     error::at,
     pool::{Area, Contents, Examined, Item, Origin, Pool},
-    work::{Result, Source, names_in, on_thread, qemu_img, unlink, utf8},
+    tool::Tool,
+    work::{Result, Source, names_in, on_thread, unlink},
 };
-use crate::{mounts, room::Room};
+use crate::mounts;
 use async_trait::async_trait;
 use features::Features;
 use std::{
@@ -46,6 +47,7 @@ pub(super) struct DirPool {
     dir: PathBuf,
     /// The directory of images.
     images: PathBuf,
+    pub(super) tool: Arc<dyn Tool>,
     features: Arc<Mutex<Features>>,
     turns: Arc<Mutex<BTreeMap<VmId, Arc<Mutex<()>>>>>,
 }
@@ -56,8 +58,8 @@ pub(super) fn create_dir(dir: &Path) -> Result<()> {
 }
 
 impl DirPool {
-    pub(super) fn new(dir: PathBuf, images: PathBuf) -> Self {
-        Self { dir, images, features: Arc::default(), turns: Arc::default() }
+    pub(super) fn new(dir: PathBuf, images: PathBuf, tool: Arc<dyn Tool>) -> Self {
+        Self { dir, images, tool, features: Arc::default(), turns: Arc::default() }
     }
 
     pub(super) fn images(&self) -> &Path {
@@ -93,7 +95,7 @@ impl DirPool {
     /// A file with all data of `source`, which depends on no other file.
     pub(super) async fn copy_of(&self, vm: VmId, source: &Source, size: u64) -> Result<NamedTempFile> {
         let file = self.overlay(vm, None, size).await?;
-        source.copy_to(vm, &self.volume(file.path().to_owned())).await?;
+        self.tool.copy(vm, source, &self.volume(file.path().to_owned())).await?;
         Ok(file)
     }
 }
@@ -101,9 +103,9 @@ impl DirPool {
 #[async_trait]
 impl Pool for DirPool {
     async fn examine(&self) -> Result<Option<Examined>> {
-        on_thread(&self.dir, |dir| {
+        on_thread(self, |Self { dir, tool, .. }| {
             let Some(id) = files::read(&dir.join(ID)).map_err(at("read", dir))? else { return Ok(None) };
-            let room = Room::of(dir).map_err(at("look at", dir))?;
+            let room = tool.room(dir).map_err(at("look at", dir))?;
             Ok(Some(Examined { id: String::from_utf8_lossy(&id).trim().to_owned(), room, warning: None }))
         })
         .await
@@ -222,14 +224,12 @@ impl Pool for DirPool {
 
     async fn adapt(&self, vm: VmId, which: &Which, base: Option<&Base>, size: u64) -> Result<()> {
         let path = self.dir.join(self.find(vm, which, None).await?.1);
-        let chain = self.chain(vm, path.clone(), base).await?;
+        let chain = self.chain(vm, path, base).await?;
         match self.size(vm, which).await? {
             have if have > size => {
                 Err(VolumeError::Shrink { vm, have: ByteSize::bytes(have), wanted: ByteSize::bytes(size) })
             }
-            have if have < size => {
-                qemu_img(vm, "resize", &["-q", "-f", "qcow2", utf8(&path)?, &size.to_string()], &chain, &[&path]).await
-            }
+            have if have < size => self.tool.resize(vm, &chain, size).await,
             _ => Ok(()),
         }
     }
@@ -331,10 +331,7 @@ impl Pool for DirPool {
     }
 
     async fn commit(&self, vm: VmId, top: &Path) -> Result<()> {
-        let chain = self.chain(vm, top.to_owned(), None).await?;
-        let written: Vec<_> = chain.iter().take(2).map(PathBuf::as_path).collect();
-        // With -d the top file keeps its data, so the disk stays whole however this ends.
-        qemu_img(vm, "commit", &["-q", "-d", "-t", "writeback", "-f", "qcow2", utf8(top)?], &chain, &written).await
+        self.tool.commit(vm, &self.chain(vm, top.to_owned(), None).await?).await
     }
 
     async fn settle(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<()> {

@@ -15,6 +15,7 @@ mod deleted;
 mod dir;
 mod error;
 pub mod fake;
+pub mod fake_files;
 mod names;
 mod nbd;
 mod outside;
@@ -24,13 +25,13 @@ mod records;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod tool;
 mod work;
 mod zfs;
 
 pub use deleted::{Deleted, Record};
 pub use error::VolumeError;
 pub use names::Which;
-pub use nbd::OpenDisk;
 pub use outside::backing_files;
 pub use pools::{
     DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Move, PoolSettings, PoolStatus, Pools,
@@ -42,6 +43,8 @@ use async_trait::async_trait;
 use std::{
     collections::BTreeMap,
     fmt::Debug,
+    io,
+    ops::Range,
     path::{Path, PathBuf},
 };
 use waifud_model::{
@@ -235,4 +238,23 @@ pub trait Volumes: Send + Sync + Debug {
 
     /// All VMs that have a disk of any kind here that is in use, in the order of their ids.
     async fn list(&self) -> Result<Vec<VmId>, VolumeError>;
+}
+
+/// A disk as a guest sees it, whatever files it consists of. Its calls block. Dropping it closes the disk.
+#[async_trait]
+pub trait OpenDisk: Send + Debug {
+    fn size(&self) -> u64;
+
+    /// The ranges that may have other bytes than zeros, in order. Fails unless that is known of every byte.
+    fn data_ranges(&mut self) -> io::Result<Vec<Range<u64>>>;
+
+    fn read_exact_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+
+    fn write_all_at(&mut self, data: &[u8], offset: u64) -> io::Result<()>;
+
+    /// Makes all writes durable.
+    fn flush(&mut self) -> io::Result<()>;
+
+    /// Closes the disk, and waits until another program can open it.
+    async fn close(self: Box<Self>) -> io::Result<()>;
 }

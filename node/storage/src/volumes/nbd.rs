@@ -3,7 +3,9 @@
 //! This is a client for the few parts of the protocol that this needs, with one request at a time. The names and numbers
 //! are those of `doc/proto.md` in the NBD project.
 
+use async_trait::async_trait;
 use super::{
+    OpenDisk,
     error::at,
     work::{Result, Source, format_name, on_thread, utf8},
 };
@@ -50,15 +52,14 @@ const STATUS_MAX: u64 = 1 << 30;
 /// How long one request may take. A flush can have gigabytes to write.
 const ANSWER_WITHIN: Duration = Duration::from_mins(15);
 
-/// An open disk. Its calls block. Dropping it closes the disk.
 #[derive(Debug)]
-pub struct OpenDisk {
+pub(super) struct NbdDisk {
     stream: UnixStream,
     size: u64,
     server: Option<Child>,
 }
 
-impl OpenDisk {
+impl NbdDisk {
     /// Opens the first file of `source`.
     pub(super) async fn open(source: &Source, writable: bool) -> Result<Self> {
         let top = &source.chain[0];
@@ -105,103 +106,6 @@ impl OpenDisk {
         disk.size = u64::from_be_bytes(disk.take()?);
         disk.take::<2>()?;
         Ok(disk)
-    }
-
-    /// The size that a guest sees.
-    pub const fn size(&self) -> u64 {
-        self.size
-    }
-
-    /// The ranges that may have other bytes than zeros, in order.
-    ///
-    /// # Errors
-    /// Unless QEMU has described every byte of the disk.
-    pub fn data_ranges(&mut self) -> io::Result<Vec<Range<u64>>> {
-        let mut ranges: Vec<Range<u64>> = Vec::new();
-        let mut offset = 0;
-        while offset < self.size {
-            let before = offset;
-            self.request(CMD_BLOCK_STATUS, offset, length((self.size - offset).min(STATUS_MAX))?)?;
-            self.reply(|disk, kind| {
-                let payload = disk.payload()?;
-                let (words, _) = payload.as_chunks::<4>();
-                let (extents, _) =
-                    words.get(1..).filter(|_| kind == REPLY_STATUS).ok_or_else(invalid)?.as_chunks::<2>();
-                for [bytes, flags] in extents.iter().map(|extent| extent.map(u32::from_be_bytes)) {
-                    let end = disk.size.min(offset + u64::from(bytes));
-                    match ranges.last_mut() {
-                        _ if flags & STATE_ZERO != 0 => {}
-                        Some(last) if last.end == offset => last.end = end,
-                        _ => ranges.push(offset..end),
-                    }
-                    offset = end;
-                }
-                Ok(())
-            })?;
-            if offset == before {
-                return Err(invalid());
-            }
-        }
-        Ok(ranges)
-    }
-
-    /// Fills the buffer from this offset.
-    pub fn read_exact_at(&mut self, buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
-        for part in buffer.chunks_mut(TRANSFER_MAX) {
-            self.request(CMD_READ, offset, length(part.len())?)?;
-            let mut filled = 0;
-            self.reply(|disk, kind| {
-                let bytes = u32::from_be_bytes(disk.take()?);
-                let start = u64::from_be_bytes(disk.take()?).checked_sub(offset).ok_or_else(invalid)?;
-                let bytes = match kind {
-                    REPLY_DATA => bytes.checked_sub(8).ok_or_else(invalid)?,
-                    REPLY_HOLE => u32::from_be_bytes(disk.take()?),
-                    _ => return Err(invalid()),
-                };
-                let place = part.get_mut(start as usize..).and_then(|rest| rest.get_mut(..bytes as usize));
-                let place = place.ok_or_else(invalid)?;
-                filled += place.len();
-                if kind == REPLY_HOLE {
-                    place.fill(0);
-                    return Ok(());
-                }
-                disk.stream.read_exact(place)
-            })?;
-            if filled != part.len() {
-                return Err(invalid());
-            }
-            offset += part.len() as u64;
-        }
-        Ok(())
-    }
-
-    pub fn write_all_at(&mut self, data: &[u8], mut offset: u64) -> io::Result<()> {
-        for part in data.chunks(TRANSFER_MAX) {
-            self.request(CMD_WRITE, offset, length(part.len())?)?;
-            self.stream.write_all(part)?;
-            self.reply(|_, _| Err(invalid()))?;
-            offset += part.len() as u64;
-        }
-        Ok(())
-    }
-
-    /// Makes all writes durable.
-    ///
-    /// # Errors
-    /// If one may be lost.
-    pub fn flush(&mut self) -> io::Result<()> {
-        self.request(CMD_FLUSH, 0, 0)?;
-        self.reply(|_, _| Err(invalid()))
-    }
-
-    /// Closes the disk, and waits until another program can open it.
-    ///
-    /// # Errors
-    /// If `qemu-nbd` could not be waited for.
-    pub async fn close(self) -> io::Result<()> {
-        drop(self.stream);
-        let Some(mut server) = self.server else { return Ok(()) };
-        server.wait().await.map(drop)
     }
 
     fn send_option(&mut self, option: u32, data: &[u8]) -> io::Result<()> {
@@ -257,6 +161,92 @@ impl OpenDisk {
         let bytes = u32::from_be_bytes(self.take()?) as usize;
         let mut payload = vec![0; Some(bytes).filter(|bytes| *bytes <= TRANSFER_MAX).ok_or_else(invalid)?];
         self.stream.read_exact(&mut payload).map(|()| payload)
+    }
+}
+
+#[async_trait]
+impl OpenDisk for NbdDisk {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn data_ranges(&mut self) -> io::Result<Vec<Range<u64>>> {
+        let mut ranges: Vec<Range<u64>> = Vec::new();
+        let mut offset = 0;
+        while offset < self.size {
+            let before = offset;
+            self.request(CMD_BLOCK_STATUS, offset, length((self.size - offset).min(STATUS_MAX))?)?;
+            self.reply(|disk, kind| {
+                let payload = disk.payload()?;
+                let (words, _) = payload.as_chunks::<4>();
+                let (extents, _) =
+                    words.get(1..).filter(|_| kind == REPLY_STATUS).ok_or_else(invalid)?.as_chunks::<2>();
+                for [bytes, flags] in extents.iter().map(|extent| extent.map(u32::from_be_bytes)) {
+                    let end = disk.size.min(offset + u64::from(bytes));
+                    match ranges.last_mut() {
+                        _ if flags & STATE_ZERO != 0 => {}
+                        Some(last) if last.end == offset => last.end = end,
+                        _ => ranges.push(offset..end),
+                    }
+                    offset = end;
+                }
+                Ok(())
+            })?;
+            if offset == before {
+                return Err(invalid());
+            }
+        }
+        Ok(ranges)
+    }
+
+    fn read_exact_at(&mut self, buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
+        for part in buffer.chunks_mut(TRANSFER_MAX) {
+            self.request(CMD_READ, offset, length(part.len())?)?;
+            let mut filled = 0;
+            self.reply(|disk, kind| {
+                let bytes = u32::from_be_bytes(disk.take()?);
+                let start = u64::from_be_bytes(disk.take()?).checked_sub(offset).ok_or_else(invalid)?;
+                let bytes = match kind {
+                    REPLY_DATA => bytes.checked_sub(8).ok_or_else(invalid)?,
+                    REPLY_HOLE => u32::from_be_bytes(disk.take()?),
+                    _ => return Err(invalid()),
+                };
+                let place = part.get_mut(start as usize..).and_then(|rest| rest.get_mut(..bytes as usize));
+                let place = place.ok_or_else(invalid)?;
+                filled += place.len();
+                if kind == REPLY_HOLE {
+                    place.fill(0);
+                    return Ok(());
+                }
+                disk.stream.read_exact(place)
+            })?;
+            if filled != part.len() {
+                return Err(invalid());
+            }
+            offset += part.len() as u64;
+        }
+        Ok(())
+    }
+
+    fn write_all_at(&mut self, data: &[u8], mut offset: u64) -> io::Result<()> {
+        for part in data.chunks(TRANSFER_MAX) {
+            self.request(CMD_WRITE, offset, length(part.len())?)?;
+            self.stream.write_all(part)?;
+            self.reply(|_, _| Err(invalid()))?;
+            offset += part.len() as u64;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.request(CMD_FLUSH, 0, 0)?;
+        self.reply(|_, _| Err(invalid()))
+    }
+
+    async fn close(self: Box<Self>) -> io::Result<()> {
+        drop(self.stream);
+        let Some(mut server) = self.server else { return Ok(()) };
+        server.wait().await.map(drop)
     }
 }
 

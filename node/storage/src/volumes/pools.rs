@@ -23,6 +23,7 @@ use super::{
     outside::Outside,
     pool::Pool,
     records::{Records, VmRecords},
+    tool::{Qemu, Tool},
     work::{Result, on_thread},
     zfs::ZfsPool,
 };
@@ -77,12 +78,16 @@ impl Pools {
     /// # Errors
     /// If the directory cannot be created.
     pub fn open(dir: &Path, reserve: Option<ByteSize>) -> Result<Self> {
+        Self::open_with(dir, reserve, Arc::new(Qemu))
+    }
+
+    pub(super) fn open_with(dir: &Path, reserve: Option<ByteSize>, tool: Arc<dyn Tool>) -> Result<Self> {
         create_dir(dir)?;
         let records = Records::open(dir)?;
         let outside = Outside::new(dir);
         let images = dir.with_file_name("images");
         let dir = dir.canonicalize().map_err(at("find", dir))?;
-        let default = DirPool::new(dir.clone(), images.canonicalize().unwrap_or(images));
+        let default = DirPool::new(dir.clone(), images.canonicalize().unwrap_or(images), tool);
         let settings =
             PoolSettings { name: PoolName::default(), kind: PoolKind::Dir, place: dir.display().to_string(), reserve };
         let watched = WatchedPool::new(settings, Box::new(default.clone()), records.clone());
@@ -97,7 +102,7 @@ impl Pools {
         for settings in named {
             let images = self.default.images().to_owned();
             let pool: Box<dyn Pool> = match settings.kind {
-                PoolKind::Dir => Box::new(DirPool::new(PathBuf::from(&settings.place), images)),
+                PoolKind::Dir => Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone())),
                 PoolKind::Zfs => Box::new(ZfsPool::new(&settings.place, cluster, images)),
             };
             self.all.insert(settings.name.clone(), WatchedPool::new(settings.clone(), pool, self.records.clone()));

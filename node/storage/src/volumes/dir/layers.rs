@@ -5,7 +5,7 @@ use crate::volumes::{
     Snapshot, VolumeError, Which,
     base::{Base, header},
     snapshot::CHAIN_MAX,
-    work::{Result, format_name, on_thread, qemu_img, utf8},
+    work::{Result, on_thread},
 };
 use std::{
     collections::BTreeSet,
@@ -23,14 +23,7 @@ impl DirPool {
         size: u64,
     ) -> Result<NamedTempFile> {
         let file = on_thread(&self.files(vm), VmFiles::unfinished).await?;
-        let mut arguments = vec!["-q", "-f", "qcow2"];
-        if let Some((path, format)) = below {
-            // With -u the file below is not opened. A guest may be writing to it.
-            arguments.extend(["-u", "-F", format_name(format), "-b", utf8(path)?]);
-        }
-        let size = size.to_string();
-        arguments.extend([utf8(file.path())?, &size]);
-        qemu_img(vm, "create", &arguments, &[], &[file.path()]).await?;
+        self.tool.create(vm, file.path(), below, size).await?;
         Ok(file)
     }
 
@@ -72,7 +65,7 @@ impl DirPool {
                 None => Some(self.images.join(name)).filter(|moved| moved.exists()).unwrap_or(named.clone()),
             };
             if below != named {
-                rebase(vm, &file, &below).await?;
+                self.tool.rebase(vm, &file, &below).await?;
             }
             if !is_layer {
                 chain.push(below);
@@ -132,7 +125,7 @@ impl DirPool {
         {
             // QEMU has changed the child that it has open, and does not know the others.
             for child in tree.children(top).into_iter().filter(|child| !is_open(child)) {
-                rebase(vm, &files.path(child), &files.path(base)).await?;
+                self.tool.rebase(vm, &files.path(child), &files.path(base)).await?;
             }
             let [top, base] = [top, base].map(str::to_owned);
             on_thread(&files, move |files| {
@@ -154,11 +147,4 @@ fn add_layer(files: &VmFiles, file: NamedTempFile) -> Result<String> {
     files.change(|tree| Ok(tree.files.insert(name.clone(), Layer::default())))?;
     files.finish(file, &name)?;
     Ok(name)
-}
-
-/// Records in a file that it is based on another one with the same content.
-async fn rebase(vm: VmId, file: &Path, below: &Path) -> Result<()> {
-    let format = if below.extension().is_some_and(|extension| extension == "raw") { "raw" } else { "qcow2" };
-    let arguments = ["-q", "-u", "-t", "writethrough", "-f", "qcow2", "-F", format, "-b", utf8(below)?, utf8(file)?];
-    qemu_img(vm, "rebase", &arguments, &[], &[file]).await
 }

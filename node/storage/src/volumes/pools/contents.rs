@@ -9,11 +9,11 @@ use waifud_model::{ids::VmId, name::PoolName, size::ByteSize};
 
 impl Pools {
     /// Opens all disks of a snapshot, in the order of [`Which::all`]. They can be read until the next [`Self::tidy`].
-    pub async fn open_snapshot(&self, vm: VmId, snapshot: &Snapshot) -> Result<Vec<(Which, OpenDisk)>> {
+    pub async fn open_snapshot(&self, vm: VmId, snapshot: &Snapshot) -> Result<Vec<(Which, Box<dyn OpenDisk>)>> {
         let mut disks = Vec::new();
         for (which, pool, _) in Which::all(&snapshot.disks) {
             let source = self.pool(&pool).await?.read(vm, &which, Some(snapshot.id)).await?;
-            disks.push((which, OpenDisk::open(&source, false).await?));
+            disks.push((which, self.default.tool.open(&source, false).await?));
         }
         Ok(disks)
     }
@@ -25,8 +25,8 @@ impl Pools {
     }
 
     /// Creates a disk of zeros for a VM that is not recorded yet, and opens it for writing.
-    pub async fn create_open(&self, vm: VmId, which: &Which, pool: &PoolName, size: ByteSize) -> Result<OpenDisk> {
+    pub async fn create_open(&self, vm: VmId, which: &Which, pool: &PoolName, size: ByteSize) -> Result<Box<dyn OpenDisk>> {
         let volume = self.create(vm, which, None, size.as_bytes(), pool).await?;
-        OpenDisk::open(&Source { format: volume.format, chain: vec![volume.path] }, true).await
+        self.default.tool.open(&Source { format: volume.format, chain: vec![volume.path] }, true).await
     }
 }

@@ -67,7 +67,7 @@ impl Pools {
     pub async fn copy_closed(&self, Move { vm, which, pool, to, .. }: &Move) -> Result<()> {
         let pool = self.pool(pool).await?;
         pool.check_closed(*vm, which).await?;
-        pool.read(*vm, which, None).await?.copy_to(*vm, to).await
+        self.default.tool.copy(*vm, &pool.read(*vm, which, None).await?, to).await
     }
 
     /// Whether a step for a running guest has begun, and [`Self::settle`] must learn how it ended.

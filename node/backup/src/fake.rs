@@ -1,0 +1,149 @@
+//! One backup target in memory, for simulations.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use waifud_common::mutex::lock;
+
+use crate::{
+    Access, AnyRepository, BackupError, Control, GuestFiles, NewBackup, Pruned, Repositories, Result, Stored, TAG,
+    WriteAt, restic::Id,
+};
+
+/// The parts of a file that are no holes, by their offsets.
+pub type Parts = BTreeMap<u64, Vec<u8>>;
+
+/// Every location leads to it. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct FakeTarget(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// None until the repository is created.
+    password: Option<String>,
+    backups: BTreeMap<String, (Stored, BTreeMap<String, Parts>)>,
+    made: u64,
+    /// What forgotten backups still take.
+    unused: u64,
+    is_away: bool,
+    is_full: bool,
+}
+
+impl FakeTarget {
+    pub fn set_away(&self, is_away: bool) {
+        lock(&self.0).is_away = is_away;
+    }
+
+    pub fn set_full(&self, is_full: bool) {
+        lock(&self.0).is_full = is_full;
+    }
+
+    /// The files of a backup, also while the target is away.
+    pub fn contents(&self, id: &str) -> Option<BTreeMap<String, Parts>> {
+        lock(&self.0).backups.get(id).map(|(_, files)| files.clone())
+    }
+
+    fn reach(&self) -> Result<MutexGuard<'_, State>> {
+        Some(lock(&self.0)).filter(|state| !state.is_away).ok_or(BackupError::Unreachable("injected: away".to_owned()))
+    }
+
+    fn file(&self, id: &str, name: &str) -> Result<Option<Parts>> {
+        let state = self.reach()?;
+        Ok(state.backups.get(id).ok_or_else(|| BackupError::NoBackup(id.to_owned()))?.1.get(name).cloned())
+    }
+}
+
+impl Repositories for FakeTarget {
+    fn open(&self, access: &Access, id: Option<&str>) -> Result<Arc<dyn AnyRepository>> {
+        let location = access.location.clone();
+        match (&self.reach()?.password, id) {
+            (None, _) => Err(BackupError::Missing(location)),
+            (Some(password), _) if *password != access.password => Err(BackupError::WrongPassword),
+            (_, Some(id)) if id != self.id() => Err(BackupError::OtherRepository { location, expected: id.to_owned() }),
+            _ => Ok(Arc::new(self.clone())),
+        }
+    }
+
+    fn open_or_create(&self, access: &Access) -> Result<(Arc<dyn AnyRepository>, bool)> {
+        let is_new = self.reach()?.password.is_none();
+        self.reach()?.password.get_or_insert_with(|| access.password.clone());
+        Ok((self.open(access, None)?, is_new))
+    }
+}
+
+impl AnyRepository for FakeTarget {
+    fn id(&self) -> String {
+        Id::of(b"fake").to_string()
+    }
+
+    fn check(&self) -> Result<()> {
+        self.reach().map(drop)
+    }
+
+    fn list(&self) -> Result<Vec<Stored>> {
+        let mut all: Vec<_> = self.reach()?.backups.values().map(|(stored, _)| stored.clone()).collect();
+        all.sort_by_key(|stored| stored.time_ms);
+        Ok(all)
+    }
+
+    fn store(&self, NewBackup { host, time_ms, mut tags, files }: NewBackup, control: &Control) -> Result<Stored> {
+        let mut state = self.reach()?;
+        if state.is_full {
+            return Err(BackupError::Full("injected: the target".to_owned()));
+        }
+        let (mut size, mut added, mut contents) = (0, 0, BTreeMap::new());
+        for mut file in files {
+            let mut parts = Parts::new();
+            for range in file.data {
+                let mut part = vec![0; (range.end - range.start) as usize];
+                let read = file.reader.read_exact_at(&mut part, range.start);
+                read.map_err(|error| BackupError::Source(error.to_string()))?;
+                added += part.len() as u64;
+                parts.insert(range.start, part);
+            }
+            size += file.size;
+            contents.insert(file.name, parts);
+        }
+        control.check()?;
+        tags.push(TAG.to_owned());
+        tags.sort();
+        state.made += 1;
+        let stored = Stored { id: Id::of(&state.made.to_be_bytes()).to_string(), host, time_ms, tags, size, added };
+        state.backups.insert(stored.id.clone(), (stored.clone(), contents));
+        Ok(stored)
+    }
+
+    fn read(&self, id: &str, file: &str) -> Result<Option<Vec<u8>>> {
+        Ok(self.file(id, file)?.map(|parts| parts.into_values().flatten().collect()))
+    }
+
+    fn restore(&self, id: &str, file: &str, write: WriteAt<'_>, control: &Control) -> Result<()> {
+        for (offset, part) in self.file(id, file)?.ok_or_else(|| BackupError::NoFile(file.to_owned()))? {
+            control.check()?;
+            write(offset, &part).map_err(|error| BackupError::Source(error.to_string()))?;
+        }
+        Ok(())
+    }
+
+    fn files(&self, _: &str, _: &str) -> Result<GuestFiles> {
+        Err(BackupError::Unsupported("a simulated disk has no file system".to_owned()))
+    }
+
+    fn verify(&self, id: &str, _: &Control) -> Result<()> {
+        self.file(id, "").map(drop)
+    }
+
+    fn forget(&self, ids: &[String]) -> Result<()> {
+        let mut state = self.reach()?;
+        for id in ids {
+            state.unused += state.backups.remove(id).map_or(0, |(stored, _)| stored.added);
+        }
+        Ok(())
+    }
+
+    fn prune(&self, _: &Control) -> Result<Pruned> {
+        Ok(Pruned { freed: std::mem::take(&mut self.reach()?.unused), is_cramped: false })
+    }
+}

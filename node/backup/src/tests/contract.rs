@@ -1,0 +1,51 @@
+//! What a node assumes of a repository, checked on a real one and on the simulation's.
+
+use super::*;
+
+fn contract(all: &dyn Repositories, access: &Access) {
+    let control = Control::default();
+    let (repository, _) = all.open_or_create(access).unwrap();
+    assert!(!all.open_or_create(access).unwrap().1);
+    assert_fails!(all.open(&Access { password: "wrong".to_owned(), ..access.clone() }, None), WrongPassword);
+    assert_fails!(all.open(access, Some("0123")), OtherRepository { .. });
+    let other = all.open(access, Some(&repository.id())).unwrap();
+    other.check().unwrap();
+
+    // Only the ranges with data are read.
+    let disk = NewFile { data: std::iter::once(512..1024).collect(), ..NewFile::of_bytes("root.raw", vec![7; 2048]) };
+    let files = vec![disk, NewFile::of_bytes("vm.json", b"{}".to_vec())];
+    let first = repository.store(NewBackup { tags: vec!["z".to_owned()], ..backup_of(files) }, &control).unwrap();
+    assert_eq!((first.size, &first.tags), (2050, &vec![TAG.to_owned(), "z".to_owned()]));
+    let older = repository.store(NewBackup { time_ms: 5, ..backup_of(Vec::new()) }, &control).unwrap();
+    let unreadable = NewFile { reader: Box::new(Vec::new()), ..NewFile::of_bytes("root.raw", vec![1]) };
+    assert_fails!(repository.store(backup_of(vec![unreadable]), &control), Source(_));
+    assert_eq!(other.list().unwrap(), [older.clone(), first.clone()]);
+
+    let mut restored = vec![0; 2048];
+    let mut write = |offset: u64, data: &[u8]| {
+        restored[offset as usize..][..data.len()].copy_from_slice(data);
+        Ok(())
+    };
+    assert_fails!(other.restore(&first.id, "other", &mut write, &control), NoFile(_));
+    other.restore(&first.id, "root.raw", &mut write, &control).unwrap();
+    assert!(restored == [vec![0; 512], vec![7; 512], vec![0; 1024]].concat());
+    assert_eq!(other.read(&first.id, "vm.json").unwrap().unwrap(), b"{}");
+    assert_eq!(other.read(&first.id, "other").unwrap(), None);
+    other.verify(&first.id, &control).unwrap();
+
+    repository.forget(&[first.id.clone(), first.id.clone()]).unwrap();
+    assert_fails!(other.verify(&first.id, &control), NoBackup(_));
+    assert!(repository.prune(&control).unwrap().freed > 0);
+    assert_eq!(other.list().unwrap(), [older]);
+}
+
+#[test]
+fn directory_keeps_the_contract() {
+    let (_dir, access, _) = in_directory();
+    contract(&Restic, &access);
+}
+
+#[test]
+fn fake_keeps_the_contract() {
+    contract(&fake::FakeTarget::default(), &access("/anywhere"));
+}

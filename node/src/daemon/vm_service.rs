@@ -1,0 +1,243 @@
+//! Puts together what a node does for VMs: reconcile, jobs, backups, their schedules, and the API's ports to them.
+//!
+//! It is given everything that touches the host or other nodes, so the simulation runs the same parts as the daemon.
+
+use super::{
+    ports::{
+        agents::NodeAgents,
+        backups::NodeBackups,
+        consoles::GuestConsoles,
+        disks::NodeDisks,
+        domains::DomainsProbe,
+        reconcile::{NodeReconciler, ReplicaIntent},
+        storage::NodeStorage,
+        unused_disks::UnusedDisks,
+    },
+    run::BUILD,
+    task_file::TaskFile,
+    workload::WorkloadError,
+};
+use crate::{
+    ahead::Notes,
+    backups,
+    cluster::{
+        https_ca::NewCas,
+        join_handler::JoinTokenEncoder,
+        pool_monitor::{PoolMonitor, PublishPools},
+        proposer::NodeProposer,
+    },
+    config::Config,
+    console::{Consoles, SerialLogs},
+    doctor::Probe,
+    host::{layout::Layout, random},
+    hypervisor::FullHypervisor,
+    jobs::Jobs,
+    net::GuestNetwork,
+    reconcile::{
+        DomainDefaults, Observations, Reconciler, Services, Settings, override_replay::OverrideReplay,
+        overrides::Overrides,
+    },
+};
+use std::sync::Arc;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use waifud_backup::Repositories;
+use waifud_common::clock::SystemClock;
+use waifud_consensus::{Handle, Storage};
+use waifud_gossip::membership::Gossip;
+use waifud_model::{
+    ids::{ClusterId, NodeId},
+    name::NodeName,
+};
+use waifud_storage::{images::ImageStore, volumes::Pools};
+use waifud_tasks::{Periodic, Tasks};
+use waifud_web::{
+    App, Upstreams,
+    ports::{Doctor, Downloads, Forwarder, Images, Observer},
+};
+
+/// The ports of the API that do not lead to VMs.
+#[derive(Debug)]
+pub struct OtherPorts {
+    pub observer: Arc<dyn Observer>,
+    pub forwarder: Arc<dyn Forwarder>,
+    pub images: Arc<dyn Images>,
+    pub downloads: Arc<dyn Downloads>,
+    pub doctor: Arc<dyn Doctor>,
+}
+
+/// What VMs need of their machine and of the other nodes.
+#[derive(Debug)]
+pub struct Machine {
+    pub cluster: ClusterId,
+    pub hypervisor: Arc<dyn FullHypervisor>,
+    pub domains: DomainDefaults,
+    pub pools: Arc<Pools>,
+    pub images: Arc<dyn ImageStore>,
+    pub network: Arc<dyn GuestNetwork>,
+    pub observer: Arc<dyn Observer>,
+    pub observations: Arc<dyn Observations>,
+    pub pool_readings: Arc<dyn PublishPools>,
+    /// For [`ReplicaIntent::with_copy_check`].
+    pub gossip: Option<Gossip>,
+}
+
+/// It exists before it is started, because a machine that has just joined serves its API before it knows its subnet.
+#[derive(Debug)]
+pub struct VmService {
+    me: NodeId,
+    name: NodeName,
+    consensus: Handle,
+    storage: NodeStorage,
+    disks: NodeDisks,
+    backups: NodeBackups,
+    reconciler: NodeReconciler,
+    consoles: GuestConsoles,
+    agents: NodeAgents,
+    pub(super) task_file: TaskFile,
+    pub(super) periodic: Periodic,
+}
+
+/// What other parts of the daemon need of a started service.
+#[derive(Debug)]
+pub struct Started {
+    pub(super) reconciler: Arc<Reconciler>,
+    pub(super) notes: Arc<Notes>,
+    pub(super) probes: Vec<Arc<dyn Probe>>,
+}
+
+impl VmService {
+    pub fn new(config: &Config, me: NodeId, name: NodeName, consensus: Handle, targets: Arc<dyn Repositories>) -> Self {
+        let storage = NodeStorage::default();
+        let unused_disks = UnusedDisks { me, storage: storage.clone(), consensus: consensus.clone() };
+        Self {
+            me,
+            name,
+            consensus,
+            storage,
+            disks: NodeDisks { unused_disks, keep: config.node.keep_deleted },
+            backups: NodeBackups::new(targets),
+            reconciler: NodeReconciler::default(),
+            consoles: GuestConsoles::default(),
+            agents: NodeAgents::default(),
+            task_file: TaskFile::open(Layout::new(&config.node.data_dir).cluster().tasks()),
+            periodic: Periodic::new(Arc::new(SystemClock), |work, error| {
+                tracing::warn!(work, error, "periodic work failed")
+            }),
+        }
+    }
+
+    pub fn tasks(&self) -> &Tasks {
+        &self.task_file.tasks
+    }
+
+    pub fn app(&self, config: &Config, OtherPorts { observer, forwarder, images, downloads, doctor }: OtherPorts) -> App {
+        App {
+            node: self.me,
+            name: self.name.clone(),
+            version: BUILD,
+            consensus: self.consensus.clone(),
+            observer,
+            forwarder,
+            images,
+            downloads,
+            upstreams: Arc::new(Upstreams::new(config.images.catalog.clone(), config.images.refresh_every)),
+            disks: Arc::new(self.disks.clone()),
+            storage: Arc::new(self.storage.clone()),
+            backups: Arc::new(self.backups.clone()),
+            domains: Arc::new(self.storage.clone()),
+            reconciler: Arc::new(self.reconciler.clone()),
+            periodic: self.periodic.clone(),
+            tasks: self.tasks().clone(),
+            consoles: Arc::new(self.consoles.clone()),
+            agents: Arc::new(self.agents.clone()),
+            doctor,
+            join_tokens: Arc::new(JoinTokenEncoder),
+            ca_generator: Arc::new(NewCas),
+            clock: Arc::new(SystemClock),
+            random: Arc::new(random::SystemRandom),
+            metrics: Arc::default(),
+            rates: Arc::default(),
+            placing: Arc::default(),
+            upgrade_after: config.cluster.upgrade_after,
+            digests: Arc::default(),
+        }
+    }
+
+    /// Starts the work on VMs. All of it but the reconciler ends with `stop`.
+    pub fn start(
+        &self,
+        config: &Config,
+        machine: Machine,
+        tracker: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> Result<Started, WorkloadError> {
+        let Self { me, ref consensus, ref periodic, .. } = *self;
+        let Machine { cluster, hypervisor, domains, pools, .. } = machine;
+        let layout = Layout::new(&config.node.data_dir);
+        let unusable = |path| |source| WorkloadError::Directory { path, source };
+        std::fs::create_dir_all(&domains.console_dir).map_err(unusable(domains.console_dir.clone()))?;
+        let overrides = Overrides::open(layout.cluster().overrides(), Storage::Threads)?;
+        let proposer = Arc::new(NodeProposer::new(me, consensus.clone()));
+        let notes = Notes::open(layout.records(), me, cluster, consensus.clone()).map_err(unusable(layout.records()))?;
+        let notes = Arc::new(notes);
+        let jobs = Arc::new(Jobs::new(
+            pools.clone(),
+            hypervisor.clone(),
+            consensus.clone(),
+            proposer.clone(),
+            notes.clone(),
+            self.tasks().clone(),
+            layout.frozen(),
+        ));
+        let intent = ReplicaIntent::new(me, consensus.clone(), config.network.mtu, overrides.clone());
+        let services = Services {
+            hypervisor: hypervisor.clone(),
+            volumes: pools,
+            jobs: jobs.clone(),
+            images: machine.images,
+            network: machine.network,
+            intent: Arc::new(intent.with_copy_check(machine.gossip).with_notes(notes.clone())),
+            proposer: proposer.clone(),
+            observations: machine.observations,
+            clock: Arc::new(SystemClock),
+        };
+        let mut settings = Settings::new(u64::from_be_bytes(random::bytes()));
+        settings.timeouts.grace = config.hypervisor.shutdown_grace;
+        let reconciler = Arc::new(Reconciler::start(services, domains.clone(), settings));
+        let replay = OverrideReplay::new(me, overrides.clone(), consensus.clone(), proposer, reconciler.clone());
+        let monitor = Arc::new(PoolMonitor::new(me, jobs.clone(), consensus.clone(), machine.pool_readings));
+        let logs = SerialLogs::new(domains.console_dir.clone());
+        let node = backups::Node {
+            id: me,
+            name: self.name.clone(),
+            cluster,
+            consensus: consensus.clone(),
+            observer: machine.observer,
+            jobs: jobs.clone(),
+            repositories: self.backups.repositories.clone(),
+            domains,
+            unfinished: layout.restoring(),
+            is_drill: layout.cluster().drill().exists(),
+        };
+        self.storage.attach(jobs.clone());
+        self.reconciler.attach(reconciler.clone(), overrides);
+        self.agents.attach(hypervisor.clone());
+        self.consoles.attach(Consoles::start(self.name.clone(), hypervisor, logs, stop.clone()));
+        let upkeep: [futures::future::BoxFuture<'static, ()>; _] = [
+            Box::pin(replay.run(stop.clone())),
+            Box::pin(monitor.clone().run(periodic.clone())),
+            Box::pin(jobs.clone().maintain(me, periodic.clone())),
+            Box::pin(self.backups.attach(node, periodic.clone())),
+            Box::pin(notes.clone().maintain(jobs, periodic.clone())),
+            Box::pin(self.disks.clone().maintain(periodic.clone())),
+        ];
+        upkeep.into_iter().for_each(|work| drop(tracker.spawn(stop.clone().run_until_cancelled_owned(work))));
+        let probes: Vec<Arc<dyn Probe>> = vec![
+            Arc::new(self.disks.unused_disks.clone()),
+            monitor,
+            Arc::new(notes.clone()),
+            Arc::new(DomainsProbe(self.storage.clone())),
+        ];
+        Ok(Started { reconciler, notes, probes })
+    }
+}

@@ -1,0 +1,81 @@
+//! What a directory pool leaves to QEMU's programs. The simulation has [its own](super::fake_files).
+
+use super::{
+    OpenDisk, Volume,
+    nbd::NbdDisk,
+    work::{Result, Source, format_name, qemu_img, utf8},
+};
+use crate::room::Room;
+use async_trait::async_trait;
+use std::{
+    fmt::Debug,
+    io,
+    path::{Path, PathBuf},
+};
+use waifud_model::{ids::VmId, template::ImageFormat};
+
+/// Works on qcow2 files that no guest writes to. A `chain` is a file, and then those below it.
+#[async_trait]
+pub(super) trait Tool: Send + Sync + Debug {
+    /// Makes `file` an empty one. The file below is not opened, because a guest may be writing to it.
+    async fn create(&self, vm: VmId, file: &Path, below: Option<(&Path, ImageFormat)>, size: u64) -> Result<()>;
+
+    async fn resize(&self, vm: VmId, chain: &[PathBuf], size: u64) -> Result<()>;
+
+    /// Copies the data of the first file into the second. The first keeps it, so the disk stays whole however this ends.
+    async fn commit(&self, vm: VmId, chain: &[PathBuf]) -> Result<()>;
+
+    /// Records in a file that it is based on another one with the same content.
+    async fn rebase(&self, vm: VmId, file: &Path, below: &Path) -> Result<()>;
+
+    /// See [`Source::copy_to`].
+    async fn copy(&self, vm: VmId, source: &Source, target: &Volume) -> Result<()>;
+
+    async fn open(&self, source: &Source, writable: bool) -> Result<Box<dyn OpenDisk>>;
+
+    /// The space for such files in a directory. Blocks.
+    fn room(&self, dir: &Path) -> io::Result<Room>;
+}
+
+#[derive(Debug)]
+pub(super) struct Qemu;
+
+#[async_trait]
+impl Tool for Qemu {
+    async fn create(&self, vm: VmId, file: &Path, below: Option<(&Path, ImageFormat)>, size: u64) -> Result<()> {
+        let mut arguments = vec!["-q", "-f", "qcow2"];
+        if let Some((path, format)) = below {
+            arguments.extend(["-u", "-F", format_name(format), "-b", utf8(path)?]);
+        }
+        let size = size.to_string();
+        arguments.extend([utf8(file)?, &size]);
+        qemu_img(vm, "create", &arguments, &[], &[file]).await
+    }
+
+    async fn resize(&self, vm: VmId, chain: &[PathBuf], size: u64) -> Result<()> {
+        qemu_img(vm, "resize", &["-q", "-f", "qcow2", utf8(&chain[0])?, &size.to_string()], chain, &[&chain[0]]).await
+    }
+
+    async fn commit(&self, vm: VmId, chain: &[PathBuf]) -> Result<()> {
+        let written: Vec<_> = chain.iter().take(2).map(PathBuf::as_path).collect();
+        qemu_img(vm, "commit", &["-q", "-d", "-t", "writeback", "-f", "qcow2", utf8(&chain[0])?], chain, &written).await
+    }
+
+    async fn rebase(&self, vm: VmId, file: &Path, below: &Path) -> Result<()> {
+        let format = if below.extension().is_some_and(|extension| extension == "raw") { "raw" } else { "qcow2" };
+        let arguments = ["-q", "-u", "-t", "writethrough", "-f", "qcow2", "-F", format, "-b", utf8(below)?, utf8(file)?];
+        qemu_img(vm, "rebase", &arguments, &[], &[file]).await
+    }
+
+    async fn copy(&self, vm: VmId, source: &Source, target: &Volume) -> Result<()> {
+        source.copy_to(vm, target).await
+    }
+
+    async fn open(&self, source: &Source, writable: bool) -> Result<Box<dyn OpenDisk>> {
+        Ok(Box::new(NbdDisk::open(source, writable).await?))
+    }
+
+    fn room(&self, dir: &Path) -> io::Result<Room> {
+        Room::of(dir)
+    }
+}
