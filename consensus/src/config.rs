@@ -17,7 +17,6 @@ pub struct Config {
     pub timing: Timing,
     /// Which threads do the database work, and whether it is durable.
     pub storage: Storage,
-    /// When a snapshot is built and the log purged.
     pub snapshot: SnapshotRule,
     /// When a dead voter is replaced.
     pub voters: VoterRule,
@@ -26,7 +25,6 @@ pub struct Config {
 }
 
 impl Config {
-    /// A configuration with the defaults for real machines.
     pub fn new(dir: impl Into<PathBuf>, node: NodeId, clock: Clock) -> Self {
         Self {
             dir: dir.into(),
@@ -66,7 +64,6 @@ impl fmt::Debug for Config {
 /// works with round trips of up to 400 ms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// The interval between a leader's heartbeats.
     pub heartbeat: Duration,
     /// The shortest random wait before an election.
     pub election_min: Duration,

@@ -15,15 +15,9 @@ use waifud_model::ids::NodeId;
 #[async_trait]
 pub trait Transport: Send + Sync + Debug + 'static {
     /// Sends a request and waits at most `timeout` for the answer, including the time to connect.
-    ///
-    /// # Errors
-    /// If the peer is unknown, cannot be reached, does not answer in time, or refuses the request.
     async fn call(&self, to: NodeId, kind: RpcKind, body: Bytes, timeout: Duration) -> Result<Bytes, TransportError>;
 
     /// Sends a header and then a file, and waits for the answer. The caller limits the time by dropping the future.
-    ///
-    /// # Errors
-    /// As for [`call`](Self::call), and if the file cannot be read.
     async fn send_snapshot(&self, to: NodeId, header: Bytes, file: PathBuf) -> Result<Bytes, TransportError>;
 }
 
@@ -33,11 +27,9 @@ pub trait Transport: Send + Sync + Debug + 'static {
 pub enum RpcKind {
     /// Log entries or a heartbeat, from the leader.
     AppendEntries = 1,
-    /// A candidate asks for a vote.
     Vote = 2,
     /// A candidate asks whether it would get a vote.
     PreVote = 3,
-    /// The leader hands over its leadership.
     TransferLeader = 4,
     /// A proposal, forwarded to the leader.
     Propose = 5,
@@ -58,7 +50,6 @@ impl RpcKind {
         Self::RemoveVote,
     ];
 
-    /// The byte on the wire.
     #[must_use]
     pub const fn byte(self) -> u8 {
         self as u8
@@ -69,7 +60,6 @@ impl RpcKind {
     }
 }
 
-/// Why a peer did not answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     /// There is no connection: the peer is unknown, down or cut off. The request was certainly not processed.

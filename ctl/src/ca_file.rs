@@ -51,7 +51,6 @@ fn updated(present: &str, announced: &[Vec<u8>]) -> Option<String> {
     Some(format!("{UPDATED}\n{certificates}"))
 }
 
-/// The base64 text of each certificate.
 fn bodies(pem: &str) -> Vec<String> {
     let parts = pem.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
     parts.map(|(body, _)| body.split_whitespace().collect()).collect()

@@ -216,7 +216,6 @@ pub(crate) enum Command {
     },
 }
 
-/// Completes the names of commands and help topics.
 fn topics() -> ArgValueCompleter {
     complete::one_of(|| {
         let tree = Cli::command();

@@ -51,7 +51,6 @@ fn candidates(tree: clap::Command) -> clap::Command {
     without_options(command)
 }
 
-/// Adds the completers for the values of [`Global`].
 fn global_values(arg: clap::Arg) -> clap::Arg {
     if arg.get_id() == "context" {
         arg.add(contexts())
@@ -80,12 +79,10 @@ fn word() -> String {
     found.cloned().unwrap_or_default()
 }
 
-/// The words that `known` returns.
 pub(crate) fn one_of(known: impl Fn() -> Vec<String> + Send + Sync + 'static) -> ArgValueCompleter {
     ArgValueCompleter::new(move |typed: &OsStr| beginning(typed, known()))
 }
 
-/// The completion script for `shell`.
 pub(crate) fn script(shell: clap_complete::Shell) -> io::Result<Vec<u8>> {
     let mut script = Vec::new();
     let name = shell.to_string();
@@ -95,7 +92,6 @@ pub(crate) fn script(shell: clap_complete::Shell) -> io::Result<Vec<u8>> {
     Ok(script)
 }
 
-/// Names of VMs.
 pub(crate) fn vms() -> ArgValueCompleter {
     names(async |client| {
         let answer = client.vms(&Filter::default()).await?;
@@ -103,27 +99,22 @@ pub(crate) fn vms() -> ArgValueCompleter {
     })
 }
 
-/// Names of nodes.
 pub(crate) fn nodes() -> ArgValueCompleter {
     names(async |client| Ok(client.nodes().await?.value.iter().map(Row::name).collect()))
 }
 
-/// Names of templates.
 pub(crate) fn templates() -> ArgValueCompleter {
     names(async |client| Ok(client.templates().await?.value.iter().map(Row::name).collect()))
 }
 
-/// Names of WireGuard peers.
 pub(crate) fn peers() -> ArgValueCompleter {
     names(async |client| Ok(client.net_peers().await?.value.iter().map(Row::name).collect()))
 }
 
-/// Ids of API tokens.
 pub(crate) fn tokens() -> ArgValueCompleter {
     names(async |client| Ok(client.api_tokens().await?.value.iter().map(Row::name).collect()))
 }
 
-/// Ids of join tokens.
 pub(crate) fn join_tokens() -> ArgValueCompleter {
     names(async |client| Ok(client.join_tokens().await?.value.iter().map(Row::name).collect()))
 }
@@ -152,7 +143,6 @@ pub(crate) fn exportable() -> ArgValueCompleter {
     })
 }
 
-/// Names of contexts.
 pub(crate) fn contexts() -> ArgValueCompleter {
     ArgValueCompleter::new(|typed: &OsStr| {
         let settings = Settings::load().unwrap_or_default();

@@ -45,11 +45,8 @@ pub(crate) struct Ui {
     pub(crate) settings: Settings,
     /// Print only results and errors.
     pub(crate) quiet: bool,
-    /// Answer yes to all prompts.
     pub(crate) yes: bool,
-    /// Whether to wait for completion.
     pub(crate) wait: bool,
-    /// The value of `--timeout`, if given.
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -64,12 +61,10 @@ pub(crate) struct Out {
     pub(crate) terminal: Terminal,
 }
 
-/// How to format values.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Style {
     /// Short values and relative times for people, instead of full values.
     pub(crate) human: bool,
-    /// Whether to use colours.
     pub(crate) colour: bool,
     /// The reference for relative times.
     pub(crate) now: Time,
@@ -131,7 +126,6 @@ impl Context {
         Ok(Self { client, target, warned: Mutex::default(), cas_compared: Once::new(), ui })
     }
 
-    /// Applies the option `--unchecked` to all requests.
     pub(crate) fn unchecked(self, unchecked: bool) -> Self {
         Self { client: self.client.unchecked(unchecked), ..self }
     }

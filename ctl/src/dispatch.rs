@@ -15,7 +15,6 @@ use crate::{
 use clap::CommandFactory as _;
 use waifud_api::exit::Exit;
 
-/// Runs a parsed command line.
 pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
     let context = || Context::new(&cli.global, terminal);
     let ui = || Ui::new(&cli.global, terminal);

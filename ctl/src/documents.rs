@@ -112,7 +112,6 @@ impl Sources {
         problem.errors.retain(|error| *detail != format!("{}: {}", error.field, error.message));
     }
 
-    /// Prints the server's warnings.
     pub(crate) fn warn(&self, progress: &Progress, warnings: &[String]) {
         for warning in warnings {
             progress.say(&format!("warning: {}", self.name(warning)));
@@ -124,7 +123,6 @@ fn shown(path: &Path) -> String {
     if is_stdin(path) { STDIN.to_owned() } else { path.display().to_string() }
 }
 
-/// Whether the path means stdin.
 pub(crate) fn is_stdin(path: &Path) -> bool {
     path.as_os_str() == "-"
 }
@@ -149,7 +147,6 @@ pub(crate) fn filled(document: UserDataIn) -> Option<UserDataIn> {
     (!document.0.as_bytes().is_empty()).then_some(document)
 }
 
-/// Reads SSH public keys from files.
 pub(crate) fn ssh_keys(paths: &[PathBuf]) -> Result<Vec<String>, Failure> {
     let mut keys = Vec::new();
     for path in paths {

@@ -23,13 +23,10 @@ pub(crate) struct Target {
     pub(crate) endpoints: Vec<Endpoint>,
     token_file: Option<PathBuf>,
     ca_file: Option<PathBuf>,
-    /// The context that they came from, if any.
     pub(crate) context: Option<ContextName>,
-    /// The jump host for `ssh`, if the context has one.
     pub(crate) jump: Option<String>,
 }
 
-/// The environment variables for the connection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Environment {
     pub(crate) host: Option<String>,

@@ -8,22 +8,17 @@ use waifud_api::{
     problem::{FieldError, Problem},
 };
 
-/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The API refused, or could not be reached.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The options for the client are invalid.
     #[error(transparent)]
     Setup(#[from] SetupError),
-    /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
-    /// A file of the user could not be read or written.
     #[error("{path}: {source}")]
     File { path: String, source: io::Error },
-    /// A local operation failed.
     #[error("{what}: {source}")]
     Io { what: &'static str, source: io::Error },
     /// Any other failure.

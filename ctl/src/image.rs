@@ -20,7 +20,6 @@ pub(crate) struct Image {
     pub(crate) system: GuestSystem,
 }
 
-/// Where an image comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
     /// A file on this machine.
@@ -39,7 +38,6 @@ impl Image {
         crate::checksum::of_file(path).map(Some)
     }
 
-    /// Adds the image as a version of the template.
     pub(crate) async fn add(self, context: &Context, name: &TemplateName) -> Result<TemplateVersion, Failure> {
         let sha256 = self.checksum.and_then(Checksum::sha256);
         let sha512 = self.checksum.and_then(Checksum::sha512);

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 /// How often to redraw a running clock.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Prints phases and messages.
 #[derive(Debug)]
 pub(crate) struct Progress {
     mode: Mode,
@@ -83,7 +82,6 @@ impl Progress {
         Phase { mode: self.mode, bars: self.bars.clone(), bar, start: Instant::now(), _echo: echo }
     }
 
-    /// Prints a message.
     pub(crate) fn say(&self, text: &str) {
         self.mode.print(&self.bars, &format!("{}\n", printable(text)));
     }
@@ -120,7 +118,6 @@ impl Phase {
         self.start = Instant::now();
     }
 
-    /// Reports that the phase is complete.
     pub(crate) fn done(mut self, what: &str, detail: &str) {
         self.step(what, detail);
     }
@@ -142,7 +139,6 @@ impl Mode {
     }
 }
 
-/// The line for a completed phase.
 fn line(mode: Mode, what: &str, detail: &str, took: Option<Duration>) -> String {
     let (what, detail) = (printable(what), printable(detail));
     let took = took.map(elapsed).unwrap_or_default();

@@ -11,7 +11,6 @@ const ANYWHERE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// The port of the discard service. Nothing is sent to it.
 const DISCARD: u16 = 9;
 
-/// Whether this machine has a direct route to `guest`.
 pub(crate) fn has_route_to(guest: Ipv4Addr) -> bool {
     own(source(guest), source(ANYWHERE))
 }

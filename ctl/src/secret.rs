@@ -5,7 +5,6 @@ use crate::{confirm, context::Ui, documents::is_stdin, endpoint::read_secret, ex
 use std::{io, path::Path};
 use waifud_common::{files, text::decode};
 
-/// Reads all of stdin and trims it.
 pub(crate) fn from_stdin() -> Result<String, Failure> {
     let fault = |source| Failure::Io { what: "stdin", source };
     let bytes = files::read_limited(io::stdin().lock(), files::SMALL_MIB).map_err(fault)?;

@@ -41,7 +41,6 @@ pub(crate) struct SavedContext {
     pub(crate) hosts: Vec<Host>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token_file: Option<PathBuf>,
-    /// A file with the certificate of its CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ca_file: Option<PathBuf>,
     /// The jump host for `ssh` if there is no direct route to the guests: `[user@]host[:port]`.
@@ -77,7 +76,6 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    /// All keys, in order.
     pub(crate) const ALL: [Self; 4] = [Self::Output, Self::Timeout, Self::User, Self::SshKeys];
 
     /// The key as the user types it.
@@ -112,7 +110,6 @@ impl Defaults {
         *self == Self::default()
     }
 
-    /// The value of `key`, if it is set.
     pub(crate) fn get(&self, key: Key) -> Option<&str> {
         match key {
             Key::Output => self.output.as_deref(),
@@ -122,7 +119,6 @@ impl Defaults {
         }
     }
 
-    /// Sets or removes `key`.
     pub(crate) fn set(&mut self, key: Key, value: Option<String>) -> Result<(), Failure> {
         if let Some(value) = &value {
             key.check(value).map_err(|why| Failure::Usage(format!("{}: {why}", key.word())))?;
@@ -140,7 +136,6 @@ impl Defaults {
         self.output.as_deref().and_then(|word| Format::from_str(word, false).ok())
     }
 
-    /// How long to wait.
     pub(crate) fn timeout(&self) -> Option<Duration> {
         self.timeout.as_deref().and_then(|text| parse_span(text).ok())
     }

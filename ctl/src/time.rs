@@ -6,7 +6,6 @@ use std::time::Duration;
 use waifud_api::{event::Since, time::Time};
 use waifud_model::time::Timestamp;
 
-/// The current time of this machine.
 pub(crate) fn now() -> Time {
     Time(Timestamp(u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0)))
 }

@@ -19,7 +19,6 @@ pub(crate) enum Format {
     Name,
 }
 
-/// A positive number.
 pub(crate) fn one_or_more(text: &str) -> Result<u32, String> {
     text.parse().ok().filter(|count| *count > 0).ok_or_else(|| "write a whole number, 1 or more".to_owned())
 }

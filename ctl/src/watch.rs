@@ -114,7 +114,6 @@ impl Row for Update {
     }
 }
 
-/// The changes since the last update.
 fn updates(known: &mut BTreeMap<VmId, Vm>, now: Vec<Vm>) -> Vec<Update> {
     let mut before = std::mem::take(known);
     let mut updates = Vec::new();

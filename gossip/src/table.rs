@@ -28,7 +28,6 @@ impl From<&Node> for Peer {
 /// All members, including this node.
 pub type PeerTable = BTreeMap<NodeId, Peer>;
 
-/// The current table, with notification of changes.
 pub type PeerTableWatch = watch::Receiver<Arc<PeerTable>>;
 
 /// The member that listens on `addr`. Apply ensures that advertised addresses are unique.

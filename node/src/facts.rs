@@ -28,18 +28,15 @@ const QEMU_SHARE: u64 = 16;
 /// Virtual CPUs to allocate for each hardware thread. Guests are rarely all busy at once, and if they are, they are only slower.
 const CPU_OVERCOMMIT: u32 = 4;
 
-/// The result of [`detect`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// What can be allocated to VMs.
     pub capacity: Capacity,
-    /// How guests run.
     pub accel: Accel,
     /// What guests can be given; none on Arm, where guests always get the host's CPU and QEMU's newest machine type.
     pub platform: Option<Platform>,
 }
 
-/// Why this machine cannot be a node.
 #[derive(Debug, thiserror::Error)]
 pub enum FactsError {
     #[error("{path} cannot be read")]
@@ -53,7 +50,6 @@ pub enum FactsError {
     NoKvm(NoKvm),
 }
 
-/// Why KVM is not available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NoKvm {
     /// The CPU does not list the feature. On nested hosts `/dev/kvm` may exist all the same, but guests never boot.
@@ -63,10 +59,7 @@ pub enum NoKvm {
     Device,
 }
 
-/// Examines this machine.
-///
-/// # Errors
-/// If something that every Linux has is missing, or the configuration requires KVM and it is not available.
+/// Examines this machine. Fails if the configuration requires KVM and it is not available.
 pub fn detect(config: &Config) -> Result<Facts, FactsError> {
     let bridges = offered(&config.network.bridges, &config.network.bridge, is_bridge);
     let mut facts = detect_machine(&config.node)?;

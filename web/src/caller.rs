@@ -21,7 +21,6 @@ pub struct Caller {
     pub scope: Scope,
 }
 
-/// The text is not a valid caller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a caller")]
 pub struct CallerError(String);

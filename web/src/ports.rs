@@ -212,7 +212,6 @@ pub trait Forwarder: Send + Sync + fmt::Debug {
     ) -> Result<http::Response<Body>, ForwardError>;
 }
 
-/// The other node did not answer.
 #[derive(Debug, thiserror::Error)]
 #[error("node {to} did not answer")]
 pub struct ForwardError {
@@ -225,9 +224,6 @@ pub struct ForwardError {
 #[async_trait]
 pub trait Disks: Send + Sync + fmt::Debug {
     /// Lists all disks, whether a VM uses them or not.
-    ///
-    /// # Errors
-    /// If they cannot be listed.
     async fn list(&self) -> Result<Vec<HostDisk>, DisksError>;
 
     /// Restarts the retention time of a deleted VM's disks, and returns the VM's last record. `None` if the disks are
@@ -254,14 +250,10 @@ pub trait Disks: Send + Sync + fmt::Debug {
     /// Takes a file that was deleted or attached out of the detached disks of its VM, which count in quotas.
     async fn forget_detached(&self, _vm: VmId, _file: &str) {}
 
-    /// Undoes [`Self::rename`].
-    ///
-    /// # Errors
-    /// If it still has the new name.
+    /// Undoes [`Self::rename`]. After an error it still has the new name.
     async fn rename_back(&self, renamed: &str, file: &str) -> Result<(), DisksError>;
 }
 
-/// The node's own error.
 pub type DisksError = Box<dyn std::error::Error + Send + Sync>;
 
 /// This node's reconciler, which runs the VMs of this node.
@@ -271,10 +263,8 @@ pub trait Reconciler: Send + Sync + fmt::Debug {
     fn details(&self, vm: VmId) -> Option<OwnerDetails>;
 
     /// Starts, stops, pauses or resumes a VM of this node without the cluster. It takes effect immediately, and the
-    /// cluster is informed as soon as possible. `vm` is the record as this node has it.
-    ///
-    /// # Errors
-    /// If nothing will be done.
+    /// cluster is informed as soon as possible. `vm` is the record as this node has it. After an error nothing will be
+    /// done.
     async fn power(&self, vm: &Vm, desired: Desired, grace: Option<u32>) -> Result<(), PowerError>;
 }
 
@@ -345,7 +335,6 @@ impl fmt::Debug for MintedToken {
     }
 }
 
-/// The join token could not be created.
 #[derive(Debug, thiserror::Error)]
 #[error("the join token could not be created")]
 pub struct MintError(#[source] pub Box<dyn std::error::Error + Send + Sync>);
@@ -356,7 +345,6 @@ pub trait Random: Send + Sync + fmt::Debug {
     fn fill(&self, bytes: &mut [u8]);
 }
 
-/// `N` bytes from `random`.
 pub(crate) fn draw<const N: usize>(random: &dyn Random) -> [u8; N] {
     let mut bytes = [0; N];
     random.fill(&mut bytes);

@@ -5,11 +5,9 @@ use waifud_model::time::Timestamp;
 
 /// A wall clock. Tests and simulations have their own.
 pub trait Clock: Send + Sync + Debug {
-    /// The current time.
     fn now(&self) -> Timestamp;
 }
 
-/// This machine's wall clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemClock;
 

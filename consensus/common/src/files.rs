@@ -30,9 +30,6 @@ pub struct Replacement {
 
 impl Replacement {
     /// Begins a new content for `path`, with mode 0600.
-    ///
-    /// # Errors
-    /// If no file can be created in the directory of `path`.
     pub fn begin(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
         // In the same directory, because a file cannot be renamed to another file system.
@@ -40,10 +37,7 @@ impl Replacement {
         Ok(Self { path, file })
     }
 
-    /// Replaces the old content, durably.
-    ///
-    /// # Errors
-    /// If the content cannot be synced or renamed. Then the file still has its old content, unless only the sync of the
+    /// Replaces the old content, durably. After an error the file still has its old content, unless only the sync of the
     /// directory failed.
     pub fn finish(self) -> io::Result<()> {
         self.file.as_file().sync_all()?;
@@ -62,10 +56,7 @@ impl Write for Replacement {
     }
 }
 
-/// Replaces the content of `path` durably, with mode 0600.
-///
-/// # Errors
-/// As [`Replacement::finish`], or if the content cannot be written.
+/// Replaces the content of `path` durably, with mode 0600. For its content after an error, see [`Replacement::finish`].
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut new = Replacement::begin(path)?;
     new.write_all(content)?;
@@ -73,18 +64,12 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// Renames `from` to `to` in the same directory, durably.
-///
-/// # Errors
-/// If it cannot be renamed, or the directory cannot be synced.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync(directory(to))
 }
 
 /// Makes the content of a file, or the names in a directory, survive a power failure.
-///
-/// # Errors
-/// If it does not exist or cannot be synced.
 pub fn sync(path: &Path) -> io::Result<()> {
     match File::open(path)?.sync_all() {
         // Some file systems, mostly of networks, cannot sync directories (fsync(2), EINVAL). SQLite ignores that too.
@@ -94,9 +79,6 @@ pub fn sync(path: &Path) -> io::Result<()> {
 }
 
 /// The result of an operation on a file; none if the file does not exist.
-///
-/// # Errors
-/// All other errors of the operation.
 pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(found) => Ok(Some(found)),
@@ -106,17 +88,11 @@ pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// The content of a file; none if it does not exist.
-///
-/// # Errors
-/// If it cannot be read.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     if_exists(fs::read(path))
 }
 
-/// The content of a file that a user names, or of standard input for `-`.
-///
-/// # Errors
-/// As [`read_limited`], or if the file cannot be opened.
+/// The content of a file that a user names, or of standard input for `-`. The limit is that of [`read_limited`].
 pub fn read_input(path: &Path, limit_mib: u64) -> io::Result<Vec<u8>> {
     if path.as_os_str() == "-" {
         read_limited(io::stdin().lock(), limit_mib)
@@ -125,10 +101,8 @@ pub fn read_input(path: &Path, limit_mib: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Reads to the end, but at most one byte past the limit. Pipes and devices have no size that could be checked first.
-///
-/// # Errors
-/// If the source cannot be read, or is larger than the limit.
+/// Reads to the end, but at most one byte past the limit. Pipes and devices have no size that could be checked first. A
+/// larger source is an error.
 pub fn read_limited(source: impl Read, limit_mib: u64) -> io::Result<Vec<u8>> {
     let limit = limit_mib << 20;
     let mut bytes = Vec::new();
@@ -140,25 +114,18 @@ pub fn read_limited(source: impl Read, limit_mib: u64) -> io::Result<Vec<u8>> {
 }
 
 /// Removes a file. Returns false if it did not exist.
-///
-/// # Errors
-/// If it may still exist.
 pub fn remove(path: &Path) -> io::Result<bool> {
     Ok(if_exists(fs::remove_file(path))?.is_some())
 }
 
 /// Creates `dir` with mode 0700, and sets that mode if it already exists. Directories above it are created with the
-/// usual mode.
-///
-/// # Errors
-/// If it cannot be created, or belongs to another user.
+/// usual mode. Fails if it belongs to another user.
 pub fn private_dir(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(directory(dir))?;
     DirBuilder::new().recursive(true).mode(PRIVATE).create(dir)?;
     fs::set_permissions(dir, Permissions::from_mode(PRIVATE))
 }
 
-/// The directory that contains `path`.
 fn directory(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

@@ -36,16 +36,12 @@ pub struct Limiter<K> {
 }
 
 impl<K: Eq + Hash> Limiter<K> {
-    /// A limiter that allows `rate` for each caller.
     pub fn new(rate: Rate) -> Self {
         let each = Duration::from_secs(1) / rate.per_second.max(1);
         Self { each, burst: each * rate.burst.max(1), used_until: Mutex::default() }
     }
 
-    /// Counts one request at `now`.
-    ///
-    /// # Errors
-    /// If the caller sends too many requests. The error is how long it should wait.
+    /// Counts one request at `now`. If the caller sends too many, the error is how long it should wait.
     pub fn admit(&self, caller: K, now: Instant) -> Result<(), Duration> {
         let mut used_until = self.used_until.lock().unwrap_or_else(PoisonError::into_inner);
         if used_until.len() >= CALLERS_MAX && !used_until.contains_key(&caller) {

@@ -46,10 +46,8 @@ impl fmt::Display for TextError {
 
 impl Error for TextError {}
 
-/// Decodes a whole file or field. Line ends stay as they are; [`unix_lines`] changes them.
-///
-/// # Errors
-/// If the encoding is none of UTF-8 and UTF-16, or is not kept to. The error names the line.
+/// Decodes a whole file or field. Line ends stay as they are; [`unix_lines`] changes them. Accepts only UTF-8 and UTF-16.
+/// The error names the line.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest).map(Cow::Borrowed),

@@ -18,17 +18,14 @@ pub struct Histogram<T = ()> {
 }
 
 impl<T> Histogram<T> {
-    /// Nothing recorded yet.
     pub const fn new() -> Self {
         Self { counts: [0; BUCKETS], of: PhantomData }
     }
 
-    /// Counts a value.
     pub const fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
 
-    /// Counts a value as often as `n` says.
     pub const fn record_n(&mut self, value: u64, n: u64) {
         let bucket = &mut self.counts[(u64::BITS - value.leading_zeros()) as usize];
         *bucket = bucket.saturating_add(n);
@@ -82,7 +79,6 @@ impl<T> Default for Histogram<T> {
 /// Values that the given share of what was recorded does not exceed by much.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PercentileStats {
-    /// How many were recorded.
     pub samples: u64,
     /// 0.1 %.
     pub p0_1: u64,
@@ -114,12 +110,10 @@ impl fmt::Display for PercentileStats {
 pub struct AsciiChart(Vec<(String, Histogram)>);
 
 impl AsciiChart {
-    /// No histogram yet.
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// With one more.
     #[must_use]
     pub fn add(mut self, name: impl ToString, histogram: Histogram) -> Self {
         self.0.push((name.to_string(), histogram));

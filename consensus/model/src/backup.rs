@@ -33,7 +33,6 @@ pub fn short_id(id: Sha256) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     pub name: TargetName,
-    /// How to reach it.
     pub access: Access,
     /// The repository's id. Another repository at its location is never used.
     pub repository: String,
@@ -41,7 +40,6 @@ pub struct Target {
     pub rate: Option<ByteSize>,
     /// Whether an administrator has confirmed that the recovery sheet is kept outside the cluster.
     pub sheet_confirmed: bool,
-    /// The state of its pruning.
     pub pruning: Pruning,
     /// Whether this cluster must not write to it or delete from it. Since feature level 3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -53,7 +51,6 @@ pub struct Target {
 pub struct Access {
     /// In restic's syntax, without secrets.
     pub location: String,
-    /// The password of the repository.
     pub password: String,
     /// The access key for S3, or the user of a REST server.
     pub user: Option<String>,
@@ -79,7 +76,6 @@ pub struct Pruning {
     pub claim: Option<NodeId>,
     /// When it last ended, in log time, or when the target was added.
     pub ended_at: Timestamp,
-    /// When it last succeeded.
     pub pruned_at: Option<Timestamp>,
     /// Why it failed the last time.
     pub problem: Option<String>,
@@ -107,7 +103,6 @@ pub struct Backup {
     pub size: ByteSize,
     /// What it added to the target.
     pub added: ByteSize,
-    /// What checks have found.
     pub proof: Proof,
     /// Whether it was deleted. The record stays until the target has removed the backup.
     pub deleted: bool,
@@ -134,7 +129,6 @@ impl Backup {
 pub struct Lineage(pub Vec<(u64, Timestamp)>);
 
 impl Lineage {
-    /// The present history.
     pub fn present(&self) -> u64 {
         self.0.last().map_or(0, |(history, _)| *history)
     }
@@ -148,7 +142,6 @@ impl Lineage {
     }
 }
 
-/// The VM of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackedUp {
     pub vm: VmId,
@@ -156,9 +149,7 @@ pub struct BackedUp {
     pub guest: VmId,
     /// Its name at that time.
     pub name: VmName,
-    /// Whether the guest was on.
     pub live: bool,
-    /// Whether the guest's file systems were frozen.
     pub frozen: bool,
 }
 
@@ -169,7 +160,6 @@ pub struct Proof {
     pub verified_at: Option<Timestamp>,
     /// When a guest was last booted from it.
     pub booted_at: Option<Timestamp>,
-    /// What is wrong with its data.
     pub damage: Option<String>,
     /// When an earlier backup that has expired was last verified. Otherwise each expiry would make a check due.
     pub earlier_verified_at: Option<Timestamp>,
@@ -206,9 +196,7 @@ pub struct BackupSchedule {
     /// Its VMs; none for the cluster's state.
     pub vms: Option<ScheduleTarget>,
     pub target: TargetName,
-    /// How often a backup is made.
     pub every: Interval,
-    /// Which ones are kept.
     pub keep: Keep,
 }
 

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A CA with its private key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateAuthority {
     /// Its certificate, DER.

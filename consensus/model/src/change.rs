@@ -22,17 +22,13 @@ pub const DESCRIPTION_MAX: usize = 1024;
 /// apart.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Patch<T> {
-    /// Leave it as it is.
     #[default]
     Keep,
-    /// Remove it.
     Clear,
-    /// Set it to this value.
     Set(T),
 }
 
 impl<T: Clone> Patch<T> {
-    /// The value after the change.
     pub fn applied(&self, before: Option<T>) -> Option<T> {
         match self {
             Self::Keep => before,
@@ -53,14 +49,11 @@ impl<T> From<Option<Option<T>>> for Patch<T> {
 }
 
 crate::vm_struct! {
-    /// The fields of a VM to change.
     #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
     #[serde(default)]
     pub struct VmChange {
         {
-            /// Virtual CPUs.
             pub cpus: Option<u32>,
-            /// Memory.
             pub memory: Option<ByteSize>,
             /// The most memory the VM can be given while it runs.
             pub memory_max: Patch<ByteSize>,
@@ -75,7 +68,6 @@ crate::vm_struct! {
         {
             /// Data disks to add or grow, and (where the size is none) to delete with their data.
             pub disks: BTreeMap<DiskName, Option<ByteSize>>,
-            /// The image in its CD drive.
             pub cd: Patch<ImageRef>,
             /// The complete list of host bridges that the VM has a network card on.
             pub bridges: Option<Vec<BridgeName>>,
@@ -107,11 +99,8 @@ fn bad<T>(field: impl Into<String>, why: impl Into<String>) -> Result<T, Reject>
 }
 
 impl VmChange {
-    /// The VM's specification after the change.
-    ///
-    /// # Errors
-    /// If the change is impossible: it would shrink a disk, names a missing disk, exceeds a limit, or would delete a
-    /// disk of a protected VM.
+    /// The VM's specification after the change. Refuses to shrink a disk, to change a missing one, to exceed a limit, and
+    /// to delete a disk of a protected VM.
     pub fn applied(&self, vm: &Vm) -> Result<VmSpec, Reject> {
         let mut spec = vm.spec.clone();
         spec.cpus = self.cpus.unwrap_or(spec.cpus);
@@ -197,9 +186,6 @@ impl VmChange {
 }
 
 /// Puts data disks into pools.
-///
-/// # Errors
-/// If the VM has no such disk.
 pub fn assign_pools(spec: &mut VmSpec, pools: &BTreeMap<DiskName, PoolName>) -> Result<(), Reject> {
     if let Some(name) = pools.keys().find(|name| spec.hardware.disk(name).is_none()) {
         return bad(format!("disk_pools.{name}"), "there is no such disk");
@@ -227,10 +213,8 @@ fn grown(field: &str, have: ByteSize, wanted: ByteSize) -> Result<(), Reject> {
     Ok(())
 }
 
-/// Checks the rules for a VM's hardware that hold on every node and for every caller.
-///
-/// # Errors
-/// The field, the limit, and an acceptable value.
+/// Checks the rules for a VM's hardware that hold on every node and for every caller. The error names the field, the limit,
+/// and an acceptable value.
 pub fn check(spec: &VmSpec) -> Result<(), Reject> {
     let hardware = &spec.hardware;
     if let Some(most) = hardware.memory_max

@@ -14,20 +14,16 @@ use std::{fmt, str::FromStr};
 /// A checksum that an image must have. The stronger algorithm is the greater value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Checksum {
-    /// A SHA-256.
     Sha256(Sha256),
-    /// A SHA-512.
     Sha512(Sha512),
 }
 
-/// Why a text contains no usable checksum.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChecksumError {
     #[error("there are several lines; give only the one for this image")]
     SeveralLines,
     #[error("this is {0}, but a SHA-256 or a SHA-512 is needed")]
     Algorithm(String),
-    /// The digits are wrong.
     #[error(transparent)]
     Digits(#[from] DigestError),
     #[error("it has no SHA-256 or SHA-512 for {0}")]
@@ -37,16 +33,13 @@ pub enum ChecksumError {
 }
 
 impl Checksum {
-    /// The stronger one of those that are given.
     pub fn strongest(sha256: Option<Sha256>, sha512: Option<Sha512>) -> Option<Self> {
         sha512.map(Self::Sha512).or(sha256.map(Self::Sha256))
     }
 
     /// Finds the strongest checksum of `file` in a file of checksums. Comments, signatures and other algorithms are
-    /// skipped. A checksum without a name counts only if no other one has a name.
-    ///
-    /// # Errors
-    /// If there is none, or if two contradict each other.
+    /// skipped. A checksum without a name counts only if no other one has a name. Two checksums that contradict each other
+    /// are an error.
     pub fn find(sums: &str, file: &str) -> Result<Self, ChecksumError> {
         let all: Vec<_> = sums.split(['\n', '\r']).filter_map(|text| line(text.trim()).ok()).collect();
         let has_names = all.iter().any(|(_, name)| !name.is_empty());
@@ -59,7 +52,6 @@ impl Checksum {
         Ok(best)
     }
 
-    /// The name of the algorithm.
     pub const fn algorithm(&self) -> &'static str {
         match self {
             Self::Sha256(_) => "SHA-256",
@@ -67,19 +59,16 @@ impl Checksum {
         }
     }
 
-    /// The digest, if it is a SHA-256.
     #[must_use]
     pub const fn sha256(self) -> Option<Sha256> {
         if let Self::Sha256(sum) = self { Some(sum) } else { None }
     }
 
-    /// The digest, if it is a SHA-512.
     #[must_use]
     pub const fn sha512(self) -> Option<Sha512> {
         if let Self::Sha512(sum) = self { Some(sum) } else { None }
     }
 
-    /// True if it equals one of these.
     #[must_use]
     pub fn is_one_of(self, sha256: Sha256, sha512: Option<Sha512>) -> bool {
         self == Self::Sha256(sha256) || Some(self) == sha512.map(Self::Sha512)

@@ -10,7 +10,6 @@ use crate::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::{fmt, str::FromStr};
 
-/// The cloud-init data of one VM.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CloudInit {
     /// cloud-init user-data, byte for byte as the guest gets it.
@@ -37,9 +36,6 @@ pub struct Contradiction {
 
 impl CloudInit {
     /// Checks that the settings fit together.
-    ///
-    /// # Errors
-    /// The first contradiction.
     pub fn check(&self) -> Result<(), Contradiction> {
         let datasource = self.datasource;
         if self.network_config.is_some() && datasource != Datasource::NoCloud {
@@ -133,7 +129,6 @@ words!(
 );
 words!(Imds, "a version of the metadata service (any or v2)", (Any, "any"), (V2, "v2"));
 
-/// A word that is not one of the allowed values.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {what}")]
 pub struct WordError {
@@ -156,7 +151,6 @@ pub fn instance_id(vm: VmId, instance: u32) -> String {
 #[derive(Clone, PartialEq, Eq)]
 pub struct UserData(Vec<u8>);
 
-/// The document is larger than any datasource serves.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("it has {0} bytes; at most {max} are allowed", max = UserData::MAX)]
 pub struct UserDataTooLarge(pub usize);
@@ -165,15 +159,11 @@ impl UserData {
     /// 64 KiB, OpenStack's limit. Every datasource serves a document of this size, except Amazon's own cloud.
     pub const MAX: usize = 64 << 10;
 
-    /// Wraps the bytes unchanged.
-    ///
-    /// # Errors
-    /// If there are more than [`Self::MAX`].
+    /// Wraps the bytes unchanged. Refuses more than [`Self::MAX`].
     pub fn new(bytes: Vec<u8>) -> Result<Self, UserDataTooLarge> {
         if bytes.len() > Self::MAX { Err(UserDataTooLarge(bytes.len())) } else { Ok(Self(bytes)) }
     }
 
-    /// The bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }

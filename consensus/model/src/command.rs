@@ -35,7 +35,6 @@ pub struct Envelope {
     pub actor: Actor,
     /// The time, stamped by the leader. Apply uses the later of this and the last applied time.
     pub at: Timestamp,
-    /// The command itself.
     pub command: Command,
 }
 
@@ -97,7 +96,6 @@ impl fmt::Display for Actor {
     }
 }
 
-/// The text is not an actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("it names nobody who acts")]
 pub struct ActorError;
@@ -105,7 +103,6 @@ pub struct ActorError;
 impl FromStr for Actor {
     type Err = ActorError;
 
-    /// Parses what `Display` writes.
     fn from_str(text: &str) -> Result<Self, ActorError> {
         let parse = || {
             let (kind, rest) = text.split_once(':')?;
@@ -128,14 +125,11 @@ impl FromStr for Actor {
 pub enum Command {
     /// The first command of every cluster.
     InitCluster(Box<InitCluster>),
-    /// Adds a machine as a member.
     AddNode(Box<AddNode>),
-    /// Updates a node's address and capacity.
     UpdateNode {
         node: NodeId,
         /// The address where peers now reach it.
         advertise: SocketAddr,
-        /// The capacity that it now offers.
         capacity: Capacity,
         /// What its guests can be given; none leaves it as it is. Since feature level 2.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -150,13 +144,11 @@ pub enum Command {
     /// Sets or replaces a node's mesh key and port.
     SetMeshEnd {
         node: NodeId,
-        /// Its public key and port.
         end: MeshEnd,
     },
     /// Stops or resumes placing new VMs on a node.
     SetCordon {
         node: NodeId,
-        /// True: no new VMs.
         cordoned: bool,
     },
     /// Removes a node for good.
@@ -165,7 +157,6 @@ pub enum Command {
         /// Remove it even if VMs are placed on it; they are lost with it.
         force: bool,
     },
-    /// Creates a token that lets machines join.
     CreateJoinToken(JoinToken),
     RevokeJoinToken(TokenId),
     CreateApiToken(Box<ApiToken>),
@@ -175,7 +166,6 @@ pub enum Command {
     /// Start, stop, pause or resume a VM.
     SetPower {
         vm: VmId,
-        /// The desired power state.
         desired: Desired,
         /// How long the guest may take to shut down, in seconds: see [`Vm::grace`].
         grace: Option<u32>,
@@ -194,10 +184,8 @@ pub enum Command {
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
     },
-    /// Changes a VM's specification.
     ChangeVm {
         vm: VmId,
-        /// The fields to change.
         change: Box<VmChange>,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
@@ -216,10 +204,8 @@ pub enum Command {
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
     },
-    /// Changes labels of a node.
     SetNodeLabels {
         node: NodeId,
-        /// The labels to add, change or remove.
         labels: LabelPatch,
     },
     /// Replaces all cloud-init data of a VM.
@@ -232,7 +218,6 @@ pub enum Command {
         /// Its public key.
         key: MeshKey,
     },
-    /// Removes a machine's access to the guests.
     RemoveNetPeer(PeerName),
     /// Deletes a VM and its disks.
     DeleteVm {
@@ -250,7 +235,6 @@ pub enum Command {
     /// Records that a user opened a console of a VM; changes nothing else.
     OpenConsole {
         vm: VmId,
-        /// The kind of console.
         console: Console,
     },
     /// Adds a version to a template; the first version creates the template.
@@ -286,14 +270,12 @@ pub enum Command {
     Storage(StorageCommand),
     /// The sessions of browsers.
     Session(SessionCommand),
-    /// Backups and their targets.
     Backup(BackupCommand),
 }
 
 /// The first command of every cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitCluster {
-    /// The cluster's identity.
     pub cluster: ClusterId,
     /// The certificate of the nodes' CA, DER.
     #[serde(with = "crate::bytes")]
@@ -303,7 +285,6 @@ pub struct InitCluster {
     pub ca_key: Vec<u8>,
     /// The network that all VMs' addresses come from.
     pub cidr: Ipv4Net,
-    /// The prefix length of each node's subnet.
     pub subnet_prefix: u8,
     /// The first member.
     pub node: NewNode,
@@ -323,14 +304,12 @@ impl fmt::Debug for InitCluster {
 /// What a machine reports about itself when it joins; apply allocates the subnet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewNode {
-    /// The id that was generated for it.
     pub id: NodeId,
     pub name: NodeName,
     /// The address where peers reach it.
     pub advertise: SocketAddr,
     /// The key in its certificate.
     pub fingerprint: Fingerprint,
-    /// The capacity that it offers.
     pub capacity: Capacity,
 }
 
@@ -346,7 +325,6 @@ pub struct AddNode {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetCloudInit {
     pub vm: VmId,
-    /// The new data.
     pub cloud_init: CloudInit,
     /// True begins a new life of the guest: cloud-init runs all its steps again at the next boot.
     pub rerun: bool,

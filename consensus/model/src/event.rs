@@ -21,13 +21,11 @@ pub struct Event {
     pub seq: u32,
     /// When, in log time.
     pub at: Timestamp,
-    /// Who caused it.
     pub actor: Actor,
     /// The role and token of a person or their program; none for a node acting on its own.
     pub authority: Option<Authority>,
     /// The command that caused it: [`Command::verb`](crate::command::Command::verb).
     pub command: String,
-    /// The object that it is about.
     pub subject: Subject,
     pub kind: EventKind,
     /// Which fields changed, and how; secrets appear only as digest and size.
@@ -35,7 +33,6 @@ pub struct Event {
 }
 
 impl Event {
-    /// Its position in the order of all events.
     pub const fn position(&self) -> EventPosition {
         EventPosition { index: self.index, seq: self.seq }
     }
@@ -44,14 +41,12 @@ impl Event {
 /// A position in the order of all events, which is the same on all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventPosition {
-    /// The Raft index of a command.
     pub index: u64,
     /// A position among the events of that command.
     pub seq: u32,
 }
 
 impl EventPosition {
-    /// The position after all events of an index.
     pub const fn after_index(index: u64) -> Self {
         Self { index, seq: u32::MAX }
     }
@@ -70,7 +65,6 @@ pub struct Authority {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Subject {
-    /// The cluster as a whole.
     Cluster,
     Node(NodeId, NodeName),
     Vm(VmId, VmName),
@@ -82,7 +76,6 @@ pub enum Subject {
 }
 
 impl Subject {
-    /// The kind of object.
     pub const fn kind(&self) -> SubjectKind {
         match self {
             Self::Cluster => SubjectKind::Cluster,
@@ -111,7 +104,6 @@ impl Subject {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SubjectKind {
-    /// The cluster as a whole.
     Cluster,
     Node,
     Vm,
@@ -161,13 +153,10 @@ impl FromStr for SubjectKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
-    /// The object was created.
     Created,
-    /// The object was changed.
     Changed,
     /// Deletion was requested; the owner is working on it.
     Deleting,
-    /// The object is gone.
     Deleted,
     /// Observed by the owner: the guest started.
     Started,
@@ -181,13 +170,10 @@ pub enum EventKind {
     Opened,
 }
 
-/// One field, before and after.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// The field's name in the API.
     pub field: String,
-    /// Its value before, if it had one.
     pub old: Option<String>,
-    /// Its value after, if it has one.
     pub new: Option<String>,
 }

@@ -77,7 +77,6 @@ impl Hardware {
         self.disks.iter().find(|disk| disk.name == *name)
     }
 
-    /// The pool of a data disk.
     pub fn pool_of(&self, disk: &DiskName) -> &PoolName {
         static DEFAULT: LazyLock<PoolName> = LazyLock::new(PoolName::default);
         self.disk_pools.get(disk).unwrap_or(&DEFAULT)
@@ -88,7 +87,6 @@ impl Hardware {
         self.pool.is_outside() || self.disk_pools.values().any(PoolName::is_outside)
     }
 
-    /// The pool of a new data disk.
     pub fn pool_for_new_disks(&self) -> PoolName {
         if self.pool.is_outside() { PoolName::default() } else { self.pool.clone() }
     }
@@ -98,7 +96,6 @@ impl Hardware {
         (0..).take(DISKS_MAX).find(|slot| self.disks.iter().all(|disk| disk.slot != *slot))
     }
 
-    /// The total size of the data disks.
     pub fn disks_size(&self) -> ByteSize {
         self.disks.iter().map(|disk| disk.size).sum()
     }

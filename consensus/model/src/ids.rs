@@ -7,7 +7,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::{fmt, str::FromStr};
 use uuid::Uuid;
 
-/// The text is not an id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not {expected}")]
 pub struct IdError {
@@ -23,7 +22,6 @@ macro_rules! id {
         pub struct $name($inner);
 
         impl $name {
-            /// The plain number.
             #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
@@ -135,14 +133,12 @@ impl From<u64> for NodeId {
 }
 
 impl SnapshotId {
-    /// Makes an id from random bits.
     pub const fn from_random(random: u64) -> Self {
         Self(positive(random))
     }
 }
 
 impl TaskId {
-    /// Makes an id from random bits.
     pub const fn from_random(random: u64) -> Self {
         Self(positive(random))
     }
@@ -213,7 +209,6 @@ impl Generation {
     /// The generation of a new record.
     pub const FIRST: Self = Self(1);
 
-    /// The next generation.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)

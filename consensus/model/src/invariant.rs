@@ -22,7 +22,6 @@ pub enum Violation {
     NoNode,
     #[error("{what} is filed under another id")]
     Misfiled { what: String },
-    /// Two objects share a value that must be unique.
     #[error("{what} {value} belongs to {first} and to {second}")]
     Twice {
         /// The name of the unique value.
@@ -35,7 +34,6 @@ pub enum Violation {
     StraySubnet { node: NodeId, subnet: String },
     #[error("VM {vm} is placed on {node}, which is no member")]
     NoOwner { vm: VmId, node: NodeId },
-    /// A VM's address is not a guest address in its owner's subnet.
     #[error("VM {vm} has the address {ip}, which is no guest address of {subnet}")]
     StrayAddress { vm: VmId, ip: String, subnet: String },
     #[error("VM {vm} has the MAC {mac}, which is not that of its address")]
@@ -50,7 +48,6 @@ pub enum Violation {
     StrayPeer { peer: String, ip: String },
     #[error("VM {vm} has generation or life zero")]
     NoGeneration { vm: VmId },
-    /// A node's VMs have more resources allocated than the node has.
     #[error("node {node} promises {promised} of {resource}, it has {has}")]
     Overbooked { node: NodeId, resource: &'static str, promised: u64, has: u64 },
     #[error("{what} is younger than the last command")]

@@ -15,13 +15,10 @@ const COUNT_MAX: usize = 64;
 #[serde(try_from = "BTreeMap<String, String>", into = "BTreeMap<String, String>")]
 pub struct Labels(BTreeMap<String, String>);
 
-/// Why labels were refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LabelError {
-    /// The text has no `=`.
     #[error("{0:?} is not a label; write key=value")]
     Form(String),
-    /// The key is too long or has invalid characters.
     #[error(
         "{0:?} is not a label key: letters, digits, '.', '_', '-' and '/', at most 63, beginning with a letter or digit"
     )]
@@ -44,7 +41,6 @@ fn check(key: &str, value: &str) -> Result<(), LabelError> {
 }
 
 impl Labels {
-    /// The value of `key`.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str)
     }
@@ -54,7 +50,6 @@ impl Labels {
         self.0.iter().map(|(k, v)| (k.as_str(), v.as_str()))
     }
 
-    /// True when there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -77,10 +72,7 @@ impl Labels {
 pub struct LabelPatch(pub BTreeMap<String, Option<String>>);
 
 impl LabelPatch {
-    /// `labels` with the changes applied.
-    ///
-    /// # Errors
-    /// If a new label is invalid, or the result has too many labels.
+    /// `labels` with the changes applied. Refuses invalid new labels, and a result with too many.
     pub fn applied(&self, labels: &Labels) -> Result<Labels, LabelError> {
         let mut all = labels.0.clone();
         for (key, value) in &self.0 {
@@ -92,7 +84,6 @@ impl LabelPatch {
         all.try_into()
     }
 
-    /// True if it changes nothing.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

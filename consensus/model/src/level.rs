@@ -15,7 +15,6 @@ pub const SECOND: u32 = 2;
 /// This level is open until version 0.3 is released: all changes to `apply` and the log before then belong to it.
 pub const THIRD: u32 = 3;
 
-/// The newest level that this build supports.
 pub const NEWEST: u32 = THIRD;
 
 impl Command {

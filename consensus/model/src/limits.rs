@@ -28,7 +28,6 @@ impl TokenLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Quota {
-    /// The number of VMs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub vms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,11 +69,9 @@ impl Quota {
     }
 }
 
-/// Something that a quota limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Quantity {
-    /// The number of VMs.
     Vms,
     Cpus,
     /// Bytes of memory.
@@ -84,7 +81,6 @@ pub enum Quantity {
 }
 
 impl Quantity {
-    /// The text form of an amount.
     #[must_use]
     pub fn text(self, amount: u64) -> String {
         match self {
@@ -150,7 +146,6 @@ impl Sum for Usage {
 /// A limit that a command would exceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Excess {
-    /// What is limited.
     pub quantity: Quantity,
     pub limit: u64,
     /// How much all VMs use now.

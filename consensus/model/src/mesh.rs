@@ -10,7 +10,6 @@ use std::{fmt, net::Ipv4Addr, str::FromStr};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MeshKey(pub [u8; 32]);
 
-/// The text is not a public key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a WireGuard public key (44 characters of base64, as `wg pubkey` prints it)")]
 pub struct MeshKeyError(String);
@@ -55,7 +54,6 @@ impl<'de> Deserialize<'de> for MeshKey {
 /// A node's endpoint in the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshEnd {
-    /// Its public key.
     pub key: MeshKey,
     /// The UDP port it listens on, at the node's advertised address.
     pub port: u16,

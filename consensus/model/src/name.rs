@@ -15,7 +15,6 @@ pub enum NameError {
         /// What the name is for: "VM", "node", "template".
         kind: &'static str,
     },
-    /// The name has more characters than a DNS label can hold.
     #[error("{name:?} is {len} characters long; a {kind} name has at most 63")]
     TooLong {
         kind: &'static str,
@@ -24,7 +23,6 @@ pub enum NameError {
         /// Its length in bytes.
         len: usize,
     },
-    /// A character is not allowed, or not allowed in this position.
     #[error("{name:?} is not a {kind} name: {why}")]
     Character { kind: &'static str, name: String, why: &'static str },
 }
@@ -64,17 +62,12 @@ macro_rules! name {
         pub struct $name(String);
 
         impl $name {
-            /// Checks `name`.
-            ///
-            /// # Errors
-            /// The rule that `name` breaks.
             pub fn new(name: impl Into<String>) -> Result<Self, NameError> {
                 let name = name.into();
                 check($kind, &name, $dots)?;
                 Ok(Self(name))
             }
 
-            /// The text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -194,10 +187,6 @@ impl TemplateName {
 pub struct BridgeName(String);
 
 impl BridgeName {
-    /// Checks `name`.
-    ///
-    /// # Errors
-    /// The rule that `name` breaks.
     pub fn new(name: impl Into<String>) -> Result<Self, NameError> {
         let name = name.into();
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
@@ -212,7 +201,6 @@ impl BridgeName {
         }
     }
 
-    /// The text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -35,7 +35,6 @@ const PRIVATE: [Ipv4Net; 5] = [
     Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 15),
 ];
 
-/// Why a CIDR or a subnet size cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CidrError {
     #[error("{given} is an address within a network; the network is {meant}")]
@@ -46,17 +45,10 @@ pub enum CidrError {
     #[error("a node's subnet of /{0} is not possible; choose /16 to /28")]
     SubnetPrefix(u8),
     #[error("a node's subnet of /{prefix} does not fit into {cidr}")]
-    TooNarrow {
-        cidr: Ipv4Net,
-        /// The prefix length of a node's subnet.
-        prefix: u8,
-    },
+    TooNarrow { cidr: Ipv4Net, prefix: u8 },
 }
 
 /// Checks a cluster's CIDR and the prefix length of its nodes' subnets.
-///
-/// # Errors
-/// The first rule that is broken.
 pub fn check(cidr: Ipv4Net, subnet_prefix: u8) -> Result<(), CidrError> {
     if cidr.trunc() != cidr {
         return Err(CidrError::HostBits { given: cidr, meant: cidr.trunc() });

@@ -91,10 +91,8 @@ pub struct Capacity {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Arch {
-    /// 64-bit x86.
     #[serde(rename = "x86_64")]
     X86_64,
-    /// 64-bit Arm.
     Aarch64,
 }
 

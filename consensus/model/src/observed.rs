@@ -28,15 +28,12 @@ pub enum VmState {
     Fetching,
     /// Disk, address and domain are being created.
     Preparing,
-    /// The guest runs.
     Running,
     /// The guest is paused by libvirt.
     Paused,
     /// The guest was asked to shut down.
     Stopping,
-    /// The guest is off.
     Stopped,
-    /// The guest crashed.
     Crashed,
     /// The desired state cannot be reached for now; the owner keeps trying and has the error.
     Failed,
@@ -61,7 +58,6 @@ const STATES: [(VmState, &str); 11] = [
 ];
 
 impl VmState {
-    /// The state of a VM that has reached this desired state.
     pub const fn of(desired: Desired) -> Self {
         match desired {
             Desired::Running => Self::Running,
@@ -139,7 +135,6 @@ pub enum Waiting {
     Hardware,
     /// The image in its CD drive.
     Cd,
-    /// Its network cards.
     Network,
     /// The data that the firmware passes to cloud-init.
     CloudInit,
@@ -169,7 +164,6 @@ pub type Waits = LetterSet<Waiting>;
 /// One VM as its owner observes it. The text form is the gossip value: `running 3 1760000000000 lmd -`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VmObservation {
-    /// The observed state.
     pub state: VmState,
     /// The generation that was observed. If it is older than the record's, the owner is still working on the change.
     pub generation: Generation,
@@ -200,12 +194,10 @@ impl VmObservation {
         }
     }
 
-    /// The gossip key of a VM's observation.
     pub fn key(vm: VmId) -> String {
         format!("vm/{vm}")
     }
 
-    /// The VM that a gossip key is about, if any.
     pub fn vm_of_key(key: &str) -> Option<VmId> {
         key.strip_prefix("vm/")?.parse().ok()
     }

@@ -35,7 +35,6 @@ const GROUP_MEMBER: i64 = 10_000;
 /// The memory that QEMU itself needs for a VM, in addition to the guest's memory: 50 to 100 MiB.
 pub const QEMU_MEMORY: ByteSize = ByteSize::mib(80);
 
-/// The VM to place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
     pub cpus: u32,
@@ -45,7 +44,6 @@ pub struct Request {
     pub arch: Option<Arch>,
     /// The least CPU that the VM needs, if that is known.
     pub cpu: Option<Baseline>,
-    /// The machine type that the VM needs.
     pub machine: MachineType,
     /// Use only this node.
     pub pin: Option<NodeName>,
@@ -68,13 +66,11 @@ pub enum Spread {
     Require,
 }
 
-/// The resources that are allocated to a node's VMs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Reserved {
     pub cpus: u64,
     pub memory: ByteSize,
     pub disk: ByteSize,
-    /// Number of VMs.
     pub vms: u32,
 }
 
@@ -108,16 +104,13 @@ pub struct Candidate {
     pub name: NodeName,
     /// Whether its peers receive heartbeats from it.
     pub alive: bool,
-    /// Whether it is excluded from placement.
     pub cordoned: bool,
-    /// Its total capacity.
     pub capacity: Capacity,
     /// The CPU model and the machine type that it can provide, if they are known.
     pub platform: Platform,
     /// How much of its capacity is allocated.
     pub reserved: Reserved,
     pub labels: Labels,
-    /// Whether it holds the template version.
     pub has_template: bool,
     /// Number of its VMs that belong to the request's group.
     pub group_count: u32,
@@ -136,7 +129,6 @@ pub struct Decision {
     pub rejected: Vec<(NodeName, NodeRejection)>,
 }
 
-/// Why no node was chosen.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     #[error("there is no node {0}")]
@@ -178,19 +170,9 @@ pub enum NodeRejection {
         wanted: CpuModel,
     },
     /// It lacks a required label.
-    Label {
-        /// The label's key.
-        key: String,
-        /// The required value.
-        value: String,
-    },
+    Label { key: String, value: String },
     /// It does not offer a required bridge to VMs.
-    Bridge {
-        /// The required bridge.
-        wanted: BridgeName,
-        /// The bridges that it offers.
-        has: Vec<BridgeName>,
-    },
+    Bridge { wanted: BridgeName, has: Vec<BridgeName> },
     /// One VM cannot have more CPUs than the host has threads.
     Threads {
         /// The host's threads.
@@ -280,10 +262,7 @@ pub fn shortages(
     checks.into_iter().filter_map(short).collect()
 }
 
-/// Chooses a node.
-///
-/// # Errors
-/// If no node can take the VM; the reason for each node.
+/// Chooses a node. If none can take the VM, the error has the reason for each.
 pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, PlacementError> {
     if candidates.is_empty() {
         return Err(PlacementError::NoNodes);

@@ -21,7 +21,6 @@ pub enum Reject {
     /// The first command must be [`InitCluster`](crate::command::Command::InitCluster).
     #[error("the cluster is not initialised")]
     NotInitialised,
-    /// The actor's token is unknown, revoked or expired.
     #[error("the token is unknown, expired or revoked")]
     UnknownActor,
     #[error("this needs the role {needed}")]
@@ -29,29 +28,20 @@ pub enum Reject {
         /// The lowest role that allows it.
         needed: Role,
     },
-    /// The actor's token is limited to some VMs, and the command is about something else.
     #[error("a token with a scope changes VMs only")]
     VmsOnly,
-    /// The resulting VM would be outside the scope of the actor's token.
     #[error("the VM would not have the labels {scope}")]
     OutsideScope { scope: Scope },
     #[error("the token allows no new network card on bridge {bridge}")]
-    BridgeNotAllowed {
-        bridge: BridgeName,
-        /// The bridges that the token allows.
-        allowed: Vec<BridgeName>,
-    },
-    /// The VMs in the scope of the actor's token would exceed its quota.
+    BridgeNotAllowed { bridge: BridgeName, allowed: Vec<BridgeName> },
     #[error("the quota for VMs with {scope} is {excess}")]
     OverQuota {
         scope: Scope,
         /// The limit, and by how much it would be exceeded.
         excess: Excess,
     },
-    /// A node acted for an object that is not its own.
     #[error("node {0} may speak for itself and its own VMs only")]
     NotYours(NodeId),
-    /// Only nodes may do this, each for itself.
     #[error("only a node does this, on its own account")]
     NodesOnly,
     #[error("the idempotency key was used for a different request")]
@@ -60,7 +50,6 @@ pub enum Reject {
     NoSuchNode(NodeId),
     #[error("node name {name} is taken by node {holder}")]
     NodeNameTaken { name: NodeName, holder: NodeId },
-    /// The node id, key or address is taken.
     #[error("the {what} of the new node is taken by node {holder}")]
     NodeTaken {
         /// "id", "key" or "address".
@@ -104,25 +93,17 @@ pub enum Reject {
         wanted: String,
     },
     #[error("VM {vm} is at generation {actual}, not {expected}")]
-    Stale {
-        vm: VmId,
-        /// The generation that the request expected.
-        expected: Generation,
-        actual: Generation,
-    },
+    Stale { vm: VmId, expected: Generation, actual: Generation },
     #[error("VM {0} was given another power command meanwhile")]
     PowerChanged(VmId),
-    /// Only a VM that is being deleted can be confirmed gone.
     #[error("VM {0} is not being deleted")]
     NotDeleting(VmId),
-    /// A field of the VM's specification is outside its limits.
     #[error("{field}: {why}")]
     BadSpec { field: String, why: String },
     /// The VM does not (or no longer) fit on the chosen node; the caller must repeat the placement.
     #[error("node {node} has {free} of {resource} left to promise, {wanted} are wanted")]
     DoesNotFit {
         node: NodeId,
-        /// Memory, disk or CPUs.
         resource: Resource,
         /// How much is needed; bytes or CPUs.
         wanted: u64,
@@ -143,11 +124,7 @@ pub enum Reject {
     #[error("no address is free for another peer")]
     NoPeerAddress,
     #[error("the cluster's cloud-init defaults are at generation {actual}, not {expected}")]
-    StaleDefaults {
-        /// The generation that the request expected.
-        expected: Generation,
-        actual: Generation,
-    },
+    StaleDefaults { expected: Generation, actual: Generation },
     #[error("no address is free in the subnet of node {0}")]
     NoAddress(NodeId),
     #[error("no subnet is free in the cluster's CIDR")]
@@ -174,7 +151,6 @@ pub enum Reject {
     /// The template has no upstream, or another one than when its refresh began.
     #[error("template {0} has no source for this refresh")]
     NoUpstream(TemplateName),
-    /// The cluster has no catalog entry of its own with this name.
     #[error("no catalog entry {0} was added to the cluster")]
     NoSuchEntry(TemplateName),
 }
@@ -185,7 +161,6 @@ impl From<LabelError> for Reject {
     }
 }
 
-/// The resources that a node can run out of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Resource {

@@ -12,7 +12,6 @@ use std::fmt;
 pub struct Scope(Labels);
 
 impl Scope {
-    /// The scope of VMs with all of `labels`.
     pub const fn new(labels: Labels) -> Self {
         Self(labels)
     }
@@ -27,7 +26,6 @@ impl Scope {
         labels.contains_all(&self.0)
     }
 
-    /// The labels that all its VMs have.
     pub const fn labels(&self) -> &Labels {
         &self.0
     }

@@ -131,7 +131,6 @@ pub enum TakesEffect {
     NextStart,
 }
 
-/// A setting of a VM.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting {
     /// Its name, as in the API.
@@ -140,7 +139,6 @@ pub struct Setting {
     pub takes: TakesEffect,
     /// The feature level that it came with.
     pub since: u32,
-    /// How to read it.
     pub value: Value,
 }
 

@@ -12,7 +12,6 @@ use std::{fmt, ops::Add, ops::Sub, str::FromStr};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ByteSize(u64);
 
-/// The text is not a size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a size; write a number with K, M, G or T, for example 512M or 10G")]
 pub struct SizeError(String);
@@ -25,7 +24,6 @@ pub struct TypedSize(pub ByteSize);
 /// The text is not a size that a person can have meant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TypedSizeError {
-    /// It is not a size.
     #[error(transparent)]
     Invalid(#[from] SizeError),
     #[error("{number} without a unit means bytes; write {remedy}")]
@@ -45,10 +43,8 @@ const MEGABYTES: u64 = 1024;
 const UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
 impl ByteSize {
-    /// Zero bytes.
     pub const ZERO: Self = Self(0);
 
-    /// From a number of bytes.
     pub const fn bytes(n: u64) -> Self {
         Self(n)
     }
@@ -63,7 +59,6 @@ impl ByteSize {
         Self(n.saturating_mul(1 << 30))
     }
 
-    /// The number of bytes.
     #[must_use]
     pub const fn as_bytes(self) -> u64 {
         self.0

@@ -29,9 +29,7 @@ pub struct ClusterState {
     /// All VMs, including those being deleted.
     pub vms: BTreeMap<VmId, Vm>,
     pub templates: BTreeMap<(TemplateName, Blake3), TemplateVersion>,
-    /// The recorded settings of templates.
     pub template_settings: BTreeMap<TemplateName, TemplateSettings>,
-    /// The claims on downloads.
     pub claims: BTreeMap<TemplateName, Claim>,
     /// The cluster's own catalog entries, by name and instruction set.
     pub catalog: Vec<CatalogEntry>,
@@ -49,7 +47,6 @@ pub struct ClusterState {
     pub log_time: Timestamp,
 }
 
-/// The cluster's properties.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterInfo {
     pub id: ClusterId,
@@ -61,7 +58,6 @@ pub struct ClusterInfo {
     pub ca_key: Vec<u8>,
     /// The network that all VMs' addresses come from.
     pub cidr: Ipv4Net,
-    /// The prefix length of each node's subnet.
     pub subnet_prefix: u8,
     /// The feature level: commands up to it may be used, because all members support them.
     pub feature_level: u32,

@@ -33,13 +33,11 @@ pub const fn keeps_no_deleted(free: ByteSize, size: ByteSize) -> bool {
     free.as_bytes() < size.as_bytes() / 10
 }
 
-/// How a pool stores disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PoolKind {
     /// As qcow2 files in a directory.
     Dir,
-    /// As ZFS volumes.
     Zfs,
 }
 
@@ -55,7 +53,6 @@ impl fmt::Display for PoolKind {
 /// A pool in its node's record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolRecord {
-    /// How it stores disks.
     pub kind: PoolKind,
     /// The id that was written into it at first use.
     pub id: String,
@@ -70,7 +67,6 @@ pub type NodePools = BTreeMap<PoolName, PoolRecord>;
 /// What a node observes of a pool. It travels by gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolReading {
-    /// Whether it can be used.
     pub health: PoolHealth,
     pub size: ByteSize,
     /// What can still be written.
@@ -136,7 +132,6 @@ pub fn misfit(
     })
 }
 
-/// The commands for pools and snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StorageCommand {
     /// Replaces the pools in a node's record.

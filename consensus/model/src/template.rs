@@ -26,7 +26,6 @@ use serde::{Deserialize, Serialize};
 /// One immutable version of a template. The same image may be a version of several templates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TemplateVersion {
-    /// The template that it belongs to.
     pub template: TemplateName,
     /// BLAKE3 of the published file, which identifies the version.
     pub version: Blake3,
@@ -36,9 +35,7 @@ pub struct TemplateVersion {
     pub size: ByteSize,
     /// Size of the disk that a guest sees. No VM's disk may be smaller.
     pub virtual_size: ByteSize,
-    /// The format of the stored bytes.
     pub format: ImageFormat,
-    /// Where the image came from.
     pub source: Source,
     /// The node that added it, and so the first that has it.
     pub origin: NodeId,
@@ -108,20 +105,16 @@ pub struct VersionChange {
 pub enum ImageFormat {
     /// QEMU's copy-on-write format, without backing file or external data file.
     Qcow2,
-    /// A raw disk image.
     Raw,
     /// A CD or DVD image (ISO 9660) with an installer. A VM created from it gets an empty disk, and the image in its
     /// CD drive.
     Iso,
 }
 
-/// Where an image came from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
-    /// Uploaded by a client.
     Upload,
-    /// Downloaded from this URL.
     Url(String),
 }
 

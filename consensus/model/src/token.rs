@@ -37,11 +37,9 @@ impl fmt::Debug for JoinToken {
 pub struct ApiToken {
     /// Its public part.
     pub id: TokenId,
-    /// The description that its creator gave it.
     pub description: String,
     /// BLAKE3 of the secret, which has 256 random bits and so needs no slow hash.
     pub hash: Blake3,
-    /// The role that it grants.
     pub role: Role,
     /// When it expires, in log time; none means never.
     pub expires_at: Option<Timestamp>,
@@ -92,9 +90,7 @@ pub enum SessionCommand {
     /// Creates a one-time link with the actor's rights, and deletes the sessions that have expired.
     CreateLink {
         id: TokenId,
-        /// The hash of the link's secret.
         hash: Blake3,
-        /// Until when the link can be used.
         link_until: Timestamp,
         /// When the session ends, unless the actor's token expires earlier.
         expires_at: Timestamp,

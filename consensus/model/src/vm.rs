@@ -27,7 +27,6 @@ pub struct Vm {
     /// The owner: the only node that may run its disk.
     pub node: NodeId,
     pub spec: VmSpec,
-    /// The desired power state.
     pub desired: Desired,
     /// Whether it is being deleted.
     pub phase: Phase,
@@ -122,22 +121,18 @@ crate::vm_struct! {
             pub disk: ByteSize,
             /// The template version that the root disk is created from.
             pub image: ImageRef,
-            /// The guest's cloud-init data.
             pub cloud_init: CloudInit,
-            /// For filters and placement.
             pub labels: Labels,
         }
         stored(restart)
         stored(upkeep)
         {
-            /// The hardware apart from the sizes.
             pub hardware: Hardware,
         }
     }
 }
 
 impl VmSpec {
-    /// A VM with these sizes and defaults for everything else.
     pub fn new(cpus: u32, memory: ByteSize, disk: ByteSize, image: ImageRef) -> Self {
         crate::vm_value! {
             Self {
@@ -207,11 +202,9 @@ impl ImageRef {
     }
 }
 
-/// The desired power state of a VM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Desired {
-    /// The VM runs.
     Running,
     /// The VM is off; it keeps its disks and address.
     Stopped,
@@ -253,11 +246,9 @@ impl fmt::Display for Console {
     }
 }
 
-/// Whether a VM is being deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// It is not being deleted.
     Live,
     /// Its owner is deleting it. Name, address and MAC stay taken until the owner confirms the deletion or is itself
     /// removed.
@@ -271,9 +262,7 @@ pub enum RestartPolicy {
     /// Start it again after a crash, but not after a shutdown from inside, which is taken as intended.
     #[default]
     OnFailure,
-    /// Always start it again.
     Always,
-    /// Never start it again.
     Never,
 }
 
@@ -293,7 +282,6 @@ impl fmt::Display for RestartPolicy {
 #[serde(try_from = "String", into = "String")]
 pub struct Mac(pub [u8; 6]);
 
-/// The text is not a MAC address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a MAC address (six hex pairs with colons)")]
 pub struct MacError(String);

@@ -29,13 +29,10 @@ pub struct Backup {
     pub applied: Applied,
 }
 
-/// Why a backup could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The node's disk is too full for a copy of the state.
     #[error("there is no room for a copy of the state")]
     NoRoom,
-    /// The state could not be read, or the copy could not be written.
     #[error("the state cannot be copied")]
     Copy(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -52,7 +49,6 @@ impl From<io::Error> for BackupError {
     }
 }
 
-/// Why a backup could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum UnsealError {
     #[error("this is no backup of a cluster")]
@@ -61,7 +57,6 @@ pub enum UnsealError {
     Password,
     #[error("the backup is damaged or incomplete")]
     Damaged,
-    /// The file could not be read, or the state could not be written.
     #[error("the backup cannot be opened")]
     Io(#[from] io::Error),
 }

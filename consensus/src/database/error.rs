@@ -14,7 +14,6 @@ pub(crate) enum DatabaseError {
     /// SQLite failed: the disk is full or unreadable, or the file is damaged.
     #[error("SQLite failed while it was to {doing}")]
     Sqlite { doing: &'static str, source: rusqlite::Error },
-    /// A file could not be written, synced or moved.
     #[error("the file system failed while it was to {doing}")]
     Io { doing: &'static str, source: io::Error },
     /// The file holds data that was never written there.
@@ -85,12 +84,10 @@ impl Halted {
         }
     }
 
-    /// The reason, if there is one.
     pub(crate) fn get(&self) -> Option<&str> {
         self.0.get().map(|reason| reason.text.as_str())
     }
 
-    /// Whether the disk is the reason.
     pub(crate) fn is_of_disk(&self) -> bool {
         self.0.get().is_some_and(|reason| reason.is_of_disk)
     }

@@ -6,7 +6,6 @@ use std::{
     path::Path,
 };
 
-/// Why the directory could not be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     #[error("another process uses this directory")]
@@ -29,7 +28,6 @@ impl Drop for DirLock {
 }
 
 impl DirLock {
-    /// Locks `dir`.
     pub(crate) fn take(dir: &Path) -> Result<Self, LockError> {
         let file = File::options().create(true).truncate(false).write(true).open(dir.join("lock"))?;
         match file.try_lock() {

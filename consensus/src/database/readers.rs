@@ -42,9 +42,6 @@ impl Readers {
     }
 
     /// Runs `read` on a connection: on a blocking thread, or on the caller if storage is inline.
-    ///
-    /// # Errors
-    /// If no connection can be opened, or `read` fails.
     pub(crate) async fn run<T, E>(
         &self,
         read: impl FnOnce(&mut Connection) -> Result<T, E> + Send + 'static,

@@ -52,11 +52,9 @@ enum Job {
     Joined(Work, Done),
     /// Uses the connection alone.
     Exclusive(Exclusive),
-    /// The last job: closes the connection.
     Close(oneshot::Sender<()>),
 }
 
-/// The state that callers and the thread share.
 struct Shared {
     name: &'static str,
     counters: Arc<Counters>,
@@ -68,9 +66,6 @@ struct Shared {
 
 impl Writer {
     /// Takes the connection, and starts a thread if storage uses threads.
-    ///
-    /// # Errors
-    /// If the thread cannot be started.
     pub(crate) fn start(
         name: &'static str,
         connection: Connection,
@@ -94,7 +89,6 @@ impl Writer {
         Ok(Self { execution, shared })
     }
 
-    /// The counters since the start.
     pub(crate) fn counters(&self) -> &Counters {
         &self.shared.counters
     }
@@ -114,10 +108,8 @@ impl Writer {
         self.push(Job::Joined(Box::new(work), Box::new(done)));
     }
 
-    /// Queues `work` as [`submit`](Self::submit) does and waits until it is committed.
-    ///
-    /// # Errors
-    /// If the work or its transaction fails, or an earlier job failed.
+    /// Queues `work` as [`submit`](Self::submit) does and waits until it is committed. Also fails if an earlier job has
+    /// failed.
     pub(crate) async fn write(
         &self,
         work: impl FnOnce(&Transaction<'_>) -> Result<(), DatabaseError> + Send + 'static,
@@ -130,10 +122,8 @@ impl Writer {
         receiver.await.unwrap_or_else(|_| Err(Arc::new(self.shared.gone())))
     }
 
-    /// Lets `work` use the connection alone and waits for its result. An error stops the writer.
-    ///
-    /// # Errors
-    /// If the work fails, or an earlier job failed.
+    /// Lets `work` use the connection alone and waits for its result. An error stops the writer. Also fails if an earlier
+    /// job has failed.
     pub(crate) async fn exclusive<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Connection) -> Result<T, DatabaseError> + Send + 'static,

@@ -144,7 +144,6 @@ pub(super) fn purge(tx: &Transaction<'_>, index: u64) -> Result<(), DatabaseErro
         .map_err(DatabaseError::sqlite("purge the log"))
 }
 
-/// Writes a note, replacing the previous one.
 pub(super) fn put<T: Serialize>(tx: &Transaction<'_>, note: Note, value: &T) -> Result<(), DatabaseError> {
     let value = encode(value)?;
     tx.prepare_cached("INSERT OR REPLACE INTO notes (key, value, sum) VALUES (?1, ?2, ?3)")

@@ -73,7 +73,6 @@ fn configure(db: &mut Connection, storage: Storage) -> rusqlite::Result<()> {
     tx.commit()
 }
 
-/// Opens `log.db` for reading only.
 pub(super) fn open_reader(path: &Path) -> Result<Connection, DatabaseError> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let open = || {

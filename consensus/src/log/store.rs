@@ -63,7 +63,6 @@ struct Cached {
 }
 
 impl LogStore {
-    /// Opens `log.db` in `dir`, or creates it.
     pub(crate) fn open(dir: &Path, storage: Storage, halted: Halted) -> Result<Self, DatabaseError> {
         let path = dir.join("log.db");
         let db = schema::open(&path, storage)?;
@@ -115,7 +114,6 @@ impl LogStore {
         lock(&self.memory)
     }
 
-    /// The index after the last entry.
     fn end(&self) -> u64 {
         after(self.memory().last)
     }

@@ -60,7 +60,6 @@ impl Snapshots {
         })
     }
 
-    /// The newest snapshot.
     pub(crate) fn current(&self) -> Option<SnapshotFile> {
         lock(&self.shared.current).clone()
     }
@@ -127,7 +126,6 @@ impl Snapshots {
         self.shared.dir.join(format!("{number}.{PARTIAL}"))
     }
 
-    /// Counts a snapshot that was received from another node.
     pub(super) fn count_received(&self) {
         self.shared.received.fetch_add(1, Ordering::Relaxed);
     }

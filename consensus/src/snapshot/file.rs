@@ -30,7 +30,6 @@ struct Inner {
 }
 
 impl SnapshotFile {
-    /// Opens a file whose content has this digest.
     pub(super) fn open(path: PathBuf, digest: Blake3) -> Result<Self, DatabaseError> {
         let bytes = fs::metadata(&path).map_err(DatabaseError::io("look at a snapshot"))?.len();
         let progress = applied::progress(&read_only(&path)?)?;

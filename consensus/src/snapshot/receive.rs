@@ -28,14 +28,12 @@ pub(crate) struct SnapshotHeader {
     pub(crate) meta: SnapshotMeta,
     /// The size of the file.
     pub(crate) bytes: u64,
-    /// The digest of the file.
     pub(crate) digest: Blake3,
 }
 
 /// Why a snapshot could not be received. The node continues, and the leader tries again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
-    /// The bytes could not be read or written.
     #[error("the snapshot could not be received")]
     Io(#[from] io::Error),
     #[error("the snapshot does not match its header")]

@@ -24,7 +24,6 @@ use waifud_model::time::Timestamp;
 #[derive(Debug, Default)]
 pub struct ApplyCache(Option<Cached>);
 
-/// The cached values.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cached {
     /// The cluster's feature level; zero before the cluster exists.

@@ -75,12 +75,10 @@ impl View<'_> {
         answer(rules::vms::find_changeable(*self, id, expect).map(drop))
     }
 
-    /// Whether the cloud-init data of a VM could be replaced now.
     pub fn try_set_cloud_init(&self, set: &SetCloudInit) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::cloud_init::may_set(*self, set).map(drop))
     }
 
-    /// Whether a VM could be recreated from this image now.
     pub fn try_recreate(
         &self,
         id: VmId,
@@ -120,7 +118,6 @@ impl View<'_> {
     }
 }
 
-/// Separates a reject, which is the answer to a dry run, from an error.
 fn answer<T>(result: Result<T, RuleError>) -> Result<Result<T, Reject>, ReadError> {
     match result {
         Ok(found) => Ok(Ok(found)),

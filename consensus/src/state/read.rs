@@ -7,11 +7,7 @@ pub enum ReadError {
     Sqlite(#[from] rusqlite::Error),
     /// A row holds something that apply never wrote: the file is damaged, or was written by a newer build.
     #[error("table {table} holds a value that does not read")]
-    Corrupt {
-        table: &'static str,
-        /// What is wrong with the value.
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
+    Corrupt { table: &'static str, source: Box<dyn std::error::Error + Send + Sync> },
 }
 
 /// The value is allowed by its column, but not by its type in the model.
@@ -21,7 +17,6 @@ pub(super) struct OutOfRange {
     pub(super) what: &'static str,
 }
 
-/// Adds the name of the table to an error about a value.
 pub(super) fn corrupt<E>(table: &'static str) -> impl FnOnce(E) -> ReadError
 where
     E: Into<Box<dyn std::error::Error + Send + Sync>>,

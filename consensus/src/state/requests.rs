@@ -35,7 +35,6 @@ const fn bounds(origin: Origin) -> Bounds {
     }
 }
 
-/// Checks the form of a key.
 pub(super) fn check(request: &RequestKey) -> Result<(), Reject> {
     if (1..=KEY_MAX).contains(&request.key.len()) {
         return Ok(());
@@ -63,7 +62,6 @@ pub(super) fn find(
     Ok(found.map(|(body, reply)| if body == request.body { Ok(reply) } else { Err(Reject::KeyReused) }))
 }
 
-/// Stores a reply.
 pub(super) fn remember(
     db: &Connection,
     stored: &mut StoredRange,

@@ -26,7 +26,6 @@ const CHECKPOINT_PAGES: i64 = 8192;
 /// block each other.
 const BUSY: Duration = Duration::from_secs(5);
 
-/// Why `state.db` could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error("the state database cannot be opened")]
@@ -44,8 +43,7 @@ pub enum OpenError {
 /// `synchronous` is `NORMAL`. Transactions that are lost in a power cut are applied again from the log, because the
 /// index of the last applied entry is lost with them.
 ///
-/// # Errors
-/// If SQLite fails, or if the file was written by a newer build.
+/// A file that a newer build has written is refused.
 pub fn open(path: &Path) -> Result<Connection, OpenError> {
     let mut db = Connection::open(path)?;
     db.busy_timeout(BUSY)?;
@@ -63,9 +61,6 @@ pub fn open(path: &Path) -> Result<Connection, OpenError> {
 }
 
 /// Opens `state.db` for reading only.
-///
-/// # Errors
-/// If the file does not exist, or if SQLite fails.
 pub fn open_reader(path: &Path) -> Result<Connection, OpenError> {
     // A reader is used by one thread at a time, so SQLite's own mutex would only cost time.
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
@@ -95,8 +90,7 @@ fn create(db: &mut Connection) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// # Errors
-/// If a newer build created the tables.
+/// Refuses tables that a newer build has created.
 pub(crate) fn known(found: u32) -> Result<(), OpenError> {
     if found > LAYOUT { Err(OpenError::Newer { found, known: LAYOUT }) } else { Ok(()) }
 }

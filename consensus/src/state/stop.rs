@@ -28,9 +28,7 @@ pub enum Halt {
 /// Why applying a command ended early.
 #[derive(Debug)]
 pub(super) enum Stop {
-    /// The command was refused.
     Reject(Reject),
-    /// This node cannot continue.
     Halt(Halt),
 }
 

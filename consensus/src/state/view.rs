@@ -47,7 +47,6 @@ pub struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// Reads through `db`, a connection to `state.db`.
     pub const fn new(db: &'a Connection) -> Self {
         Self { db }
     }
@@ -180,7 +179,6 @@ impl<'a> View<'a> {
         self.one(&sql, [token::key(id)], token::read_api)
     }
 
-    /// The matching events, in order.
     pub fn events(&self, query: &EventQuery) -> Result<Vec<Event>, ReadError> {
         events::find(*self, query)
     }
@@ -244,7 +242,6 @@ impl<'a> View<'a> {
         Ok(reserved.unwrap_or_default().counted_at(self.level()?))
     }
 
-    /// The resources that are allocated to each node's VMs.
     pub fn reserved_by_node(&self) -> Result<BTreeMap<NodeId, Reserved>, ReadError> {
         let sql = format!("SELECT {} FROM nodes ORDER BY id", node::RESERVED_COLUMNS);
         let level = self.level()?;
@@ -283,17 +280,14 @@ impl<'a> View<'a> {
         digest::digest(self.db)
     }
 
-    /// Whether the node is a member.
     pub(super) fn has_node(&self, id: NodeId) -> Result<bool, ReadError> {
         self.any("SELECT 1 FROM nodes WHERE id = ?1", [node::key(id)])
     }
 
-    /// The subnet that was allocated last to a node.
     pub(super) fn last_subnet(&self) -> Result<Option<Ipv4Net>, ReadError> {
         self.one("SELECT last_subnet FROM cluster", [], cluster::last_subnet)
     }
 
-    /// The guest address that was allocated last on a node.
     pub(super) fn last_guest_ip(&self, id: NodeId) -> Result<Option<Ipv4Addr>, ReadError> {
         Ok(self.one("SELECT last_ip FROM nodes WHERE id = ?1", [node::key(id)], node::last_ip)?.flatten())
     }
@@ -303,17 +297,14 @@ impl<'a> View<'a> {
         self.any("SELECT 1 FROM vms WHERE ip = ?1 OR mac = ?2", (ip.to_bits(), Mac::of(ip).0))
     }
 
-    /// The address that was allocated last to a peer.
     pub(super) fn last_peer_ip(&self) -> Result<Option<Ipv4Addr>, ReadError> {
         Ok(self.one("SELECT last_peer FROM cluster", [], cluster::last_peer)?.flatten())
     }
 
-    /// Whether a peer has this address.
     pub(super) fn has_peer_ip(&self, ip: Ipv4Addr) -> Result<bool, ReadError> {
         self.any("SELECT 1 FROM net_peers WHERE ip = ?1", [ip.to_bits()])
     }
 
-    /// True if the query returns a row.
     fn any(&self, sql: &str, params: impl Params) -> Result<bool, ReadError> {
         Ok(self.db.prepare_cached(sql)?.exists(params)?)
     }

@@ -16,7 +16,6 @@ pub struct Situation {
     pub voters: BTreeSet<NodeId>,
     /// A change of voters was interrupted and must be finished.
     pub unfinished: bool,
-    /// The nodes that follow without a vote.
     pub learners: BTreeSet<NodeId>,
     /// The nodes that are alive, according to gossip.
     pub alive: BTreeSet<NodeId>,

@@ -25,16 +25,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Asks the leader to take away a node's vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RemovalRequest {
-    /// The node that will be removed.
     pub(crate) node: NodeId,
-    /// Only check whether it could be removed.
     #[serde(default)]
     pub(crate) dry_run: bool,
     /// How long the caller waits for the answer.
     pub(crate) within_ms: u64,
 }
 
-/// The leader's answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RemovalAnswer {
     /// The node has no vote, so its record may be deleted.
@@ -46,17 +43,13 @@ pub(crate) enum RemovalAnswer {
     },
     /// The vote could not be handed over in time.
     Pending,
-    /// That node is not, or no longer, the leader.
     NotLeader {
-        /// The leader that the node knows.
         leader: Option<NodeId>,
     },
 }
 
-/// The state of a handover at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Handover {
-    /// The node has no vote.
     Done,
     /// It cannot succeed.
     Blocked(BTreeSet<NodeId>),

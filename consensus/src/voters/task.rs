@@ -95,7 +95,6 @@ impl Removed {
     }
 }
 
-/// Why the members could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ObserveError {
     #[error("the state cannot be opened")]

@@ -23,15 +23,12 @@ use waifud_model::{
     vm_setting_names,
 };
 
-/// A field that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Field {
     /// The name of the field, as in the document.
     pub(crate) field: String,
-    /// The current value, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) old: Option<String>,
-    /// The wanted value, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) new: Option<String>,
     /// When the change takes effect in the running guest; none if the VM does not run.
@@ -53,7 +50,6 @@ pub(crate) const fn words(takes: TakesEffect) -> Option<&'static str> {
 pub(crate) struct Difference {
     /// All fields that differ, in the order of the document's fields.
     pub(crate) fields: Vec<Field>,
-    /// The body of the `PATCH` request.
     pub(crate) update: VmUpdate,
     /// Whether the cloud-init data, or the way it is served, differs.
     pub(crate) cloud_init: bool,
@@ -67,7 +63,6 @@ pub(crate) struct Difference {
     pub(crate) notes: Vec<String>,
 }
 
-/// Finds the fields of `document` that `vm` does not match.
 pub(crate) fn compare(document: &VmDocument, vm: &Vm) -> Difference {
     let runs = matches!(vm.status.state, VmState::Running | VmState::Paused);
     let mut found = Finder { difference: Difference::default(), runs };
@@ -326,7 +321,6 @@ macro_rules! set_plain {
     };
 }
 
-/// The request that creates the VM that the document describes.
 pub(crate) fn create(document: &VmDocument) -> VmCreate {
     let base = VmCreate::from_template(document.template.clone());
     let document = document.clone();

@@ -33,7 +33,6 @@ use waifud_model::{digest::Blake3, name::NodeName, vm::Desired};
 /// document and has been deleted since; the cluster stores answers for a day.
 const LIVES: u32 = 16;
 
-/// The result of a step.
 #[derive(Debug, Serialize)]
 pub(crate) struct Outcome {
     #[serde(flatten)]
@@ -115,7 +114,6 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
     (outcomes, ends)
 }
 
-/// Reports an error about an object.
 fn report_failure(context: &Context, object: &Object, failure: &Failure) -> StepError {
     context.hint(&format!("{object}:"));
     let exit = exit::report(failure, context.terminal);

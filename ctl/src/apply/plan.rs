@@ -25,11 +25,9 @@ pub(crate) struct Step {
     /// `vm web-1`.
     pub(crate) object: Object,
     pub(crate) action: Action,
-    /// Additional remarks for the user.
     pub(crate) notes: Vec<String>,
 }
 
-/// An object of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct Object {
     pub(crate) kind: &'static str,
@@ -56,7 +54,6 @@ impl Object {
     }
 }
 
-/// The action of a [`Step`].
 #[derive(Debug)]
 pub(crate) enum Action {
     AddVersion {
@@ -86,7 +83,6 @@ pub(crate) enum Action {
         fields: Vec<Field>,
         update: NodeUpdate,
     },
-    /// Nothing to do.
     Unchanged,
     /// Deletes a VM that has the label for pruning and is not in any file.
     Delete {
@@ -101,7 +97,6 @@ pub(crate) enum Action {
 }
 
 impl Action {
-    /// The name in structured output.
     pub(crate) const fn word(&self) -> &'static str {
         match self {
             Self::AddVersion { .. } => "add_version",
@@ -145,7 +140,6 @@ impl Plan {
         (!lost.is_empty()).then(|| format!("Delete {}? This cannot be undone.", lost.join("; ")))
     }
 
-    /// Sorts the steps into the order of execution.
     pub(crate) fn sort(&mut self) {
         self.steps.sort_by(|a, b| (a.action.rank(), &a.object).cmp(&(b.action.rank(), &b.object)));
     }

@@ -15,7 +15,6 @@ use waifud_api::vm::VmCreate;
 /// Longer values are cut, because labels and descriptions can be very long.
 const VALUE_MAX: usize = 60;
 
-/// All steps and a summary.
 pub(crate) fn plan(plan: &Plan, colour: bool) -> String {
     let mut text = String::new();
     let width = plan.steps.iter().map(|step| step.object.to_string().chars().count()).max().unwrap_or(0);

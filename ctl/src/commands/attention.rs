@@ -48,7 +48,6 @@ pub(crate) async fn rows(context: &Context, vms: &[Vm]) -> Vec<DoctorRow> {
 
 const TOPIC: &str = "VMs";
 
-/// A VM that needs attention.
 struct VmProblem<'a> {
     vm: &'a Vm,
     /// What is wrong with it, and why, as the end of a sentence that starts with its name.

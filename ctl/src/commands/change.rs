@@ -25,7 +25,6 @@ use std::collections::BTreeMap;
 use waifud_api::{client::IdempotencyKey, exit::Exit, vm::Vm, vm_change::VmUpdate};
 use waifud_model::{ids::Generation, name::VmName, size::ByteSize};
 
-/// A change of one VM.
 #[derive(Debug)]
 struct Change {
     update: VmUpdate,

@@ -309,7 +309,6 @@ pub(crate) struct ReinitArgs {
     pub(super) dry_run: bool,
 }
 
-/// A value, or "none".
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OrNone<T>(pub(super) Option<T>);
 

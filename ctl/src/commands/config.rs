@@ -49,7 +49,6 @@ pub(crate) enum Command {
     List,
 }
 
-/// A table row.
 #[derive(Debug, Serialize)]
 struct Setting<'a> {
     key: &'static str,

@@ -105,7 +105,6 @@ async fn make_unless_there(
     }
 }
 
-/// The VM with this name, if there is one and a name is given.
 async fn existing(context: &Context, name: Option<&VmName>) -> Result<Option<Vm>, Failure> {
     let Some(name) = name else { return Ok(None) };
     match context.client.vm(name).await {

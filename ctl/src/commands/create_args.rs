@@ -18,7 +18,6 @@ use waifud_model::{
     size::ByteSize,
 };
 
-/// The values of `--wait`.
 const STATES: [(Goal, &str); 4] = [
     (Goal::Running, "The VM runs"),
     (Goal::Reachable, "Its guest is reachable at its address"),
@@ -136,7 +135,6 @@ pub(crate) struct Args {
     pub(super) dry_run: bool,
 }
 
-/// The value of `--add-disk`.
 #[derive(Debug, Clone)]
 struct NewDisk(DiskName, ByteSize);
 

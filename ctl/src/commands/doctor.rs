@@ -103,7 +103,6 @@ async fn everything(context: &Context, global: &Global, phase: &Phase) -> Result
     Ok(rows)
 }
 
-/// Checks whether this endpoint answers.
 async fn check_api(context: &Context, global: &Global, endpoint: &Endpoint) -> Result<DoctorRow, Failure> {
     let mut config = context.target.config(global, &Environment::read())?;
     config.endpoints = vec![endpoint.clone()];

@@ -10,7 +10,6 @@ use waifud_api::{
 };
 use waifud_model::name::VmName;
 
-/// The pause between attempts to reconnect.
 const AGAIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]

@@ -73,7 +73,6 @@ pub(super) fn labels(given: Vec<Label>) -> Result<Labels, Failure> {
     Labels::try_from(labels).map_err(|error| Failure::Usage(error.to_string()))
 }
 
-/// The selected VMs.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Selected {
     pub(super) names: Vec<VmName>,

@@ -91,7 +91,6 @@ impl LabelChange {
     }
 }
 
-/// Combines several arguments of `label` into one change.
 pub(crate) fn patch(words: &[LabelChange]) -> LabelPatch {
     LabelPatch(words.iter().map(|LabelChange(key, value)| (key.clone(), value.clone())).collect())
 }

@@ -49,7 +49,6 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     Err(shell::become_ssh(line))
 }
 
-/// Quotes a word for a shell.
 fn quote(word: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "@%+=:,./_-".contains(c);
     if !word.is_empty() && word.chars().all(plain) {

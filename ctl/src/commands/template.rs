@@ -155,7 +155,6 @@ async fn delete(context: &Context, template: &TemplateSelector, dry_run: bool) -
     Ok(())
 }
 
-/// Whether the selector includes this version.
 fn selects(template: &TemplateSelector, version: Blake3) -> bool {
     template.version.as_ref().is_none_or(|prefix| prefix.matches(version))
 }

@@ -2,7 +2,6 @@
 
 use waifud_api::exit::Exit;
 
-/// A help topic.
 pub(super) struct Topic {
     pub(super) name: &'static str,
     /// A summary for the list of topics.
@@ -22,7 +21,6 @@ pub(super) const ALL: [Topic; 8] = [
     Topic { name: "environment", about: "environment variables and files", text: || ENVIRONMENT.to_owned() },
 ];
 
-/// The list of topics with their summaries.
 pub(super) fn list() -> String {
     let line = |topic: &Topic| format!("  waifuctl help {:12} {}\n", topic.name, topic.about);
     ALL.iter().map(line).collect()

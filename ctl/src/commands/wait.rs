@@ -10,7 +10,6 @@ use crate::{
 };
 use waifud_model::name::VmName;
 
-/// The values of `--for`.
 const STATES: [(Goal, &str); 8] = [
     (Goal::Reachable, "The VM runs and its guest is reachable; prints its address"),
     (Goal::Ssh, "The VM runs and its SSH server answers; prints its address"),

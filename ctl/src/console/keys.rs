@@ -11,7 +11,6 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// How much to read at once.
 const CHUNK: usize = 4096;
 /// The capacity of the channel. It is small, so that a script is only read as fast as the guest accepts it.
 const PIECES: usize = 4;
@@ -58,7 +57,6 @@ impl fmt::Display for Escape {
 }
 
 impl Escape {
-    /// No key at all.
     pub(super) const NONE: Self = Self(None);
 
     /// Returns the input before the key, and whether the key was pressed. Input after the key is discarded.
@@ -69,7 +67,6 @@ impl Escape {
         }
     }
 
-    /// Whether there is a key.
     pub(super) fn is_some(self) -> bool {
         self.0.is_some()
     }

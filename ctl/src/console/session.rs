@@ -30,14 +30,12 @@ use waifud_model::name::VmName;
 /// How long to try to reopen a broken console: long enough for a node to restart, and for its guests to start again after a short
 /// power failure.
 const RETRY: Duration = Duration::from_secs(60);
-/// The pause between attempts.
 const AGAIN: Duration = Duration::from_millis(500);
 /// How long to show the line about the escape key before the guest's screen replaces it.
 const READ: Duration = Duration::from_millis(1500);
 /// The start of a full redraw, which clears the screen.
 const WIPES: &[u8] = b"\x1b[H\x1b[J";
 
-/// The options of `console`.
 #[derive(Debug, Clone)]
 pub(crate) struct ConsoleOptions {
     pub(crate) vm: VmName,
@@ -48,7 +46,6 @@ pub(crate) struct ConsoleOptions {
     pub(crate) linger: Duration,
 }
 
-/// Why a connection ended.
 enum EndReason {
     /// The user ended the session, or the script is complete.
     ByUs,
@@ -58,7 +55,6 @@ enum EndReason {
     Ended(ConsoleEnd),
 }
 
-/// Opens the console and runs until the session ends.
 pub(crate) async fn run(context: &Context, options: &ConsoleOptions) -> Result<(), Failure> {
     let terminal = context.terminal;
     let typing = !options.read_only;
@@ -286,7 +282,6 @@ impl Session<'_> {
     }
 }
 
-/// Whether the error may be temporary.
 fn is_temporary(error: &ClientError) -> bool {
     match error {
         ClientError::Problem(problem) => {

@@ -25,7 +25,6 @@ const SANE: &[u8] =
 pub(super) struct Raw(());
 
 impl Raw {
-    /// Enables raw mode.
     pub(super) fn enter() -> io::Result<Self> {
         let stdin = io::stdin();
         let before = tcgetattr(&stdin)?;
@@ -58,7 +57,6 @@ fn restore() {
     }
 }
 
-/// The size of the terminal on stdout.
 pub(super) fn size() -> Option<Size> {
     let size = tcgetwinsize(io::stdout()).ok()?;
     (size.ws_row > 0 && size.ws_col > 0).then_some(Size { rows: size.ws_row, cols: size.ws_col })

@@ -18,7 +18,6 @@ impl std::fmt::Debug for Plain {
 }
 
 impl Plain {
-    /// The text in these bytes.
     pub(super) fn of(&mut self, bytes: &[u8]) -> String {
         self.parser.advance(&mut self.text, bytes);
         std::mem::take(&mut self.text.ready)
@@ -30,7 +29,6 @@ struct Text {
     ready: String,
     /// The last character was a carriage return.
     returned: bool,
-    /// The current line is not empty.
     begun: bool,
 }
 

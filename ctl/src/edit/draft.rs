@@ -11,7 +11,6 @@ use std::{
 use tempfile::NamedTempFile;
 use waifud_common::text::decode;
 
-/// A text that is being edited.
 #[derive(Debug)]
 pub(super) struct Draft {
     file: NamedTempFile,

@@ -2,11 +2,9 @@
 
 use diffy::{ConflictStyle, MergeOptions, create_patch};
 
-/// The merged text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Merged {
     pub(super) text: String,
-    /// Whether there are no conflicts.
     pub(super) clean: bool,
 }
 
@@ -14,7 +12,6 @@ pub(super) struct Merged {
 const SIDES: [(&str, &str); 2] =
     [("<<<<<<< ours", "<<<<<<< your text"), (">>>>>>> theirs", ">>>>>>> the cluster's text")];
 
-/// Merges two changes to `base`.
 pub(super) fn merge(base: &str, mine: &str, theirs: &str) -> Merged {
     let mut options = MergeOptions::new();
     options.set_conflict_style(ConflictStyle::Merge);
@@ -33,7 +30,6 @@ pub(super) fn merge(base: &str, mine: &str, theirs: &str) -> Merged {
     }
 }
 
-/// Whether the text still contains conflict markers.
 pub(super) fn is_marked(text: &str) -> bool {
     text.lines().any(|line| SIDES.iter().any(|(_, name)| line == *name))
 }

@@ -44,9 +44,7 @@ pub(crate) trait Target {
     fn what(&self) -> String;
     /// A short name for the temporary file.
     fn stem(&self) -> String;
-    /// The edited text among the documents.
     fn text<'a>(&self, documents: &'a Self::Documents) -> Option<&'a UserDataIn>;
-    /// Replaces or removes the edited text.
     fn set_text(&self, documents: &mut Self::Documents, text: Option<UserDataIn>);
     /// Asks the user for missing choices. Called only if something changes; must not ask if the documents are invalid.
     fn decide(
@@ -265,7 +263,6 @@ fn document(text: &str) -> Result<Option<UserDataIn>, String> {
     user_data(text.as_bytes().to_vec()).map(Some)
 }
 
-/// Whether the server refused with this code.
 pub(crate) fn is(failure: &Failure, code: ProblemCode) -> bool {
     failure.problem().is_some_and(|problem| problem.code == code)
 }

@@ -14,12 +14,10 @@ use waifud_api::exit::Exit;
 /// The fallbacks: Debian's configurable default, an editor that is easy to use, and the one that POSIX requires.
 const FALLBACKS: [&str; 3] = ["sensible-editor", "nano", "vi"];
 
-/// The command that opens an editor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Editor(String);
 
 impl Editor {
-    /// Finds the user's editor.
     pub(super) fn find() -> Result<Self, Failure> {
         let named = |name| env::var(name).ok().filter(|value| !value.trim().is_empty());
         let path = env::var_os("PATH").unwrap_or_default();
@@ -34,7 +32,6 @@ impl Editor {
             })
     }
 
-    /// Opens a file and waits until the editor exits.
     pub(super) async fn open(&self, path: &Path, terminal: Terminal) -> Result<(), Failure> {
         let mut command = Command::new("/bin/sh");
         command.arg("-c").arg(format!("{} \"$@\"", self.0)).arg("editor").arg(path);

@@ -27,13 +27,11 @@ pub(super) const CONVERT: &str = "convert it first: qemu-img convert -O qcow2 FI
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) name: DiskName,
-    /// The size that the guest sees, in bytes.
     pub(super) size: u64,
     pub(super) controller: Device<DiskBus>,
     pub(super) content: Content,
 }
 
-/// Where the data of a disk is.
 #[derive(Debug)]
 pub(super) enum Content {
     /// In a file that is sent as it is, for a disk of this size.
@@ -42,7 +40,6 @@ pub(super) enum Content {
     Extents(Vec<Extent>),
     /// In the machine's backup, under the id of a device of this size.
     Backup(u8, u64),
-    /// Nowhere: the disk starts empty.
     Empty,
 }
 
@@ -110,7 +107,6 @@ impl Content {
         matches!(self, Self::File(_, DiskFormat::Raw, _))
     }
 
-    /// The format in which it is sent.
     pub(super) fn format(&self) -> DiskFormat {
         if let Self::File(_, format, _) = self { *format } else { DiskFormat::Raw }
     }

@@ -47,7 +47,6 @@ use waifud_model::{
 
 type Result<T> = std::result::Result<T, Failure>;
 
-/// The files that the user has named for some disks.
 pub(crate) type GivenDisks = BTreeMap<DiskName, PathBuf>;
 
 /// The note for a VM that had a TPM.
@@ -70,7 +69,6 @@ pub(crate) struct Machine {
     notes: Vec<String>,
 }
 
-/// A network card.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Card {
     model: Device<CardModel>,
@@ -84,7 +82,6 @@ enum Device<T> {
     Same(T),
     /// They cannot. This is its name.
     Other(String),
-    /// The files do not say.
     Unknown,
 }
 
@@ -164,7 +161,6 @@ fn refuse(file: &str, why: impl std::fmt::Display, hint: impl Into<String>) -> F
     Failure::ended(Exit::Failed, format!("{file}: {why}"), hint)
 }
 
-/// The error for a file that is not what its format demands.
 fn damaged(file: &str, why: impl std::fmt::Display) -> Failure {
     refuse(file, why, "copy or export it again")
 }

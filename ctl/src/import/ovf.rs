@@ -39,7 +39,6 @@ struct Files {
     unlisted: Vec<String>,
 }
 
-/// Reads the descriptor `file`, whose path is `path`.
 pub(super) fn read(package: Package, path: &str, file: &Span) -> Result<Machine> {
     let name = Path::new(Path::new(path).file_name().unwrap_or_default());
     let manifest = package.manifest(name)?;

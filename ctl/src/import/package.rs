@@ -39,7 +39,6 @@ fn outside(name: impl AsRef<Path>, place: &str) -> Failure {
 }
 
 impl Package {
-    /// The directory of a file.
     pub(super) fn beside(file: &Path) -> Result<Self> {
         let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         dir.canonicalize()

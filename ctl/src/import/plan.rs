@@ -20,7 +20,6 @@ const NOT_STATED: &str = "not in the files";
 const MIB: u64 = 1 << 20;
 const NAME_MAX: usize = 63;
 
-/// What the user has chosen.
 #[derive(Debug, Default)]
 pub(crate) struct Choices {
     pub(crate) name: Option<VmName>,
@@ -38,7 +37,6 @@ pub(crate) struct Choices {
     pub(crate) stopped: bool,
 }
 
-/// What will be imported.
 #[derive(Debug, serde::Serialize)]
 pub(crate) struct Plan {
     pub(crate) vm: VmImport,
@@ -122,7 +120,6 @@ impl Plan {
         Ok(Self { notes: notes(machine, &vm), disks: disks.collect(), guessed, vm })
     }
 
-    /// The plan for people. `place` names the node.
     pub(crate) fn details(&self, place: &str) -> Details {
         let vm = &self.vm;
         let setting = |key: &str, value: &dyn std::fmt::Display| match self.guessed.get(key) {

@@ -26,7 +26,6 @@ const QUEUE: usize = 8;
 /// A node waits half a minute for the next block, and reading zeros may take longer.
 const SEND_EVERY: Duration = Duration::from_secs(5);
 
-/// Follows the reading.
 pub(crate) trait Progress: Send + Sync + 'static {
     /// So many bytes of all are read, including the holes.
     fn read(&self, done: u64, all: u64);

@@ -30,14 +30,12 @@ pub(super) struct Span {
     pub(super) len: u64,
 }
 
-/// True if a block has only zeros.
 pub(super) fn is_zero(block: &[u8]) -> bool {
     static ZEROS: [u8; BLOCK] = [0; BLOCK];
     block.chunks(BLOCK).all(|part| ZEROS.starts_with(part))
 }
 
 impl Span {
-    /// Opens a file or a block device.
     pub(super) fn open(path: &Path) -> Result<Self> {
         let name = path.display().to_string();
         let opened = path.metadata().and_then(|facts| {
@@ -85,7 +83,6 @@ impl Span {
         damaged(&self.name, why)
     }
 
-    /// The `len` bytes at `at`.
     pub(super) fn part(&self, at: u64, len: u64) -> Result<Self> {
         match at.saturating_add(len) {
             end if end > self.len => {

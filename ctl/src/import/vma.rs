@@ -27,7 +27,6 @@ const EXTENT_HEADER: usize = 512;
 const BLOCK: usize = 4096;
 const CLUSTER: usize = 16 * BLOCK;
 
-/// What a backup contains.
 #[derive(Debug)]
 pub(super) struct Header {
     /// The configuration of the VM.
@@ -44,13 +43,11 @@ struct Seen {
     count: u64,
 }
 
-/// A backup that is being read.
 struct Reader<'a> {
     file: &'a Span,
     stream: Box<dyn Read>,
 }
 
-/// True for a backup, with or without compression.
 pub(super) fn is_backup(file: &Span) -> Result<bool> {
     let mut magic = [0; 4];
     Ok(file.stream()?.read_exact(&mut magic).is_ok() && magic == MAGIC)

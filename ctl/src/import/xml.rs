@@ -11,7 +11,6 @@ use std::{collections::BTreeMap, error::Error};
 /// Descriptors have about ten levels. The limit bounds the recursion over the tree.
 const DEPTH_MAX: usize = 64;
 
-/// An element with its content.
 #[derive(Debug, Default)]
 pub(super) struct Element {
     pub(super) name: String,

@@ -8,13 +8,11 @@ use std::borrow::Cow;
 pub(crate) struct Details(Vec<(Cow<'static, str>, String)>);
 
 impl Details {
-    /// Adds a line.
     pub(crate) fn with(mut self, name: &'static str, value: impl ToString) -> Self {
         self.0.push((name.into(), value.to_string()));
         self
     }
 
-    /// Adds a line if there is a value.
     pub(crate) fn with_some(self, name: &'static str, value: Option<impl ToString>) -> Self {
         match value {
             Some(value) => self.with(name, value),
@@ -30,7 +28,6 @@ impl Details {
         self
     }
 
-    /// Adds a line for each name and value.
     pub(crate) fn with_all(mut self, lines: impl IntoIterator<Item = (String, String)>) -> Self {
         self.0.extend(lines.into_iter().map(|(name, value)| (name.into(), value)));
         self

@@ -39,27 +39,22 @@ impl Out {
         if self.format.is_none() && !self.terminal.out { self.list(rows) } else { self.page(&rows, rows, text) }
     }
 
-    /// Whether the output is a table on a terminal, which can be redrawn in place.
     pub(crate) fn is_table_on_terminal(&self) -> bool {
         self.terminal.out && matches!(self.format, None | Some(Format::Table | Format::Wide))
     }
 
-    /// Whether a program reads the output.
     pub(crate) fn is_for_programs(&self) -> bool {
         self.format.is_some() || !self.terminal.out
     }
 
-    /// Whether the user gave `-o`.
     pub(crate) fn has_format(&self) -> bool {
         self.format.is_some()
     }
 
-    /// Writes a list.
     pub(crate) fn list<R: Row>(&self, rows: &[R]) -> Result<(), Failure> {
         stdout(&self.list_text(rows)?)
     }
 
-    /// The text that [`Out::list`] writes.
     pub(crate) fn list_text<R: Row>(&self, rows: &[R]) -> Result<String, Failure> {
         let style = &self.style;
         match self.format {
@@ -79,7 +74,6 @@ impl Out {
         stdout(&self.one_text(row, details)?)
     }
 
-    /// The text that [`Out::one`] writes.
     pub(crate) fn one_text<R: Row>(&self, row: &R, details: impl FnOnce(&Style) -> Details) -> Result<String, Failure> {
         match self.format {
             Some(Format::Json) => data::json(row),
@@ -159,7 +153,6 @@ impl Out {
     }
 }
 
-/// Writes text to stdout.
 pub(crate) fn stdout(text: &str) -> Result<(), Failure> {
     bytes(text.as_bytes())
 }
@@ -169,7 +162,6 @@ pub(crate) fn error_bytes(data: &[u8]) {
     let _ = io::stderr().lock().write_all(data);
 }
 
-/// Writes bytes to stdout.
 pub(crate) fn bytes(data: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     out.write_all(data).and_then(|()| out.flush()).map_err(|source| match source.kind() {

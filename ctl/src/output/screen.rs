@@ -7,10 +7,8 @@ use console::{Term, truncate_str};
 /// The size to assume if the terminal's size is unknown: that of a VT100.
 const USUAL: (usize, usize) = (24, 80);
 
-/// The text that is currently drawn.
 #[derive(Debug, Default)]
 pub(crate) struct Screen {
-    /// The number of lines on the screen.
     lines: usize,
     picture: Vec<String>,
 }

@@ -27,10 +27,7 @@ enum Term {
 }
 
 impl Select {
-    /// The rows that match.
-    ///
-    /// # Errors
-    /// If a key is not a column.
+    /// The rows that match. A key that is not a column is an error.
     pub(crate) fn keep<R: Row>(&self, rows: Vec<R>) -> Result<Vec<R>, Failure> {
         let terms: Vec<_> = self.filter.iter().map(|word| term::<R>(word)).collect::<Result<_, _>>()?;
         if terms.is_empty() {

@@ -8,12 +8,9 @@ use std::time::Duration;
 use waifud_api::time::Time;
 use waifud_model::{digest::Blake3, size::ByteSize};
 
-/// An object that can be a table row.
 pub(crate) trait Row: Serialize {
-    /// Its columns, in order.
     const COLUMNS: &'static [Column];
 
-    /// Its values, one for each column.
     fn cells(&self, style: &Style) -> Vec<Cell>;
 
     /// The name, for `-o name`.
@@ -44,7 +41,6 @@ impl Column {
     }
 }
 
-/// A value and its colour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cell {
     pub(crate) text: String,
@@ -64,7 +60,6 @@ impl From<&str> for Cell {
 }
 
 impl Style {
-    /// A number of bytes.
     pub(crate) fn size(&self, size: ByteSize) -> String {
         if self.human { size.to_string() } else { size.as_bytes().to_string() }
     }
@@ -78,7 +73,6 @@ impl Style {
         }
     }
 
-    /// How long it is until then.
     pub(crate) fn until(&self, at: Time) -> String {
         match self.now.age(at) {
             _ if !self.human => at.to_string(),
@@ -92,12 +86,10 @@ impl Style {
         if self.human { digest.short() } else { digest.to_string() }
     }
 
-    /// A used and a total size.
     pub(crate) fn share(&self, used: ByteSize, all: ByteSize) -> String {
         if self.human { used.part_of(all) } else { format!("{}/{}", self.size(used), self.size(all)) }
     }
 
-    /// A list of words.
     pub(crate) fn words<T: ToString>(&self, words: impl IntoIterator<Item = T>) -> String {
         let words: Vec<_> = words.into_iter().map(|word| word.to_string()).collect();
         if words.is_empty() { "-".to_owned() } else { words.join(",") }
@@ -112,7 +104,6 @@ fn chosen<R: Row>(wide: bool, names: &[String]) -> Result<Vec<usize>, Failure> {
     names.iter().map(|name| find::<R>(name)).collect()
 }
 
-/// The index of the column with this name.
 pub(super) fn find<R: Row>(name: &str) -> Result<usize, Failure> {
     R::COLUMNS.iter().position(|column| column.head.eq_ignore_ascii_case(name.trim())).ok_or_else(|| {
         let known: Vec<_> = R::COLUMNS.iter().map(|column| column.head.to_lowercase()).collect();
@@ -123,7 +114,6 @@ pub(super) fn find<R: Row>(name: &str) -> Result<usize, Failure> {
     })
 }
 
-/// Checks that these columns exist.
 pub(super) fn check<R: Row>(names: &[String]) -> Result<(), Failure> {
     names.iter().try_for_each(|name| find::<R>(name).map(drop))
 }
@@ -197,7 +187,6 @@ pub(super) fn csv<R: Row>(rows: &[R], names: &[String], style: &Style, on_termin
     Ok(text)
 }
 
-/// The header of CSV.
 pub(super) fn csv_head<R: Row>(names: &[String]) -> Result<String, Failure> {
     let heads = chosen::<R>(true, names)?.into_iter().map(|n| R::COLUMNS[n].head.to_lowercase());
     Ok(heads.collect::<Vec<_>>().join(",") + "\r\n")

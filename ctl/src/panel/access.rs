@@ -16,7 +16,6 @@ use std::{
 /// The path of the one-time link, without its secret.
 const SIGN_IN: &str = "/waifu-sign-in/";
 
-/// How to answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Decision {
     Forward,
@@ -24,7 +23,6 @@ pub(crate) enum Decision {
     SignIn,
     /// The link is valid, but has already been used.
     Used,
-    /// Refuse it, with this reason.
     Refuse(&'static str),
 }
 
@@ -42,7 +40,6 @@ fn secret() -> String {
 }
 
 impl Access {
-    /// Creates new secrets for a panel at this address.
     pub(crate) fn new(address: SocketAddr) -> Self {
         Self { address, link: secret(), cookie: secret(), used: AtomicBool::new(false) }
     }
@@ -57,12 +54,10 @@ impl Access {
         format!("waifu-panel-{}", self.address.port())
     }
 
-    /// The value of the `Set-Cookie` header.
     pub(crate) fn set_cookie(&self) -> String {
         format!("{}={}; Path=/; HttpOnly; SameSite=Strict", self.cookie_name(), self.cookie)
     }
 
-    /// Decides whether to accept a request.
     pub(crate) fn check(&self, method: &Method, path: &str, headers: &HeaderMap) -> Decision {
         let text = |name: http::HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
         if text(HOST) != Some(self.address.to_string().as_str()) {

@@ -11,9 +11,6 @@ pub(crate) struct PrivateKey(StaticSecret);
 
 impl PrivateKey {
     /// Creates a key with the kernel's random number generator.
-    ///
-    /// # Errors
-    /// If the generator fails.
     pub(crate) fn random() -> Result<Self, rand::rngs::SysError> {
         let mut bytes = [0; 32];
         SysRng.try_fill_bytes(&mut bytes)?;
@@ -41,7 +38,6 @@ impl PrivateKey {
         MeshKey(PublicKey::from(&self.0).to_bytes())
     }
 
-    /// The private key in the format of `wg`.
     pub(super) fn secret(&self) -> String {
         STANDARD.encode(self.0.as_bytes())
     }

@@ -26,7 +26,6 @@ impl WgQuick<'_> {
         self.net.nodes.iter().filter_map(|node| node.mesh.map(|end| (node, end)))
     }
 
-    /// The content of a new file.
     pub(crate) fn text(&self) -> String {
         let mut text = String::from("[Interface]\n");
         let _ = match self.private {

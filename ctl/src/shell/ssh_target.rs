@@ -14,7 +14,6 @@ const REFUSAL_LIMIT: Duration = Duration::from_millis(500);
 /// The first bytes that an SSH server sends (RFC 4253, 4.2).
 const GREETING: &[u8] = b"SSH-";
 
-/// How to connect to a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SshTarget {
     pub(crate) ip: Ipv4Addr,
@@ -23,7 +22,6 @@ pub(crate) struct SshTarget {
     /// The jump host.
     pub(crate) through: Option<String>,
     pub(crate) identity: Option<String>,
-    /// Additional ssh options from the user.
     pub(crate) options: Vec<String>,
     /// The name under which the guest's host key is stored.
     pub(crate) host_key_alias: String,

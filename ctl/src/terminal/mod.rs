@@ -31,7 +31,6 @@ impl Terminal {
         Self { input: io::stdin().is_terminal(), out, err, colour_out: colour(out), colour_err: colour(err) }
     }
 
-    /// Whether the user can be asked.
     pub(crate) const fn can_ask(self) -> bool {
         self.input && self.err
     }

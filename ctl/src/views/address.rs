@@ -5,7 +5,6 @@ use serde::Serialize;
 use std::net::Ipv4Addr;
 use waifud_model::name::VmName;
 
-/// An address and the VM's name.
 #[derive(Debug, Serialize)]
 pub(crate) struct Address<'a> {
     pub(crate) name: &'a VmName,

@@ -22,7 +22,6 @@ fn or_dash(value: Option<impl ToString>) -> Cell {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string()).into()
 }
 
-/// How messages name a backup.
 pub(crate) fn label(backup: &Backup) -> String {
     format!("{}@{}", whose(backup.vm.as_ref()), backup.short_id())
 }

@@ -9,7 +9,6 @@ use waifud_api::event::Change;
 #[serde(transparent)]
 pub(crate) struct Line(Change);
 
-/// One line for each change.
 pub(crate) fn lines(changes: &[Change]) -> Vec<Line> {
     changes.iter().cloned().map(Line).collect()
 }

@@ -6,7 +6,6 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use waifud_api::cluster::{ClusterStatus, Member};
 
-/// A member as a table row.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub(crate) struct MemberRow<'a>(pub(crate) &'a Member);

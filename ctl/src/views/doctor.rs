@@ -5,7 +5,6 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use waifud_api::doctor::{Finding, Verdict};
 
-/// A finding and what it is about.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct DoctorRow {
     /// A node, `cluster`, an endpoint, or `this machine`.

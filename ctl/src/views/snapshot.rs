@@ -5,7 +5,6 @@ use serde::Serialize;
 use waifud_api::snapshot::{Disk, Schedule, Snapshot};
 use waifud_model::{name::VmName, scope::Scope};
 
-/// A snapshot with its VM.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct SnapshotRow {
     pub(crate) vm: VmName,

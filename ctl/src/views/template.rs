@@ -60,7 +60,6 @@ impl Row for Template {
     }
 }
 
-/// A version of a template as a row.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 pub(crate) struct VersionRow(pub(crate) TemplateVersion);

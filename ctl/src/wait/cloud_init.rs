@@ -13,7 +13,6 @@ use waifud_api::{
 
 /// How long to wait for an agent that does not run yet. Images that have one start it about when they start SSH.
 const START_WITHIN: Duration = Duration::from_secs(15);
-/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The exit codes of `cloud-init status` (its documentation). Other codes come from something else, such as a shell

@@ -3,10 +3,8 @@
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use waifud_model::name::VmName;
 
-/// The state to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Goal {
-    /// The VM runs.
     Running,
     /// It runs, and its node has seen the guest at its address since the last start.
     Reachable,
@@ -20,7 +18,6 @@ pub(crate) enum Goal {
     Paused,
     /// It is in its desired state, whatever that is. Changes that need a restart may still be pending.
     Settled,
-    /// It is deleted.
     Gone,
 }
 

@@ -49,10 +49,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 const FAILING: Duration = Duration::from_secs(15);
 /// The first poll interval; doubled each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// The longest poll interval.
 const LAST_PAUSE: Duration = Duration::from_secs(2);
 
-/// Whether the error means that there is no such VM.
 pub(crate) fn is_missing(error: &ClientError) -> bool {
     error.exit() == Exit::NotFound
 }
@@ -90,7 +88,6 @@ pub(crate) async fn until(context: &Context, vm: Vm, goal: Goal, seen: impl FnMu
     until_within(context, vm, goal, timeout(context), seen).await
 }
 
-/// How long to wait.
 pub(crate) fn timeout(context: &Context) -> Duration {
     context.timeout.unwrap_or(DEFAULT_TIMEOUT)
 }

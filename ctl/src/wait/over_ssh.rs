@@ -22,7 +22,6 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// a busy emulated guest needs a minute just to run the command.
 const END_WITHIN: Duration = Duration::from_mins(2);
 
-/// Why a check inside the guest failed.
 enum CheckError {
     /// The SSH connection or login failed.
     NoLogin(Failure),

@@ -8,7 +8,6 @@ use waifud_model::{
     vm::{Desired, Phase, RestartPolicy},
 };
 
-/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Reached,
@@ -17,7 +16,6 @@ pub(super) enum Verdict {
     Failing(String),
     /// The VM will not reach the state.
     Never(String),
-    /// The VM's node is silent.
     Silent,
 }
 

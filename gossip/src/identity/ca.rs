@@ -14,7 +14,6 @@ use waifud_model::{
     ids::{ClusterId, NodeId},
 };
 
-/// A CA with its private key.
 pub struct Ca {
     cluster: ClusterId,
     certificate: CertificateDer<'static>,
@@ -29,9 +28,6 @@ impl fmt::Debug for Ca {
 
 impl Ca {
     /// Creates a cluster's CA. It never expires, but is only trusted while the cluster exists.
-    ///
-    /// # Errors
-    /// If the system provides no randomness.
     pub fn generate(cluster: ClusterId) -> Result<Self, KeyError> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
@@ -44,9 +40,6 @@ impl Ca {
     }
 
     /// Loads a CA from its certificate and its key (PKCS #8), both DER, as stored in the replicated state.
-    ///
-    /// # Errors
-    /// If one of them cannot be parsed.
     pub fn from_der(certificate: &[u8], key: &[u8]) -> Result<Self, CertificateError> {
         let certificate = CertificateDer::from(certificate.to_vec());
         let cluster = certificate::cluster_of_ca(&certificate)?;
@@ -54,7 +47,6 @@ impl Ca {
         Ok(Self { cluster, issuer: Issuer::from_ca_cert_der(&certificate, key)?, certificate })
     }
 
-    /// The cluster that it signs for.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -75,9 +67,6 @@ impl Ca {
     }
 
     /// Signs a certificate for `key` as `node` of this cluster, valid around `now`. Returns it as DER.
-    ///
-    /// # Errors
-    /// If the CA's key cannot sign.
     pub fn sign(&self, key: &PublicKey, node: NodeId, now: SystemTime) -> Result<Vec<u8>, KeyError> {
         let mut params = CertificateParams::new(vec![node.dns_name()])?;
         params.distinguished_name.push(DnType::CommonName, node.dns_name());

@@ -17,13 +17,10 @@ use x509_parser::{
     prelude::{ASN1Time, FromDer},
 };
 
-/// Why a certificate does not belong to a waifud node.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// It is not an X.509 certificate.
     #[error("the certificate does not read as X.509")]
     Form,
-    /// It does not contain the name of a waifud node or CA.
     #[error("the certificate is not for a waifud {0}")]
     Name(&'static str),
     #[error("the certificate or its key could not be read")]

@@ -17,7 +17,6 @@ use waifud_common::files;
 /// Columns of base64 in PEM (RFC 7468, section 2).
 const PEM_COLUMNS: usize = 64;
 
-/// Why the identity could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum DirError {
     #[error("{path} could not be {action}", path = path.display())]
@@ -38,9 +37,6 @@ pub struct IdentityDir {
 
 impl IdentityDir {
     /// Opens `dir`. If it does not exist, creates it with access for this user only.
-    ///
-    /// # Errors
-    /// If the file system returns an error.
     pub fn open(dir: impl Into<PathBuf>) -> Result<Self, DirError> {
         let dir = dir.into();
         match files::private_dir(&dir) {
@@ -50,25 +46,16 @@ impl IdentityDir {
     }
 
     /// The identity, if this node has one.
-    ///
-    /// # Errors
-    /// If the file exists but is not usable.
     pub fn load(&self) -> Result<Option<Identity>, DirError> {
         read_identity(&self.current())
     }
 
     /// Stores `identity` durably.
-    ///
-    /// # Errors
-    /// If the file system returns an error.
     pub fn save(&self, identity: &Identity) -> Result<(), DirError> {
         write(&self.current(), to_pem(identity).as_bytes())
     }
 
     /// The key to join with: the one from an earlier attempt, or a new one, which is stored.
-    ///
-    /// # Errors
-    /// If the file is not usable, or the file system returns an error.
     pub fn join_key(&self) -> Result<NodeKey, DirError> {
         let path = self.dir.join("key.pem");
         let explain = |source| DirError::Key { path: path.clone(), source };

@@ -6,15 +6,12 @@ use sha2::{Digest, Sha256};
 use std::{fmt, sync::Arc};
 use waifud_model::digest::Fingerprint;
 
-/// Why a key cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// There is no randomness, or the library returned an error.
     #[error("a key could not be made or used")]
     Library(#[from] rcgen::Error),
     #[error("there is no private key in the file")]
     Pem(#[from] rustls::pki_types::pem::Error),
-    /// The key is not of type P-256.
     #[error("the key is not of the kind P-256")]
     Kind,
 }
@@ -33,17 +30,11 @@ impl fmt::Debug for NodeKey {
 
 impl NodeKey {
     /// Creates a key from the system's randomness.
-    ///
-    /// # Errors
-    /// If the system provides no randomness.
     pub fn generate() -> Result<Self, KeyError> {
         Ok(Self { pair: Arc::new(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?) })
     }
 
-    /// Loads a key from PKCS #8 DER.
-    ///
-    /// # Errors
-    /// If it is not a P-256 key.
+    /// Loads a key from PKCS #8 DER. It must be a P-256 key.
     pub fn from_der(pkcs8: &[u8]) -> Result<Self, KeyError> {
         let der = PrivatePkcs8KeyDer::from(pkcs8);
         Ok(Self { pair: Arc::new(KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ECDSA_P256_SHA256)?) })
@@ -54,15 +45,11 @@ impl NodeKey {
         fingerprint(&self.pair.subject_public_key_info())
     }
 
-    /// The public half.
     pub fn public(&self) -> PublicKey {
         PublicKey { der: self.pair.der_bytes().to_vec() }
     }
 
     /// A request to sign this key. It contains no names, because the signer chooses them.
-    ///
-    /// # Errors
-    /// If the key cannot sign.
     pub(crate) fn signing_request(&self) -> Result<Vec<u8>, KeyError> {
         Ok(CertificateParams::default().serialize_request(&*self.pair)?.der().to_vec())
     }

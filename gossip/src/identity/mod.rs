@@ -47,7 +47,6 @@ pub const BACKDATED: Duration = Duration::from_secs(5 * 60);
 pub enum IdentityError {
     #[error("the certificate cannot be used")]
     Certificate(#[from] CertificateError),
-    /// The key could not be parsed, or cannot sign.
     #[error("the key cannot be used")]
     Key(#[from] KeyError),
     #[error("the certificate belongs to another key")]
@@ -56,7 +55,6 @@ pub enum IdentityError {
     OtherCa,
 }
 
-/// A node's proof of its identity.
 #[derive(Clone)]
 pub struct Identity {
     key: NodeKey,
@@ -75,10 +73,7 @@ impl std::fmt::Debug for Identity {
 }
 
 impl Identity {
-    /// Combines a key with its certificate.
-    ///
-    /// # Errors
-    /// If the parts cannot be parsed or do not belong together. Expiry is not checked, because an expired identity
+    /// Combines a key with its certificate. They must belong together. Expiry is not checked, because an expired identity
     /// can still be renewed.
     pub fn new(key: NodeKey, certificate: &[u8], ca: &[u8]) -> Result<Self, IdentityError> {
         let certificate = Certificate::parse(certificate)?;
@@ -98,9 +93,6 @@ impl Identity {
     }
 
     /// Signs a certificate for `node` and `key`, valid around `now`.
-    ///
-    /// # Errors
-    /// If the CA's key cannot sign.
     pub fn issue(ca: &Ca, node: NodeId, key: NodeKey, now: SystemTime) -> Result<Self, IdentityError> {
         let certificate = ca.sign(&key.public(), node, now)?;
         Self::new(key, &certificate, ca.certificate())
@@ -108,9 +100,6 @@ impl Identity {
 
     /// Issues a new certificate for the same node and key. Other nodes need not be informed. The CA may be a new one of
     /// the same cluster.
-    ///
-    /// # Errors
-    /// If the CA's key cannot sign, or the CA belongs to another cluster.
     pub fn renew(&self, ca: &Ca, now: SystemTime) -> Result<Self, IdentityError> {
         if ca.cluster() != self.subject().cluster {
             return Err(IdentityError::OtherCa);
@@ -127,12 +116,10 @@ impl Identity {
         now < not_before || now >= not_before + lifetime * 2 / 3
     }
 
-    /// When the certificate expires.
     pub fn expires_at(&self) -> SystemTime {
         self.certificate.not_after
     }
 
-    /// The cluster and the node.
     pub fn subject(&self) -> Subject {
         self.certificate.subject
     }
@@ -146,12 +133,10 @@ impl Identity {
         self.certificate.fingerprint
     }
 
-    /// The CA's certificate, DER.
     pub fn ca_certificate(&self) -> &[u8] {
         &self.ca
     }
 
-    /// The private key.
     pub fn key(&self) -> &NodeKey {
         &self.key
     }

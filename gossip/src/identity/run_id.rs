@@ -12,7 +12,6 @@ use waifud_model::digest::Sha256;
 /// Its position in the certificate chain that peers receive.
 const PLACE: usize = 2;
 
-/// The id of one run of a daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RunId(Sha256);
 

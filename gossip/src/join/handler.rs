@@ -40,7 +40,6 @@ pub struct Applicant {
     /// The address where peers can reach it. If the machine did not know its own, this is the address that it
     /// connected from.
     pub advertise: SocketAddr,
-    /// The capacity that it offers.
     pub capacity: Capacity,
     pub fingerprint: Fingerprint,
 }
@@ -50,7 +49,6 @@ pub struct Applicant {
 pub struct Prepared {
     /// The id for the applicant.
     pub node: NodeId,
-    /// The cluster's CA, from the replicated state.
     pub ca: Ca,
 }
 
@@ -58,7 +56,6 @@ pub struct Prepared {
 #[derive(Debug, Clone)]
 pub struct Admission {
     pub node: NodeId,
-    /// All members, including itself.
     pub peers: PeerTable,
     /// Further data from the node; not interpreted here.
     pub extra: Vec<u8>,
@@ -122,7 +119,6 @@ pub(crate) async fn serve(connection: &quinn::Connection, handler: &dyn JoinHand
     }
 }
 
-/// Why no answer could be sent.
 #[derive(Debug, thiserror::Error)]
 enum ExchangeError {
     #[error("no request came")]

@@ -5,12 +5,10 @@
 
 use ring::hmac;
 
-/// Length of a proof.
 pub(super) const PROOF_LEN: usize = 32;
 /// Length of the exported keying material.
 const SESSION_LEN: usize = 32;
 
-/// The direction of a message.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Direction {
     Request,
@@ -41,7 +39,6 @@ fn session(connection: &quinn::Connection, direction: Direction) -> Result<[u8; 
     Ok(material)
 }
 
-/// Creates a proof for `message` with `key`.
 pub(super) fn prove(
     connection: &quinn::Connection,
     direction: Direction,

@@ -36,11 +36,9 @@ pub struct JoiningNode {
     /// The address where peers can reach it. If the IP is unspecified (`0.0.0.0`), the member uses the one that this
     /// machine connected from.
     pub advertise: SocketAddr,
-    /// The capacity that it offers.
     pub capacity: Capacity,
 }
 
-/// The result of a successful join.
 #[derive(Debug, Clone)]
 pub struct Joined {
     /// The machine's identity. Store it before doing anything else.
@@ -51,10 +49,8 @@ pub struct Joined {
     pub extra: Vec<u8>,
 }
 
-/// Why joining through one address failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AttemptError {
-    /// No response, or the address is not reachable.
     #[error("no answer")]
     NoAnswer,
     /// The address responds, but does not belong to this cluster.
@@ -100,10 +96,7 @@ impl fmt::Display for Attempts<'_> {
 }
 
 /// Joins with `token`. After any failure, call it again with the same `key`. If an earlier attempt succeeded but its
-/// answer was lost, this machine becomes that node.
-///
-/// # Errors
-/// If the cluster refuses finally, or joining fails at every address in the token; includes the reasons.
+/// answer was lost, this machine becomes that node. Tries all addresses in the token, unless a refusal is final.
 pub async fn redeem(token: &JoinToken, joining_node: &JoiningNode, key: &NodeKey) -> Result<Joined, JoinError> {
     let facts = Facts {
         name: joining_node.name.clone(),

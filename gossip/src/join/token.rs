@@ -24,12 +24,10 @@ pub const SECRET_LEN: usize = 16;
 /// Most addresses in one token: enough to find a running member, but still short enough to copy.
 pub const ADDRESSES_MAX: usize = 5;
 
-/// Why a text is not a join token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error("this is not a join token; one begins with {PREFIX:?} and is made by `waifuctl cluster token create`")]
     NotAToken,
-    /// The token has a version that this build does not know.
     #[error("this join token was made by another version of waifud; install the cluster's version here")]
     OtherVersion,
     #[error("this join token is incomplete or mistyped; copy the whole of it again")]
@@ -38,7 +36,6 @@ pub enum TokenError {
     Addresses(usize),
 }
 
-/// A parsed join token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken(Content);
 
@@ -63,10 +60,7 @@ impl fmt::Debug for JoinToken {
 }
 
 impl JoinToken {
-    /// Creates a token. `secret` must be fresh randomness.
-    ///
-    /// # Errors
-    /// If there are no addresses, or more than [`ADDRESSES_MAX`].
+    /// Creates a token. `secret` must be fresh randomness. A token has one to [`ADDRESSES_MAX`] addresses.
     pub fn new(
         cluster: ClusterId,
         ca_pin: Sha256,

@@ -12,7 +12,6 @@ use waifud_model::ids::NodeId;
 /// Gossip's information about a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// The address where it listens.
     pub addr: SocketAddr,
     /// Whether it was heard from recently.
     pub alive: bool,
@@ -26,7 +25,6 @@ pub type Members = BTreeMap<NodeId, Member>;
 /// their messages.
 const SUSPENSION_GRACE: Duration = Duration::from_secs(2);
 
-/// Tracks the members' liveness.
 #[derive(Debug)]
 pub(super) struct LivenessTracker {
     members: Members,

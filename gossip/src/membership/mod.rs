@@ -44,7 +44,6 @@ use tokio_util::sync::CancellationToken;
 /// good network, a node that stalls for a second is not considered dead.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GossipTiming {
-    /// The time between two rounds.
     pub interval: Duration,
     /// The length of silence, in mean pauses, after which a node counts as dead.
     pub phi: f64,
@@ -63,7 +62,6 @@ impl Default for GossipTiming {
     }
 }
 
-/// The configuration of gossip.
 #[derive(Debug, Clone)]
 pub struct GossipConfig {
     /// The file for this node's generation, which increases with every start.
@@ -72,13 +70,11 @@ pub struct GossipConfig {
 }
 
 impl GossipConfig {
-    /// The default speed, with the generation stored in `generation_file`.
     pub fn new(generation_file: impl Into<PathBuf>) -> Self {
         Self { generation_file: generation_file.into(), timing: GossipTiming::default() }
     }
 }
 
-/// Why gossip could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum GossipError {
     /// The generation could not be stored. Without an increasing one, peers would treat new messages as old.
@@ -104,9 +100,6 @@ pub struct Gossip {
 impl Gossip {
     /// Starts gossip with the members in the table of `peers`. Runs until [`shutdown`](Self::shutdown). If chitchat
     /// ends or panics, it is restarted with a new generation.
-    ///
-    /// # Errors
-    /// If the generation cannot be stored.
     pub async fn start(peers: Peers, config: GossipConfig) -> Result<Self, GossipError> {
         // Done once here, so that a disk error is returned to the caller and not only logged.
         generation::next(config.generation_file.clone()).await?;
@@ -125,7 +118,6 @@ impl Gossip {
         &self.dir
     }
 
-    /// The endpoint that gossip uses.
     pub fn peers(&self) -> &Peers {
         &self.peers
     }
@@ -140,10 +132,8 @@ impl Gossip {
         self.observations.clone()
     }
 
-    /// Publishes `value` under `key` until it is replaced or withdrawn. Returns at once.
-    ///
-    /// # Errors
-    /// If the key or value is too long, or there are too many keys. The previous value of the key then stays.
+    /// Publishes `value` under `key` until it is replaced or withdrawn. Returns at once. If the key or value is too long,
+    /// or there are too many keys, the previous value stays.
     pub fn publish(&self, key: impl Into<String>, value: impl Into<String>) -> Result<(), PublishError> {
         self.published.set(key.into(), value.into())
     }

@@ -20,7 +20,6 @@ pub const KEYS_MAX: usize = 8_192;
 /// yet, and until then the observations of the previous run are shown.
 pub(super) const GENERATION_KEY: &str = ".";
 
-/// Why an observation was not published.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
     /// The key is empty, reserved, too long or not plain ASCII. chitchat splits keys after their first byte, so a
@@ -99,7 +98,6 @@ impl Published {
     }
 }
 
-/// The observations that one node published.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeObservations {
     values: BTreeMap<String, String>,
@@ -125,7 +123,6 @@ impl Stamp {
 }
 
 impl NodeObservations {
-    /// The value under `key`.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
     }

@@ -16,7 +16,6 @@ const QUEUE: usize = 4;
 /// After this time, an unsent message is outdated.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The queues of all members.
 #[derive(Debug)]
 pub(super) struct Outboxes {
     peers: Peers,

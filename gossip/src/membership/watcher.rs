@@ -50,13 +50,11 @@ const GATHER: Duration = Duration::from_millis(20);
 /// The pause between two runs of chitchat.
 const REBIRTH_PAUSE: Duration = Duration::from_secs(1);
 
-/// The channels for the results.
 pub(super) struct Outputs {
     pub(super) members: watch::Sender<Arc<Members>>,
     pub(super) observations: watch::Sender<Arc<Observations>>,
 }
 
-/// Runs gossip until `stop`.
 pub(super) async fn run(
     peers: Peers,
     config: GossipConfig,

@@ -59,12 +59,10 @@ pub(super) fn is_idle(message: &ChitchatMessage) -> bool {
     matches!(message, ChitchatMessage::Ack { .. }) && message.serialized_len() == HEAD_LEN + 2
 }
 
-/// The node that gossips with this id.
 pub(super) fn node_of(id: &ChitchatId) -> Option<NodeId> {
     id.node_id.parse().ok()
 }
 
-/// Encodes `message`.
 pub(super) fn encode(message: &ChitchatMessage) -> Result<Bytes, WireError> {
     encode_raw(&message.serialize_to_vec())
 }

@@ -28,13 +28,11 @@ use waifud_model::ids::NodeId;
 const HANDSHAKES_MAX: usize = 128;
 /// Most simultaneous handshakes with clients that have not proved their address.
 const UNPROVEN_MAX: usize = 32;
-/// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Most simultaneous joins. Enough for setting up a whole rack at once; each client shows its token within seconds or
 /// is disconnected.
 const JOINS_MAX: usize = 64;
 
-/// Accepts connections until the endpoint stops.
 pub(super) async fn run(inner: Arc<Inner>) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     let joins = Arc::new(Semaphore::new(JOINS_MAX));

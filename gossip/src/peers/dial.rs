@@ -96,7 +96,6 @@ fn lost(inner: &Inner, to: NodeId, error: &ConnectionError) -> PeerError {
     PeerError::Lost { node: to, why: reason(error) }
 }
 
-/// An existing connection to `to`, or a new one.
 pub(super) async fn connection(inner: &Arc<Inner>, to: NodeId) -> Result<quinn::Connection, PeerError> {
     loop {
         if inner.stop.is_cancelled() {

@@ -4,7 +4,6 @@ use super::admission::Refusal;
 use std::{io, net::SocketAddr, time::Duration};
 use waifud_model::{ids::NodeId, name::NodeName};
 
-/// Why the endpoint could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     #[error("could not listen on UDP {addr}")]

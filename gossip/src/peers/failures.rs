@@ -15,9 +15,7 @@ pub type Failures = BTreeMap<NodeId, PeerError>;
 /// How other members treat this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Acceptance {
-    /// No member has answered.
     Unanswered,
-    /// A member is connected.
     Connected,
     /// No member is connected, and one that has applied at least as much as this node says that this node was
     /// removed.
@@ -26,7 +24,6 @@ pub enum Acceptance {
     Duplicate,
 }
 
-/// Stores the last errors.
 pub(super) struct Errors(watch::Sender<Arc<Failures>>);
 
 impl Default for Errors {
@@ -40,7 +37,6 @@ impl Errors {
         self.0.subscribe()
     }
 
-    /// Records a failed connection to `node`.
     pub(super) fn note(&self, node: NodeId, error: &PeerError) {
         if matches!(error, PeerError::ShuttingDown | PeerError::Unknown(_)) {
             return;
@@ -54,12 +50,10 @@ impl Errors {
         });
     }
 
-    /// Records that `node` is connected.
     pub(super) fn clear(&self, node: NodeId) {
         self.0.send_if_modified(|known| known.contains_key(&node) && Arc::make_mut(known).remove(&node).is_some());
     }
 
-    /// Removes nodes that are not in `table`.
     pub(super) fn keep_members(&self, table: &PeerTable) {
         self.0.send_if_modified(|known| {
             let any = known.keys().any(|node| !table.contains_key(node));

@@ -49,7 +49,6 @@ const BACKOFF_MAX: Duration = Duration::from_secs(3);
 /// dial is a TLS handshake that is sent several times to a peer that most likely is not there.
 const DIAL_EVERY: Duration = Duration::from_millis(250);
 
-/// The links to all members.
 #[derive(Default)]
 pub(super) struct Links {
     links: Mutex<BTreeMap<NodeId, Link>>,
@@ -71,7 +70,6 @@ struct Link {
     backing_off: Option<(Instant, PeerError)>,
 }
 
-/// The next step for a caller that needs a connection.
 pub(super) enum Next {
     Use(quinn::Connection),
     /// Another caller is already dialling: try again when this closes.
@@ -87,7 +85,6 @@ impl Links {
         lock(&self.links)
     }
 
-    /// The next step for a caller that wants to communicate with `node`.
     pub(super) fn next(&self, node: NodeId, now: Instant) -> Next {
         let mut links = self.lock();
         let link = links.entry(node).or_default();
@@ -140,7 +137,6 @@ impl Links {
         links.iter().filter_map(|(node, link)| Some((*node, canonical(newest(link)?.remote_address())))).collect()
     }
 
-    /// Whether there is an open connection to `node`.
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
         self.lock().get(&node).is_some_and(|link| link.connections.iter().any(is_open))
     }
@@ -162,12 +158,10 @@ impl Links {
         }
     }
 
-    /// Whether any member is connected.
     pub(super) fn any(&self) -> bool {
         self.lock().values().any(|link| link.connections.iter().any(is_open))
     }
 
-    /// Whether this member is connected.
     pub(super) fn has(&self, node: NodeId) -> bool {
         self.lock().get(&node).is_some_and(|link| link.connections.iter().any(is_open))
     }
@@ -195,7 +189,6 @@ impl Links {
 }
 
 impl Link {
-    /// Resets the failures.
     fn reset_backoff(&mut self) {
         self.failures = 0;
         self.backing_off = None;

@@ -78,7 +78,6 @@ pub struct Peers {
     inner: Arc<Inner>,
 }
 
-/// The state that the endpoint's tasks share.
 struct Inner {
     endpoint: quinn::Endpoint,
     socket: Arc<link::announce::Socket>,
@@ -109,9 +108,6 @@ impl Peers {
     /// Listens on `listen` with the identity from `identity`, and admits the members in `table`. A new identity is
     /// used for new connections and does not affect open ones; a new table applies at once. Must be called within a
     /// runtime.
-    ///
-    /// # Errors
-    /// If the address cannot be bound, or the identity cannot be used for TLS.
     pub fn bind(
         listen: SocketAddr,
         identity: watch::Receiver<Arc<Identity>>,
@@ -154,21 +150,15 @@ impl Peers {
     }
 
     /// Opens a stream to a member. There may still be a connection to a peer that has just died, so callers should
-    /// set their own timeout for reading from the stream.
-    ///
-    /// # Errors
-    /// If the peer is not a member, cannot be reached, or refuses. This takes at most a little longer than
-    /// [`DIAL_TIMEOUT`], and returns at once if the peer was unreachable a moment ago.
+    /// set their own timeout for reading from the stream. A failure takes at most a little longer than [`DIAL_TIMEOUT`],
+    /// and is immediate if the peer was unreachable a moment ago.
     pub async fn open(&self, to: NodeId, protocol: Protocol) -> Result<PeerStream, PeerError> {
         dial::open(&self.inner, to, protocol).await
     }
 
-    /// Sends one request and reads the whole reply, which may have at most `max_reply` bytes.
-    ///
-    /// # Errors
-    /// The errors of [`open`](Self::open), a reset by the service, a reply that is too long, or a `timeout`, which
-    /// covers everything together. Unless the peer could not be reached, the request may have been carried out. Data
-    /// that has not arrived by then is withdrawn and never arrives.
+    /// Sends one request and reads the whole reply, which may have at most `max_reply` bytes. `timeout` covers everything
+    /// together. After an error the request may have been carried out, unless the peer could not be reached. Data that has
+    /// not arrived by then is withdrawn and never arrives.
     pub async fn call(
         &self,
         to: NodeId,
@@ -202,7 +192,6 @@ impl Peers {
         self.inner.me()
     }
 
-    /// The current table.
     pub fn table(&self) -> PeerTableWatch {
         self.inner.members.replicated()
     }
@@ -273,9 +262,6 @@ impl Peers {
     }
 
     /// The address where the endpoint listens. If port 0 was requested, it contains the assigned port.
-    ///
-    /// # Errors
-    /// If the socket is closed.
     pub fn local_addr(&self) -> std::io::Result<SocketAddr> {
         self.inner.endpoint.local_addr()
     }
@@ -298,7 +284,6 @@ impl Peers {
         self.inner.links.reset_backoff(node);
     }
 
-    /// Sends received gossip messages to `inbox` from now on.
     pub(crate) fn direct_gossip(&self, inbox: GossipInbox) {
         *self.inner.gossip.write().unwrap_or_else(PoisonError::into_inner) = Some(inbox);
     }

@@ -40,7 +40,6 @@ pub enum Protocol {
     Snapshot = 3,
     /// HTTP requests that another node must answer, including consoles.
     Api = 4,
-    /// Blocks of images.
     Image = 5,
     /// The address of another machine with the receiver's identity; one unidirectional stream for each message.
     Duplicate = 6,
@@ -49,7 +48,6 @@ pub enum Protocol {
 impl Protocol {
     const ALL: [Self; 6] = [Self::Gossip, Self::Raft, Self::Snapshot, Self::Api, Self::Image, Self::Duplicate];
 
-    /// The protocol for a stream's first byte.
     pub(crate) fn from_byte(byte: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|p| *p as u8 == byte)
     }
@@ -65,12 +63,10 @@ impl Protocol {
     }
 }
 
-/// A stream between two members.
 #[derive(Debug)]
 pub struct PeerStream {
     /// The sending side. Dropping it finishes the stream; [`quinn::SendStream::reset`] signals an error.
     pub send: quinn::SendStream,
-    /// The receiving side.
     pub recv: quinn::RecvStream,
 }
 
@@ -102,7 +98,6 @@ impl RequestSender {
 }
 
 impl AnsweredFlag {
-    /// Marks the request as answered.
     pub fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -144,15 +139,12 @@ pub trait Service: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub(crate) enum CloseCode {
-    /// This node is shutting down.
     ShuttingDown = 0,
     /// The peer may not connect; the reason text says why.
     Refused = 1,
-    /// The peer was removed from the cluster.
     Removed = 2,
     /// The peer has more connections than it needs.
     Surplus = 3,
-    /// A join has finished.
     JoinOver = 4,
 }
 
@@ -171,17 +163,14 @@ impl CloseCode {
         VarInt::from_u32(self as u32)
     }
 
-    /// Closes `connection` with the default reason.
     pub(crate) fn close(self, connection: &quinn::Connection) {
         connection.close(self.code(), self.reason().as_bytes());
     }
 
-    /// Closes `connection` with a reason for users.
     pub(crate) fn close_with(self, connection: &quinn::Connection, reason: &str) {
         connection.close(self.code(), reason.as_bytes());
     }
 
-    /// Closes all connections of `endpoint`.
     pub(crate) fn close_endpoint(self, endpoint: &quinn::Endpoint) {
         endpoint.close(self.code(), self.reason().as_bytes());
     }

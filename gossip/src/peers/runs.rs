@@ -48,10 +48,8 @@ impl DaemonRuns {
         lock(&self.0)
     }
 
-    /// Records that the run `run_id` of `node` has opened `connection`.
-    ///
-    /// # Errors
-    /// If another machine with the same identity is connected.
+    /// Records that the run `run_id` of `node` has opened `connection`. Fails if another machine with the same identity is
+    /// connected.
     pub(super) async fn record(
         &self,
         node: NodeId,

@@ -9,7 +9,6 @@ use rustls::{
 };
 use std::fmt::Debug;
 
-/// Decides whether a certificate is accepted.
 pub(crate) trait ServerCheck: Debug + Send + Sync {
     fn check(
         &self,

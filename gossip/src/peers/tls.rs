@@ -64,7 +64,6 @@ fn server_verifier(identity: &Identity, members: &Arc<Members>) -> Result<Server
     Ok(ServerVerifier { ca, members: members.clone() })
 }
 
-/// The configuration for incoming connections.
 pub(super) fn server_config(identity: &Identity, members: &Arc<Members>) -> Result<quinn::ServerConfig, BindError> {
     let ca = WebPkiClientVerifier::builder_with_provider(roots(identity)?, provider())
         .allow_unauthenticated()

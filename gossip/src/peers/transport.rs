@@ -22,7 +22,6 @@ const STRANGER_STREAMS: u32 = 1;
 /// The request to join is a few hundred bytes.
 const STRANGER_WINDOW: u32 = 16 << 10;
 
-/// The parameters for outgoing connections.
 pub(crate) fn client_transport() -> Arc<TransportConfig> {
     let mut config = common();
     config

@@ -26,7 +26,6 @@ const RECENT: Duration = Duration::from_secs(15);
 /// A refused node with a certificate of the cluster's CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnknownNode {
-    /// The address that it connected from.
     pub addr: SocketAddr,
     pub fingerprint: Fingerprint,
 }
@@ -74,7 +73,6 @@ impl Refused {
         recent.filter_map(|(node, _)| Some(known.get(node)?.addr)).collect()
     }
 
-    /// Removes the nodes that are members in the new table.
     pub(super) fn forget_members(&self, table: &PeerTable) {
         let is_member = |node: &NodeId, unknown_node: &UnknownNode| {
             table.get(node).is_some_and(|p| p.fingerprint == unknown_node.fingerprint)

@@ -14,7 +14,6 @@ const FORMS: &str = "use an absolute path, s3:https://HOST/BUCKET[/PREFIX] or re
 pub struct Access {
     /// An absolute path, `s3:https://host[:port]/bucket[/prefix]` or `rest:https://host[:port]/path/`.
     pub location: String,
-    /// The password of the repository.
     pub password: String,
     /// The access key of S3, or the user of a REST server.
     pub user: Option<String>,
@@ -34,10 +33,7 @@ impl fmt::Debug for Access {
     }
 }
 
-/// Checks the syntax of a location, without any I/O.
-///
-/// # Errors
-/// [`BackupError::Location`], which does not repeat the location.
+/// Checks the syntax of a location, without any I/O. The error does not repeat the location.
 pub fn check_location(location: &str) -> Result<()> {
     Location::parse(location).map(drop)
 }

@@ -1,23 +1,16 @@
 //! The errors of backups. Their texts are for users: they name the cause and the remedy, and contain no secrets.
 
-/// Why an operation on a repository failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// The location or a setting that belongs to it cannot be used.
     #[error("{0}")]
     Location(String),
     #[error("there is no backup repository at {0}; check the location, and that its file system is mounted")]
     Missing(String),
-    /// The location now holds another repository.
     #[error(
         "{location} holds another repository than before (expected id {expected}); bring the old one back, or add the \
          location as a new target"
     )]
-    OtherRepository {
-        location: String,
-        /// The id of the repository that should be there.
-        expected: String,
-    },
+    OtherRepository { location: String, expected: String },
     #[error("the password does not open the backup repository; use the one on its recovery sheet")]
     WrongPassword,
     /// The target does not answer, or answers with errors that may pass.
@@ -35,7 +28,6 @@ pub enum BackupError {
     Locked(String),
     #[error("the repository has no backup {0}; it may have been deleted")]
     NoBackup(String),
-    /// Data in the repository is missing or wrong.
     #[error("{0}")]
     Damaged(String),
     /// A disk could not be read or written.
@@ -44,13 +36,10 @@ pub enum BackupError {
     /// A backup, or a file system in it, has no such file.
     #[error("{0}")]
     NoFile(String),
-    /// Single files cannot be read from this disk.
     #[error("{0}")]
     Unsupported(String),
-    /// The caller cancelled the operation.
     #[error("cancelled")]
     Cancelled,
-    /// Any other cause.
     #[error("{0}")]
     Other(String),
 }

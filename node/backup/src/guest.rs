@@ -14,7 +14,6 @@ use crate::{BackupError, Control, Repository, Result, restore::Backup};
 
 const WHOLE_DISK: &str = "restore the backup as a new VM with --as, and take the files from there";
 
-/// A partition of a disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Partition {
     /// The number that Linux gives it; 0 for a disk without a partition table.
@@ -60,9 +59,6 @@ impl fmt::Debug for GuestFiles {
 
 impl Repository {
     /// Opens the raw disk image `disk_file` of a backup. Takes no lock.
-    ///
-    /// # Errors
-    /// If the backup or the file does not exist or is damaged, or the target fails.
     pub fn files(&self, id: &str, disk_file: &str) -> Result<GuestFiles> {
         let control = Control::default();
         self.check_identity(&control)?;
@@ -84,9 +80,6 @@ impl GuestFiles {
     }
 
     /// The entries of a directory, sorted by name. For any other path, its own entry.
-    ///
-    /// # Errors
-    /// [`BackupError::NoFile`] or [`BackupError::Unsupported`], or as [`Repository::files`].
     pub fn list(&self, partition: Option<u32>, path: &str) -> Result<Vec<Entry>> {
         self.with(partition, path, |files, path| {
             match files.metadata(path) {
@@ -116,9 +109,6 @@ impl GuestFiles {
     }
 
     /// Writes the content of a regular file to `out`, and returns its size.
-    ///
-    /// # Errors
-    /// As [`Self::list`], or [`BackupError::Source`] if `out` fails.
     pub fn get(&self, partition: Option<u32>, path: &str, out: &mut dyn Write) -> Result<u64> {
         self.with(partition, path, |files, path| {
             let mut file = files.open(path)?;

@@ -28,7 +28,6 @@ const DEADLINE: Duration = Duration::from_secs(20);
 /// Discord refuses a longer `content`.
 const CONTENT_MAX: usize = 2000;
 
-/// What to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
     pub subject: String,
@@ -37,13 +36,10 @@ pub struct Message {
     pub fields: Value,
 }
 
-/// Why a message was not sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotifyError {
-    /// A URL or an address is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The receiver could not be reached, or refused the message.
     #[error("{0}")]
     Failed(String),
 }
@@ -55,9 +51,6 @@ pub fn check_webhook(url: &str) -> Result<(), NotifyError> {
 
 /// Posts the message as JSON: `text` for Slack and Mattermost, `content` for Discord, `title` and `message` for Gotify
 /// and ntfy, and `subject`, `body` and the fields for programs. Redirects are not followed.
-///
-/// # Errors
-/// If the URL is invalid, or the receiver does not answer with success in time.
 pub fn webhook(url: &str, message: &Message) -> Result<(), NotifyError> {
     let url = webhook_url(url)?;
     let host = url.host_str().unwrap_or_default().to_owned();
@@ -81,9 +74,6 @@ pub fn check_mail(server_url: &str, from: &str, to: &str) -> Result<(), NotifyEr
 ///
 /// `server_url` is `smtp://HOST` (port 25, not encrypted), `smtp+starttls://HOST` (587) or `smtps://HOST` (465), with
 /// `USER:PASSWORD@` if the server wants them. A password is sent unencrypted only to this machine.
-///
-/// # Errors
-/// If an argument is invalid, or the server does not accept the mail.
 pub fn mail(server_url: &str, from: &str, to: &str, message: &Message) -> Result<(), NotifyError> {
     let Server { host, port, security, credentials } = Server::parse(server_url)?;
     let (from, to) = addresses(from, to)?;

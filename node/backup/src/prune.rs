@@ -11,7 +11,6 @@ use crate::{
     storage::{Kind, UNFINISHED},
 };
 
-/// The result of pruning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pruned {
     /// By how many bytes the data in the repository shrank.
@@ -22,11 +21,8 @@ pub struct Pruned {
 
 impl Repository {
     /// Deletes the data that no snapshot uses, apart from up to 5 % in packs that also hold used data. Backups and
-    /// restores get [`BackupError::Locked`] meanwhile. It may be interrupted at any point.
-    ///
-    /// # Errors
-    /// [`BackupError::Forbidden`] if the target is append-only, [`BackupError::Locked`] if the repository is in use, and
-    /// [`BackupError::Damaged`] while a backup lacks data.
+    /// restores get [`BackupError::Locked`] meanwhile. It may be interrupted at any point. Fails if the target is
+    /// append-only, if the repository is in use, and while a backup lacks data.
     pub fn prune(&self, control: &Control) -> Result<Pruned> {
         control.begin(0);
         self.check_identity(control)?;

@@ -98,9 +98,6 @@ impl Backup {
 
 impl Repository {
     /// The content of a file of at most 256 MiB; none if the backup has no such file. Takes no lock.
-    ///
-    /// # Errors
-    /// If the backup does not exist or is damaged, the file is larger, or the target fails.
     pub fn read(&self, id: &str, file: &str) -> Result<Option<Vec<u8>>> {
         let control = Control::default();
         self.check_identity(&control)?;
@@ -118,9 +115,6 @@ impl Repository {
     }
 
     /// The names and sizes of the files of a backup. Takes no lock.
-    ///
-    /// # Errors
-    /// If the backup does not exist or is damaged, or the target fails.
     pub fn contents(&self, id: &str) -> Result<Vec<(String, u64)>> {
         let control = Control::default();
         self.check_identity(&control)?;
@@ -129,9 +123,6 @@ impl Repository {
 
     /// Calls `write(offset, data)` for the parts of a file that are not zeros, in ascending order and with at most one
     /// chunk each. The destination must read as zeros everywhere else. Takes a shared lock if the target can be written.
-    ///
-    /// # Errors
-    /// If the backup or the file does not exist or is damaged, `write` or the target fails, or it is cancelled.
     pub fn restore(
         &self,
         id: &str,

@@ -31,7 +31,6 @@ const SLOWEST: f64 = 8192.0;
 /// The longest pause between two attempts, unless the server asks for a longer one.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The kinds of files in a repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Config,

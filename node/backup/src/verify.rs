@@ -52,9 +52,7 @@ impl Findings {
 impl Repository {
     /// Reads and checks all data of one backup, each distinct chunk once. Takes a shared lock if the target can be
     /// written. After damage was found, the next backup stores those chunks again if a disk still has them.
-    ///
-    /// # Errors
-    /// [`BackupError::Damaged`], which names the packs; or if the target fails or it is cancelled.
+    /// [`BackupError::Damaged`] names the packs.
     pub fn verify(&self, id: &str, control: &Control) -> Result<()> {
         self.check_identity(control)?;
         let lock = Lock::for_reading(self, control)?;

@@ -30,7 +30,6 @@ impl Document {
         &self.bytes
     }
 
-    /// The value of `Content-Type`.
     pub const fn content_type(&self) -> &'static str {
         self.content_type
     }
@@ -57,7 +56,6 @@ impl Document {
 /// Documents by path, without leading or trailing slash.
 pub(crate) type Paths = BTreeMap<String, Document>;
 
-/// All documents of one VM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Documents {
     vm: VmId,
@@ -88,7 +86,6 @@ impl Documents {
         }
     }
 
-    /// The VM that the documents belong to.
     pub const fn vm(&self) -> VmId {
         self.vm
     }
@@ -97,7 +94,6 @@ impl Documents {
         &self.instance_id
     }
 
-    /// The VM's `instance` number that the documents are for.
     pub const fn instance(&self) -> u32 {
         self.instance
     }
@@ -107,7 +103,6 @@ impl Documents {
         instance_id == self.instance_id.as_str() || instance_id == self.openstack_uuid
     }
 
-    /// Which requests for [`Self::ec2`] are accepted.
     pub const fn imds(&self) -> Imds {
         self.imds
     }

@@ -29,21 +29,15 @@ pub struct Instance {
     pub instance: u32,
     /// The VM's name, which is also its hostname.
     pub name: VmName,
-    /// The VM's IP address.
     pub ip: Ipv4Addr,
-    /// The subnet of its network card.
     pub subnet: Ipv4Net,
-    /// The default gateway.
     pub gateway: Ipv4Addr,
-    /// The MAC address of its network card.
     pub mac: Mac,
     /// The DNS servers, in order.
     pub dns: Vec<Ipv4Addr>,
     /// The MTU of its network card, in bytes.
     pub mtu: u16,
-    /// The CPU architecture.
     pub arch: Arch,
-    /// The number of virtual CPUs.
     pub cpus: u32,
     pub memory: ByteSize,
     /// The VM's own cloud-init settings: user-data, network-config (only supported by NoCloud), keys.
@@ -54,7 +48,6 @@ pub struct Instance {
     pub node: NodeName,
     /// The template that it was created from.
     pub template: TemplateName,
-    /// The time of its creation.
     pub created_at: Timestamp,
     /// The labels, which are EC2's tags. An instance in the cache has none if an earlier version wrote it.
     #[serde(default)]
@@ -70,12 +63,10 @@ pub struct Instance {
 pub struct InstanceId(String);
 
 impl InstanceId {
-    /// The instance-id of a VM with this `instance` number.
     pub fn of(vm: VmId, instance: u32) -> Self {
         Self(waifud_model::cloud_init::instance_id(vm, instance))
     }
 
-    /// The id as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -18,7 +18,6 @@ pub(crate) fn metadata_network() -> Ipv4Net {
     Ipv4Net::from(METADATA_ADDRESS)
 }
 
-/// The network interface of a mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
     /// Its name, at most 15 bytes; `waifu0` on a node.
@@ -27,10 +26,8 @@ pub struct Interface {
     pub mtu: u16,
 }
 
-/// The configuration of a mesh.
 #[derive(Debug, Clone)]
 pub struct MeshConfig {
-    /// This node's key.
     pub private_key: PrivateKey,
     /// The UDP port, on all addresses.
     pub listen_port: u16,
@@ -55,10 +52,8 @@ impl MeshConfig {
     }
 }
 
-/// The configuration of one peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerConfig {
-    /// The peer's identity.
     pub public_key: PublicKey,
     /// The address where the peer is first contacted; it may change later. `None`: the peer has to open the
     /// connection.
@@ -72,7 +67,6 @@ pub struct PeerConfig {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// The peer's identity.
     pub key: PublicKey,
     /// The address where the peer was last seen, or is contacted.
     pub endpoint: Option<SocketAddr>,
@@ -85,12 +79,9 @@ pub struct PeerStatus {
     pub tx: u64,
 }
 
-/// The implementation of a mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The kernel's WireGuard.
     Kernel,
-    /// The data plane in this process.
     Userspace,
 }
 

@@ -5,7 +5,6 @@ use std::io;
 use crate::host::HostError;
 use crate::key::PublicKey;
 
-/// Why a mesh could not be started or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum MeshError {
     #[error("peer {0} is this node itself")]

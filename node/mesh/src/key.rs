@@ -14,7 +14,6 @@ use base64::engine::general_purpose::STANDARD;
 use boringtun::x25519;
 use waifud_common::files;
 
-/// Why a key could not be read or created.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     #[error("a WireGuard key is 32 bytes in base64, 44 characters")]
@@ -28,7 +27,6 @@ pub enum KeyError {
         #[source]
         source: io::Error,
     },
-    /// The system returned no random bytes.
     #[error("could not get random bytes from the system: {0}")]
     Random(String),
 }
@@ -39,9 +37,6 @@ pub struct PrivateKey(x25519::StaticSecret);
 
 impl PrivateKey {
     /// Generates a new key with the kernel's random number generator.
-    ///
-    /// # Errors
-    /// If the kernel returns no random bytes.
     pub fn generate() -> Result<Self, KeyError> {
         let mut bytes = [0; 32];
         getrandom::fill(&mut bytes).map_err(|error| KeyError::Random(error.to_string()))?;
@@ -51,16 +46,12 @@ impl PrivateKey {
         Ok(Self::from_bytes(bytes))
     }
 
-    /// The key with these bytes.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(x25519::StaticSecret::from(bytes))
     }
 
     /// Reads the key from the file. If there is none, creates the file with a new key, readable only by its owner,
-    /// and its directory.
-    ///
-    /// # Errors
-    /// If the file cannot be read or created, contains no valid key, or is readable by others.
+    /// and its directory. Refuses a file that others can read.
     pub fn load_or_make(path: &Path) -> Result<Self, KeyError> {
         let failed = |source| KeyError::File { path: path.to_owned(), source };
         if let Some(file) = files::if_exists(File::open(path)).map_err(failed)? {
@@ -137,12 +128,10 @@ impl FromStr for PrivateKey {
 pub struct PublicKey([u8; 32]);
 
 impl PublicKey {
-    /// The key with these bytes.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The raw bytes.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }

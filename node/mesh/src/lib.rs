@@ -38,18 +38,12 @@ pub trait Mesh: Send + Sync + std::fmt::Debug {
 
     /// Applies the key, port and peers of `config`. Peers that remain keep their sessions, even if their endpoint or
     /// networks change. If a peer has roamed, its current endpoint is only overwritten when its *configured* endpoint
-    /// changes.
-    ///
-    /// # Errors
-    /// If the configuration is contradictory, the port is in use, or the kernel returns an error. The interface is
-    /// then unchanged, or (with the kernel's WireGuard) partly changed; it is always safe to apply again.
+    /// changes. After an error the interface is unchanged, or (with the kernel's WireGuard) partly changed; it is always
+    /// safe to apply again.
     async fn apply(&self, config: &MeshConfig) -> Result<(), MeshError>;
 
     /// The status of every peer of the last configuration, in the same order, without the metadata service's own
     /// peer.
-    ///
-    /// # Errors
-    /// If the kernel does not respond, or the interface no longer exists.
     async fn status(&self) -> Result<Vec<PeerStatus>, MeshError>;
 
     /// Waits until the interface stops working by itself, for example because somebody deleted it, and returns the
@@ -62,9 +56,6 @@ pub trait Mesh: Send + Sync + std::fmt::Debug {
 }
 
 /// Starts the kernel's WireGuard if it is available, otherwise our own data plane.
-///
-/// # Errors
-/// If the mesh could not be started.
 pub async fn start(
     interface: &Interface,
     config: &MeshConfig,

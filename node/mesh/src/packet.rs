@@ -20,12 +20,10 @@ pub(crate) const LONGEST_HANDSHAKE: usize = 148;
 
 const IPV4_HEADER: usize = 20;
 
-/// The source address of an IPv4 packet.
 pub(crate) fn source(packet: &[u8]) -> Option<Ipv4Addr> {
     address(packet, 12)
 }
 
-/// The destination address of an IPv4 packet.
 pub(crate) fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     address(packet, 16)
 }

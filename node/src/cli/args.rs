@@ -5,7 +5,6 @@ use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource, value_parse
 use std::path::PathBuf;
 use waifud_node::config::{Config, DEFAULT_FILE, Given, KEYS, LoadError, Place, load};
 
-/// The parsed command line.
 #[derive(Debug)]
 pub(super) struct Invocation<'a> {
     pub(super) name: &'a str,
@@ -21,12 +20,10 @@ pub(super) enum ArgsError {
     /// No command was given; clap prevents this.
     #[error("no command was given; see waifud --help")]
     NoCommand,
-    /// The configuration contains errors.
     #[error(transparent)]
     Config(LoadError),
 }
 
-/// The complete command line.
 pub(super) fn command() -> Command {
     Command::new("waifud")
         .version(env!("CARGO_PKG_VERSION"))

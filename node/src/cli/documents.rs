@@ -22,7 +22,6 @@ pub(super) const UNITS: [(&str, &str); 3] = [
     ("zfs.conf", include_str!("../../package/zfs.conf")),
 ];
 
-/// Why a document could not be written.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DocumentError {
     #[error("{path} cannot be written")]

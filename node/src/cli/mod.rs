@@ -35,7 +35,6 @@ const FAILED: u8 = 1;
 /// relies on this number.
 const USAGE: u8 = 2;
 
-/// Runs the command in the arguments.
 pub(crate) fn main() -> ExitCode {
     let matches = args::command().get_matches();
     // Needs no configuration, and must work on machines without one.

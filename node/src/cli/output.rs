@@ -5,12 +5,10 @@ use std::error::Error;
 use tracing_subscriber::{EnvFilter, fmt::format::FmtSpan};
 use waifud_common::causes::Causes;
 
-/// Prints the result of a command.
 pub(super) fn result(text: &str) {
     println!("{text}");
 }
 
-/// Prints what to do next.
 pub(super) fn hint(text: &str) {
     eprintln!("{text}");
 }

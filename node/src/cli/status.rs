@@ -8,7 +8,6 @@ use waifud_api::{
 };
 use waifud_node::config::Config;
 
-/// Prints the status of this node and its cluster.
 pub(super) async fn status(config: &Config) -> Result<(), Box<dyn Error>> {
     let client = Client::new(ClientConfig::new(vec![Endpoint::Unix(config.api.socket.clone())]))?;
     let status = client.cluster().await?.value;

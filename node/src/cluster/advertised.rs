@@ -12,7 +12,6 @@ use waifud_common::mutex::lock;
 /// How often the configured name is resolved.
 const LOOK_UP: Duration = Duration::from_secs(60);
 
-/// The address in the configuration.
 #[derive(Debug)]
 pub(crate) struct Configured {
     advertise: Option<Advertise>,

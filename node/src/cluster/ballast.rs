@@ -33,7 +33,6 @@ pub(crate) struct Ballast {
 }
 
 impl Ballast {
-    /// Keeps the file in `dir`.
     pub(crate) const fn new(dir: PathBuf) -> Self {
         Self { dir }
     }

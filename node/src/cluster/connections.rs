@@ -7,10 +7,8 @@ use async_trait::async_trait;
 use waifud_api::doctor::{Check, Finding};
 use waifud_gossip::peers::{Acceptance, Failures, Peers, UnknownNodes};
 
-/// The topic of these findings.
 const TOPIC: &str = "nodes";
 
-/// Examines the connections to the other nodes.
 #[derive(Debug)]
 pub(crate) struct Connections(pub(crate) Peers);
 

@@ -41,7 +41,6 @@ pub(crate) async fn publish(consensus: Handle, gossip: Gossip, periodic: Periodi
     work.at_most_every(STILL).run(round).await;
 }
 
-/// Parses a published value.
 pub(crate) fn read(text: &str) -> Option<StateDigest> {
     let (index, digest) = text.split_once(' ')?;
     Some(StateDigest { index: index.parse().ok()?, digest: digest.parse().ok()? })

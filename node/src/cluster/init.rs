@@ -37,10 +37,8 @@ use waifud_model::{
 };
 use waifud_web::ports::{CaGenerator as _, GenerateCaError};
 
-/// Why no cluster was created.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    /// This machine is a member of a cluster.
     #[error(
         "{0} already belongs to a cluster: start it with `waifud run`. If its state is damaged or missing, \
          `waifud rejoin` gets it from the other nodes. To start over, stop waifud and remove that \
@@ -61,7 +59,6 @@ pub enum InitError {
     Data { path: PathBuf, source: io::Error },
     #[error("no key could be generated")]
     Key(#[from] KeyError),
-    /// No CA for HTTPS could be generated.
     #[error(transparent)]
     HttpsCa(#[from] GenerateCaError),
     #[error("this node's identity could not be created")]
@@ -79,7 +76,6 @@ pub enum InitError {
     Propose(#[from] ProposeError),
 }
 
-/// The new cluster.
 #[derive(Debug, Clone)]
 pub struct Initialised {
     pub cluster: ClusterId,
@@ -87,10 +83,8 @@ pub struct Initialised {
     pub node: Node,
 }
 
-/// Creates a cluster of one node in the configured data directory. `new_node` describes this machine.
-///
-/// # Errors
-/// If it is a member already, or the disk or the configuration does not allow it. Then nothing has changed.
+/// Creates a cluster of one node in the configured data directory. `new_node` describes this machine. A failure changes
+/// nothing.
 pub async fn init(
     config: &Config,
     new_node: impl FnOnce(NodeId, &NodeKey) -> NewNode,
@@ -194,7 +188,6 @@ async fn write_first_commands(
     made
 }
 
-/// The transport of a node that has no peers yet.
 #[derive(Debug)]
 struct Alone;
 

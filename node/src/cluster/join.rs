@@ -21,16 +21,13 @@ use waifud_model::{
     size::ByteSize,
 };
 
-/// Why this machine did not join.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// This machine is a member of a cluster.
     #[error(
         "{0} already belongs to a cluster: start it with `waifud run`. To join another, remove the node there first \
          (`waifuctl node remove`), stop waifud, and remove that directory"
     )]
     AlreadyMember(PathBuf),
-    /// This machine was removed from the cluster, but did not know that yet.
     #[error(
         "this node was removed from the cluster; its VMs' disks are still here. To join again: stop waifud, remove {0}, and \
          repeat this command"
@@ -38,7 +35,6 @@ pub enum JoinError {
     WasRemoved(PathBuf),
     #[error("the join token cannot be used")]
     Token(#[from] TokenError),
-    /// The cluster refused, or no member answered.
     #[error("this machine could not join the cluster")]
     Redeem(#[from] RedeemError),
     #[error("this node's identity could not be stored")]
@@ -47,20 +43,15 @@ pub enum JoinError {
     Data { path: PathBuf, source: io::Error },
 }
 
-/// The result of joining.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Joined {
     pub cluster: ClusterId,
-    /// This machine's node id.
     pub node: NodeId,
     /// Number of members, this one included.
     pub members: usize,
 }
 
-/// Joins the cluster of a token, given as text.
-///
-/// # Errors
-/// If this machine is a member of another cluster, or was refused. It can be called again after any failure.
+/// Joins the cluster of a token, given as text. It can be called again after any failure.
 pub async fn join(config: &Config, token: &str, joining_node: JoiningNode) -> Result<Joined, JoinError> {
     let layout = Layout::new(&config.node.data_dir);
     if layout.is_member() {

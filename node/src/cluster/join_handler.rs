@@ -21,7 +21,6 @@ use waifud_model::{
 };
 use waifud_web::ports::{JoinTokens, MintError, MintedToken};
 
-/// Handles join requests on one node.
 pub(crate) struct ReplicaJoinHandler {
     me: NodeId,
     consensus: Handle,
@@ -135,7 +134,6 @@ fn refusal(reject: &Reject) -> JoinRefusal {
     }
 }
 
-/// Creates the text of join tokens.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct JoinTokenEncoder;
 

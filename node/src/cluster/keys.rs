@@ -3,7 +3,6 @@
 /// The gossip key for the time when a node started, in milliseconds since the epoch.
 pub(crate) const STARTED: &str = "node/started";
 
-/// The gossip key for the version that a node runs.
 pub(crate) const VERSION: &str = "node/version";
 
 /// The gossip key for the feature level that a node knows, and since when. Nodes of the first release do not publish it.

@@ -9,9 +9,6 @@ use waifud_model::level;
 use waifud_web::ports::KnownLevel;
 
 /// Returns the time recorded when this node first ran a build of this level. Records it if this is the first time.
-///
-/// # Errors
-/// If it cannot be written.
 pub(crate) fn known(cluster: &ClusterDir) -> io::Result<KnownLevel> {
     let path = cluster.level();
     let noted = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());

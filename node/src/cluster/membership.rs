@@ -34,21 +34,15 @@ const FIRST_WORD: Duration = Duration::from_secs(5);
 /// Minimum time between two reads of the node table: there may be thousands of commits, but members change rarely.
 const PACE: Duration = Duration::from_millis(50);
 
-/// This node's membership according to the replicated state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MemberState {
     /// The replica is not up to date enough to know.
     CatchingUp,
-    /// This node is a member.
     Member,
-    /// This node was a member and was removed.
     Removed,
 }
 
 /// Reads the first table of a machine that has just joined.
-///
-/// # Errors
-/// If the file exists and cannot be parsed.
 pub(crate) fn read_first_table(path: &Path) -> io::Result<PeerTable> {
     match files::read(path)? {
         Some(text) => serde_json::from_slice(&text).map_err(io::Error::other),
@@ -57,9 +51,6 @@ pub(crate) fn read_first_table(path: &Path) -> io::Result<PeerTable> {
 }
 
 /// Stores the first table for the first start, durably.
-///
-/// # Errors
-/// If it cannot be written.
 pub(crate) fn write_first_table(path: &Path, table: &PeerTable) -> io::Result<()> {
     files::replace(path, &serde_json::to_vec_pretty(table).map_err(io::Error::other)?)
 }

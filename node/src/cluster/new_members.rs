@@ -37,9 +37,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const VOUCHED: Duration = Duration::from_secs(60 * 60);
 /// How long the replica may take to catch up before the members in the file are introduced again.
 const CATCH_UP: Duration = Duration::from_secs(60);
-/// Time limit for the answer of one member.
 const ANSWER: Duration = Duration::from_secs(3);
-/// Maximum size of a list of nodes.
 const LIST_MAX: usize = 16 << 20;
 /// Delay between two rounds of requests.
 const AGAIN: Duration = Duration::from_secs(2);

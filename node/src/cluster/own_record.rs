@@ -106,11 +106,8 @@ pub(crate) fn parked(wanted: SocketAddr) -> SocketAddr {
     SocketAddr::new(wanted.ip(), DISCARD)
 }
 
-/// Proposes what `lacks` finds missing in the record of `me`, until nothing is missing. Returns true if anything was proposed.
-///
-/// # Errors
-/// If the cluster refuses it. Every attempt adds an entry to every node's log, and the same command is refused again until a person
-/// acts.
+/// Proposes what `lacks` finds missing in the record of `me`, until nothing is missing. Returns true if anything was proposed. A
+/// refusal ends the attempts: each adds an entry to every node's log, and the same command is refused again until a person acts.
 pub(crate) async fn complete_record(
     me: NodeId,
     consensus: &Handle,

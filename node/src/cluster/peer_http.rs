@@ -21,7 +21,6 @@ use waifud_web::{
     ports::{ForwardError, Forwarder},
 };
 
-/// The default port on which nodes listen for peers.
 const PEER_PORT: u16 = 7443;
 /// Maximum number of addresses to try for one host name, because each may take seconds.
 const ADDRESSES_MAX: usize = 2;
@@ -31,14 +30,12 @@ const HOPS: HeaderName = HeaderName::from_static("waifu-hops");
 /// One hop to the owner, and another one if the owner has just changed.
 const HOPS_MAX: u8 = 2;
 
-/// Sends requests to other nodes.
 #[derive(Debug, Clone)]
 pub(crate) struct PeerForwarder {
     peers: Peers,
 }
 
 impl PeerForwarder {
-    /// Forwards to these peers.
     pub(crate) fn new(peers: Peers) -> Self {
         Self { peers }
     }

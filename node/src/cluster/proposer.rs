@@ -9,7 +9,6 @@ use waifud_model::{
     ids::NodeId,
 };
 
-/// Proposes commands as this node.
 #[derive(Debug)]
 pub struct NodeProposer {
     me: NodeId,
@@ -17,7 +16,6 @@ pub struct NodeProposer {
 }
 
 impl NodeProposer {
-    /// For node `me`.
     pub fn new(me: NodeId, consensus: Handle) -> Self {
         Self { me, consensus }
     }

@@ -25,14 +25,12 @@ const SNAPSHOT_ANSWER_MAX: usize = 1 << 20;
 /// The code for a reset stream. It only helps to read packet traces; the other side just needs to know that the stream was reset.
 const NOT_SERVED: u32 = 100;
 
-/// The transport of the local consensus.
 #[derive(Debug, Clone)]
 pub(crate) struct RaftLink {
     peers: Peers,
 }
 
 impl RaftLink {
-    /// Sends to these peers.
     pub(crate) fn new(peers: Peers) -> Self {
         Self { peers }
     }
@@ -71,7 +69,6 @@ impl Transport for RaftLink {
     }
 }
 
-/// Serves peers' calls.
 #[derive(Debug)]
 pub(crate) struct RaftCalls(pub Handle);
 
@@ -96,7 +93,6 @@ impl Service for RaftCalls {
     }
 }
 
-/// Serves peers' snapshots.
 #[derive(Debug)]
 pub(crate) struct RaftSnapshots(pub Handle);
 

@@ -58,14 +58,12 @@ pub enum RecoverError {
     TakeOver(#[from] TakeOverError),
     #[error("the other nodes could not be queried for their state")]
     Ask(#[from] BindError),
-    /// Joining with the token failed.
     #[error(transparent)]
     Join(#[from] JoinError),
     #[error("{} cannot be restored", file.display())]
     Backup { file: PathBuf, source: UnsealError },
     #[error("this machine belongs to another cluster than the backup. To restore it here, first give up that membership: rm -r {}", .0.display())]
     OtherCluster(PathBuf),
-    /// The backup does not contain a node with this machine's name.
     #[error(
         "the backup has no node {name}. Choose the node that this machine replaces, with --name: {}",
         nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
@@ -88,7 +86,6 @@ fn io(path: &Path) -> impl FnOnce(io::Error) -> RecoverError {
     move |source| RecoverError::Io { path, source }
 }
 
-/// Whether a daemon uses the replica.
 pub(crate) fn is_running(cluster: &ClusterDir) -> bool {
     matches!(Files::claim(&cluster.raft()), Err(StartError::Locked(LockError::Taken)))
 }
@@ -136,10 +133,7 @@ pub struct Stopped {
 }
 
 impl Stopped {
-    /// Examines this machine without changing anything.
-    ///
-    /// # Errors
-    /// If it is no member, or its daemon is running.
+    /// Examines this machine without changing anything. Fails if it is no member, or its daemon is running.
     pub async fn member(config: &Config) -> Result<Self, RecoverError> {
         let layout = Layout::new(&config.node.data_dir);
         let none = || RecoverError::NoMember(layout.data().to_owned());
@@ -160,7 +154,6 @@ impl Stopped {
         Ok(Self { cluster, identity, members, replica })
     }
 
-    /// This node's name.
     pub fn name(&self) -> String {
         let me = self.identity.node();
         self.members.get(&me).map_or_else(|| me.to_string(), |own| own.name.to_string())
@@ -172,9 +165,6 @@ impl Stopped {
     }
 
     /// Gets the members with a join token of theirs. That is needed if they have other keys or addresses than this node knows.
-    ///
-    /// # Errors
-    /// If none of them accepts the token and this node.
     pub async fn introduce(&mut self, token: &str, joining_node: JoiningNode) -> Result<(), RecoverError> {
         let joined = join::members(&self.cluster, token, joining_node).await?;
         self.identity = joined.identity;
@@ -182,10 +172,8 @@ impl Stopped {
         Ok(())
     }
 
-    /// Asks the other nodes about their copies, for some seconds again until the answers are `enough`.
-    ///
-    /// # Errors
-    /// If no node can be queried at all.
+    /// Asks the other nodes about their copies, for some seconds again until the answers are `enough`. Fails only if no
+    /// node can be queried.
     pub async fn survey(&self, config: &Config, enough: impl Fn(&Survey) -> bool) -> Result<Survey, RecoverError> {
         survivors::ask(
             config.node.listen,
@@ -198,10 +186,7 @@ impl Stopped {
         .await
     }
 
-    /// Makes this node the only voter. Returns where its previous state is kept.
-    ///
-    /// # Errors
-    /// If it fails; then nothing was changed.
+    /// Makes this node the only voter. Returns where its previous state is kept. A failure changes nothing.
     pub async fn take_over(self) -> Result<Option<PathBuf>, RecoverError> {
         let (raft, new) = (self.cluster.raft(), self.cluster.raft_in_the_making());
         remove(&new)?;
@@ -210,10 +195,8 @@ impl Stopped {
         put_in_place(&self.cluster).map_err(io(&raft))
     }
 
-    /// Lets this node start again with the state of the nodes that have this history. Returns where its own is kept.
-    ///
-    /// # Errors
-    /// If it fails; then nothing was changed.
+    /// Lets this node start again with the state of the nodes that have this history. Returns where its own is kept. A
+    /// failure changes nothing.
     pub fn rejoin(self, history: u64) -> Result<Option<PathBuf>, RecoverError> {
         follow(&self.cluster, &self.members, history)
     }

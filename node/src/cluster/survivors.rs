@@ -30,7 +30,6 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// Maximum size of a metrics page, which usually has some tens of kilobytes.
 const PAGE_MAX: usize = 4 << 20;
 
-/// What the other nodes have answered.
 #[derive(Debug, Clone, Default)]
 pub struct Survey {
     /// The nodes that have a copy of the state.
@@ -61,7 +60,6 @@ pub struct Unasked {
     pub no_member_in: Option<u64>,
 }
 
-/// Why there is no history to follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NoHistory {
     /// No node answers, or the newest history has no leader.
@@ -91,9 +89,6 @@ impl Survey {
 
     /// The history that a node should follow: the one with the most takeovers. Between separate takeovers, a node that asks has decided
     /// against its `own`.
-    ///
-    /// # Errors
-    /// If there is none that could give it a state.
     pub fn to_follow(&self, own: Option<u64>) -> Result<u64, NoHistory> {
         let refusing = || self.unasked.iter().filter_map(|node| Some((node.no_member_in?, &node.name)));
         let all: Vec<_> = self.survivors.iter().map(|node| (node.history, &node.name)).chain(refusing()).collect();
@@ -119,9 +114,6 @@ impl Survey {
 
 /// Asks all of `members` except this one at the same time, and for some seconds again until the answers are `enough`. `own` is
 /// this node's history.
-///
-/// # Errors
-/// If the port is in use.
 pub(crate) async fn ask(
     listen: SocketAddr,
     cluster: &ClusterDir,

@@ -15,10 +15,7 @@ pub enum Advertise {
 }
 
 impl Advertise {
-    /// The present address.
-    ///
-    /// # Errors
-    /// If the name has no address, or only ones that other machines cannot reach.
+    /// The present address. Fails if a name has no address that other machines can reach.
     pub async fn address(&self) -> io::Result<SocketAddr> {
         let (host, port) = match self {
             Self::Address(address) => return Ok(*address),

@@ -10,7 +10,6 @@ pub enum Place {
         path: PathBuf,
         line: usize,
     },
-    /// An environment variable.
     Variable(String),
     Flag(String),
     /// The configuration as a whole.
@@ -28,11 +27,9 @@ impl fmt::Display for Place {
     }
 }
 
-/// One error in the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {message}")]
 pub struct ConfigError {
-    /// Where it is.
     pub place: Place,
     /// What is wrong, and what was expected.
     pub message: String,

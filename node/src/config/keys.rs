@@ -7,13 +7,10 @@ use waifud_model::size::{ByteSize, TypedSize};
 
 #[derive(Debug)]
 pub struct Key {
-    /// The section of the file.
     pub section: &'static str,
-    /// The name within the section.
     pub name: &'static str,
     /// What a value looks like, for the help.
     pub form: &'static str,
-    /// What it does, for the help.
     pub help: &'static str,
     /// Whether it is a list: an array in the file, separated by commas elsewhere.
     pub list: bool,
@@ -28,7 +25,6 @@ impl Key {
         if self.section == "node" { name } else { format!("{}-{name}", self.section) }
     }
 
-    /// The environment variable.
     pub fn variable(&self) -> String {
         format!("WAIFUD_{}_{}", self.section, self.name).to_uppercase()
     }

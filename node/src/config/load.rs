@@ -13,7 +13,6 @@ use waifud_common::text;
 /// The default configuration file. It need not exist.
 pub const DEFAULT_FILE: &str = "/etc/waifud/waifud.toml";
 
-/// Why the configuration could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     #[error("{path} cannot be read")]
@@ -37,10 +36,8 @@ impl fmt::Display for Lines<'_> {
     }
 }
 
-/// Reads `file`, or the default one if it exists, and overrides it with variables and flags.
-///
-/// # Errors
-/// If the file cannot be read, or any of the settings are wrong. Then all errors are listed.
+/// Reads `file`, or the default one if it exists, and overrides it with variables and flags. The error lists all wrong
+/// settings.
 pub fn load(file: Option<&Path>, variables: Vec<Given>, flags: Vec<Given>) -> Result<Config, LoadError> {
     let path = file.unwrap_or(Path::new(DEFAULT_FILE));
     let failed = |source| LoadError::File { path: path.to_owned(), source };

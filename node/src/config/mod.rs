@@ -42,32 +42,24 @@ use waifud_storage::{images::Proxy, volumes::PoolSettings};
 /// The prefix length of each node's subnet: 253 guests a node, and 256 nodes in the default /16.
 pub const SUBNET_PREFIX: u8 = 24;
 
-/// All settings of a node. `Default` gives the default configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Config {
-    /// The node's identity and capacity.
     pub node: NodeConfig,
-    /// How clients connect.
     pub api: ApiConfig,
-    /// The guests' network.
     pub network: NetworkConfig,
-    /// A shared cache of guests' metadata.
     pub cache: CacheConfig,
     pub hypervisor: HypervisorConfig,
     /// Where images may come from, and how large they may be.
     pub images: ImagesConfig,
-    /// Timing between nodes.
     pub cluster: ClusterConfig,
     /// The pools besides the default one.
     pub pools: Vec<PoolSettings>,
 }
 
-/// `[node]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeConfig {
     /// Its name in the cluster, used by `init` and `join`. Default: the host's name.
     pub name: Option<NodeName>,
-    /// The directory for all data.
     pub data_dir: PathBuf,
     /// Where peers reach it, used by `init` and `join`. Determined automatically if not set.
     pub advertise: Option<Advertise>,
@@ -83,7 +75,6 @@ pub struct NodeConfig {
     pub disk_reserve: Option<ByteSize>,
     /// How long the disks of a deleted VM are kept.
     pub keep_deleted: Duration,
-    /// How guests run.
     pub accel: Accel,
 }
 
@@ -104,10 +95,8 @@ impl Default for NodeConfig {
     }
 }
 
-/// `[api]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiConfig {
-    /// The local socket.
     pub socket: PathBuf,
     /// A group that may use the local socket like root; its members are admins. Without it, only root may.
     pub socket_group: Option<String>,
@@ -131,7 +120,6 @@ impl Default for ApiConfig {
     }
 }
 
-/// `[network]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkConfig {
     /// The address range for all VMs; used by `init`.
@@ -206,7 +194,6 @@ impl Default for CacheConfig {
     }
 }
 
-/// `[hypervisor]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HypervisorConfig {
     /// The libvirt connection.
@@ -221,7 +208,6 @@ impl Default for HypervisorConfig {
     }
 }
 
-/// `[images]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImagesConfig {
     /// Maximum size of an image file.
@@ -234,7 +220,6 @@ pub struct ImagesConfig {
     pub allowed_hosts: Vec<String>,
     /// A download is aborted if the server sends nothing for this long.
     pub download_timeout: Duration,
-    /// The proxy for downloads.
     pub proxy: Option<Proxy>,
     /// A file with more catalog entries.
     pub catalog: Option<PathBuf>,
@@ -265,9 +250,7 @@ impl Default for ImagesConfig {
 pub struct ClusterConfig {
     /// How often the leader sends heartbeats.
     pub heartbeat: Duration,
-    /// The shortest wait before an election.
     pub election_min: Duration,
-    /// The longest wait before an election.
     pub election_max: Duration,
     /// A voter that has been dead for this long is replaced.
     pub replace_dead_after: Duration,

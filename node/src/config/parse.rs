@@ -9,7 +9,6 @@ use waifud_common::nearest::nearest;
 #[derive(Debug, Clone)]
 pub struct Given {
     pub key: &'static Key,
-    /// Where it was given.
     pub place: Place,
     /// Its text, separated by commas if the setting is a list.
     pub text: String,
@@ -34,10 +33,8 @@ impl Given {
     }
 }
 
-/// Parses the file's `text` and overrides it with `variables` and then `flags`.
-///
-/// # Errors
-/// All errors, in the order file, variables, flags, whole configuration.
+/// Parses the file's `text` and overrides it with `variables` and then `flags`. Returns all errors, in the order file,
+/// variables, flags, whole configuration.
 pub fn parse(path: &Path, text: &str, variables: Vec<Given>, flags: Vec<Given>) -> Result<Config, Vec<ConfigError>> {
     let mut config = Config::default();
     let mut errors = Vec::new();

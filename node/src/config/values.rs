@@ -2,7 +2,6 @@
 
 use std::str::FromStr;
 
-/// How guests run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Accel {
     /// With KVM if possible, else emulated.

@@ -51,7 +51,6 @@ struct LogReader {
     end: Option<u64>,
 }
 
-/// The result of one read attempt.
 enum ReadOutcome {
     Bytes(Vec<u8>),
     NotYet,

@@ -58,7 +58,6 @@ pub(super) struct Join {
     pub(super) reply: oneshot::Sender<Result<Attached, ConsoleError>>,
 }
 
-/// What a hub needs from the node.
 #[derive(Debug, Clone)]
 pub(super) struct HubContext {
     pub(super) vm: VmId,
@@ -102,7 +101,6 @@ struct Port {
     to_guest: WriteHalf<Box<dyn Line>>,
 }
 
-/// The reason why the hub woke up.
 enum HubEvent {
     Join(Option<Join>),
     FromViewer(u64, Option<FromViewer>),
@@ -440,7 +438,6 @@ async fn next_heard(viewers: &mut [Viewer], turn: &mut usize, blocked: Option<u6
     .await
 }
 
-/// Converts a hypervisor error to one of the web API.
 pub(super) fn refused(error: HypervisorError) -> ConsoleError {
     if error.is_unresponsive() { ConsoleError::Silent } else { ConsoleError::Failed(Box::new(error)) }
 }

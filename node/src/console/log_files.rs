@@ -25,7 +25,6 @@ use std::{
 };
 use waifud_common::files;
 
-/// How much is read at once.
 pub(super) const CHUNK: usize = 64 << 10;
 
 /// A part of a log: the offset of its first byte, and the offset after its last.

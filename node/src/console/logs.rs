@@ -35,19 +35,16 @@ const BLOCK: u64 = 64 << 10;
 /// How many boots are remembered: the current one, the previous one, and some more for people who read the file.
 const BOOTS: usize = 8;
 
-/// The logs of a node's guests.
 #[derive(Debug, Clone)]
 pub struct SerialLogs {
     dir: PathBuf,
 }
 
 impl SerialLogs {
-    /// The logs in this directory.
     pub fn new(dir: PathBuf) -> Self {
         Self { dir }
     }
 
-    /// The log file of a guest.
     pub fn path(&self, vm: VmId) -> PathBuf {
         self.dir.join(format!("{vm}.log"))
     }
@@ -57,9 +54,6 @@ impl SerialLogs {
     }
 
     /// Records that the guest is about to be started: output from now on belongs to a new boot.
-    ///
-    /// # Errors
-    /// If it could not be recorded.
     pub fn begin(&self, vm: VmId) -> io::Result<()> {
         let Some(log) = self.open(vm)? else {
             // This will be the guest's first log; any recorded places belong to another one.
@@ -84,9 +78,6 @@ impl SerialLogs {
     }
 
     /// Removes the guest's log and all files that belong to it.
-    ///
-    /// # Errors
-    /// If a file may still exist.
     pub fn remove(&self, vm: VmId) -> io::Result<()> {
         let prefix = format!("{vm}.");
         for entry in files::if_exists(fs::read_dir(&self.dir))?.into_iter().flatten() {
@@ -98,7 +89,6 @@ impl SerialLogs {
         Ok(())
     }
 
-    /// Opens the log, if the guest has one.
     pub(super) fn open(&self, vm: VmId) -> io::Result<Option<LogFiles>> {
         LogFiles::open(&self.path(vm))
     }

@@ -71,9 +71,6 @@ impl Consoles {
     }
 
     /// Opens a serial console for another viewer.
-    ///
-    /// # Errors
-    /// If the guest is off, or its console cannot be opened.
     pub async fn attach(&self, vm: VmId, who: Viewer) -> Result<Attached, ConsoleError> {
         for _ in 0..TRIES {
             let (reply, answer) = oneshot::channel();
@@ -87,15 +84,11 @@ impl Consoles {
     }
 
     /// Opens a connection to a guest's screen.
-    ///
-    /// # Errors
-    /// If the guest is off, or has no screen.
     pub async fn screen(&self, vm: VmId) -> Result<Box<dyn Line>, ConsoleError> {
         let line = self.hypervisor.screen(vm).await.map_err(refused)?;
         line.map(|line| Box::new(line) as Box<dyn Line>).ok_or(ConsoleError::Off)
     }
 
-    /// Reads a guest's serial log.
     pub async fn log(&self, vm: VmId, part: LogsQuery) -> Result<Log, ConsoleError> {
         follow::log(self.logs.clone(), vm, part).await.map_err(|error| ConsoleError::Failed(Box::new(error)))
     }

@@ -13,12 +13,10 @@ use waifud_model::ids::VmId;
 /// How much of a log is shown again: more than fits on any screen, and enough for the output of a boot.
 const MOST: u64 = 64 << 10;
 
-/// A port that is being opened.
 pub(super) type Opening = BoxFuture<'static, Opened>;
 /// The result; none if the guest is off.
 pub(super) type Opened = Result<Option<Open>, HypervisorError>;
 
-/// An open port.
 pub(super) struct Open {
     pub(super) line: Box<dyn Line>,
     /// The output before the port was open.

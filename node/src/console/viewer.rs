@@ -54,7 +54,6 @@ impl Viewer {
         self.input.poll_recv(cx)
     }
 
-    /// Whether they have left.
     pub(super) fn is_gone(&self) -> bool {
         self.output.is_closed()
     }
@@ -71,7 +70,6 @@ impl Viewer {
         }
     }
 
-    /// Sends a notice about the console.
     pub(super) fn notify(&mut self, notice: FromConsole) {
         if self.is_behind() || self.output.try_send(ToViewer::Control(notice)).is_err() {
             self.missed_notice = true;

@@ -27,7 +27,6 @@ const ROOM_SMALL: u64 = 10;
 const CERTIFICATE_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 const DAY: u64 = 24 * 60 * 60;
 
-/// The free space of a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FileSystemSpace {
     pub(super) free: ByteSize,

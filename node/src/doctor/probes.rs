@@ -21,7 +21,6 @@ pub(crate) trait Probe: Send + Sync + Debug {
     async fn findings(&self) -> Vec<Finding>;
 }
 
-/// The probes added so far.
 #[derive(Debug, Default)]
 pub(super) struct Probes(Mutex<Vec<Arc<dyn Probe>>>);
 

@@ -29,7 +29,6 @@ use waifud_model::{
 /// Minimum time between two reads of the replica, so that a busy cluster causes few of them.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Why a configured cache cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenCacheError {
     #[error("[cache] redis_ca: {path} cannot be read")]
@@ -55,7 +54,6 @@ struct Written {
     ip: Ipv4Addr,
 }
 
-/// Writes until `stop`.
 pub(crate) async fn fill(
     cache: Arc<Cache>,
     me: NodeId,

@@ -23,7 +23,6 @@ const FIRST: Duration = Duration::from_secs(3);
 /// The registrations of one node.
 #[derive(Debug)]
 pub(crate) struct HostRegistration {
-    /// This node's own network settings.
     pub(crate) own: OwnNetwork,
     /// tailscaled, if its use is configured.
     pub(crate) tailscale: Option<Tailscale>,

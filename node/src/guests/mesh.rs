@@ -41,13 +41,10 @@ const ROUTE_AGAIN: Duration = Duration::from_secs(1);
 /// Delay before the interface is started again after a failure.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// What the mesh needs.
 #[derive(Debug, Clone)]
 pub(crate) struct MeshSettings {
-    /// This node's own settings.
     pub(crate) own: OwnNetwork,
     pub(crate) key: PrivateKey,
-    /// The UDP port on which it listens.
     pub(crate) port: u16,
     /// Addresses of the other nodes, as this node observes them.
     pub(crate) observed_addresses: watch::Receiver<Arc<ObservedAddresses>>,

@@ -37,10 +37,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for a hypervisor that does not answer. It should be running, because the host stops it only after this command.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// Why guests were not stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum StopGuestsError {
-    /// The daemon is running.
     #[error(
         "waifud is running (it answers on {0}) and would record that the guests stopped by themselves; \
          use `waifuctl stop`, or stop the daemon first"
@@ -48,12 +46,10 @@ pub enum StopGuestsError {
     DaemonRuns(PathBuf),
     #[error("this node's identity cannot be used")]
     Identity(#[from] DirError),
-    /// The hypervisor does not answer, or a request to it failed.
     #[error("the hypervisor could not stop the guests")]
     Hypervisor(#[from] HypervisorError),
 }
 
-/// The result for each guest.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StoppedGuests {
     /// Guests that shut down by themselves.
@@ -62,10 +58,7 @@ pub struct StoppedGuests {
     pub switched_off: BTreeSet<VmId>,
 }
 
-/// Stops the guests of this node's cluster. A machine that is no member has none.
-///
-/// # Errors
-/// If the daemon is running, or the hypervisor cannot be used.
+/// Stops the guests of this node's cluster. A machine that is no member has none. Fails while the daemon is running.
 pub async fn stop_guests(config: &Config) -> Result<StoppedGuests, StopGuestsError> {
     let layout = Layout::new(&config.node.data_dir);
     if !layout.is_member() {

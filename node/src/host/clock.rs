@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_model::time::Timestamp;
 
-/// The present time by this machine's clock.
 pub(crate) fn now() -> Timestamp {
     SystemClock.now()
 }

@@ -23,17 +23,13 @@ use std::{
 use waifud_common::files;
 use waifud_storage::mounts::{self, NotMounted};
 
-/// The paths of one data directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Layout {
     data: PathBuf,
 }
 
 /// Refuses a data directory that only looks like that of a new machine because its file system is not mounted. The next mount would hide
-/// everything created there.
-///
-/// # Errors
-/// If it is not mounted. The error names the mount point and the command that mounts it.
+/// everything created there. The error names the mount point and the command that mounts it.
 pub fn check_mounted(data: &Path) -> Result<(), NotMounted> {
     if Layout::new(data).is_member() { Ok(()) } else { mounts::check(data) }
 }
@@ -45,12 +41,10 @@ pub(crate) struct ClusterDir {
 }
 
 impl Layout {
-    /// The layout of this data directory.
     pub(crate) fn new(data: impl Into<PathBuf>) -> Self {
         Self { data: data.into() }
     }
 
-    /// The data directory itself.
     pub(crate) fn data(&self) -> &Path {
         &self.data
     }
@@ -60,20 +54,15 @@ impl Layout {
         ClusterDir { root: self.data.join("cluster") }
     }
 
-    /// The directory in which a new membership is prepared.
     pub(crate) fn cluster_in_the_making(&self) -> ClusterDir {
         ClusterDir { root: self.data.join("cluster.new") }
     }
 
-    /// True when this machine is a member of a cluster.
     pub(crate) fn is_member(&self) -> bool {
         self.cluster().root.is_dir()
     }
 
     /// Turns the prepared membership into the real one. Its files must be synced before; their directory entries need not be.
-    ///
-    /// # Errors
-    /// If the directories cannot be renamed or synced.
     pub(crate) fn commit_membership(&self) -> io::Result<()> {
         let making = self.cluster_in_the_making().root;
         files::sync(&making)?;
@@ -108,33 +97,26 @@ impl Layout {
         self.data().join("frozen")
     }
 
-    /// VMs' serial logs.
     pub(crate) fn serial(&self) -> PathBuf {
         self.data.join("serial")
     }
 }
 
 impl ClusterDir {
-    /// The directory itself.
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }
 
     /// Creates it, accessible to its owner only: it contains the node's key and the cluster's CA. The data directory above it stays
     /// accessible, because the hypervisor's account must reach images and disks.
-    ///
-    /// # Errors
-    /// If the directory cannot be created.
     pub(crate) fn make(&self) -> io::Result<()> {
         files::private_dir(&self.root)
     }
 
-    /// Key and certificates.
     pub(crate) fn identity(&self) -> PathBuf {
         self.root.join("identity")
     }
 
-    /// This node's private key for the mesh.
     pub(crate) fn mesh_key(&self) -> PathBuf {
         self.root.join("mesh.key")
     }
@@ -149,7 +131,6 @@ impl ClusterDir {
         self.root.join("level")
     }
 
-    /// The replicated state.
     pub(crate) fn raft(&self) -> PathBuf {
         self.root.join("raft")
     }
@@ -184,7 +165,6 @@ impl ClusterDir {
         self.root.join("overrides.json")
     }
 
-    /// Gossip's counter of starts.
     pub(crate) fn gossip_generation(&self) -> PathBuf {
         self.root.join("gossip-generation")
     }

@@ -15,7 +15,6 @@ pub(crate) fn bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// The random source for the web crate.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SystemRandom;
 

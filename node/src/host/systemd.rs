@@ -1,6 +1,5 @@
 //! Notifies systemd of the daemon's state. Without systemd, nothing happens.
 
-/// The daemon is ready for clients.
 pub(crate) fn ready() {
     notify(&[sd_notify::NotifyState::Ready]);
 }

@@ -26,7 +26,6 @@ const QUESTION: &str = "/api/v1/cluster";
 /// Checks in each timeout of the manager: two may fail before it restarts the daemon.
 const QUESTIONS: u32 = 3;
 
-/// Why the daemon does not count as alive.
 #[derive(Debug, thiserror::Error)]
 enum CheckError {
     #[error("could not connect to the local socket")]

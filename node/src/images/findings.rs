@@ -7,7 +7,6 @@ use std::{
 use waifud_api::doctor::{Check, Finding};
 use waifud_model::{digest::Blake3, ids::VmId, name::TemplateName, vm::Vm};
 
-/// The topic of these findings.
 pub(super) const TOPIC: &str = "templates";
 /// Longer lists are not more useful.
 const NAMED: usize = 5;
@@ -15,7 +14,6 @@ const NAMED: usize = 5;
 /// The base images of the disks on this node.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
-    /// Number of nodes in the cluster.
     pub(super) nodes: usize,
     pub(super) images: Vec<Image>,
     /// Files that no template and no disk needs, and that no recorded request deletes.

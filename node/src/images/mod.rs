@@ -49,7 +49,6 @@ pub(crate) struct GossipImagePeers {
 }
 
 impl GossipImagePeers {
-    /// Uses these peers and their gossip.
     pub(crate) fn new(peers: Peers, gossip: Gossip) -> Self {
         Self { peers, gossip }
     }
@@ -93,7 +92,6 @@ impl Service for ImageBlocks {
     }
 }
 
-/// Gives the web crate access to the store.
 #[derive(Debug)]
 pub(crate) struct WebImages {
     store: Arc<Store>,
@@ -104,7 +102,6 @@ pub(crate) struct WebImages {
 }
 
 impl WebImages {
-    /// Uses this store, gossip and replica.
     pub(crate) fn new(store: Arc<Store>, gossip: Gossip, consensus: Handle) -> Self {
         Self { store, gossip, consensus, copies: Arc::default() }
     }
@@ -176,7 +173,6 @@ impl Images for WebImages {
     }
 }
 
-/// Announces that this node has `version`.
 pub(crate) fn announce(gossip: &Gossip, version: Blake3) {
     if let Err(error) = gossip.publish(image_key(version), "") {
         tracing::warn!(%version, %error, "could not announce an image to other nodes");

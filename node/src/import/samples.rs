@@ -12,7 +12,6 @@ pub(crate) const WINDOWS: &str = include_str!("samples/windows.xml");
 /// An older desktop with the devices that virt-manager adds, and some that its user has added.
 pub(crate) const DESKTOP: &str = include_str!("samples/desktop.xml");
 
-/// The domain while it runs.
 pub(crate) fn domain(xml: &str) -> ForeignDomain {
     let xml = Element::parse(xml).unwrap();
     let path = |disk: &Element| {

@@ -42,12 +42,10 @@ pub(crate) const PANEL: &str = "node/panel";
 /// How often to check them. tailscaled answers from its cache.
 const ANNOUNCE_EVERY: Duration = Duration::from_mins(1);
 
-/// Why HTTPS cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpsError {
     #[error("{path} is not a PEM {what}")]
     Pem { path: PathBuf, what: &'static str, source: rustls::pki_types::pem::Error },
-    /// Certificate and key do not match, or the key's type is not supported.
     #[error("the TLS certificate and key cannot be used together")]
     Unusable(#[from] rustls::Error),
     #[error("the cluster's CA cannot sign a certificate for HTTPS")]
@@ -57,9 +55,6 @@ pub enum HttpsError {
 }
 
 /// The TLS acceptor for `node`, whose current address is in `table`.
-///
-/// # Errors
-/// If the configured files cannot be used, or the CA cannot sign.
 pub(crate) fn acceptor(
     config: &Config,
     cas: HttpsCas,
@@ -122,7 +117,6 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, HttpsError> {
     })
 }
 
-/// The certificate in use.
 struct Current {
     since: Instant,
     address: IpAddr,

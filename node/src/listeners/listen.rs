@@ -57,14 +57,12 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 /// At shutdown, open requests may take this long to finish.
 const DRAIN: Duration = Duration::from_secs(3);
 
-/// Why a listener could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     #[error("cannot listen on {path}")]
     Socket { path: PathBuf, source: io::Error },
     #[error("another waifud listens on {0}; stop it first, or give this one its own [api] socket")]
     Taken(PathBuf),
-    /// The group that may use the socket does not exist.
     #[error("there is no group {0:?}; create it (groupadd --system {0}) or change [api] socket_group")]
     NoGroup(String),
     #[error("cannot listen on {addr}; another program may have the port: change [api] listen")]
@@ -83,9 +81,6 @@ impl LocalSocket {
     ///
     /// The socket is created in a private directory and moved into place once its owner and mode are right. Between `bind` and `chmod`
     /// its mode depends on the umask, and whoever connects at that moment would be an admin.
-    ///
-    /// # Errors
-    /// If the path is in use, the socket cannot be created, or `group` does not exist.
     pub(crate) fn bind(path: &Path, group: Option<&str>) -> Result<Self, ListenError> {
         let failed = |source| ListenError::Socket { path: path.to_owned(), source };
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -158,10 +153,6 @@ pub(crate) struct Https {
 }
 
 impl Https {
-    /// Takes the port.
-    ///
-    /// # Errors
-    /// If it cannot be opened.
     pub(crate) async fn bind(addr: SocketAddr) -> Result<Self, ListenError> {
         let listener = listen(addr).await.map_err(|source| ListenError::Tcp { addr, source })?;
         Ok(Self { listener, limits: CONNECTIONS })

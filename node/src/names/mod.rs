@@ -26,10 +26,8 @@ use async_trait::async_trait;
 use std::{error::Error, fmt::Debug, net::Ipv4Addr};
 use waifud_model::name::{NodeName, VmName};
 
-/// The owner of an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Owner {
-    /// A VM on any node.
     Vm(VmName),
     /// A node, by its address on its guests' bridge.
     Node(NodeName),
@@ -49,7 +47,6 @@ pub trait Records: Send + Sync + Debug {
     async fn owner(&self, ip: Ipv4Addr) -> Result<Option<Owner>, RecordsError>;
 }
 
-/// The records could not be read.
 #[derive(Debug, thiserror::Error)]
 #[error("could not look up names")]
 pub struct RecordsError(#[source] pub Box<dyn Error + Send + Sync>);

@@ -15,7 +15,6 @@ use waifud_model::{
 pub struct Replica(Handle);
 
 impl Replica {
-    /// Reads through `handle`.
     pub const fn new(handle: Handle) -> Self {
         Self(handle)
     }

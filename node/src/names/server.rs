@@ -51,10 +51,8 @@ struct Source {
 }
 
 impl NameServer {
-    /// Listens on `address`, with UDP and TCP. Must be called inside a tokio runtime.
-    ///
-    /// # Errors
-    /// If one of the sockets cannot be opened. The call may be retried.
+    /// Listens on `address`, with UDP and TCP. Must be called inside a tokio runtime. After a failure the call may be
+    /// repeated.
     pub async fn start(address: SocketAddr, zone: Zone, records: Arc<dyn Records>) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
@@ -66,7 +64,6 @@ impl NameServer {
         Ok(Self { address, tasks })
     }
 
-    /// The address it listens on.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }

@@ -50,7 +50,6 @@ pub struct Zone {
     reverse: Vec<Name>,
 }
 
-/// The answer to one question.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) code: ResponseCode,
@@ -79,7 +78,6 @@ enum Place {
     Address(Ipv4Addr),
 }
 
-/// The result of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Found {
     Nothing,
@@ -89,7 +87,6 @@ enum Found {
 }
 
 impl Zone {
-    /// The zones of a cluster with this address range.
     pub fn new(cluster: Ipv4Net) -> Self {
         // These consist of constants and at most four numbers, so all of them parse.
         let reverse = reverse_zones(cluster).iter().filter_map(|zone| absolute(zone)).collect();
@@ -206,7 +203,6 @@ fn reverse_place(name: &Name) -> Place {
     }
 }
 
-/// Parses an absolute name.
 fn absolute(text: &str) -> Option<Name> {
     let mut name = Name::from_ascii(text).ok()?;
     name.set_fqdn(true);

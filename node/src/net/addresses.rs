@@ -16,9 +16,6 @@ use waifud_model::network;
 /// The address has the subnet's mask but no route: libvirt gives dnsmasq a DHCP range without a mask, and dnsmasq
 /// takes the mask of the last interface whose network matches (`guess_range_netmask` in its `dhcp.c`). With a /32
 /// here, no guest would be in that range if the bridge is the older interface, as after a boot.
-///
-/// # Errors
-/// If the interface does not exist, or the kernel refuses.
 pub async fn reach_by(interface: &str, subnet: Ipv4Net) -> Result<(), NetworkError> {
     let address = network::gateway(subnet);
     let failed = |source| NetworkError::Address { address, interface: interface.to_owned(), source };

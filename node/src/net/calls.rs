@@ -67,7 +67,6 @@ impl Calls {
     }
 }
 
-/// The error of a call, on its thread.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CallError {
     #[error("{}", .0.message())]

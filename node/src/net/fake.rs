@@ -7,24 +7,17 @@ use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, vm::Mac};
 use waifud_storage::faults::Faults;
 
-/// The operations that can be made to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NetworkOp {
-    /// [`GuestNetwork::reserve`].
     Reserve,
-    /// [`GuestNetwork::release`].
     Release,
-    /// [`GuestNetwork::reserved`].
     Reserved,
-    /// [`GuestNetwork::seen_guests`].
     SeenGuest,
 }
 
-/// The reservations in memory.
 #[derive(Debug, Default)]
 pub struct FakeNetwork {
     reservations: Mutex<BTreeSet<Reservation>>,
-    /// The guests that were seen.
     pub seen_guests: Mutex<Vec<SeenGuest>>,
     pub faults: Faults<NetworkOp>,
 }

@@ -44,7 +44,6 @@ pub(super) fn rebuild(libvirt: &Connect) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Removes the filter, if it exists.
 pub(super) fn remove(libvirt: &Connect) -> Result<(), CallError> {
     match libvirt.lookup_nwfilter_by_name(FILTER) {
         Ok(filter) => filter.undefine().map_err(CallError::from),

@@ -192,7 +192,6 @@ struct Ruleset<'a> {
     direct: Vec<Ipv4Net>,
     /// Networks that may open connections to guests.
     friends: &'a [Ipv4Net],
-    /// The addresses of the nodes.
     nodes: Vec<Ipv4Addr>,
     /// Networks that guests must not reach.
     closed: Vec<Ipv4Net>,
@@ -203,7 +202,6 @@ struct Ruleset<'a> {
     cards: Vec<String>,
 }
 
-/// The firewall of one node.
 #[derive(Debug, Clone)]
 pub(super) struct Firewall {
     pub(super) layout: NetworkLayout,
@@ -264,7 +262,6 @@ pub(super) async fn remove() -> Result<(), NetworkError> {
     nft(&["-f", "-"], tables).await.map(drop)
 }
 
-/// Runs nft and returns its output.
 pub(super) async fn nft(arguments: &[&str], input: &str) -> Result<String, NetworkError> {
     let failed = |source| NetworkError::Firewall { source };
     let mut child = Command::new("nft")

@@ -7,7 +7,6 @@ pub use waifud_cloudinit::instance::DOMAIN;
 pub use waifud_mesh::METADATA_ADDRESS as METADATA;
 use waifud_model::name::BridgeName;
 
-/// The name of the libvirt network.
 pub const NETWORK: &str = "waifud";
 /// The name of the packet filter on each guest's own interface.
 pub const FILTER: &str = "waifud-guest";
@@ -15,7 +14,6 @@ pub const FILTER: &str = "waifud-guest";
 /// laptops.
 pub const MESH: &str = "waifu0";
 
-/// The guests' network of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkLayout {
     /// The bridge that guests are connected to; at most 15 characters.
@@ -24,7 +22,6 @@ pub struct NetworkLayout {
     pub mtu: u32,
     /// This node's part of the cluster's address range.
     pub subnet: Ipv4Net,
-    /// The cluster's address range.
     pub cluster: Ipv4Net,
     /// Networks with a route back to the guests: guests reach them without masquerading, and they may reach the
     /// guests.

@@ -45,7 +45,6 @@ const LEASE_S: u64 = 60 * 60;
 /// Any `ip` element: there is only one, and libvirt finds it.
 const ANY_PARENT: i32 = -1;
 
-/// The guests' network of this node.
 #[derive(Debug)]
 pub struct LibvirtNetwork {
     calls: Calls,
@@ -69,7 +68,6 @@ impl Remembered {
     }
 }
 
-/// The result of setting up the network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Setup {
     /// The network has all configured settings.
@@ -104,10 +102,7 @@ impl LibvirtNetwork {
 
     /// Sets up everything that is missing or different: routing, the libvirt network, the packet filters. May be
     /// called again at any time. Parts that other programs remove afterwards are restored for as long as this value
-    /// lives.
-    ///
-    /// # Errors
-    /// If the cluster's address range is in use on this host, or some part could not be set up.
+    /// lives. Fails if the cluster's address range is in use on this host.
     pub async fn ensure(&self) -> Result<Setup, NetworkError> {
         let done = self.set_up().await;
         self.problems
@@ -156,9 +151,6 @@ impl LibvirtNetwork {
     }
 
     /// Removes the network and the packet filters, for a node that leaves its cluster. Guests lose their connection.
-    ///
-    /// # Errors
-    /// If a part may still exist.
     pub async fn remove(&self) -> Result<(), NetworkError> {
         drop(self.upkeep().take());
         self.remembered.lock().clear();
@@ -177,7 +169,6 @@ impl LibvirtNetwork {
     }
 }
 
-/// Enables IP forwarding in the kernel.
 pub(super) fn route() -> Result<(), NetworkError> {
     let failed = |source| NetworkError::Forwarding { path: PathBuf::from(IP_FORWARD), source };
     if fs::read_to_string(IP_FORWARD).map_err(failed)?.trim() == "1" {

@@ -29,15 +29,11 @@ pub struct Members {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnNetwork {
     pub node: NodeId,
-    /// The mesh's network interface.
     pub interface: String,
-    /// The guests' bridge.
     pub bridge: String,
     /// The MTU, in bytes.
     pub mtu: u16,
-    /// The cluster's address range.
     pub cluster: Ipv4Net,
-    /// This node's subnet.
     pub subnet: Ipv4Net,
 }
 
@@ -72,7 +68,6 @@ impl Members {
         nodes.into_iter().chain(laptops).collect()
     }
 
-    /// The configuration of the host's routing.
     pub fn routing(&self, own: &OwnNetwork) -> Routing {
         let mut away = self.away();
         let local = away.remove(&own.node).unwrap_or_default();

@@ -10,7 +10,6 @@ use super::{
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use std::{fmt, fs, io, net::Ipv4Addr, path::Path};
 
-/// The kernel's setting for IP forwarding.
 pub(super) const IP_FORWARD: &str = "/proc/sys/net/ipv4/ip_forward";
 /// The directory in which libvirtd stores the process ids of its dnsmasq processes.
 const PID_FILES: &str = "/run/libvirt/network";
@@ -102,7 +101,6 @@ pub(super) fn running_bridge() -> Option<String> {
     Some(rest.split_once('\'')?.0.to_owned())
 }
 
-/// True if an interface of this name exists.
 pub(super) fn exists(interface: &str) -> bool {
     Path::new(INTERFACES).join(interface).exists()
 }

@@ -40,7 +40,6 @@ use ipnet::Ipv4Net;
 use std::{fmt::Debug, io, net::Ipv4Addr, path::PathBuf, time::Duration};
 use waifud_model::{ids::VmId, observed::Sighting, time::Timestamp, vm::Mac};
 
-/// An address that is reserved for a VM.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reservation {
     pub ip: Ipv4Addr,
@@ -55,12 +54,9 @@ impl Reservation {
     }
 }
 
-/// A guest that was seen on the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SeenGuest {
-    /// Its IP address.
     pub ip: Ipv4Addr,
-    /// How it was seen.
     pub by: Sighting,
     /// When it was last seen, by this host's clock.
     pub at: Timestamp,
@@ -83,31 +79,19 @@ pub trait GuestNetwork: Send + Sync + Debug {
     /// Reserves `ip` for `mac`. An existing reservation with the same IP or MAC address is replaced: the replicated
     /// state assigns nothing twice, so it must be stale. Names are not set here but served by
     /// [`names`](crate::names), because a DHCP server remembers them for as long as its leases, even if the VM is
-    /// deleted.
-    ///
-    /// # Errors
-    /// If the guest would not get its address. The call may be repeated.
+    /// deleted. After a failure the call may be repeated.
     async fn reserve(&self, vm: VmId, ip: Ipv4Addr, mac: Mac) -> Result<(), NetworkError>;
 
     /// Removes the reservation of `ip`, if there is one.
-    ///
-    /// # Errors
-    /// If the reservation may still exist.
     async fn release(&self, vm: VmId, ip: Ipv4Addr) -> Result<(), NetworkError>;
 
     /// All reservations, sorted by address.
     async fn reserved(&self) -> Result<Vec<Reservation>, NetworkError>;
 
     /// The guests that were seen on this network recently: by their DHCP leases, and by their ARP replies.
-    ///
-    /// # Errors
-    /// If this could not be determined.
     async fn seen_guests(&self) -> Result<Vec<SeenGuest>, NetworkError>;
 
     /// Sends ARP requests for these addresses. Guests that reply appear in [`Self::seen_guests`] some seconds later.
-    ///
-    /// # Errors
-    /// If the requests could not be sent.
     async fn ask(&self, _: &[Ipv4Addr]) -> Result<(), NetworkError> {
         Ok(())
     }
@@ -119,13 +103,11 @@ pub trait GuestNetwork: Send + Sync + Debug {
 /// Why the guests' network could not be set up or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// libvirt returned an error, or cannot be reached.
     #[error("libvirt could not {doing}: {message}")]
     Libvirt { doing: &'static str, message: String },
     /// libvirt did not respond. Whether the change took effect is unknown; it may be retried.
     #[error("libvirt did not answer within {} s when asked to {doing}", after.as_secs())]
     Hung { doing: &'static str, after: Duration },
-    /// The cluster's address range is in use on this host.
     #[error(
         "the cluster's range for VMs, {cidr}, overlaps networks of this host ({}); give those other addresses, or remove \
          their routes",
@@ -143,14 +125,12 @@ pub enum NetworkError {
         "libvirt's packet filters of {} do not show in nftables; does it use the older ebtables?", interfaces.join(", ")
     )]
     Unfiltered { interfaces: Vec<String> },
-    /// The state of the network could not be read from the kernel.
     #[error("could not read this host's network settings")]
     Unreadable { source: io::Error },
     #[error("could not access the kernel's ARP table")]
     Neighbours { source: rtnetlink::Error },
     #[error("could not enable IP forwarding ({path})", path = path.display())]
     Forwarding { path: PathBuf, source: io::Error },
-    /// iptables could not read or change the rules for guests in Docker's packet filter.
     #[error("iptables failed: {message}")]
     Docker { message: String },
     #[error("could not run nft; is nftables installed?")]

@@ -22,7 +22,6 @@ const FAMILY: usize = 4;
 /// The maximum length of one part of an answer (`NLMSG_GOODSIZE`, or the size of the reader's buffer up to 32 KiB).
 const PART: usize = 64 * 1024;
 
-/// The family of a table.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Family {
     /// IPv4 and IPv6.
@@ -38,7 +37,6 @@ pub(super) enum Family {
 pub(super) struct Rule {
     /// Its number in its table. If a table is recreated, its rules are numbered again, in order.
     pub(super) handle: u64,
-    /// The chains it jumps to.
     pub(super) jumps: Vec<String>,
 }
 
@@ -67,7 +65,6 @@ pub(super) fn rules(family: Family, table: &str) -> io::Result<Vec<Rule>> {
     Ok(rules)
 }
 
-/// The chains that a rule's expressions jump to.
 fn jumps(expressions: &[u8]) -> Vec<String> {
     let target = |expression: NlaBuffer<&[u8]>| {
         let data = attribute(expression.value(), 2)?;

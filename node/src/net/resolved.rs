@@ -16,7 +16,6 @@ use tokio::process::Command;
 /// The deadline for resolvectl. It waits for resolved, which D-Bus may have to start first.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The settings for resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registration {
     /// The interface; it must be up and have the address `server`.
@@ -27,7 +26,6 @@ pub struct Registration {
     pub cluster: Ipv4Net,
 }
 
-/// The result of registering.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Registered {
     /// VM names now resolve on this node.
@@ -39,7 +37,6 @@ pub enum Registered {
     },
 }
 
-/// Why the registration failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ResolvedError {
     #[error("could not run resolvectl")]
@@ -50,7 +47,6 @@ pub enum ResolvedError {
     Refused { step: String, message: String },
 }
 
-/// Access to `resolvectl`.
 #[derive(Debug, Clone)]
 pub struct Resolved {
     program: OsString,
@@ -69,10 +65,7 @@ impl Resolved {
     }
 
     /// Makes resolved query `registration.server` for our names. Call this again whenever the interface was recreated
-    /// or resolved was restarted; otherwise a repetition changes nothing.
-    ///
-    /// # Errors
-    /// If resolved runs but the registration failed.
+    /// or resolved was restarted; otherwise a repetition changes nothing. It is no error if resolved does not run.
     pub async fn register(&self, registration: &Registration) -> Result<Registered, ResolvedError> {
         if !self.runs().await? {
             let hint = hint(registration);
@@ -86,9 +79,6 @@ impl Resolved {
 
     /// Removes the registration, for a node that leaves its cluster. Does nothing if resolved or the interface does
     /// not exist.
-    ///
-    /// # Errors
-    /// If resolved runs but the removal failed.
     pub async fn unregister(&self, interface: &str) -> Result<(), ResolvedError> {
         if !self.runs().await? {
             return Ok(());

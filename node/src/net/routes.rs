@@ -23,12 +23,9 @@ use std::{
 };
 use waifud_mesh::host::plan::TABLE;
 
-/// A network that this host already uses.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UsedNetwork {
-    /// The address range.
     pub network: Ipv4Net,
-    /// The interface it is reached through.
     pub interface: String,
 }
 
@@ -70,9 +67,6 @@ pub fn conflicts(cluster: Ipv4Net, subnets: &[Ipv4Net], used: &[UsedNetwork], ow
 }
 
 /// The current [`conflicts`] on this host.
-///
-/// # Errors
-/// If the kernel's routes could not be read.
 pub async fn conflicting(
     cluster: Ipv4Net,
     subnets: &[Ipv4Net],
@@ -83,9 +77,6 @@ pub async fn conflicting(
 }
 
 /// Returns an error if this host already uses a part of `cidr`, with the networks that do. `own` are our interfaces.
-///
-/// # Errors
-/// If a part is in use, or the kernel's routes could not be read.
 pub async fn refuse_overlap(cidr: Ipv4Net, own: &[&str]) -> Result<(), NetworkError> {
     let used = used_networks().await.map_err(|source| NetworkError::Routes { source })?;
     let found = overlaps(cidr, &used, own);

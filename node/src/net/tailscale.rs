@@ -31,21 +31,16 @@ const CERTIFICATE_TIMEOUT: Duration = Duration::from_mins(3);
 /// The maximum size of an answer. The preferences are some hundred lines.
 const ANSWER_MAX: usize = 1024 * 1024;
 
-/// The result of a request to change the routes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Advertised {
-    /// tailscaled does not run here.
     NotRunning,
     /// The routes were already as requested.
     Already,
-    /// The routes were changed.
     Changed,
 }
 
-/// Why a request to tailscaled failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TailscaleError {
-    /// The socket exists, but access to it is denied.
     #[error(
         "{socket} cannot be used; waifud has to run as root, or as tailscale's operator (tailscale set --operator)",
         socket = .socket.display()
@@ -86,7 +81,6 @@ struct Change {
     advertise_routes_set: bool,
 }
 
-/// The tailscaled of this host.
 #[derive(Debug, Clone)]
 pub struct Tailscale {
     socket: PathBuf,
@@ -99,26 +93,17 @@ impl Tailscale {
     }
 
     /// Advertises `subnet`, if it is not advertised yet. Call this from time to time: tailscaled may have been
-    /// started since, or somebody may have replaced its routes.
-    ///
-    /// # Errors
-    /// If tailscaled runs but the routes could not be changed.
+    /// started since, or somebody may have replaced its routes. It is no error if tailscaled does not run.
     pub async fn ensure(&self, subnet: Ipv4Net) -> Result<Advertised, TailscaleError> {
         self.change(|routes| with(routes, subnet)).await
     }
 
-    /// Stops advertising `subnet`.
-    ///
-    /// # Errors
-    /// If tailscaled runs but the routes could not be changed.
+    /// Stops advertising `subnet`. It is no error if tailscaled does not run.
     pub async fn withdraw(&self, subnet: Ipv4Net) -> Result<Advertised, TailscaleError> {
         self.change(|routes| without(routes, subnet)).await
     }
 
     /// The machine's name, and its key and certificates as PEM. None if tailscaled does not run, or offers none.
-    ///
-    /// # Errors
-    /// If it offers a certificate, but cannot get it.
     pub async fn certificate(&self) -> Result<Option<(String, Vec<u8>)>, TailscaleError> {
         let path = "/localapi/v0/status?peers=false";
         let Some(status) = self.ask("tell its status", Method::GET, path, Vec::new(), TIMEOUT).await? else {

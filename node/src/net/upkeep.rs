@@ -34,7 +34,6 @@ use virt::{
 use waifud_common::mutex::lock;
 use waifud_model::vm::Mac;
 
-/// The interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long libvirt may take to connect and filter a new guest's interface, even on a busy host.
 const SETTLING: Duration = Duration::from_secs(10);
@@ -44,7 +43,6 @@ const FILTERING: Duration = Duration::from_secs(5 * 60);
 /// older ebtables.
 const HIDDEN: Duration = Duration::from_secs(10 * 60);
 
-/// The result of one check.
 #[derive(Debug, Default)]
 struct RepairResult {
     /// The parts that were missing and have been restored.
@@ -101,9 +99,6 @@ pub(super) struct Upkeep {
 impl Upkeep {
     /// Starts to maintain a network that has just been set up with the result `setup`, until the handle is dropped.
     /// None if libvirt runs no real guests.
-    ///
-    /// # Errors
-    /// If libvirt or the kernel does not respond.
     pub(super) async fn start(
         calls: Calls,
         firewall: Firewall,

@@ -63,7 +63,6 @@ struct HostXml {
 }
 
 impl Reservation {
-    /// The reservation as libvirt's XML.
     pub(super) fn xml(&self) -> String {
         let Self { mac, ip } = self;
         // Rendering into memory cannot fail.
@@ -182,7 +181,6 @@ struct DnsmasqOption {
 }
 
 impl Seen {
-    /// Parses libvirt's XML.
     pub(super) fn parse(xml: &str) -> Result<Self, quick_xml::DeError> {
         quick_xml::de::from_str(xml)
     }

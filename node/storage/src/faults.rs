@@ -21,7 +21,6 @@ impl<O> Default for Faults<O> {
 }
 
 impl<O: Ord + Copy + Debug> Faults<O> {
-    /// The next `times` calls of `operation` fail.
     pub fn fail(&self, operation: O, times: u32) {
         lock(&self.failures).insert(operation, times);
     }
@@ -41,7 +40,6 @@ impl<O: Ord + Copy + Debug> Faults<O> {
         self.hanging.send_modify(|hanging| hanging.retain(|o| *o != operation));
     }
 
-    /// Removes all faults at once.
     pub fn heal(&self) {
         lock(&self.failures).clear();
         lock(&self.slow).clear();
@@ -49,9 +47,6 @@ impl<O: Ord + Copy + Debug> Faults<O> {
     }
 
     /// Applies the script to a call of `operation`, before it does its work.
-    ///
-    /// # Errors
-    /// If the script says so.
     pub async fn meet(&self, operation: O) -> io::Result<()> {
         let delay = lock(&self.slow).get(&operation).copied();
         if let Some(delay) = delay {

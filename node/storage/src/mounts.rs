@@ -9,7 +9,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The file system for a directory is not mounted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the file system for {dir} is not mounted: /etc/fstab has one for {point}. Mount it first: mount {point}",
@@ -17,14 +16,11 @@ use std::{
 )]
 pub struct NotMounted {
     pub dir: PathBuf,
-    /// The mount point of its file system.
     pub point: PathBuf,
 }
 
-/// Refuses a directory on a mount point of `/etc/fstab` that has nothing mounted on it.
-///
-/// # Errors
-/// If it is not mounted. If the list of mounts cannot be read, nothing is refused.
+/// Refuses a directory on a mount point of `/etc/fstab` that has nothing mounted on it. If the list of mounts cannot be
+/// read, nothing is refused.
 pub fn check(dir: &Path) -> Result<(), NotMounted> {
     let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let read = |path| fs::read(path).unwrap_or_default();

@@ -13,7 +13,6 @@ const RESERVE_SHARE: u64 = 20;
 /// It is at most a fifth, because a small file system would otherwise have no room for anything.
 const RESERVE_MOST_SHARE: u64 = 5;
 
-/// The space on a file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Room {
     pub free: ByteSize,
@@ -21,7 +20,6 @@ pub struct Room {
 }
 
 impl Room {
-    /// The space on the file system that contains `path`.
     pub fn of(path: &Path) -> io::Result<Self> {
         let stat = statvfs(path)?;
         // These types come from the C library and differ between architectures.

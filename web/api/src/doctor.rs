@@ -52,7 +52,6 @@ impl Finding {
         self.topic.clone().unwrap_or_else(|| self.check.to_string())
     }
 
-    /// The check passed.
     pub fn well(check: Check, seen: impl Into<String>) -> Self {
         Self { check, verdict: Verdict::Well, seen: seen.into(), means: None, remedy: None, topic: None }
     }
@@ -68,7 +67,6 @@ impl Finding {
         Self { verdict: Verdict::Warning, means, remedy, ..Self::well(check, seen) }
     }
 
-    /// The check failed.
     pub fn wrong(check: Check, seen: impl Into<String>, means: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { verdict: Verdict::Wrong, ..Self::warning(check, seen, means, remedy) }
     }

@@ -32,11 +32,9 @@ use waifud_model::{
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Document {
-    /// A virtual machine.
     Vm(Box<VmDocument>),
     /// A template, from which the disks of VMs are created.
     Template(TemplateDocument),
-    /// The labels of a node.
     Node(NodeDocument),
 }
 
@@ -137,7 +135,6 @@ vm_struct! {
 }
 
 impl VmDocument {
-    /// A document with only a name and a template.
     pub const fn new(name: VmName, template: TemplateSelector) -> Self {
         vm_value! {
             Self {

@@ -38,15 +38,11 @@ use waifud_model::{
     name::{NodeName, PeerName, TemplateName, VmName},
 };
 
-/// The name of a server-sent event that holds an [`Event`].
 pub const STREAM_EVENT: &str = "event";
-/// The name of a server-sent event that holds a [`Observed`].
 pub const STREAM_OBSERVED: &str = "observed";
 
-/// The name of a server-sent event that holds a [`Forgotten`].
 pub const STREAM_FORGOTTEN: &str = "forgotten";
 
-/// The name of a server-sent event that holds a [`Heartbeat`].
 pub const STREAM_HEARTBEAT: &str = "heartbeat";
 
 /// One thing that happened.
@@ -74,7 +70,6 @@ pub struct Event {
 /// An event's place: the log index of the command that caused it, and its number among that command's events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EventId {
-    /// The log index.
     pub index: u64,
     /// The number among the command's events, from zero.
     pub seq: u32,
@@ -230,7 +225,6 @@ impl From<waifud_model::event::Change> for Change {
     }
 }
 
-/// One item of the live stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StreamItem {
     /// An event of the log.
@@ -298,7 +292,6 @@ pub enum Since {
     Time(Time),
 }
 
-/// The text is neither an event id nor a time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is neither an event (812.0, or 812 for all of that index) nor a time (2026-03-01T12:00:00Z)")]
 pub struct SinceError(String);
@@ -377,7 +370,6 @@ pub struct EventsQuery {
 }
 
 impl EventsQuery {
-    /// The default maximum length of a list.
     pub const DEFAULT_LIMIT: u32 = 100;
     /// The highest maximum length of a list, which is about half a megabyte of JSON.
     pub const MAX_LIMIT: u32 = 1000;

@@ -1,20 +1,14 @@
 //! The exit statuses of the command line. Scripts rely on them, so they are part of the interface.
 
-/// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Exit {
-    /// Everything was done.
     Done = 0,
-    /// The request was refused or failed.
     Failed = 1,
     /// The command line, or a value in it, is invalid.
     Usage = 2,
-    /// The object does not exist.
     NotFound = 3,
-    /// The cluster has no quorum and accepts no changes.
     NoQuorum = 4,
-    /// No endpoint answers.
     Unreachable = 5,
     /// The command stopped waiting, but the work continues.
     TimedOut = 6,
@@ -22,12 +16,10 @@ pub enum Exit {
     Conflict = 7,
     /// Only a part of several operations succeeded.
     Partly = 8,
-    /// The caller is not authenticated or not allowed to do this.
     NotAllowed = 9,
 }
 
 impl Exit {
-    /// All exit statuses, in order.
     pub const ALL: [Self; 10] = [
         Self::Done,
         Self::Failed,
@@ -41,7 +33,6 @@ impl Exit {
         Self::NotAllowed,
     ];
 
-    /// The exit status as a number.
     #[must_use]
     pub const fn code(self) -> u8 {
         self as u8

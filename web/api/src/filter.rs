@@ -38,19 +38,14 @@ pub enum Term {
     Id(VmId),
 }
 
-/// Why a text is not a valid filter.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
-    /// The text is too long.
     #[error("the filter is longer than {MAX} bytes")]
     TooLong,
-    /// A closing quote is missing.
     #[error("a \" is missing in the filter")]
     Quote,
-    /// The key is unknown.
     #[error("{0:?} cannot be filtered by; there are id, node, status, template and label.<key>")]
     Key(String),
-    /// The value is invalid.
     #[error("{key}: {why}")]
     Value {
         key: String,
@@ -60,19 +55,16 @@ pub enum FilterError {
 }
 
 impl Filter {
-    /// Adds a condition.
     #[must_use]
     pub fn and(mut self, term: Term) -> Self {
         self.terms.push(term);
         self
     }
 
-    /// True if there is no condition.
     pub fn is_empty(&self) -> bool {
         self.terms.is_empty()
     }
 
-    /// True if the VM meets all conditions.
     pub fn matches(&self, vm: &Vm) -> bool {
         self.terms.iter().all(|term| match term {
             Term::Node(node) => vm.node == *node,

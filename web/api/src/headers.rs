@@ -67,8 +67,6 @@ pub const LAST_EVENT_ID: &str = "last-event-id";
 /// The media type of a problem (RFC 9457).
 pub const PROBLEM_JSON: &str = "application/problem+json";
 
-/// The media type of the event stream.
 pub const EVENT_STREAM: &str = "text/event-stream";
 
-/// The media type of a template upload.
 pub const OCTET_STREAM: &str = "application/octet-stream";

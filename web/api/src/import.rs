@@ -124,18 +124,15 @@ pub struct BlockHeader {
 
 impl BlockHeader {
     pub const SIZE: usize = 16;
-    /// The most bytes in a block.
     pub const LENGTH_MAX: u32 = 1 << 20;
     /// The sender has read all files without an error. All its bits are set.
     pub const END: Self = Self { file: u32::MAX, length: u32::MAX, offset: u64::MAX };
 
-    /// The header as it is sent.
     #[must_use]
     pub fn to_bytes(self) -> [u8; Self::SIZE] {
         (u128::from(self.file) << 96 | u128::from(self.length) << 64 | u128::from(self.offset)).to_be_bytes()
     }
 
-    /// The opposite of [`Self::to_bytes`].
     pub const fn from_bytes(bytes: [u8; Self::SIZE]) -> Self {
         let all = u128::from_be_bytes(bytes);
         Self { file: (all >> 96) as u32, length: (all >> 64) as u32, offset: all as u64 }

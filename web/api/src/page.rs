@@ -42,7 +42,6 @@ impl Limit {
     }
 }
 
-/// The text is not a valid limit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a number from 1 to {max}; leave it out for the whole list", max = Limit::MAX)]
 pub struct LimitError(String);
@@ -103,7 +102,6 @@ listed! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PageQuery<C> {
-    /// The maximum number of items.
     pub limit: Option<Limit>,
     /// Only items after this one.
     pub after: Option<C>,
@@ -129,10 +127,8 @@ impl<C> IntoParams for PageQuery<C> {
 }
 
 impl<C> PageQuery<C> {
-    /// The whole list.
     pub const ALL: Self = Self { limit: None, after: None };
 
-    /// True if the query asks for the whole list.
     pub const fn is_all(&self) -> bool {
         self.limit.is_none() && self.after.is_none()
     }

@@ -229,7 +229,6 @@ pub fn backup(template: &'static str, id_or_name: impl Display) -> String {
     filled(template, id_or_name)
 }
 
-/// The path of a name's history.
 pub fn history(object: &ObjectName) -> String {
     filled(&filled(HISTORY, object.kind()), object.name())
 }
@@ -262,12 +261,10 @@ pub fn net_peer(template: &'static str, name: &PeerName) -> String {
     filled(template, name)
 }
 
-/// The path of one task.
 pub fn task(id: TaskId) -> String {
     filled(TASK, id)
 }
 
-/// [`TASKS`] with a query.
 pub fn tasks(TasksQuery { all, running, id }: TasksQuery) -> String {
     format!("{TASKS}?all={all}&running={running}{}", id.map(|id| format!("&id={id}")).unwrap_or_default())
 }

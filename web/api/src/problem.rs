@@ -72,21 +72,18 @@ impl Problem {
         }
     }
 
-    /// Adds a remedy.
     #[must_use]
     pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
         self.remedy = Some(remedy.into());
         self
     }
 
-    /// Adds an invalid field.
     #[must_use]
     pub fn with_field(mut self, field: impl Into<String>, message: impl Into<String>) -> Self {
         self.errors.push(FieldError { field: field.into(), message: message.into() });
         self
     }
 
-    /// Adds one node's reason.
     #[must_use]
     pub fn with_node(mut self, node: NodeName, reason: impl Into<String>) -> Self {
         self.nodes.push(NodeEvidence { node, reason: reason.into() });
@@ -293,13 +290,11 @@ impl ProblemCode {
         }
     }
 
-    /// The code's text in JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         self.facts().0
     }
 
-    /// The HTTP status.
     #[must_use]
     pub const fn status(self) -> u16 {
         self.facts().1

@@ -32,9 +32,6 @@ pub struct ObjectName {
 
 impl ObjectName {
     /// An object of this kind and name.
-    ///
-    /// # Errors
-    /// If no object can have this name.
     pub fn new(kind: SubjectKind, name: &str) -> Result<Self, ObjectNameError> {
         // There is only one cluster.
         let fits = kind != SubjectKind::Cluster || name == SubjectKind::Cluster.as_str();
@@ -55,7 +52,6 @@ impl ObjectName {
     }
 }
 
-/// The text does not name an object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} does not name an object: write KIND/NAME, with one of the kinds node, vm, template, token, peer, or cluster"
@@ -89,7 +85,6 @@ pub struct SubjectSelector {
     pub name: Option<String>,
 }
 
-/// The text does not select objects.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a subject: it must be KIND or KIND/NAME, with one of the kinds cluster, node, vm, template, token, \
@@ -122,16 +117,13 @@ impl fmt::Display for SubjectSelector {
     }
 }
 
-/// Selects events by the actor that caused them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ActorSelector {
-    /// Any person or their program.
     People,
     /// Any node itself.
     Nodes,
     /// A local user, on one node or on any.
     Uid {
-        /// The user id.
         uid: u32,
         /// The node whose socket the user used, by name or id.
         node: Option<String>,
@@ -142,7 +134,6 @@ pub enum ActorSelector {
     Node(String),
 }
 
-/// The text does not select an actor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an actor: it must be people, nodes, uid:NUMBER, uid:NUMBER@NODE, token:ID or node:NAME")]
 pub struct ActorSelectorError(String);
@@ -184,7 +175,6 @@ impl fmt::Display for ActorSelector {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kinds(pub Vec<EventKind>);
 
-/// The text is not a list of event kinds.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a kind of event; there are created, changed, deleting, deleted, started, stopped, crashed, failed \

@@ -209,7 +209,6 @@ impl VersionPrefix {
     /// Six digits are easy to copy, and two versions of one template are very unlikely to share them.
     const LEAST: usize = 6;
 
-    /// True if the version begins with this prefix.
     pub fn matches(&self, version: Blake3) -> bool {
         version.to_string().starts_with(&self.0)
     }
@@ -221,13 +220,10 @@ impl From<Blake3> for VersionPrefix {
     }
 }
 
-/// The text does not name a template version.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectorError {
-    /// The name is invalid.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The version is invalid.
     #[error("{0:?} is not a template version; write 6 to 64 of its hex digits")]
     Version(String),
 }

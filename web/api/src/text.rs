@@ -1,7 +1,6 @@
 //! Serde support for values that are written as text in JSON and in queries. They are parsed with `FromStr`, so that
 //! every value passes through its constructor's checks.
 
-/// Implements serde through `Display` and `FromStr`.
 macro_rules! serde_by_text {
     ($($name:ident),+) => {$(
         impl serde::Serialize for $name {

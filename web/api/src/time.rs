@@ -14,7 +14,6 @@ use waifud_model::time::Timestamp;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub Timestamp);
 
-/// A text that is not a point in time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a time; write it like 2026-03-01T12:00:00Z")]
 pub struct TimeError(String);

@@ -33,9 +33,7 @@ enum Form {
 impl UserDataIn {
     /// Takes a document as it was saved or sent. Text becomes UTF-8 without a byte order mark, and begins with its
     /// first line. What a guest can read as it is stays the same, byte for byte; so does everything that is no text.
-    ///
-    /// # Errors
-    /// If there are more than [`UserData::MAX`] bytes.
+    /// Refuses more than [`UserData::MAX`] bytes.
     pub fn new(bytes: Vec<u8>) -> Result<Self, UserDataTooLarge> {
         UserData::new(readable(&bytes).unwrap_or(bytes)).map(Self)
     }

@@ -156,7 +156,6 @@ impl Default for Hardware {
     }
 }
 
-/// Lists settings with their texts.
 macro_rules! texts {
     ({ $of:expr } $($name:ident)*) => { vec![$((stringify!($name), $of.$name.to_string())),*] };
 }
@@ -174,7 +173,6 @@ impl Hardware {
         self.pool.is_outside() || self.disk_pools.values().any(PoolName::is_outside)
     }
 
-    /// Its plain settings: names and texts.
     pub fn settings(&self) -> Vec<(&'static str, String)> {
         vm_setting_names! { (texts) { self } hardware }
     }

@@ -14,7 +14,6 @@ pub(crate) enum Exposition {
 }
 
 impl Exposition {
-    /// The format that a client prefers.
     pub(crate) fn wanted(headers: &HeaderMap) -> Self {
         let lines = headers.get_all(header::ACCEPT).into_iter().filter_map(|line| line.to_str().ok());
         let ranges: Vec<Range<'_>> = lines.flat_map(|line| line.split(',')).map(Range::parse).collect();
@@ -22,7 +21,6 @@ impl Exposition {
         if quality(&ranges, "text", "plain") > open_metrics { Self::Text } else { Self::OpenMetrics }
     }
 
-    /// The value of `Content-Type`.
     pub(crate) const fn content_type(self) -> &'static str {
         match self {
             Self::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",

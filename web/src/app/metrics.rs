@@ -91,7 +91,6 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Counts one answer.
     pub(crate) fn count(&self, method: &Method, route: &str, status: StatusCode, took: Duration) {
         let asked = Asked { method: method.to_string(), route: route.to_owned() };
         self.seconds.get_or_create(&asked).observe(took.as_secs_f64());
@@ -103,9 +102,7 @@ impl Metrics {
 /// The values to report, read at the time of the scrape.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Gauges {
-    /// The version of waifud.
     pub(crate) version: String,
-    /// The node's name.
     pub(crate) node: String,
     /// The number of VMs in the cluster by observed state, with the API's names for the states.
     pub(crate) vms: BTreeMap<String, i64>,
@@ -123,9 +120,7 @@ pub(crate) struct Gauges {
     pub(crate) backups: Vec<BackupStatus>,
     /// The last round of each kind of periodic work.
     pub(crate) periodic: BTreeMap<&'static str, LastRound>,
-    /// Readings of this node's host.
     pub(crate) host: HostReadings,
-    /// The last applied index.
     pub(crate) applied: u64,
     /// The last index in the local log.
     pub(crate) last_log: u64,
@@ -133,9 +128,7 @@ pub(crate) struct Gauges {
     pub(crate) log_commits: u64,
     /// Writes proposed through this node since the start, including its own reports.
     pub(crate) proposals: u64,
-    /// The Raft term.
     pub(crate) term: u64,
-    /// Whether this node is the leader.
     pub(crate) leads: bool,
     /// Whether this node knows a leader that is in contact with a majority.
     pub(crate) quorum: bool,
@@ -226,7 +219,6 @@ fn gauge_value(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// Renders everything in the text format.
 pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::Error> {
     let mut now = Registry::with_prefix("waifud");
     let build = Family::<Build, Gauge>::default();

@@ -42,15 +42,11 @@ pub struct App {
     pub consensus: Handle,
     /// The observations of all nodes.
     pub observer: Arc<dyn Observer>,
-    /// Forwards requests to other nodes.
     pub forwarder: Arc<dyn Forwarder>,
-    /// This node's image store.
     pub images: Arc<dyn Images>,
-    /// This node's downloads.
     pub downloads: Arc<dyn Downloads>,
     /// This node's settings for the catalog and for refreshes, and what it remembers of them.
     pub upstreams: Arc<Upstreams>,
-    /// The files of this node's disks.
     pub disks: Arc<dyn Disks>,
     /// The snapshots and jobs of this node's VMs.
     pub storage: Arc<dyn Storage>,
@@ -58,25 +54,16 @@ pub struct App {
     pub backups: Arc<dyn Backups>,
     /// This node's libvirt domains that are no VMs.
     pub domains: Arc<dyn Domains>,
-    /// This node's reconciler.
     pub reconciler: Arc<dyn Reconciler>,
     /// This node's running and finished tasks.
     pub tasks: Tasks,
-    /// The driver of this node's periodic work.
     pub periodic: Periodic,
-    /// The consoles of this node's guests.
     pub consoles: Arc<dyn Consoles>,
-    /// The agents in this node's guests.
     pub agents: Arc<dyn GuestAgents>,
-    /// This node's self-check.
     pub doctor: Arc<dyn Doctor>,
-    /// The encoder of join tokens.
     pub join_tokens: Arc<dyn JoinTokens>,
-    /// The generator of new CAs.
     pub ca_generator: Arc<dyn CaGenerator>,
-    /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// The source of randomness.
     pub random: Arc<dyn Random>,
     /// The request counters for `/metrics`.
     pub metrics: Arc<Metrics>,
@@ -87,7 +74,6 @@ pub struct App {
     /// How long all nodes must run a new version before the cluster uses its features. A node that has been silent for
     /// this long is not waited for.
     pub upgrade_after: Duration,
-    /// The cached digest of the state.
     pub digests: Arc<DigestCache>,
 }
 

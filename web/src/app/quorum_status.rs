@@ -18,7 +18,6 @@ const FRESH: Duration = Duration::from_secs(2);
 pub(crate) struct QuorumStatus {
     /// The number of reachable voters, including this node.
     pub(crate) alive: u32,
-    /// The total number of voters.
     pub(crate) voters: u32,
     /// True if changes can be made: a majority of the voters is reachable, and this node is in contact with their
     /// leader.
@@ -32,7 +31,6 @@ pub(crate) struct QuorumStatus {
 /// Why data may be out of date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stale {
-    /// No majority of the voters is reachable.
     NoQuorum,
     /// There is a majority, but this node is not in contact with it.
     Lagging,
@@ -97,7 +95,6 @@ fn time_without_majority(status: &Status, observed: &Observed, now: Timestamp) -
     since.get(missing).map(|since| now.since(*since))
 }
 
-/// A node's role in the consensus.
 pub(crate) fn role(status: &Status, id: NodeId) -> NodeRole {
     if status.leader == Some(id) {
         NodeRole::Leader

@@ -7,7 +7,6 @@ use tokio::time::Instant;
 use waifud_common::rate::{Limiter, Rate};
 use waifud_model::command::Actor;
 
-/// The key under which requests are counted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RateKey {
     /// All requests with the same token.

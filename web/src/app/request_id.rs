@@ -37,7 +37,6 @@ fn fresh(random: &dyn Random) -> String {
     format!("{:016x}", u64::from_le_bytes(draw(random)))
 }
 
-/// Sets the request id header.
 pub(crate) fn put(headers: &mut HeaderMap, id: &str) {
     // The id is visible ASCII, so this cannot fail.
     if let Ok(value) = HeaderValue::from_str(id) {

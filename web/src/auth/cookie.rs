@@ -12,7 +12,6 @@ const NAME: &str = "__Host-waifu";
 /// How long a browser stays signed in.
 pub(crate) const LASTS: Duration = Duration::from_hours(30 * 24);
 
-/// The token in the cookie.
 pub(crate) fn presented(headers: &HeaderMap) -> Option<ApiSecret> {
     let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
     lines

@@ -19,7 +19,6 @@ pub(crate) fn protection(location: &Location) -> Result<Option<&'static str>, &'
     }
 }
 
-/// Checks the location of a catalog entry.
 pub(crate) fn check_entry(location: &Location) -> Result<(), &'static str> {
     if !has_scheme(&location.url, "https://") && !has_scheme(&location.url, "http://") {
         return Err("an http or https URL is needed");
@@ -30,7 +29,6 @@ pub(crate) fn check_entry(location: &Location) -> Result<(), &'static str> {
     protection(location).map(drop)
 }
 
-/// True if a URL has a part that must not be stored.
 pub(crate) fn has_secrets(location: &Location) -> bool {
     location.sums.iter().chain([&location.url]).any(|url| public_url(url) != *url)
 }

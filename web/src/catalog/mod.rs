@@ -58,13 +58,11 @@ pub(crate) async fn find(
     })
 }
 
-/// The instruction set of this node.
 pub(crate) async fn own_arch(app: &App) -> Result<Arch, Failure> {
     let me = app.node;
     Ok(app.consensus.read(move |view| view.node(me)).await?.ok_or(Failure::NotInitialised)?.capacity.arch)
 }
 
-/// An entry as the API shows it.
 pub(crate) fn show(entry: CatalogEntry, origin: &str, nodes: &[Node]) -> wire::CatalogEntry {
     let CatalogEntry { name, arch, title, location: Location { url, sums, sha256 }, system, least_disk } = entry;
     let GuestSystem { user, least_cpu, firmware, .. } = system;

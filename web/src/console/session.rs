@@ -27,7 +27,6 @@ use waifud_consensus::{
 };
 use waifud_model::{command::Actor, ids::VmId, scope::Scope, vm::Phase};
 
-/// How often a viewer gets a ping.
 const PING: Duration = Duration::from_secs(10);
 /// How often the viewer's permission is checked. A revoked token must take effect quickly.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,15 +50,12 @@ pub(crate) struct Reader {
 /// The reason why a session ends, which is sent to the viewer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// The viewer left.
     Left,
-    /// The viewer has stopped responding.
     Silent,
     /// The node is stopping, or the console was closed here. Reconnecting may help.
     Away,
     /// The guest is off.
     Over,
-    /// The viewer no longer has permission.
     Forbidden,
     /// The VM is being deleted, or no longer exists.
     Deleted,
@@ -106,7 +102,6 @@ impl Reader {
     }
 }
 
-/// Runs a session of a serial console.
 pub(crate) async fn serial(socket: WebSocket, attached: Attached, reader: Reader) {
     let (mut sink, mut stream) = socket.split();
     let Attached { mut output, input } = attached;

@@ -34,7 +34,6 @@ pub(crate) async fn exec(
     Ok(output)
 }
 
-/// Reads a file.
 pub(crate) async fn read(
     app: &App,
     caller: &Caller,
@@ -50,7 +49,6 @@ pub(crate) async fn read(
     Ok(contents)
 }
 
-/// Writes a file.
 pub(crate) async fn write(
     app: &App,
     caller: &Caller,

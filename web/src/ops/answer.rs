@@ -62,7 +62,6 @@ pub(crate) fn uncached(mut response: Response) -> Response {
     response
 }
 
-/// Adds the `Location` header.
 pub(crate) fn located(path: &str, mut response: Response) -> Response {
     if let Ok(value) = HeaderValue::try_from(path) {
         response.headers_mut().insert(header::LOCATION, value);
@@ -70,7 +69,6 @@ pub(crate) fn located(path: &str, mut response: Response) -> Response {
     response
 }
 
-/// Adds a warning to a successful answer.
 pub(crate) fn warned(warning: &str, mut response: Response) -> Response {
     if let Ok(value) = HeaderValue::try_from(warning) {
         response.headers_mut().insert(WARNING, value);
@@ -78,7 +76,6 @@ pub(crate) fn warned(warning: &str, mut response: Response) -> Response {
     response
 }
 
-/// The same if there is a warning.
 pub(crate) fn with_warning(warning: Option<String>, response: Response) -> Response {
     // A header cannot have line breaks, and clients read only ASCII.
     let plain = |warning: String| warning.replace(|character: char| !(' '..='~').contains(&character), " ");

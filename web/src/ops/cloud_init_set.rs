@@ -69,7 +69,6 @@ pub(crate) async fn preview(
     Ok((vm.id, saved(&vm, warnings)))
 }
 
-/// Replaces the cloud-init defaults of the cluster.
 pub(crate) async fn set_defaults(
     app: &App,
     author: &Author,

@@ -30,7 +30,6 @@ const USES_MAX: u32 = 1000;
 /// Clocks that are synchronised with NTP differ by less than this.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(300);
 
-/// Creates a join token.
 pub(crate) async fn run(
     app: &App,
     author: &Author,

@@ -22,7 +22,6 @@ pub(crate) async fn add(
     })
 }
 
-/// Removes a peer.
 pub(crate) async fn remove(
     app: &App,
     author: &Author,

@@ -30,7 +30,6 @@ const HAND_OVER: Duration = Duration::from_secs(6);
 /// How long a dry run may wait for a leader.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Cordons or uncordons a node.
 pub(crate) async fn cordon(
     app: &App,
     author: &Author,
@@ -47,7 +46,6 @@ pub(crate) async fn cordon(
     Ok(done.map(|()| shown))
 }
 
-/// Changes the labels of a node.
 pub(crate) async fn update(
     app: &App,
     author: &Author,
@@ -89,7 +87,6 @@ pub(crate) async fn remove(
     Ok(Done { index: committed.index, replayed: committed.replayed, value: () })
 }
 
-/// Checks whether [`remove`] would succeed.
 pub(crate) async fn preview_remove(app: &App, name: NodeName, force: bool, expect: IfRevision) -> Result<(), Failure> {
     let node = id(app, name.clone(), expect).await?;
     if let Err(reject) = app.consensus.read(move |view| view.try_remove_node(node, force)).await? {

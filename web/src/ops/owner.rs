@@ -53,7 +53,6 @@ impl FromRequestParts<App> for OwnerRequest {
 }
 
 impl OwnerRequest {
-    /// Whether another node has forwarded it.
     pub(crate) fn is_forwarded(&self) -> bool {
         self.headers.contains_key(HOPS)
     }
@@ -63,7 +62,6 @@ impl OwnerRequest {
         self.is_forwarded().then(|| self.app.name.clone())
     }
 
-    /// Forwards the request to another node.
     pub(crate) async fn pass_to(self, caller: &Caller, node: NodeName) -> Result<Response<Body>, Failure> {
         let Self { app, method, path, headers } = self;
         let node = app.consensus.read(move |view| view::find_node(view, &node)).await?.map_err(Failure::Missing)?;
@@ -167,7 +165,6 @@ fn worth_asking(shown: &wire::Vm) -> bool {
         && (status.pending || !settled || status.state == VmState::Running || !status.waits.is_empty())
 }
 
-/// Why there is no usable answer from the owner.
 #[derive(Debug, thiserror::Error)]
 enum AskError {
     #[error("the request could not be made")]

@@ -163,7 +163,6 @@ async fn answers(app: &App, node: NodeId) -> bool {
     matches!(tokio::time::timeout(ANSWERS_WITHIN, app.forward(node, &caller, request)).await, Ok(Ok(_)))
 }
 
-/// Converts the decision for the API.
 pub(crate) fn wire(decision: &Decision) -> Placement {
     let evidence =
         |(node, why): &(_, NodeRejection)| NodeEvidence { node: Clone::clone(node), reason: why.to_string() };

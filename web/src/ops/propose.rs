@@ -30,7 +30,6 @@ pub(crate) struct Author {
     pub(crate) key: RequestKey,
 }
 
-/// The result of a command.
 #[derive(Debug)]
 pub(crate) struct Done<T> {
     /// Its index in the log, which is sent as `Waifu-Index`.
@@ -47,14 +46,12 @@ impl<T> Done<T> {
         Self { index: consensus.applied().borrow().index, replayed: false, value }
     }
 
-    /// The same result with another value.
     pub(crate) fn map<U>(self, f: impl FnOnce(T) -> U) -> Done<U> {
         Done { index: self.index, replayed: self.replayed, value: f(self.value) }
     }
 }
 
 impl Author {
-    /// The author of a request with this key.
     pub(crate) fn new(caller: Caller, key: RequestKey) -> Self {
         let Caller { actor, scope, .. } = caller;
         Self { actor, scope, key }
@@ -126,7 +123,6 @@ impl Author {
         }
     }
 
-    /// Proposes `command`.
     pub(crate) async fn propose(&self, consensus: &Handle, command: Command) -> Result<Committed, Failure> {
         match self.try_propose(consensus, command).await? {
             Ok(committed) => Ok(committed),

@@ -24,7 +24,6 @@ use waifud_model::{
     vm::Vm,
 };
 
-/// Adds the VM to an error.
 pub(crate) fn failure_of(vm: &Vm) -> impl FnOnce(StorageError) -> Failure {
     |error| Failure::Storage(vm.name.clone(), error)
 }

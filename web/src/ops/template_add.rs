@@ -35,7 +35,6 @@ pub(super) struct NewImage {
     pub(super) system: GuestSystem,
 }
 
-/// Imports an uploaded image as a new version of `template`.
 pub(crate) async fn upload(
     app: &App,
     author: &Author,

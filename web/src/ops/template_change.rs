@@ -10,7 +10,6 @@ use waifud_model::{
     template::{TemplateVersion, VersionChange},
 };
 
-/// Changes a version of `template`.
 pub(crate) async fn run(
     app: &App,
     author: &Author,

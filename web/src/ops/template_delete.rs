@@ -8,7 +8,6 @@ use crate::{app::App, problem::Failure, request::conditional::IfRevision};
 use waifud_api::template::{TemplateSelector, VersionPrefix};
 use waifud_model::{command::Command, digest::Blake3, name::TemplateName};
 
-/// Deletes `template`, or only the given version.
 pub(crate) async fn run(
     app: &App,
     author: &Author,
@@ -24,7 +23,6 @@ pub(crate) async fn run(
     Ok(Done { index: committed.index, replayed: committed.replayed, value: () })
 }
 
-/// Checks whether [`run`] would succeed.
 pub(crate) async fn preview(
     app: &App,
     template: TemplateName,

@@ -35,7 +35,6 @@ use waifud_model::{
     vm_value,
 };
 
-/// Reboots a VM.
 pub(crate) async fn reboot(
     app: &App,
     author: &Author,
@@ -56,7 +55,6 @@ pub(super) fn checked(grace: Option<u32>) -> Result<Option<u32>, Failure> {
     }
 }
 
-/// Renames a VM.
 pub(crate) async fn rename(
     app: &App,
     author: &Author,
@@ -67,7 +65,6 @@ pub(crate) async fn rename(
     commit(app, author, name, |vm| Command::RenameVm { vm: vm.id, name: new, expect: expect.0 }).await
 }
 
-/// Recreates a VM.
 pub(crate) async fn reinit(
     app: &App,
     author: &Author,
@@ -146,7 +143,6 @@ pub(crate) async fn why_final(app: &App, vm: &wire::Vm) -> Result<Option<String>
     }))
 }
 
-/// Checks whether [`delete`] would succeed.
 pub(crate) async fn preview_delete(
     app: &App,
     scope: &Scope,
@@ -166,7 +162,6 @@ pub(super) fn about(vm: &Vm, reject: Reject) -> Failure {
     Failure::Rejected { reject, names: Box::new(names) }
 }
 
-/// Changes the configuration of a VM.
 pub(crate) async fn update(
     app: &App,
     author: &Author,
@@ -290,7 +285,6 @@ pub(super) async fn shown(app: &App, done: Done<Vm>) -> Result<Done<wire::Vm>, F
     Ok(done.map(|vm| view::vm(&vm, node, &observed)))
 }
 
-/// The name of the node that a VM is placed on.
 pub(super) async fn owner_name(app: &App, vm: &Vm) -> Result<NodeName, Failure> {
     let owner = vm.node;
     let node = app.consensus.read(move |view| view.node(owner)).await?;

@@ -22,7 +22,6 @@ use waifud_model::{
 };
 use waifud_tasks::{Kind, Object};
 
-/// What is copied.
 struct Original {
     snapshot: Option<SnapshotId>,
     disks: DiskSet,

@@ -128,7 +128,6 @@ pub(crate) async fn preview(
     })
 }
 
-/// Builds the command that creates the VM.
 fn create(app: &App, id: VmId, request: &VmCreate, spec: VmSpec, node: NodeId) -> Result<CreateVm, Failure> {
     let name = match &request.name {
         Some(name) => name.clone(),

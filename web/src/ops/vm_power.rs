@@ -39,16 +39,13 @@ const OWNER_WITHIN: Duration = Duration::from_secs(3);
 pub(crate) const ALONE: &str =
     "the cluster could not agree on it in time; the VM's node does it, and tells the cluster when it can";
 
-/// A change of a VM's power state.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PowerChange {
-    /// The desired state.
     pub(crate) desired: Desired,
     /// How long the guest may take to shut down, in seconds.
     pub(crate) grace: Option<u32>,
 }
 
-/// The result of a power change.
 #[derive(Debug)]
 pub(crate) enum Powered {
     /// The cluster agreed.

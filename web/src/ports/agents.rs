@@ -13,25 +13,18 @@ use waifud_api::{
 };
 use waifud_model::{ids::VmId, name::VmName};
 
-/// The agents in this node's guests.
 #[async_trait]
 pub trait GuestAgents: Send + Sync + fmt::Debug {
     /// What is known of a guest's agent; none if the guest has started no agent. The answer may be some seconds old.
     async fn info(&self, vm: VmId) -> Option<GuestAgent>;
 
-    /// Runs a command. The stream ends after the end of the command. Dropping the stream ends the command.
-    ///
-    /// # Errors
-    /// See [`AgentError`]. The command has not run then.
+    /// Runs a command. The stream ends after the end of the command. Dropping the stream ends the command. After an error
+    /// the command has not run.
     async fn exec(&self, vm: VmId, command: ExecRequest) -> Result<BoxStream<'static, ExecOutput>, AgentError>;
 
-    /// Reads a file.
     async fn read(&self, vm: VmId, path: String) -> Result<BoxStream<'static, io::Result<Bytes>>, AgentError>;
 
-    /// Writes a file, and replaces its contents if it exists.
-    ///
-    /// # Errors
-    /// See [`AgentError`]. The file may be incomplete then.
+    /// Writes a file, and replaces its contents if it exists. After an error the file may be incomplete.
     async fn write(
         &self,
         vm: VmId,
@@ -40,7 +33,6 @@ pub trait GuestAgents: Send + Sync + fmt::Debug {
     ) -> Result<(), AgentError>;
 }
 
-/// A file to write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewFile {
     /// Its absolute path.
@@ -49,7 +41,6 @@ pub struct NewFile {
     pub mode: Option<u32>,
 }
 
-/// Why an agent did not do something.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     #[error("the guest is off")]

@@ -65,12 +65,8 @@ pub trait Backups: Send + Sync + fmt::Debug {
     async fn file(&self, backup: &Backup, query: BackupFileQuery) -> Result<(u64, Upload), BackupsError>;
 
     /// Checks the settings without sending anything.
-    ///
-    /// # Errors
-    /// If a URL or an address is invalid.
     fn check_notify(&self, settings: &Notify) -> Result<(), BackupsError>;
 
-    /// Sends a message for a test.
     async fn test_notify(&self, settings: Notify) -> Result<(), BackupsError>;
 }
 
@@ -90,7 +86,6 @@ pub enum BackupsError {
     /// The request cannot work.
     #[error("{0}")]
     Invalid(String),
-    /// The password does not open the repository.
     #[error("{0}")]
     WrongPassword(String),
     /// There is no such backup, target or file.

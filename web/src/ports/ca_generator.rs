@@ -5,16 +5,12 @@ use waifud_model::{ca::CertificateAuthority, ids::ClusterId};
 
 pub trait CaGenerator: Send + Sync + fmt::Debug {
     /// A new CA for HTTPS.
-    ///
-    /// # Errors
-    /// If the system provides no randomness.
     fn https_ca(&self, cluster: ClusterId) -> Result<CertificateAuthority, GenerateCaError>;
 
     /// A new CA for the nodes' certificates for each other.
     fn node_ca(&self, cluster: ClusterId) -> Result<CertificateAuthority, GenerateCaError>;
 }
 
-/// A CA could not be generated.
 #[derive(Debug, thiserror::Error)]
 #[error("a CA could not be generated")]
 pub struct GenerateCaError(#[source] pub Box<dyn Error + Send + Sync>);

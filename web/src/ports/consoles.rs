@@ -23,10 +23,7 @@ pub trait Consoles: Send + Sync + fmt::Debug {
     /// Opens a separate RFB connection to the guest's screen.
     async fn screen(&self, vm: VmId) -> Result<Box<dyn Line>, ConsoleError>;
 
-    /// The output of the guest's serial port.
-    ///
-    /// # Errors
-    /// [`ConsoleError::Failed`] if it cannot be read. A guest that has written nothing has an empty log.
+    /// The output of the guest's serial port. A guest that has written nothing has an empty log.
     async fn log(&self, vm: VmId, part: LogsQuery) -> Result<Log, ConsoleError>;
 }
 
@@ -35,7 +32,6 @@ pub trait Line: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Line for T {}
 
-/// A viewer of a console.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Viewer {
     /// The VM's name, for the first message.
@@ -44,7 +40,6 @@ pub struct Viewer {
     pub who: String,
     /// Take over writing from the viewer who has it.
     pub take: bool,
-    /// Only read, never write.
     pub read_only: bool,
     /// What to send first.
     pub replay: Replay,
@@ -53,31 +48,24 @@ pub struct Viewer {
 /// A viewer's channels. The viewer leaves by dropping them.
 #[derive(Debug)]
 pub struct Attached {
-    /// Messages to the viewer.
     pub output: mpsc::Receiver<ToViewer>,
     /// Messages from the viewer. Sending waits while the guest does not read.
     pub input: mpsc::Sender<FromViewer>,
 }
 
-/// A message to a viewer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ToViewer {
-    /// The guest's bytes.
     Bytes(Bytes),
-    /// A control message.
     Control(FromConsole),
 }
 
-/// A message from a viewer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FromViewer {
     /// The viewer's input.
     Bytes(Bytes),
-    /// A control message.
     Control(ToConsole),
 }
 
-/// A part of a log.
 pub struct Log {
     /// The offset of the first byte in the log.
     pub offset: u64,
@@ -91,7 +79,6 @@ impl fmt::Debug for Log {
     }
 }
 
-/// Why a console could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ConsoleError {
     #[error("the guest is off")]

@@ -9,7 +9,6 @@ use waifud_model::{
     template::{Progress, RemoteFile, RemoteHead, Validator},
 };
 
-/// This node's downloads.
 #[async_trait]
 pub trait Downloads: Send + Sync + fmt::Debug {
     /// Downloads an image into the store. It continues from the bytes that this node has of the file.

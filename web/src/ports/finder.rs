@@ -11,9 +11,6 @@ use waifud_model::ids::NodeId;
 pub trait Finder: Send + Sync + fmt::Debug {
     /// Connects to whatever member is at `address` (an address or host name, with or without a port). Returns the member, and
     /// where it answered.
-    ///
-    /// # Errors
-    /// No other member answers there.
     async fn find(&self, address: &str) -> Result<(NodeId, SocketAddr), FindError>;
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use waifud_model::{size::ByteSize, time::Timestamp};
 
-/// Readings of this node's host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HostReadings {
     /// The file systems that waifud uses, each once.
@@ -13,13 +12,11 @@ pub struct HostReadings {
     pub certificates: BTreeMap<&'static str, Timestamp>,
 }
 
-/// The space on a file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskSpace {
     /// A directory of waifud on it.
     pub directory: String,
     /// How many bytes can still be written.
     pub free: ByteSize,
-    /// How many bytes it has.
     pub size: ByteSize,
 }

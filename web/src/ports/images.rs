@@ -13,7 +13,6 @@ use waifud_model::{
     template::{ImageFormat, TemplateVersion},
 };
 
-/// This node's image store.
 #[async_trait]
 pub trait Images: Send + Sync + fmt::Debug {
     /// Reads `source` to its end, verifies it, converts it if necessary, and stores it.
@@ -50,7 +49,6 @@ pub trait Images: Send + Sync + fmt::Debug {
 /// The progress of copying an image from other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Copying {
-    /// The image is complete.
     Done,
     /// This many bytes have been copied.
     Running(ByteSize),
@@ -72,7 +70,6 @@ pub struct Imported {
     pub sha256: Sha256,
     /// SHA-512 of the published file.
     pub sha512: Sha512,
-    /// Bytes stored.
     pub size: ByteSize,
     /// Size of the disk a guest sees.
     pub virtual_size: ByteSize,
@@ -101,7 +98,6 @@ pub enum ImportError {
     /// The download failed: the server's answer, a timeout, a broken connection.
     #[error("the download failed: {0}")]
     Download(String),
-    /// The download was cancelled, or its template was deleted.
     #[error("the download was cancelled")]
     Cancelled,
     #[error("the upload broke off")]

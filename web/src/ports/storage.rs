@@ -100,13 +100,10 @@ pub struct OwnSnapshot {
 /// Why a job was not done, as text for users.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// There is no such snapshot.
     #[error("{0}")]
     Missing(String),
-    /// The VM has a snapshot with this name.
     #[error("{0}")]
     NameTaken(String),
-    /// The VM cannot have more snapshots.
     #[error("{0}")]
     TooMany(String),
     /// A pool has no room.

@@ -6,7 +6,6 @@ use waifud_consensus::ProposeError;
 
 /// The commands that replace a node's copy of the state with that of the others.
 pub(crate) const REJOIN: &str = "systemctl stop waifud; waifud rejoin; systemctl start waifud";
-/// What to do on a node that was removed.
 pub(crate) const AFTER_REMOVAL: &str =
     "ask another node. To use this machine again, stop waifud here, remove its cluster directory and join";
 

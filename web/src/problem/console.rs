@@ -12,12 +12,10 @@ pub(super) fn no_websocket() -> Problem {
     Problem { status: StatusCode::UPGRADE_REQUIRED.as_u16(), ..problem }
 }
 
-/// The request comes from a page of another web site.
 pub(super) fn cross_site() -> Problem {
     Problem::new(ProblemCode::NotAllowed, "pages of other web sites may not open consoles: Origin is not this node")
 }
 
-/// The node that runs the VM does not answer.
 pub(super) fn owner_silent(vm: &VmName, node: &NodeName) -> Problem {
     Problem::new(
         ProblemCode::NodeUnreachable,
@@ -27,7 +25,6 @@ pub(super) fn owner_silent(vm: &VmName, node: &NodeName) -> Problem {
     .with_node(node.clone(), "silent")
 }
 
-/// The VM's node could not open the console.
 pub(super) fn describe(vm: &VmName, error: &ConsoleError) -> Problem {
     match error {
         ConsoleError::Off => {

@@ -3,7 +3,6 @@
 use crate::ports::ImportError;
 use waifud_api::problem::{Problem, ProblemCode};
 
-/// The import failed.
 pub(super) fn describe(error: &ImportError) -> Problem {
     let problem = |code| Problem::new(code, error.to_string());
     match error {

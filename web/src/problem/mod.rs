@@ -87,7 +87,6 @@ pub(crate) enum Failure {
     /// A cloud-init document is invalid. Messages never repeat its content, which may be secret.
     #[error("bad document {field}: {why}")]
     Document { field: &'static str, why: String, remedy: &'static str },
-    /// A library answered with an error that is not a problem document.
     #[error("status {status}: {text}")]
     Plain { status: StatusCode, text: String },
     #[error("no answer within {0:?}")]
@@ -106,7 +105,6 @@ pub(crate) enum Failure {
     Ambiguous { template: TemplateName, prefix: String, count: usize },
     #[error("no node can take the VM: {0}")]
     Refused(PlacementError),
-    /// The cluster refused the command.
     #[error("rejected: {reject}")]
     Rejected { reject: Reject, names: Box<Names> },
     #[error("the command could not be proposed")]
@@ -121,27 +119,22 @@ pub(crate) enum Failure {
     },
     #[error("the disks of this node cannot be used")]
     Disks(#[source] DisksError),
-    /// A snapshot or another job of a VM was not done.
     #[error("{0}: {1}")]
     Storage(VmName, StorageError),
-    /// Something about backups was not done.
     #[error(transparent)]
     Backups(#[from] BackupsError),
     #[error("the cluster's state could not be backed up")]
     Backup(#[source] BackupError),
-    /// No reachable node keeps the disks of a deleted VM with this name.
     #[error("no disks of a deleted VM {name} are kept")]
     NotKept { name: VmName, silent: Vec<NodeName> },
     #[error("the linearizable read failed")]
     Linearize(#[source] waifud_consensus::LinearizeError),
-    /// The local replica has not yet applied an index that the client has seen.
     #[error("index {wanted} is not applied yet, only {applied}")]
     Behind { wanted: u64, applied: u64 },
     #[error("the state cannot be read")]
     Read(#[source] ReadError),
     #[error("the digest of the state cannot be computed")]
     Digest(#[source] ReadError),
-    /// The cluster is not initialised.
     #[error("not initialised")]
     NotInitialised,
     #[error("this node was removed")]
@@ -153,15 +146,12 @@ pub(crate) enum Failure {
     Import(#[source] ImportError),
     #[error("the join token could not be created")]
     Mint(#[source] MintError),
-    /// The token's secret was already shown, and it is shown only once.
     #[error("the secret was already shown")]
     SecretShown,
-    /// The path is for WebSockets, and the request is not a WebSocket handshake.
     #[error("the request is not a WebSocket handshake")]
     NoWebSocket,
     #[error("the request comes from a page of another site")]
     CrossSite,
-    /// Only the VM's owner can do this, and it does not answer.
     #[error("{node}, the owner of {vm}, does not answer")]
     OwnerSilent { vm: VmName, node: NodeName },
     #[error("the console of {vm} could not be opened")]
@@ -177,7 +167,6 @@ pub(crate) enum Failure {
         #[source]
         error: AgentError,
     },
-    /// Only another node can handle the request, and it does not answer.
     #[error("{node} does not answer: {why}")]
     Silent { node: NodeName, why: String },
     /// A node cannot leave because of its templates.
@@ -192,11 +181,9 @@ pub(crate) enum Failure {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Names {
     pub(crate) nodes: BTreeMap<NodeId, NodeName>,
-    /// Names of VMs.
     pub(crate) vms: BTreeMap<VmId, VmName>,
     /// The bridges that VMs may use on the node.
     pub(crate) bridges: Vec<BridgeName>,
-    /// Whether the VM is being deleted.
     pub(crate) is_deleting: bool,
 }
 
@@ -230,7 +217,6 @@ impl Failure {
         Self::Rejected { reject, names: Box::default() }
     }
 
-    /// The problem document for the failure.
     pub(crate) fn problem(&self) -> Problem {
         match self {
             Self::Missing(missing) => objects::missing(missing),
@@ -321,7 +307,6 @@ impl IntoResponse for Failure {
     }
 }
 
-/// Turns a problem into an HTTP response.
 pub(crate) fn respond(problem: Problem) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let code = problem.code;
@@ -342,7 +327,6 @@ pub(crate) fn respond(problem: Problem) -> Response {
 #[derive(Debug, Clone)]
 pub(crate) struct SentProblem(pub(crate) Box<Problem>);
 
-/// A number of VMs as text.
 pub(crate) fn vms(count: u32) -> String {
     if count == 1 { "1 VM".to_owned() } else { format!("{count} VMs") }
 }

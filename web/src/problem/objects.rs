@@ -34,7 +34,6 @@ pub(crate) enum Missing {
     Past { object: ObjectName },
 }
 
-/// The object does not exist.
 pub(super) fn missing(missing: &Missing) -> Problem {
     match missing {
         Missing::Vm { name, similar } => {
@@ -88,7 +87,6 @@ pub(super) fn missing(missing: &Missing) -> Problem {
     }
 }
 
-/// The prefix matches more than one version.
 pub(super) fn ambiguous(template: &TemplateName, prefix: &str, count: usize) -> Problem {
     Problem::new(ProblemCode::Invalid, format!("{count} versions of template {template} begin with {prefix}"))
         .with_remedy(format!("give more digits; waifuctl template show {template}"))

@@ -24,7 +24,6 @@ impl<T: FromStr<Err: Display>, S: Send + Sync> FromRequestParts<S> for Path<T> {
     }
 }
 
-/// The two variable parts of a path.
 #[derive(Debug)]
 pub(crate) struct Pair<A, B>(pub(crate) (A, B));
 
@@ -59,7 +58,6 @@ impl<S: Send + Sync> FromRequestParts<S> for ObjectPath {
     }
 }
 
-/// Whether the request has the header [`headers::UNCHECKED`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Unchecked(pub(crate) bool);
 

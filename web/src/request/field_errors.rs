@@ -83,7 +83,6 @@ fn absent<T: PartialSchema>(value: &Value, found: &[FieldError]) -> Vec<FieldErr
         .collect()
 }
 
-/// The message for a missing field.
 const REQUIRED: &str = "it is required";
 
 /// Removes the field that a path leads to. A list is removed as a whole. Returns false if there is nothing to remove.

@@ -21,7 +21,6 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use std::time::Duration;
 use waifud_api::headers::{AGE, APPLIED, CONSISTENCY, INDEX, NODE, STALE};
 
-/// How long a request waits for the replica to catch up.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
 /// The freshness that a request demands.

@@ -26,7 +26,6 @@ use waifud_model::{
 
 pub(crate) use super::field_errors::parse;
 
-/// The header's name.
 const HEADER: &str = "idempotency-key";
 
 /// The maximum length of a key: long enough for two UUIDs and a word, short enough to store one with every write.
@@ -35,7 +34,6 @@ const KEY_MAX: usize = 128;
 /// How long a body may take to arrive, unless it is an image. A mebibyte over a slow connection fits.
 const BODY_WITHIN: Duration = Duration::from_secs(10);
 
-/// A request without a body, and its key.
 #[derive(Debug)]
 pub(crate) struct Keyed(pub(crate) RequestKey);
 
@@ -47,12 +45,10 @@ impl FromRequestParts<App> for Keyed {
     }
 }
 
-/// A request with a JSON body, and its key.
 #[derive(Debug)]
 pub(crate) struct KeyedJson<T> {
     /// The key that makes the request safe to repeat.
     pub(crate) key: RequestKey,
-    /// The parsed body.
     pub(crate) body: T,
 }
 
@@ -88,7 +84,6 @@ impl FromRequest<App> for KeyedVm {
 pub(crate) struct KeyedPatch<T> {
     /// The key that makes the request safe to repeat.
     pub(crate) key: RequestKey,
-    /// The parsed changes.
     pub(crate) body: T,
     /// True if the patch removes all labels. The caller knows which ones there are.
     pub(crate) removes_labels: bool,

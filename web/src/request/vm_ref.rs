@@ -13,7 +13,6 @@ use std::{fmt::Display, str::FromStr};
 use waifud_api::headers::VM_ID;
 use waifud_model::{ids::VmId, level, name::VmName, vm::Vm};
 
-/// The VM in a request's path.
 #[derive(Debug, Clone)]
 pub(crate) struct VmRef {
     /// A name, or the text of an id.

@@ -33,7 +33,6 @@ const THEIR_LABEL: &str = "exported_node";
 /// only from the node that answers: sums would otherwise be multiples of the truth.
 const CLUSTER: &str = "waifud_cluster_";
 
-/// Why a node's metrics are missing.
 #[derive(Debug, thiserror::Error)]
 enum GatherError {
     #[error("the request could not be made")]

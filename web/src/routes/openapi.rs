@@ -54,7 +54,6 @@ impl Rendered {
     }
 }
 
-/// Serves the document.
 pub(super) async fn serve(
     _: Viewer,
     Extension(Rendered(document)): Extension<Rendered>,

@@ -45,16 +45,13 @@ use waifud_model::{
 /// The number of events read at once: at most a few hundred kilobytes.
 const BATCH: u32 = 256;
 
-/// The comment in an idle stream.
 pub(crate) const KEEP_ALIVE_TEXT: &str = "keep-alive";
 
-/// How often a heartbeat is sent.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// If the observations of more VMs than this have changed, the reader is asked to read the whole list again.
 const SEEN_MAX: usize = 200;
 
-/// Where a stream begins.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Begin {
     /// After an event that the reader has received from any node. This node may not have applied it yet. Then it
@@ -116,7 +113,6 @@ struct Feed {
     observed: watch::Receiver<Arc<Observed>>,
     /// The observations that the reader has received.
     shown: Arc<Observed>,
-    /// The filter for events from the log.
     filter: EventQuery,
     /// Everything up to this place was sent or filtered out.
     cursor: EventPosition,

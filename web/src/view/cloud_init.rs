@@ -4,7 +4,6 @@
 use waifud_api::{cloud_init as wire, user_data::UserDataIn};
 use waifud_model::cloud_init::{CloudDefaults, CloudInit};
 
-/// The cloud-init settings of one VM.
 pub(crate) fn settings(settings: CloudInit) -> wire::CloudInit {
     let CloudInit { user_data, network_config, ssh_keys, datasource, imds } = settings;
     wire::CloudInit {
@@ -16,7 +15,6 @@ pub(crate) fn settings(settings: CloudInit) -> wire::CloudInit {
     }
 }
 
-/// The cloud-init defaults of the cluster.
 pub(crate) fn defaults(defaults: CloudDefaults) -> wire::CloudDefaults {
     let CloudDefaults { user_data, vendor_data, .. } = defaults;
     wire::CloudDefaults { user_data: user_data.map(UserDataIn), vendor_data: vendor_data.map(UserDataIn) }

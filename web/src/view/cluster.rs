@@ -49,7 +49,6 @@ pub(crate) async fn status(
     })
 }
 
-/// The CAs for HTTPS.
 pub(crate) async fn https_cas(consensus: &Handle) -> Result<HttpsCas, Failure> {
     fingerprints(&consensus.read(|view| view.https_cas()).await?)
 }

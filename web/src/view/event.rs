@@ -21,7 +21,6 @@ use waifud_model::{
 pub(crate) struct Names(BTreeMap<NodeId, NodeName>);
 
 impl Names {
-    /// Reads the names of all nodes.
     pub(crate) fn read(view: &View<'_>) -> Result<Self, ReadError> {
         Ok(Self(view.nodes()?.into_iter().map(|node| (node.id, node.name)).collect()))
     }
@@ -71,7 +70,6 @@ fn size_only(text: String) -> String {
     }
 }
 
-/// The event as the API shows it.
 pub(crate) fn wire(event: Event, names: &Names, access: DocumentAccess) -> wire::Event {
     wire::Event {
         id: event.position().into(),
@@ -93,12 +91,10 @@ pub(super) fn actor(actor: Actor, names: &Names) -> wire::Actor {
     }
 }
 
-/// An actor as text for people.
 pub(crate) fn actor_text(view: &View<'_>, who: Actor) -> Result<String, ReadError> {
     Ok(actor(who, &Names::read(view)?).to_string())
 }
 
-/// What changed, as the API shows it.
 pub(super) fn changes(changes: Vec<Change>, names: &Names, access: DocumentAccess) -> Vec<wire::Change> {
     changes.into_iter().map(|change| shown(change, names, access)).collect()
 }

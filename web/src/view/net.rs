@@ -14,7 +14,6 @@ use waifud_consensus::{
 };
 use waifud_model::{mesh::NetPeer, name::PeerName, network, node::Node};
 
-/// The whole network.
 pub(crate) async fn net(consensus: &Handle) -> Result<wire::Net, Failure> {
     let (cluster, nodes) = consensus.read(|view| Ok((view.cluster()?, view.nodes()?))).await?;
     let cluster = cluster.ok_or(Failure::NotInitialised)?;

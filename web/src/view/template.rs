@@ -105,7 +105,6 @@ pub(crate) fn revision(versions: &[TemplateVersion]) -> Result<Revision, Failure
     }
 }
 
-/// One template, with its revision.
 pub(crate) async fn one(
     consensus: &Handle,
     observed: &Observed,
@@ -146,7 +145,6 @@ pub(crate) async fn stored_image(
         .map_or(version, |record| record.image()))
 }
 
-/// Finds the version that a selector means.
 pub(crate) fn resolve(
     view: &View<'_>,
     selector: &TemplateSelector,

@@ -17,7 +17,6 @@ pub enum BackupCommand {
     /// Adds a target, or changes how the same repository is reached.
     SetTarget {
         name: TargetName,
-        /// How to reach it.
         access: Box<Access>,
         /// The repository's id.
         repository: String,
@@ -39,11 +38,8 @@ pub enum BackupCommand {
         vms: Option<ScheduleTarget>,
         target: TargetName,
     },
-    /// Replaces who is notified.
     SetNotify(Box<Notify>),
-    /// A node has completed a backup.
     Record(Box<Backup>),
-    /// A node has failed to make one.
     Fail(FailedBackup),
     /// A node has compared a target with the list.
     Sync {
@@ -53,9 +49,7 @@ pub enum BackupCommand {
         /// Backups that the target no longer has.
         gone: Vec<Sha256>,
     },
-    /// A node has checked a backup.
     Verify(Sha256, Verdict),
-    /// A user deletes a backup.
     Delete(Sha256),
     /// The retention rule of a schedule deletes backups.
     Expire(Vec<Sha256>),
@@ -68,7 +62,6 @@ pub enum BackupCommand {
     /// That node has ended.
     Release {
         target: TargetName,
-        /// Why it failed.
         problem: Option<String>,
     },
     /// Records that a user reads files in a backup; changes nothing else.
@@ -85,11 +78,9 @@ pub enum BackupCommand {
 /// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// All data was read and is correct.
     Verified,
     /// A guest has also booted from it.
     Booted,
-    /// Data is missing or wrong.
     Damaged(String),
 }
 

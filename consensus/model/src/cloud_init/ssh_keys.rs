@@ -14,10 +14,8 @@ pub enum SshKeyError {
     Private,
     #[error("it contains no SSH key")]
     Empty,
-    /// A line is no key, or one in another format.
     #[error("line {0} is no public key in OpenSSH's format")]
     NotAKey(usize),
-    /// A key is cut off, or broken into several lines.
     #[error("line {0}: this key is not complete, or goes on in the next line")]
     Incomplete(usize),
 }
@@ -79,10 +77,8 @@ pub fn is_public_key(line: &str) -> bool {
     is_key(kind, blob)
 }
 
-/// The public keys in a file, each as one line in OpenSSH's format. Blank lines and comments are left out.
-///
-/// # Errors
-/// If the file contains a private key, no key, or anything that is no key.
+/// The public keys in a file, each as one line in OpenSSH's format. Blank lines and comments are left out. Refuses a file
+/// with a private key, without a key, or with anything that is no key.
 pub fn read(text: &str) -> Result<Vec<String>, SshKeyError> {
     if has_private_key(text) {
         return Err(SshKeyError::Private);

@@ -12,7 +12,6 @@ use std::net::Ipv4Addr;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateVm {
-    /// The id that was generated for it.
     pub id: VmId,
     pub name: VmName,
     /// The node that placement chose.

@@ -23,7 +23,6 @@ const SEPARATOR: char = '.';
 /// against flaws of the CPU, or does so at a lower cost (`pcid`).
 const MITIGATIONS: [&str; 6] = ["pcid", "spec-ctrl", "ibpb", "stibp", "ssbd", "md-clear"];
 
-/// The text is not the name of a CPU model.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a CPU model: {HOST}, or a name of virsh cpu-models (letters, digits, '.', '_', '-'; at most 63)")]
 pub struct CpuModelError(String);
@@ -44,7 +43,6 @@ impl CpuModel {
         Self(String::new())
     }
 
-    /// True if the cluster chooses the model.
     pub const fn is_unspecified(&self) -> bool {
         self.0.is_empty()
     }

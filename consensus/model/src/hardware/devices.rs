@@ -3,14 +3,11 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// The bus of a VM's disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum DiskBus {
-    /// virtio block devices.
     #[default]
     Virtio,
-    /// Disks on a virtio SCSI controller.
     Scsi,
     /// SATA (AHCI), for which every system since about 2007 has a driver.
     Sata,
@@ -18,7 +15,6 @@ pub enum DiskBus {
     Ide,
 }
 
-/// The model of a VM's network cards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum CardModel {
@@ -34,7 +30,6 @@ pub enum CardModel {
     Vmxnet3,
 }
 
-/// The text names no such device.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{given:?} is not one of {known}")]
 pub struct DeviceError {

@@ -37,7 +37,6 @@ pub struct MachineType(pub Option<Q35>);
 /// The newest machine type, in requests.
 const NEWEST: &str = "newest";
 
-/// The text is not a machine type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a machine type: {NEWEST}, or a version of {PREFIX}, such as {PREFIX}7.2")]
 pub struct MachineTypeError(String);

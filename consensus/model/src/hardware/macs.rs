@@ -16,7 +16,6 @@ const AUTO: &str = "auto";
 pub struct CardMacs(Vec<Option<Mac>>);
 
 impl CardMacs {
-    /// True if no card has a chosen address.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -26,7 +25,6 @@ impl CardMacs {
         *self.0.get(card)?
     }
 
-    /// All chosen addresses.
     pub fn chosen(&self) -> impl Iterator<Item = Mac> {
         self.0.iter().flatten().copied()
     }

@@ -28,10 +28,8 @@ impl<T> Default for LetterSet<T> {
 }
 
 impl<T> LetterSet<T> {
-    /// The empty set.
     pub const NONE: Self = Self(0, PhantomData);
 
-    /// True for the empty set.
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
@@ -43,13 +41,11 @@ impl<T: Letter> LetterSet<T> {
         T::ALL.iter().position(|(member, _)| *member == one).map_or(0, |at| 1 << at)
     }
 
-    /// The set with `one` added.
     #[must_use]
     pub fn and(self, one: T) -> Self {
         Self(self.0 | Self::bit(one), PhantomData)
     }
 
-    /// True if the set contains `one`.
     #[must_use]
     pub fn has(self, one: T) -> bool {
         self.0 & Self::bit(one) != 0

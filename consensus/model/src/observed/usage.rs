@@ -25,7 +25,6 @@ const NO_CPU: u8 = u8::MAX;
 const NO_MEMORY: u32 = (1 << 24) - 1;
 
 impl VmUsage {
-    /// The prefix of the gossip keys.
     pub const PREFIX: &str = "use/";
 
     /// The gossip key of a node's value number `n`, from 0.

@@ -38,7 +38,6 @@ pub struct DiskSet {
 }
 
 impl DiskSet {
-    /// What the VM has now.
     pub fn of(vm: &Vm) -> Self {
         let hardware = &vm.spec.hardware;
         Self {
@@ -99,9 +98,7 @@ pub struct Identity {
 pub struct Deletion {
     /// Its name, which another VM may take at once.
     pub name: VmName,
-    /// Its own schedule of snapshots.
     pub schedule: Option<Schedule>,
-    /// Its own schedules of backups.
     pub backup_schedules: Vec<BackupSchedule>,
 }
 
@@ -111,7 +108,6 @@ pub struct Orphans {
     pub vm: VmId,
     /// The node that has the disks.
     pub node: NodeId,
-    /// The VM's last labels.
     pub labels: Labels,
     /// Those that no user has deleted or attached yet.
     pub disks: Vec<DataDisk>,
@@ -121,7 +117,6 @@ pub struct Orphans {
 pub struct DiskHistory {
     /// The highest [`Vm::instance`] before the last restore, which may have gone back to a lower one.
     pub highest_instance: u32,
-    /// The last request to restore.
     pub restore: Option<Restore>,
     /// What the VM had before its last restores and recreations, oldest first. The owner keeps it as snapshots.
     pub replaced: Vec<DiskSet>,
@@ -146,7 +141,6 @@ impl DiskHistory {
         self.detached.iter().map(|disk| disk.size).sum()
     }
 
-    /// Remembers a disk that is being detached.
     pub fn detach(&mut self, disk: DataDisk) {
         if self.detached.len() == DETACHED_MAX {
             self.detached.remove(0);

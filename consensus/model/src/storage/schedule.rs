@@ -19,7 +19,6 @@ pub struct Schedule {
     pub target: ScheduleTarget,
     /// How often a snapshot is taken.
     pub every: Interval,
-    /// Which ones are kept.
     pub keep: Keep,
 }
 
@@ -46,7 +45,6 @@ pub enum ScheduleTarget {
 }
 
 impl ScheduleTarget {
-    /// Whether the VM is one of them.
     pub fn includes(&self, vm: &Vm) -> bool {
         match self {
             Self::Vm(id) => *id == vm.id,
@@ -64,7 +62,6 @@ impl fmt::Display for ScheduleTarget {
     }
 }
 
-/// Why a text is not part of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ScheduleError {
     #[error("{0:?} is not a number from 1 to {COUNT_MAX} with h, d, w or mo, such as 7d")]

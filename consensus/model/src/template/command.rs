@@ -22,12 +22,10 @@ pub enum TemplateCommand {
         template: TemplateName,
         /// See [`TemplateSettings::keep`](super::TemplateSettings::keep).
         keep: Option<NonZeroU32>,
-        /// Whether it is refreshed without a request.
         auto_refresh: bool,
     },
     /// Deletes the unused versions that the template does not keep.
     Expire(TemplateName),
-    /// Adds or replaces an entry of the cluster's catalog.
     SetCatalogEntry(Box<CatalogEntry>),
     /// Deletes the cluster's entries with this name.
     DeleteCatalogEntry(TemplateName),

@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 pub struct Claim {
     /// Identifies the claim; one that replaces it has another id.
     pub id: TaskId,
-    /// The node that downloads.
     pub node: NodeId,
     /// When it was claimed, in log time.
     pub since: Timestamp,
@@ -44,7 +43,6 @@ pub struct DownloadJob {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RemoteFile {
     pub url: String,
-    /// The checksum that it must have.
     pub checksum: Option<Checksum>,
     /// The validator of its file of checksums, or its own if it has no checksum.
     pub validator: Option<Validator>,

@@ -14,14 +14,12 @@ pub struct TemplateSettings {
     pub template: TemplateName,
     /// Unused versions that are older than the newest this many are deleted. None keeps all.
     pub keep: Option<NonZeroU32>,
-    /// Whether it is refreshed without a request.
     pub auto_refresh: bool,
     /// What it is refreshed from.
     pub follows: Option<Followed>,
 }
 
 impl TemplateSettings {
-    /// The settings of a template for which none are recorded.
     pub const fn default_of(template: TemplateName) -> Self {
         Self { template, keep: None, auto_refresh: true, follows: None }
     }
@@ -40,11 +38,8 @@ impl TemplateSettings {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followed {
     pub upstream: Upstream,
-    /// The file's SHA-256.
     pub sha256: Sha256,
-    /// The file's SHA-512.
     pub sha512: Option<Sha512>,
-    /// The file's URL.
     pub url: String,
     /// See [`RemoteFile::validator`](super::RemoteFile::validator).
     pub validator: Option<Validator>,

@@ -14,7 +14,6 @@ use std::{fmt, str::FromStr};
 pub struct GuestSystem {
     /// The account that gets the SSH keys.
     pub user: Option<UserName>,
-    /// The instruction set.
     pub arch: Option<Arch>,
     /// The least CPU on which it starts.
     pub least_cpu: Option<Baseline>,
@@ -67,7 +66,6 @@ impl GuestSystem {
         }
     }
 
-    /// True if nothing is known.
     pub fn is_unknown(&self) -> bool {
         *self == Self::default()
     }
@@ -88,7 +86,6 @@ impl GuestSystem {
 #[serde(try_from = "String")]
 pub struct UserName(String);
 
-/// The text is not the name of an account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("that is not a user name: use up to 32 letters, digits, '_', '-' and '.', and do not begin with '-' or '.'")]
 pub struct UserNameError;

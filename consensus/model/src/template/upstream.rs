@@ -46,11 +46,9 @@ impl fmt::Display for Upstream {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatalogEntry {
     pub name: TemplateName,
-    /// Its instruction set.
     pub arch: Arch,
     /// A description for people; may be empty.
     pub title: String,
-    /// Where it is published.
     pub location: Location,
     pub system: GuestSystem,
     /// The least disk of a VM, for people who choose an image. Once it is downloaded, its true size counts.

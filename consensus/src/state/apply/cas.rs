@@ -45,7 +45,6 @@ pub(super) fn retire_https(work: &mut Work<'_>) -> Result<Reply, Stop> {
     Ok(Reply::Done)
 }
 
-/// Replaces the CA of the nodes' certificates for each other.
 pub(super) fn replace_for_nodes(work: &mut Work<'_>, new: &CertificateAuthority) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Admin)?;
     let old = rules::cas::may_replace_for_nodes(work.view, new)?;

@@ -41,10 +41,8 @@ use waifud_model::{
 /// The highest feature level that this build supports. A leader must not propose a higher one.
 pub use waifud_model::level::NEWEST as FEATURE_LEVEL;
 
-/// The result of an accepted command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Accepted {
-    /// The command's reply.
     pub reply: Reply,
     /// True if the command was accepted before, and nothing was done now.
     pub replayed: bool,
@@ -57,10 +55,8 @@ struct Work<'a> {
     /// The command's index in the log.
     index: i64,
     now: Timestamp,
-    /// The permissions of the command's actor.
     caller: Permissions,
     events: EventWriter<'a>,
-    /// The cluster's feature level.
     level: u32,
 }
 
@@ -70,8 +66,7 @@ struct Work<'a> {
 /// A refused command leaves the state unchanged, including the log time, because the work is done in its own
 /// savepoint.
 ///
-/// # Errors
-/// If this node must halt: it must not apply anything more, and the transaction must not be committed.
+/// After an error this node must halt: it must not apply anything more, and the transaction must not be committed.
 pub fn apply(
     db: &Connection,
     apply_cache: &mut ApplyCache,

@@ -44,7 +44,6 @@ pub(super) fn add(work: &mut Work<'_>, add: &AddNode) -> Result<Reply, Stop> {
     }
 }
 
-/// Writes a new node that a rule has allowed.
 pub(super) fn insert(work: &mut Work<'_>, new: &NewNode, subnet: Ipv4Net) -> Result<Reply, Stop> {
     let node = Node {
         id: new.id,

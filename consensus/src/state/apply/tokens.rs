@@ -63,7 +63,6 @@ pub(super) fn revoke_join(work: &mut Work<'_>, id: TokenId) -> Result<Reply, Sto
     Ok(Reply::Done)
 }
 
-/// Deletes the record of a join token.
 pub(super) fn delete_join(work: &mut Work<'_>, id: TokenId) -> Result<(), Stop> {
     rows::token::delete_join(work.db, id)?;
     work.events.add(Subject::Token(id), EventKind::Deleted, Changes::none())

@@ -47,7 +47,6 @@ pub(super) fn free_name(work: &mut Work<'_>, name: &VmName) -> Result<(), Stop> 
     rows::vm::update(work.db, &holder, holder.allocation())
 }
 
-/// The changes in the event of a new VM.
 fn created_changes(vm: &Vm) -> Changes {
     let spec = &vm.spec;
     let mut changes = Changes::none()

@@ -23,7 +23,6 @@ use waifud_model::{
 
 const COLUMNS: &str = "place, at, subject, name, actor, kind, body";
 
-/// The filter for events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventQuery {
     /// Only events after this place.
@@ -38,14 +37,12 @@ pub struct EventQuery {
     pub kinds: Vec<EventKind>,
     /// Only events that this scope may see: see [`View::sees`].
     pub scope: Scope,
-    /// The maximum number of events.
     pub limit: u32,
     /// If there are more, return the newest ones instead of the oldest.
     pub newest: bool,
 }
 
 impl EventQuery {
-    /// All events, oldest first, at most `limit`.
     pub fn first(limit: u32) -> Self {
         Self {
             after: None,
@@ -64,17 +61,14 @@ impl EventQuery {
         Self { newest: true, ..Self::first(limit) }
     }
 
-    /// Limits the query to events after `position`.
     #[must_use]
     pub fn after(self, position: EventPosition) -> Self {
         Self { after: Some(position), ..self }
     }
 }
 
-/// A filter by object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BySubject {
-    /// Any object of a kind.
     Kind(SubjectKind),
     /// Any object of a kind that had this name at the time.
     Name(SubjectKind, String),
@@ -82,16 +76,13 @@ pub enum BySubject {
     Keys(Vec<SubjectKey>),
 }
 
-/// A filter by actor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ByActor {
     /// Any person or their program.
     People,
-    /// Any node acting on its own.
     Nodes,
     /// A local user with this id, on any node.
     Uid(u32),
-    /// Exactly one of these.
     Is(Vec<Actor>),
 }
 

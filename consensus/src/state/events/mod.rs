@@ -50,7 +50,6 @@ fn position(number: i64) -> EventPosition {
 /// Identifies an object in events by a property that never changes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SubjectKey {
-    /// The cluster as a whole.
     Cluster,
     Node(NodeId),
     Vm(VmId),
@@ -74,7 +73,6 @@ impl Display for SubjectKey {
     }
 }
 
-/// The text is not an object's key.
 #[derive(Debug, thiserror::Error)]
 #[error("it names no object")]
 pub struct SubjectKeyError;

@@ -31,7 +31,6 @@ impl<'a> Visibility<'a> {
         Self { view, scope, known: BTreeMap::new() }
     }
 
-    /// Whether the scope may see the event.
     pub(super) fn includes(&mut self, event: &Event) -> Result<bool, ReadError> {
         if self.scope.is_whole() {
             return Ok(true);

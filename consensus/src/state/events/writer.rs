@@ -38,14 +38,11 @@ const DROPPED_AT_ONCE: i64 = 256;
 /// Longer values appear as digest and size, because an event should fit on one line.
 const VALUE_MAX: usize = 256;
 
-/// The actor and name of a command.
 #[derive(Debug)]
 pub(in crate::state) struct Author<'a> {
-    /// Who issued the command.
     pub(in crate::state) actor: &'a Actor,
     /// The role and token, if the actor is a person.
     pub(in crate::state) authority: Option<Authority>,
-    /// The command's name.
     pub(in crate::state) command: &'static str,
 }
 
@@ -58,7 +55,6 @@ struct Body<'a> {
     changes: Vec<Change>,
 }
 
-/// Writes the events of one command.
 #[derive(Debug)]
 pub(in crate::state) struct EventWriter<'a> {
     db: &'a Connection,
@@ -149,7 +145,6 @@ impl Author<'_> {
     }
 }
 
-/// The first and last stored events.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::state) struct StoredRange {
     people: Option<NumberRange>,
@@ -195,7 +190,6 @@ impl Changes {
         Self::default()
     }
 
-    /// Adds a new field.
     pub(in crate::state) fn set(self, field: &str, new: impl Display) -> Self {
         self.push(field, None, Some(brief(&new)))
     }
@@ -205,12 +199,10 @@ impl Changes {
         self.push(field, None, Some(new.to_owned()))
     }
 
-    /// Adds a removed field.
     pub(in crate::state) fn unset(self, field: &str, old: impl Display) -> Self {
         self.push(field, Some(brief(&old)), None)
     }
 
-    /// Adds a field if it has changed.
     pub(in crate::state) fn diff<T: Display + PartialEq>(self, field: &str, old: &T, new: &T) -> Self {
         if old == new { self } else { self.push(field, Some(brief(old)), Some(brief(new))) }
     }
@@ -225,13 +217,11 @@ impl Changes {
         if old == new { self } else { self.push(field, old.map(sealed), new.map(sealed)) }
     }
 
-    /// Adds all changes of `others`.
     pub(in crate::state) fn and(mut self, others: Self) -> Self {
         self.0.extend(others.0);
         self
     }
 
-    /// Adds a field for each label that has changed.
     pub(in crate::state) fn labels(self, old: &Labels, new: &Labels) -> Self {
         let old: Vec<_> = old.iter().collect();
         let new: Vec<_> = new.iter().collect();
@@ -258,7 +248,6 @@ impl Changes {
         self
     }
 
-    /// The list of changes.
     pub(in crate::state) fn into_inner(self) -> Vec<Change> {
         self.0
     }

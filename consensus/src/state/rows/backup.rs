@@ -50,7 +50,6 @@ pub(in crate::state) fn failure_name(target: &TargetName, vm: Option<VmId>) -> S
     format!("{target} {}", key(vm))
 }
 
-/// The value of the column `guest`.
 pub(in crate::state) fn key(guest: Option<VmId>) -> String {
     guest.map(|guest| guest.to_string()).unwrap_or_default()
 }

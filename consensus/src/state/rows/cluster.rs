@@ -40,7 +40,6 @@ pub(in super::super) fn insert(db: &Connection, info: &ClusterInfo, last_subnet:
     Ok(())
 }
 
-/// The subnet that was allocated last.
 pub(in super::super) fn last_subnet(row: &Row<'_>) -> Result<Ipv4Net, ReadError> {
     Cells::of("cluster", row).parsed()
 }
@@ -50,7 +49,6 @@ pub(in super::super) fn set_last_subnet(db: &Connection, subnet: Ipv4Net) -> Res
     Ok(())
 }
 
-/// The address that was allocated last to a peer.
 pub(in super::super) fn last_peer(row: &Row<'_>) -> Result<Option<Ipv4Addr>, ReadError> {
     let bits: Option<u32> = Cells::of("cluster", row).plain()?;
     Ok(bits.map(Ipv4Addr::from_bits))

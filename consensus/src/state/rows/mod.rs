@@ -63,12 +63,10 @@ impl<'a> Cells<'a> {
         u64::try_from(number).map_err(corrupt(self.table))
     }
 
-    /// The next cell, a size in bytes.
     pub(super) fn size(&mut self) -> Result<ByteSize, ReadError> {
         self.unsigned().map(ByteSize::bytes)
     }
 
-    /// The next cell, a time.
     pub(super) fn time(&mut self) -> Result<Timestamp, ReadError> {
         self.unsigned().map(Timestamp)
     }
@@ -112,10 +110,8 @@ impl<'a> Cells<'a> {
 
 /// An enum that is stored as a word, so that people can read the file and SQLite can check it.
 pub(super) trait Word: Copy + 'static {
-    /// All values.
     const ALL: &'static [Self];
 
-    /// The stored word.
     fn word(self) -> &'static str;
 }
 

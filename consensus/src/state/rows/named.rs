@@ -14,7 +14,6 @@ use waifud_model::{
     template::{CatalogEntry, Claim, TemplateSettings},
 };
 
-/// Such a record.
 pub(in crate::state) trait Named: Serialize + DeserializeOwned {
     const TABLE: &'static str;
     const SINCE: u32 = level::SECOND;

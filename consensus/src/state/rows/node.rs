@@ -106,7 +106,6 @@ pub(in super::super) fn delete(db: &Connection, node: NodeId) -> Result<(), Stop
     Ok(())
 }
 
-/// The guest address that was allocated last on the node.
 pub(in super::super) fn last_ip(row: &Row<'_>) -> Result<Option<Ipv4Addr>, ReadError> {
     let bits: Option<u32> = Cells::of("nodes", row).plain()?;
     Ok(bits.map(Ipv4Addr::from_bits))

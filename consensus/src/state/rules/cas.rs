@@ -4,7 +4,6 @@ use super::{RuleError, bad, cluster::check_der};
 use crate::state::view::View;
 use waifud_model::{ca::CertificateAuthority, level, reject::Reject};
 
-/// The field that refusals name.
 const FIELD: &str = "ca";
 
 /// Whether this CA can be added as the next one for HTTPS. Returns the present CAs, the one in use first.

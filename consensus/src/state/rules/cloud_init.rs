@@ -7,7 +7,6 @@ use waifud_model::{
     reject::Reject,
 };
 
-/// Whether the cloud-init data of a VM may be replaced.
 pub(in crate::state) fn may_set(view: View<'_>, set: &SetCloudInit) -> Result<vms::Edit, RuleError> {
     specification::check_cloud_init(&set.cloud_init)?;
     let before = vms::find_changeable(view, set.vm, set.expect)?;

@@ -55,7 +55,6 @@ fn domain_is_free(view: View<'_>, create: &CreateVm) -> Result<(), RuleError> {
     }
 }
 
-/// Whether a VM may be given back to libvirt.
 pub(in crate::state) fn may_release(view: View<'_>, id: VmId, expect: Option<Generation>) -> Result<Edit, RuleError> {
     let before = unprotected(view, id, expect)?;
     let start = before.desired != Desired::Stopped;
@@ -63,7 +62,6 @@ pub(in crate::state) fn may_release(view: View<'_>, id: VmId, expect: Option<Gen
     Ok(Edit { before, after })
 }
 
-/// Whether a VM may be deleted with its disks outside the pools.
 pub(in crate::state) fn may_delete_with_disks(
     view: View<'_>,
     id: VmId,
@@ -83,7 +81,6 @@ fn removed(vm: &Vm, removal: Removal) -> Vm {
     Vm { phase: Phase::Deleting, delete_now: true, removal: Some(removal), ..vm.clone() }
 }
 
-/// Whether a data disk may be detached.
 pub(in crate::state) fn may_detach(
     view: View<'_>,
     id: VmId,

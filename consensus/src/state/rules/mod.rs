@@ -33,12 +33,10 @@ use waifud_model::reject::Reject;
 /// QEMU's block layer counts in sectors.
 const SECTOR: u64 = 512;
 
-/// Why a rule gives no permission.
 #[derive(Debug)]
 pub(super) enum RuleError {
     /// The command is refused. Every node refuses it for the same reason.
     Reject(Reject),
-    /// This node could not read the state.
     Read(ReadError),
 }
 

@@ -18,7 +18,6 @@ pub(in crate::state) fn may_add(view: View<'_>, name: &PeerName, key: MeshKey) -
     free_address(view)
 }
 
-/// The peer with this name, which may be removed.
 pub(in crate::state) fn may_remove(view: View<'_>, name: &PeerName) -> Result<NetPeer, RuleError> {
     view.net_peer(name)?.ok_or_else(|| Reject::NoSuchPeer(name.clone()).into())
 }

@@ -22,7 +22,6 @@ const FILE_NAME_MAX: usize = 255;
 /// How a machine is added.
 #[derive(Debug)]
 pub(in crate::state) enum Join {
-    /// It is already a member.
     Member(Box<Node>),
     /// It becomes a member with this subnet, and takes one use of its token.
     New(Ipv4Net),

@@ -12,12 +12,10 @@ use waifud_model::{
 pub(in crate::state) enum Permissions {
     /// A person or their program, the VMs that they may access, and the limits of their token.
     Person(Authority, Scope, Option<TokenLimits>),
-    /// A node, acting on its own.
     Node(NodeId),
 }
 
 impl Permissions {
-    /// The permissions of an actor in an initialised cluster.
     pub(in crate::state) fn of(view: View<'_>, actor: &Actor, now: Timestamp) -> Result<Self, RuleError> {
         let permissions = match actor {
             // Users of a member's local socket are root or in its group. A removed node is not trusted.
@@ -47,7 +45,6 @@ impl Permissions {
         Self::Person(Authority { role: Role::Admin, token: None }, Scope::default(), None)
     }
 
-    /// A person's role and token.
     pub(in crate::state) fn authority(&self) -> Option<&Authority> {
         match self {
             Self::Person(authority, ..) => Some(authority),
@@ -63,7 +60,6 @@ impl Permissions {
         }
     }
 
-    /// The limits of a person's token, if it has any.
     pub(in crate::state) fn limits(&self) -> Option<&TokenLimits> {
         match self {
             Self::Person(.., limits) => limits.as_ref(),

@@ -64,7 +64,6 @@ pub(in crate::state) struct Deletion {
     pub(in crate::state) kept: Vec<TemplateVersion>,
 }
 
-/// Whether a template, or one version of it, may be deleted.
 pub(in crate::state) fn may_delete(
     view: View<'_>,
     template: &TemplateName,

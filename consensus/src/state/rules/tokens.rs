@@ -20,13 +20,11 @@ const SCOPE_VALUE_MAX: usize = 256;
 /// The names of as many bridges fit into an event.
 const BRIDGES_MAX: usize = 16;
 
-/// Whether a join token may be created.
 pub(in crate::state) fn may_create_join(view: View<'_>, token: &JoinToken, now: Timestamp) -> Result<(), RuleError> {
     check_join_values(token, now)?;
     id_is_free(view, token.id)
 }
 
-/// Whether an API token may be created.
 pub(in crate::state) fn may_create_api(view: View<'_>, token: &ApiToken, now: Timestamp) -> Result<(), RuleError> {
     check_api_values(token, now)?;
     id_is_free(view, token.id)
@@ -94,7 +92,6 @@ fn id_is_free(view: View<'_>, id: TokenId) -> Result<(), RuleError> {
     Ok(())
 }
 
-/// Whether a machine may join with this token now.
 pub(super) fn may_use(view: View<'_>, id: TokenId, now: Timestamp) -> Result<(), RuleError> {
     let why = match view.join_token(id)? {
         None => "unknown",
@@ -105,12 +102,10 @@ pub(super) fn may_use(view: View<'_>, id: TokenId, now: Timestamp) -> Result<(),
     Err(Reject::BadJoinToken { id, why: why.to_owned() }.into())
 }
 
-/// Whether there is a join token to revoke.
 pub(in crate::state) fn may_revoke_join(view: View<'_>, id: TokenId) -> Result<(), RuleError> {
     if view.join_token(id)?.is_some() { Ok(()) } else { Err(Reject::NoSuchToken(id).into()) }
 }
 
-/// Whether there is an API token to revoke.
 pub(in crate::state) fn may_revoke_api(view: View<'_>, id: TokenId) -> Result<(), RuleError> {
     if view.api_token(id)?.is_some() { Ok(()) } else { Err(Reject::NoSuchToken(id).into()) }
 }

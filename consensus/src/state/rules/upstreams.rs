@@ -17,7 +17,6 @@ pub(in crate::state) fn check_level(level: u32) -> Result<(), Reject> {
     if level < level::SECOND { bad("template", "this needs feature level 2") } else { Ok(()) }
 }
 
-/// Whether a download may be claimed.
 pub(in crate::state) fn may_claim(view: View<'_>, claim: &Claim, replaces: Option<TaskId>) -> Result<(), RuleError> {
     check_job(view, &claim.job)?;
     let present = view.claim(&claim.job.template)?.map(|present| present.id);

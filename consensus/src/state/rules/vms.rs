@@ -117,7 +117,6 @@ fn name_is_free(view: View<'_>, name: &VmName, own: Option<VmId>) -> Result<(), 
     }
 }
 
-/// Whether the specification of a VM may be changed.
 pub(in crate::state) fn may_change(
     view: View<'_>,
     id: VmId,
@@ -131,7 +130,6 @@ pub(in crate::state) fn may_change(
     unless_ahead(view, Edit { after: Vm { spec, ..before.clone() }, before })
 }
 
-/// Whether a VM may be renamed.
 pub(in crate::state) fn may_rename(
     view: View<'_>,
     id: VmId,
@@ -143,7 +141,6 @@ pub(in crate::state) fn may_rename(
     Ok(Edit { after: Vm { name: name.clone(), ..before.clone() }, before })
 }
 
-/// Whether a VM may be recreated from this image.
 pub(in crate::state) fn may_recreate(
     view: View<'_>,
     id: VmId,
@@ -177,7 +174,6 @@ pub(in crate::state) fn may_delete(view: View<'_>, id: VmId, expect: Option<Gene
     Ok(vm)
 }
 
-/// Whether `node` may confirm that it has removed everything of a VM.
 pub(in crate::state) fn may_confirm_deletion(view: View<'_>, id: VmId, node: NodeId) -> Result<Vm, RuleError> {
     let vm = find(view, id)?;
     if vm.node != node {
@@ -204,7 +200,6 @@ pub(super) fn is_changeable(vm: &Vm, expect: Option<Generation>) -> Result<(), R
     has_generation(vm, expect)
 }
 
-/// Refuses a command that was based on an older generation.
 fn has_generation(vm: &Vm, expect: Option<Generation>) -> Result<(), Reject> {
     match expect {
         Some(expected) if expected != vm.generation => {

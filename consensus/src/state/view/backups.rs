@@ -23,7 +23,6 @@ impl View<'_> {
         named::all(*self)
     }
 
-    /// The histories that this cluster has had.
     pub fn lineage(&self) -> Result<Lineage, ReadError> {
         Ok(named::one(*self, "")?.unwrap_or_default())
     }
@@ -42,7 +41,6 @@ impl View<'_> {
         named::all(*self)
     }
 
-    /// Who is notified of failures.
     pub fn notify(&self) -> Result<Notify, ReadError> {
         Ok(named::one(*self, "")?.unwrap_or_default())
     }

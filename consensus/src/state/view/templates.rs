@@ -90,12 +90,10 @@ impl View<'_> {
         Ok(expired)
     }
 
-    /// The claim on the download for a template.
     pub fn claim(&self, name: &TemplateName) -> Result<Option<Claim>, ReadError> {
         named::one(*self, name.as_str())
     }
 
-    /// True if a user has cancelled the task.
     pub fn was_cancelled(&self, task: TaskId) -> Result<bool, ReadError> {
         let subject = Some(BySubject::Kind(SubjectKind::Cluster));
         let events = self.events(&EventQuery { subject, ..EventQuery::first(u32::MAX) })?;

@@ -24,7 +24,6 @@ use waifud_api::{
 };
 use waifud_model::{checksum::Checksum, cloud_init::ssh_keys::has_private_key};
 
-/// A typed document.
 pub(super) enum Described {
     Vm(Box<WantedVm>),
     Template(WantedTemplate),

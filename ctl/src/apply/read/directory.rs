@@ -20,7 +20,6 @@ const START: u64 = 64 << 10;
 /// How deep to look into skipped directories.
 const DEPTH: usize = 8;
 
-/// The paths in a directory.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Listed {
     /// The files with documents, sorted by name.

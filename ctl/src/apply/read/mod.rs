@@ -31,7 +31,6 @@ use waifud_model::name::TemplateName;
 /// The limit for one file, in MiB: enough for ten thousand VMs with 6 KiB of user-data each.
 const FILE_MIB: u64 = 64;
 
-/// The position of a document.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Origin {
     /// The file, as the user named it.
@@ -55,7 +54,6 @@ pub(crate) struct WantedVm {
     pub(crate) sources: Sources,
 }
 
-/// A wanted template version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WantedTemplate {
     pub(crate) origin: Origin,
@@ -63,14 +61,12 @@ pub(crate) struct WantedTemplate {
     pub(crate) image: Image,
 }
 
-/// The wanted labels of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct WantedNode {
     pub(crate) origin: Origin,
     pub(crate) document: NodeDocument,
 }
 
-/// All documents in the files.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Wanted {
     pub(crate) templates: Vec<WantedTemplate>,

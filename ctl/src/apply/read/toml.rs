@@ -11,7 +11,6 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
-/// Parses `text`, or returns all errors.
 pub(super) fn read(file: &str, text: &str) -> Result<Tree, Vec<Fault>> {
     let (root, errors) = DeTable::parse_recoverable(text);
     let breaks = text.match_indices('\n').map(|(at, _)| at).collect();

@@ -18,12 +18,10 @@ pub(super) const INLINE: [&str; 2] = ["user_data", "network_config"];
 /// The beginning of the first line of a cloud-config.
 const CLOUD_CONFIG: &str = "#cloud-config";
 
-/// An error in a file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Fault {
     /// The file, as the user named it.
     pub(crate) file: String,
-    /// The line, if the error has one.
     pub(crate) line: Option<usize>,
     pub(crate) what: String,
 }
@@ -90,7 +88,6 @@ impl Tree {
         }
     }
 
-    /// The value at `path`.
     pub(super) fn at(&mut self, path: &[String]) -> Option<&mut Value> {
         path.iter().try_fold(&mut self.value, |value, key| match value {
             Value::Object(map) => map.get_mut(key),

@@ -220,7 +220,6 @@ impl Reader<'_> {
         text
     }
 
-    /// The byte where a line begins.
     fn line_start(&self, line: usize) -> usize {
         self.line_starts.get(line - 1).copied().unwrap_or(self.text.len())
     }
@@ -258,7 +257,6 @@ impl Reader<'_> {
         self.open.iter().map(step).collect()
     }
 
-    /// Adds a complete value.
     fn node(&mut self, Node { value, anchor, at, first_line: line, last_line, text }: Node) -> Result<(), Fault> {
         self.values += 1;
         if self.values > VALUES_MAX {

@@ -60,7 +60,6 @@ fn missing(message: String) -> Failure {
 }
 
 impl Choice {
-    /// Asks the cluster for it.
     pub(super) async fn find(&self, context: &Context) -> Result<Backup, Failure> {
         self.among(&context.value(context.client.backups(&BackupsQuery::default()).await?))
     }

@@ -32,9 +32,6 @@ impl Peers {
     }
 
     /// Connects to the member at `addr`, whichever it is, and stores the address.
-    ///
-    /// # Errors
-    /// If no other member of this cluster answers there within some seconds.
     pub async fn connect_to(&self, addr: SocketAddr) -> Result<NodeId, connect_to::ConnectError> {
         connect_to::connect_to(&self.inner, addr).await
     }

@@ -20,7 +20,6 @@ use waifud_model::ids::NodeId;
 /// Most addresses for one member: two networks with two address families each.
 const MAX_ADDRESSES: usize = 4;
 
-/// See the module documentation.
 #[derive(Default)]
 pub(in crate::peers) struct AddressBook(Mutex<Book>);
 
@@ -91,7 +90,6 @@ impl AddressBook {
         candidates
     }
 
-    /// Removes all nodes that are not in `table`.
     pub(in crate::peers) fn keep_members(&self, table: &PeerTable) {
         let mut book = self.lock();
         let before = book.addresses.len();

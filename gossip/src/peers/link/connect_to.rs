@@ -25,7 +25,6 @@ use waifud_model::ids::NodeId;
 /// Long enough for a slow connection; a user is waiting.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why no member was found at an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectError {
     #[error("no node answers at {addr}: {why}. Is waifud running there, and is UDP port {} open?", addr.port())]
@@ -34,7 +33,6 @@ pub enum ConnectError {
     NotAMember { addr: SocketAddr, why: String },
 }
 
-/// Connects to the member at `addr` and stores the address.
 pub(super) async fn connect_to(inner: &Arc<Inner>, addr: SocketAddr) -> Result<NodeId, ConnectError> {
     let silent = |why: String| ConnectError::Silent { addr, why };
     let not_a_member = |why: String| ConnectError::NotAMember { addr, why };

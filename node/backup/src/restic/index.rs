@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::{Id, cipher::OVERHEAD};
 use crate::{BackupError, Control, Repository, Result, storage::Kind};
 
-/// The content of one file of the index.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct IndexFile {
     /// restic writes `null` for none.
@@ -96,7 +95,6 @@ impl Index {
         self.places.iter().filter(|place| self.damaged_packs.contains(&place.pack))
     }
 
-    /// The length of a chunk's content.
     pub(crate) fn length(&self, id: Id) -> Result<u64> {
         let blob = self.places(BlobKind::Data, id).first().ok_or_else(|| self.missing(id))?.blob;
         Ok(blob.uncompressed_length.unwrap_or(blob.length.saturating_sub(OVERHEAD as u32)).into())

@@ -26,7 +26,6 @@ const BLOBS_MAX: usize = 20_000;
 /// An interrupted backup loses only the packs that were not yet in the index.
 const INDEX_EVERY: Duration = Duration::from_mins(2);
 
-/// What was added to the repository.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Added {
     pub(crate) data_blobs: u64,
@@ -36,7 +35,6 @@ pub(crate) struct Added {
     pub(crate) packed: u64,
 }
 
-/// One thread's compressor and its buffer.
 #[derive(Default)]
 pub(crate) struct Compression {
     compressor: Option<Compressor<'static>>,

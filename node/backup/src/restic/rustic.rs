@@ -97,7 +97,6 @@ impl Unlocked {
     }
 }
 
-/// The content of a snapshot file.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Snapshot(SnapshotFile);

@@ -11,7 +11,6 @@ const NETWORK: &str = "cloud-init ignores the key `network` in user-data; give i
 /// Keys for programs and files, in which `{{` may have a meaning of its own.
 const PROGRAMS: [&str; 3] = ["bootcmd", "runcmd", "write_files"];
 
-/// Checks `#cloud-config`.
 pub(super) fn check(text: &str) -> Result<Vec<Warning>, CheckError> {
     let Document { root, mut warnings } = yaml::parse(text)?;
     let Some(root) = root else { return Ok(vec![Warning::whole("it is empty; cloud-init does nothing")]) };

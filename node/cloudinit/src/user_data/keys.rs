@@ -117,7 +117,6 @@ const KNOWN: [&str; 108] = [
 /// The maximum number of edits in a typing error; with three, it is probably another word.
 const SLIP: usize = 2;
 
-/// Whether any release supports this key.
 pub(super) fn known(key: &str) -> bool {
     KNOWN.binary_search(&key).is_ok()
 }

@@ -9,7 +9,6 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A kind of user-data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -32,7 +31,6 @@ pub enum Kind {
     Jinja,
     /// A MIME message.
     Multipart,
-    /// Compressed by gzip.
     Gzip,
     /// A script or a certificate for cloudbase-init, which configures Windows.
     Cloudbase,

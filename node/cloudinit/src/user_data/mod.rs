@@ -27,7 +27,6 @@ use waifud_model::cloud_init::UserData;
 /// The result for user-data that the guest can use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checked {
-    /// The kind that the guest recognises.
     pub kind: Kind,
     /// Warnings for the user, sorted by line.
     pub warnings: Vec<Warning>,
@@ -68,10 +67,8 @@ pub enum CheckError {
         /// The line of the first invalid byte.
         line: usize,
     },
-    /// It is text in another encoding.
     #[error(transparent)]
     Encoding(#[from] TextError),
-    /// It begins with a byte order mark, which hides the first line from cloud-init.
     #[error(
         "line 1: it begins with a byte order mark, behind which cloud-init does not see the first line; save it as UTF-8 without one"
     )]
@@ -143,10 +140,7 @@ impl CheckError {
     }
 }
 
-/// Checks user-data or vendor-data.
-///
-/// # Errors
-/// If the guest would ignore it or fail on it.
+/// Checks user-data or vendor-data. Refuses what the guest would ignore or fail on.
 pub fn check(bytes: &[u8]) -> Result<Checked, CheckError> {
     limit(bytes)?;
     let kind = Kind::of(bytes);
@@ -170,7 +164,6 @@ pub fn check(bytes: &[u8]) -> Result<Checked, CheckError> {
     Ok(Checked { kind, warnings })
 }
 
-/// Checks the size limits.
 fn limit(bytes: &[u8]) -> Result<(), CheckError> {
     match bytes.len() {
         0 => Err(CheckError::Empty),

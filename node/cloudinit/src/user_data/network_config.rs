@@ -30,10 +30,7 @@ const GROUPS: [&str; 5] = ["ethernets", "bonds", "bridges", "vlans", "wifis"];
 /// More kinds, which only netplan has (its documentation, "YAML configuration").
 const NETPLAN_GROUPS: [&str; 6] = ["dummy-devices", "modems", "nm-devices", "tunnels", "virtual-ethernets", "vrfs"];
 
-/// Checks a network-config.
-///
-/// # Errors
-/// If cloud-init would fail on it, which would leave the guest without a network.
+/// Checks a network-config. Refuses what cloud-init would fail on, which would leave the guest without a network.
 pub fn check(bytes: &[u8]) -> Result<Vec<Warning>, CheckError> {
     limit(bytes)?;
     let Document { root, mut warnings } = yaml::parse(text(bytes)?)?;

@@ -70,7 +70,6 @@ pub(super) fn parse(text: &str) -> Result<Document, CheckError> {
     }
 }
 
-/// Why parsing stopped.
 enum Stop {
     /// A line of quoted text has too little indentation.
     Dedented {

@@ -19,7 +19,6 @@ pub use plan::{Routing, Step};
 use crate::config::Kind;
 use netlink::{Link, LinkKind, Netlink};
 
-/// Why the host's settings could not be read or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
     #[error("could not open the kernel's routing socket")]
@@ -28,7 +27,6 @@ pub enum HostError {
     Refused { what: String, reason: String },
     #[error("the interface {0} does not exist")]
     NoInterface(String),
-    /// An interface of that name exists but is neither a TUN device nor WireGuard.
     #[error("the interface {0} already exists and does not belong to waifud")]
     Foreign(String),
     #[error("cannot set {name}")]
@@ -40,10 +38,7 @@ pub enum HostError {
 }
 
 /// Sets up the link, sysctls, routes and rules, and returns the steps that were necessary. If a step fails, the
-/// others are still tried.
-///
-/// # Errors
-/// The error of the first step that failed.
+/// others are still tried. The first error is returned.
 pub async fn ensure(routing: &Routing) -> Result<Vec<Step>, HostError> {
     let netlink = Netlink::open()?;
     let link = bring_up_by(&netlink, &routing.interface, routing.mtu).await?;
@@ -55,9 +50,6 @@ pub async fn ensure(routing: &Routing) -> Result<Vec<Step>, HostError> {
 
 /// Removes the rules, the routes and the interface, when the node leaves the cluster. Whatever no longer exists is
 /// ignored.
-///
-/// # Errors
-/// The error of the first part that could not be removed.
 pub async fn remove(interface: &str) -> Result<(), HostError> {
     let netlink = Netlink::open()?;
     let link = netlink.link(interface).await?;
@@ -121,7 +113,6 @@ pub(crate) async fn add_wireguard(name: &str) -> Result<(), HostError> {
     }
 }
 
-/// Deletes an interface.
 pub(crate) async fn delete_link(name: &str) -> Result<(), HostError> {
     let netlink = Netlink::open()?;
     match netlink.link(name).await? {

@@ -32,7 +32,6 @@ impl Drop for Netlink {
     }
 }
 
-/// The kind of a network interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinkKind {
     Tun,
@@ -40,7 +39,6 @@ pub(super) enum LinkKind {
     Other,
 }
 
-/// A network interface.
 #[derive(Debug, Clone)]
 pub(super) struct Link {
     pub(super) index: u32,

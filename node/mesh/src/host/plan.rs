@@ -33,7 +33,6 @@ pub const METADATA_PREFERENCE: u32 = 5199;
 /// them with `accept-routes`.
 pub const CLUSTER_PREFERENCE: u32 = 5200;
 
-/// The wanted routing configuration of the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Routing {
     /// The mesh's interface.
@@ -41,7 +40,6 @@ pub struct Routing {
     pub mtu: u16,
     /// The bridge of this node's guests.
     pub bridge: String,
-    /// The cluster's address range.
     pub cluster: Ipv4Net,
     /// The bridge's own address, from which the host contacts guests of other nodes. The bridge must already exist.
     pub gateway: Ipv4Addr,
@@ -67,11 +65,9 @@ pub struct Rule {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     pub to: Ipv4Net,
-    /// The way there.
     pub by: RouteTarget,
 }
 
-/// The way that a route leads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RouteTarget {
     /// Into the mesh; the host itself uses this source address.
@@ -89,7 +85,6 @@ pub enum Step {
     RemoveRule(Rule),
     /// Add a route, or replace the one to the same network.
     SetRoute(Route),
-    /// Remove the route to this network.
     RemoveRoute(Ipv4Net),
 }
 
@@ -125,7 +120,6 @@ impl std::fmt::Display for Route {
     }
 }
 
-/// The rules that `routing` needs.
 pub fn rules(routing: &Routing) -> Vec<Rule> {
     vec![
         Rule { preference: METADATA_PREFERENCE, from_interface: Some(routing.bridge.clone()), to: metadata_network() },

@@ -50,7 +50,6 @@ pub async fn kernel_available() -> bool {
     }
 }
 
-/// The kernel's WireGuard.
 #[derive(Debug)]
 pub struct KernelMesh {
     name: String,
@@ -61,10 +60,8 @@ pub struct KernelMesh {
 }
 
 impl KernelMesh {
-    /// Creates the interface if necessary, and applies `config`. Uses the network namespace of the calling thread.
-    ///
-    /// # Errors
-    /// If the interface belongs to another program, the kernel has no WireGuard, or this process lacks the rights.
+    /// Creates the interface if necessary, and applies `config`. Uses the network namespace of the calling thread. Refuses
+    /// an interface of another program.
     pub async fn start(interface: &Interface, config: &MeshConfig) -> Result<(Self, PacketLink), MeshError> {
         config.check()?;
         host::clear_other_kind(&interface.name, Kind::Kernel).await?;

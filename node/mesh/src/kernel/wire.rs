@@ -42,7 +42,6 @@ impl Drop for WireguardNetlink {
     }
 }
 
-/// A device in the kernel.
 #[derive(Debug, Default)]
 pub(super) struct Device {
     public_key: Option<[u8; 32]>,

@@ -19,7 +19,6 @@ use super::udp::{Received, Udp};
 use crate::key::PublicKey;
 use crate::packet::{self, LONGEST_HANDSHAKE};
 
-/// The buffers of the receiving loop.
 pub(super) struct Incoming {
     received: Received,
     writes: Writes,
@@ -35,10 +34,7 @@ impl Incoming {
         Self { received: Received::new(), writes: Writes::new(), scratch: vec![0; longest], longest }
     }
 
-    /// Processes the datagrams that the socket currently has.
-    ///
-    /// # Errors
-    /// If the TUN device no longer exists.
+    /// Processes the datagrams that the socket currently has. Fails only if the TUN device no longer exists.
     pub(super) async fn turn(&mut self, plane: &Plane, udp: &Udp) -> io::Result<()> {
         match udp.receive(&mut self.received) {
             Ok(()) => {}

@@ -36,7 +36,6 @@ impl End {
     }
 }
 
-/// The tunnel with both ends.
 pub(super) struct MetadataPeer {
     ends: Mutex<Ends>,
     to_service: mpsc::Sender<Bytes>,

@@ -92,10 +92,7 @@ impl Drop for UserspaceMesh {
 
 impl UserspaceMesh {
     /// Opens the interface (and creates it if necessary), and applies `config`. Uses the network namespace of the
-    /// calling thread.
-    ///
-    /// # Errors
-    /// If the interface belongs to another program, the port is in use, or this process lacks the rights.
+    /// calling thread. Refuses an interface of another program.
     pub async fn start(interface: &Interface, config: &MeshConfig) -> Result<(Self, PacketLink), MeshError> {
         config.check()?;
         host::clear_other_kind(&interface.name, Kind::Userspace).await?;

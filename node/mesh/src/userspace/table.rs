@@ -61,7 +61,6 @@ impl Peer {
     }
 }
 
-/// The destination of the packets for a network.
 #[derive(Clone)]
 pub(super) enum Target {
     /// A peer, over UDP.

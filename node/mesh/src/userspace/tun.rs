@@ -42,7 +42,6 @@ pub(super) fn is_gone(error: &io::Error) -> bool {
     error.raw_os_error() == Some(GONE)
 }
 
-/// The buffers for one read.
 pub(super) struct Reads {
     whole: Vec<u8>,
     packets: Vec<Vec<u8>>,
@@ -117,10 +116,7 @@ impl Writes {
         self.used += 1;
     }
 
-    /// Writes all collected packets.
-    ///
-    /// # Errors
-    /// If the device no longer exists. Packets that the kernel rejects are dropped.
+    /// Writes all collected packets. Packets that the kernel rejects are dropped. Fails if the device no longer exists.
     pub(super) async fn flush(&mut self, tun: &AsyncDevice) -> io::Result<()> {
         if self.used == 0 {
             return Ok(());

@@ -111,7 +111,6 @@ impl Udp {
     }
 }
 
-/// The buffers for one call of `receive`.
 pub(super) struct Received {
     buffers: [Vec<u8>; RECEIVE],
     meta: [RecvMeta; RECEIVE],

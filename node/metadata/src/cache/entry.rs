@@ -30,7 +30,6 @@ pub(super) const FIELDS: [&str; 8] = ["vm", "ip", "generation", "instance", "exp
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
     pub vm: VmId,
-    /// The VM's IP address.
     pub ip: Ipv4Addr,
     /// The generation of the specification that this was rendered from.
     pub generation: Generation,
@@ -49,7 +48,6 @@ impl std::fmt::Debug for Entry {
     }
 }
 
-/// Why an entry could not be created or used.
 #[derive(Debug, thiserror::Error)]
 pub enum EntryError {
     /// The instance could not be converted to or from JSON. For an entry that was read, the only possible cause is
@@ -58,16 +56,12 @@ pub enum EntryError {
     Config(#[source] serde_json::Error),
     #[error("the cached entry has no usable field `{0}`")]
     Field(&'static str),
-    /// The entry was not written by a node of this cluster.
     #[error("the cached entry was not written by a node of this cluster")]
     Forged,
 }
 
 impl Entry {
     /// Creates the entry for an instance.
-    ///
-    /// # Errors
-    /// If the instance cannot be converted to JSON.
     pub fn of(instance: &Instance, generation: Generation) -> Result<Self, EntryError> {
         let documents = Documents::render(instance);
         Ok(Self {
@@ -80,10 +74,7 @@ impl Entry {
         })
     }
 
-    /// The instance, to render documents from.
-    ///
-    /// # Errors
-    /// If another release wrote it in an incompatible format.
+    /// The instance, to render documents from. Fails if another release wrote it in an incompatible format.
     pub fn to_instance(&self) -> Result<Instance, EntryError> {
         serde_json::from_str(&self.config).map_err(EntryError::Config)
     }

@@ -23,7 +23,6 @@ use waifud_common::mutex::lock;
 /// How long calls are blocked after a failure: initial and maximum.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CallError {
     #[error("Redis failed a moment ago")]

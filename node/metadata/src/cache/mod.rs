@@ -48,17 +48,14 @@ impl std::fmt::Debug for CacheSettings {
     }
 }
 
-/// Why the cache returned no answer.
 #[derive(Debug, thiserror::Error)]
 pub enum CacheError {
     #[error("the cache's settings are invalid")]
     Settings(#[source] redis::RedisError),
-    /// Redis is not available, at least at the moment.
     #[error("the cache is not available: {0}")]
     Unavailable(&'static str),
     #[error("the cache failed")]
     Redis(#[source] redis::RedisError),
-    /// The cache contains an entry that cannot be trusted or parsed.
     #[error("the cache contains an unusable entry")]
     Entry(#[source] EntryError),
 }
@@ -91,9 +88,6 @@ impl Cache {
     /// Starts the task that writes. It connects on demand, so no server needs to be available yet.
     ///
     /// `secret` is the cluster's secret. It must be the same on all nodes and have 256 bits of randomness.
-    ///
-    /// # Errors
-    /// If the URL or the certificates are invalid.
     pub fn connect(settings: &CacheSettings, secret: &[u8]) -> Result<Self, CacheError> {
         // redis uses the process's default TLS provider. If one is already installed, it is the same one: the
         // workspace has no other.
@@ -122,17 +116,11 @@ impl Cache {
     }
 
     /// Queues an entry to be written as soon as possible. Only the latest entry of each VM is written.
-    ///
-    /// # Errors
-    /// If too many writes are queued already.
     pub fn put(&self, entry: Entry) -> Result<(), QueueFull> {
         self.queue.push(entry.vm, Change::Put(Arc::new(entry)))
     }
 
     /// Queues the removal of a deleted VM's entry.
-    ///
-    /// # Errors
-    /// If too many writes are queued already.
     pub fn forget(&self, vm: VmId, ip: Ipv4Addr) -> Result<(), QueueFull> {
         self.queue.push(vm, Change::Forget(ip))
     }
@@ -144,9 +132,6 @@ impl Cache {
 
     /// Checks whether Redis responds and accepts our credentials. Always sends a request, whatever the state of the
     /// breaker.
-    ///
-    /// # Errors
-    /// The reason why it does not.
     pub async fn answers(&self) -> Result<(), CacheError> {
         let mut commands = redis::pipe();
         commands.cmd("PING");
@@ -154,10 +139,8 @@ impl Cache {
         Ok(())
     }
 
-    /// The entry of a VM, if it is from this generation or a later one.
-    ///
-    /// # Errors
-    /// If Redis does not respond in time, or returns an entry that no node of this cluster wrote.
+    /// The entry of a VM, if it is from this generation or a later one. An entry that no node of this cluster wrote is an
+    /// error.
     pub async fn get_by_vm(&self, vm: VmId, at_least: Generation) -> Result<Option<Entry>, CacheError> {
         self.get(vm, at_least, Instant::now() + READ_WITHIN).await
     }

@@ -32,7 +32,6 @@ const WRITE_WITHIN: Duration = Duration::from_secs(5);
 /// The pause after a failed write: initial and maximum.
 const AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// Too many changes are queued for Redis already.
 #[derive(Debug, thiserror::Error)]
 #[error("too many changes are waiting to be written to Redis; this one will be missing there")]
 pub struct QueueFull;
@@ -52,7 +51,6 @@ impl Change {
     }
 }
 
-/// The pending changes.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
@@ -105,7 +103,6 @@ impl Queue {
         }
     }
 
-    /// Waits until the queue is empty.
     pub(super) async fn drained(&self) {
         loop {
             let done = self.done.notified();
@@ -119,7 +116,6 @@ impl Queue {
     }
 }
 
-/// Writes changes until `stop` is cancelled.
 pub(super) async fn run(queue: Arc<Queue>, link: Arc<Link>, seal: Seal, ttl: Duration, stop: CancellationToken) {
     let work = async {
         let (mut pause, mut last) = (AGAIN.0, None);

@@ -40,7 +40,6 @@ const LOOKUP: Duration = Duration::from_secs(2);
 /// The maximum body of a PUT for a token. It needs none, but some clients send a few bytes, which are never read.
 const PUT_BODY: u64 = 1024;
 
-/// The state that requests need.
 #[derive(Clone)]
 pub struct Service {
     guests: Arc<dyn Guests>,
@@ -56,7 +55,6 @@ impl std::fmt::Debug for Service {
 }
 
 impl Service {
-    /// Serves these guests, with the limit `rate` for each.
     pub fn new(guests: Arc<dyn Guests>, tokens: Tokens, rate: Rate) -> Self {
         let limiter = |rate| Arc::new(Limiter::new(rate));
         Self { guests, tokens, requests: limiter(rate), reports: limiter(phone_home::RATE) }
@@ -90,7 +88,6 @@ async fn answer(State(service): State<Service>, Extension(Peer(peer)): Extension
 enum Lookup {
     Found(Arc<Documents>),
     NoSuchGuest,
-    /// It could not be determined now.
     Unavailable,
 }
 
@@ -171,7 +168,6 @@ impl Service {
         ([(TOKEN_TTL, HeaderValue::from(ttl))], token).into_response()
     }
 
-    /// Checks the request's token.
     fn admits(&self, documents: &Documents, headers: &HeaderMap, now: SystemTime) -> Result<(), StatusCode> {
         let token = headers.get(TOKEN).map(|token| self.tokens.holds(token.as_bytes(), documents, now));
         match (documents.imds(), token) {

@@ -16,7 +16,6 @@ use tower::Service;
 const HEADERS_WITHIN: Duration = Duration::from_secs(5);
 /// The maximum size of a request's line and headers. Tokens and user agents are short.
 const HEADER_BYTES: usize = 16 * 1024;
-/// The maximum number of header fields in a request.
 const HEADERS: usize = 64;
 /// How long responses in progress may take after the service was asked to stop.
 const GRACE: Duration = Duration::from_secs(1);

@@ -39,10 +39,7 @@ pub const GUEST_RATE: Rate = Rate { per_second: 100, burst: 400 };
 #[async_trait]
 pub trait Guests: Send + Sync + 'static {
     /// The documents of the VM with this address; none if no VM of this node has it. Called for every request, so it
-    /// should answer from memory; the deadline is two seconds.
-    ///
-    /// # Errors
-    /// If this cannot be determined now. The guest is asked to retry.
+    /// should answer from memory; the deadline is two seconds. After an error the guest is asked to retry.
     async fn by_address(&self, address: Ipv4Addr) -> Result<Option<Arc<Documents>>, GuestsError>;
 
     /// Called for each request of a VM with this address: it shows that the VM runs and uses its address. Must not
@@ -50,14 +47,10 @@ pub trait Guests: Send + Sync + 'static {
     fn asked(&self, address: Ipv4Addr);
 
     /// Called when the guest of these documents reports that its cloud-init has finished, for their `instance`
-    /// number. The guest may report this repeatedly.
-    ///
-    /// # Errors
-    /// If this cannot be recorded now. The guest is asked to retry.
+    /// number. The guest may report this repeatedly. After an error it is asked to retry.
     async fn cloud_init_done(&self, documents: &Documents) -> Result<(), GuestsError>;
 }
 
-/// A guest could not be looked up, or its report could not be recorded.
 #[derive(Debug, thiserror::Error)]
 #[error("the node could not read or record a guest's state")]
 pub struct GuestsError(#[source] pub Box<dyn std::error::Error + Send + Sync>);

@@ -22,7 +22,6 @@ const CONTEXT: &str = "waifud metadata service, IMDSv2 session tokens, version 1
 const MAC: usize = 32;
 const UNTIL: usize = 8;
 
-/// Creates and verifies tokens.
 #[derive(Clone)]
 pub struct Tokens {
     key: [u8; 32],
@@ -41,7 +40,6 @@ impl Tokens {
         Self { key: blake3::derive_key(CONTEXT, secret) }
     }
 
-    /// Creates a token for this VM that is valid for `ttl` seconds from `now`.
     pub(super) fn issue(&self, guest: &Documents, ttl: u32, now: SystemTime) -> String {
         let until = seconds(now + Duration::from_secs(u64::from(ttl)));
         let mut token = [0; UNTIL + MAC];

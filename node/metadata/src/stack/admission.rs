@@ -23,7 +23,6 @@ pub struct Limits {
     /// Half-open connections in total. Beyond this, the oldest is dropped: a genuine one is half-open for a
     /// millisecond, so it would take half a million SYNs a second to replace it.
     pub half_open: usize,
-    /// Half-open connections of one source.
     pub half_open_per_source: usize,
 }
 

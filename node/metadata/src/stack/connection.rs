@@ -99,7 +99,6 @@ pub(super) struct Notifier {
 }
 
 impl Notifier {
-    /// Queues this connection.
     pub(super) fn notify(&self, connection: &Connection) {
         if !connection.queued.swap(true, Ordering::AcqRel) {
             lock(&self.waiting).push(connection.peer);
@@ -113,7 +112,6 @@ impl Notifier {
         connection.queued.store(false, Ordering::Release);
     }
 
-    /// Waits for a notification.
     pub(super) async fn notified(&self) {
         self.changed.notified().await;
     }

@@ -12,10 +12,8 @@ use std::collections::VecDeque;
 /// The queue length at which sockets must keep their data: 364 kB, the windows of ten connections.
 const QUEUE: usize = 256;
 
-/// The tunnel as a smoltcp device.
 #[derive(Debug)]
 pub(super) struct Device<P> {
-    /// The next packet for smoltcp.
     pub(super) incoming: Option<P>,
     /// The packets from smoltcp, oldest first.
     pub(super) outgoing: VecDeque<Vec<u8>>,
@@ -68,7 +66,6 @@ impl<P: AsRef<[u8]>> phy::Device for Device<P> {
     }
 }
 
-/// An incoming packet.
 #[derive(Debug)]
 pub(super) struct Incoming<P>(P);
 
@@ -78,7 +75,6 @@ impl<P: AsRef<[u8]>> phy::RxToken for Incoming<P> {
     }
 }
 
-/// The queue for an outgoing packet.
 #[derive(Debug)]
 pub(super) struct Outgoing<'a>(&'a mut VecDeque<Vec<u8>>);
 

@@ -34,7 +34,6 @@ const BATCH: usize = 64;
 /// The delay before smoltcp is called again if it has work to do immediately but did not do it, to avoid a busy loop.
 const SOON: Duration = Duration::from_millis(1);
 
-/// The state of the task.
 pub(super) struct Driver<P> {
     tx: mpsc::Sender<P>,
     accepted: mpsc::Sender<(Stream, Peer)>,
@@ -120,7 +119,6 @@ impl<P: AsRef<[u8]> + From<Vec<u8>>> Driver<P> {
         }
     }
 
-    /// Processes an incoming packet.
     fn packet(&mut self, packet: P) {
         if self.device.is_overfull() {
             return;

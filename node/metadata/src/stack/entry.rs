@@ -41,13 +41,11 @@ pub(super) enum Phase {
     Lingering,
 }
 
-/// The result of checking a connection's socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     Keep,
     Establish,
     Linger,
-    /// Remove the connection from the table.
     Remove,
     /// Send a RST, then remove the connection.
     Reset,

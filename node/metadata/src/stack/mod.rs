@@ -36,7 +36,6 @@ pub use stream::{Reach, Stream};
 /// guests' bridge. The segment size announced to peers follows from it.
 pub const MTU: usize = 1420;
 
-/// The userspace TCP stack.
 #[derive(Debug)]
 pub struct Stack;
 

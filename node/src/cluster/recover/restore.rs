@@ -51,9 +51,6 @@ pub struct Restore {
 impl Restore {
     /// Opens a backup. This machine will be the node that it was, or else replace the one called `name`. With
     /// `or_any`, it replaces the first node if none has that name.
-    ///
-    /// # Errors
-    /// If the backup cannot be restored here.
     pub async fn open(
         config: &Config,
         file: &Path,
@@ -97,15 +94,11 @@ impl Restore {
         Ok(Self { layout, cluster, unsealed, identity, backup, replica, node, is_new })
     }
 
-    /// Whether this machine is a node of a real cluster.
     pub fn is_real_member(&self) -> bool {
         !self.is_new && !self.cluster.drill().exists()
     }
 
     /// Asks the other nodes about their copies. They refuse a new machine, which shows that they run.
-    ///
-    /// # Errors
-    /// If no node can be queried at all.
     pub async fn survey(&self, config: &Config) -> Result<Survey, RecoverError> {
         let members = table(self.replica.copy.as_ref().unwrap_or(&self.backup));
         survivors::ask(config.node.listen, &self.cluster, self.identity.clone(), &members, None, |_| true).await

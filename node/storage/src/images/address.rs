@@ -5,7 +5,6 @@
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// What may be downloaded from.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AddressPolicy {
     pub allow_private: bool,
@@ -14,7 +13,6 @@ pub struct AddressPolicy {
 }
 
 impl AddressPolicy {
-    /// True if every address of this name is allowed.
     pub(super) fn allows_name(&self, name: &str) -> bool {
         self.allow_private || self.lists(name)
     }
@@ -80,7 +78,6 @@ fn is_public_v6(address: Ipv6Addr) -> bool {
     }
 }
 
-/// The addresses of this host's interfaces.
 pub(super) fn own_addresses() -> Vec<IpAddr> {
     let interfaces = match nix::ifaddrs::getifaddrs() {
         Ok(interfaces) => interfaces,

@@ -29,7 +29,6 @@ const LANDLOCK: ABI = ABI::V6;
 /// Where programs and their libraries are. Debian has all of them below `/usr`.
 const PROGRAMS: [&str; 3] = ["/usr", "/etc/ld.so.cache", "/etc/ld.so.preload"];
 
-/// System calls that are refused.
 const REFUSED: &[libc::c_long] = &[
     // Connections. Landlock does not restrict those to libvirt's socket, which lets root control the whole machine.
     // io_uring can connect without the first call.
@@ -58,7 +57,6 @@ const REFUSED_OLD: &[libc::c_long] = &[];
 /// The files that a process may open, besides programs and libraries.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Files<'a> {
-    /// The files that it may read.
     pub read: &'a [&'a Path],
     /// The files that it may read and write. They must exist.
     pub write: &'a [&'a Path],
@@ -79,7 +77,6 @@ pub enum Unconfined {
     Thread(#[source] io::Error),
 }
 
-/// Checks whether processes can be confined on this machine.
 pub async fn check_confinement() -> Result<(), Unconfined> {
     let ((), restricted) = confined(Path::new(""), Files::default(), || ()).await.map_err(Unconfined::Thread)?;
     restricted

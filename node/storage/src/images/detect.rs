@@ -56,7 +56,6 @@ pub(super) fn wrapping(head: &[u8]) -> Result<Option<Wrapping>, Refusal> {
     found.map(|(.., result)| result.clone()).transpose()
 }
 
-/// The [`wrapping`] of a file.
 pub(super) fn wrapping_of(path: &Path) -> Result<Option<Wrapping>, ImageError> {
     Ok(wrapping(&File::open(path).and_then(|file| head(&file)).map_err(ImageError::io("read", path))?)?)
 }

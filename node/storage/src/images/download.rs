@@ -53,13 +53,11 @@ pub struct DownloadSettings {
     pub proxy: Option<Proxy>,
 }
 
-/// An answer that has begun.
 pub(super) struct Body {
     /// What the server says about the whole file.
     pub(super) head: RemoteHead,
     /// The place in the file of the first byte.
     pub(super) start: u64,
-    /// Its bytes.
     pub(super) stream: BoxStream<'static, Result<Bytes, ImageError>>,
 }
 

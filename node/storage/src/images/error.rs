@@ -13,7 +13,6 @@ pub enum ImageError {
     /// The bytes are others than were promised.
     #[error("the file's {} is {found}, not {expected}", found.algorithm())]
     Checksum { expected: Box<Checksum>, found: Box<Checksum> },
-    /// More bytes than are taken.
     #[error("the file has more than {max}, the most that is taken ([images] max_size)")]
     TooLarge { max: ByteSize },
     /// The disk is full, or would be.
@@ -27,10 +26,8 @@ pub enum ImageError {
     /// Whoever sent the bytes stopped before the end.
     #[error("the upload broke off")]
     Upload { source: io::Error },
-    /// It could not be downloaded.
     #[error(transparent)]
     Download(#[from] DownloadError),
-    /// It could not be fetched from peers.
     #[error(transparent)]
     Fetch(#[from] FetchError),
     /// What the disk gave back is not what was written to it.
@@ -47,7 +44,6 @@ pub enum ImageError {
         /// Why there is no good copy.
         source: Box<Self>,
     },
-    /// `qemu-img` could not do it.
     #[error(transparent)]
     Tool(#[from] ToolError),
     #[error("cannot {doing} {path}", path = path.display())]

@@ -7,7 +7,6 @@ use std::{collections::BTreeSet, path::PathBuf, sync::Mutex};
 use waifud_common::mutex::lock;
 use waifud_model::{digest::Blake3, template::TemplateVersion};
 
-/// The operations that can be made to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ImageOp {
     /// [`ImageStore::ensure`] of a version that is not here.
@@ -18,7 +17,6 @@ pub enum ImageOp {
 #[derive(Debug, Default)]
 pub struct FakeImages {
     present: Mutex<BTreeSet<Blake3>>,
-    /// What goes wrong.
     pub faults: Faults<ImageOp>,
 }
 
@@ -28,7 +26,6 @@ impl FakeImages {
         lock(&self.present).insert(version);
     }
 
-    /// Takes a version away.
     pub fn remove(&self, version: Blake3) {
         lock(&self.present).remove(&version);
     }

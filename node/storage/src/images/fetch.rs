@@ -36,7 +36,6 @@ const DIRECT: usize = 3;
 /// which it is referred, and less than the window of a connection, which consensus shares.
 const WINDOW: usize = 24;
 
-/// How patient a fetch is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Patience {
     /// For a connection to a node.
@@ -51,10 +50,8 @@ impl Default for Patience {
     }
 }
 
-/// Why a node gave nothing more.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerFault {
-    /// It could not be reached, or the connection broke.
     #[error("the connection failed: {0}")]
     Connection(io::Error),
     #[error("it did not answer within {0:?}")]
@@ -81,7 +78,6 @@ impl fmt::Display for PeerFaults {
     }
 }
 
-/// Why an image could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
     #[error("no reachable node has image {}", .0.short())]

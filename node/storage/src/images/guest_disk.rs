@@ -11,7 +11,6 @@ use super::{
 use std::path::Path;
 use waifud_model::{size::ByteSize, template::ImageFormat};
 
-/// The format of such a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileFormat {
     /// The bytes that the guest sees.

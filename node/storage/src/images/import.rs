@@ -27,7 +27,6 @@ use waifud_model::{
 /// Blocks between the network and the disk: enough to keep both busy, few enough that a slow disk is felt by the sender.
 const QUEUE: usize = 16;
 
-/// An image that was taken in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImportedImage {
     /// BLAKE3 of the published file.
@@ -38,11 +37,9 @@ pub struct ImportedImage {
     pub sha256: Sha256,
     /// SHA-512 of the published file.
     pub sha512: Sha512,
-    /// How many bytes are stored.
     pub size: ByteSize,
     /// Size of the disk a guest sees.
     pub virtual_size: ByteSize,
-    /// How its bytes are to be read.
     pub format: ImageFormat,
 }
 
@@ -55,7 +52,6 @@ pub struct Expected {
     pub size: Option<ByteSize>,
 }
 
-/// Limits of what is taken in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Most bytes of a file.
@@ -65,7 +61,6 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Refuses a file that is too large.
     pub(super) fn check(self, size: ByteSize) -> Result<(), ImageError> {
         if size > self.max_size { Err(ImageError::TooLarge { max: self.max_size }) } else { Ok(()) }
     }
@@ -286,7 +281,6 @@ fn settle(
     Ok((root, true))
 }
 
-/// Runs `work` on a thread that may block.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ImageError> {

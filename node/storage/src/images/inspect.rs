@@ -16,19 +16,14 @@ use std::{
 };
 use waifud_model::{size::ByteSize, template::ImageFormat};
 
-/// What an image is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Inspected {
-    /// How its bytes are to be read.
     pub(super) format: ImageFormat,
     /// Size of the disk a guest sees.
     pub(super) virtual_size: ByteSize,
 }
 
-/// Looks at `path`.
-///
-/// # Errors
-/// [`ImageError::Refused`] if it must not be used, others if it cannot be told.
+/// Looks at `path`. The error is [`ImageError::Refused`] if it must not be used.
 pub(super) async fn inspect(tool: &QemuImg, path: &Path, max_virtual: ByteSize) -> Result<Inspected, ImageError> {
     let seen = examine(path.to_owned(), max_virtual).await?;
     if seen.format == ImageFormat::Qcow2 {
@@ -37,7 +32,6 @@ pub(super) async fn inspect(tool: &QemuImg, path: &Path, max_virtual: ByteSize) 
     Ok(seen)
 }
 
-/// A path as an argument of a program.
 pub(super) fn argument(path: &Path) -> Result<&str, Refusal> {
     path.to_str().ok_or(Refusal::NotAnImage { why: "its path is not UTF-8" })
 }

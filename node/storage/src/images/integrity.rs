@@ -29,7 +29,6 @@ pub(super) enum Health {
 /// How a version is here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Held {
-    /// Not at all.
     Missing,
     /// As it was when it was verified, by its modification time.
     Verified(PathBuf),

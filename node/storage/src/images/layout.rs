@@ -38,7 +38,6 @@ const TREE: &str = ".obao";
 /// Images are never written to again. Readable by all: the hypervisor runs under an account of its own.
 const MODE: u32 = 0o444;
 
-/// What an image can be.
 const FORMATS: [ImageFormat; 3] = [ImageFormat::Qcow2, ImageFormat::Raw, ImageFormat::Iso];
 
 const fn suffix(format: ImageFormat) -> &'static str {
@@ -49,7 +48,6 @@ const fn suffix(format: ImageFormat) -> &'static str {
     }
 }
 
-/// The directory of images.
 #[derive(Debug, Clone)]
 pub(super) struct Layout {
     dir: PathBuf,
@@ -98,12 +96,10 @@ impl Layout {
         Some((version.parse().ok()?, format))
     }
 
-    /// Where a version goes.
     pub(super) fn image(&self, version: Blake3, format: ImageFormat) -> PathBuf {
         self.dir.join(format!("{version}.{}", suffix(format)))
     }
 
-    /// Where a version's tree goes.
     pub(super) fn tree(&self, version: Blake3) -> PathBuf {
         self.dir.join(format!("{version}{TREE}"))
     }

@@ -62,11 +62,7 @@ use waifud_model::{digest::Blake3, template::TemplateVersion};
 #[async_trait]
 pub trait ImageStore: Send + Sync + Debug {
     /// The file of a version: at once if it is here, otherwise after it was fetched from peers. Every byte was verified. One
-    /// that was damaged since is repaired first.
-    ///
-    /// # Errors
-    /// If no peer has it or none gives it truthfully, or there is no room for it. What was fetched so far is kept, and the
-    /// next call goes on from there.
+    /// that was damaged since is repaired first. After a failure, the next call continues with the parts that were fetched.
     async fn ensure(&self, version: &TemplateVersion) -> Result<PathBuf, ImageError>;
 
     /// Is the version here, whole and verified? One that changed since it was verified is not, until [`Self::ensure`] has read it.

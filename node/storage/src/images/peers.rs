@@ -6,7 +6,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use waifud_model::{digest::Blake3, ids::NodeId};
 
 pub type PeerReader = Box<dyn AsyncRead + Send + Unpin>;
-/// What is written to a peer.
 pub type PeerWriter = Box<dyn AsyncWrite + Send + Unpin>;
 
 /// The other nodes, as far as images are concerned.
@@ -15,14 +14,10 @@ pub trait ImagePeers: Send + Sync + Debug {
     /// The nodes that say they have a version, the best first: alive, near, not busy. This node is not among them.
     async fn holders(&self, version: Blake3) -> Vec<NodeId>;
 
-    /// A new stream to a node, at whose other end is [`super::Store::serve_blocks`].
-    ///
-    /// # Errors
-    /// If the node cannot be reached. The caller gives up on its own when this takes too long.
+    /// A new stream to a node, at whose other end is [`super::Store::serve_blocks`]. The caller sets the time limit.
     async fn open(&self, node: NodeId) -> io::Result<(PeerReader, PeerWriter)>;
 }
 
-/// There are none: a cluster of one.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 

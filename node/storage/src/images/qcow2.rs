@@ -26,7 +26,6 @@ const EXTENSIONS_MAX: usize = 64;
 mod incompatible {
     /// Not closed cleanly: reference counts may be wrong.
     pub(super) const DIRTY: u64 = 1;
-    /// QEMU found it corrupt.
     pub(super) const CORRUPT: u64 = 1 << 1;
     /// Guest data is in another file.
     pub(super) const EXTERNAL_DATA: u64 = 1 << 2;
@@ -50,7 +49,6 @@ const OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
 /// Set in the L2 entry of a compressed cluster.
 const COMPRESSED: u64 = 1 << 62;
 
-/// What the header says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Header {
     /// Size of the disk a guest sees.

@@ -28,7 +28,6 @@ pub(super) struct Budget {
     cpu_seconds: u32,
     /// How long it may take in all.
     pub(super) patience: Duration,
-    /// The largest file that it may write.
     pub(super) file_size: Option<u64>,
 }
 
@@ -39,7 +38,6 @@ impl Budget {
     pub(super) const DATA: Self = Self { cpu_seconds: 3600, patience: Duration::from_hours(2), file_size: None };
 }
 
-/// Why a call gave no result.
 #[derive(Debug, thiserror::Error)]
 pub enum ToolError {
     #[error("cannot run {program}; is it installed?")]
@@ -61,7 +59,6 @@ pub enum ToolError {
 /// How a call ended, and what it printed.
 #[derive(Debug)]
 pub struct Output {
-    /// How it ended.
     pub status: ExitStatus,
     pub stdout: Vec<u8>,
     /// Standard error, on one line.
@@ -100,15 +97,12 @@ impl QemuImg {
         })
     }
 
-    /// The same program with another budget.
     pub(super) fn with(&self, budget: Budget) -> Self {
         Self { budget, ..self.clone() }
     }
 
-    /// Runs a sub-command, which can open only `files`, and gives its output, however it ended.
-    ///
-    /// # Errors
-    /// If it could not be started, or did not end in time; then it is killed.
+    /// Runs a sub-command, which can open only `files`, and gives its output, however it ended. It is killed if it does not
+    /// end in time.
     pub async fn run(&self, command: &str, arguments: &[&str], files: Files<'_>) -> Result<Output, ToolError> {
         let start = |source| ToolError::Start { program: NAME, source };
         let arguments = [&[command], arguments].concat();
@@ -122,9 +116,6 @@ impl QemuImg {
     }
 
     /// Runs a sub-command that has to succeed.
-    ///
-    /// # Errors
-    /// If it did not.
     pub async fn succeed(&self, command: &str, arguments: &[&str], files: Files<'_>) -> Result<Vec<u8>, ToolError> {
         let output = self.run(command, arguments, files).await?;
         if output.status.success() { Ok(output.stdout) } else { Err(output.failed(command)) }
@@ -189,9 +180,6 @@ impl Output {
     }
 
     /// The standard output as JSON.
-    ///
-    /// # Errors
-    /// If it is something else.
     pub fn json<T: serde::de::DeserializeOwned>(&self, command: &str) -> Result<T, ToolError> {
         serde_json::from_slice(&self.stdout).map_err(|source| ToolError::Answer {
             program: NAME,

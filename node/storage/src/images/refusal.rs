@@ -14,10 +14,8 @@ pub enum Refusal {
         /// What it is, with its article.
         kind: &'static str,
     },
-    /// A disk image, but in another hypervisor's format.
     #[error("the image is in {format} format; convert it first: qemu-img convert -O qcow2 IN OUT")]
     OtherFormat { format: &'static str },
-    /// A web page, such as a login form or a list of mirrors.
     #[error("it is a web page; the address is that of a page, not of the image")]
     WebPage,
     #[error("the file is neither qcow2 nor a disk with a partition table: {why}")]
@@ -36,7 +34,6 @@ pub enum Refusal {
     ExternalData(Option<String>),
     #[error("the image makes a disk of {size}; at most {max} is allowed ([images] max_virtual_size)")]
     TooLarge { size: ByteSize, max: ByteSize },
-    /// Its contents are encrypted, and no one here has the key.
     #[error("the image is encrypted; decrypt it first")]
     Encrypted,
     #[error("the image needs {} that are not known here", .0.join(", "))]
@@ -52,12 +49,10 @@ pub enum Refusal {
     OtherThanRecorded { found: String, recorded: String },
 }
 
-/// Why looking at an image came to no good end.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LookError {
     #[error("the file cannot be read")]
     Read(#[from] io::Error),
-    /// It was read, and refused.
     #[error(transparent)]
     Refused(#[from] Refusal),
 }

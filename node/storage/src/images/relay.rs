@@ -58,7 +58,6 @@ impl Relays {
     }
 }
 
-/// An image that is being fetched.
 #[derive(Debug)]
 pub(super) struct Arriving {
     tree: Mutex<Tree>,

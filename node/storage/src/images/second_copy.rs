@@ -34,7 +34,6 @@ pub struct NodeView {
     pub id: NodeId,
     /// How long it has been silent. `None` if it is alive.
     pub silent: Option<Duration>,
-    /// Whether it takes no new VMs.
     pub cordoned: bool,
     /// How many bytes of images it can still store, if it reports this.
     pub room: Option<ByteSize>,
@@ -42,10 +41,8 @@ pub struct NodeView {
     pub has_image: Option<bool>,
 }
 
-/// What happens with an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
-    /// Enough nodes have it.
     Enough,
     /// A copy may only seem to be missing.
     Wait,
@@ -55,21 +52,17 @@ pub enum Decision {
     Impossible(Obstacle),
 }
 
-/// Why no node can copy an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The cluster has no other node.
     OnlyNode,
     /// No live node has the image.
     NoSource,
-    /// No other node is alive.
     OthersSilent,
     /// The other live nodes are cordoned or full.
     OthersUnfit,
 }
 
 impl Obstacle {
-    /// The reason for people.
     pub const fn why(self) -> &'static str {
         match self {
             Self::OnlyNode => "the cluster has no other node",

@@ -47,14 +47,12 @@ use waifud_model::{
 /// The unit of a file's `st_blocks` (stat(2)).
 const BLOCK: u64 = 512;
 
-/// What a store is made with.
 #[derive(Debug, Clone)]
 pub struct StoreSettings {
     /// Where the images are; made if it is not there.
     pub dir: PathBuf,
     /// What images leave free, if it is not the usual.
     pub reserve: Option<ByteSize>,
-    /// What is taken in.
     pub limits: Limits,
     /// What may be downloaded, and how long that may take.
     pub download: DownloadSettings,
@@ -64,12 +62,10 @@ pub struct StoreSettings {
     pub copy_rate: Option<ByteSize>,
 }
 
-/// The images of this node.
 #[derive(Debug)]
 pub struct Store {
     layout: Layout,
     limits: Limits,
-    /// Asks web servers.
     pub downloader: Downloader,
     patience: Patience,
     pace: Pace,
@@ -101,11 +97,8 @@ impl Store {
         })
     }
 
-    /// Takes in an image from a stream of bytes. `progress` follows it.
-    ///
-    /// # Errors
-    /// If the bytes are not what was expected or not an image that may be used, if there is no room, or if the stream
-    /// fails. Nothing is left behind then, nor when the future is dropped.
+    /// Takes in an image from a stream of bytes. `progress` follows it. Nothing is left behind after a failure, or when the
+    /// future is dropped.
     pub async fn import<S>(
         &self,
         stream: S,
@@ -153,9 +146,6 @@ impl Store {
     }
 
     /// Answers a peer's questions for parts of images until it ends the stream.
-    ///
-    /// # Errors
-    /// If the stream breaks, or the peer speaks something else.
     pub async fn serve_blocks(
         &self,
         from: NodeId,
@@ -171,9 +161,6 @@ impl Store {
     }
 
     /// How many bytes of images this node could still store.
-    ///
-    /// # Errors
-    /// If the file system does not say.
     pub async fn room(&self) -> Result<ByteSize, ImageError> {
         let layout = self.layout.clone();
         blocking(move || layout.free()).await
@@ -194,9 +181,6 @@ impl Store {
 
     /// Removes a version as [`Self::remove`] does, unless an import of it less than `idle` ago may still be recorded. False: it
     /// may.
-    ///
-    /// # Errors
-    /// If some of it may still be there.
     pub async fn remove_idle(&self, version: Blake3, idle: Duration) -> Result<bool, ImageError> {
         let mut imports = self.imports.lock().await;
         imports.pending.retain(|import| import.at.elapsed() < idle);
@@ -209,9 +193,6 @@ impl Store {
 
     /// Removes a version and every part of it; nothing happens if there is none. Disks that stand on it break: the
     /// caller knows that there are none.
-    ///
-    /// # Errors
-    /// If some of it may still be there.
     pub async fn remove(&self, version: Blake3) -> Result<(), ImageError> {
         let turn = self.turn(version);
         let _turn = turn.lock().await;
@@ -232,9 +213,6 @@ impl Store {
     }
 
     /// Where a version is, if it is here.
-    ///
-    /// # Errors
-    /// If the thread that looks died.
     pub async fn find(&self, version: Blake3) -> Result<Option<PathBuf>, ImageError> {
         let layout = self.layout.clone();
         blocking(move || Ok(layout.find(version).map(|(path, _)| path))).await
@@ -248,9 +226,6 @@ impl Store {
 
     /// Gives the file of a version if it is here and whole, which is read if it changed since it was verified. One that was
     /// deleted or damaged comes back if a guest still has the original open.
-    ///
-    /// # Errors
-    /// If the file cannot be read or written.
     pub async fn recover(&self, version: Blake3) -> Result<Option<PathBuf>, ImageError> {
         let turn = self.turn(version);
         let _turn = turn.lock().await;
@@ -281,9 +256,6 @@ impl Store {
 
     /// Reads a whole version although nothing says that it changed: disks forget, too. False if it is damaged; then it counts
     /// as not [present](ImageStore::present) until it is repaired.
-    ///
-    /// # Errors
-    /// If that cannot be found out.
     pub async fn reread(&self, version: Blake3) -> Result<bool, ImageError> {
         let layout = self.layout.clone();
         blocking(move || layout.reread(version)).await
@@ -386,7 +358,6 @@ impl Drop for Shown<'_> {
     }
 }
 
-/// What is known of imports.
 #[derive(Debug, Default)]
 struct Imports {
     /// Those that the cluster may still record: until then they look as if nobody wanted them.

@@ -78,7 +78,6 @@ impl Tree {
         Self { data, outboard: PreOrderOutboard { root, tree, data: hashes } }
     }
 
-    /// How many bytes the image has.
     pub(super) fn len(&self) -> u64 {
         self.outboard.tree.size()
     }

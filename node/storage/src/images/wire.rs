@@ -22,7 +22,6 @@ pub(super) const PART_MAX: u64 = 4 << 20;
 /// Requests and answers are a few dozen bytes.
 const FRAME_MAX: u32 = 1024;
 
-/// What is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) version: Blake3,
@@ -36,7 +35,6 @@ pub(super) struct Request {
 pub(super) enum Answer {
     /// So many bytes follow: the part as Bao encodes it.
     Part(u64),
-    /// The version is not here.
     NotHere,
     /// It is here, but this part of it cannot be read.
     Unreadable,

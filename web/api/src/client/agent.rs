@@ -45,7 +45,6 @@ impl fmt::Debug for Exec {
 }
 
 impl Client {
-    /// Starts a command in a VM's guest.
     pub async fn exec(&self, vm: &VmName, command: &ExecRequest) -> Result<Exec, ClientError> {
         let request = Request {
             method: Method::POST,
@@ -67,9 +66,6 @@ impl Client {
     }
 
     /// Reads a file in a VM's guest, as a stream of its bytes.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`]; and if the file does not exist.
     pub async fn read_file(
         &self,
         vm: &VmName,
@@ -82,11 +78,7 @@ impl Client {
     }
 
     /// Writes a local file into a VM's guest, and replaces the contents of a file that exists there. `progress` is
-    /// called with the bytes sent and the total.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`]; and if the local file cannot be read. The file in the guest may then be
-    /// incomplete.
+    /// called with the bytes sent and the total. After an error the file in the guest may be incomplete.
     pub async fn write_file(
         &self,
         vm: &VmName,
@@ -117,10 +109,8 @@ fn broken(endpoint: &Endpoint, reason: String) -> ClientError {
 }
 
 impl Exec {
-    /// The next output of the command, or its end.
-    ///
-    /// # Errors
-    /// [`ClientError::Unanswered`] if the connection broke: the command may have ended or not.
+    /// The next output of the command, or its end. If the connection broke, the error is [`ClientError::Unanswered`], and
+    /// the command may have ended or not.
     pub async fn next(&mut self) -> Result<ExecOutput, ClientError> {
         loop {
             while let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {

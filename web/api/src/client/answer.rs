@@ -13,17 +13,13 @@ use waifud_model::ids::Generation;
 /// The largest problem document accepted. Real ones are at most a page long.
 const PROBLEM_MAX: usize = 1 << 20;
 
-/// The answer of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer<T> {
-    /// The requested value.
     pub value: T,
-    /// How fresh it is.
     pub freshness: Freshness,
 }
 
 impl<T> Answer<T> {
-    /// The same answer with another value.
     pub fn map<U>(self, f: impl FnOnce(T) -> U) -> Answer<U> {
         Answer { value: f(self.value), freshness: self.freshness }
     }
@@ -46,7 +42,6 @@ pub struct Freshness {
     pub generation: Option<Generation>,
     /// The id of the request in the node's log.
     pub request_id: Option<String>,
-    /// Warnings about a request that succeeded.
     pub warnings: Vec<String>,
 }
 
@@ -74,7 +69,6 @@ fn generation(tag: &str) -> Option<Generation> {
     tag.split('-').next()?.parse().ok().map(Generation)
 }
 
-/// Parses the whole answer as JSON.
 pub(super) async fn json<T: DeserializeOwned>(
     endpoint: &Endpoint,
     response: Response,

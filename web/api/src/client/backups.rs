@@ -43,7 +43,6 @@ impl Client {
         self.post_job(with(&path, query)).await
     }
 
-    /// Checks a backup.
     pub async fn verify_backup(&self, id: Sha256, query: &VerifyQuery) -> Result<Answer<Backup>, ClientError> {
         self.post_job(with(&paths::backup(paths::BACKUP_VERIFY, id), query)).await
     }
@@ -57,7 +56,6 @@ impl Client {
         self.without_body(Method::DELETE, paths::backup(paths::BACKUP, id)).await
     }
 
-    /// Lists a directory in a backup.
     pub async fn backup_directory(
         &self,
         id: Sha256,
@@ -79,7 +77,6 @@ impl Client {
         Ok(response.bytes_stream().map(move |chunk| chunk.map_err(&broken)))
     }
 
-    /// Lists the targets of backups.
     pub async fn backup_targets(&self) -> Result<Answer<Vec<BackupTarget>>, ClientError> {
         self.get(paths::BACKUP_TARGETS).await
     }
@@ -138,7 +135,6 @@ impl Client {
         self.post_job(paths::backup(paths::BACKUP_TARGET_PRUNE, name)).await
     }
 
-    /// Lists the schedules of backups.
     pub async fn backup_schedules(&self) -> Result<Answer<Vec<BackupSchedule>>, ClientError> {
         self.get(paths::BACKUP_SCHEDULES).await
     }
@@ -148,7 +144,6 @@ impl Client {
         self.put_json(paths::BACKUP_SCHEDULES.to_owned(), schedule).await
     }
 
-    /// Shows who is notified of failures.
     pub async fn notify(&self) -> Result<Answer<NotifySettings>, ClientError> {
         self.get(paths::NOTIFY).await
     }
@@ -158,7 +153,6 @@ impl Client {
         self.put_json(paths::NOTIFY.to_owned(), settings).await
     }
 
-    /// Sends a message for a test.
     pub async fn test_notify(&self) -> Result<Answer<()>, ClientError> {
         self.without_body(Method::POST, paths::NOTIFY_TEST.to_owned()).await
     }

@@ -36,7 +36,6 @@ impl IdempotencyKey {
     }
 }
 
-/// The text is not a valid idempotency key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("an idempotency key has 1 to 128 visible ASCII characters")]
 pub struct IdempotencyKeyError;
@@ -138,7 +137,6 @@ impl Client {
         self.get(with_query(paths::VMS, &query)).await.inspect(|answer: &Answer<Vec<Vm>>| self.note_vms(&answer.value))
     }
 
-    /// Gets one VM.
     pub async fn vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         let by_name_alone = Self { known_vms: None, ..self.clone() };
         let answer: Answer<Vm> = by_name_alone.get(paths::vm(paths::VM, name)).await?;
@@ -238,7 +236,6 @@ impl Client {
         self.get(paths::NODES).await
     }
 
-    /// Gets one node.
     pub async fn node(&self, name: &NodeName) -> Result<Answer<Node>, ClientError> {
         self.get(paths::node(paths::NODE, name)).await
     }
@@ -267,7 +264,6 @@ impl Client {
         self.remove(node_path(name, force, true)).await
     }
 
-    /// Gets the status of the cluster.
     pub async fn cluster(&self) -> Result<Answer<ClusterStatus>, ClientError> {
         self.get(paths::CLUSTER).await
     }
@@ -304,7 +300,6 @@ impl Client {
         self.post(paths::JOIN_TOKENS.to_owned(), self.json(token)?, &IdempotencyKey::random()).await
     }
 
-    /// Lists the join tokens.
     pub async fn join_tokens(&self) -> Result<Answer<Vec<JoinToken>>, ClientError> {
         self.get(paths::JOIN_TOKENS).await
     }
@@ -325,7 +320,6 @@ impl Client {
         self.post(paths::TOKENS.to_owned(), self.json(token)?, &IdempotencyKey::random()).await
     }
 
-    /// Lists the API tokens.
     pub async fn api_tokens(&self) -> Result<Answer<Vec<ApiToken>>, ClientError> {
         self.get(paths::TOKENS).await
     }

@@ -13,10 +13,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use waifud_model::{ids::Generation, name::VmName};
 
 impl Client {
-    /// Gets the cloud-init settings of a VM, with their generation.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`]; and [`ClientError::Protocol`] if the answer has no generation.
+    /// Gets the cloud-init settings of a VM, with their generation. An answer without a generation is a
+    /// [`ClientError::Protocol`].
     pub async fn cloud_init(&self, name: &VmName) -> Result<Answer<(CloudInit, Generation)>, ClientError> {
         self.versioned(paths::vm(paths::VM_CLOUD_INIT, name)).await
     }
@@ -37,10 +35,8 @@ impl Client {
         self.replace(path, documents, expect, key).await
     }
 
-    /// Gets the cloud-init defaults of the cluster, with their generation, which is zero before the first change.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`]; and [`ClientError::Protocol`] if the answer has no generation.
+    /// Gets the cloud-init defaults of the cluster, with their generation, which is zero before the first change. An answer
+    /// without a generation is a [`ClientError::Protocol`].
     pub async fn cloud_defaults(&self) -> Result<Answer<(CloudDefaults, Generation)>, ClientError> {
         self.versioned(paths::CLUSTER_CLOUD_INIT.to_owned()).await
     }

@@ -31,16 +31,13 @@ const SILENCE: Duration = Duration::from_secs(25);
 
 type Socket = WebSocketStream<reqwest::Upgraded>;
 
-/// A message from a console.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
     /// The guest's bytes.
     Bytes(Bytes),
-    /// A control message.
     Told(FromConsole),
 }
 
-/// Why a console ended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConsoleEnd {
     /// The session has ended normally.
@@ -54,17 +51,14 @@ pub enum ConsoleEnd {
     Broken(String),
 }
 
-/// The receiving half of a console.
 #[derive(Debug)]
 pub struct ConsoleReader(SplitStream<Socket>);
 
-/// The sending half of a console.
 #[derive(Debug)]
 pub struct ConsoleWriter(SplitSink<Socket, Message>);
 
 /// A guest's log, or the end of it.
 pub struct Logs {
-    /// The endpoint that answered.
     pub endpoint: Endpoint,
     /// The offset of the first byte in the log.
     pub offset: u64,
@@ -79,9 +73,6 @@ impl std::fmt::Debug for Logs {
 
 impl Client {
     /// Opens a VM's serial console.
-    ///
-    /// # Errors
-    /// If no endpoint can reach it.
     pub async fn console(
         &self,
         vm: &VmName,
@@ -100,9 +91,6 @@ impl Client {
     }
 
     /// Opens a VM's screen. Its frames carry the bytes of RFB.
-    ///
-    /// # Errors
-    /// If no endpoint can reach it.
     pub async fn vnc(&self, vm: &VmName) -> Result<(Endpoint, ConsoleReader, ConsoleWriter), ClientError> {
         let (endpoint, socket) = self.socket(&paths::vm(paths::VM_VNC, vm), Some(VNC_PROTOCOL)).await?;
         let (sink, stream) = socket.split();
@@ -110,9 +98,6 @@ impl Client {
     }
 
     /// Reads a part of a VM's log.
-    ///
-    /// # Errors
-    /// If no endpoint can reach it.
     pub async fn logs(&self, vm: &VmName, query: LogsQuery) -> Result<Logs, ClientError> {
         let mut words = vec![("follow", query.follow.to_string()), ("previous", query.previous.to_string())];
         words.extend(query.tail.map(|tail| ("tail", tail.to_string())));
@@ -233,23 +218,16 @@ fn end(close: Option<CloseFrame>) -> ConsoleEnd {
 
 impl ConsoleWriter {
     /// Sends bytes. They may not have reached the guest yet when this returns.
-    ///
-    /// # Errors
-    /// If the connection broke.
     pub async fn send(&mut self, bytes: Bytes) -> Result<(), ConsoleEnd> {
         self.0.send(Message::Binary(bytes)).await.map_err(|error| ConsoleEnd::Broken(error.to_string()))
     }
 
     /// Sends a control message.
-    ///
-    /// # Errors
-    /// If the connection broke.
     pub async fn say(&mut self, word: ToConsole) -> Result<(), ConsoleEnd> {
         let json = serde_json::to_string(&word).map_err(|error| ConsoleEnd::Broken(error.to_string()))?;
         self.0.send(Message::Text(json.into())).await.map_err(|error| ConsoleEnd::Broken(error.to_string()))
     }
 
-    /// Closes the session.
     pub async fn close(mut self) {
         // An error does not matter: the server also notices a broken connection.
         let _ = self.0.close().await;
@@ -257,7 +235,6 @@ impl ConsoleWriter {
 }
 
 impl Logs {
-    /// The log as a stream of bytes.
     pub fn into_bytes(self) -> impl Stream<Item = Result<Bytes, ClientError>> {
         let endpoint = self.endpoint;
         self.response.bytes_stream().map(move |chunk| {

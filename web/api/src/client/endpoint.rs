@@ -5,7 +5,6 @@ use std::{fmt, path::PathBuf, str::FromStr};
 /// The default port of the API and the panel.
 const DEFAULT_PORT: u16 = 7443;
 
-/// The address of a node's API.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Endpoint {
     /// A node's local socket.
@@ -18,7 +17,6 @@ pub enum Endpoint {
     },
 }
 
-/// The text is not a valid endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not an endpoint; write unix:/path/to/socket or https://host:port")]
 pub struct EndpointError(String);

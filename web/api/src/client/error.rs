@@ -4,27 +4,20 @@ use super::Endpoint;
 use crate::{exit::Exit, problem::Problem};
 use std::{error::Error, fmt, io, path::PathBuf};
 
-/// Why a client could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
-    /// No endpoint was given.
     #[error("no endpoint is given")]
     NoEndpoint,
-    /// The token contains characters that are not allowed in a header.
     #[error("the token contains invalid characters")]
     Token,
-    /// There is no certificate in the PEM text.
     #[error("the CA file has no valid PEM certificate: {0}")]
     Ca(String),
-    /// The HTTPS client could not be set up.
     #[error("HTTPS could not be set up: {0}")]
     Http(String),
 }
 
-/// Why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The server refused the request or failed, and gave the reason.
     #[error(transparent)]
     Problem(#[from] Box<Problem>),
     /// No endpoint could be reached; nothing was done.
@@ -33,21 +26,13 @@ pub enum ClientError {
     /// The request was sent but not answered, so it may or may not have been done.
     #[error("the request was sent but not answered, so it may or may not have been done: {}", Listed(.0))]
     Unanswered(Vec<Refusal>),
-    /// The answer is not one of this API.
     #[error("{endpoint} does not speak this API: {what}")]
-    Protocol {
-        /// The endpoint that answered.
-        endpoint: Endpoint,
-        /// What is wrong with the answer.
-        what: String,
-    },
-    /// A local file could not be read.
+    Protocol { endpoint: Endpoint, what: String },
     #[error("{path:?} cannot be read")]
     File { path: PathBuf, source: io::Error },
 }
 
 impl ClientError {
-    /// The exit status of a command that ends with this error.
     pub fn exit(&self) -> Exit {
         match self {
             Self::Problem(problem) => problem.exit(),
@@ -57,7 +42,6 @@ impl ClientError {
         }
     }
 
-    /// The server's problem, if it sent one.
     pub fn problem(&self) -> Option<&Problem> {
         match self {
             Self::Problem(problem) => Some(problem),
@@ -108,7 +92,6 @@ pub(super) fn plain(error: &reqwest::Error) -> String {
     if words.ends_with("UnknownIssuer") { UNTRUSTED.to_owned() } else { words }
 }
 
-/// Readable messages for common socket errors.
 fn io_words(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "there is no such socket; is waifud running here?".to_owned(),

@@ -21,7 +21,6 @@ use tokio::time::Instant;
 const SILENCE: Duration = Duration::from_secs(45);
 /// The pause after the first failure, which doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause between failures.
 const LAST_PAUSE: Duration = Duration::from_secs(5);
 
 /// The state of [`Client::event_stream`].
@@ -42,7 +41,6 @@ impl fmt::Debug for EventStream {
     }
 }
 
-/// An open connection.
 struct Open {
     chunks: BoxStream<'static, reqwest::Result<Bytes>>,
     parser: Parser,

@@ -20,7 +20,6 @@ impl Pairs {
     }
 }
 
-/// The parameters of a query for events.
 pub(super) fn pairs(query: EventsQuery) -> Pairs {
     let EventsQuery { since, before, limit, kind, subject, actor } = query;
     let pairs = Pairs::default().with("since", since).with("before", before).with("limit", limit);
@@ -33,10 +32,8 @@ impl Client {
         self.get(with_query(paths::EVENTS, &pairs(query).0)).await
     }
 
-    /// Gets the history of a name: all objects that had it, including deleted ones.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`]. A name that no object ever had is not found.
+    /// Gets the history of a name: all objects that had it, including deleted ones. A name that no object ever had is not
+    /// found.
     pub async fn history(&self, object: &ObjectName, query: HistoryQuery) -> Result<Answer<History>, ClientError> {
         let HistoryQuery { before, limit } = query;
         let pairs = Pairs::default().with("before", before).with("limit", limit);

@@ -65,7 +65,6 @@ use std::{
     time::Duration,
 };
 
-/// The configuration of a client: endpoints, credentials and timeouts.
 #[derive(Clone)]
 pub struct Config {
     /// The endpoints, in the order in which they are tried. The one that answered last is tried first the next time.

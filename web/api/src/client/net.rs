@@ -8,7 +8,6 @@ use crate::{
 use waifud_model::name::PeerName;
 
 impl Client {
-    /// Gets the subnets and the mesh.
     pub async fn net(&self) -> Result<Answer<Net>, ClientError> {
         self.get(paths::NET).await
     }
@@ -27,7 +26,6 @@ impl Client {
         self.post(paths::NET_PEERS.to_owned(), self.json(peer)?, key).await
     }
 
-    /// Removes a peer.
     pub async fn delete_net_peer(&self, name: &PeerName) -> Result<Answer<()>, ClientError> {
         self.remove(paths::net_peer(paths::NET_PEER, name)).await
     }

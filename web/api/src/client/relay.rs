@@ -15,7 +15,6 @@ pub struct RelayRequest {
     pub body: RelayBody,
 }
 
-/// The body of a request to forward.
 #[derive(Debug)]
 pub enum RelayBody {
     /// The whole body, which can be sent to several endpoints.

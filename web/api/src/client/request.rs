@@ -36,7 +36,6 @@ pub(super) struct Request {
     pub(super) answer_timeout: Option<Duration>,
 }
 
-/// The body of a request.
 pub(super) enum Body {
     Empty,
     Json(Bytes),
@@ -78,7 +77,6 @@ impl Request {
     }
 }
 
-/// The result of one attempt.
 enum Attempt {
     Success(Response),
     /// The request was not sent, so it is always safe to try another endpoint.

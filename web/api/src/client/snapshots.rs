@@ -72,7 +72,6 @@ impl Client {
         self.post_job(with_snapshot(&path, vec![("vm", from.vm.to_string())], from.snapshot.as_ref())).await
     }
 
-    /// Lists the schedules of snapshots.
     pub async fn schedules(&self) -> Result<Answer<Vec<Schedule>>, ClientError> {
         self.get(paths::SCHEDULES).await
     }

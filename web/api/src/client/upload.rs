@@ -33,9 +33,6 @@ impl Client {
     ///
     /// `progress` is called with the bytes sent and the total. It starts again from zero if another endpoint must be
     /// tried.
-    ///
-    /// # Errors
-    /// As every call: see [`ClientError`]; and if the file cannot be read.
     pub async fn upload_template(
         &self,
         name: &TemplateName,

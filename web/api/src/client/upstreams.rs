@@ -16,7 +16,6 @@ use serde::{Serialize, de::DeserializeOwned};
 use waifud_model::{ids::TaskId, name::TemplateName, node::Arch};
 
 impl Client {
-    /// Lists the catalog.
     pub async fn catalog(&self) -> Result<Answer<Vec<CatalogEntry>>, ClientError> {
         self.get(paths::CATALOG).await
     }

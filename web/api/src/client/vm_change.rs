@@ -36,7 +36,6 @@ impl Client {
         self.verb(paths::VM_PAUSE, name, &[]).await
     }
 
-    /// Resumes a paused VM.
     pub async fn resume_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         self.verb(paths::VM_RESUME, name, &[]).await
     }

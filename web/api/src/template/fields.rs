@@ -26,13 +26,11 @@ macro_rules! with_system {
         }
 
         impl $name {
-            /// The system in the image.
             pub fn system(&self) -> waifud_model::template::GuestSystem {
                 let Self { user, arch, least_cpu, firmware, .. } = self.clone();
                 waifud_model::template::GuestSystem { user, arch, least_cpu, firmware }
             }
 
-            /// The same with another system.
             #[must_use]
             pub fn with_system(self, system: waifud_model::template::GuestSystem) -> Self {
                 let waifud_model::template::GuestSystem { user, arch, least_cpu, firmware } = system;

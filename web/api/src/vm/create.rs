@@ -131,7 +131,6 @@ impl VmCreate {
         Self { cpu_model: CpuModel::unspecified(), ..create }
     }
 
-    /// The default number of virtual CPUs.
     pub const fn default_cpus() -> u32 {
         1
     }

@@ -59,7 +59,6 @@ pub(crate) async fn find_for(app: &App, caller: &Caller, id: Sha256) -> Result<B
     Ok(backup)
 }
 
-/// The backup as it is now.
 pub(crate) async fn shown(app: &App, id: Sha256) -> Result<wire::Backup, Failure> {
     let backup = find(app, id).await?;
     Ok(app.consensus.read(move |view| view::backup::one(view, backup)).await?)

@@ -41,7 +41,6 @@ pub(crate) async fn from_url(app: &App, author: &Author, template: TemplateName,
         .await
 }
 
-/// Downloads the present image of a catalog entry.
 pub(crate) async fn from_catalog(
     app: &App,
     author: &Author,

@@ -14,7 +14,6 @@ use std::{
 /// later.
 pub(super) const DEPTH: usize = 100;
 
-/// A key and its value.
 pub(crate) type Pair = (Rc<Node>, Rc<Node>);
 
 /// A value, and where it begins.
@@ -43,7 +42,6 @@ impl Node {
         matches!(self.value, Value::Alias(_))
     }
 
-    /// The text of a scalar.
     pub(crate) fn text(&self) -> Option<&str> {
         match &self.target().value {
             Value::Plain(text) | Value::Text(text) => Some(text),
@@ -108,7 +106,6 @@ impl Node {
     }
 }
 
-/// Collects the parser's events.
 #[derive(Default)]
 pub(super) struct Builder {
     open: Vec<Open>,

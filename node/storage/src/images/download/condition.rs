@@ -32,7 +32,6 @@ impl Condition<'_> {
     }
 }
 
-/// The validator of an answer.
 pub(super) fn validator(headers: &HeaderMap) -> Option<Validator> {
     let text = |name| Some(headers.get(name)?.to_str().ok().filter(|text| text.len() <= VALIDATOR_MAX)?.to_owned());
     text(header::ETAG).map(Validator::Tag).or_else(|| text(header::LAST_MODIFIED).map(Validator::Date))

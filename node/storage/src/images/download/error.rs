@@ -36,7 +36,6 @@ pub enum DownloadError {
     Downgrade { url: String },
     #[error("cannot connect to the server of {url}")]
     Connect { url: String, source: reqwest::Error },
-    /// The connection broke, or the server spoke something else.
     #[error("{url}: the download broke off")]
     Broken { url: String, source: reqwest::Error },
     #[error("the host's trusted certificates cannot be used")]

@@ -4,7 +4,6 @@ use super::{AddressPolicy, parse, shown};
 use reqwest::Url;
 use std::{fmt, str::FromStr};
 
-/// An HTTP proxy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proxy(Url);
 

@@ -19,11 +19,8 @@ use waifud_model::{
 const CONTINUATIONS: u32 = 20;
 
 impl Store {
-    /// Downloads an image.
-    ///
-    /// # Errors
-    /// As [`Self::import`], and if the URL is not allowed or the server fails. In the last case, and when the future is
-    /// dropped, the bytes so far are kept for the next call.
+    /// Downloads an image. If the server fails or the future is dropped, the bytes so far are kept for the next call. Other
+    /// failures are as in [`Self::import`].
     pub async fn download(
         &self,
         file: &RemoteFile,
@@ -45,10 +42,8 @@ impl Store {
         result
     }
 
-    /// Reads the beginning of a file; none if it still has the `known` validator.
-    ///
-    /// # Errors
-    /// If the file cannot be downloaded, or its beginning shows that it would be refused.
+    /// Reads the beginning of a file; none if it still has the `known` validator. Fails if the beginning shows that the
+    /// file would be refused.
     pub async fn probe(&self, file: &RemoteFile, known: Option<&Validator>) -> Result<Option<RemoteHead>, ImageError> {
         let Some(mut body) = self.downloader.get_changed(&file.url, file.checksum.is_some(), known).await? else {
             return Ok(None);
@@ -58,9 +53,6 @@ impl Store {
     }
 
     /// Copies what `node` has downloaded of a file since the last call, so that this node could continue.
-    ///
-    /// # Errors
-    /// If that node does not answer, or the bytes cannot be stored.
     pub async fn mirror(&self, node: NodeId, file: &RemoteFile) -> io::Result<()> {
         let (Some(key), Some(partial)) = (partial::key(file), self.idle_partial(file)) else { return Ok(()) };
         let (mut reader, mut writer) = timeout(self.patience.open, self.peers.open(node)).await??;
@@ -78,9 +70,6 @@ impl Store {
     }
 
     /// Deletes the beginning of a download, unless it is running here.
-    ///
-    /// # Errors
-    /// If the file cannot be deleted.
     pub async fn discard(&self, file: &RemoteFile) -> Result<(), ImageError> {
         match self.idle_partial(file) {
             Some(partial) => partial.remove().await,
@@ -89,9 +78,6 @@ impl Store {
     }
 
     /// Deletes the beginnings of downloads that were not continued for `age`.
-    ///
-    /// # Errors
-    /// If a file cannot be deleted.
     pub async fn discard_older(&self, age: Duration) -> Result<(), ImageError> {
         let layout = self.layout.clone();
         for (key, path) in blocking(move || layout.old_partials(age)).await? {
