@@ -50,7 +50,6 @@ impl RpcKind {
         Self::RemoveVote,
     ];
 
-    #[must_use]
     pub const fn byte(self) -> u8 {
         self as u8
     }

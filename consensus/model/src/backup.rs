@@ -135,7 +135,6 @@ impl Lineage {
 
     /// Whether something that a history did at this time is part of this cluster's past. An earlier history may have gone on
     /// elsewhere.
-    #[must_use]
     pub fn includes(&self, history: u64, at: Timestamp) -> bool {
         let earlier = std::iter::once(0).chain(self.0.iter().map(|(history, _)| *history));
         history == self.present() || earlier.zip(&self.0).any(|(earlier, (_, ended))| earlier == history && at < *ended)
@@ -169,13 +168,11 @@ pub struct Proof {
 
 impl Proof {
     /// When this backup or an expired one before it was last verified.
-    #[must_use]
     pub fn last_verified(&self) -> Option<Timestamp> {
         self.verified_at.max(self.earlier_verified_at).filter(|_| self.damage.is_none())
     }
 
     /// When one of them was last booted.
-    #[must_use]
     pub fn last_booted(&self) -> Option<Timestamp> {
         self.booted_at.max(self.earlier_booted_at).filter(|_| self.damage.is_none())
     }

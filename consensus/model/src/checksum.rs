@@ -59,23 +59,19 @@ impl Checksum {
         }
     }
 
-    #[must_use]
     pub const fn sha256(self) -> Option<Sha256> {
         if let Self::Sha256(sum) = self { Some(sum) } else { None }
     }
 
-    #[must_use]
     pub const fn sha512(self) -> Option<Sha512> {
         if let Self::Sha512(sum) = self { Some(sum) } else { None }
     }
 
-    #[must_use]
     pub fn is_one_of(self, sha256: Sha256, sha512: Option<Sha512>) -> bool {
         self == Self::Sha256(sha256) || Some(self) == sha512.map(Self::Sha512)
     }
 
     /// Compares this checksum with those of some bytes. If it differs, returns theirs in the same algorithm.
-    #[must_use]
     pub fn mismatch(self, sha256: Sha256, sha512: Sha512) -> Option<Self> {
         let actual = if self.sha256().is_some() { Self::Sha256(sha256) } else { Self::Sha512(sha512) };
         (actual != self).then_some(actual)

@@ -95,7 +95,6 @@ macro_rules! words {
             pub const ALL: &'static [(Self, &'static str)] = &[$((Self::$value, $word)),+];
 
             /// The name in the API and on the command line.
-            #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$value => $word),+

@@ -118,7 +118,6 @@ impl SubjectKind {
     pub const ALL: [Self; 6] = [Self::Cluster, Self::Node, Self::Vm, Self::Template, Self::Token, Self::Peer];
 
     /// The name in text.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Cluster => "cluster",

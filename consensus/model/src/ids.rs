@@ -22,7 +22,6 @@ macro_rules! id {
         pub struct $name($inner);
 
         impl $name {
-            #[must_use]
             pub const fn get(self) -> $inner {
                 self.0
             }
@@ -117,7 +116,6 @@ impl NodeId {
     }
 
     /// The DNS name in the node's certificate.
-    #[must_use]
     pub fn dns_name(self) -> String {
         format!("{self}.node.waifud.internal")
     }
@@ -165,7 +163,6 @@ impl VmId {
 
     /// A system UUID for guests that must not detect EC2. cloud-init 25.1 does that by the UUID alone, in either byte
     /// order, and prefers EC2 to a NoCloud on the network (`identify_aws` in `DataSourceEc2.py`).
-    #[must_use]
     pub fn neutral_uuid(self) -> Uuid {
         let mut bytes = *self.as_bytes();
         bytes[0] &= 0x7f;

@@ -51,14 +51,12 @@ impl Quota {
     }
 
     /// True if a VM that changes from `before` to `after` uses more of something that is limited.
-    #[must_use]
     pub fn restricts(self, before: Usage, after: Usage) -> bool {
         self.limits().any(|(quantity, _)| after.amount(quantity) > before.amount(quantity))
     }
 
     /// The first limit that a VM would exceed by changing from `before` to `after`, if the other VMs use `others`.
     /// Using less is always possible, also above the limit.
-    #[must_use]
     pub fn excess(self, others: Usage, before: Usage, after: Usage) -> Option<Excess> {
         self.limits().find_map(|(quantity, limit)| {
             let [others, before, after] = [others, before, after].map(|usage| usage.amount(quantity));
@@ -81,7 +79,6 @@ pub enum Quantity {
 }
 
 impl Quantity {
-    #[must_use]
     pub fn text(self, amount: u64) -> String {
         match self {
             Self::Vms | Self::Cpus => amount.to_string(),

@@ -67,7 +67,6 @@ impl VmState {
     }
 
     /// The name in the API and on the command line.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         STATES.iter().find(|(state, _)| *state == self).map_or("unknown", |(_, word)| word)
     }

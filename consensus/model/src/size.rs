@@ -59,13 +59,11 @@ impl ByteSize {
         Self(n.saturating_mul(1 << 30))
     }
 
-    #[must_use]
     pub const fn as_bytes(self) -> u64 {
         self.0
     }
 
     /// Whole kibibytes, rounded down: libvirt's unit of memory.
-    #[must_use]
     pub const fn as_kib(self) -> u64 {
         self.0 >> 10
     }
@@ -116,7 +114,6 @@ impl ByteSize {
     }
 
     /// This size as a part of `all`, in the unit of `all`: `3.1/8 GiB`.
-    #[must_use]
     pub fn part_of(self, all: Self) -> String {
         format!("{}/{all}", self.count(all.unit().1))
     }

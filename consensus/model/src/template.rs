@@ -57,13 +57,11 @@ pub struct TemplateVersion {
 
 impl TemplateVersion {
     /// BLAKE3 of the stored bytes, by which nodes name, announce and verify the image.
-    #[must_use]
     pub fn image(&self) -> Blake3 {
         self.converted.unwrap_or(self.version)
     }
 
     /// True if the published file is known to have this checksum.
-    #[must_use]
     pub fn has(&self, checksum: Checksum) -> bool {
         checksum.is_one_of(self.sha256, self.sha512)
     }

@@ -16,7 +16,6 @@ impl Timestamp {
     }
 
     /// The time since `earlier`; zero if `earlier` is later.
-    #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }

@@ -64,13 +64,11 @@ pub struct Vm {
 
 impl Vm {
     /// The id by which cloud-init recognises a new life of the guest.
-    #[must_use]
     pub fn instance_id(&self) -> String {
         cloud_init::instance_id(self.guest_id(), self.instance)
     }
 
     /// The id that its instance-ids are made from, and that its backups belong to. A restored VM inherits it.
-    #[must_use]
     pub fn guest_id(&self) -> VmId {
         self.history.identity.map_or(self.id, |identity| identity.id)
     }
@@ -81,13 +79,11 @@ impl Vm {
     }
 
     /// True while it is being given back to libvirt.
-    #[must_use]
     pub const fn is_released(&self) -> bool {
         matches!(self.removal, Some(Removal::Release { .. }))
     }
 
     /// The highest number that a life of its guest has had.
-    #[must_use]
     pub fn highest_instance(&self) -> u32 {
         self.instance.max(self.history.highest_instance)
     }
@@ -158,7 +154,6 @@ impl VmSpec {
 
     /// The memory that is allocated to it. The guest boots with this much and can use all of it until its balloon
     /// driver runs.
-    #[must_use]
     pub fn memory_promised(&self) -> ByteSize {
         self.hardware.memory_max.unwrap_or(self.memory).max(self.memory)
     }
@@ -296,13 +291,11 @@ impl Mac {
     }
 
     /// Whether a VM in this network has this MAC, or may get it.
-    #[must_use]
     pub fn belongs_to(self, network: Ipv4Net) -> bool {
         self == Self::of(self.last_octets()) && network.contains(&self.last_octets())
     }
 
     /// The last four octets, which [`Self::of`] takes from an address.
-    #[must_use]
     pub const fn last_octets(self) -> Ipv4Addr {
         let [_, _, a, b, c, d] = self.0;
         Ipv4Addr::new(a, b, c, d)

@@ -36,7 +36,6 @@ pub struct Subject {
 
 impl Subject {
     /// Its SPIFFE ID.
-    #[must_use]
     pub fn uri(&self) -> String {
         format!("{}/node/{}", trust_domain(self.cluster), self.node)
     }

@@ -84,7 +84,6 @@ pub enum JoinRefusal {
 
 impl JoinRefusal {
     /// True if other members would give the same answer, so that asking them is pointless.
-    #[must_use]
     pub fn is_final(&self) -> bool {
         !matches!(self, Self::UnknownToken | Self::Unavailable(_))
     }

@@ -62,7 +62,6 @@ impl Control {
     }
 
     /// The bytes done and the bytes in total, without holes. Each operation starts again at zero; pruning reports none.
-    #[must_use]
     pub fn progress(&self) -> (u64, u64) {
         (self.shared.done.load(Relaxed), self.shared.total.load(Relaxed))
     }

@@ -79,7 +79,6 @@ impl fmt::Display for InstanceId {
 }
 
 impl Instance {
-    #[must_use]
     pub fn instance_id(&self) -> InstanceId {
         InstanceId::of(self.guest_id.unwrap_or(self.id), self.instance)
     }
@@ -89,7 +88,6 @@ impl Instance {
     /// It must differ from the system's UUID, which may be the VM's id. If they are equal, cloud-init uses its stored
     /// data without asking again, and would never see the next instance-id (22.4
     /// `DataSourceOpenStack.check_instance_id`, `cloudinit/stages.py` `_restore_from_checked_cache`).
-    #[must_use]
     pub fn openstack_uuid(&self) -> String {
         let id = self.guest_id.unwrap_or(self.id).to_string();
         let rest = id.split_once('-').map_or("", |(_, rest)| rest);

@@ -85,7 +85,6 @@ impl PrivateKey {
     }
 
     /// The text form, like the output of `wg genkey`: for the configuration of a laptop, never for a log.
-    #[must_use]
     pub fn to_base64(&self) -> String {
         STANDARD.encode(self.0.to_bytes())
     }

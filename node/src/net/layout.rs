@@ -48,7 +48,6 @@ pub struct Access {
 
 impl NetworkLayout {
     /// The node's own address on the bridge: the first one of the subnet.
-    #[must_use]
     pub fn gateway(&self) -> Ipv4Addr {
         let network = u32::from(self.subnet.network());
         Ipv4Addr::from(network.saturating_add(1))

@@ -78,7 +78,6 @@ impl Backup {
     }
 
     /// The beginning of the id, as restic shows it.
-    #[must_use]
     pub fn short_id(&self) -> String {
         waifud_model::backup::short_id(self.id)
     }

@@ -33,13 +33,11 @@ impl Exit {
         Self::NotAllowed,
     ];
 
-    #[must_use]
     pub const fn code(self) -> u8 {
         self as u8
     }
 
     /// A short description for the help.
-    #[must_use]
     pub const fn meaning(self) -> &'static str {
         match self {
             Self::Done => "done",

@@ -128,7 +128,6 @@ impl BlockHeader {
     /// The sender has read all files without an error. All its bits are set.
     pub const END: Self = Self { file: u32::MAX, length: u32::MAX, offset: u64::MAX };
 
-    #[must_use]
     pub fn to_bytes(self) -> [u8; Self::SIZE] {
         (u128::from(self.file) << 96 | u128::from(self.length) << 64 | u128::from(self.offset)).to_be_bytes()
     }

@@ -92,7 +92,6 @@ impl Problem {
 
     /// The exit status of a command that ends with this problem. If a newer server sent an unknown code, the HTTP
     /// status decides.
-    #[must_use]
     pub const fn exit(&self) -> Exit {
         match (self.code, self.status) {
             (ProblemCode::Other, 400) => Exit::Usage,
@@ -290,47 +289,39 @@ impl ProblemCode {
         }
     }
 
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         self.facts().0
     }
 
-    #[must_use]
     pub const fn status(self) -> u16 {
         self.facts().1
     }
 
     /// The exit status of a command that ends with this code.
-    #[must_use]
     pub const fn exit(self) -> Exit {
         self.facts().2
     }
 
-    #[must_use]
     pub const fn title(self) -> &'static str {
         self.facts().3
     }
 
     /// The URI for `type`. It is a URN, so it cannot be fetched.
-    #[must_use]
     pub fn uri(self) -> String {
         format!("urn:waifud:problem:{}", self.as_str())
     }
 
     /// True if the same request, with the same idempotency key, may succeed a moment later.
-    #[must_use]
     pub const fn is_momentary(self) -> bool {
         matches!(self, Self::NoLeaderYet | Self::OutcomeUnknown | Self::TooMany | Self::Busy)
     }
 
     /// True if the responsible node could not be reached. Another node may still be able to reach it.
-    #[must_use]
     pub const fn is_unreachable(self) -> bool {
         matches!(self, Self::NodeUnreachable)
     }
 
     /// True if only this node is affected and another one may be able to handle the request.
-    #[must_use]
     pub const fn is_of_this_node(self) -> bool {
         matches!(self, Self::Halted | Self::NotInitialised)
     }

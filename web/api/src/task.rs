@@ -73,7 +73,6 @@ pub struct TasksQuery {
 
 impl TasksQuery {
     /// Whether it asks for such a task.
-    #[must_use]
     pub fn selects(self, id: TaskId, has_ended: bool) -> bool {
         self.id.is_none_or(|wanted| wanted == id) && (!has_ended || (self.all && !self.running))
     }

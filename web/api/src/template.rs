@@ -104,7 +104,6 @@ with_system! {
 
 impl TemplateVersion {
     /// True if the image is known to have this checksum.
-    #[must_use]
     pub fn has(&self, checksum: Checksum) -> bool {
         checksum.is_one_of(self.sha256, self.sha512)
     }

@@ -20,7 +20,6 @@ pub struct TimeError(String);
 
 impl Time {
     /// How long before `now` this was, or zero if it was later.
-    #[must_use]
     pub const fn age(self, now: Self) -> Duration {
         now.0.since(self.0)
     }

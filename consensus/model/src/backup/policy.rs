@@ -31,7 +31,6 @@ pub enum Coverage {
 
 impl Coverage {
     /// The name in the API and in metrics.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",

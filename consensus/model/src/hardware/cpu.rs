@@ -48,7 +48,6 @@ impl CpuModel {
     }
 
     /// The model's name; none for the host's own.
-    #[must_use]
     pub fn named(&self) -> Option<&str> {
         Some(self.0.as_str()).filter(|name| *name != HOST)
     }
@@ -138,7 +137,6 @@ impl Baseline {
     /// All baselines, lowest first.
     pub const ALL: [Self; 3] = [Self::V2, Self::V2Aes, Self::V3];
 
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::V2 => "x86-64-v2",

@@ -49,14 +49,12 @@ impl DiskBus {
     pub const IDE_SLOTS: u8 = 2;
 
     /// True for the default.
-    #[must_use]
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
     pub const fn is_virtio(&self) -> bool {
         matches!(self, Self::Virtio)
     }
 
     /// Its name, which is also libvirt's.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Virtio => "virtio",
@@ -69,7 +67,6 @@ impl DiskBus {
 
 impl CardModel {
     /// True for the default.
-    #[must_use]
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
     pub const fn is_virtio(&self) -> bool {
         matches!(self, Self::Virtio)

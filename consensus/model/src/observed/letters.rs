@@ -30,7 +30,6 @@ impl<T> Default for LetterSet<T> {
 impl<T> LetterSet<T> {
     pub const NONE: Self = Self(0, PhantomData);
 
-    #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
@@ -46,7 +45,6 @@ impl<T: Letter> LetterSet<T> {
         Self(self.0 | Self::bit(one), PhantomData)
     }
 
-    #[must_use]
     pub fn has(self, one: T) -> bool {
         self.0 & Self::bit(one) != 0
     }

@@ -60,7 +60,6 @@ impl Vm {
     }
 
     /// Whether it has the address and the guest's identity of `other`. Restoring a backup over a VM changes these.
-    #[must_use]
     pub fn has_guest_of(&self, other: &Self) -> bool {
         (self.ip, self.mac, self.guest_id()) == (other.ip, other.mac, other.guest_id())
     }

@@ -54,7 +54,6 @@ impl Retention {
     }
 
     /// What is kept now.
-    #[must_use]
     pub fn in_force(&self, now: Timestamp) -> Keep {
         self.earlier.filter(|(_, until)| now < *until).map_or(self.keep, |(earlier, _)| self.keep.with(earlier))
     }

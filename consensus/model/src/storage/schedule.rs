@@ -81,7 +81,6 @@ pub struct Interval {
 
 impl Interval {
     /// The number of the period of this length that contains `time`.
-    #[must_use]
     pub fn period(self, Timestamp(time): Timestamp) -> u64 {
         let days = time / DAY_MS;
         // 1970 began on a Thursday.
@@ -89,7 +88,6 @@ impl Interval {
     }
 
     /// Its shortest length.
-    #[must_use]
     pub fn length(self) -> Duration {
         Duration::from_hours(UNIT_HOURS[self.unit] * u64::from(self.count))
     }
@@ -145,7 +143,6 @@ impl Keep {
     }
 
     /// Whether it keeps everything that `other` keeps.
-    #[must_use]
     pub fn covers(self, other: Self) -> bool {
         self.with(other) == self
     }
@@ -155,14 +152,12 @@ impl Keep {
     }
 
     /// How many snapshots it keeps at most. The newest one counts for all units.
-    #[must_use]
     pub fn most(self) -> usize {
         1 + self.rules().map(|rule| usize::from(rule.count) - 1).sum::<usize>()
     }
 
     /// The positions of the snapshots to keep, among those with these times, the last one taken first. The present time
     /// does not matter, so a clock that jumps costs at most one snapshot for each unit.
-    #[must_use]
     pub fn kept(self, times: &[Timestamp]) -> BTreeSet<usize> {
         let of_rule = |rule: Interval| {
             let mut seen = BTreeSet::new();

@@ -27,7 +27,6 @@ pub struct Upstream {
 
 impl Upstream {
     /// True if both are the same catalog entry, wherever that leads now, or the same location.
-    #[must_use]
     pub fn is_same_source(&self, other: &Self) -> bool {
         self.entry == other.entry && (self.entry.is_some() || self.location == other.location)
     }

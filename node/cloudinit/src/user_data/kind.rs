@@ -77,7 +77,6 @@ impl Kind {
 
     /// Whether cloud-init reads it. Nothing can be merged with the formats of other programs: they do not look into a
     /// MIME multipart whose parts are `text/plain`.
-    #[must_use]
     pub const fn is_for_cloud_init(self) -> bool {
         !matches!(self, Self::Cloudbase | Self::Ignition | Self::Talos | Self::Unknown)
     }

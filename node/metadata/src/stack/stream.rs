@@ -43,7 +43,6 @@ impl Stream {
     }
 
     /// The setting of how far its data travels.
-    #[must_use]
     pub fn reach(&self) -> Reach {
         Reach(self.connection.clone())
     }

@@ -174,7 +174,6 @@ impl Output {
         Ok(Self { status, stdout, message })
     }
 
-    #[must_use]
     pub fn failed(self, command: &str) -> ToolError {
         ToolError::Failed { program: NAME, command: command.to_owned(), status: self.status, message: self.message }
     }
