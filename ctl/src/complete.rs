@@ -27,6 +27,7 @@ use waifud_api::{
     template::Template,
     vm::Vm,
 };
+use waifud_model::name::VmName;
 
 /// The longest delay after a key press that people do not notice.
 const DEADLINE: Duration = Duration::from_millis(300);
@@ -121,22 +122,19 @@ pub(crate) fn join_tokens() -> ArgValueCompleter {
 
 /// `vm/NAME`, `node/NAME`, `template/NAME`.
 pub(crate) fn subjects() -> ArgValueCompleter {
-    names(async |client| {
-        let all = Filter::default();
-        let (vms, nodes, templates) = tokio::try_join!(client.vms(&all), client.nodes(), client.templates())?;
-        let vms = vms.value.into_iter().map(|vm| format!("vm/{}", vm.name));
-        let nodes = nodes.value.into_iter().map(|node| format!("node/{}", node.name));
-        let templates = templates.value.into_iter().map(|template| format!("template/{}", template.name));
-        Ok(vms.chain(nodes).chain(templates).collect())
-    })
+    objects(|vm| vec![format!("vm/{vm}")])
 }
 
 /// `vm/NAME`, `node/NAME`, `template/NAME`, and the names of VMs alone.
 pub(crate) fn exportable() -> ArgValueCompleter {
-    names(async |client| {
+    objects(|vm| vec![vm.to_string(), format!("vm/{vm}")])
+}
+
+fn objects(vm_words: fn(&VmName) -> Vec<String>) -> ArgValueCompleter {
+    names(async move |client| {
         let all = Filter::default();
         let (vms, nodes, templates) = tokio::try_join!(client.vms(&all), client.nodes(), client.templates())?;
-        let vms = vms.value.into_iter().flat_map(|vm| [vm.name.to_string(), format!("vm/{}", vm.name)]);
+        let vms = vms.value.into_iter().flat_map(|vm| vm_words(&vm.name));
         let nodes = nodes.value.into_iter().map(|node| format!("node/{}", node.name));
         let templates = templates.value.into_iter().map(|template| format!("template/{}", template.name));
         Ok(vms.chain(nodes).chain(templates).collect())

@@ -4,10 +4,11 @@
 //! request moves forward by its share of a second, and which may not run too far ahead of the clock. The current time
 //! is an argument.
 
+use crate::mutex::lock;
 use std::{
     collections::HashMap,
     hash::Hash,
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
     time::{Duration, Instant},
 };
 
@@ -43,7 +44,7 @@ impl<K: Eq + Hash> Limiter<K> {
 
     /// Counts one request at `now`. If the caller sends too many, the error is how long it should wait.
     pub fn admit(&self, caller: K, now: Instant) -> Result<(), Duration> {
-        let mut used_until = self.used_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used_until = lock(&self.used_until);
         if used_until.len() >= CALLERS_MAX && !used_until.contains_key(&caller) {
             used_until.retain(|_, until| *until > now);
             if used_until.len() >= CALLERS_MAX {

@@ -59,7 +59,7 @@ impl Row for Outcome {
             self.object.name.clone().into(),
             self.action.into(),
             Cell { text: self.outcome.to_owned(), tone },
-            self.error.clone().unwrap_or_else(|| "-".to_owned()).into(),
+            Cell::or_dash(self.error.as_ref()),
         ]
     }
 

@@ -47,6 +47,12 @@ pub(crate) struct Cell {
     pub(crate) tone: Tone,
 }
 
+impl Cell {
+    pub(crate) fn or_dash(value: Option<impl ToString>) -> Self {
+        value.map_or_else(|| "-".to_owned(), |value| value.to_string()).into()
+    }
+}
+
 impl From<String> for Cell {
     fn from(text: String) -> Self {
         Self { text, tone: Tone::Plain }

@@ -18,10 +18,6 @@ fn whose(vm: Option<&VmName>) -> String {
     vm.map_or(CLUSTER, VmName::as_str).to_owned()
 }
 
-fn or_dash(value: Option<impl ToString>) -> Cell {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string()).into()
-}
-
 pub(crate) fn label(backup: &Backup) -> String {
     format!("{}@{}", whose(backup.vm.as_ref()), backup.short_id())
 }
@@ -122,13 +118,13 @@ impl Row for BackupStatus {
         let tone = if self.state == Coverage::Ok.as_str() { Tone::Good } else { Tone::Warn };
         vec![
             self.name().into(),
-            or_dash(self.node.as_ref()),
+            Cell::or_dash(self.node.as_ref()),
             Cell { text: self.state.clone(), tone },
-            or_dash(self.every),
+            Cell::or_dash(self.every),
             style.since(self.newest.as_ref().map(|newest| newest.created_at)).into(),
             style.since(self.verified_at).into(),
             style.since(self.booted_at).into(),
-            or_dash(self.lost.as_ref().or(self.failure.as_ref())),
+            Cell::or_dash(self.lost.as_ref().or(self.failure.as_ref())),
         ]
     }
 
@@ -154,14 +150,14 @@ impl Row for BackupTarget {
             self.name().into(),
             self.location.as_str().into(),
             self.backups.to_string().into(),
-            or_dash(self.rate.map(|rate| style.size(rate))),
+            Cell::or_dash(self.rate.map(|rate| style.size(rate))),
             Cell { text: text.to_owned(), tone },
             match &self.pruning {
                 Some(node) => format!("now, by {node}").into(),
                 None if self.read_only => "read-only".into(),
                 None => style.since(self.pruned_at).into(),
             },
-            or_dash(self.problem.as_ref()),
+            Cell::or_dash(self.problem.as_ref()),
         ]
     }
 
@@ -175,7 +171,12 @@ impl Row for BackupSchedule {
         &[Column::text("FOR"), Column::text("TARGET"), Column::text("EVERY"), Column::text("KEEP")];
 
     fn cells(&self, _: &Style) -> Vec<Cell> {
-        vec![self.name().into(), or_dash(self.target.as_ref()), or_dash(self.every), or_dash(self.keep)]
+        vec![
+            self.name().into(),
+            Cell::or_dash(self.target.as_ref()),
+            Cell::or_dash(self.every),
+            Cell::or_dash(self.keep),
+        ]
     }
 
     fn name(&self) -> String {

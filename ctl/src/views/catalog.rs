@@ -5,10 +5,6 @@ use serde::Serialize;
 use waifud_api::catalog::{CatalogCheck, CatalogEntry};
 use waifud_model::{name::TemplateName, node::Arch};
 
-fn cell(value: Option<impl ToString>) -> Cell {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string()).into()
-}
-
 impl Row for CatalogEntry {
     const COLUMNS: &'static [Column] = &[
         Column::text("NAME"),
@@ -23,9 +19,9 @@ impl Row for CatalogEntry {
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
-        let [user, arch, least_cpu, firmware] = self.system().fields().map(|(_, value)| cell(value));
-        let disk = cell(self.least_disk.map(|size| style.size(size)));
-        let title = cell(Some(&self.title).filter(|title| !title.is_empty()));
+        let [user, arch, least_cpu, firmware] = self.system().fields().map(|(_, value)| Cell::or_dash(value));
+        let disk = Cell::or_dash(self.least_disk.map(|size| style.size(size)));
+        let title = Cell::or_dash(Some(&self.title).filter(|title| !title.is_empty()));
         vec![
             self.name().into(),
             arch,
@@ -64,13 +60,13 @@ impl Row for Checked {
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
         let found = self.found.as_ref();
-        let size = cell(found.and_then(|found| found.size).map(|size| style.size(size)));
+        let size = Cell::or_dash(found.and_then(|found| found.size).map(|size| style.size(size)));
         vec![
             self.name().into(),
-            cell(self.arch),
+            Cell::or_dash(self.arch),
             size,
             self.error.as_deref().unwrap_or("ok").into(),
-            cell(found.map(|found| &found.url)),
+            Cell::or_dash(found.map(|found| &found.url)),
         ]
     }
 

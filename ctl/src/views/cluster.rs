@@ -25,7 +25,7 @@ impl Row for MemberRow<'_> {
             member.name.to_string().into(),
             node::status(member.alive, member.since, false, style),
             member.role.to_string().into(),
-            member.applied.map_or_else(|| "-".to_owned(), |index| index.to_string()).into(),
+            Cell::or_dash(member.applied),
             member.version.as_deref().unwrap_or("-").into(),
         ]
     }

@@ -28,7 +28,7 @@ impl Row for HostDisk {
             self.file.clone().into(),
             style.size(self.size).into(),
             style.since(Some(self.changed_at)).into(),
-            self.vm.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string).into(),
+            Cell::or_dash(self.vm.as_ref()),
             state.into(),
             self.vm_id.to_string().into(),
             self.pool.to_string().into(),

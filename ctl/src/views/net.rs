@@ -26,7 +26,7 @@ impl Row for NodeNet {
             self.gateway.to_string().into(),
             self.address.to_string().into(),
             end,
-            self.mesh.map_or_else(|| "-".to_owned(), |end| end.key.to_string()).into(),
+            Cell::or_dash(self.mesh.map(|end| end.key)),
         ]
     }
 

@@ -45,7 +45,7 @@ impl Row for SnapshotRow {
             } else {
                 Cell { text: "incomplete".to_owned(), tone: Tone::Bad }
             },
-            expires_at.map_or_else(|| "-".to_owned(), |at| style.until(at)).into(),
+            Cell::or_dash(expires_at.map(|at| style.until(at))),
         ]
     }
 

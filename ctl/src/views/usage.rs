@@ -49,7 +49,7 @@ impl Row for UsageRow {
             rate(|sample| sample.net_out),
             Some(chart(&self.history.samples)).filter(|chart| !chart.is_empty()),
         ];
-        values.map(|value| value.unwrap_or_else(|| "-".to_owned()).into()).into()
+        values.map(Cell::or_dash).into()
     }
 
     fn name(&self) -> String {

@@ -41,7 +41,7 @@ impl Row for Vm {
             self.ip.to_string().into(),
             style.since(self.status.since.filter(|_| runs(self))).into(),
             self.cpus.to_string().into(),
-            self.status.memory_used.map_or_else(|| "-".to_owned(), |used| style.size(used)).into(),
+            Cell::or_dash(self.status.memory_used.map(|used| style.size(used))),
             style.size(self.disk).into(),
             format!("{}@{}", self.template.name, style.digest(self.template.version)).into(),
             style.words(self.labels.iter().map(|(key, value)| format!("{key}={value}"))).into(),

@@ -11,6 +11,7 @@ use super::{
     link::{announce, connect_to::AnyNode},
     members::{ClientVerifier, Members, ServerVerifier},
     protocol::{JOIN_ALPN, MEMBER_ALPN},
+    server_check::ServerCheck,
     transport,
 };
 use crate::identity::Identity;
@@ -89,12 +90,7 @@ pub(super) fn server_config(identity: &Identity, members: &Arc<Members>) -> Resu
 /// The configuration for connecting to a known member. The server's certificate chain and DNS name are verified here,
 /// its key in [`admission`](super::admission).
 pub(super) fn client_config(identity: &Identity, members: &Arc<Members>) -> Result<quinn::ClientConfig, BindError> {
-    let tls = rustls::ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier(server_verifier(identity, members)?)))
-        .with_client_auth_cert(identity.chain(), identity.key().secret_der())?;
-    for_members(tls)
+    for_members(identity, server_verifier(identity, members)?)
 }
 
 /// The configuration for connecting to an unknown member. The server's certificate chain is verified here.
@@ -102,15 +98,15 @@ pub(super) fn client_config_for_any_node(
     identity: &Identity,
     members: &Arc<Members>,
 ) -> Result<quinn::ClientConfig, BindError> {
-    let tls = rustls::ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&TLS13])?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier(AnyNode(server_verifier(identity, members)?))))
-        .with_client_auth_cert(identity.chain(), identity.key().secret_der())?;
-    for_members(tls)
+    for_members(identity, AnyNode(server_verifier(identity, members)?))
 }
 
-fn for_members(mut tls: rustls::ClientConfig) -> Result<quinn::ClientConfig, BindError> {
+fn for_members(identity: &Identity, check: impl ServerCheck + 'static) -> Result<quinn::ClientConfig, BindError> {
+    let mut tls = rustls::ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier(check)))
+        .with_client_auth_cert(identity.chain(), identity.key().secret_der())?;
     tls.alpn_protocols = vec![MEMBER_ALPN.to_vec()];
     tls.resumption = Resumption::disabled();
     let mut config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));

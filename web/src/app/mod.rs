@@ -83,7 +83,7 @@ impl App {
         let mut observed = self.observer.observed().borrow().clone();
         // The generations of another history would pass for those of this one.
         let own = observed.seen(self.node).and_then(|seen| seen.history);
-        let is_parted = |seen: &NodeSeen| own.zip(seen.history).is_some_and(|(own, theirs)| own != theirs);
+        let is_parted = |seen: &NodeSeen| are_parted(own, seen.history);
         if observed.nodes.values().any(|seen| is_parted(seen)) {
             let parted = Arc::make_mut(&mut observed).nodes.values_mut().filter(|seen| is_parted(seen));
             parted.for_each(|seen| Arc::make_mut(seen).vms.clear());
@@ -95,7 +95,7 @@ impl App {
     pub(crate) fn is_parted_from(&self, node: NodeId) -> bool {
         let observed = self.observed();
         let history = |node| observed.seen(node)?.history;
-        history(self.node).zip(history(node)).is_some_and(|(own, theirs)| own != theirs)
+        are_parted(history(self.node), history(node))
     }
 
     /// Forwards a request to another node, with the id of the current request.
@@ -110,4 +110,9 @@ impl App {
         }
         self.forwarder.forward(node, caller, request).await
     }
+}
+
+/// A node that has no copy of the state yet is parted from no other.
+fn are_parted(own: Option<u64>, theirs: Option<u64>) -> bool {
+    own.zip(theirs).is_some_and(|(own, theirs)| own != theirs)
 }

@@ -8,18 +8,17 @@ use crate::{
     caller::Caller,
     ports::{AgentError, NewFile},
     problem::Failure,
+    request::upload::upload,
 };
 use axum::body::Body;
 use bytes::Bytes;
-use futures::{StreamExt as _, stream, stream::BoxStream};
-use std::{io, time::Duration};
+use futures::stream::BoxStream;
+use std::io;
 use waifud_api::agent::{ExecOutput, ExecRequest, FileQuery, STDIN_MAX};
 use waifud_model::vm::{Console, Vm};
 
 /// The largest total size of a command's arguments. Linux allows no more than 2 MiB.
 const ARGUMENTS_MAX: usize = 1 << 20;
-/// How long an upload may pause. Its total time is not limited.
-const CHUNK_WITHIN: Duration = Duration::from_secs(30);
 
 /// Starts a command. Dropping the stream ends it.
 pub(crate) async fn exec(
@@ -56,7 +55,7 @@ pub(crate) async fn write(
     query: FileQuery,
     contents: Body,
 ) -> Result<(), Failure> {
-    let written = app.agents.write(vm.id, file(query)?, chunks(contents)).await;
+    let written = app.agents.write(vm.id, file(query)?, upload(contents)).await;
     // After an error, the file may still have changed.
     if written.as_ref().err().is_none_or(AgentError::may_have_acted) {
         console_open::record(app, caller, vm, Console::FileWrite);
@@ -98,17 +97,6 @@ fn file(FileQuery { path, mode }: FileQuery) -> Result<NewFile, Failure> {
         _ => Err(Failure::Field { field: "mode", why: "it must be octal, such as 644".to_owned() }),
     };
     Ok(NewFile { path, mode: mode.map(parse).transpose()? })
-}
-
-/// The body, until it ends or pauses too long.
-fn chunks(body: Body) -> BoxStream<'static, io::Result<Bytes>> {
-    let chunks = stream::try_unfold(body.into_data_stream(), |mut body| async {
-        match tokio::time::timeout(CHUNK_WITHIN, body.next()).await {
-            Ok(chunk) => Ok(chunk.transpose().map_err(io::Error::other)?.map(|chunk| (chunk, body))),
-            Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut)),
-        }
-    });
-    chunks.boxed()
 }
 
 #[cfg(test)]

@@ -37,13 +37,7 @@ pub(crate) async fn cordon(
     cordoned: bool,
     expect: IfRevision,
 ) -> Result<Done<(wire::Node, Revision)>, Failure> {
-    let committed = match id(app, name.clone(), expect).await {
-        Ok(node) => author.propose(&app.consensus, Command::SetCordon { node, cordoned }).await?,
-        Err(failure) => author.replay_or(&app.consensus, failure).await?,
-    };
-    let done = propose::expect(committed, |reply| matches!(reply, Reply::Node(_)).then_some(()))?;
-    let shown = view::node(app, name).await?;
-    Ok(done.map(|()| shown))
+    change(app, author, name, expect, |node| Command::SetCordon { node, cordoned }).await
 }
 
 pub(crate) async fn update(
@@ -54,8 +48,18 @@ pub(crate) async fn update(
     expect: IfRevision,
 ) -> Result<Done<(wire::Node, Revision)>, Failure> {
     let wire::NodeUpdate { labels } = update;
+    change(app, author, name, expect, |node| Command::SetNodeLabels { node, labels }).await
+}
+
+async fn change(
+    app: &App,
+    author: &Author,
+    name: NodeName,
+    expect: IfRevision,
+    command: impl FnOnce(NodeId) -> Command,
+) -> Result<Done<(wire::Node, Revision)>, Failure> {
     let committed = match id(app, name.clone(), expect).await {
-        Ok(node) => author.propose(&app.consensus, Command::SetNodeLabels { node, labels }).await?,
+        Ok(node) => author.propose(&app.consensus, command(node)).await?,
         Err(failure) => author.replay_or(&app.consensus, failure).await?,
     };
     let done = propose::expect(committed, |reply| matches!(reply, Reply::Node(_)).then_some(()))?;

@@ -11,4 +11,5 @@ pub(crate) mod lookup;
 pub(crate) mod merge_patch;
 pub(crate) mod refusal;
 pub(crate) mod unread_body;
+pub(crate) mod upload;
 pub(crate) mod vm_ref;

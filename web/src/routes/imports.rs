@@ -1,16 +1,16 @@
 //! `/imports`: VMs from the disk files of other hypervisors.
 
-use super::templates::{is_bytes, upload};
+use super::templates::is_bytes;
 use crate::{
     app::{App, request_id},
     auth::roles::Operator,
     ops::{Author, answer::vm_changed, vm_import},
     ports::{DiskBlock, DiskBlocks, Upload},
     problem::Failure,
-    request::forward::send_to,
     request::{
-        forward::{HOPS, WHILE_ALIVE},
+        forward::{HOPS, WHILE_ALIVE, send_to},
         idempotency::{self, KeyedJson},
+        upload::upload,
     },
 };
 use axum::{

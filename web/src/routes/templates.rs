@@ -8,12 +8,12 @@ use crate::{
         answer::{changed, gone, part, shown},
         template_add, template_change, template_delete, upstream,
     },
-    ports::Upload,
     problem::Failure,
     request::{
         conditional::IfRevision,
         extract::{Path, Query},
         idempotency::{self, Keyed, KeyedJson},
+        upload::upload,
     },
     view,
 };
@@ -23,9 +23,7 @@ use axum::{
     extract::{Request, State},
     response::{IntoResponse, Response},
 };
-use futures::{StreamExt, stream};
 use http::{HeaderMap, StatusCode, header};
-use std::{io, time::Duration};
 use waifud_api::{
     catalog::CatalogDownload,
     headers::{FILE_NAME, OCTET_STREAM},
@@ -37,9 +35,6 @@ use waifud_api::{
     },
 };
 use waifud_model::name::TemplateName;
-
-/// How long an upload may pause. Its total time is not limited.
-const CHUNK_WITHIN: Duration = Duration::from_secs(30);
 
 /// List the templates, by name, each with its versions.
 #[utoipa::path(get, path = "/api/v1/templates", tag = "templates", operation_id = "list_templates",
@@ -186,14 +181,4 @@ pub(super) async fn configure(
 
 pub(super) fn is_bytes(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == OCTET_STREAM)
-}
-
-pub(super) fn upload(body: Body) -> Upload {
-    let chunks = stream::try_unfold(body.into_data_stream(), |mut body| async {
-        match tokio::time::timeout(CHUNK_WITHIN, body.next()).await {
-            Ok(chunk) => Ok(chunk.transpose().map_err(io::Error::other)?.map(|chunk| (chunk, body))),
-            Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut)),
-        }
-    });
-    chunks.boxed()
 }

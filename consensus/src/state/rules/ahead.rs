@@ -7,7 +7,6 @@ use super::{
 };
 use waifud_model::{
     ids::VmId,
-    name::VmName,
     reject::Reject,
     storage::{Ahead, DiskSet, Lead},
     time::Timestamp,
@@ -61,11 +60,7 @@ pub(in crate::state) fn may_adopt(view: View<'_>, mut vm: Vm, now: Timestamp) ->
             bad("vm", format!("it has replaced another VM; first run: waifuctl adopt {}", replaced.id))?;
         }
     }
-    for other in [VmName::new(format!("{}-adopted", vm.name)).ok(), Some(vm.id.into())].into_iter().flatten() {
-        if view.vm_by_name(&vm.name)?.is_some() {
-            vm.name = other;
-        }
-    }
+    vm.name = view.adopted_name(&vm.name, vm.id)?.unwrap_or(vm.id.into());
     let (ip, mac) = (vm.ip, vm.mac);
     let mut new = vms::may_create(view, &view.comeback(vm)?, now)?;
     // The VM that it has replaced may have the MAC of its address. It needs only the address, because it has another MAC.

@@ -12,8 +12,7 @@ use waifud_model::{
     command::{CreateVm, PreservedState},
     ids::{NodeId, VmId},
     level,
-    name::PoolName,
-    name::VmName,
+    name::{PoolName, VmName},
     size::ByteSize,
     storage::{Ahead, Orphans, Retention, Schedule, Series},
     vm::{ImageRef, Vm},
@@ -67,15 +66,20 @@ impl View<'_> {
             vm.history.identity = here.history.identity;
             vm.spec.labels = here.spec.labels.clone();
             // It must give up its name in any case, for the VM that has replaced it.
-            let others = [VmName::new(format!("{}-adopted", here.name)).ok(), Some(vm.id.into())];
-            for name in [here.name.clone()].into_iter().chain(others.into_iter().flatten()) {
-                if self.vm_by_name(&name)?.is_none_or(|holder| holder.id == vm.id) {
-                    vm.name = name;
-                    break;
-                }
-            }
+            vm.name = self.adopted_name(&here.name, vm.id)?.unwrap_or(vm.name);
         }
         Ok(vm)
+    }
+
+    /// The first of `name`, `name-adopted` and the text of `id` that no other VM has.
+    pub(in crate::state) fn adopted_name(&self, name: &VmName, id: VmId) -> Result<Option<VmName>, ReadError> {
+        let candidates = [Some(name.clone()), VmName::new(format!("{name}-adopted")).ok(), Some(id.into())];
+        for candidate in candidates.into_iter().flatten() {
+            if self.vm_by_name(&candidate)?.is_none_or(|holder| holder.id == id) {
+                return Ok(Some(candidate));
+            }
+        }
+        Ok(None)
     }
 
     /// The command that records a VM again, with the disks that its node has.

@@ -4,7 +4,6 @@
 
 use super::{
     Answer, Client, ClientError, IdempotencyKey,
-    answer::Freshness,
     calls::with_query,
     error::{Refusal, plain},
     request::{Body, Request},
@@ -159,8 +158,7 @@ impl Client {
 
     async fn without_body(&self, method: Method, path: String) -> Result<Answer<()>, ClientError> {
         let request = self.write(method, path, Body::Empty, &IdempotencyKey::random());
-        let (_, response) = self.send(&Request { answer_timeout: None, ..request }).await?;
-        Ok(Answer { value: (), freshness: Freshness::of(response.headers()) })
+        self.acknowledged(Request { answer_timeout: None, ..request }).await
     }
 }
 

@@ -84,10 +84,21 @@ impl Client {
         self.get(paths::vm(paths::VM_USAGE, vm)).await
     }
 
-    pub(super) async fn get<T: DeserializeOwned>(&self, path: impl Into<String>) -> Result<Answer<T>, ClientError> {
-        let request = Request { answer_timeout: Some(self.inner.config.answer_timeout), ..Request::get(path) };
+    /// Sends the request, and parses the answer as JSON.
+    pub(super) async fn answered<T: DeserializeOwned>(&self, request: Request) -> Result<Answer<T>, ClientError> {
         let (endpoint, response) = self.send(&request).await?;
         answer::json(&endpoint, response).await
+    }
+
+    /// Sends a request whose answer has no body.
+    pub(super) async fn acknowledged(&self, request: Request) -> Result<Answer<()>, ClientError> {
+        let (_, response) = self.send(&request).await?;
+        Ok(Answer { value: (), freshness: answer::Freshness::of(response.headers()) })
+    }
+
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: impl Into<String>) -> Result<Answer<T>, ClientError> {
+        let request = Request { answer_timeout: Some(self.inner.config.answer_timeout), ..Request::get(path) };
+        self.answered(request).await
     }
 
     pub(super) fn write(&self, method: Method, path: String, body: Body, key: &IdempotencyKey) -> Request {
@@ -109,14 +120,11 @@ impl Client {
         body: Body,
         key: &IdempotencyKey,
     ) -> Result<Answer<T>, ClientError> {
-        let (endpoint, response) = self.send(&self.write(Method::POST, path, body, key)).await?;
-        answer::json(&endpoint, response).await
+        self.answered(self.write(Method::POST, path, body, key)).await
     }
 
     pub(super) async fn remove(&self, path: String) -> Result<Answer<()>, ClientError> {
-        let request = self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random());
-        let (_, response) = self.send(&request).await?;
-        Ok(Answer { value: (), freshness: answer::Freshness::of(response.headers()) })
+        self.acknowledged(self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random())).await
     }
 
     pub(super) fn json(&self, value: &impl Serialize) -> Result<Body, ClientError> {
@@ -174,8 +182,7 @@ impl Client {
     /// delete it.
     pub async fn delete_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         let request = self.write(Method::DELETE, paths::vm(paths::VM, name), Body::Empty, &IdempotencyKey::random());
-        let (endpoint, response) = self.send(&request).await?;
-        answer::json(&endpoint, response).await
+        self.answered(request).await
     }
 
     /// All templates, by name.
@@ -217,8 +224,7 @@ impl Client {
     ) -> Result<Answer<TemplateVersion>, ClientError> {
         let path = paths::template(paths::TEMPLATE, name);
         let request = self.write(Method::PATCH, path, self.json(update)?, &IdempotencyKey::random());
-        let (endpoint, response) = self.send(&request).await?;
-        answer::json(&endpoint, response).await
+        self.answered(request).await
     }
 
     /// Deletes a template, or one version of it.
@@ -244,8 +250,7 @@ impl Client {
     pub async fn update_node(&self, name: &NodeName, update: &NodeUpdate) -> Result<Answer<Node>, ClientError> {
         let path = paths::node(paths::NODE, name);
         let request = self.write(Method::PATCH, path, self.json(update)?, &IdempotencyKey::random());
-        let (endpoint, response) = self.send(&request).await?;
-        answer::json(&endpoint, response).await
+        self.answered(request).await
     }
 
     /// Cordons or uncordons a node. A cordoned node gets no new VMs.
@@ -292,8 +297,7 @@ impl Client {
     /// Replaces the CA that signs the nodes' certificates for each other, and revokes all join tokens.
     pub async fn replace_node_ca(&self) -> Result<Answer<()>, ClientError> {
         let path = paths::CLUSTER_NODE_CA.to_owned();
-        let (_, response) = self.send(&self.write(Method::POST, path, Body::Empty, &IdempotencyKey::random())).await?;
-        Ok(Answer { value: (), freshness: answer::Freshness::of(response.headers()) })
+        self.acknowledged(self.write(Method::POST, path, Body::Empty, &IdempotencyKey::random())).await
     }
 
     pub async fn create_join_token(&self, token: &JoinTokenCreate) -> Result<Answer<JoinTokenCreated>, ClientError> {

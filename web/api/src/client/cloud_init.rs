@@ -3,7 +3,7 @@
 //! Documents are replaced as a whole. Reading them returns their generation, and writing requires the generation that
 //! was edited. So a change that someone else has made in the meantime is never overwritten: the write is refused.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, answer, calls::with_query};
+use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query};
 use crate::{
     cloud_init::{CloudDefaults, CloudInit, CloudInitQuery, CloudInitSaved},
     headers, paths,
@@ -69,8 +69,7 @@ impl Client {
     ) -> Result<Answer<CloudInitSaved>, ClientError> {
         let request = self.write(Method::PUT, path, self.json(documents)?, key);
         let request = request.header(headers::IF_MATCH, format!("\"{}\"", expect.0));
-        let (endpoint, response) = self.send(&request).await?;
-        answer::json(&endpoint, response).await
+        self.answered(request).await
     }
 }
 

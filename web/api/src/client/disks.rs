@@ -1,6 +1,6 @@
 //! The calls for disk files on the nodes, and for restoring deleted VMs.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, answer, calls::with_query, request::Body};
+use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query, request::Body};
 use crate::{
     disk::{AttachQuery, HostDisks, Unrecorded},
     paths,
@@ -10,7 +10,7 @@ use reqwest::Method;
 use waifud_model::name::{NodeName, VmName};
 
 impl Client {
-    /// Lists all disks on the nodes that answer, including those that no VM uses.
+    /// Lists all disks on the nodes that including those that no VM uses.
     pub async fn disks(&self) -> Result<Answer<HostDisks>, ClientError> {
         self.get(paths::DISKS.to_owned()).await
     }
@@ -52,8 +52,7 @@ impl Client {
     pub async fn delete_vm_now(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         let path = format!("{}?now=true", paths::vm(paths::VM, name));
         let request = self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random());
-        let (endpoint, response) = self.send(&request).await?;
-        answer::json(&endpoint, response).await
+        self.answered(request).await
     }
 }
 

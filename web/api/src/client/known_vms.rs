@@ -4,8 +4,9 @@ use super::Client;
 use crate::{paths, vm::Vm};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard},
 };
+use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, name::VmName};
 
 #[derive(Debug, Default)]
@@ -38,6 +39,6 @@ impl Client {
     }
 
     fn known(&self) -> Option<MutexGuard<'_, BTreeMap<VmName, VmId>>> {
-        Some(self.known_vms.as_ref()?.0.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(lock(&self.known_vms.as_ref()?.0))
     }
 }

@@ -12,9 +12,10 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
+use waifud_common::mutex::lock;
 
 /// How long the endpoint may take: two round trips and a signature.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,7 +44,7 @@ pub async fn presented(endpoint: &Endpoint) -> Result<Vec<Vec<u8>>, ClientError>
         .build()
         .map_err(|e| refused(plain(&e)))?;
     let met = http.get(format!("https://{host}:{port}{}", paths::HEALTHZ)).send().await;
-    let chain = std::mem::take(&mut *seen.chain.lock().unwrap_or_else(PoisonError::into_inner));
+    let chain = std::mem::take(&mut *lock(&seen.chain));
     match met {
         // The answer does not matter, because the certificates come first.
         Ok(_) => Ok(chain),
@@ -70,7 +71,7 @@ impl ServerCertVerifier for Seen {
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let chain = std::iter::once(own).chain(others).map(|certificate| certificate.to_vec()).collect();
-        *self.chain.lock().unwrap_or_else(PoisonError::into_inner) = chain;
+        *lock(&self.chain) = chain;
         Ok(ServerCertVerified::assertion())
     }
 

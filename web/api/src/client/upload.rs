@@ -1,7 +1,7 @@
 //! Uploads an image from a local file, and reports the progress.
 
 use super::{
-    Answer, Client, ClientError, IdempotencyKey, answer,
+    Answer, Client, ClientError, IdempotencyKey,
     calls::with_query,
     request::{Body, Request},
 };
@@ -70,8 +70,7 @@ impl Client {
             answer_timeout: None,
         };
         let request = request.header(headers::IDEMPOTENCY_KEY, IdempotencyKey::random());
-        let (endpoint, response) = self.send(&request).await?;
-        answer::json(&endpoint, response).await
+        self.answered(request).await
     }
 }
 

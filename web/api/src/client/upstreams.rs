@@ -101,16 +101,13 @@ impl Client {
         path: String,
         body: &impl Serialize,
     ) -> Result<Answer<T>, ClientError> {
-        let (endpoint, response) =
-            self.send(&self.write(Method::PUT, path, self.json(body)?, &IdempotencyKey::random())).await?;
-        answer::json(&endpoint, response).await
+        self.answered(self.write(Method::PUT, path, self.json(body)?, &IdempotencyKey::random())).await
     }
 
     pub(super) async fn without_timeout<T: DeserializeOwned>(
         &self,
         request: Request,
     ) -> Result<Answer<T>, ClientError> {
-        let (endpoint, response) = self.send(&Request { answer_timeout: None, ..request }).await?;
-        answer::json(&endpoint, response).await
+        self.answered(Request { answer_timeout: None, ..request }).await
     }
 }

@@ -1,10 +1,6 @@
 //! The calls that change an existing VM.
 
-use super::{
-    Answer, Client, ClientError, IdempotencyKey, answer,
-    calls::with_query,
-    request::{Body, Request},
-};
+use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query, request::Body};
 use crate::{
     headers, paths,
     template::TemplateSelector,
@@ -119,11 +115,6 @@ impl Client {
             request = request.header(headers::IF_MATCH, format!("\"{}\"", expect.0));
         }
         self.answered(request).await
-    }
-
-    async fn answered<T: DeserializeOwned>(&self, request: Request) -> Result<Answer<T>, ClientError> {
-        let (endpoint, response) = self.send(&request).await?;
-        answer::json(&endpoint, response).await
     }
 }
 
