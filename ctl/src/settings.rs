@@ -221,7 +221,7 @@ impl Settings {
     /// Replaces the file atomically.
     pub(crate) fn save(&self) -> Result<(), Failure> {
         let text = toml::to_string_pretty(self).map_err(|e| Failure::Usage(e.to_string()))?;
-        keep(FILE, text.as_bytes()).map(drop)
+        write_private(FILE, text.as_bytes()).map(drop)
     }
 
     pub(crate) fn place(&self, name: &ContextName) -> Result<&SavedContext, Failure> {
@@ -255,7 +255,7 @@ fn base(variable: &str, under_home: &str) -> Option<PathBuf> {
 }
 
 /// Writes a file in the configuration directory, readable only by its owner, and returns its path.
-pub(crate) fn keep(name: &str, bytes: &[u8]) -> Result<PathBuf, Failure> {
+pub(crate) fn write_private(name: &str, bytes: &[u8]) -> Result<PathBuf, Failure> {
     let dir = config_dir().ok_or_else(|| {
         Failure::Usage("there is no configuration directory: neither XDG_CONFIG_HOME nor HOME is set".to_owned())
     })?;

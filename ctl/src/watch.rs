@@ -139,7 +139,7 @@ pub(crate) async fn vms(
     text: impl Fn(&Out, &[Vm]) -> Result<String, Failure>,
 ) -> Result<(), Failure> {
     tokio::select! {
-        end = go_on(context, fetch, text) => end,
+        end = follow(context, fetch, text) => end,
         // Ctrl-C is the normal end, not a failure.
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
@@ -154,7 +154,7 @@ pub(crate) struct Snapshot {
     pub(crate) last: bool,
 }
 
-async fn go_on(
+async fn follow(
     context: &Context,
     fetch: impl AsyncFn() -> Result<Snapshot, Failure>,
     text: impl Fn(&Out, &[Vm]) -> Result<String, Failure>,

@@ -71,7 +71,7 @@ pub(super) fn remember(
     now: Timestamp,
 ) -> Result<(), Stop> {
     let reply = rmp_serde::to_vec_named(reply)?;
-    let row = stored.of(request.origin);
+    let row = stored.span_of(request.origin);
     let (count, bytes) = row.map_or((0, 0), |row| (row.newest.number, row.newest.bytes));
     let newest = Edge { number: count + 1, bytes: bytes + number("reply", reply.len() as u64)?, at: now };
     db.prepare_cached(
@@ -95,7 +95,7 @@ pub(super) fn remember(
 pub(super) fn forget(db: &Connection, stored: &mut StoredRange, now: Timestamp) -> Result<(), Stop> {
     for origin in Origin::ALL.iter().copied() {
         let bounds = bounds(origin);
-        let row = stored.of(origin);
+        let row = stored.span_of(origin);
         while let Some(Span { oldest, newest }) = *row {
             let within =
                 newest.number - oldest.number < bounds.number - 1 && newest.bytes - oldest.bytes < bounds.bytes;
@@ -144,7 +144,7 @@ impl StoredRange {
         Ok(Self { client: span(Origin::Client)?, internal: span(Origin::Internal)? })
     }
 
-    const fn of(&mut self, origin: Origin) -> &mut Option<Span> {
+    const fn span_of(&mut self, origin: Origin) -> &mut Option<Span> {
         match origin {
             Origin::Client => &mut self.client,
             Origin::Internal => &mut self.internal,

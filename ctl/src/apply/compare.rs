@@ -37,7 +37,7 @@ pub(crate) struct Field {
 }
 
 /// The text for people; none for immediate changes.
-pub(crate) const fn words(takes: TakesEffect) -> Option<&'static str> {
+pub(crate) const fn effect_text(takes: TakesEffect) -> Option<&'static str> {
     match takes {
         TakesEffect::AtOnce => None,
         TakesEffect::LiveOrNextStart => Some("live if the guest supports it, otherwise at the next start"),
@@ -70,7 +70,7 @@ pub(crate) fn compare(document: &VmDocument, vm: &Vm) -> Difference {
         found.difference.cannot.push("it is being deleted; apply again when it is gone".to_owned());
         return found.difference;
     }
-    found.made(document, vm);
+    found.creation_fields(document, vm);
     found.sizes(document, vm);
     found.devices(document, vm);
     found.upkeep(document, vm);
@@ -109,7 +109,7 @@ impl Finder {
     }
 
     /// Fields that only apply to new VMs.
-    fn made(&mut self, document: &VmDocument, vm: &Vm) {
+    fn creation_fields(&mut self, document: &VmDocument, vm: &Vm) {
         if !is_from(&document.template, &vm.template) {
             let (have, wanted) = (selector(&vm.template), &document.template);
             self.difference.cannot.push(format!(

@@ -142,7 +142,7 @@ async fn take(context: &Context, action: Action) -> Result<Option<(Vm, Goal)>, F
 async fn add(context: &Context, wanted: WantedTemplate) -> Result<(), Failure> {
     match wanted.image.add(context, &wanted.name).await {
         // The plan cannot recognise a version from before feature level 2 by its SHA-512.
-        Err(failure) if edit::is(&failure, ProblemCode::VersionExists) => {
+        Err(failure) if edit::has_code(&failure, ProblemCode::VersionExists) => {
             context.hint(&format!("template {} has this version already", wanted.name));
             Ok(())
         }

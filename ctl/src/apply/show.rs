@@ -19,14 +19,14 @@ pub(crate) fn plan(plan: &Plan, colour: bool) -> String {
     let mut text = String::new();
     let width = plan.steps.iter().map(|step| step.object.to_string().chars().count()).max().unwrap_or(0);
     for step in &plan.steps {
-        one(&mut text, step, width, colour);
+        write_step(&mut text, step, width, colour);
     }
     text.push_str(&counts(plan));
     text.push('\n');
     text
 }
 
-fn one(text: &mut String, step: &Step, width: usize, colour: bool) {
+fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
     let (mark, tone) = match &step.action {
         Action::AddVersion { .. } | Action::Create { .. } => ("+", Tone::Good),
         Action::Change { .. } | Action::Label { .. } | Action::ChangeVersion { .. } => ("~", Tone::Warn),
@@ -68,7 +68,7 @@ fn fields(text: &mut String, fields: &[Field], colour: bool) {
     let width = fields.iter().map(|field| field.field.chars().count()).max().unwrap_or(0);
     for field in fields {
         let value = |value: &Option<String>| value.as_deref().map_or_else(|| "(none)".to_owned(), short);
-        let takes = field.takes.and_then(super::compare::words).map(|words| format!("  ({words})"));
+        let takes = field.takes.and_then(super::compare::effect_text).map(|words| format!("  ({words})"));
         let lost = field.new.is_none() && field.field.starts_with("disks.");
         let lost = if lost { Tone::Bad.paint("  with all data on it", colour) } else { String::new() };
         let (old, new) = (value(&field.old), value(&field.new));

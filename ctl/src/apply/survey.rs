@@ -52,13 +52,13 @@ pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -
     let steps = stream::iter(wanted.nodes).map(|node| labels(context, node)).buffered(AT_ONCE);
     plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
     let kept: BTreeSet<VmName> = wanted.vms.iter().map(|vm| vm.document.name.clone()).collect();
-    let steps = stream::iter(wanted.vms).map(|vm| one(context, vm, &coming)).buffered(AT_ONCE);
+    let steps = stream::iter(wanted.vms).map(|vm| create_or_change(context, vm, &coming)).buffered(AT_ONCE);
     plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
     if !prune.is_empty() {
         let filter: Filter = prune.iter().cloned().map(Term::Label).collect();
         let labelled = context.value(context.client.vms(&filter).await?);
         let others = labelled.into_iter().filter(|vm| vm.phase == Phase::Live && !kept.contains(&vm.name));
-        let steps = stream::iter(others).map(|vm| away(context, vm)).buffered(AT_ONCE);
+        let steps = stream::iter(others).map(|vm| prune_step(context, vm)).buffered(AT_ONCE);
         plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
     }
     plan.sort();
@@ -123,7 +123,11 @@ async fn labels(context: &Context, wanted: WantedNode) -> Result<Step, Failure> 
 }
 
 /// The step for a VM that is in a file.
-async fn one(context: &Context, wanted: WantedVm, coming: &BTreeSet<TemplateName>) -> Result<Step, Failure> {
+async fn create_or_change(
+    context: &Context,
+    wanted: WantedVm,
+    coming: &BTreeSet<TemplateName>,
+) -> Result<Step, Failure> {
     match context.client.vm(&wanted.document.name).await {
         Ok(answer) => change(context, wanted, context.value(answer)).await,
         Err(error) if wait::is_missing(&error) => new(context, wanted, coming).await,
@@ -199,7 +203,7 @@ async fn cloud_init(
 }
 
 /// The step for a VM that is pruned.
-async fn away(context: &Context, vm: Vm) -> Result<Step, Failure> {
+async fn prune_step(context: &Context, vm: Vm) -> Result<Step, Failure> {
     let object = Object::vm(&vm.name);
     let action = match context.client.preview_delete(&vm.name).await {
         Ok(_) => Action::Delete { vm: Box::new(vm) },

@@ -69,7 +69,7 @@ impl Document {
         }
     }
 
-    const fn of(self, documents: &CloudDefaults) -> Option<&UserDataIn> {
+    const fn pick(self, documents: &CloudDefaults) -> Option<&UserDataIn> {
         match self {
             Self::UserData => documents.user_data.as_ref(),
             Self::VendorData => documents.vendor_data.as_ref(),
@@ -95,7 +95,7 @@ impl Target for ClusterDocument {
     }
 
     fn text<'a>(&self, documents: &'a CloudDefaults) -> Option<&'a UserDataIn> {
-        self.document.of(documents)
+        self.document.pick(documents)
     }
 
     fn set_text(&self, documents: &mut CloudDefaults, text: Option<UserDataIn>) {
@@ -139,7 +139,7 @@ pub(super) async fn run(context: &Context, command: Command) -> Result<(), Failu
 async fn show(context: &Context, document: Option<Document>) -> Result<(), Failure> {
     let (documents, _) = context.value(context.client.cloud_defaults().await?);
     match document {
-        Some(document) => output::bytes(document.of(&documents).map(|data| data.0.as_bytes()).unwrap_or_default()),
+        Some(document) => output::bytes(document.pick(&documents).map(|data| data.0.as_bytes()).unwrap_or_default()),
         None => context.out.whole(&documents, |_| page(&documents)),
     }
 }
@@ -149,7 +149,7 @@ fn page(documents: &CloudDefaults) -> String {
     let mut page = String::new();
     for document in [Document::UserData, Document::VendorData] {
         let gap = if page.is_empty() { "" } else { "\n" };
-        let text = match document.of(documents).map(|data| data.0.as_bytes()) {
+        let text = match document.pick(documents).map(|data| data.0.as_bytes()) {
             None => "(none)\n".to_owned(),
             Some(bytes) => match std::str::from_utf8(bytes) {
                 Ok(text) => text.split_inclusive('\n').map(|line| output::printable(line.trim_end()) + "\n").collect(),

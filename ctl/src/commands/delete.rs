@@ -130,12 +130,12 @@ async fn dry(context: &Context, vms: Vec<Vm>, mut ends: Vec<Exit>) -> Result<(),
         match context.client.preview_delete(&vm.name).await {
             Ok(answer) => {
                 let vm = context.value(answer);
-                context.hint(&format!("would delete {} with {}", named(&vm), disks(&vm)));
+                context.hint(&format!("would delete {} with {}", summary(&vm), disks(&vm)));
                 selected.push(vm);
                 ends.push(Exit::Done);
             }
             Err(error) => {
-                context.hint(&format!("deleting {} would be refused:", named(&vm)));
+                context.hint(&format!("deleting {} would be refused:", summary(&vm)));
                 ends.push(exit::report(&error.into(), context.terminal));
             }
         }
@@ -153,12 +153,12 @@ fn disks(vm: &Vm) -> String {
     if more.is_empty() { "its disk".to_owned() } else { format!("its root disk and {}", more.join(", ")) }
 }
 
-fn named(vm: &Vm) -> String {
+fn summary(vm: &Vm) -> String {
     format!("{} on {} ({})", vm.name, vm.node, vm.disk)
 }
 
 fn question(vms: &[Vm], now: bool) -> String {
-    let named: Vec<_> = vms.iter().map(named).collect();
+    let named: Vec<_> = vms.iter().map(summary).collect();
     let disks = match vms {
         _ if vms.iter().any(|vm| vm.hardware.has_user_disks()) => IN_POOLS,
         [_] => "its disk",

@@ -161,7 +161,7 @@ impl Target for VmUserData {
             let tried = context.client.set_cloud_init(&self.name, documents, trial, expect, &key).await;
             match tried.map_err(Failure::from) {
                 // A concurrent change is handled when the document is saved.
-                Err(failure) if !edit::is(&failure, ProblemCode::Stale) => return Err(failure),
+                Err(failure) if !edit::has_code(&failure, ProblemCode::Stale) => return Err(failure),
                 _ => self.cloud_init_run = Some(ask_cloud_init_run().await?),
             }
         }

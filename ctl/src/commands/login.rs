@@ -48,7 +48,7 @@ pub(crate) struct Args {
 }
 
 /// The default name of the context, from its first host.
-fn named(endpoint: &Endpoint) -> Result<ContextName, Failure> {
+fn default_name(endpoint: &Endpoint) -> Result<ContextName, Failure> {
     let Endpoint::Https { host, .. } = endpoint else {
         return Err(Failure::Usage("login is only needed for https endpoints, not for a local socket".to_owned()));
     };
@@ -64,7 +64,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let endpoints = Endpoint::parse_list(&args.at).map_err(|e| Failure::Usage(e.to_string()))?;
     let first = endpoints.first().ok_or_else(|| Failure::Usage("no endpoint is given".to_owned()))?;
-    let name = args.name.clone().map_or_else(|| named(first), Ok)?;
+    let name = args.name.clone().map_or_else(|| default_name(first), Ok)?;
     if let Some(one) = endpoints.iter().find(|one| matches!(one, Endpoint::Unix(_))) {
         return Err(Failure::Usage(format!("login is only needed for https endpoints, not for {one}")));
     }
@@ -90,8 +90,8 @@ pub(crate) async fn run(
     settings.contexts.remove(&name);
     let place = SavedContext {
         hosts: endpoints.into_iter().map(Host).collect(),
-        token_file: Some(settings::keep(&format!("{name}.token"), format!("{token}\n").as_bytes())?),
-        ca_file: ca.map(|pem| settings::keep(&format!("{name}.ca.pem"), &pem)).transpose()?,
+        token_file: Some(settings::write_private(&format!("{name}.token"), format!("{token}\n").as_bytes())?),
+        ca_file: ca.map(|pem| settings::write_private(&format!("{name}.ca.pem"), &pem)).transpose()?,
         jump: args.jump,
     };
     let has_local_node = has_local_node();
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn context_name_comes_from_the_host() {
-        let name = |url: &str| named(&url.parse().unwrap()).map(|name| name.to_string());
+        let name = |url: &str| default_name(&url.parse().unwrap()).map(|name| name.to_string());
         assert_eq!(name("https://n1.lan:7443").unwrap(), "n1.lan");
         assert_eq!(name("https://[fd00::1]").unwrap(), "fd00--1");
         assert!(name("unix:/run/waifud/api.sock").is_err());

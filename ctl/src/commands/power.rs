@@ -93,7 +93,7 @@ impl Verb {
     }
 
     /// The words for the operation in progress, and for its result.
-    const fn words(self) -> (&'static str, &'static str) {
+    const fn progress_texts(self) -> (&'static str, &'static str) {
         match self {
             Self::Start => ("starting", "is running"),
             Self::Stop(_) => ("stopping", "is stopped"),
@@ -161,7 +161,7 @@ async fn settle(context: &Context, vm: Vm, verb: Verb) -> Result<(), Failure> {
         context.hint(&goal.follow(&vm.name));
         return Ok(());
     }
-    let (doing, done) = verb.words();
+    let (doing, done) = verb.progress_texts();
     let clock = context.progress.phase(&format!("{doing} {}", vm.name));
     let (begun, mut hinted) = (Instant::now(), false);
     let vm = wait::until(context, vm, goal, |vm| {

@@ -220,7 +220,7 @@ impl Session<'_> {
 
     async fn show(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         if let Some(plain) = &mut self.plain {
-            return output::stdout(&plain.of(bytes));
+            return output::stdout(&plain.filter(bytes));
         }
         // Gives the user time to read the greeting before the guest's screen clears it.
         if self.raw.is_some()

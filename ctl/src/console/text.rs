@@ -18,7 +18,7 @@ impl std::fmt::Debug for Plain {
 }
 
 impl Plain {
-    pub(super) fn of(&mut self, bytes: &[u8]) -> String {
+    pub(super) fn filter(&mut self, bytes: &[u8]) -> String {
         self.parser.advance(&mut self.text, bytes);
         std::mem::take(&mut self.text.ready)
     }
@@ -61,10 +61,10 @@ mod tests {
     #[test]
     fn escape_sequences_are_removed() {
         let mut plain = Plain::default();
-        assert_eq!(plain.of(b"\x1b[1;32mroot\x1b[0m:~# ls\r\n\x1b]0;title\x07a\tb\r\n\x07"), "root:~# ls\na\tb\n");
-        assert_eq!(plain.of(b"10%\r20%\r\r\n"), "10%\n20%\n");
-        assert_eq!(plain.of(b"\x1b[6"), "");
-        assert_eq!(plain.of("n\u{e4}".as_bytes()), "\u{e4}", "a split sequence is still recognised");
-        assert_eq!(plain.of(b"\r\xff\r\n"), "\n\u{fffd}\n");
+        assert_eq!(plain.filter(b"\x1b[1;32mroot\x1b[0m:~# ls\r\n\x1b]0;title\x07a\tb\r\n\x07"), "root:~# ls\na\tb\n");
+        assert_eq!(plain.filter(b"10%\r20%\r\r\n"), "10%\n20%\n");
+        assert_eq!(plain.filter(b"\x1b[6"), "");
+        assert_eq!(plain.filter("n\u{e4}".as_bytes()), "\u{e4}", "a split sequence is still recognised");
+        assert_eq!(plain.filter(b"\r\xff\r\n"), "\n\u{fffd}\n");
     }
 }

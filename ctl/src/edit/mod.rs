@@ -81,7 +81,7 @@ pub(crate) async fn at_once<T: Target>(
     target.decide(context, &wanted, generation).await?;
     for _ in 0..TRIES {
         match target.save(context, &wanted, generation).await {
-            Err(failure) if is(&failure, ProblemCode::Stale) => {
+            Err(failure) if has_code(&failure, ProblemCode::Stale) => {
                 let (now, at) = target.read(context).await?;
                 if now != base {
                     show_difference(context, target, &base, &now);
@@ -165,7 +165,7 @@ impl<D: Clone + PartialEq> Work<'_, D> {
                 confirm::agree(self.context, &format!("The text is empty. Remove the {}?", target.what())).await?;
             }
             match self.save(target, document).await {
-                Err(failure) if is(&failure, ProblemCode::Stale) => self.merge(target, &text).await?,
+                Err(failure) if has_code(&failure, ProblemCode::Stale) => self.merge(target, &text).await?,
                 Err(failure) if is_refusal(&failure) => {
                     let words = failure.problem().map(describe).unwrap_or_default();
                     self.refuse(&text, words, move || failure).await?;
@@ -186,7 +186,7 @@ impl<D: Clone + PartialEq> Work<'_, D> {
             target.set_text(&mut wanted, document.clone());
             target.decide(self.context, &wanted, self.generation).await?;
             match target.save(self.context, &wanted, self.generation).await {
-                Err(failure) if is(&failure, ProblemCode::Stale) => {
+                Err(failure) if has_code(&failure, ProblemCode::Stale) => {
                     let (now, at) = target.read(self.context).await?;
                     let same = text_of(target, &now)? == self.text;
                     if !same {
@@ -263,13 +263,13 @@ fn document(text: &str) -> Result<Option<UserDataIn>, String> {
     user_data(text.as_bytes().to_vec()).map(Some)
 }
 
-pub(crate) fn is(failure: &Failure, code: ProblemCode) -> bool {
+pub(crate) fn has_code(failure: &Failure, code: ProblemCode) -> bool {
     failure.problem().is_some_and(|problem| problem.code == code)
 }
 
 /// Whether the server refused the text itself.
 fn is_refusal(failure: &Failure) -> bool {
-    [ProblemCode::Invalid, ProblemCode::TooLarge].into_iter().any(|code| is(failure, code))
+    [ProblemCode::Invalid, ProblemCode::TooLarge].into_iter().any(|code| has_code(failure, code))
 }
 
 /// The error as lines.

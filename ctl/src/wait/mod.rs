@@ -210,12 +210,12 @@ async fn watch(
             // A broken event stream is ignored; polling continues.
             () = next_event(&mut events, &vm) => {}
         }
-        let looked = read_again(context, &vm).await.inspect(|answer| context.show_warnings(&answer.freshness));
-        if looked.is_ok() && *context.client.endpoint() != host {
+        let read = read_again(context, &vm).await.inspect(|answer| context.show_warnings(&answer.freshness));
+        if read.is_ok() && *context.client.endpoint() != host {
             let before = std::mem::replace(&mut host, context.client.endpoint().clone());
             context.hint(&format!("{before} is unreachable; going on at {host}"));
         }
-        match looked {
+        match read {
             // Another VM may already have the name.
             Ok(answer) if answer.value.id == vm.id => vm = answer.value,
             Ok(_) if goal == Goal::Gone => return Ok(vm),

@@ -145,7 +145,7 @@ async fn dial_and_note(inner: Arc<Inner>, to: NodeId, peer: Peer, done: watch::S
 }
 
 /// Connects to `to` at the address in `peer`, verifies the peer's identity and waits for the welcome. Pass the
-/// connection to [`keep`].
+/// connection to [`add_to_pool`].
 pub(super) async fn greet(inner: &Arc<Inner>, to: NodeId, peer: &Peer) -> Result<quinn::Connection, PeerError> {
     let unreachable = |why: String| PeerError::Unreachable { node: to, name: peer.name.clone(), addr: peer.addr, why };
     let impostor = |why: String| PeerError::Impostor { node: to, name: peer.name.clone(), addr: peer.addr, why };
@@ -185,7 +185,7 @@ pub(super) async fn greet(inner: &Arc<Inner>, to: NodeId, peer: &Peer) -> Result
 }
 
 /// Adds a connection to `to` to the pool.
-pub(super) fn keep(
+pub(super) fn add_to_pool(
     inner: &Inner,
     to: NodeId,
     peer: &Peer,

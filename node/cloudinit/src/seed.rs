@@ -64,7 +64,7 @@ pub fn image(documents: &Documents) -> Vec<u8> {
     let mut folder = folder_records();
     for (name, iso, bytes) in files {
         let at = image.len() / SECTOR;
-        let rock_ridge = [posix(FILE_MODE, 1), named(name)].concat();
+        let rock_ridge = [posix(FILE_MODE, 1), rock_ridge_name(name)].concat();
         folder.extend(record(iso.as_bytes(), at, bytes.len(), false, &rock_ridge));
         image.extend_from_slice(bytes);
         image.resize(image.len().next_multiple_of(SECTOR), 0);
@@ -165,7 +165,7 @@ fn posix(mode: u32, links: usize) -> Vec<u8> {
 }
 
 /// Rock Ridge's name (P1282 4.1.4).
-fn named(name: &str) -> Vec<u8> {
+fn rock_ridge_name(name: &str) -> Vec<u8> {
     let mut out = b"NM".to_vec();
     out.extend([byte(5 + name.len()), 1, 0]);
     out.extend(name.bytes());

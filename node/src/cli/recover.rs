@@ -70,7 +70,7 @@ pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(),
     let rival = answering
         .chain(refusing)
         .find(|(_, theirs, quorum)| *theirs != history && (*quorum || takeovers(*theirs) >= takeovers(history)));
-    let newest = survey.of(history).max_by_key(|other| other.last).filter(|other| other.last > last);
+    let newest = survey.with_history(history).max_by_key(|other| other.last).filter(|other| other.last > last);
     if let Some((rival, theirs, _)) = rival {
         output::hint(&format!(
             "{rival} goes on without {own}, with {}. To follow it and give up changes that only {own} has, here: {REJOIN}",
@@ -108,7 +108,7 @@ pub(super) async fn rejoin(config: &Config, matches: &ArgMatches) -> Result<(), 
     let survey = node.survey(config, |survey| survey.to_follow(had) != Err(NoHistory::NoLeader)).await?;
     say_unasked(&survey);
     let history = survey.to_follow(had).map_err(|why| nobody_to_follow(&node, &why))?;
-    let followed = names(survey.of(history).map(|other| &other.name));
+    let followed = names(survey.with_history(history).map(|other| &other.name));
     output::hint(&format!("{own} will follow {followed}, with {}, and no other history.", describe(history)));
     output::hint(&match &node.replica.copy {
         Ok(copy) => {

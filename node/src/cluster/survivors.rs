@@ -72,19 +72,19 @@ pub enum NoHistory {
 
 impl Survey {
     /// The nodes with this history.
-    pub fn of(&self, history: u64) -> impl Iterator<Item = &Survivor> {
+    pub fn with_history(&self, history: u64) -> impl Iterator<Item = &Survivor> {
         self.survivors.iter().filter(move |node| node.history == history)
     }
 
     /// A node through which `history` accepts changes.
     pub fn working(&self, history: u64) -> Option<&Survivor> {
-        self.of(history).find(|node| node.quorum)
+        self.with_history(history).find(|node| node.quorum)
     }
 
     /// Whether the quorum of the asking node's `own` history may still count that node, as it does for some seconds after its stop.
     fn is_doubtful(&self, own: u64) -> bool {
         let members = self.survivors.len() + self.unasked.len() + 1;
-        self.working(own).is_some() && self.of(own).count() * 2 <= members
+        self.working(own).is_some() && self.with_history(own).count() * 2 <= members
     }
 
     /// The history that a node should follow: the one with the most takeovers. Between separate takeovers, a node that asks has decided

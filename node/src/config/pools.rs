@@ -18,7 +18,7 @@ pub(super) fn parse(at: usize, sections: &DeValue<'_>, wrong: &mut impl FnMut(us
     };
     let mut pools = Vec::new();
     for section in sections.iter() {
-        match section.get_ref().as_table().ok_or("must be a section".to_owned()).and_then(one) {
+        match section.get_ref().as_table().ok_or("must be a section".to_owned()).and_then(parse_pool) {
             Ok(pool) => pools.push(pool),
             Err(why) => wrong(section.span().start, format!("[[pool]] {why}")),
         }
@@ -26,7 +26,7 @@ pub(super) fn parse(at: usize, sections: &DeValue<'_>, wrong: &mut impl FnMut(us
     pools
 }
 
-fn one(table: &DeTable<'_>) -> Result<PoolSettings, String> {
+fn parse_pool(table: &DeTable<'_>) -> Result<PoolSettings, String> {
     let given = |key| {
         table.get(key).map(|value| value.get_ref().as_str().ok_or(format!("{key} must be in quotes"))).transpose()
     };

@@ -78,7 +78,7 @@ pub(super) struct Hub {
     opening: Option<Opening>,
     /// Viewers who wait for the port to open.
     waiting: Vec<Join>,
-    look_at: Instant,
+    retry_at: Instant,
     screen: Screen,
     viewers: Vec<Viewer>,
     next_id: u64,
@@ -108,7 +108,7 @@ enum HubEvent {
     Written(io::Result<usize>),
     Opened(Opened),
     Event(Result<DomainEvent, broadcast::error::RecvError>),
-    Look,
+    Retry,
     UpdateViewers,
     Stop,
 }
@@ -126,7 +126,7 @@ impl Hub {
             seen: None,
             opening: None,
             waiting: Vec::new(),
-            look_at: now,
+            retry_at: now,
             screen: Screen::default(),
             viewers: Vec::new(),
             next_id: 0,
@@ -150,7 +150,7 @@ impl Hub {
                 HubEvent::Written(Err(_)) => self.typed.clear(),
                 HubEvent::Opened(opened) => self.opened(opened),
                 HubEvent::Event(event) => self.event(event),
-                HubEvent::Look => self.open(),
+                HubEvent::Retry => self.open(),
                 HubEvent::UpdateViewers => {}
                 HubEvent::Join(None) | HubEvent::Stop => return,
             }
@@ -162,9 +162,9 @@ impl Hub {
     }
 
     async fn next_event(&mut self) -> HubEvent {
-        let looks = self.port.is_none() && self.opening.is_none();
+        let is_closed = self.port.is_none() && self.opening.is_none();
         let empty = self.viewers.is_empty();
-        let Self { ctx, joins, events, port, opening, look_at, viewers, turn, writer, typed, empty_since, .. } = self;
+        let Self { ctx, joins, events, port, opening, retry_at, viewers, turn, writer, typed, empty_since, .. } = self;
         let (reads, writes) = match port {
             Some(Port { from_guest, to_guest }) => (Some(from_guest), Some(to_guest)),
             None => (None, None),
@@ -197,7 +197,7 @@ impl Hub {
             written = write => HubEvent::Written(written),
             opened = opened => HubEvent::Opened(opened),
             event = events.recv() => HubEvent::Event(event),
-            () = sleep_until(*look_at), if looks => HubEvent::Look,
+            () = sleep_until(*retry_at), if is_closed => HubEvent::Retry,
             () = sleep(UPDATE_INTERVAL), if tends => HubEvent::UpdateViewers,
             () = sleep_until(*empty_since + LINGER), if empty => HubEvent::Stop,
         }
@@ -314,7 +314,7 @@ impl Hub {
         }
         self.port = None;
         self.typed.clear();
-        self.look_at = Instant::now() + RETRY_OPEN;
+        self.retry_at = Instant::now() + RETRY_OPEN;
         self.notify_all(&FromConsole::Power { on: false });
     }
 
@@ -327,7 +327,7 @@ impl Hub {
 
     fn opened(&mut self, opened: Opened) {
         self.opening = None;
-        self.look_at = Instant::now() + RETRY_OPEN;
+        self.retry_at = Instant::now() + RETRY_OPEN;
         let refusal = match opened {
             Ok(Some(Open { line, before, at })) => {
                 // Discard pending input, because the guest was off when it was typed.

@@ -115,7 +115,7 @@ fn changes(view: &View<'_>, me: NodeId, mtu: u16, written: &BTreeMap<VmId, Writt
         changes.there.insert(vm.id);
         let now = Written { generation: vm.generation, defaults: defaults.generation, ip: vm.ip };
         if written.get(&vm.id) != Some(&now) {
-            changes.changed.push((now, instance::made(&vm, &owner, defaults.clone(), mtu)));
+            changes.changed.push((now, instance::build(&vm, &owner, defaults.clone(), mtu)));
         }
     }
     Ok(changes)

@@ -133,7 +133,7 @@ impl ReplicaGuests {
                     return Ok(Found::Same(version));
                 }
                 let Some(owner) = view.node(me)? else { return Ok(Found::Nobody) };
-                let instance = instance::made(&vm, &owner, defaults, mtu);
+                let instance = instance::build(&vm, &owner, defaults, mtu);
                 Ok(Found::Fresh(version, Arc::new(Documents::render(&instance))))
             })
             .await

@@ -70,14 +70,14 @@ impl HostRegistration {
                 tracing::info!(subnet = %self.own.subnet, "tailscaled advertises this node's guests")
             }
             Ok(Advertised::NotRunning | Advertised::Already) => logged.tailscale = None,
-            Err(error) => once(&mut logged.tailscale, &error, "tailscaled does not advertise this node's guests"),
+            Err(error) => warn_once(&mut logged.tailscale, &error, "tailscaled does not advertise this node's guests"),
         }
     }
 
     async fn register_resolved(&self, logged: &mut Logged) {
         let server = network::gateway(self.own.subnet);
         if let Err(error) = reach_by(&self.own.interface, self.own.subnet).await {
-            return once(&mut logged.names, &error, "this node does not resolve names of VMs");
+            return warn_once(&mut logged.names, &error, "this node does not resolve names of VMs");
         }
         let registration = Registration { interface: self.own.interface.clone(), server, cluster: self.own.cluster };
         match Resolved::default().register(&registration).await {
@@ -92,7 +92,7 @@ impl HostRegistration {
                 tracing::info!("this node does not resolve names of VMs by itself: {hint}");
             }
             Ok(Registered::NoResolved { .. }) => {}
-            Err(error) => once(&mut logged.names, &error, "this node does not resolve names of VMs"),
+            Err(error) => warn_once(&mut logged.names, &error, "this node does not resolve names of VMs"),
         }
     }
 
@@ -144,7 +144,7 @@ fn give_up(error: &TailscaleError, subnet: Ipv4Net) {
 }
 
 /// Logs an error unless it was the last one logged.
-fn once(last: &mut Option<String>, error: &(dyn Error + 'static), what: &'static str) {
+fn warn_once(last: &mut Option<String>, error: &(dyn Error + 'static), what: &'static str) {
     let text = error.to_string();
     if last.as_ref() != Some(&text) {
         tracing::warn!(error, "{what}");

@@ -9,11 +9,11 @@ use waifud_model::{cloud_init::CloudDefaults, network, node::Node, vm::Vm};
 /// The instance of `vm`. None while the replica does not contain its owner, which `apply` prevents.
 pub(crate) fn describe(view: &View<'_>, vm: &Vm, mtu: u16) -> Result<Option<Instance>, ReadError> {
     let Some(owner) = view.node(vm.node)? else { return Ok(None) };
-    Ok(Some(made(vm, &owner, view.cloud_defaults()?, mtu)))
+    Ok(Some(build(vm, &owner, view.cloud_defaults()?, mtu)))
 }
 
 /// The same, if owner and defaults have been read already.
-pub(crate) fn made(vm: &Vm, owner: &Node, defaults: CloudDefaults, mtu: u16) -> Instance {
+pub(crate) fn build(vm: &Vm, owner: &Node, defaults: CloudDefaults, mtu: u16) -> Instance {
     let gateway: Ipv4Addr = network::gateway(owner.subnet);
     Instance {
         id: vm.id,

@@ -123,11 +123,11 @@ impl MeshTask {
             self.running.send_replace(Some(Running { mesh: mesh.0.clone(), members: members.clone() }));
         };
         show(&members);
-        let mut look_at = Instant::now();
+        let mut check_at = Instant::now();
         loop {
             tokio::select! {
                 error = mesh.0.failed() => return Err(error.into()),
-                () = tokio::time::sleep_until(look_at) => look_at = self.route(&members).await,
+                () = tokio::time::sleep_until(check_at) => check_at = self.route(&members).await,
                 changed = applied.changed() => {
                     if changed.is_err() {
                         return Ok(());
@@ -139,7 +139,7 @@ impl MeshTask {
                         members = Arc::new(now);
                         show(&members);
                         mesh.0.apply(&self.config(&members, &moved)).await?;
-                        look_at = self.route(&members).await;
+                        check_at = self.route(&members).await;
                     }
                 }
                 Ok(()) = observed_addresses.changed() => {

@@ -78,7 +78,7 @@ impl ImageCopier {
             let (version, size) = (template.image(), template.size);
             let missing_for = missing.get(&version).map_or(Duration::ZERO, |missing| now - missing.since);
             let image = Image { version, size, age: time.since(template.added_at), missing_for };
-            let decision = decide(&image, &nodes.with(version));
+            let decision = decide(&image, &nodes.views_for(version));
             if matches!(decision, Decision::Enough | Decision::Impossible(Obstacle::OnlyNode)) {
                 missing.remove(&version);
                 continue;
@@ -142,7 +142,7 @@ pub(super) async fn wait_for_copy(
     let (mut members, mut observations) = (gossip.members(), gossip.observations());
     loop {
         let Ok(nodes) = consensus.read(|view| view.nodes()).await else { return ImageCopies::default() };
-        let mut nodes = Nodes::observe(&nodes, gossip).with(version);
+        let mut nodes = Nodes::observe(&nodes, gossip).views_for(version);
         // Gossip may not have reported this node's new image yet.
         nodes.iter_mut().filter(|node| is_here && node.id == me).for_each(|node| node.has_image = Some(true));
         let decision = decide(&image, &nodes);
@@ -193,7 +193,7 @@ impl Nodes {
     }
 
     /// The nodes, and whether each has `version`.
-    fn with(&self, version: Blake3) -> Vec<NodeView> {
+    fn views_for(&self, version: Blake3) -> Vec<NodeView> {
         let key = image_key(version);
         let view = |(node, published): &(NodeView, Option<Arc<NodeObservations>>)| {
             // Every node publishes its version before its images.

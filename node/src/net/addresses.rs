@@ -27,7 +27,9 @@ pub async fn reach_by(interface: &str, subnet: Ipv4Net) -> Result<(), NetworkErr
     // Earlier releases added the address as a /32, and the interface outlives the daemon.
     let there: Vec<_> = netlink.address().get().execute().try_collect().await.map_err(failed)?;
     let is_old = |message: &AddressMessage| {
-        message.header.index == index && message.header.prefix_len != subnet.prefix_len() && is(message, address)
+        message.header.index == index
+            && message.header.prefix_len != subnet.prefix_len()
+            && has_address(message, address)
     };
     for old in there.into_iter().filter(is_old) {
         netlink.address().del(old).execute().await.map_err(failed)?;
@@ -62,7 +64,7 @@ fn index(interface: &str) -> Result<u32, rtnetlink::Error> {
     nix::net::if_::if_nametoindex(interface).map_err(|error| rtnetlink::Error::NamespaceError(error.to_string()))
 }
 
-fn is(message: &AddressMessage, address: Ipv4Addr) -> bool {
+fn has_address(message: &AddressMessage, address: Ipv4Addr) -> bool {
     message.attributes.contains(&AddressAttribute::Local(IpAddr::V4(address)))
 }
 

@@ -41,7 +41,7 @@ impl Members {
     /// The WireGuard configuration for all peers. Nodes that have not published their key yet are left out. `moved`
     /// contains the current addresses of nodes that differ from the recorded ones.
     pub fn peers(&self, own: &OwnNetwork, moved: &BTreeMap<NodeId, SocketAddr>) -> Vec<PeerConfig> {
-        let mut away = self.away();
+        let mut away = self.moved_addresses();
         let others = self.nodes.iter().filter(|node| node.id != own.node);
         let nodes = others.filter_map(|node| {
             let end = node.mesh?;
@@ -69,7 +69,7 @@ impl Members {
     }
 
     pub fn routing(&self, own: &OwnNetwork) -> Routing {
-        let mut away = self.away();
+        let mut away = self.moved_addresses();
         let local = away.remove(&own.node).unwrap_or_default();
         let subnets = self.nodes.iter().filter(|node| node.id != own.node).map(|node| node.subnet);
         let laptops = self.peers.iter().map(|peer| Ipv4Net::from(peer.ip));
@@ -85,7 +85,7 @@ impl Members {
     }
 
     /// The guest addresses from another node's subnet, by the node that the guest runs on.
-    fn away(&self) -> BTreeMap<NodeId, Vec<Ipv4Net>> {
+    fn moved_addresses(&self) -> BTreeMap<NodeId, Vec<Ipv4Net>> {
         let subnets: BTreeMap<NodeId, Ipv4Net> = self.nodes.iter().map(|node| (node.id, node.subnet)).collect();
         let mut away: BTreeMap<NodeId, Vec<Ipv4Net>> = BTreeMap::new();
         for (ip, node) in &self.addresses {

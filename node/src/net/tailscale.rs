@@ -214,7 +214,7 @@ fn error_text(body: &[u8]) -> String {
 
 /// The routes with `subnet` added; none if it is already among them.
 fn with(routes: &[String], subnet: Ipv4Net) -> Option<Vec<String>> {
-    if routes.iter().any(|route| is(route, subnet)) {
+    if routes.iter().any(|route| is_subnet(route, subnet)) {
         return None;
     }
     Some(routes.iter().cloned().chain([subnet.trunc().to_string()]).collect())
@@ -222,11 +222,11 @@ fn with(routes: &[String], subnet: Ipv4Net) -> Option<Vec<String>> {
 
 /// The routes without `subnet`; none if it is not among them.
 fn without(routes: &[String], subnet: Ipv4Net) -> Option<Vec<String>> {
-    let rest: Vec<_> = routes.iter().filter(|route| !is(route, subnet)).cloned().collect();
+    let rest: Vec<_> = routes.iter().filter(|route| !is_subnet(route, subnet)).cloned().collect();
     (rest.len() < routes.len()).then_some(rest)
 }
 
-fn is(route: &str, subnet: Ipv4Net) -> bool {
+fn is_subnet(route: &str, subnet: Ipv4Net) -> bool {
     route.parse() == Ok(subnet.trunc())
 }
 

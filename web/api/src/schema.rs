@@ -11,14 +11,14 @@ use utoipa::{
     openapi::{ObjectBuilder, RefOr, Schema, Type},
 };
 
-fn words<T: Serialize>(all: &[T]) -> RefOr<Schema> {
+fn string_enum<T: Serialize>(all: &[T]) -> RefOr<Schema> {
     let words = all.iter().filter_map(|value| serde_json::to_value(value).ok());
     ObjectBuilder::new().schema_type(Type::String).enum_values(Some(words)).into()
 }
 
 /// Lists every variant once. The list fills the schema, and a `match` over it fails to compile when the model gets a
 /// new variant.
-macro_rules! words_of {
+macro_rules! enum_schema {
     ($(#[$doc:meta])* $name:ident = $model:path { $($variant:ident),+ $(,)? }) => {
         $(#[$doc])*
         #[derive(Debug)]
@@ -34,7 +34,7 @@ macro_rules! words_of {
         impl PartialSchema for $name {
             fn schema() -> RefOr<Schema> {
                 use $model as Model;
-                words(&[$($name::listed(Model::$variant)),+])
+                string_enum(&[$($name::listed(Model::$variant)),+])
             }
         }
 
@@ -46,63 +46,63 @@ macro_rules! words_of {
     };
 }
 
-words_of!(
+enum_schema!(
     /// [`waifud_model::observed::VmState`].
     VmState = waifud_model::observed::VmState {
         Pending, Fetching, Preparing, Running, Paused, Stopping, Stopped, Crashed, Failed, Deleting, Unknown
     }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::vm::Desired`].
     Desired = waifud_model::vm::Desired { Running, Stopped, Paused }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::vm::Phase`].
     Phase = waifud_model::vm::Phase { Live, Deleting }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::vm::RestartPolicy`].
     RestartPolicy = waifud_model::vm::RestartPolicy { OnFailure, Always, Never }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::hardware::Firmware`].
     Firmware = waifud_model::hardware::Firmware { Bios, Uefi }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::observed::Waiting`].
     Waiting = waifud_model::observed::Waiting { Cpus, Memory, Disks, Hardware, Cd, Network, CloudInit }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::cloud_init::Datasource`].
     Datasource = waifud_model::cloud_init::Datasource { NoCloud, Ec2, OpenStack }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::cloud_init::Imds`].
     Imds = waifud_model::cloud_init::Imds { Any, V2 }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::observed::Sighting`].
     Sighting = waifud_model::observed::Sighting { Lease, Arp, Agent, Metadata }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::node::Arch`].
     Arch = waifud_model::node::Arch { X86_64, Aarch64 }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::template::ImageFormat`].
     ImageFormat = waifud_model::template::ImageFormat { Qcow2, Raw, Iso }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::token::Role`].
     Role = waifud_model::token::Role { Viewer, Operator, Admin }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::event::EventKind`].
     EventKind = waifud_model::event::EventKind {
         Created, Changed, Deleting, Deleted, Started, Stopped, Crashed, Failed, Opened
     }
 );
-words_of!(
+enum_schema!(
     /// [`waifud_model::event::SubjectKind`].
     SubjectKind = waifud_model::event::SubjectKind { Cluster, Node, Vm, Template, Token, Peer }
 );

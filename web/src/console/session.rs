@@ -110,7 +110,7 @@ pub(crate) async fn serial(socket: WebSocket, attached: Attached, reader: Reader
         loop {
             let message = tokio::select! {
                 biased;
-                said = output.recv() => match said {
+                next_output = output.recv() => match next_output {
                     Some(ToViewer::Bytes(bytes)) => Message::Binary(bytes),
                     Some(ToViewer::Control(message)) => match serde_json::to_string(&message) {
                         Ok(json) => Message::Text(json.into()),

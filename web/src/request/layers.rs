@@ -57,7 +57,7 @@ pub(crate) async fn observed(State(app): State<App>, mut request: Request, next:
     unread_body.drain();
     tracing::debug!(%id, %method, path = uri.path(), route, status = status.as_u16(), ?took, "answered");
     app.metrics.count(&method, &route, status, took);
-    inert(named(response, &id))
+    inert(with_request_id(response, &id))
 }
 
 /// Keeps a browser from running an answer that is not a page of the panel. It may be a guest's log or file.
@@ -98,7 +98,7 @@ async fn in_form(response: Response) -> Response {
 }
 
 /// Adds the id to the response headers, and to the problem if the response is one.
-fn named(mut response: Response, id: &str) -> Response {
+fn with_request_id(mut response: Response, id: &str) -> Response {
     if let Some(SentProblem(mut problem)) = response.extensions_mut().remove::<SentProblem>() {
         problem.request_id = Some(id.to_owned());
         let (parts, body): (_, Body) = respond(*problem).into_parts();

@@ -58,14 +58,14 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
         BackupCommand::Release { target, problem } => release(work, target, problem.as_deref()),
         BackupCommand::Read(id) => {
             let backup = of_caller(work, *id)?;
-            event(work, &backup, Changes::none().set("backup", format_args!("{}: files read", shown(&backup))))
+            event(work, &backup, Changes::none().set("backup", format_args!("{}: files read", event_text(&backup))))
         }
         BackupCommand::Restore(request) => restore(work, request),
         BackupCommand::BeginHistory(history, at) => settings::begin_history(work, *history, *at),
         BackupCommand::Keep(id) => {
             let backup = Backup { scheduled: false, ..of_caller(work, *id)? };
             rows::backup::put(work.db, &backup)?;
-            event(work, &backup, Changes::none().set("backup", format_args!("{}: kept", shown(&backup))))
+            event(work, &backup, Changes::none().set("backup", format_args!("{}: kept", event_text(&backup))))
         }
     }
 }
@@ -80,7 +80,7 @@ fn of_caller(work: &Work<'_>, id: Sha256) -> Result<Backup, Stop> {
     Ok(backup)
 }
 
-fn shown(backup: &Backup) -> String {
+fn event_text(backup: &Backup) -> String {
     format!("{} in {}", short_id(backup.id), backup.target)
 }
 
@@ -105,7 +105,7 @@ fn record(work: &mut Work<'_>, backup: &Backup) -> Result<Reply, Stop> {
     }
     let vm = backup.of.as_ref().map(|of| of.vm);
     named::delete(work.db, &FailedBackup { vm, target: backup.target.clone(), why: String::new() })?;
-    event(work, backup, Changes::none().set("backup", shown(backup)))
+    event(work, backup, Changes::none().set("backup", event_text(backup)))
 }
 
 fn fail(work: &mut Work<'_>, failure: &FailedBackup) -> Result<Reply, Stop> {
@@ -150,7 +150,7 @@ fn sync(work: &mut Work<'_>, target: &TargetName, found: &[Backup], gone: &[Sha2
 fn verify(work: &mut Work<'_>, id: Sha256, verdict: &Verdict) -> Result<Reply, Stop> {
     work.caller.node()?;
     let mut backup = rules::find(work.view, id)?;
-    let name = shown(&backup);
+    let name = event_text(&backup);
     let proof = &mut backup.proof;
     let changes = if let Verdict::Damaged(why) = verdict {
         Changes::none().text("backup_failed", &format!("{name} is damaged: {}", proof.damage.insert(cut(why))))
@@ -169,7 +169,7 @@ fn delete(work: &mut Work<'_>, backup: Backup) -> Result<Reply, Stop> {
     rules::may_write(work.view, &backup.target)?;
     let backup = Backup { deleted: true, ..backup };
     rows::backup::put(work.db, &backup)?;
-    event(work, &backup, Changes::none().unset("backup", shown(&backup)))
+    event(work, &backup, Changes::none().unset("backup", event_text(&backup)))
 }
 
 fn claim(work: &mut Work<'_>, name: &TargetName, replaces: Option<NodeId>) -> Result<Reply, Stop> {

@@ -28,8 +28,8 @@ pub(super) fn add_https(work: &mut Work<'_>, new: &CertificateAuthority) -> Resu
     rows::https_ca::delete_next(work.db)?;
     rows::https_ca::insert(work.db, new, work.now)?;
     let changes = match present.get(1) {
-        Some(replaced) => Changes::none().diff("next_https_ca", &shown(replaced), &shown(new)),
-        None => Changes::none().set("next_https_ca", shown(new)),
+        Some(replaced) => Changes::none().diff("next_https_ca", &digest(replaced), &digest(new)),
+        None => Changes::none().set("next_https_ca", digest(new)),
     };
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
     Ok(Reply::Done)
@@ -40,7 +40,7 @@ pub(super) fn retire_https(work: &mut Work<'_>) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Admin)?;
     let (old, new) = rules::cas::may_retire_https(work.view)?;
     rows::https_ca::delete_first(work.db)?;
-    let changes = Changes::none().diff("https_ca", &shown(&old), &shown(&new));
+    let changes = Changes::none().diff("https_ca", &digest(&old), &digest(&new));
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
     Ok(Reply::Done)
 }
@@ -53,11 +53,11 @@ pub(super) fn replace_for_nodes(work: &mut Work<'_>, new: &CertificateAuthority)
     for token in work.view.join_tokens()? {
         tokens::delete_join(work, token.id)?;
     }
-    let changes = Changes::none().diff("ca_cert", &Blake3::of(&old), &shown(new));
+    let changes = Changes::none().diff("ca_cert", &Blake3::of(&old), &digest(new));
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
     Ok(Reply::Done)
 }
 
-fn shown(ca: &CertificateAuthority) -> Blake3 {
+fn digest(ca: &CertificateAuthority) -> Blake3 {
     Blake3::of(&ca.certificate)
 }

@@ -87,7 +87,7 @@ impl<'a> EventWriter<'a> {
         }
         let Author { actor, authority, command } = &self.author;
         let body = Body { command, authority: authority.as_ref(), changes: changes.0 };
-        let nths = self.stored.of(self.author.is_person());
+        let nths = self.stored.range_of(self.author.is_person());
         let nth = nths.map_or(1, |nths| nths.newest + 1);
         self.db
             .prepare_cached(
@@ -114,7 +114,7 @@ impl<'a> EventWriter<'a> {
     /// Drops the oldest events that exceed the limits.
     pub(in crate::state) fn trim(&mut self) -> Result<(), Stop> {
         let person = self.author.is_person();
-        if let Some(nths) = self.stored.of(person)
+        if let Some(nths) = self.stored.range_of(person)
             && nths.oldest <= nths.newest - KEPT
         {
             let last = nths.newest - KEPT;
@@ -176,7 +176,7 @@ impl StoredRange {
         Ok(Self { people: nths(true)?, nodes: nths(false)?, first })
     }
 
-    const fn of(&mut self, person: bool) -> &mut Option<NumberRange> {
+    const fn range_of(&mut self, person: bool) -> &mut Option<NumberRange> {
         if person { &mut self.people } else { &mut self.nodes }
     }
 }

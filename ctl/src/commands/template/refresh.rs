@@ -16,7 +16,7 @@ pub(super) async fn run(context: &Context, mut names: Vec<TemplateName>) -> Resu
     let mut refreshed = Vec::new();
     let mut failed = Vec::new();
     for name in &names {
-        match one(context, name).await {
+        match refresh_one(context, name).await {
             Ok(result) => refreshed.push(result),
             // One server that fails does not keep the other templates old.
             Err(failure) if names.len() > 1 && failure.exit() == Exit::Failed => {
@@ -39,7 +39,7 @@ pub(super) async fn run(context: &Context, mut names: Vec<TemplateName>) -> Resu
     ))
 }
 
-async fn one(context: &Context, name: &TemplateName) -> Result<Refreshed, Failure> {
+async fn refresh_one(context: &Context, name: &TemplateName) -> Result<Refreshed, Failure> {
     let (answer, phase) = image::download(context, name, context.client.refresh_template(name)).await?;
     let refreshed = context.value(answer);
     if refreshed.changed {

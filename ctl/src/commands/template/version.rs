@@ -129,7 +129,7 @@ pub(super) async fn add(context: &Context, add: Add) -> Result<(), Failure> {
     }
     match image.add(context, &add.name).await {
         // Only the node could find the checksum.
-        Err(failure) if add.if_not_exists && edit::is(&failure, ProblemCode::VersionExists) => {
+        Err(failure) if add.if_not_exists && edit::has_code(&failure, ProblemCode::VersionExists) => {
             context.hint(&format!("template {} has this version already", add.name));
             Ok(())
         }

@@ -62,7 +62,7 @@ pub(super) async fn connect_to(inner: &Arc<Inner>, addr: SocketAddr) -> Result<N
     }
     let run_id = admission::run_id(&connection);
     inner.runs.record(node, run_id, &connection).await.map_err(refuse)?;
-    let connection = dial::keep(inner, node, peer, connection).map_err(|e| not_a_member(e.to_string()))?;
+    let connection = dial::add_to_pool(inner, node, peer, connection).map_err(|e| not_a_member(e.to_string()))?;
     inner.links.book.record_seen(node, addr, peer.addr);
     tokio::spawn(serve::run(inner.clone(), node, connection));
     Ok(node)

@@ -40,7 +40,7 @@ pub(in crate::peers) async fn find(
     let mut failure = None;
     while let Ok(Some(dialled)) = timeout_at(until, dials.join_next()).await {
         match dialled {
-            Ok(Ok(connection)) => return dial::keep(inner, to, peer, connection),
+            Ok(Ok(connection)) => return dial::add_to_pool(inner, to, peer, connection),
             Ok(Err(error)) => {
                 failure = Some(match failure {
                     Some(known) => more_informative(known, error),
@@ -73,7 +73,7 @@ fn more_informative(one: PeerError, other: PeerError) -> PeerError {
 pub(in crate::peers) async fn reaches(inner: &Arc<Inner>, node: NodeId, peer: &Peer, addr: SocketAddr) -> bool {
     let there = Peer { addr, ..peer.clone() };
     let Ok(Ok(connection)) = timeout(TIMEOUT, dial::greet(inner, node, &there)).await else { return false };
-    let Ok(connection) = dial::keep(inner, node, peer, connection) else { return false };
+    let Ok(connection) = dial::add_to_pool(inner, node, peer, connection) else { return false };
     tokio::spawn(serve::run(inner.clone(), node, connection));
     true
 }

@@ -139,12 +139,12 @@ fn base(path: &Path) -> Result<Base, String> {
         LookError::Read(error) => at(error),
         LookError::Refused(refusal) => format!("{}: {refusal}", path.display()),
     })?;
-    header.backing.map_or(Ok(Base::Nothing), |name| named(path, &name))
+    header.backing.map_or(Ok(Base::Nothing), |name| backing_base(path, &name))
 }
 
 /// What the backing file `name` of `overlay` is. QEMU takes `json:{...}`, `protocol:...`, and paths, which are relative to the
 /// overlay (`bdrv_get_full_backing_filename` in QEMU's `block.c`).
-fn named(overlay: &Path, name: &str) -> Result<Base, String> {
+fn backing_base(overlay: &Path, name: &str) -> Result<Base, String> {
     if let Some(version) = version_in(OsStr::new(name)) {
         return Ok(Base::Image(version));
     }

@@ -135,7 +135,7 @@ impl Downloader {
         let Some(mut body) = self.get_changed(url, false, known).await? else { return Ok(None) };
         let bytes = body.beginning(TEXT_MAX.as_bytes() as usize + 1).await?;
         if bytes.len() as u64 > TEXT_MAX.as_bytes() {
-            return Err(DownloadError::NotText { url: shown(&parse(url)?) }.into());
+            return Err(DownloadError::NotText { url: public_url(&parse(url)?) }.into());
         }
         // The names of other files may have any encoding.
         Ok(Some((body.head, decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())))
@@ -143,7 +143,7 @@ impl Downloader {
 
     async fn send(&self, url: &str, checked: bool, condition: Condition<'_>) -> Result<Response, DownloadError> {
         let url = parse(url)?;
-        let shown = shown(&url);
+        let shown = public_url(&url);
         let addresses = Arc::new(self.settings.addresses.clone());
         literal(&url, &addresses)?;
         let request = condition.add_to(self.client(addresses, url.scheme() == "https", checked)?.get(url));
@@ -158,15 +158,15 @@ impl Downloader {
         let size = answer.content_length();
         match answer.status() {
             StatusCode::OK => self.begin(url, answer, 0, size),
-            StatusCode::NOT_FOUND => Err(DownloadError::NotFound { url: shown(&parse(url)?) }),
-            status => Err(DownloadError::Status { url: shown(&parse(url)?), status }),
+            StatusCode::NOT_FOUND => Err(DownloadError::NotFound { url: public_url(&parse(url)?) }),
+            status => Err(DownloadError::Status { url: public_url(&parse(url)?), status }),
         }
     }
 
     fn begin(&self, url: &str, answer: Response, start: u64, size: Option<u64>) -> Result<Body, DownloadError> {
         let validator = condition::validator(answer.headers());
-        let head = RemoteHead { url: shown(answer.url()), size: size.map(ByteSize::bytes), validator };
-        Ok(Body { head, start, stream: self.body(shown(&parse(url)?), answer.bytes_stream()) })
+        let head = RemoteHead { url: public_url(answer.url()), size: size.map(ByteSize::bytes), validator };
+        Ok(Body { head, start, stream: self.body(public_url(&parse(url)?), answer.bytes_stream()) })
     }
 
     fn client(
@@ -290,7 +290,7 @@ fn scheme(url: &Url) -> Result<(), String> {
 }
 
 /// The address as it may be shown and logged.
-fn shown(url: &Url) -> String {
+fn public_url(url: &Url) -> String {
     let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
     format!("{}://{}{port}{}", url.scheme(), url.host_str().unwrap_or_default(), url.path())
 }

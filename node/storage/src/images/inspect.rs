@@ -40,7 +40,7 @@ pub(super) fn argument(path: &Path) -> Result<&str, Refusal> {
 pub(super) async fn examine(path: PathBuf, max_virtual: ByteSize) -> Result<Inspected, ImageError> {
     let task = {
         let path = path.clone();
-        tokio::task::spawn_blocking(move || look_at(&File::open(path)?, max_virtual))
+        tokio::task::spawn_blocking(move || inspect_file(&File::open(path)?, max_virtual))
     };
     match task.await {
         Ok(Ok(seen)) => Ok(seen),
@@ -50,7 +50,7 @@ pub(super) async fn examine(path: PathBuf, max_virtual: ByteSize) -> Result<Insp
     }
 }
 
-pub(super) fn look_at(file: &File, max_virtual: ByteSize) -> Result<Inspected, LookError> {
+pub(super) fn inspect_file(file: &File, max_virtual: ByteSize) -> Result<Inspected, LookError> {
     let format = detect(file)?;
     let virtual_size = match format {
         ImageFormat::Qcow2 => {

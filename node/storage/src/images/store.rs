@@ -194,14 +194,14 @@ impl Store {
     /// Removes a version and every part of it; nothing happens if there is none. Disks that stand on it break: the
     /// caller knows that there are none.
     pub async fn remove(&self, version: Blake3) -> Result<(), ImageError> {
-        let turn = self.turn(version);
+        let turn = self.version_lock(version);
         let _turn = turn.lock().await;
         let layout = self.layout.clone();
         blocking(move || layout.remove(version)).await
     }
 
     /// The lock of a version. Entries that nobody holds any more are swept out on the way.
-    fn turn(&self, version: Blake3) -> Arc<tokio::sync::Mutex<()>> {
+    fn version_lock(&self, version: Blake3) -> Arc<tokio::sync::Mutex<()>> {
         let mut fetching = lock(&self.fetching);
         fetching.retain(|_, turn| turn.strong_count() > 0);
         if let Some(turn) = fetching.get(&version).and_then(Weak::upgrade) {
@@ -227,7 +227,7 @@ impl Store {
     /// Gives the file of a version if it is here and whole, which is read if it changed since it was verified. One that was
     /// deleted or damaged comes back if a guest still has the original open.
     pub async fn recover(&self, version: Blake3) -> Result<Option<PathBuf>, ImageError> {
-        let turn = self.turn(version);
+        let turn = self.version_lock(version);
         let _turn = turn.lock().await;
         Ok(self.recover_in_turn(version).await?.ok())
     }
@@ -386,7 +386,7 @@ impl ImageStore for Store {
         if let Held::Verified(path) = self.held(wanted.image()).await? {
             return Ok(path);
         }
-        let turn = self.turn(wanted.image());
+        let turn = self.version_lock(wanted.image());
         let _turn = turn.lock().await;
         match self.recover_in_turn(wanted.image()).await? {
             Ok(path) => Ok(path),

@@ -28,7 +28,7 @@ use waifud_model::{
 impl Client {
     /// Lists the backups, oldest first.
     pub async fn backups(&self, query: &BackupsQuery) -> Result<Answer<Vec<Backup>>, ClientError> {
-        self.get(with(paths::BACKUPS, query)).await
+        self.get(with_fields(paths::BACKUPS, query)).await
     }
 
     /// Shows how well backups cover the cluster's state and each VM.
@@ -39,16 +39,16 @@ impl Client {
     /// Backs up a VM, or without one the cluster's state.
     pub async fn create_backup(&self, vm: Option<&VmName>, query: &BackupQuery) -> Result<Answer<Backup>, ClientError> {
         let path = vm.map_or_else(|| paths::CLUSTER_BACKUPS.to_owned(), |vm| paths::vm(paths::VM_BACKUPS, vm));
-        self.post_job(with(&path, query)).await
+        self.post_job(with_fields(&path, query)).await
     }
 
     pub async fn verify_backup(&self, id: Sha256, query: &VerifyQuery) -> Result<Answer<Backup>, ClientError> {
-        self.post_job(with(&paths::backup(paths::BACKUP_VERIFY, id), query)).await
+        self.post_job(with_fields(&paths::backup(paths::BACKUP_VERIFY, id), query)).await
     }
 
     /// Restores a backup as a new VM.
     pub async fn restore_backup(&self, id: Sha256, query: &RestoreQuery) -> Result<Answer<Restored>, ClientError> {
-        self.post_job(with(&paths::backup(paths::BACKUP_RESTORE, id), query)).await
+        self.post_job(with_fields(&paths::backup(paths::BACKUP_RESTORE, id), query)).await
     }
 
     pub async fn delete_backup(&self, id: Sha256) -> Result<Answer<()>, ClientError> {
@@ -60,7 +60,7 @@ impl Client {
         id: Sha256,
         query: &BackupFileQuery,
     ) -> Result<Answer<Vec<BackupEntry>>, ClientError> {
-        self.without_timeout(Request::get(with(&paths::backup(paths::BACKUP_DIRECTORY, id), query))).await
+        self.without_timeout(Request::get(with_fields(&paths::backup(paths::BACKUP_DIRECTORY, id), query))).await
     }
 
     /// Reads a file in a backup, as a stream of its bytes.
@@ -70,7 +70,7 @@ impl Client {
         query: &BackupFileQuery,
     ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + use<>, ClientError> {
         let (endpoint, response) =
-            self.send(&Request::get(with(&paths::backup(paths::BACKUP_FILE, id), query))).await?;
+            self.send(&Request::get(with_fields(&paths::backup(paths::BACKUP_FILE, id), query))).await?;
         let broken =
             move |error| ClientError::Unanswered(vec![Refusal { endpoint: endpoint.clone(), reason: plain(&error) }]);
         Ok(response.bytes_stream().map(move |chunk| chunk.map_err(&broken)))
@@ -163,7 +163,7 @@ impl Client {
 }
 
 /// A path with the fields of `query`, which are texts, numbers and truth values.
-fn with(path: &str, query: &impl Serialize) -> String {
+fn with_fields(path: &str, query: &impl Serialize) -> String {
     let Ok(Value::Object(fields)) = serde_json::to_value(query) else { return path.to_owned() };
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     with_query(path, &fields.iter().map(|(name, value)| (name.as_str(), text(value))).collect::<Vec<_>>())

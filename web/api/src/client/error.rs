@@ -84,7 +84,7 @@ pub(super) fn plain(error: &reqwest::Error) -> String {
         cause = inner;
     }
     let words = match cause.downcast_ref::<io::Error>() {
-        Some(io) => io_words(io),
+        Some(io) => io_message(io),
         None if error.is_timeout() => "no answer in time".to_owned(),
         None => cause.to_string(),
     };
@@ -92,7 +92,7 @@ pub(super) fn plain(error: &reqwest::Error) -> String {
     if words.ends_with("UnknownIssuer") { UNTRUSTED.to_owned() } else { words }
 }
 
-fn io_words(error: &io::Error) -> String {
+fn io_message(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "there is no such socket; is waifud running here?".to_owned(),
         io::ErrorKind::PermissionDenied => {

@@ -1,6 +1,6 @@
 //! The proxy for downloads. Its URL may contain a password, so it is never shown.
 
-use super::{AddressPolicy, parse, shown};
+use super::{AddressPolicy, parse, public_url};
 use reqwest::Url;
 use std::{fmt, str::FromStr};
 
@@ -25,6 +25,6 @@ impl FromStr for Proxy {
 
 impl fmt::Debug for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&shown(&self.0))
+        f.write_str(&public_url(&self.0))
     }
 }

@@ -239,6 +239,6 @@ proptest::proptest! {
         }
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&bytes).unwrap();
-        proptest::prop_assert!(look_at(&file, MAX).is_err());
+        proptest::prop_assert!(inspect_file(&file, MAX).is_err());
     }
 }

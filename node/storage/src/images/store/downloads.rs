@@ -29,7 +29,7 @@ impl Store {
         let Some(key) = partial::key(file) else {
             return self.import_body(self.downloader.get(&file.url, false).await?, progress).await;
         };
-        let partial = Partial::new(&self.layout, key, file, self.turn(key).lock_owned().await);
+        let partial = Partial::new(&self.layout, key, file, self.version_lock(key).lock_owned().await);
         let is_continued = partial.len() > 0;
         let mut result = self.complete(&partial, file, progress).await;
         if is_continued && matches!(result, Err(ImageError::Checksum { .. })) {
@@ -81,7 +81,7 @@ impl Store {
     pub async fn discard_older(&self, age: Duration) -> Result<(), ImageError> {
         let layout = self.layout.clone();
         for (key, path) in blocking(move || layout.old_partials(age)).await? {
-            if let Ok(_turn) = self.turn(key).try_lock_owned() {
+            if let Ok(_turn) = self.version_lock(key).try_lock_owned() {
                 self.layout.unlink(&path)?;
             }
         }
@@ -90,7 +90,7 @@ impl Store {
 
     fn idle_partial(&self, file: &RemoteFile) -> Option<Partial> {
         let key = partial::key(file)?;
-        Some(Partial::new(&self.layout, key, file, self.turn(key).try_lock_owned().ok()?))
+        Some(Partial::new(&self.layout, key, file, self.version_lock(key).try_lock_owned().ok()?))
     }
 
     /// Downloads the rest of the file and imports it, which uses up the partial download.
