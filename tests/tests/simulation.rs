@@ -42,6 +42,20 @@ fn invariants_hold_under_random_faults() {
 }
 
 #[test]
+fn ledger_of_the_whole_product_holds() {
+    let output = simulate(&["--ledger", "--seeds", "8"]);
+    println!("{}", output_text(&output));
+    assert!(output.status.success(), "{}", output_text(&output));
+}
+
+#[test]
+fn same_seed_gives_the_same_run_of_the_whole_product() {
+    let [first, second] = [(); 2].map(|()| outcome(&simulate(&["--ledger", "--seed", "100"])));
+    assert_eq!(first, second);
+    assert!(first.tally.crashes > 0 && first.tally.redeemed > 0, "{first:?}");
+}
+
+#[test]
 fn same_seed_gives_the_same_run() {
     for seed in ["0x5eed", "0x2a", "7"] {
         let (first, second) = (outcome(&simulate(&["--seed", seed])), outcome(&simulate(&["--seed", seed])));

@@ -11,15 +11,14 @@ mod jobs;
 mod lines;
 mod outside;
 
-use uuid::Uuid;
-use jobs::{OpenDisks, refused};
 use super::{
-    Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, ForeignDomain, Health, Hypervisor,
-    HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
+    Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, ForeignDomain,
+    Health, Hypervisor, HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
 };
 use agent::Agents;
 use async_trait::async_trait;
 use guest::Guest;
+use jobs::{OpenDisks, refused};
 use lines::Lines;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,13 +28,17 @@ use std::{
     time::Duration,
 };
 use tokio::sync::{broadcast, watch};
+use uuid::Uuid;
 use waifud_common::clock::Clock;
 use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{Generation, VmId},
     size::ByteSize,
 };
-use waifud_storage::{faults::Faults, volumes::{fake::FakeVolumes, fake_files::FakeFiles}};
+use waifud_storage::{
+    faults::Faults,
+    volumes::{fake::FakeVolumes, fake_files::FakeFiles},
+};
 
 /// The same deadline as the real libvirt implementation.
 const DEADLINE: Duration = Duration::from_secs(25);
@@ -47,7 +50,6 @@ const EVENTS: usize = 256;
 pub enum HypervisorOp {
     List,
     Find,
-    /// [`Hypervisor::agent_addresses`] and [`Hypervisor::ask_agent`].
     Agent,
     Usage,
     Define,
@@ -125,28 +127,7 @@ impl Default for FakeHypervisor {
     }
 }
 
-/// Inspection without a hypervisor call, and so without injected faults.
 impl FakeHypervisor {
-    /// The specification that a domain was last defined from.
-    pub fn spec(&self, vm: VmId) -> Option<DomainSpec> {
-        lock(&self.world).guests.get(&vm)?.spec.clone()
-    }
-
-    /// The state of a domain, including foreign ones.
-    pub fn state(&self, vm: VmId) -> Option<DomainState> {
-        lock(&self.world).guests.get(&vm).map(|guest| guest.state)
-    }
-
-    /// The VMs of this cluster whose guests are on and so have their disks open.
-    pub fn active(&self) -> Vec<VmId> {
-        lock(&self.world).guests.iter().filter(|(_, g)| g.ours && g.state.is_active()).map(|(vm, _)| *vm).collect()
-    }
-
-    /// Returns all recorded calls that change something, in order, and clears the record.
-    pub fn take_changes(&self) -> Vec<(HypervisorOp, VmId)> {
-        std::mem::take(&mut lock(&self.world).changes)
-    }
-
     fn emit(&self, vm: Option<VmId>, kind: DomainEventKind) {
         let world = lock(&self.world);
         if !world.loses_events && !world.down {

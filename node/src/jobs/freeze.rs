@@ -1,7 +1,7 @@
 //! Keeps a guest from writing for a moment: by its agent, which freezes its file systems, or by a pause.
 
 use super::{JobError, Jobs, Result};
-use crate::hypervisor::{AgentError, DomainState, Hypervisor as _, agent::Agent};
+use crate::hypervisor::{AgentError, DomainState, agent::Agent};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use waifud_common::files;

@@ -32,7 +32,7 @@ pub(crate) use retention::SAFETY_KEPT_FOR;
 
 use crate::{
     ahead::Notes,
-    hypervisor::{HypervisorError, FullHypervisor},
+    hypervisor::{FullHypervisor, HypervisorError},
     reconcile::Proposer,
 };
 use queue::{Job, Queue};
@@ -83,6 +83,8 @@ pub(crate) enum JobError {
     Unrecorded(DiskName),
     #[error("there is a snapshot {0} already")]
     NameTaken(SnapshotName),
+    #[error("take the snapshot without a name, because one that cannot be listed now may be called {0}")]
+    NameUnsure(SnapshotName, #[source] VolumeError),
     #[error("the snapshot is being restored")]
     BeingRestored,
     #[error("a VM can have {CHAINED_SNAPSHOTS_MAX} snapshots in a pool without ZFS or reflinks")]

@@ -6,7 +6,7 @@
 
 use super::{JobError, Jobs, Result, on_file};
 use crate::{
-    hypervisor::{Element, Hypervisor as _, HypervisorError, ForeignChange},
+    hypervisor::{Element, ForeignChange, HypervisorError},
     import::{self, Place, PlainDomain},
 };
 use std::path::Path;

@@ -1,7 +1,6 @@
 //! What happens to a VM that is being deleted before its disks go: see [`Step::HandOver`](crate::reconcile::Step::HandOver).
 
 use super::{Jobs, Result, on_file};
-use crate::hypervisor::Hypervisor as _;
 use nix::unistd::{AccessFlags, access};
 use std::{collections::BTreeSet, io, path::PathBuf};
 use waifud_common::{causes::chain, files};

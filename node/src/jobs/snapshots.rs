@@ -4,7 +4,6 @@ use super::{
     JobError, Jobs, Problem, Result,
     queue::{Job, Place, Work},
 };
-use crate::hypervisor::Hypervisor as _;
 use std::time::Duration;
 use tokio::time::Instant;
 use waifud_common::{
@@ -76,6 +75,10 @@ impl Jobs {
         let others = self.pools.snapshots(vm.id).await?;
         if let Some(repeated) = others.iter().find(|other| other.id == wanted.id && !other.incomplete) {
             return Ok(repeated.clone());
+        }
+        if let Some(name) = &wanted.name {
+            let listed = self.pools.check_all_listed(vm.id, &others).await;
+            listed.map_err(|error| JobError::NameUnsure(name.clone(), error))?;
         }
         for pool in self.pools.places(vm.id).await?.values() {
             if pool.is_outside() {

@@ -38,7 +38,7 @@ use waifud_node::{
 
 /// An implementation to test, and the helpers that the contract needs.
 #[async_trait]
-trait Stage: Sync {
+pub(super) trait Stage: Sync {
     fn hypervisor(&self) -> &dyn Hypervisor;
     /// A running domain that has the VM's name and UUID but belongs to another cluster.
     async fn add_foreign(&self, spec: &DomainSpec);
@@ -50,7 +50,7 @@ trait Stage: Sync {
     fn network(&self) -> String;
 }
 
-fn spec(stage: &dyn Stage, seed: u8, generation: u64) -> DomainSpec {
+pub(super) fn spec(stage: &dyn Stage, seed: u8, generation: u64) -> DomainSpec {
     let ip = Ipv4Addr::new(10, 77, 2, seed);
     let path = stage.dir().join(format!("{seed}.img"));
     File::create(&path).unwrap().set_len(1 << 20).unwrap();
@@ -264,7 +264,7 @@ async fn within<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), what).await.unwrap()
 }
 
-struct FakeStage(FakeHypervisor);
+pub(super) struct FakeStage(pub(super) FakeHypervisor);
 
 #[async_trait]
 impl Stage for FakeStage {
@@ -286,8 +286,8 @@ impl Stage for FakeStage {
     }
 }
 
-struct LibvirtStage {
-    ours: Libvirt,
+pub(super) struct LibvirtStage {
+    pub(super) ours: Libvirt,
     theirs: Libvirt,
     dir: tempfile::TempDir,
     network: String,
@@ -306,14 +306,14 @@ impl LibvirtStage {
     }
 
     /// The libvirt that the environment names, and its URI.
-    fn real() -> (Self, String) {
+    pub(super) fn real() -> (Self, String) {
         let uri = std::env::var("WAIFUD_TEST_LIBVIRT_URI").unwrap();
         let network = std::env::var("WAIFUD_TEST_LIBVIRT_NETWORK").unwrap_or_else(|_| "default".to_owned());
         (Self::new(&uri, &network), uri)
     }
 }
 
-fn config(uri: &str, cluster: ClusterId) -> LibvirtConfig {
+pub(super) fn config(uri: &str, cluster: ClusterId) -> LibvirtConfig {
     LibvirtConfig { uri: uri.to_owned(), ..LibvirtConfig::system(cluster) }
 }
 

@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
+    runtime::Handle as Runtime,
     sync::oneshot,
     time::{sleep, timeout},
 };
@@ -40,7 +41,8 @@ impl Quality {
 
 #[derive(Debug)]
 struct Inner {
-    up: BTreeMap<NodeId, Handle>,
+    /// The nodes that run, with their runtimes.
+    up: BTreeMap<NodeId, (Handle, Runtime)>,
     /// Pairs of nodes where the first cannot send to the second.
     cut: BTreeSet<(NodeId, NodeId)>,
     quality: Quality,
@@ -92,7 +94,7 @@ impl Fabric {
 
     /// Connects a node that has started.
     pub(crate) fn attach(&self, node: NodeId, handle: Handle) {
-        lock(&self.inner).up.insert(node, handle);
+        lock(&self.inner).up.insert(node, (handle, Runtime::current()));
     }
 
     /// Disconnects a node that has stopped.
@@ -177,7 +179,7 @@ impl Fabric {
     async fn knows(&self, judge: NodeId, other: NodeId) -> bool {
         let (handle, known, joined) = {
             let inner = lock(&self.inner);
-            let Some(handle) = inner.up.get(&judge).cloned() else { return true };
+            let Some((handle, _)) = inner.up.get(&judge).cloned() else { return true };
             (handle, inner.tables.get(&judge).cloned(), inner.joined.get(&other).copied())
         };
         let index = handle.applied().borrow().index;
@@ -228,7 +230,7 @@ impl Fabric {
 }
 
 enum Arrival {
-    At(Handle),
+    At((Handle, Runtime)),
     /// The machine is up, but the daemon is not.
     NotListening,
     Silence,
@@ -249,7 +251,7 @@ impl Line {
         if delivery.lost {
             return hold(answer).await;
         }
-        let peer = match self.fabric.arrive(self.from, to) {
+        let (peer, runtime) = match self.fabric.arrive(self.from, to) {
             Arrival::At(peer) => peer,
             Arrival::Silence => return hold(answer).await,
             Arrival::NotListening => return drop(answer.send(Err(not_listening(to)))),
@@ -257,8 +259,10 @@ impl Line {
         if !self.fabric.admits(self.from, to).await {
             return drop(answer.send(Err(not_a_member(to))));
         }
-        let served = peer.serve_call(self.from, kind, self.fabric.bytes_for(to, kind, body)).await;
-        drop(peer);
+        let (from, body) = (self.from, self.fabric.bytes_for(to, kind, body));
+        let Ok(served) = runtime.spawn(async move { peer.serve_call(from, kind, body).await }).await else {
+            return hold(answer).await;
+        };
         let size = served.as_ref().map_or(0, Bytes::len);
         if self.fabric.back(to, self.from, delivery.number, size).await {
             // The caller may have given up.
@@ -293,7 +297,7 @@ impl Transport for Line {
         lock(&self.fabric.inner).snapshots += 1;
         let delivery = self.fabric.send(self.from, to, None, bytes.len());
         sleep(delivery.takes).await;
-        let peer = match self.fabric.arrive(self.from, to) {
+        let (peer, runtime) = match self.fabric.arrive(self.from, to) {
             Arrival::NotListening => return Err(not_listening(to)),
             Arrival::At(peer) if !delivery.lost => peer,
             Arrival::At(_) | Arrival::Silence => return std::future::pending().await,
@@ -301,8 +305,9 @@ impl Transport for Line {
         if !self.fabric.admits(self.from, to).await {
             return Err(not_a_member(to));
         }
-        let served = peer.serve_snapshot(self.from, header, bytes.as_slice()).await;
-        drop(peer);
+        let from = self.from;
+        let served = runtime.spawn(async move { peer.serve_snapshot(from, header, bytes.as_slice()).await });
+        let served = served.await.map_err(|error| broken(to, &error))?;
         let size = served.as_ref().map_or(0, Bytes::len);
         if !self.fabric.back(to, self.from, delivery.number, size).await {
             return std::future::pending().await;

@@ -110,7 +110,7 @@ impl World {
             }
             2..4 => {
                 self.trace.line(format_args!("{} loses power", host.name));
-                let unsynced = Unsynced::copy(host)?;
+                let unsynced = Unsynced::copy(&host.dir)?;
                 node.crash(host, &self.fabric, &self.gossip).await;
                 unsynced.restore_partly(self.rng.fork())?;
                 host.hypervisor.reboot_host();

@@ -10,10 +10,14 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use waifud_consensus::Liveness;
 use waifud_model::{
+    digest::Blake3,
     ids::{NodeId, VmId},
+    level,
     observed::VmObservation,
 };
-use waifud_node::reconcile::Observations;
+use waifud_node::{daemon::PublishPools, reconcile::Observations};
+use waifud_tasks::RoundError;
+use waifud_web::ports::{KnownLevel, NodeSeen, Observed, Observer, PoolReadings};
 
 /// The time between two rounds.
 pub(crate) const ROUND: Duration = Duration::from_millis(250);
@@ -21,106 +25,145 @@ pub(crate) const ROUND: Duration = Duration::from_millis(250);
 /// A node counts as dead after this time without a message.
 const SILENCE: Duration = Duration::from_secs(3);
 
-type Seen = BTreeMap<VmId, VmObservation>;
+/// What a node publishes.
+#[derive(Debug, Clone, Default)]
+struct Report {
+    vms: BTreeMap<VmId, VmObservation>,
+    pools: PoolReadings,
+}
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Member {
     liveness: watch::Sender<Liveness>,
-    /// The observations that the node publishes.
-    published: Seen,
-    /// When the node last received each other node's observations, and the observations.
-    heard: BTreeMap<NodeId, (Instant, Seen)>,
+    observed: watch::Sender<Arc<Observed>>,
+    published: Arc<Report>,
+    /// The last report that the node has received from each node, and when.
+    heard: BTreeMap<NodeId, (Instant, Arc<Report>)>,
 }
 
 /// The gossip of all running nodes.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Gossip(Arc<Mutex<BTreeMap<NodeId, Member>>>);
+pub(crate) struct Gossip {
+    members: Arc<Mutex<BTreeMap<NodeId, Member>>>,
+    /// Every node says that it has these.
+    images: Arc<Mutex<BTreeSet<Blake3>>>,
+}
 
 impl Gossip {
     /// Adds a node that has just started and has received nothing.
     pub(crate) fn join(&self, node: NodeId) -> watch::Receiver<Liveness> {
-        let (liveness, receiver) = watch::channel(Liveness::default());
-        let member = Member { liveness, published: Seen::new(), heard: BTreeMap::new() };
-        lock(&self.0).insert(node, member);
-        receiver
+        lock(&self.members).entry(node).insert_entry(Member::default()).get().liveness.subscribe()
     }
 
     /// Removes a node that has stopped.
     pub(crate) fn leave(&self, node: NodeId) {
-        lock(&self.0).remove(&node);
+        lock(&self.members).remove(&node);
     }
 
-    /// Delivers the observations of every node to all nodes that it can reach.
-    pub(crate) fn round(&self, fabric: &Fabric, hosts: &[Host]) {
-        let mut members = lock(&self.0);
-        let now = Instant::now();
-        let published: BTreeMap<NodeId, Seen> =
-            members.iter().map(|(node, member)| (*node, member.published.clone())).collect();
-        for (me, member) in members.iter_mut() {
-            for (other, seen) in published.iter().filter(|(other, _)| *other != me && fabric.reaches(**other, *me)) {
-                member.heard.insert(*other, (now, seen.clone()));
+    pub(crate) fn add_image(&self, image: Blake3) {
+        lock(&self.images).insert(image);
+    }
+
+    /// Gives a node the reports of all nodes that can reach it.
+    pub(crate) fn receive(&self, me: NodeId, fabric: &Fabric, clock_offset_ms: i64) {
+        let (mut members, now) = (lock(&self.members), Instant::now());
+        let senders = members.iter().filter(|(other, _)| **other == me || fabric.reaches(**other, me));
+        let news: Vec<_> = senders.map(|(other, member)| (*other, (now, Arc::clone(&member.published)))).collect();
+        let Some(member) = members.get_mut(&me) else { return };
+        member.heard.extend(news);
+        let (mut liveness, mut observed) = (Liveness { clock_offset_ms, ..Liveness::default() }, Observed::default());
+        for (other, (at, report)) in &member.heard {
+            let alive = now.duration_since(*at) < SILENCE;
+            if !alive {
+                liveness.dead_since.insert(*other, *at + SILENCE);
+            } else if *other != me {
+                liveness.alive.insert(*other);
             }
-            let mut view = Liveness { clock_offset_ms: offset(*me, hosts), ..Liveness::default() };
-            for (other, (at, _)) in &member.heard {
-                if now.duration_since(*at) < SILENCE {
-                    view.alive.insert(*other);
-                } else {
-                    view.dead_since.insert(*other, *at + SILENCE);
-                }
-            }
-            member.liveness.send_if_modified(|known| {
-                let changed = *known != view;
-                *known = view;
-                changed
-            });
+            let (level, images) =
+                (KnownLevel { level: level::NEWEST, ..KnownLevel::default() }, lock(&self.images).clone());
+            let seen =
+                NodeSeen { alive, level, images, history: Some(0), vms: report.vms.clone(), ..NodeSeen::default() };
+            observed.nodes.insert(*other, Arc::new(seen));
         }
+        update(&member.liveness, liveness);
+        update(&member.observed, Arc::new(observed));
     }
 
     /// The nodes that a node sees alive, including itself.
     pub(crate) fn alive_nodes(&self, me: NodeId) -> BTreeSet<NodeId> {
-        let mut alive = lock(&self.0).get(&me).map(|member| member.liveness.borrow().alive.clone()).unwrap_or_default();
+        let mut alive =
+            lock(&self.members).get(&me).map(|member| member.liveness.borrow().alive.clone()).unwrap_or_default();
         alive.insert(me);
         alive
     }
 
     /// The latest observation of a VM that a node has received from the VM's owner.
     pub(crate) fn sees(&self, me: NodeId, owner: NodeId, vm: VmId) -> Option<VmObservation> {
-        let members = lock(&self.0);
-        let member = members.get(&me)?;
-        let seen = if me == owner { &member.published } else { &member.heard.get(&owner)?.1 };
-        seen.get(&vm).copied()
+        self.report(me, owner)?.vms.get(&vm).copied()
     }
 
-    /// The port through which a node publishes its observations.
-    pub(crate) fn publisher(&self, node: NodeId) -> Arc<dyn Observations> {
+    fn report(&self, me: NodeId, of: NodeId) -> Option<Arc<Report>> {
+        let members = lock(&self.members);
+        let member = members.get(&me)?;
+        Some(Arc::clone(if me == of { &member.published } else { &member.heard.get(&of)?.1 }))
+    }
+
+    /// The port through which a node publishes its observations, and reads those of all.
+    pub(crate) fn publisher(&self, node: NodeId) -> Arc<Publisher> {
         Arc::new(Publisher { node, gossip: self.clone() })
     }
 }
 
-/// The difference between a node's clock and the median of all clocks.
-fn offset(me: NodeId, hosts: &[Host]) -> i64 {
+fn update<T: PartialEq>(sender: &watch::Sender<T>, new: T) {
+    if *sender.borrow() != new {
+        sender.send_replace(new);
+    }
+}
+
+/// The difference between a host's clock and the median of all clocks.
+pub(crate) fn offset(host: &Host, hosts: &[Host]) -> i64 {
     let mut all: Vec<i64> = hosts.iter().map(|host| host.clock.off()).collect();
     all.sort_unstable();
-    let mine = hosts.iter().find(|host| host.id == me).map_or(0, |host| host.clock.off());
-    mine - all.get(all.len() / 2).copied().unwrap_or(0)
+    host.clock.off() - all.get(all.len() / 2).copied().unwrap_or(0)
 }
 
 #[derive(Debug)]
-struct Publisher {
+pub(crate) struct Publisher {
     node: NodeId,
     gossip: Gossip,
 }
 
+impl Publisher {
+    fn change(&self, change: impl FnOnce(&mut Report)) {
+        if let Some(member) = lock(&self.gossip.members).get_mut(&self.node) {
+            change(Arc::make_mut(&mut member.published));
+        }
+    }
+}
+
 impl Observations for Publisher {
     fn publish(&self, vm: VmId, seen: VmObservation) {
-        if let Some(member) = lock(&self.gossip.0).get_mut(&self.node) {
-            member.published.insert(vm, seen);
-        }
+        self.change(|report| report.vms.extend([(vm, seen)]));
     }
 
     fn withdraw(&self, vm: VmId) {
-        if let Some(member) = lock(&self.gossip.0).get_mut(&self.node) {
-            member.published.remove(&vm);
-        }
+        self.change(|report| report.vms.retain(|other, _| *other != vm));
+    }
+}
+
+impl PublishPools for Publisher {
+    fn publish_pools(&self, readings: &PoolReadings) -> Result<(), RoundError> {
+        self.change(|report| report.pools.clone_from(readings));
+        Ok(())
+    }
+}
+
+impl Observer for Publisher {
+    fn observed(&self) -> watch::Receiver<Arc<Observed>> {
+        lock(&self.gossip.members).get(&self.node).map(|member| member.observed.clone()).unwrap_or_default().subscribe()
+    }
+
+    fn pools(&self, node: NodeId) -> PoolReadings {
+        self.gossip.report(self.node, node).map(|report| report.pools.clone()).unwrap_or_default()
     }
 }

@@ -33,9 +33,10 @@ pub(crate) struct Host {
 impl Host {
     /// A new machine with one foreign domain.
     pub(crate) fn new(number: u8, dir: PathBuf, clock: WallClock, foreign: VmId) -> Result<Self, NameError> {
+        let NewNode { id, name, .. } = join_data(number)?;
         let host = Self {
-            id: NodeId::from_random(u64::from(number)),
-            name: NodeName::new(format!("n{number}"))?,
+            id,
+            name,
             number,
             dir,
             hypervisor: FakeHypervisor::default(),
@@ -55,23 +56,23 @@ impl Host {
     pub(crate) fn has(&self, vm: VmId) -> bool {
         self.hypervisor.state(vm).is_some() || self.volumes.has(vm)
     }
+}
 
-    /// The host's data for joining the cluster. Its capacity is small, so that placement and apply must reject some VMs.
-    pub(crate) fn join_data(&self) -> NewNode {
-        NewNode {
-            id: self.id,
-            name: self.name.clone(),
-            advertise: (Ipv4Addr::new(192, 0, 2, self.number), 7777).into(),
-            fingerprint: Fingerprint([self.number; 32]),
-            capacity: Capacity {
-                cpus: 16,
-                threads: 4,
-                memory: ByteSize::gib(4),
-                disk: ByteSize::gib(60),
-                arch: Arch::X86_64,
-                kvm: false,
-                bridges: Vec::new(),
-            },
-        }
-    }
+/// A host's data for joining the cluster. Its capacity is small, so that placement and apply must reject some VMs.
+pub(crate) fn join_data(number: u8) -> Result<NewNode, NameError> {
+    Ok(NewNode {
+        id: NodeId::from_random(u64::from(number)),
+        name: NodeName::new(format!("n{number}"))?,
+        advertise: (Ipv4Addr::new(192, 0, 2, number), 7777).into(),
+        fingerprint: Fingerprint([number; 32]),
+        capacity: Capacity {
+            cpus: 16,
+            threads: 4,
+            memory: ByteSize::gib(4),
+            disk: ByteSize::gib(60),
+            arch: Arch::X86_64,
+            kvm: false,
+            bridges: Vec::new(),
+        },
+    })
 }

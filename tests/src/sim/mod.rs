@@ -1,6 +1,8 @@
 //! Simulates a whole cluster in virtual time: three nodes with real openraft, SQLite, apply, placement and reconcile run in one
 //! thread. Their network, hypervisors and clocks are fakes that inject faults.
 //!
+//! That scenario presses on consensus and reconcile. The one in `product` has milder faults of the network, and all the rest.
+//!
 //! A seed determines the run. The [`Outcome`] has the first violated invariant, if any, and a digest of the trace.
 //!
 //! ```text
@@ -33,6 +35,7 @@ mod panics;
 mod planted;
 mod ports;
 mod power;
+mod product;
 mod removal;
 mod rng;
 mod scenario;
@@ -42,6 +45,7 @@ mod trace;
 mod verbs;
 mod world;
 
+pub use clock::simulated_time;
 pub use planted::Planted;
 pub use rng::SimRng;
 pub use tally::Tally;
@@ -58,6 +62,8 @@ use std::{
 pub struct Run {
     /// Determines the whole run.
     pub seed: u64,
+    /// Whether to simulate the whole product, with a ledger of its promises.
+    pub ledger: bool,
     /// A bug that the invariants must find.
     pub planted: Option<Planted>,
     /// The directory for the nodes' files, which are not removed.
@@ -91,6 +97,9 @@ pub struct Outcome {
 pub fn run(run: Run) -> anyhow::Result<Outcome> {
     panics::watch();
     waifud_consensus::seed_this_thread(run.seed);
+    if run.ledger {
+        return product::play(run);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     let outcome = runtime.block_on(scenario::play(run));
     // Ends the remaining tasks before the caller continues.

@@ -16,7 +16,7 @@ use waifud_node::{
 const SNAPSHOTS: SnapshotRule = SnapshotRule { every: 20, keep: 5 };
 
 /// Storage runs on the simulation's only thread. It does not sync, because only simulated power is lost.
-const STORAGE: Storage = Storage::Inline { durable: false };
+pub(crate) const STORAGE: Storage = Storage::Inline { durable: false };
 
 /// A running daemon.
 #[derive(Debug)]

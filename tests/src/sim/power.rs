@@ -1,9 +1,12 @@
 //! Simulates data loss after a power failure: the end of the state database's write-ahead log is lost, because that log is not
 //! synced at every commit. The daemon syncs everything else that it relies on.
 
-use super::{host::Host, rng::SimRng};
+use super::rng::SimRng;
 use anyhow::{Context, Result};
-use std::{fs, io, path::PathBuf};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 /// The size of the log's header, and of a frame with its header and page (<https://sqlite.org/fileformat2.html#walformat>).
 const HEADER: usize = 32;
@@ -24,8 +27,8 @@ pub(crate) struct Unsynced {
 
 impl Unsynced {
     /// Copies the files of a running daemon.
-    pub(crate) fn copy(host: &Host) -> Result<Self> {
-        let database = host.dir.join("state.db");
+    pub(crate) fn copy(replica: &Path) -> Result<Self> {
+        let database = replica.join("state.db");
         let beside = |suffix: &str| match fs::read(database.with_extension(suffix)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             read => read,

@@ -25,6 +25,10 @@ pub struct Tally {
     pub snapshots: u64,
     /// Messages between nodes.
     pub messages: u64,
+    /// Crashes inside a snapshot, a merge, a move and a backup.
+    pub interrupted: [u64; 4],
+    /// Promises of the ledger that were redeemed at the end.
+    pub redeemed: u64,
     /// Milliseconds of simulated time.
     pub millis: u64,
 }
@@ -41,6 +45,8 @@ impl AddAssign for Tally {
         self.crashes += other.crashes;
         self.snapshots += other.snapshots;
         self.messages += other.messages;
+        self.interrupted = std::array::from_fn(|kind| self.interrupted[kind] + other.interrupted[kind]);
+        self.redeemed += other.redeemed;
         self.millis += other.millis;
     }
 }

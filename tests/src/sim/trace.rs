@@ -1,6 +1,6 @@
 //! A log of all events of a run, and its digest. Two runs with the same digest were identical.
 
-use super::lock;
+use super::{clock, lock};
 use std::{
     fmt,
     io::Write,
@@ -27,7 +27,8 @@ impl Trace {
     /// Adds a line.
     pub(crate) fn line(&self, what: fmt::Arguments<'_>) {
         let mut inner = lock(&self.0);
-        let line = format!("{:>11.6} {what}\n", inner.began.elapsed().as_secs_f64());
+        let time = clock::simulated_time().map_or_else(|| inner.began.elapsed(), |_| clock::elapsed());
+        let line = format!("{:>11.6} {what}\n", time.as_secs_f64());
         inner.digest.update(line.as_bytes());
         if let Some(echo) = &mut inner.echo {
             // The reader of the trace may have stopped; the run continues.

@@ -7,7 +7,7 @@ use super::{
     clock::WallClock,
     fabric::Fabric,
     gossip::{self, Gossip},
-    host::Host,
+    host::{Host, join_data},
     invariants::{self, ClusterView, Invariant, Replica},
     lock,
     node::Node,
@@ -103,7 +103,7 @@ impl World {
             cidr: waifud_model::network::DEFAULT_CIDR,
             // The smallest subnets have room for thirteen guests a node, so that addresses are reused.
             subnet_prefix: 28,
-            node: founder.join_data(),
+            node: join_data(founder.number)?,
         }));
         self.as_root(founder.id, "init", init).await?;
         let later = Timestamp(u64::MAX >> 1);
@@ -124,7 +124,7 @@ impl World {
         self.as_root(founder.id, "api-token", Command::CreateApiToken(Box::new(api))).await?;
         for host in &hosts[1..] {
             self.start(host).await?;
-            let add = Command::AddNode(Box::new(AddNode { node: host.join_data(), token }));
+            let add = Command::AddNode(Box::new(AddNode { node: join_data(host.number)?, token }));
             let joined = self.as_root(founder.id, &format!("add-{}", host.name), add).await?;
             self.fabric.joined(host.id, joined);
         }
@@ -267,7 +267,7 @@ async fn read(node: NodeId, handle: &Handle) -> Result<Replica> {
 
 async fn rounds(gossip: Gossip, fabric: Fabric, hosts: Vec<Host>) {
     loop {
-        gossip.round(&fabric, &hosts);
+        hosts.iter().for_each(|host| gossip.receive(host.id, &fabric, gossip::offset(host, &hosts)));
         sleep(gossip::ROUND).await;
     }
 }

@@ -164,7 +164,7 @@ pub(crate) fn router(app: App) -> Router {
     let (router, document) = api(&app).split_for_parts();
     router
         .route(paths::OPENAPI, axum::routing::get(openapi::serve))
-        .layer(axum::Extension(openapi::Rendered::of(&document)))
+        .layer(axum::Extension(openapi::Rendered::new(document)))
         .layer(axum::Extension(schema::Apply::default()))
         .layer(axum::Extension(Arc::new(VmList::default())))
         .layer(from_fn(conditional::for_first_release))

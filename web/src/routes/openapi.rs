@@ -5,6 +5,7 @@ use crate::{auth::roles::Viewer, problem::Failure};
 use axum::{Extension, response::IntoResponse};
 use bytes::Bytes;
 use http::header;
+use std::sync::{Arc, OnceLock};
 use utoipa::OpenApi;
 
 /// The parts of the document that are not paths.
@@ -35,29 +36,29 @@ use utoipa::OpenApi;
 )]
 pub(super) struct Document;
 
-/// The document as bytes, serialized once.
-#[derive(Debug, Clone)]
-pub(super) struct Rendered(Option<Bytes>);
+/// The document, and its bytes from the first request on. Most daemons are never asked for them.
+#[derive(Clone)]
+pub(super) struct Rendered(Arc<(utoipa::openapi::OpenApi, OnceLock<Option<Bytes>>)>);
 
 impl Rendered {
-    /// Completes and serializes the document.
-    pub(super) fn of(document: &utoipa::openapi::OpenApi) -> Self {
-        let written = serde_json::to_value(document).and_then(|mut document| {
-            describe::complete(&mut document);
-            serde_json::to_vec(&document)
-        });
-        if let Err(error) = &written {
-            let error = error as &dyn std::error::Error;
-            tracing::error!(error, "the OpenAPI document could not be written");
-        }
-        Self(written.ok().map(Bytes::from))
+    pub(super) fn new(document: utoipa::openapi::OpenApi) -> Self {
+        Self(Arc::new((document, OnceLock::new())))
+    }
+
+    fn bytes(&self) -> Option<Bytes> {
+        let (document, bytes) = &*self.0;
+        let render = || {
+            let written = serde_json::to_value(document).and_then(|mut document| {
+                describe::complete(&mut document);
+                serde_json::to_vec(&document)
+            });
+            written.inspect_err(|error| tracing::error!(%error, "the OpenAPI document could not be written")).ok()
+        };
+        bytes.get_or_init(|| render().map(Bytes::from)).clone()
     }
 }
 
-pub(super) async fn serve(
-    _: Viewer,
-    Extension(Rendered(document)): Extension<Rendered>,
-) -> Result<impl IntoResponse, Failure> {
-    let document = document.ok_or(Failure::Internal("the OpenAPI document could not be written"))?;
+pub(super) async fn serve(_: Viewer, Extension(document): Extension<Rendered>) -> Result<impl IntoResponse, Failure> {
+    let document = document.bytes().ok_or(Failure::Internal("the OpenAPI document could not be written"))?;
     Ok(([(header::CONTENT_TYPE, "application/json")], document))
 }

@@ -60,6 +60,7 @@ pub(crate) fn failed(error: impl Into<JobError>) -> StorageError {
         JobError::Cancelled
         | JobError::Deleted
         | JobError::NotReady
+        | JobError::NameUnsure(..)
         | JobError::BeingRestored
         | JobError::DomainInTheWay(_)
         | JobError::Volume(VolumeError::Outside)

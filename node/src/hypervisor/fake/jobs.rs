@@ -69,7 +69,9 @@ impl OpenDisks {
     fn begin(&mut self, step: GuestStep) -> io::Result<()> {
         match &step {
             _ if self.job.is_some() => return Err(io::Error::other("a block job is running")),
-            GuestStep::Switch(pairs) => return pairs.iter().try_for_each(|(old, new)| self.chain_with(old)?.cover(new)),
+            GuestStep::Switch(pairs) => {
+                return pairs.iter().try_for_each(|(old, new)| self.chain_with(old)?.cover(new));
+            }
             GuestStep::Commit(Merge { top: from, .. }) | GuestStep::Mirror { from, .. } => self.chain_with(from)?,
         };
         self.job = Some((step, 0));
@@ -117,7 +119,7 @@ impl Guest {
         for live in self.running.iter_mut().flat_map(|(_, disks)| disks) {
             let Some(chain) = self.open.chains.get(&live.slot) else { continue };
             let top = chain.paths().next().unwrap_or(&live.path).to_owned();
-            for spec in &mut self.spec {
+            if let Some(spec) = &mut self.spec {
                 let disks = spec.disks.iter_mut().map(|extra| &mut extra.disk).chain([&mut spec.disk]);
                 disks.filter(|disk| disk.path == live.path).for_each(|disk| disk.path.clone_from(&top));
             }
@@ -190,7 +192,8 @@ impl FakeHypervisor {
 #[async_trait]
 impl BlockJobs for FakeHypervisor {
     async fn open_files(&self, vm: VmId) -> Result<BTreeSet<PathBuf>> {
-        let files = |open: &mut OpenDisks| Ok(open.chains.values().flat_map(Chain::paths).map(Path::to_owned).collect());
+        let files =
+            |open: &mut OpenDisks| Ok(open.chains.values().flat_map(Chain::paths).map(Path::to_owned).collect());
         Ok(self.on_disks(vm, files).await?.unwrap_or_default())
     }
 
@@ -233,7 +236,8 @@ impl ForeignDomains for FakeHypervisor {
     }
 
     async fn foreign_details(&self, uuid: Uuid) -> Result<DomainDetails> {
-        let size = |path| std::fs::File::open(path).and_then(|file| Layer::read(&file)).map_err(|error| error.to_string());
+        let size =
+            |path| std::fs::File::open(path).and_then(|file| Layer::read(&file)).map_err(|error| error.to_string());
         let paths = self.foreign_domain(uuid).await?.into_iter().flat_map(|domain| domain.paths);
         let sizes = paths.map(|(disk, path)| (disk, size(path).map(|layer| ByteSize::bytes(layer.size))));
         Ok(DomainDetails { sizes: sizes.collect(), ..DomainDetails::default() })

@@ -3,7 +3,7 @@
 
 use super::{FakeHypervisor, Guest, HypervisorOp};
 use crate::hypervisor::{
-    Adjustment, Cause, DomainEventKind, DomainState, Health, HypervisorError, OffReason, PauseReason,
+    Adjustment, Cause, DomainEventKind, DomainSpec, DomainState, Health, HypervisorError, OffReason, PauseReason,
 };
 use std::{sync::Arc, time::Duration};
 use waifud_common::clock::Clock;
@@ -153,5 +153,28 @@ impl FakeHypervisor {
     /// Adds a running domain of this cluster that was not created through this hypervisor.
     pub fn add_running(&self, vm: VmId) {
         lock(&self.world).guests.insert(vm, Guest::found(true));
+    }
+}
+
+/// Inspection without a hypervisor call, and so without injected faults.
+impl FakeHypervisor {
+    /// The specification that a domain was last defined from.
+    pub fn spec(&self, vm: VmId) -> Option<DomainSpec> {
+        lock(&self.world).guests.get(&vm)?.spec.clone()
+    }
+
+    /// The state of a domain, including foreign ones.
+    pub fn state(&self, vm: VmId) -> Option<DomainState> {
+        lock(&self.world).guests.get(&vm).map(|guest| guest.state)
+    }
+
+    /// The VMs of this cluster whose guests are on and so have their disks open.
+    pub fn active(&self) -> Vec<VmId> {
+        lock(&self.world).guests.iter().filter(|(_, g)| g.ours && g.state.is_active()).map(|(vm, _)| *vm).collect()
+    }
+
+    /// Returns all recorded calls that change something, in order, and clears the record.
+    pub fn take_changes(&self) -> Vec<(HypervisorOp, VmId)> {
+        std::mem::take(&mut lock(&self.world).changes)
     }
 }

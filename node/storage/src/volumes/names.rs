@@ -59,7 +59,7 @@ impl Which {
     }
 
     /// Whose disk a file is, and which. None for every name that [`Self::file`] does not give.
-    pub(super) fn of_file(file: &str) -> Option<(VmId, Self)> {
+    pub fn of_file(file: &str) -> Option<(VmId, Self)> {
         let stem = file.strip_suffix(SUFFIX)?;
         let (vm, which) = match stem.split_once('.') {
             None => (stem, Self::Root(1)),

@@ -22,7 +22,10 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_common::files;
-use waifud_model::{ids::VmId, name::PoolName};
+use waifud_model::{
+    ids::{SnapshotId, VmId},
+    name::PoolName,
+};
 
 const KEPT: &str = ".kept";
 const MOVING: &str = ".moving";
@@ -126,6 +129,11 @@ impl Records {
 
     pub(super) fn variables(&self, owner: impl Display) -> Result<Option<Vec<u8>>> {
         self.read(&format!("{owner}{UEFI}"))
+    }
+
+    /// The snapshots of a VM in all pools, because each has its UEFI variables here, even if they are empty.
+    pub(super) fn snapshots(&self, vm: VmId) -> Result<Vec<SnapshotId>> {
+        Ok(self.names(vm)?.iter().filter_map(|name| name.strip_suffix(UEFI)?.split_once('.')?.1.parse().ok()).collect())
     }
 
     pub(super) fn set_variables(&self, owner: impl Display, variables: Option<Vec<u8>>) -> Result<()> {

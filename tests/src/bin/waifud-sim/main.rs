@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! cargo run -p waifud-tests --bin waifud-sim -- --seeds 1000
+//! cargo run -p waifud-tests --bin waifud-sim -- --seeds 1000 --ledger
 //! cargo run -p waifud-tests --bin waifud-sim -- --seed 0x2a --trace
 //! ```
 //!
@@ -9,6 +10,7 @@
 
 #![expect(clippy::print_stdout, reason = "the program exists to print results")]
 
+mod clock;
 mod many;
 mod random;
 
@@ -37,12 +39,28 @@ struct Args {
     /// Replay this seed
     #[arg(long, value_parser = number)]
     seed: Option<u64>,
-    /// Print every event of the run
+    /// Print every event of the run; with WAIFUD_LOG, also the log of the nodes
     #[arg(long, requires = "seed")]
     trace: bool,
+    #[command(flatten)]
+    scenario: Scenario,
+}
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+#[group(multiple = false)]
+struct Scenario {
+    /// Simulate the whole product, with a ledger of what the manual promises
+    #[arg(long)]
+    ledger: bool,
     /// Plant this bug; fail if the invariants do not find it
     #[arg(long)]
     planted: Option<Planted>,
+}
+
+impl Scenario {
+    fn option(self) -> Option<String> {
+        self.planted.map(|planted| format!("--planted={planted}")).or(self.ledger.then(|| "--ledger".to_owned()))
+    }
 }
 
 fn number(text: &str) -> Result<u64, std::num::ParseIntError> {
@@ -58,20 +76,29 @@ fn main() -> Result<ExitCode> {
         bail!("this build does not use the seeded random numbers, so runs could not be replayed");
     }
     let well = match args.seed {
-        Some(seed) => one(seed, args.planted, args.trace)?,
-        None => many::run(args.first, args.seeds, args.jobs, args.planted)?,
+        Some(seed) => one(seed, args.scenario, args.trace)?,
+        None => many::run(args.first, args.seeds, args.jobs, args.scenario)?,
     };
     Ok(if well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Runs one seed, and prints its outcome as JSON.
-fn one(seed: u64, planted: Option<Planted>, trace: bool) -> Result<bool> {
+fn one(seed: u64, Scenario { ledger, planted }: Scenario, trace: bool) -> Result<bool> {
     let files = Files::new()?;
     let dir = files.0.clone();
+    if trace && let Ok(filter) = tracing_subscriber::EnvFilter::try_from_env("WAIFUD_LOG") {
+        tracing_subscriber::fmt().with_env_filter(filter).without_time().with_ansi(false).init();
+    }
     random::seed(seed);
     // A new thread has not generated its hash keys yet, so the seed determines them.
     let thread = thread::spawn(move || {
-        run(Run { seed, planted, dir, echo: trace.then(|| Box::new(io::stdout()) as Box<dyn io::Write + Send>) })
+        run(Run {
+            seed,
+            ledger,
+            planted,
+            dir,
+            echo: trace.then(|| Box::new(io::stdout()) as Box<dyn io::Write + Send>),
+        })
     });
     let outcome: Outcome = match thread.join() {
         Ok(outcome) => outcome?,
@@ -92,8 +119,8 @@ impl Files {
         let memory = Path::new("/dev/shm");
         let base = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
         sweep(&base);
-        // Random names would be the same in every process with the same seed.
-        let dir = base.join(format!("{PREFIX}{}", std::process::id()));
+        // Random names would be the same in every process with the same seed. Messages have this one, so its length is fixed.
+        let dir = base.join(format!("{PREFIX}{:07}", std::process::id()));
         fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(Self(dir))
     }

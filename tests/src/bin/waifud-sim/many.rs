@@ -1,5 +1,6 @@
 //! Runs many seeds in parallel, each in its own process.
 
+use super::Scenario;
 use anyhow::{Context, Result};
 use std::{
     num::NonZero,
@@ -11,13 +12,13 @@ use std::{
     thread,
     time::Instant,
 };
-use waifud_tests::sim::{Outcome, Planted, Tally};
+use waifud_tests::sim::{Outcome, Tally};
 
 /// The state that all workers share.
 struct Work {
     next: AtomicU64,
     end: u64,
-    planted: Option<Planted>,
+    scenario: Scenario,
     /// Set when a planted bug was found, which ends the run.
     enough: AtomicBool,
     done: Mutex<Done>,
@@ -31,12 +32,12 @@ struct Done {
 }
 
 /// Runs the seeds and prints the results. Returns true if no violation was found, or if a planted bug was found.
-pub(crate) fn run(first: u64, seeds: u64, jobs: Option<usize>, planted: Option<Planted>) -> Result<bool> {
+pub(crate) fn run(first: u64, seeds: u64, jobs: Option<usize>, scenario: Scenario) -> Result<bool> {
     let jobs = jobs.or_else(|| thread::available_parallelism().ok().map(NonZero::get)).unwrap_or(1);
     let work = Work {
         next: AtomicU64::new(first),
         end: first.saturating_add(seeds),
-        planted,
+        scenario,
         enough: AtomicBool::new(false),
         done: Mutex::default(),
     };
@@ -48,7 +49,7 @@ pub(crate) fn run(first: u64, seeds: u64, jobs: Option<usize>, planted: Option<P
     results.into_iter().collect::<Result<()>>()?;
     let done = work.done.into_inner().unwrap_or_else(PoisonError::into_inner);
     print(&done, began.elapsed().as_secs_f64(), jobs);
-    Ok(done.failed.is_empty() == planted.is_none())
+    Ok(done.failed.is_empty() == scenario.planted.is_none())
 }
 
 fn worker(work: &Work) -> Result<()> {
@@ -57,24 +58,22 @@ fn worker(work: &Work) -> Result<()> {
         if seed >= work.end || work.enough.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let outcome = child(seed, work.planted)?;
+        let outcome = child(seed, work.scenario)?;
         let mut done = work.done.lock().unwrap_or_else(PoisonError::into_inner);
         done.seeds += 1;
         done.total += outcome.tally;
         if outcome.violation.is_some() {
-            print_violation(&outcome, work.planted);
+            print_violation(&outcome, work.scenario);
             done.failed.push(outcome);
-            work.enough.fetch_or(work.planted.is_some(), Ordering::Relaxed);
+            work.enough.fetch_or(work.scenario.planted.is_some(), Ordering::Relaxed);
         }
     }
 }
 
-fn child(seed: u64, planted: Option<Planted>) -> Result<Outcome> {
+fn child(seed: u64, scenario: Scenario) -> Result<Outcome> {
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("--seed").arg(seed.to_string()).stdin(Stdio::null());
-    if let Some(planted) = planted {
-        command.arg("--planted").arg(planted.as_str());
-    }
+    command.args(scenario.option());
     let output = command.output()?;
     let lines = String::from_utf8_lossy(&output.stdout);
     let last = lines.lines().last().unwrap_or_default();
@@ -84,12 +83,12 @@ fn child(seed: u64, planted: Option<Planted>) -> Result<Outcome> {
     })
 }
 
-fn print_violation(outcome: &Outcome, planted: Option<Planted>) {
+fn print_violation(outcome: &Outcome, scenario: Scenario) {
     let violation = outcome.violation.as_deref().unwrap_or_default();
-    let bug = planted.map_or(String::new(), |planted| format!(" --planted {planted}"));
+    let option = scenario.option().unwrap_or_default();
     let seed = outcome.seed;
     println!("seed {seed:#x}: {violation}");
-    println!("  replay: cargo run -p waifud-tests --bin waifud-sim -- --seed {seed:#x} --trace{bug}");
+    println!("  replay: cargo run -p waifud-tests --bin waifud-sim -- --seed {seed:#x} --trace {option}");
 }
 
 fn print(done: &Done, seconds: f64, jobs: usize) {
@@ -115,4 +114,11 @@ fn print(done: &Done, seconds: f64, jobs: usize) {
         each(total.snapshots),
         each(total.messages),
     );
+    if total.redeemed > 0 {
+        let (redeemed, [snapshots, merges, moves, backups]) = (total.redeemed, total.interrupted);
+        println!(
+            "in all: {redeemed} promises redeemed; crashes inside {snapshots} snapshots, {merges} merges, {moves} moves and \
+             {backups} backups"
+        );
+    }
 }

@@ -75,6 +75,15 @@ impl Pools {
         self.snapshots(vm).await?.into_iter().find(|snapshot| snapshot.id == id).ok_or(VolumeError::NoSnapshot(id))
     }
 
+    /// Fails if the VM has other snapshots than `listed`, and a pool is unavailable.
+    pub async fn check_all_listed(&self, vm: VmId, listed: &[Snapshot]) -> Result<()> {
+        let all = on_thread(&self.records, move |records| records.snapshots(vm)).await?;
+        if all.iter().all(|id| listed.iter().any(|snapshot| snapshot.id == *id)) {
+            return Ok(());
+        }
+        self.statuses().await.into_iter().try_for_each(|status| status.available().map(drop))
+    }
+
     /// The most files that a disk of the VM consists of, including its image.
     pub async fn longest_chain(&self, vm: VmId) -> Result<usize> {
         Ok(self.locate(vm).await?.chain)

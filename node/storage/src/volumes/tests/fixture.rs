@@ -6,9 +6,11 @@
 use super::{mib, record};
 use crate::volumes::{
     NewDisk, PoolSettings, Pools, Snapshot, SnapshotKind, Volume, Volumes as _, Which,
+    fake_files::{FakeFiles, SECTOR},
     work::{Result, names_in, unique},
 };
 use std::{
+    cell::RefCell,
     fs,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
@@ -29,6 +31,15 @@ use waifud_model::{
 pub(super) const IMAGE: u8 = 9;
 const CELL: u64 = 64 << 10;
 type Cells = [u8; 4];
+
+thread_local! {
+    /// Set while a test runs without QEMU, as the simulation does.
+    pub(super) static FAKE: RefCell<Option<FakeFiles>> = const { RefCell::new(None) };
+}
+
+fn fake() -> Option<FakeFiles> {
+    FAKE.with_borrow(Clone::clone)
+}
 
 pub(super) fn run(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().unwrap();
@@ -53,7 +64,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new() -> Self {
-        Self::below(std::env::var("WAIFUD_TEST_POOL").ok())
+        Self::below(std::env::var("WAIFUD_TEST_POOL").ok().filter(|_| fake().is_none()))
     }
 
     pub(super) fn below(parent: Option<String>) -> Self {
@@ -71,7 +82,9 @@ impl Node {
     }
 
     fn open(dir: &Path, settings: &PoolSettings) -> Pools {
-        super::open(dir)
+        let open_fake = |files: FakeFiles| files.pools(&dir.join("volumes"), Some(ByteSize::ZERO)).unwrap();
+        fake()
+            .map_or_else(|| super::open(dir), open_fake)
             .with(std::slice::from_ref(settings), ClusterId::from_random([1; 16]), &NodePools::new())
             .unwrap()
     }
@@ -124,7 +137,10 @@ impl Node {
     /// Writes a byte into a cell of all disks.
     pub(super) async fn write(&self, vm: &Vm, cell: u64, byte: u8) {
         for Volume { path, format, .. } in self.volumes(vm).await {
-            if format == ImageFormat::Raw {
+            if let Some(files) = fake() {
+                let sector = (cell * CELL / SECTOR as u64, vec![byte; SECTOR]);
+                files.open_chain(&path, true).unwrap().change(|layer| layer.sectors.extend([sector])).unwrap();
+            } else if format == ImageFormat::Raw {
                 let device = fs::File::options().write(true).open(path).unwrap();
                 device.write_all_at(&[byte; 512], cell * CELL).and_then(|()| device.sync_all()).unwrap();
             } else {
@@ -222,6 +238,10 @@ pub(super) fn planned() -> Vm {
 }
 
 pub(super) fn cells(path: &Path, format: ImageFormat) -> Cells {
+    if let Some(files) = fake() {
+        let sectors = files.open_chain(path, false).unwrap().content().unwrap().sectors;
+        return [0, 1, 2, 3].map(|cell| sectors.get(&(cell * CELL / SECTOR as u64)).map_or(0, |data| data[0]));
+    }
     let raw = tempfile::NamedTempFile::new().unwrap();
     if format == ImageFormat::Qcow2 {
         run("qemu-img", &["convert", "-f", "qcow2", "-O", "raw", path.to_str().unwrap(), raw.path().to_str().unwrap()]);

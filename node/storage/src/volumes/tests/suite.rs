@@ -178,6 +178,7 @@ async fn pool_without_its_id_is_left_alone() {
     let mut node = Node::new();
     let vm = node.vm().await;
     node.write(&vm, 1, 1).await;
+    node.snapshot(&vm, 1).await.unwrap();
     let place = node.settings.place.clone();
     let own = node.pools.status(&tested()).await.unwrap().id;
     let set_id = |node: &mut Node, id: &str| {
@@ -194,6 +195,8 @@ async fn pool_without_its_id_is_left_alone() {
     {
         assert!(matches!(&result, Err(VolumeError::Unavailable { why, .. }) if why.contains(&own)), "{result:?}");
     }
+    node.pools.check_all_listed(vm.id, &[]).await.unwrap_err();
+    node.pools.check_all_listed(planned().id, &[]).await.unwrap();
     assert_eq!(node.pools.missing(vm.id).await.unwrap().roots.len(), 1);
     node.pools.remove(vm.id).await.unwrap();
     assert_eq!(node.stored(), before);
@@ -221,4 +224,20 @@ async fn two_hundred_clones_are_created_at_once() {
     assert_eq!(node.stored().len(), 200);
     node.write(&vms[0], 0, 1).await;
     assert_eq!([node.read(&vms[0]).await, node.read(&vms[199]).await], [[1, 0, 0, 0], [IMAGE, 0, 0, 0]]);
+}
+
+/// All but the test of the space that real files take.
+#[test]
+fn pools_of_the_simulation_pass_this_suite() {
+    super::fixture::FAKE.set(Some(Default::default()));
+    any_snapshot_is_restored_with_its_disks_and_sizes();
+    snapshots_are_deleted_in_any_order();
+    moved_disk_leaves_its_snapshots_restorable();
+    copy_and_export_outlive_their_original();
+    snapshot_is_read_for_a_backup_and_written_to_any_pool();
+    unclaimed_disk_is_found_at_start_and_can_be_attached();
+    pool_without_its_id_is_left_alone();
+    missing_disk_is_not_created_again();
+    two_hundred_clones_are_created_at_once();
+    super::fixture::FAKE.set(None);
 }

@@ -1,0 +1,208 @@
+//! Three machines whose daemons take turns, and the way to their API.
+
+use super::daemon::{CLUSTER, Daemon, Host, Network};
+use crate::sim::{Run, SimRng, Tally, clock, fabric::Fabric, trace::Trace};
+use anyhow::{Context as _, Result, bail};
+use axum::body::Body;
+use futures::FutureExt as _;
+use http::{Request, Response};
+use serde_json::Value;
+use std::time::Duration;
+use tokio_util::task::AbortOnDropHandle;
+use waifud_api::headers;
+use waifud_consensus::{Proposal, ProposeError};
+use waifud_model::{
+    command::{Actor, AddNode, Command, InitCluster, Origin, RequestKey},
+    digest::Blake3,
+    ids::{ClusterId, TokenId},
+    level,
+    scope::Scope,
+    time::Timestamp,
+    token::{JoinToken, Role},
+};
+use waifud_web::Caller;
+
+/// How long each daemon runs before it is the next one's turn.
+const TICK: Duration = Duration::from_millis(20);
+/// Schedules are looked at once a minute, and failed work is retried.
+const LEAP: Duration = Duration::from_secs(61);
+/// Longer than any request takes that gets an answer.
+const PATIENCE: Duration = Duration::from_mins(4);
+
+/// A request that a node is serving.
+pub(super) type Pending = AbortOnDropHandle<Response<Vec<u8>>>;
+
+#[derive(Debug)]
+pub(super) struct Cluster {
+    pub(super) trace: Trace,
+    pub(super) rng: SimRng,
+    pub(super) tally: Tally,
+    pub(super) hosts: Vec<Host>,
+    pub(super) daemons: Vec<Option<Daemon>>,
+    pub(super) network: Network,
+    /// The host whose alarm has gone off. No time passes until this is taken.
+    pub(super) alarm: Option<usize>,
+    /// The highest log index in any answer, as a client keeps it.
+    pub(super) index: u64,
+    ran: Duration,
+    leapt: Duration,
+}
+
+impl Cluster {
+    pub(super) fn create(run: Run) -> Result<Self> {
+        clock::take_over();
+        let (trace, mut rng) = (Trace::new(run.echo), SimRng::new(run.seed));
+        let network = Network::new(Fabric::new(rng.fork(), trace.clone()));
+        let hosts = (1..=3).map(|number| Host::new(number, &run.dir)).collect::<Result<Vec<_>>>()?;
+        let daemons = hosts.iter().map(|host| Daemon::start(host, &network).map(Some)).collect::<Result<_>>()?;
+        let tally = Tally::default();
+        let mut cluster = Self {
+            trace,
+            rng,
+            tally,
+            hosts,
+            daemons,
+            network,
+            alarm: None,
+            index: 0,
+            ran: Duration::ZERO,
+            leapt: Duration::ZERO,
+        };
+        let founder = cluster.daemon(0)?.consensus.clone();
+        cluster.finish(0, async move { founder.bootstrap().await })??;
+        cluster.propose(Command::InitCluster(Box::new(InitCluster {
+            cluster: ClusterId::from_random(CLUSTER),
+            ca_cert: b"certificate".to_vec(),
+            ca_key: b"key".to_vec(),
+            cidr: waifud_model::network::DEFAULT_CIDR,
+            subnet_prefix: 24,
+            node: cluster.hosts[0].node.clone(),
+        })))?;
+        let (token, expires_at) = (TokenId::from_random(1), Timestamp(u64::MAX >> 1));
+        let join = JoinToken { id: token, key: [1; 32], expires_at, uses_left: 2, created_at: Timestamp(0) };
+        cluster.propose(Command::CreateJoinToken(join))?;
+        for at in 1..3 {
+            cluster.propose(Command::AddNode(Box::new(AddNode { node: cluster.hosts[at].node.clone(), token })))?;
+        }
+        for level in level::FIRST + 1..=level::NEWEST {
+            cluster.propose(Command::RaiseFeatureLevel(level))?;
+        }
+        let status = cluster.daemon(0)?.consensus.status();
+        cluster.run_until(PATIENCE, |_| status.borrow().voters.len() == 3 && !status.borrow().membership_changing);
+        Ok(cluster)
+    }
+
+    pub(super) fn daemon(&self, at: usize) -> Result<&Daemon> {
+        self.daemons[at].as_ref().with_context(|| format!("the daemon of n{} does not run", at + 1))
+    }
+
+    pub(super) fn running(&self) -> Vec<usize> {
+        (0..self.hosts.len()).filter(|at| self.daemons[*at].is_some()).collect()
+    }
+
+    /// Runs until the condition holds, the time is over or an alarm goes off. Returns whether it holds.
+    pub(super) fn run_until(&mut self, most: Duration, mut condition: impl FnMut(&Self) -> bool) -> bool {
+        let end = self.ran + most;
+        while !condition(self) {
+            if self.ran >= end || self.alarm.is_some() {
+                return false;
+            }
+            for (at, daemon) in self.daemons.iter().enumerate() {
+                if daemon
+                    .as_ref()
+                    .is_some_and(|daemon| daemon.process.run(async { tokio::time::sleep(TICK).await }).is_none())
+                {
+                    self.alarm = Some(at);
+                }
+            }
+            clock::advance(TICK);
+            self.ran += TICK;
+        }
+        true
+    }
+
+    pub(super) fn run_for(&mut self, time: Duration) {
+        self.run_until(time, |_| false);
+    }
+
+    /// All clocks leap by a minute, as if all machines had been frozen. Raft makes up for each tick, so more would be slow.
+    pub(super) fn leap(&mut self) {
+        clock::advance(LEAP);
+        self.leapt += LEAP;
+        for daemon in self.daemons.iter().flatten() {
+            daemon.process.run(tokio::time::advance(LEAP));
+        }
+    }
+
+    /// The time by the machines' monotonic clocks.
+    pub(super) fn uptime(&self) -> Duration {
+        self.ran + self.leapt
+    }
+
+    fn finish<T: Send + 'static>(&mut self, at: usize, work: impl Future<Output = T> + Send + 'static) -> Result<T> {
+        let task = self.daemon(at)?.process.handle().spawn(work);
+        self.run_until(PATIENCE, |_| task.is_finished());
+        Ok(task.now_or_never().context("a call to the replica does not end")??)
+    }
+
+    /// Proposes a command for which the simulation lacks the way through the API, and waits for a quorum if necessary.
+    pub(super) fn propose(&mut self, command: Command) -> Result<()> {
+        let key = self.rng.number().to_string();
+        let request = RequestKey { body: Blake3::of(key.as_bytes()), key, origin: Origin::Client };
+        let is_own = matches!(command, Command::RaiseFeatureLevel(_));
+        let actor = if is_own { Actor::Node(self.hosts[0].node.id) } else { self.root(0).actor };
+        let proposal = Proposal { request, actor, command, request_id: None };
+        let end = self.ran + PATIENCE;
+        loop {
+            let (consensus, proposal) = (self.daemon(0)?.consensus.clone(), proposal.clone());
+            match self.finish(0, async move { consensus.propose(proposal).await })? {
+                Ok(committed) => {
+                    self.index = self.index.max(committed.index);
+                    return Ok(());
+                }
+                Err(error) if self.ran > end || matches!(error, ProposeError::Rejected { .. }) => {
+                    bail!("the cluster takes no command: {error:?}")
+                }
+                Err(_) => self.run_for(Duration::from_millis(200)),
+            }
+        }
+    }
+
+    fn root(&self, at: usize) -> Caller {
+        Caller {
+            actor: Actor::Local { node: self.hosts[at].node.id, uid: 0 },
+            role: Role::Admin,
+            scope: Scope::default(),
+        }
+    }
+
+    /// Sends a request such as `GET vms` to a node.
+    pub(super) fn send(&self, at: usize, line: &str, body: &Value, key: u64) -> Result<Pending> {
+        let (method, path) = line.split_once(' ').context("a request without a method")?;
+        let request = Request::builder().method(method).uri(format!("/api/v1/{path}")).extension(self.root(at));
+        let request = request.header(headers::INDEX, self.index).header(headers::IDEMPOTENCY_KEY, key);
+        let request = match body {
+            Value::Null => request.body(Body::empty())?,
+            _ => request.header("content-type", "application/json").body(body.to_string().into())?,
+        };
+        self.network.serve(self.hosts[at].node.id, request).context("the daemon does not run")
+    }
+
+    /// Waits for an answer, or for an alarm.
+    pub(super) fn wait_for(&mut self, pending: &Pending) {
+        self.run_until(PATIENCE, |_| pending.is_finished());
+    }
+
+    /// The status and the body. The status is 0 without an answer.
+    pub(super) fn answer(&mut self, pending: Pending) -> (u16, Value) {
+        let Some(Ok(response)) = pending.now_or_never() else { return (0, Value::Null) };
+        let index = response.headers().get(headers::INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
+        self.index = self.index.max(index.unwrap_or(0));
+        (response.status().as_u16(), serde_json::from_slice(response.body()).unwrap_or_default())
+    }
+
+    pub(super) fn count(&self) -> Tally {
+        let (messages, snapshots) = self.network.fabric.counts();
+        Tally { messages, snapshots, millis: self.ran.as_millis() as u64, ..self.tally }
+    }
+}

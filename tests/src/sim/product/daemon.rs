@@ -1,0 +1,296 @@
+//! A machine, and the daemon that runs on it.
+
+use super::process::Process;
+use crate::sim::{fabric::Fabric, gossip, gossip::Gossip, host::join_data, lock, node::STORAGE};
+use anyhow::{Context as _, Result};
+use async_trait::async_trait;
+use axum::{Router, body::Body};
+use http::{Request, Response};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::{sync::watch, time::sleep};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{AbortOnDropHandle, TaskTracker},
+};
+use tower::ServiceExt as _;
+use waifud_api::{doctor::Finding, vm::Fetching};
+use waifud_backup::fake::FakeTarget;
+use waifud_consensus::{Handle, Timing};
+use waifud_model::{
+    checksum::Checksum,
+    command::NewNode,
+    digest::Blake3,
+    ids::{ClusterId, NodeId, TaskId},
+    node::{Arch, Capacity},
+    size::ByteSize,
+    storage::{NodePools, PoolKind},
+    template::{Progress, RemoteFile, RemoteHead, TemplateVersion, Validator},
+};
+use waifud_node::{
+    config::Config,
+    daemon::{Machine, OtherPorts, Started, VmService},
+    hypervisor::{Accel, fake::FakeHypervisor},
+    net::fake::FakeNetwork,
+    reconcile::{Clock as _, DomainDefaults, SystemClock},
+};
+use waifud_storage::{
+    images::{ImageError, ImageStore},
+    volumes::{PoolSettings, fake_files::FakeFiles},
+};
+use waifud_web::{
+    Caller,
+    ports::{Doctor, Downloads, ForwardError, Forwarder, Images, ImportError, Imported, Upload},
+};
+
+pub(super) const CLUSTER: [u8; 16] = [7; 16];
+/// The pools of each machine, and their directories.
+pub(super) const POOLS: [(&str, &str); 2] = [("default", "volumes"), ("fast", "fast")];
+/// Small, so that a few sectors fill a pool.
+pub(super) const RESERVE: ByteSize = ByteSize::bytes(4096);
+pub(super) const KEEP_DELETED: Duration = Duration::from_mins(5);
+
+/// What remains when the daemon crashes.
+#[derive(Debug)]
+pub(super) struct Host {
+    pub(super) node: NewNode,
+    pub(super) dir: PathBuf,
+    pub(super) hypervisor: FakeHypervisor,
+    pub(super) files: FakeFiles,
+    network: Arc<FakeNetwork>,
+}
+
+impl Host {
+    pub(super) fn new(number: u8, dir: &Path) -> Result<Self> {
+        let mut node = join_data(number)?;
+        node.capacity = Capacity { cpus: 999, memory: ByteSize::gib(999), disk: ByteSize::gib(999), ..node.capacity };
+        let dir = dir.join(node.name.as_str());
+        for part in ["cluster", "images"] {
+            fs::create_dir_all(dir.join(part))?;
+        }
+        let mut files = FakeFiles::default();
+        files.pace = Duration::from_millis(100);
+        let hypervisor = FakeHypervisor::default();
+        hypervisor.connect_files(files.clone(), dir.join("variables"));
+        hypervisor.set_clock(Arc::new(SystemClock));
+        hypervisor.shutdown_takes(Duration::from_millis(700));
+        Ok(Self { node, dir, hypervisor, files, network: Arc::default() })
+    }
+
+    /// The directory of the replica.
+    pub(super) fn raft(&self) -> PathBuf {
+        self.dir.join("cluster/raft")
+    }
+}
+
+/// What connects the machines.
+#[derive(Debug, Clone)]
+pub(super) struct Network {
+    pub(super) fabric: Fabric,
+    pub(super) gossip: Gossip,
+    pub(super) target: FakeTarget,
+    routers: Arc<Mutex<BTreeMap<NodeId, (tokio::runtime::Handle, Router)>>>,
+}
+
+impl Network {
+    pub(super) fn new(fabric: Fabric) -> Self {
+        Self { fabric, gossip: Gossip::default(), target: FakeTarget::default(), routers: Arc::default() }
+    }
+
+    /// Lets a node serve a request, until the result is dropped. None if its daemon does not run.
+    pub(super) fn serve(&self, at: NodeId, request: Request<Body>) -> Option<AbortOnDropHandle<Response<Vec<u8>>>> {
+        let (runtime, router) = lock(&self.routers).get(&at).cloned()?;
+        Some(AbortOnDropHandle::new(runtime.spawn(async move {
+            let Ok(response) = router.oneshot(request).await;
+            let (head, body) = response.into_parts();
+            Response::from_parts(head, axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default().into())
+        })))
+    }
+}
+
+/// Dropping it is a crash.
+#[derive(Debug)]
+pub(super) struct Daemon {
+    pub(super) consensus: Handle,
+    pub(super) vms: VmService,
+    _started: Started,
+    me: NodeId,
+    network: Network,
+    pub(super) process: Process,
+}
+
+impl Daemon {
+    pub(super) fn start(host: &Host, network: &Network) -> Result<Self> {
+        let process = Process::new()?;
+        let (consensus, vms, started) = process.run(assemble(host, network)).context("the start was interrupted")??;
+        Ok(Self { consensus, vms, _started: started, me: host.node.id, network: network.clone(), process })
+    }
+}
+
+impl Drop for Daemon {
+    fn drop(&mut self) {
+        self.network.fabric.detach(self.me);
+        self.network.gossip.leave(self.me);
+        lock(&self.network.routers).remove(&self.me);
+    }
+}
+
+async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, Started)> {
+    let (me, Network { fabric, gossip, .. }) = (host.node.id, network.clone());
+    let mut replica = waifud_consensus::Config::new(host.raft(), me, Arc::new(|| SystemClock.now()));
+    replica.storage = STORAGE;
+    // Heartbeats would otherwise take most of the CPU time.
+    let [heartbeat, election_min, election_max] = [500, 500, 1500].map(Duration::from_millis);
+    replica.timing = Timing { heartbeat, election_min, election_max, ..Timing::default() };
+    let consensus = Handle::start(replica, fabric.transport(me), gossip.join(me)).await?;
+    fabric.attach(me, consensus.clone());
+    let reports = gossip.publisher(me);
+    tokio::spawn(async move {
+        loop {
+            gossip.receive(me, &fabric, 0);
+            sleep(gossip::ROUND).await;
+        }
+    });
+
+    let mut config = Config::default();
+    config.node.data_dir.clone_from(&host.dir);
+    config.node.keep_deleted = KEEP_DELETED;
+    let vms = VmService::new(&config, me, host.node.name.clone(), consensus.clone(), Arc::new(network.target.clone()));
+    let (cluster, [default, (name, dir)]) = (ClusterId::from_random(CLUSTER), POOLS);
+    let place = host.dir.join(dir).display().to_string();
+    let second = PoolSettings { name: name.parse()?, kind: PoolKind::Dir, place, reserve: Some(RESERVE) };
+    let pools =
+        host.files.pools(&host.dir.join(default.1), Some(RESERVE))?.with(&[second], cluster, &NodePools::new())?;
+    let machine = Machine {
+        cluster,
+        hypervisor: Arc::new(host.hypervisor.clone()),
+        domains: DomainDefaults {
+            accel: Accel::Tcg,
+            arch: Arch::X86_64,
+            threads: 4,
+            console_dir: host.dir.join("serial"),
+        },
+        pools: Arc::new(pools),
+        images: Arc::new(ImageFiles(host.dir.join("images"))),
+        network: host.network.clone(),
+        observer: reports.clone(),
+        observations: reports.clone(),
+        pool_readings: reports.clone(),
+        gossip: None,
+    };
+    let started = vms.start(&config, machine, &TaskTracker::new(), &CancellationToken::new())?;
+    let forwarder = Arc::new(Line { from: me, network: network.clone() });
+    let absent = Arc::new(Absent);
+    let ports =
+        OtherPorts { observer: reports, forwarder, images: absent.clone(), downloads: absent.clone(), doctor: absent };
+    let router = waifud_web::router(vms.app(&config, ports));
+    lock(&network.routers).insert(me, (tokio::runtime::Handle::current(), router));
+    Ok((consensus, vms, started))
+}
+
+#[derive(Debug)]
+struct Line {
+    from: NodeId,
+    network: Network,
+}
+
+impl Line {
+    async fn until_cut(&self, to: NodeId) {
+        let fabric = &self.network.fabric;
+        while fabric.reaches(self.from, to) && fabric.reaches(to, self.from) {
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+#[async_trait]
+impl Forwarder for Line {
+    async fn forward(
+        &self,
+        to: NodeId,
+        caller: &Caller,
+        mut request: Request<Body>,
+    ) -> Result<Response<Body>, ForwardError> {
+        request.extensions_mut().insert(caller.clone());
+        request.headers_mut().insert("waifu-hops", 1.into());
+        let answer = tokio::select! {
+            biased;
+            () = self.until_cut(to) => None,
+            answer = async { self.network.serve(to, request)?.await.ok() } => answer,
+        };
+        Ok(answer.ok_or_else(|| ForwardError { to, source: "the connection is lost".into() })?.map(Body::from))
+    }
+}
+
+/// The directory of images. Each is one sector, which begins with the image's digest.
+#[derive(Debug)]
+struct ImageFiles(PathBuf);
+
+#[async_trait]
+impl ImageStore for ImageFiles {
+    async fn ensure(&self, version: &TemplateVersion) -> Result<PathBuf, ImageError> {
+        let path = self.0.join(format!("{}.raw", version.image()));
+        match fs::write(&path, version.image().0.repeat(16)) {
+            Ok(()) => Ok(path),
+            Err(source) => Err(ImageError::Io { doing: "write", path, source }),
+        }
+    }
+
+    async fn present(&self, image: Blake3) -> bool {
+        self.0.join(format!("{image}.raw")).exists()
+    }
+}
+
+/// The parts of a node that are not simulated.
+#[derive(Debug)]
+struct Absent;
+
+fn refused<T>() -> Result<T, ImportError> {
+    Err(ImportError::Url("the simulation has no uploads and no downloads".to_owned()))
+}
+
+#[async_trait]
+impl Images for Absent {
+    async fn import(&self, _: Upload, _: Option<Checksum>) -> Result<Imported, ImportError> {
+        refused()
+    }
+
+    async fn release(&self, _: Blake3) {}
+
+    fn fetching(&self, _: Blake3) -> Option<Fetching> {
+        None
+    }
+}
+
+#[async_trait]
+impl Downloads for Absent {
+    async fn image(&self, _: &RemoteFile, _: &watch::Sender<Progress>) -> Result<Imported, ImportError> {
+        refused()
+    }
+
+    async fn probe(&self, _: &RemoteFile, _: Option<&Validator>) -> Result<Option<RemoteHead>, ImportError> {
+        refused()
+    }
+
+    async fn text(&self, _: &str, _: Option<&Validator>) -> Result<Option<(RemoteHead, String)>, ImportError> {
+        refused()
+    }
+
+    fn report(&self, _: TaskId, _: Option<Progress>) {}
+
+    fn reported(&self, _: NodeId, _: TaskId) -> Option<Progress> {
+        None
+    }
+}
+
+#[async_trait]
+impl Doctor for Absent {
+    async fn examine(&self) -> Vec<Finding> {
+        Vec::new()
+    }
+}

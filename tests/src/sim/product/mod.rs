@@ -1,0 +1,57 @@
+//! Simulates the whole product: the API, jobs, pools, backups, schedules and retention of three nodes. A user gives commands
+//! in random order, and keeps a [ledger] of what the manual promises. Only QEMU, the backup target and the network are fakes.
+//!
+//! ```text
+//!   a step: a command, a write of a guest, a fault, an hour ──> the promised bytes are stored; guests read the right ones
+//!   at the end: all faults are repaired ──> every promise is redeemed through the API
+//! ```
+//!
+//! It needs `waifud-sim`, which gives the product the simulated wall clock.
+
+mod audit;
+mod cluster;
+mod daemon;
+mod faults;
+mod inspect;
+mod ledger;
+mod process;
+mod stored;
+mod user;
+mod verbs;
+
+use super::{Outcome, Run};
+use anyhow::Result;
+use cluster::Cluster;
+use std::time::Duration;
+use user::User;
+
+const STEPS: u32 = 60;
+
+pub(super) fn play(run: Run) -> Result<Outcome> {
+    let seed = run.seed;
+    let mut user = User::new(Cluster::create(run)?)?;
+    let violation = steps(&mut user).and_then(|()| user.redeem_all()).err().map(|error| format!("{error:#}"));
+    Ok(Outcome { seed, trace: user.cluster.trace.digest(), violation, tally: user.cluster.count() })
+}
+
+fn steps(user: &mut User) -> Result<()> {
+    for step in 0..STEPS {
+        user.cluster.trace.line(format_args!("step {step}"));
+        user.cluster.tally.steps += 1;
+        match user.rng.within(0..100) {
+            0..76 => user.give_command()?,
+            76..83 => user.cause_fault()?,
+            83..88 => user.repair()?,
+            88..94 => user.wait(Duration::from_hours(1))?,
+            94..95 => user.wait(Duration::from_hours(25))?,
+            _ => user.save_or_put_back_state()?,
+        }
+        for _ in 0..user.rng.within(1..4) {
+            user.let_guests_write();
+            user.check()?;
+            let pause = user.rng.millis(10..400);
+            user.cluster.run_for(pause);
+        }
+    }
+    Ok(())
+}
