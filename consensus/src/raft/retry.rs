@@ -59,7 +59,8 @@ pub(crate) async fn reset_pauses(raft: Raft, mut liveness: watch::Receiver<Liven
         let back: Vec<NodeId> = alive.difference(&known).copied().collect();
         known = alive;
         // An empty list would reset the pauses of all nodes. A node that does not lead has no pauses to end.
-        if (!back.is_empty() && raft.trigger().reset_backoff(back).await.is_err()) || liveness.changed().await.is_err() {
+        if (!back.is_empty() && raft.trigger().reset_backoff(back).await.is_err()) || liveness.changed().await.is_err()
+        {
             return;
         }
     }

@@ -55,7 +55,11 @@ pub(super) fn access(Access { location, password, user, secret, region, ca }: Ac
 }
 
 /// Opens the repository at a location, and returns its id and whether it was created.
-pub(crate) async fn open_or_create(all: Arc<dyn Repositories>, at: Access, wanted: WantedRepository) -> Result<(String, bool)> {
+pub(crate) async fn open_or_create(
+    all: Arc<dyn Repositories>,
+    at: Access,
+    wanted: WantedRepository,
+) -> Result<(String, bool)> {
     let open = move || {
         if at.location.starts_with('/') {
             mounts::check(Path::new(&at.location)).map_err(|error| BackupError::Location(error.to_string()))?;

@@ -7,10 +7,10 @@ mod kept_bridge;
 
 pub use error::RunError;
 
-use super::{ports::observer::GossipObserver, vm_service::{OtherPorts, Started, VmService}};
-use waifud_backup::Restic;
 use super::{
     guest_services,
+    ports::observer::GossipObserver,
+    vm_service::{OtherPorts, Started, VmService},
     workload::Workload,
 };
 use crate::{
@@ -44,6 +44,7 @@ use futures::future::BoxFuture;
 use std::{path::Path, sync::Arc};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use waifud_backup::Restic;
 use waifud_common::files;
 use waifud_consensus::{Config as ConsensusConfig, Handle, Liveness, Timing, config::VoterRule};
 use waifud_gossip::{
@@ -303,7 +304,8 @@ impl LocalNode {
         )));
 
         let (workload, machine) =
-            Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, observer, periodic).await?;
+            Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, observer, periodic)
+                .await?;
         let Started { reconciler, notes, probes } = self.vms.start(config, machine, tracker, stop)?;
         until_stop(Box::pin(usage::publish(
             workload.hypervisor(),

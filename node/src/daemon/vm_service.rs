@@ -130,7 +130,11 @@ impl VmService {
         &self.task_file.tasks
     }
 
-    pub fn app(&self, config: &Config, OtherPorts { observer, forwarder, images, downloads, doctor }: OtherPorts) -> App {
+    pub fn app(
+        &self,
+        config: &Config,
+        OtherPorts { observer, forwarder, images, downloads, doctor }: OtherPorts,
+    ) -> App {
         App {
             node: self.me,
             name: self.name.clone(),
@@ -178,7 +182,8 @@ impl VmService {
         std::fs::create_dir_all(&domains.console_dir).map_err(unusable(domains.console_dir.clone()))?;
         let overrides = Overrides::open(layout.cluster().overrides(), Storage::Threads)?;
         let proposer = Arc::new(NodeProposer::new(me, consensus.clone()));
-        let notes = Notes::open(layout.records(), me, cluster, consensus.clone()).map_err(unusable(layout.records()))?;
+        let notes =
+            Notes::open(layout.records(), me, cluster, consensus.clone()).map_err(unusable(layout.records()))?;
         let notes = Arc::new(notes);
         let jobs = Arc::new(Jobs::new(
             pools.clone(),

@@ -6,9 +6,8 @@
 mod network_probe;
 mod node_addresses;
 
-use super::vm_service::Machine;
-use waifud_web::ports::Observer;
 use super::ports::reconcile::GossipObservations;
+use super::vm_service::Machine;
 use crate::{
     config::Config,
     doctor::Probe,
@@ -20,10 +19,7 @@ use crate::{
     },
     images::{AnnouncedStore, BaseImageMonitor, Collector, ImageCopier},
     net::{Access, LibvirtNetwork, NetworkLayout},
-    reconcile::{
-        DomainDefaults,
-        overrides::OverridesError,
-    },
+    reconcile::{DomainDefaults, overrides::OverridesError},
 };
 use network_probe::NetworkProbe;
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
@@ -36,6 +32,7 @@ use waifud_storage::{
     volumes::{Pools, VolumeError},
 };
 use waifud_tasks::Periodic;
+use waifud_web::ports::Observer;
 
 /// Delay before setting up the guests' network is retried.
 const NETWORK_AGAIN: Duration = Duration::from_secs(5);

@@ -32,7 +32,10 @@ pub use domain::{
 };
 pub use element::Element;
 pub use error::{Cause, HypervisorError};
-pub use for_jobs::{BlockJob, BlockJobs, DomainDetails, ForeignChange, ForeignDomain, ForeignDomains, FullHypervisor, TrialState, Trials};
+pub use for_jobs::{
+    BlockJob, BlockJobs, DomainDetails, ForeignChange, ForeignDomain, ForeignDomains, FullHypervisor, TrialState,
+    Trials,
+};
 pub use hanging::switch_off_hanging;
 pub(crate) use libvirt::read_only_rules;
 pub use libvirt::{Libvirt, LibvirtConfig};

@@ -3,7 +3,7 @@
 
 use super::{Findings, Host};
 use crate::{
-    hypervisor::{Element, DomainDetails},
+    hypervisor::{DomainDetails, Element},
     net::NETWORK,
 };
 use waifud_model::{

@@ -1,10 +1,7 @@
 //! The disks of a foreign domain, as those of a VM.
 
 use super::Findings;
-use crate::hypervisor::{
-    Element,
-    DomainDetails, ForeignDomain,
-};
+use crate::hypervisor::{DomainDetails, Element, ForeignDomain};
 use waifud_model::{
     hardware::{DISKS_MAX, DataDisk, DiskBus},
     ids::Generation,

@@ -1,10 +1,7 @@
 //! Makes the specification of a VM from a foreign domain, and finds what it cannot keep.
 
 use super::{Findings, cards, disks};
-use crate::hypervisor::{
-    DomainState, Element,
-    DomainDetails, ForeignDomain,
-};
+use crate::hypervisor::{DomainDetails, DomainState, Element, ForeignDomain};
 use waifud_model::{
     change::DESCRIPTION_MAX,
     hardware::{Firmware, Hardware, MachineType, Q35},

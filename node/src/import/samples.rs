@@ -1,10 +1,7 @@
 //! Foreign domains for tests. The first two are what libvirt 11 reports after `virt-install` 4.1, without most of the ports.
 
 use super::{Host, Reading, read};
-use crate::hypervisor::{
-    DomainState, Element,
-    DomainDetails, ForeignDomain,
-};
+use crate::hypervisor::{DomainDetails, DomainState, Element, ForeignDomain};
 use waifud_model::{node::Arch, size::ByteSize, vm::VmSpec};
 
 pub(crate) const DEBIAN: &str = include_str!("samples/debian.xml");

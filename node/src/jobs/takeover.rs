@@ -7,10 +7,7 @@
 
 use super::{JobError, Jobs, Result, queue::Queue};
 use crate::{
-    hypervisor::{
-        DomainState, PauseReason,
-        ForeignChange, ForeignDomain,
-    },
+    hypervisor::{DomainState, ForeignChange, ForeignDomain, PauseReason},
     import::{self, Host, Reading},
 };
 use std::{collections::BTreeMap, time::Duration};

@@ -1,18 +1,16 @@
 //! What jobs ask of a hypervisor, checked on the fake and on libvirt: see [`contract`](super::contract).
 
-use super::contract::{FakeStage, LibvirtStage, Stage, config, spec};
+use super::contract::{FakeStage, LibvirtStage, Stage, spec};
 use std::{collections::BTreeSet, time::Duration};
 use waifud_model::{
     command::CreateVm,
     digest::Blake3,
-    ids::{ClusterId, Generation, VmId},
+    ids::{Generation, VmId},
     size::ByteSize,
     storage::DiskSet,
     vm::{Desired, ImageRef, VmSpec},
 };
-use waifud_node::hypervisor::{
-    DomainSpec, ForeignChange, FullHypervisor, Libvirt, StartMode, TrialState, fake::FakeHypervisor,
-};
+use waifud_node::hypervisor::{DomainSpec, ForeignChange, FullHypervisor, StartMode, TrialState, fake::FakeHypervisor};
 use waifud_storage::volumes::{GuestStep, NewDisk, Pools, VolumeError, Volumes as _, fake_files::FakeFiles};
 
 async fn until_ready(hypervisor: &dyn FullHypervisor, vm: VmId) {
@@ -83,11 +81,11 @@ async fn disk_contract(stage: &dyn Stage, hypervisor: &dyn FullHypervisor, pools
 async fn foreign_contract(hypervisor: &dyn FullHypervisor) {
     let uuid = uuid::Uuid::from_bytes([33; 16]);
     let xml = format!(
-        "<domain type='test'><name>theirs</name><uuid>{uuid}</uuid><memory>8192</memory><os><type>hvm</type></os></domain>"
+        "<domain type='qemu'><name>theirs</name><uuid>{uuid}</uuid><memory>65536</memory><os><type>hvm</type></os></domain>"
     );
     hypervisor.define_foreign(xml).await.unwrap();
     assert!(hypervisor.foreign_domains().await.unwrap().iter().any(|domain| domain.name == "theirs" && !domain.marked));
-    // A change that the guest's state does not allow does nothing. The mock driver has no power button.
+    // A change that the guest's state does not allow does nothing.
     for (change, expected) in [
         (ForeignChange::Resume, Some(false)),
         (ForeignChange::ShutDown, Some(false)),
@@ -110,14 +108,10 @@ async fn fake_does_jobs_as_libvirt_does() {
 }
 
 #[tokio::test]
-async fn libvirts_mock_driver_has_foreign_domains() {
-    foreign_contract(&Libvirt::start(config("test:///default", ClusterId::from_random([33; 16]))).unwrap()).await;
-}
-
-#[tokio::test]
 #[ignore = "needs a real libvirt, named by WAIFUD_TEST_LIBVIRT_URI"]
 async fn real_libvirt_does_jobs() {
     let (stage, _) = LibvirtStage::real();
     let pools = Pools::open(&stage.dir().join("volumes"), Some(ByteSize::ZERO)).unwrap();
     disk_contract(&stage, &stage.ours, &pools).await;
+    foreign_contract(&stage.ours).await;
 }

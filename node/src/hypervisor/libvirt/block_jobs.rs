@@ -1,6 +1,5 @@
 //! Carries out the steps that the storage returns for running guests: switching to new files, merging, and copying.
 
-use async_trait::async_trait;
 use super::{
     Libvirt,
     apparmor::Profile,
@@ -9,6 +8,7 @@ use super::{
     session::{Result, Session, refused},
 };
 use crate::hypervisor::{BlockJob, BlockJobs, Cause, HypervisorError, xml::mirror_xml};
+use async_trait::async_trait;
 use quick_xml::escape::escape;
 use serde::Deserialize;
 use std::{

@@ -1,6 +1,5 @@
 //! [`ForeignDomains`] in libvirt.
 
-use async_trait::async_trait;
 use super::{
     Libvirt,
     explain::is,
@@ -8,7 +7,10 @@ use super::{
     session::{Result, Session, failed},
     state::domain_state,
 };
-use crate::hypervisor::{Cause, DomainDetails, ForeignChange, ForeignDomain, ForeignDomains, Element, HypervisorError, Mark, mark::NAMESPACE};
+use crate::hypervisor::{
+    Cause, DomainDetails, Element, ForeignChange, ForeignDomain, ForeignDomains, HypervisorError, Mark, mark::NAMESPACE,
+};
+use async_trait::async_trait;
 use uuid::Uuid;
 use virt::{
     error::{Error, ErrorNumber},

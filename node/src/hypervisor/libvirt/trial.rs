@@ -1,6 +1,5 @@
 //! [`Trials`] in libvirt.
 
-use async_trait::async_trait;
 use super::{
     Libvirt,
     explain::is,
@@ -8,6 +7,7 @@ use super::{
     session::{Result, Session, has_agent, refused},
 };
 use crate::hypervisor::{DomainSpec, TrialState, Trials, xml::trial_xml};
+use async_trait::async_trait;
 use virt::{error::ErrorNumber, sys};
 use waifud_model::ids::VmId;
 

@@ -69,7 +69,8 @@ impl Layer {
         let name_at = if name.is_empty() { 0 } else { NAME_AT as u64 };
         let [version, name_length, cluster_bits] = [2, name.len() as u32, 16].map(u32::to_be_bytes);
         let mut bytes =
-            [&MAGIC[..], &version, &name_at.to_be_bytes(), &name_length, &cluster_bits, &self.size.to_be_bytes()].concat();
+            [&MAGIC[..], &version, &name_at.to_be_bytes(), &name_length, &cluster_bits, &self.size.to_be_bytes()]
+                .concat();
         bytes.resize(NAME_AT, 0);
         bytes.extend_from_slice(name);
         bytes.resize(DATA_AT, 0);
@@ -167,7 +168,8 @@ fn open(path: &Path, writable: bool) -> io::Result<File> {
 
 fn set_lock(file: &File, writable: bool) -> io::Result<()> {
     let l_type = if writable { libc::F_WRLCK } else { libc::F_RDLCK } as libc::c_short;
-    Ok(fcntl(file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 })).map(drop)?)
+    Ok(fcntl(file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 }))
+        .map(drop)?)
 }
 
 fn failed(vm: VmId, path: &Path) -> impl FnOnce(io::Error) -> VolumeError {

@@ -3,13 +3,13 @@
 //! This is a client for the few parts of the protocol that this needs, with one request at a time. The names and numbers
 //! are those of `doc/proto.md` in the NBD project.
 
-use async_trait::async_trait;
 use super::{
     OpenDisk,
     error::at,
     work::{Result, Source, format_name, on_thread, utf8},
 };
 use crate::images::qemu_img::{Files, drain, serve_nbd};
+use async_trait::async_trait;
 use std::{
     io::{self, Read as _, Write as _},
     ops::Range,

@@ -102,7 +102,9 @@ impl Pools {
         for settings in named {
             let images = self.default.images().to_owned();
             let pool: Box<dyn Pool> = match settings.kind {
-                PoolKind::Dir => Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone())),
+                PoolKind::Dir => {
+                    Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone()))
+                }
                 PoolKind::Zfs => Box::new(ZfsPool::new(&settings.place, cluster, images)),
             };
             self.all.insert(settings.name.clone(), WatchedPool::new(settings.clone(), pool, self.records.clone()));

@@ -63,7 +63,8 @@ impl Tool for Qemu {
 
     async fn rebase(&self, vm: VmId, file: &Path, below: &Path) -> Result<()> {
         let format = if below.extension().is_some_and(|extension| extension == "raw") { "raw" } else { "qcow2" };
-        let arguments = ["-q", "-u", "-t", "writethrough", "-f", "qcow2", "-F", format, "-b", utf8(below)?, utf8(file)?];
+        let arguments =
+            ["-q", "-u", "-t", "writethrough", "-f", "qcow2", "-F", format, "-b", utf8(below)?, utf8(file)?];
         qemu_img(vm, "rebase", &arguments, &[], &[file]).await
     }
 

@@ -41,8 +41,22 @@ use Fault::*;
 
 /// Crashes are the most frequent.
 const FAULTS: [Fault; 16] = [
-    Crash, Crash, Crash, Crash, Crash, PowerCut, PowerCut, PoolAway, Isolation, LibvirtAway, LibvirtErrors, GuestsCrash,
-    PoolFull, PoolFull, TargetAway, TargetFull,
+    Crash,
+    Crash,
+    Crash,
+    Crash,
+    Crash,
+    PowerCut,
+    PowerCut,
+    PoolAway,
+    Isolation,
+    LibvirtAway,
+    LibvirtErrors,
+    GuestsCrash,
+    PoolFull,
+    PoolFull,
+    TargetAway,
+    TargetFull,
 ];
 
 /// The files of all replicas at one moment.
@@ -115,7 +129,11 @@ impl User {
             for task in daemon.vms.tasks().records().iter().filter(|task| task.end.is_none()) {
                 cluster.trace.line(format_args!("  inside a task: {} {}", task.kind.name(), task.detail));
                 let kinds = [Kind::Snapshot, Kind::Merge, Kind::Move, Kind::Backup];
-                kinds.iter().position(|kind| *kind == task.kind).into_iter().for_each(|at| cluster.tally.interrupted[at] += 1);
+                kinds
+                    .iter()
+                    .position(|kind| *kind == task.kind)
+                    .into_iter()
+                    .for_each(|at| cluster.tally.interrupted[at] += 1);
             }
             let unsynced = (fault != Crash).then(|| Unsynced::copy(&cluster.hosts[at].raft())).transpose()?;
             drop(daemon);

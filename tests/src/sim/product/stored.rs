@@ -72,11 +72,13 @@ impl Stored {
         self.disks.extend(files.clone());
         for path in paths.iter().filter(|path| name(path).ends_with(".tree.json")) {
             let tree: Tree = serde_json::from_slice(&fs::read(path)?)?;
-            self.disks.extend(tree.disks.into_iter().filter_map(|(disk, file)| Some((disk, files.get(&file)?.clone()))));
+            self.disks
+                .extend(tree.disks.into_iter().filter_map(|(disk, file)| Some((disk, files.get(&file)?.clone()))));
             for (snapshot, parts) in tree.snapshots {
                 for (disk, file) in parts {
                     let (vm, which) = Which::of_file(&disk).context("a tree names no disk")?;
-                    let (_, disks) = self.snapshots.entry((vm, snapshot.name.to_string())).or_insert((snapshot.kind, Disks::new()));
+                    let (_, disks) =
+                        self.snapshots.entry((vm, snapshot.name.to_string())).or_insert((snapshot.kind, Disks::new()));
                     disks.extend(files.get(&file).map(|content| (which.name().cloned(), content.clone())));
                 }
             }
@@ -97,7 +99,8 @@ fn list(dir: &Path, paths: &mut Vec<PathBuf>) -> Result<()> {
 /// The disks in a backup, as the manual names their files.
 pub(super) fn backup(target: &FakeTarget, id: &str) -> Option<Disks> {
     let disk = |(file, parts): (String, BTreeMap<u64, Vec<u8>>)| {
-        let name: Option<DiskName> = file.strip_suffix(".raw")?.strip_prefix("disk-").and_then(|name| name.parse().ok());
+        let name: Option<DiskName> =
+            file.strip_suffix(".raw")?.strip_prefix("disk-").and_then(|name| name.parse().ok());
         Some((name, content(parts.iter().map(|(offset, data)| (offset / SECTOR as u64, data)))))
     };
     Some(target.contents(id)?.into_iter().filter_map(disk).collect())

@@ -115,7 +115,10 @@ impl User {
         for attempt in 0..4 {
             let (status, answer) = self.call(line, body, key)?;
             let said = answer.get("detail").or(answer.pointer("/vm/id")).or(answer.get("id")).or(answer.get("name"));
-            self.cluster.trace.line(format_args!("  {status} {}", said.and_then(Value::as_str).unwrap_or_default().replace(&self.files(), "")));
+            self.cluster.trace.line(format_args!(
+                "  {status} {}",
+                said.and_then(Value::as_str).unwrap_or_default().replace(&self.files(), "")
+            ));
             let is_refused = matches!(status, 400..429 | 507) || answer["code"] == "no_quorum";
             if (200..300).contains(&status) || (status == 404 && attempt > 0 && in_doubt == InDoubt::RepeatDeletion) {
                 self.cluster.tally.writes += 1;

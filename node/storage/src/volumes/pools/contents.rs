@@ -25,7 +25,13 @@ impl Pools {
     }
 
     /// Creates a disk of zeros for a VM that is not recorded yet, and opens it for writing.
-    pub async fn create_open(&self, vm: VmId, which: &Which, pool: &PoolName, size: ByteSize) -> Result<Box<dyn OpenDisk>> {
+    pub async fn create_open(
+        &self,
+        vm: VmId,
+        which: &Which,
+        pool: &PoolName,
+        size: ByteSize,
+    ) -> Result<Box<dyn OpenDisk>> {
         let volume = self.create(vm, which, None, size.as_bytes(), pool).await?;
         self.default.tool.open(&Source { format: volume.format, chain: vec![volume.path] }, true).await
     }
