@@ -47,6 +47,7 @@ pub(crate) struct NodeAccess {
     /// The power changes that the node makes without consensus.
     pub(crate) overrides: Arc<Overrides>,
     pub(crate) clock: WallClock,
+    pub(crate) stop: tokio_util::sync::CancellationToken,
 }
 
 #[derive(Debug, Clone)]
@@ -111,7 +112,11 @@ impl Client {
         };
         lock(&self.oracle).begin_attempt(request, minted);
         self.trace.line(format_args!("ask {request} at {}: {command:?}", access.node));
-        let answer = self.propose(&access, key, command).await;
+        let answer = match self.propose(&access, key, command).await {
+            // The handle of a crashed daemon has read this in the database of its successor. A real one is gone.
+            Ok(Committed { replayed: true, .. }) if access.stop.is_cancelled() => Err(ProposeError::Unknown),
+            answer => answer,
+        };
         self.trace.line(format_args!("answer to {request}: {answer:?}"));
         lock(&self.oracle).finish_attempt(request, minted.map(|(vm, _)| vm), &answer);
         if let (Operation::Do { vm, verb, expect }, Err(error)) = (&operation, &answer)

@@ -25,7 +25,7 @@ pub(crate) struct Node {
     /// Power changes that were requested without quorum.
     pub(crate) overrides: Arc<Overrides>,
     reconciler: Arc<Reconciler>,
-    stop: CancellationToken,
+    pub(crate) stop: CancellationToken,
 }
 
 impl Node {

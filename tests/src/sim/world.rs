@@ -177,6 +177,7 @@ impl World {
             node,
             alive_nodes: self.gossip.alive_nodes(node),
             overrides: running.overrides.clone(),
+            stop: running.stop.clone(),
             clock: host.clock.clone(),
         })
     }

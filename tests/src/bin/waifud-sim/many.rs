@@ -58,7 +58,14 @@ fn worker(work: &Work) -> Result<()> {
         if seed >= work.end || work.enough.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let outcome = child(seed, work.scenario)?;
+        let outcome = match child(seed, work.scenario) {
+            // A planted bug may also keep a run from reaching its end. That does not count as finding it.
+            Err(error) if work.scenario.planted.is_some() => {
+                println!("{error:#}");
+                continue;
+            }
+            outcome => outcome?,
+        };
         let mut done = work.done.lock().unwrap_or_else(PoisonError::into_inner);
         done.seeds += 1;
         done.total += outcome.tally;

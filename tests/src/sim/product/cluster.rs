@@ -24,8 +24,6 @@ use waifud_web::Caller;
 
 /// How long each daemon runs before it is the next one's turn.
 const TICK: Duration = Duration::from_millis(20);
-/// Schedules are looked at once a minute, and failed work is retried.
-const LEAP: Duration = Duration::from_secs(61);
 /// Longer than any request takes that gets an answer.
 const PATIENCE: Duration = Duration::from_mins(4);
 
@@ -45,7 +43,6 @@ pub(super) struct Cluster {
     /// The highest log index in any answer, as a client keeps it.
     pub(super) index: u64,
     ran: Duration,
-    leapt: Duration,
 }
 
 impl Cluster {
@@ -56,18 +53,8 @@ impl Cluster {
         let hosts = (1..=3).map(|number| Host::new(number, &run.dir)).collect::<Result<Vec<_>>>()?;
         let daemons = hosts.iter().map(|host| Daemon::start(host, &network).map(Some)).collect::<Result<_>>()?;
         let tally = Tally::default();
-        let mut cluster = Self {
-            trace,
-            rng,
-            tally,
-            hosts,
-            daemons,
-            network,
-            alarm: None,
-            index: 0,
-            ran: Duration::ZERO,
-            leapt: Duration::ZERO,
-        };
+        let mut cluster =
+            Self { trace, rng, tally, hosts, daemons, network, alarm: None, index: 0, ran: Duration::ZERO };
         let founder = cluster.daemon(0)?.consensus.clone();
         cluster.finish(0, async move { founder.bootstrap().await })??;
         cluster.propose(Command::InitCluster(Box::new(InitCluster {
@@ -125,18 +112,9 @@ impl Cluster {
         self.run_until(time, |_| false);
     }
 
-    /// All clocks leap by a minute, as if all machines had been frozen. Raft makes up for each tick, so more would be slow.
-    pub(super) fn leap(&mut self) {
-        clock::advance(LEAP);
-        self.leapt += LEAP;
-        for daemon in self.daemons.iter().flatten() {
-            daemon.process.run(tokio::time::advance(LEAP));
-        }
-    }
-
     /// The time by the machines' monotonic clocks.
-    pub(super) fn uptime(&self) -> Duration {
-        self.ran + self.leapt
+    pub(super) const fn uptime(&self) -> Duration {
+        self.ran
     }
 
     fn finish<T: Send + 'static>(&mut self, at: usize, work: impl Future<Output = T> + Send + 'static) -> Result<T> {

@@ -79,19 +79,15 @@ impl User {
 
     /// Waits until `condition` holds. Without a fault it must, in time; with one, returns false after a short while.
     pub(super) fn until(&mut self, what: &str, mut condition: impl FnMut(&mut Self) -> Result<bool>) -> Result<bool> {
-        for round in 1..=400 {
+        for round in 1..=150 {
             if condition(self)? {
                 return Ok(true);
             }
             if self.is_broken && round > 10 {
                 return Ok(false);
             }
-            // Work that has failed before waits for up to some minutes.
-            if round % 25 == 0 && self.armed.is_none() {
-                self.cluster.leap();
-                self.cluster.run_for(Duration::from_secs(2));
-            }
-            self.cluster.run_for(LOOK_AGAIN);
+            // Schedules are looked at once a minute, and work that has failed waits for up to some minutes.
+            self.cluster.run_for(if round > 15 { 10 * LOOK_AGAIN } else { LOOK_AGAIN });
             self.strike()?;
         }
         bail!("waited in vain for {what}; last seen: {}", self.refusal)
@@ -217,7 +213,6 @@ impl User {
         self.cluster.trace.line(format_args!("{time:?} pass"));
         clock::advance(time);
         let began = clock::now();
-        self.cluster.leap();
         self.end_faults()?;
         self.check()?;
         for id in self.ledger.live() {
