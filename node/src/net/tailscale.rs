@@ -93,7 +93,7 @@ impl Tailscale {
     }
 
     /// Advertises `subnet`, if it is not advertised yet. Call this from time to time: tailscaled may have been
-    /// started since, or somebody may have replaced its routes. It is no error if tailscaled does not run.
+    /// started since, or its routes may have been replaced. It succeeds if tailscaled is not running.
     pub async fn ensure(&self, subnet: Ipv4Net) -> Result<Advertised, TailscaleError> {
         self.change(|routes| with(routes, subnet)).await
     }

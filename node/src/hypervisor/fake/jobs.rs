@@ -168,7 +168,7 @@ impl FakeHypervisor {
         written == Some(true)
     }
 
-    /// All merges and copies get as far as they do while nobody looks.
+    /// Runs all merges and copies until they end or wait for a pivot.
     pub fn let_jobs_run(&self) {
         for guest in lock(&self.world).guests.values_mut() {
             guest.open.go_on(LOOKS);
