@@ -67,7 +67,8 @@ fn works_with(program: &str, arguments: &[&str]) {
     let status = status_of(&mesh, &theirs);
     assert!(status.last_handshake.is_some() && status.rx > 16 << 20, "{status:?}");
     let shown = theirs.space.exec(&["wg", "show", &stock.interface]);
-    assert!(shown.contains(&ours.key.public().to_string()) && shown.contains("latest handshake"), "{shown}");
+    // Not "latest handshake": boringtun reports the seconds since it, and `wg` takes 0 for never.
+    assert!(shown.contains(&ours.key.public().to_string()) && shown.contains("MiB received"), "{shown}");
 }
 
 #[test]
