@@ -82,12 +82,10 @@ pub(crate) fn followed(dir: &Path) -> io::Result<Option<u64>> {
     }
 }
 
-/// The content of a node's copy.
 #[derive(Debug, Clone)]
 pub struct StateCopy {
     /// How far the state has applied the log.
     pub applied: Applied,
-    /// The last entry of the log.
     pub last: u64,
     /// Its history: the [`epoch`] of its last entry.
     pub history: u64,
@@ -103,7 +101,6 @@ pub struct StateCopy {
 /// Why no new history was started. The files may be partly changed and must then be discarded.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeOverError {
-    /// The files could not be used.
     #[error(transparent)]
     Files(#[from] StartError),
     #[error("the state refused the first change: {0}")]
@@ -124,18 +121,12 @@ pub struct Files {
 }
 
 impl Files {
-    /// Locks the files in `dir`.
-    ///
-    /// # Errors
-    /// If the node is running.
+    /// Locks the files in `dir`. Fails if the node is running.
     pub fn claim(dir: &Path) -> Result<Self, StartError> {
         Ok(Self { dir: dir.to_owned(), _lock: DirLock::take(dir).map_err(StartError::Locked)? })
     }
 
     /// Reads what the files contain.
-    ///
-    /// # Errors
-    /// If they cannot be read.
     pub async fn inspect(&self) -> Result<StateCopy, StartError> {
         let open = OpenFiles::new(&self.dir)?;
         let copy = open.copy().await;

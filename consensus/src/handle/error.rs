@@ -7,7 +7,6 @@ use crate::{
 use std::{collections::BTreeSet, io};
 use waifud_model::{ids::NodeId, reject::Reject};
 
-/// Why consensus did not start on this node.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -39,7 +38,6 @@ impl From<DatabaseError> for StartError {
     }
 }
 
-/// Why a new cluster could not be created.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
     #[error("this node is or was a member of a cluster already")]
@@ -64,11 +62,7 @@ pub enum ProposeError {
     /// Fewer than a majority of the voters are alive; nothing was written. A retry fails until enough of them are
     /// back.
     #[error("{alive} of {voters} voters are alive: no majority")]
-    NoQuorum {
-        /// Number of voters that are alive.
-        alive: u32,
-        voters: u32,
-    },
+    NoQuorum { alive: u32, voters: u32 },
     /// The command may have been carried out, or may still be. It is safe to retry with the same key.
     #[error("it is not known whether it happened")]
     Unknown,
@@ -77,27 +71,18 @@ pub enum ProposeError {
     ClockSkew { offset_ms: i64 },
     /// Some nodes do not support the command; nothing was written.
     #[error("the cluster is at feature level {has}, and this needs level {needs}")]
-    TooEarly {
-        /// The feature level that the command needs.
-        needs: u32,
-        has: u32,
-    },
+    TooEarly { needs: u32, has: u32 },
     /// Consensus has stopped on this node; nothing was written.
     #[error("consensus has stopped on this node: {0}")]
     Halted(String),
 }
 
-/// Why a linearizable read is not possible.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LinearizeError {
     #[error("there is no leader yet")]
     NoLeaderYet,
     #[error("{alive} of {voters} voters are alive: no majority")]
-    NoQuorum {
-        /// Number of voters that are alive.
-        alive: u32,
-        voters: u32,
-    },
+    NoQuorum { alive: u32, voters: u32 },
     #[error("the local replica is at index {applied}, not yet at {index}")]
     Behind {
         /// The index that it must reach.
@@ -124,16 +109,11 @@ pub enum RemovalError {
     #[error("there is no leader yet")]
     NoLeaderYet,
     #[error("{alive} of {voters} voters are alive: no majority")]
-    NoQuorum {
-        /// Number of voters that are alive.
-        alive: u32,
-        voters: u32,
-    },
+    NoQuorum { alive: u32, voters: u32 },
     #[error("consensus has stopped on this node: {0}")]
     Halted(String),
 }
 
-/// Why the local replica could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     #[error("the local state does not read")]
@@ -148,7 +128,6 @@ impl From<DatabaseError> for ReadError {
     }
 }
 
-/// Why a request from another node was not answered.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The request could not be decoded, or its answer could not be encoded.
@@ -162,7 +141,6 @@ pub enum ServeError {
     },
 }
 
-/// Why a snapshot could not be built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("consensus has stopped: {0}")]
 pub struct Stopped(pub(crate) String);

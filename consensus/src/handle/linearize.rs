@@ -20,10 +20,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 impl Handle {
     /// Waits until this node has applied everything that was committed anywhere before the call. Returns the index
-    /// that it has reached. A [`read`](Self::read) after this is linearizable.
-    ///
-    /// # Errors
-    /// If no leader confirms the index, or the local replica does not reach it, within `timeout`.
+    /// that it has reached. A [`read`](Self::read) after this is linearizable. Fails if that takes longer than `timeout`.
     pub async fn linearize(&self, timeout: Duration) -> Result<u64, LinearizeError> {
         let deadline = Instant::now() + timeout;
         let index = loop {

@@ -12,11 +12,8 @@ pub struct Metrics {
     pub log_jobs: u64,
     /// Batches applied to the state, and snapshots installed into it.
     pub state_batches: u64,
-    /// Snapshots built here.
     pub snapshots_built: u64,
-    /// Snapshots received from another node.
     pub snapshots_received: u64,
-    /// Proposals that were made on this node.
     pub proposals: u64,
     /// Attempts that were forwarded to another node.
     pub forwarded: u64,
@@ -24,7 +21,6 @@ pub struct Metrics {
     pub retries: u64,
 }
 
-/// The counters that the handle itself keeps.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     pub(super) proposals: AtomicU64,

@@ -89,10 +89,8 @@ struct Inner {
 }
 
 impl Handle {
-    /// Creates a cluster with this node as the only voter. Returns when the node leads.
-    ///
-    /// # Errors
-    /// If this node was ever a member of a cluster.
+    /// Creates a cluster with this node as the only voter. Returns when the node leads. Fails if this node was ever a member of
+    /// a cluster.
     pub async fn bootstrap(&self) -> Result<(), BootstrapError> {
         let me = self.inner.config.node;
         self.inner.raft.initialize(BTreeSet::from([me])).await.map_err(|error| match error {
@@ -114,9 +112,6 @@ impl Handle {
     /// Reads the local state. `read` sees a consistent snapshot of it.
     ///
     /// The local replica may be behind the cluster. Call [`linearize`](Self::linearize) first if that matters.
-    ///
-    /// # Errors
-    /// If the state cannot be read, or `read` returns an error.
     pub async fn read<T, F>(&self, read: F) -> Result<T, ReadError>
     where
         F: FnOnce(&View<'_>) -> Result<T, state::ReadError> + Send + 'static,
@@ -140,9 +135,6 @@ impl Handle {
 
     /// Makes the applied state survive a power cut. The cluster does not need this, because a replica applies lost
     /// entries again. It is for callers that are about to delete data which only an empty replica would need.
-    ///
-    /// # Errors
-    /// If the disk fails.
     pub async fn sync(&self) -> io::Result<()> {
         let state = self.inner.state.clone();
         match self.inner.config.storage {
@@ -166,9 +158,6 @@ impl Handle {
 
     /// Builds a snapshot now, regardless of the [rule](crate::config::SnapshotRule). Only tests and simulations need
     /// this.
-    ///
-    /// # Errors
-    /// If consensus has stopped.
     pub async fn snapshot_now(&self) -> Result<(), Stopped> {
         self.inner.raft.trigger().snapshot().await.map_err(|fatal| Stopped(self.why(&fatal)))
     }

@@ -25,7 +25,6 @@ type Id = (Actor, String, Blake3);
 
 type Answer = Shared<BoxFuture<'static, ProposalAnswer>>;
 
-/// See the module documentation.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pending(Arc<Mutex<HashMap<Id, Answer>>>);
 

@@ -46,21 +46,17 @@ const HOPS: u32 = 2;
 /// that are still pending.
 pub(super) const AGAIN: Duration = Duration::from_secs(3);
 
-/// The result of an accepted proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
     /// Its index in the log. The local replica has applied it, unless that took longer than
     /// [`Timing::local_apply`](crate::Timing::local_apply).
     pub index: u64,
-    /// The command's reply.
     pub reply: Reply,
     /// True: the same request was accepted before, and this is the original reply.
     pub replayed: bool,
 }
 
-/// The outcome of one attempt.
 enum AttemptResult {
-    /// The node has answered.
     Answer(ProposalAnswer),
     /// No leader is known, or the proposal certainly did not arrive.
     Nothing,
@@ -71,10 +67,8 @@ enum AttemptResult {
 }
 
 impl Handle {
-    /// Whether the cluster accepts commands of this feature level.
-    ///
-    /// # Errors
-    /// [`ProposeError::TooEarly`] if some nodes do not support them.
+    /// Whether the cluster accepts commands of this feature level. Fails with [`ProposeError::TooEarly`] if some nodes do not
+    /// support them.
     pub fn check_level(&self, needs: u32) -> Result<(), ProposeError> {
         let has = self.applied().borrow().level;
         if needs > has.max(level::FIRST) { Err(ProposeError::TooEarly { needs, has }) } else { Ok(()) }
@@ -84,11 +78,8 @@ impl Handle {
     ///
     /// Returns when the local replica has applied the command, so that a reader on this node sees the result. Without
     /// a known leader it retries for [`Timing::answer_within`](crate::Timing::answer_within) and then returns the
-    /// reason. A responsive leader may take [`Timing::commit_within`](crate::Timing::commit_within).
-    ///
-    /// # Errors
-    /// If the command is refused or could not be written into the log. [`ProposeError`] says what is certain in each
-    /// case.
+    /// reason. A responsive leader may take [`Timing::commit_within`](crate::Timing::commit_within). [`ProposeError`] says what
+    /// is certain after each kind of failure.
     pub async fn propose(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
         self.inner.requests.proposals.fetch_add(1, Ordering::Relaxed);
         self.check_level(proposal.command.level())?;

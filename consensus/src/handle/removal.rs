@@ -29,18 +29,12 @@ const SHARE: (u32, u32) = (4, 5);
 impl Handle {
     /// Moves the vote of `node` to other nodes, so that its record can be removed. Works on every node and can be
     /// repeated after an interruption. If the node is not removed afterwards, it may get its vote back after some
-    /// seconds.
-    ///
-    /// # Errors
-    /// If too few voters would be alive without the node, or its vote could not be moved within `timeout`.
+    /// seconds. Fails if too few voters would be alive without the node, or if its vote was not moved within `timeout`.
     pub async fn prepare_removal(&self, node: NodeId, timeout: Duration) -> Result<(), RemovalError> {
         self.ask_for_removal(node, false, timeout).await
     }
 
     /// Checks whether [`prepare_removal`](Self::prepare_removal) could succeed. Changes nothing.
-    ///
-    /// # Errors
-    /// As for `prepare_removal`.
     pub async fn check_removal(&self, node: NodeId, timeout: Duration) -> Result<(), RemovalError> {
         self.ask_for_removal(node, true, timeout).await
     }

@@ -32,10 +32,8 @@ impl From<WireError> for ServeError {
 }
 
 impl Handle {
-    /// Answers a [`Transport::call`](crate::Transport::call) of `from`.
-    ///
-    /// # Errors
-    /// If the request cannot be decoded, or `from` acts in another node's name. The caller closes the stream.
+    /// Answers a [`Transport::call`](crate::Transport::call) of `from`. Fails if the request cannot be decoded, or if `from`
+    /// acts in another node's name; the caller then closes the stream.
     pub async fn serve_call(&self, from: NodeId, kind: RpcKind, body: Bytes) -> Result<Bytes, ServeError> {
         let raft = &self.inner.raft;
         let answer = match kind {
@@ -88,11 +86,8 @@ impl Handle {
     }
 
     /// Answers a [`Transport::send_snapshot`](crate::Transport::send_snapshot) of `from`: receives the file, then
-    /// installs it.
-    ///
-    /// # Errors
-    /// If the header cannot be decoded, or `from` acts in another node's name. A file that cannot be accepted is an
-    /// answer, not an error.
+    /// installs it. Fails if the header cannot be decoded, or if `from` acts in another node's name. A file that cannot be
+    /// accepted is an answer, not an error.
     pub async fn serve_snapshot(
         &self,
         from: NodeId,

@@ -48,10 +48,7 @@ const ENTRIES: u64 = 512;
 
 impl Handle {
     /// Opens the databases and starts Raft. A node without a cluster waits until a leader contacts it, or for
-    /// [`bootstrap`](Self::bootstrap).
-    ///
-    /// # Errors
-    /// If the directory is in use, its files are damaged, or the configuration is inconsistent.
+    /// [`bootstrap`](Self::bootstrap). Fails if the directory is in use.
     pub async fn start(
         config: Config,
         transport: Arc<dyn Transport>,

@@ -43,7 +43,6 @@ impl Contact {
     }
 }
 
-/// This node's role in Raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
     /// It follows without a vote, or belongs to no cluster yet.
@@ -62,7 +61,6 @@ pub enum Role {
 pub struct Status {
     pub node: NodeId,
     pub role: Role,
-    /// The current term.
     pub term: u64,
     /// The leader that this node knows.
     pub leader: Option<NodeId>,
@@ -73,11 +71,9 @@ pub struct Status {
     /// A membership change is not committed yet. If it changes the voters, it needs a majority of the old and one of
     /// the new voters.
     pub membership_changing: bool,
-    /// The nodes that follow without a vote.
     pub learners: BTreeSet<NodeId>,
     /// The last index in this node's log.
     pub last_log: u64,
-    /// The last index this node has applied.
     pub applied: u64,
     /// The last index in this node's newest snapshot.
     pub snapshot: Option<u64>,

@@ -59,7 +59,6 @@ pub(crate) struct AppliedState {
 }
 
 impl AppliedState {
-    /// Opens `state.db` in `dir`, or creates it.
     pub(crate) fn open(dir: &Path, storage: Storage, halted: Halted) -> Result<Self, DatabaseError> {
         let path = dir.join("state.db");
         let db = state::open(&path).map_err(|error| DatabaseError::Corrupt(crate::database::chain(&error)))?;
@@ -105,7 +104,6 @@ impl AppliedState {
         &self.readers
     }
 
-    /// The path of the database file.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
@@ -120,7 +118,6 @@ impl AppliedState {
         lock(&self.progress).clone()
     }
 
-    /// The last applied entry.
     pub(crate) fn last_applied(&self) -> Option<LogId> {
         lock(&self.progress).last
     }

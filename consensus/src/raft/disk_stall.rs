@@ -15,7 +15,6 @@ use waifud_model::ids::NodeId;
 /// An ordinary hard disk under load takes up to three seconds for a synced write.
 const HANGS: Duration = Duration::from_secs(5);
 
-/// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until it is aborted.

@@ -20,7 +20,6 @@ use waifud_model::digest::Blake3;
 /// The most entries to apply in one transaction, so that callers waiting for the first need not wait for thousands.
 const BATCH: usize = 256;
 
-/// The applied state and its snapshots.
 #[derive(Debug, Clone)]
 pub(crate) struct StateMachine {
     state: AppliedState,

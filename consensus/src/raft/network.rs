@@ -65,7 +65,6 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// The client for one node.
 #[derive(Debug)]
 pub(crate) struct Client {
     target: NodeId,

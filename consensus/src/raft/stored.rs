@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeSet;
 use waifud_model::ids::NodeId;
 
-/// A position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     term: u64,
@@ -25,7 +24,6 @@ pub(crate) struct Ballot {
     elected: bool,
 }
 
-/// The members of the Raft cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Members {
     /// One set of voters, or two while the voters change.
@@ -93,12 +91,10 @@ impl From<MembersAt> for StoredMembership {
     }
 }
 
-/// Encodes a value for storage.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, rmp_serde::encode::Error> {
     rmp_serde::to_vec_named(value)
 }
 
-/// Decodes a stored value.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, rmp_serde::decode::Error> {
     rmp_serde::from_slice(bytes)
 }

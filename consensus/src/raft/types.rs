@@ -102,17 +102,14 @@ impl<'de> Deserialize<'de> for Logged {
     }
 }
 
-/// The result of applying an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     /// An entry of Raft itself, without a command.
     Nothing,
-    /// The command was accepted.
     Accepted {
         reply: Reply,
         /// True: it was accepted before, and this is the original reply.
         replayed: bool,
     },
-    /// The command was refused.
     Rejected(Reject),
 }

@@ -50,12 +50,10 @@ pub(crate) type Answered<T> = Result<T, String>;
 
 pub(crate) type SnapshotAnswer = Answered<SnapshotResponse<Types>>;
 
-/// Encodes a Raft message.
 pub(crate) fn pack<T: Serialize>(message: &T) -> Result<Bytes, WireError> {
     Ok(postcard::to_stdvec(message)?.into())
 }
 
-/// Decodes a Raft message.
 pub(crate) fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
     Ok(postcard::from_bytes(bytes)?)
 }
@@ -75,9 +73,7 @@ pub(crate) fn unpack_named<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireE
 pub struct Proposal {
     /// Makes repeating the request harmless. It must be the same for every attempt of the same request.
     pub request: RequestKey,
-    /// Who issued the command.
     pub actor: Actor,
-    /// The command itself.
     pub command: Command,
     /// The id of the client's request in the logs of the nodes that it passes through. It is not written into the
     /// cluster's log. Older nodes that do not know this field drop it.
@@ -92,7 +88,6 @@ pub(crate) enum ProposalAnswer {
     Accepted {
         /// Its index in the log.
         index: u64,
-        /// The command's reply.
         reply: Reply,
         /// True: it was accepted before.
         replayed: bool,

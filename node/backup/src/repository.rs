@@ -61,10 +61,8 @@ impl fmt::Debug for Repository {
 }
 
 impl Repository {
-    /// Opens the repository, or creates one if there is none. Also returns whether it was created.
-    ///
-    /// # Errors
-    /// As [`Self::open`], or if the location holds other data.
+    /// Opens the repository, or creates one if there is none. Also returns whether it was created. Fails if the location holds
+    /// other data.
     pub fn open_or_create(access: &Access) -> Result<(Self, bool)> {
         match Self::open(access, None) {
             Err(BackupError::Missing(_)) => Ok((Self::create(access)?, true)),
@@ -73,9 +71,6 @@ impl Repository {
     }
 
     /// Opens an existing repository, which must have the id `id` if one is given. Never writes anything.
-    ///
-    /// # Errors
-    /// If there is no repository or another one, the password is wrong, or the target fails.
     pub fn open(access: &Access, id: Option<&str>) -> Result<Self> {
         Self::open_with(access, id, Timing::default())
     }
@@ -129,18 +124,13 @@ impl Repository {
         self.0.unlocked.id.clone()
     }
 
-    /// Checks with one request that the repository is still there.
-    ///
-    /// # Errors
-    /// If it is gone or replaced, or the target does not answer.
+    /// Checks with one request that the repository is still there. A replaced repository is an error too.
     pub fn check(&self) -> Result<()> {
         self.check_identity(&Control::default())
     }
 
-    /// All backups, oldest first. A snapshot file that is damaged is logged and left out, so that it hides no other.
-    ///
-    /// # Errors
-    /// If the repository is gone or replaced, or the target fails.
+    /// All backups, oldest first. A snapshot file that is damaged is logged and left out, so that it hides no other. Fails if
+    /// the repository is gone or replaced.
     pub fn list(&self) -> Result<Vec<Stored>> {
         let control = Control::default();
         self.check_identity(&control)?;
@@ -158,10 +148,8 @@ impl Repository {
         Ok(backups)
     }
 
-    /// Deletes backups; those that are already gone are skipped. Their space is freed by [`Self::prune`].
-    ///
-    /// # Errors
-    /// [`BackupError::Forbidden`] if the target is append-only, or one of the snapshots is not from waifud.
+    /// Deletes backups; those that are already gone are skipped. Their space is freed by [`Self::prune`]. Fails with
+    /// [`BackupError::Forbidden`] if the target is append-only, or if one of the snapshots is not from waifud.
     pub fn forget(&self, ids: &[String]) -> Result<()> {
         let control = Control::default();
         self.check_identity(&control)?;

@@ -25,7 +25,6 @@ use crate::{
 /// How long writing the snapshot file may take. It is not cancelled, because the caller must learn whether it exists.
 const SAVING: Duration = Duration::from_secs(90);
 
-/// What to back up.
 #[derive(Debug)]
 pub struct NewBackup {
     /// The name of the VM. restic shows it as the host.
@@ -52,10 +51,7 @@ pub struct NewFile {
 
 /// Random access to the content of a file.
 pub trait ReadAt: Send {
-    /// Fills `buffer` with the bytes from `offset` on.
-    ///
-    /// # Errors
-    /// If not all of them could be read. The backup then fails.
+    /// Fills `buffer` with the bytes from `offset` on. A short read is an error, which fails the backup.
     fn read_exact_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 }
 
@@ -74,7 +70,6 @@ impl ReadAt for std::fs::File {
 }
 
 impl NewFile {
-    /// A file with this content.
     pub fn of_bytes(name: &str, bytes: Vec<u8>) -> Self {
         let size = bytes.len() as u64;
         Self { name: name.to_owned(), size, data: std::iter::once(0..size).collect(), reader: Box::new(bytes) }
@@ -88,11 +83,8 @@ impl fmt::Debug for NewFile {
 }
 
 impl Repository {
-    /// Makes a backup, under a shared lock. Only chunks that the repository lacks are sent.
-    ///
-    /// # Errors
-    /// If a file cannot be read completely, the target fails, the lock is lost or the backup is cancelled. No backup
-    /// exists then, unless only the target's last answer was lost.
+    /// Makes a backup, under a shared lock. Only chunks that the repository lacks are sent. After a failure no backup exists,
+    /// unless only the target's last answer was lost.
     pub fn store(&self, mut new: NewBackup, control: &Control) -> Result<Stored> {
         check(&new.files)?;
         let time = i64::try_from(new.time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());

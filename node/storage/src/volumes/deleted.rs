@@ -30,7 +30,6 @@ const RUN_TIME: &str = "seconds";
 #[derive(Debug, Clone)]
 pub struct Deleted(PathBuf);
 
-/// The record of a deletion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// When it happened, by this node's clock.
@@ -75,7 +74,6 @@ impl Deleted {
         Ok(found)
     }
 
-    /// The record of one deletion.
     pub fn find(&self, vm: VmId) -> Result<Option<Record>> {
         let path = self.dir(vm).join(RECORD);
         let parse = |text: Vec<u8>| serde_json::from_slice(&text).map_err(io::Error::from);

@@ -39,13 +39,11 @@ use waifud_model::{
     template::ImageFormat,
 };
 
-/// The file with the pool's id.
 const ID: &str = "pool-id";
 
 #[derive(Debug, Clone)]
 pub(super) struct DirPool {
     dir: PathBuf,
-    /// The directory of images.
     images: PathBuf,
     pub(super) tool: Arc<dyn Tool>,
     features: Arc<Mutex<Features>>,

@@ -20,18 +20,11 @@ pub enum VolumeError {
         vm: VmId,
         /// Its size, or that of its base.
         have: ByteSize,
-        /// The size that was asked for.
         wanted: ByteSize,
     },
     /// The base is larger than the disk that was asked for.
     #[error("the image {base} makes a disk of {have}; VM {vm} cannot have one of {wanted}", base = base.display())]
-    BelowBase {
-        vm: VmId,
-        base: PathBuf,
-        have: ByteSize,
-        /// The size that was asked for.
-        wanted: ByteSize,
-    },
+    BelowBase { vm: VmId, base: PathBuf, have: ByteSize, wanted: ByteSize },
     #[error("{base} is a CD image; VM {vm} needs an empty disk and the CD in its drive", base = base.display())]
     NotABase { vm: VmId, base: PathBuf },
     /// There is a disk, but it was made from something else.
@@ -100,15 +93,12 @@ pub enum VolumeError {
         /// The space that they may use.
         free: ByteSize,
     },
-    /// `zfs` failed.
     #[error("zfs {command} failed: {message}")]
     Zfs { command: String, message: String },
     #[error("the device {} did not appear; check that udev runs, and that it has the rules of ZFS", .0.display())]
     NoDevice(PathBuf),
-    /// The disks' file system is not mounted.
     #[error(transparent)]
     NotMounted(#[from] NotMounted),
-    /// `qemu-img` could not do it.
     #[error(transparent)]
     Tool(#[from] crate::images::qemu_img::ToolError),
     #[error("cannot {doing} {path}", path = path.display())]

@@ -15,40 +15,25 @@ use waifud_model::{ids::VmId, size::ByteSize, template::ImageFormat, vm::Vm};
 /// The operations that can be made to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VolumeOp {
-    /// [`Volumes::ensure`].
     Ensure,
-    /// [`Volumes::disks`].
     Disks,
-    /// [`Volumes::missing`].
     Missing,
-    /// [`Volumes::find`].
     Find,
-    /// [`Volumes::remove_old_lives`].
     RemoveOldLives,
-    /// [`Volumes::ensure_data`].
     EnsureData,
-    /// [`Volumes::find_data`].
     FindData,
-    /// [`Volumes::remove_data`].
     RemoveData,
-    /// [`Volumes::keep_data`].
     KeepData,
-    /// [`Volumes::write_seed`].
     WriteSeed,
-    /// [`Volumes::set_aside`].
     SetAside,
-    /// [`Volumes::take_back`].
     TakeBack,
-    /// [`Volumes::remove`].
     Remove,
-    /// [`Volumes::list`].
     List,
 }
 
 /// What a disk stands on, and its size.
 type Made = (Option<PathBuf>, ByteSize);
 
-/// Disks in memory.
 #[derive(Debug, Default)]
 pub struct FakeVolumes {
     disks: Mutex<BTreeMap<(VmId, Which), Made>>,
@@ -56,7 +41,6 @@ pub struct FakeVolumes {
     records: Mutex<BTreeMap<(VmId, Which), bool>>,
     /// The disks of deleted VMs, and whether they are kept although their VM did not use them.
     deleted: Mutex<BTreeMap<(VmId, Which), (Made, bool)>>,
-    /// What goes wrong.
     pub faults: Faults<VolumeOp>,
 }
 
@@ -81,7 +65,6 @@ impl FakeVolumes {
         roots.next_back().map(|(_, (_, size))| *size)
     }
 
-    /// True if any disk of it is there.
     pub fn has(&self, vm: VmId) -> bool {
         lock(&self.disks).keys().any(|(whose, _)| *whose == vm)
     }

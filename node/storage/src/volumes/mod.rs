@@ -105,7 +105,6 @@ impl From<&DataDisk> for DataVolume {
     }
 }
 
-/// The disks of a VM.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Disks {
     /// Where the root disks of its lives are.
@@ -140,11 +139,8 @@ impl FromIterator<(Which, PathBuf)> for Disks {
 pub trait Volumes: Send + Sync + Debug {
     /// Makes the root disk of a life of `vm` if it is not there: `size` bytes that begin as the bytes of `base`, or zeros if
     /// there is none. A disk that is there is kept with its contents, and grown if it is smaller than `size`; one that a running
-    /// guest has open cannot be grown here.
-    ///
-    /// # Errors
-    /// If the disk would have to shrink, stands on another base, or cannot be made for want of space. Then nothing was
-    /// changed, and a disk that was not there is still not there.
+    /// guest has open cannot be grown here. Fails and changes nothing if the disk would have to shrink, has another base, or
+    /// lacks space.
     async fn ensure(
         &self,
         vm: VmId,
@@ -155,17 +151,11 @@ pub trait Volumes: Send + Sync + Debug {
     ) -> Result<Volume, VolumeError>;
 
     /// Prepares a pool for disks that start from `base`. [`Self::ensure`] does this too, but it may take minutes.
-    ///
-    /// # Errors
-    /// If the pool is unavailable or has no room for the image.
     async fn import(&self, _pool: &PoolName, _vm: VmId, _base: (&Path, ImageFormat)) -> Result<(), VolumeError> {
         Ok(())
     }
 
     /// Enlarges the device of a disk that a guest has open, so that the hypervisor can grow the disk.
-    ///
-    /// # Errors
-    /// If the device may still be smaller.
     async fn extend(&self, _vm: VmId, _which: &Which, _size: ByteSize) -> Result<(), VolumeError> {
         Ok(())
     }
@@ -181,9 +171,6 @@ pub trait Volumes: Send + Sync + Debug {
 
     /// Removes the root disks of all lives of `vm` before `keep`, except those that were missing when the VM got its next one:
     /// nobody knew what would be lost with them.
-    ///
-    /// # Errors
-    /// If one may still be there.
     async fn remove_old_lives(&self, vm: VmId, keep: u32) -> Result<(), VolumeError>;
 
     /// Makes a data disk of `vm` if it is not there: `size` zeros. One that is there is treated as by [`Self::ensure`].
@@ -199,41 +186,24 @@ pub trait Volumes: Send + Sync + Debug {
     async fn find_data(&self, vm: VmId, disk: &DataVolume) -> Result<Option<Volume>, VolumeError>;
 
     /// Deletes a data disk of `vm`; nothing happens if there is none.
-    ///
-    /// # Errors
-    /// If it may still be there.
     async fn remove_data(&self, vm: VmId, disk: &DataVolume) -> Result<(), VolumeError>;
 
     /// Keeps a data disk that `vm` does not use any more although nobody asked for its deletion. Only [`Self::remove`] deletes
     /// it, and [`Self::ensure_data`] takes it into use again.
-    ///
-    /// # Errors
-    /// If that cannot be recorded.
     async fn keep_data(&self, vm: VmId, disk: &DataVolume) -> Result<(), VolumeError>;
 
     /// Writes the small disk with what `vm`'s cloud-init has to know before it has a network, in the place of the last one. A
-    /// guest that has that one open goes on reading it.
-    ///
-    /// # Errors
-    /// If it cannot be written; the last one is then still there.
+    /// guest that has that one open goes on reading it. After an error, the last one is still there.
     async fn write_seed(&self, vm: VmId, contents: Vec<u8>) -> Result<PathBuf, VolumeError>;
 
-    /// Moves every disk of `vm` aside, which is deleted and `was` this, so that the deletion can be undone for a while. Its seed goes.
-    ///
-    /// # Errors
-    /// If one may still be in use.
+    /// Moves every disk of `vm` aside, which is deleted and `was` this, so that the deletion can be undone for a while. Its
+    /// seed goes. After an error, a disk may still be in use.
     async fn set_aside(&self, vm: VmId, was: Option<&Vm>) -> Result<(), VolumeError>;
 
     /// Puts the disks back that were moved aside, because the deletion was undone; nothing happens if there are none.
-    ///
-    /// # Errors
-    /// If one may still be aside.
     async fn take_back(&self, vm: VmId) -> Result<(), VolumeError>;
 
     /// Deletes every disk of `vm` and its seed; nothing happens if there is none.
-    ///
-    /// # Errors
-    /// If one may still be there.
     async fn remove(&self, vm: VmId) -> Result<(), VolumeError>;
 
     /// All VMs that have a disk of any kind here that is in use, in the order of their ids.

@@ -16,17 +16,14 @@ use waifud_model::{
     storage::DiskSet,
 };
 
-/// How names of disks end.
 pub(super) const SUFFIX: &str = ".qcow2";
 /// How the middle of a data disk's name begins.
 const DATA: &str = "data";
 
-/// Which disk of a VM.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Which {
     /// The root disk of a life.
     Root(u32),
-    /// A data disk.
     Data(DataVolume),
 }
 
@@ -38,7 +35,6 @@ impl Which {
         std::iter::once((Self::Root(set.disk_life), set.pool.clone(), set.root)).chain(data).collect()
     }
 
-    /// The name of a data disk.
     pub const fn name(&self) -> Option<&DiskName> {
         match self {
             Self::Root(_) => None,

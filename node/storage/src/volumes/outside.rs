@@ -39,7 +39,6 @@ const SECTOR: u64 = 512;
 /// libvirt opens no longer chains.
 const CHAIN_MAX: usize = 200;
 
-/// The directory of notes.
 #[derive(Debug, Clone)]
 pub(super) struct Outside(PathBuf);
 
@@ -108,10 +107,8 @@ fn size(disk: &UserDisk) -> Result<u64> {
     })
 }
 
-/// The backing files of a qcow2 file, the nearest first.
-///
-/// # Errors
-/// If one cannot be read, or has no recorded format, without which libvirt does not open it.
+/// The backing files of a qcow2 file, the nearest first. Fails if one has no recorded format, without which libvirt does not
+/// open it.
 pub async fn backing_files(path: &str) -> Result<Vec<String>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "kebab-case")]

@@ -74,9 +74,6 @@ impl Located {
 
 impl Pools {
     /// Opens the default pool in `dir`, which is beside the directory `images`. A pool is examined when it is used.
-    ///
-    /// # Errors
-    /// If the directory cannot be created.
     pub fn open(dir: &Path, reserve: Option<ByteSize>) -> Result<Self> {
         Self::open_with(dir, reserve, Arc::new(Qemu))
     }
@@ -95,9 +92,6 @@ impl Pools {
     }
 
     /// Adds the named pools. `recorded` has the ids from the node's record, for a node that has lost its own notes.
-    ///
-    /// # Errors
-    /// If those ids cannot be noted.
     pub fn with(mut self, named: &[PoolSettings], cluster: ClusterId, recorded: &NodePools) -> Result<Self> {
         for settings in named {
             let images = self.default.images().to_owned();
@@ -117,10 +111,8 @@ impl Pools {
         Ok(self)
     }
 
-    /// Gives the default pool the id that it had on a lost machine, unless it has an id. Returns whether it did.
-    ///
-    /// # Errors
-    /// If its file system is not mounted, or cannot be written.
+    /// Gives the default pool the id that it had on a lost machine, unless it has an id. Returns whether it did. Fails if its
+    /// file system is not mounted.
     pub async fn replace_lost(&self, id: &str) -> Result<bool> {
         let is_new = self.default.examine().await?.is_none();
         if is_new {
@@ -129,20 +121,15 @@ impl Pools {
         Ok(is_new)
     }
 
-    /// The records of deleted VMs.
     pub fn deleted(&self) -> Deleted {
         Deleted::new(&self.dir)
     }
 
-    /// Examines all pools.
     pub async fn statuses(&self) -> Vec<PoolStatus> {
         join_all(self.all.values().map(WatchedPool::status)).await
     }
 
-    /// Examines a pool.
-    ///
-    /// # Errors
-    /// If it is unavailable.
+    /// Examines a pool. Fails if it is unavailable.
     pub async fn status(&self, name: &PoolName) -> Result<PoolStatus> {
         let unknown = || VolumeError::Unavailable {
             pool: name.clone(),
@@ -160,9 +147,6 @@ impl Pools {
     }
 
     /// Checks that a VM's files in these pools can be used.
-    ///
-    /// # Errors
-    /// Why not.
     pub async fn check(&self, vm: VmId, pools: &BTreeSet<PoolName>) -> Result<()> {
         for pool in pools {
             self.pool(pool).await?.contents(vm).await?;

@@ -32,7 +32,6 @@ const MOVING: &str = ".moving";
 const POOL: &str = ".pool";
 const UEFI: &str = ".uefi";
 
-/// The directory of records.
 #[derive(Debug, Clone)]
 pub(super) struct Records(PathBuf);
 

@@ -24,7 +24,6 @@ pub struct Snapshot {
     pub number: u64,
     /// When it was taken, by this node's clock.
     pub at: Timestamp,
-    /// Why it was taken.
     pub kind: SnapshotKind,
     /// Whether the guest was on.
     pub live: bool,

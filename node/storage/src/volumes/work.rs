@@ -68,7 +68,6 @@ pub(super) async fn qemu_img(
     }
 }
 
-/// QEMU's name for a format.
 pub(super) const fn format_name(format: ImageFormat) -> &'static str {
     match format {
         ImageFormat::Qcow2 => "qcow2",

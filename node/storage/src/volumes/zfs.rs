@@ -37,7 +37,6 @@ pub(super) struct ZfsPool {
     /// The dataset that contains everything.
     root: String,
     cluster: String,
-    /// The directory of images.
     images: PathBuf,
     /// The bytes that ZFS counts for a full volume of one GiB.
     cost: OnceCell<u64>,

@@ -30,9 +30,6 @@ async fn open_base(vm: VmId, (path, format): (&Path, ImageFormat)) -> Result<Bas
 
 impl Pools {
     /// Deletes a disk. Its snapshots stay.
-    ///
-    /// # Errors
-    /// If it may still exist.
     pub async fn remove_disk(&self, vm: VmId, which: &Which) -> Result<()> {
         match self.locate(vm).await?.take(vm, which) {
             Err(VolumeError::NoDisk(_)) => {}
@@ -42,9 +39,6 @@ impl Pools {
     }
 
     /// Keeps a disk that its VM no longer uses, until a user attaches or deletes it.
-    ///
-    /// # Errors
-    /// If that cannot be recorded.
     pub async fn keep_disk(&self, vm: VmId, which: &Which) -> Result<()> {
         self.note(which, move |records, which| records.keep(vm, which)).await
     }

@@ -50,7 +50,6 @@ pub struct IncomingBlock {
     pub bytes: Vec<u8>,
 }
 
-/// Why no disks were created.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskImportError {
     #[error("the upload broke off")]
@@ -58,7 +57,6 @@ pub enum DiskImportError {
     /// A file must not be used.
     #[error("disk {disk}: {why}")]
     Refused { disk: String, why: String },
-    /// A file could not be checked.
     #[error(transparent)]
     Check(ImageError),
     /// A pool is full, or has failed.
@@ -68,7 +66,6 @@ pub enum DiskImportError {
 
 type Result<T> = std::result::Result<T, DiskImportError>;
 
-/// A file that is being received.
 #[derive(Debug)]
 struct Received<'a> {
     disk: &'a IncomingDisk,
@@ -88,10 +85,8 @@ impl IncomingDisk {
 }
 
 impl Pools {
-    /// Creates all disks of a VM that has none yet. What no block covers is zeros, and takes no space.
-    ///
-    /// # Errors
-    /// If the blocks end with an error, a file is refused, or a pool has no room. Then nothing is left.
+    /// Creates all disks of a VM that has none yet. What no block covers is zeros, and takes no space. After an error, nothing
+    /// is left.
     pub async fn import_disks(
         &self,
         vm: VmId,

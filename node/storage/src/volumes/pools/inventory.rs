@@ -20,7 +20,6 @@ pub struct DiskFile {
     /// The disk; none for snapshots.
     pub which: Option<Which>,
     pub pool: PoolName,
-    /// Its file or device.
     pub path: PathBuf,
     /// The space that it takes.
     pub size: ByteSize,

@@ -25,11 +25,9 @@ use waifud_model::{
 /// A pool that does not answer for this long is unavailable until it does.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
-/// The configuration of a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolSettings {
     pub name: PoolName,
-    /// How it stores disks.
     pub kind: PoolKind,
     /// Its directory or dataset.
     pub place: String,
@@ -37,11 +35,9 @@ pub struct PoolSettings {
     pub reserve: Option<ByteSize>,
 }
 
-/// The state of a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolStatus {
     pub settings: PoolSettings,
-    /// Whether it can be used.
     pub health: PoolHealth,
     /// Why it is unavailable or degraded, with the remedy.
     pub problem: Option<String>,
@@ -61,9 +57,6 @@ impl PoolStatus {
     }
 
     /// Checks that the reserve stays free if `more` is written.
-    ///
-    /// # Errors
-    /// If it does not.
     pub fn check_room(&self, more: ByteSize) -> Result<()> {
         if self.room.free >= self.reserve() + more {
             return Ok(());

@@ -100,7 +100,6 @@ impl Node {
         vm
     }
 
-    /// Gives a VM a data disk.
     pub(super) async fn add_disk(&self, vm: &mut Vm, pool: PoolName) {
         let disk = DataDisk { name: "db".parse().unwrap(), slot: 0, size: mib(1), born: Generation::FIRST };
         vm.spec.hardware.disk_pools.insert(disk.name.clone(), pool);
