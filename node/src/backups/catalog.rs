@@ -15,7 +15,6 @@ use waifud_model::{
 
 /// The VM for `waifuctl apply`, and for people.
 pub(super) const DOCUMENT: &str = "vm.json";
-/// The [`Manifest`].
 pub(super) const MANIFEST: &str = "waifud.json";
 /// The UEFI variables, if the guest has any.
 pub(super) const VARIABLES: &str = "uefi-variables.fd";
@@ -52,7 +51,6 @@ impl Manifest {
     }
 }
 
-/// What a new backup is.
 #[derive(Debug)]
 pub(super) struct Label<'a> {
     pub(super) cluster: ClusterId,

@@ -53,7 +53,6 @@ use waifud_web::ports::Observer;
 type Repository = Arc<dyn AnyRepository>;
 type Result<T> = std::result::Result<T, Error>;
 
-/// Why something was not done.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error(transparent)]
@@ -98,7 +97,6 @@ impl Error {
     }
 }
 
-/// What backups need of their node.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) id: NodeId,
@@ -186,7 +184,6 @@ impl Backups {
     }
 }
 
-/// Runs a call that blocks.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::result::Result<T, BackupError> + Send + 'static,
 ) -> Result<T> {

@@ -15,15 +15,12 @@ pub struct StateFile {
     pub at: Timestamp,
 }
 
-/// Why the state could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum StateFileError {
-    /// The target could not be read.
     #[error(transparent)]
     Target(#[from] BackupError),
     #[error("could not write a temporary file")]
     File(#[from] io::Error),
-    /// There is no such backup.
     #[error(
         "the target has no such backup of the cluster's state. Its VMs can be restored into any cluster, also a new \
          one: waifuctl backup target add NAME --sheet FILE, then waifuctl backup restore --lost"

@@ -39,7 +39,6 @@ use waifud_model::{node::Node, state::ClusterInfo};
 /// Delay before a port that was in use is tried again.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// Why guests cannot be served.
 #[derive(Debug, thiserror::Error)]
 pub enum GuestServicesError {
     #[error("could not load or create this node's mesh key")]
@@ -48,7 +47,6 @@ pub enum GuestServicesError {
     Cache(#[from] OpenCacheError),
 }
 
-/// The parts of the node that these services need.
 pub(super) struct Dependencies<'a> {
     pub(super) config: &'a Config,
     pub(super) layout: &'a Layout,
@@ -64,10 +62,8 @@ pub(super) struct Dependencies<'a> {
     pub(super) member_state: watch::Receiver<MemberState>,
 }
 
-/// Starts all services, which end with `stop`. Returns the shared cache, if one is configured.
-///
-/// # Errors
-/// If the mesh's key cannot be loaded or created, or the cache's settings cannot be used. A person has to fix both.
+/// Starts all services, which end with `stop`. Returns the shared cache, if one is configured. A failure (the mesh's key, the
+/// cache's settings) needs a person to fix it.
 pub(super) fn start(
     dependencies: Dependencies<'_>,
     tracker: &TaskTracker,

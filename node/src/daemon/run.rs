@@ -57,13 +57,9 @@ use waifud_model::{ids::NodeId, name::NodeName, node::Node, state::ClusterInfo};
 use waifud_storage::images::Store;
 use waifud_web::{Finder, bearer};
 
-/// The version that `waifud --version` prints.
 pub(super) const BUILD: &str = env!("CARGO_PKG_VERSION");
 
 /// Serves until `stop`. Guests keep running, whatever happens to the daemon.
-///
-/// # Errors
-/// If something that the daemon needs cannot be opened.
 pub async fn run(mut config: Config, stop: CancellationToken) -> Result<(), RunError> {
     let layout = Layout::new(&config.node.data_dir);
     if !layout.is_member() {

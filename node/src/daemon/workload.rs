@@ -37,7 +37,6 @@ use waifud_web::ports::Observer;
 /// Delay before setting up the guests' network is retried.
 const NETWORK_AGAIN: Duration = Duration::from_secs(5);
 
-/// Why guests cannot run.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkloadError {
     #[error("{path} could not be created")]
@@ -52,7 +51,6 @@ pub enum WorkloadError {
     Hypervisor(#[from] HypervisorError),
 }
 
-/// The parts that run guests.
 #[derive(Debug)]
 pub(super) struct Workload {
     hypervisor: Arc<Libvirt>,
@@ -67,9 +65,6 @@ pub(super) struct Workload {
 
 impl Workload {
     /// Starts it for the node of `record`.
-    ///
-    /// # Errors
-    /// If a directory cannot be used, or the system cannot start more threads.
     #[expect(clippy::too_many_arguments, reason = "a composition root passes on everything it holds")]
     pub(super) async fn start(
         config: &Config,
@@ -144,7 +139,6 @@ impl Workload {
         self.hypervisor.clone()
     }
 
-    /// Examines the guests' network.
     pub(super) fn network_probe(&self) -> Arc<dyn Probe> {
         self.network_probe.clone()
     }

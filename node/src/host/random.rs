@@ -1,9 +1,6 @@
 //! Randomness from the operating system, for ids, secrets and names.
 
-/// `N` unpredictable bytes.
-///
-/// # Panics
-/// If the kernel provides no randomness: continuing without it would produce guessable secrets.
+/// `N` unpredictable bytes. Panics if the kernel provides no randomness: continuing without it would produce guessable secrets.
 #[must_use]
 #[expect(
     clippy::expect_used,

@@ -19,7 +19,6 @@ use waifud_model::{
 };
 use waifud_storage::volumes::Volume;
 
-/// Everything needed to define a domain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DomainSpec {
     /// The VM's id: the domain's name and UUID, and the guest's SMBIOS UUID.
@@ -30,13 +29,10 @@ pub struct DomainSpec {
     pub title: VmName,
     pub cpus: Cpus,
     pub memory: Memory,
-    /// The root disk.
     pub disk: Disk,
-    /// The network card.
     pub nic: Nic,
     /// The file to which the guest's serial console output is also written.
     pub serial_log: PathBuf,
-    /// Hardware virtualisation or emulation.
     pub accel: Accel,
     pub arch: Arch,
     pub machine: Machine,
@@ -54,7 +50,6 @@ pub struct DomainSpec {
     pub cpu_model: CpuModel,
     /// The bus of the root disk and the data disks.
     pub disk_bus: DiskBus,
-    /// The model of all network cards.
     pub card_model: CardModel,
     /// The hardware that an imported guest keeps. Its chipset is in [`Self::machine`].
     pub inherited: Inherited,
@@ -70,7 +65,6 @@ pub struct DomainSpec {
     pub boot: Boot,
 }
 
-/// The bus of a CD drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Drive {
     /// The machine type's traditional bus (SATA or IDE), which every installer supports.
@@ -84,13 +78,11 @@ pub enum Drive {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Smbios {
     pub manufacturer: String,
-    /// The product name.
     pub product: String,
     /// The serial number; not set if empty.
     pub serial: String,
 }
 
-/// The number of virtual CPUs, current and maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cpus {
     /// The number that the guest boots with.
@@ -138,7 +130,6 @@ pub struct ExtraDisk {
 /// A network card on a bridge of the host. A filter lets the guest send only from the card's own MAC address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Card {
-    /// The MAC address.
     pub mac: Mac,
     pub bridge: BridgeName,
 }
@@ -153,7 +144,6 @@ pub enum DiskCache {
     Writeback,
 }
 
-/// The network card in the cluster's network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Nic {
     /// The MAC address; the filter drops frames from any other.
@@ -192,7 +182,6 @@ pub enum Machine {
 }
 
 impl Machine {
-    /// The default machine type for an architecture.
     pub const fn usual(arch: Arch) -> Self {
         match arch {
             Arch::X86_64 => Self::Q35,
@@ -204,9 +193,7 @@ impl Machine {
 /// An existing domain of this cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Domain {
-    /// The VM that it belongs to.
     pub vm: VmId,
-    /// The state of the guest.
     pub state: DomainState,
     /// The generation of its definition; none if the guest runs without one, because another tool undefined it.
     pub defined: Option<Generation>,
@@ -237,13 +224,9 @@ pub struct Domain {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DomainState {
-    /// The guest runs.
     Running,
-    /// The guest is paused.
     Paused(PauseReason),
-    /// The guest is shutting down.
     ShuttingDown,
-    /// The guest is off.
     Off(OffReason),
 }
 
@@ -255,7 +238,6 @@ impl DomainState {
     }
 }
 
-/// Why a guest is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PauseReason {
     /// Somebody paused it, or the reason makes no difference here.
@@ -267,7 +249,6 @@ pub enum PauseReason {
     DiskError,
 }
 
-/// Why a guest is off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffReason {
     /// The hypervisor does not know: the guest was never started, or the host rebooted.
@@ -278,7 +259,6 @@ pub enum OffReason {
     Destroyed,
     /// The guest crashed: its kernel panicked, or its QEMU process was killed.
     Crashed,
-    /// It could not be started.
     Failed,
     /// The guest was migrated to another host, and may run there.
     Migrated,
@@ -286,7 +266,6 @@ pub enum OffReason {
     Saved,
 }
 
-/// The resources that a running domain uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
     pub vm: VmId,
@@ -313,14 +292,12 @@ pub struct DomainEvent {
     pub kind: DomainEventKind,
 }
 
-/// What happened to a domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DomainEventKind {
     /// Its definition was created, changed or removed.
     Definition,
     /// The guest started, or was resumed.
     Started,
-    /// The guest was paused.
     Paused,
     /// The guest stopped, or is about to.
     Stopped,
@@ -328,10 +305,8 @@ pub enum DomainEventKind {
     Reconnected,
 }
 
-/// Whether the hypervisor responds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
-    /// Not known yet.
     Unknown,
     Up,
     /// It cannot be reached; waifud keeps trying to connect.
@@ -344,7 +319,6 @@ pub enum Health {
 }
 
 impl Health {
-    /// True if the hypervisor responds.
     #[must_use]
     pub const fn is_up(&self) -> bool {
         matches!(self, Self::Up)

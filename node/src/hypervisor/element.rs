@@ -9,7 +9,6 @@ use quick_xml::{
 };
 use std::fmt;
 
-/// An XML element.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Element {
     /// Its name, with the prefix of its namespace.
@@ -26,7 +25,6 @@ impl Element {
         Self { name: name.to_owned(), ..Self::default() }
     }
 
-    /// Parses a document.
     pub(crate) fn parse(xml: &str) -> Result<Self, Cause> {
         let unread = |error: &dyn fmt::Display| Cause::new(format!("the domain's XML cannot be parsed: {error}"));
         let mut reader = Reader::from_str(xml);
@@ -75,7 +73,6 @@ impl Element {
         }
     }
 
-    /// The children with this name.
     pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Self> {
         self.children.iter().filter(move |child| child.name == name)
     }

@@ -3,7 +3,6 @@
 use std::{fmt, time::Duration};
 use waifud_model::ids::VmId;
 
-/// Why a call to the hypervisor failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum HypervisorError {
     /// There is no connection. Running guests keep running; they just cannot be observed.
@@ -21,13 +20,7 @@ pub enum HypervisorError {
     /// The running guest cannot apply the change: it has no free slot or no driver for it, or does not react. The
     /// change applies at the next start, so this is not a failure.
     #[error("the guest of VM {vm} cannot change its {what} while it runs: {why}")]
-    NotLive {
-        vm: VmId,
-        /// The setting that was to be changed.
-        what: &'static str,
-        /// Why it cannot be changed now.
-        why: Cause,
-    },
+    NotLive { vm: VmId, what: &'static str, why: Cause },
     #[error("VM {0} has no domain on this node")]
     NoDomain(VmId),
     #[error("a domain named {0} is on this node but does not belong to this cluster; move it away with virsh")]
@@ -53,12 +46,10 @@ pub struct Cause {
 }
 
 impl Cause {
-    /// An error message without a remedy.
     pub fn new(message: impl Into<String>) -> Self {
         Self { message: message.into(), remedy: None }
     }
 
-    /// An error message with a remedy.
     pub fn with_remedy(message: impl Into<String>, remedy: Option<&'static str>) -> Self {
         Self { message: message.into(), remedy }
     }

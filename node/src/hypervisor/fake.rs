@@ -90,7 +90,6 @@ struct World {
     agents: Agents,
 }
 
-/// Guests in memory.
 #[derive(Debug, Clone)]
 pub struct FakeHypervisor {
     world: Arc<Mutex<World>>,

@@ -58,7 +58,6 @@ pub trait ForeignDomains {
     /// All domains that do not belong to this cluster, by name.
     async fn foreign_domains(&self) -> Result<Vec<ForeignDomain>>;
 
-    /// One of them.
     async fn foreign_domain(&self, uuid: Uuid) -> Result<Option<ForeignDomain>>;
 
     /// Asks libvirt about the disks and networks of a foreign domain.

@@ -25,7 +25,6 @@ impl Default for Boot {
     }
 }
 
-/// How a guest is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StartMode {
     /// The guest runs at once.
@@ -44,40 +43,32 @@ pub struct Live {
     pub memory: Memory,
     /// The disks, the root disk first, without the CD drive and the seed disk.
     pub disks: Vec<LiveDisk>,
-    /// The image in the CD drive.
     pub cd: Option<PathBuf>,
     /// The network cards other than the one in the cluster's network, in order.
     pub cards: Vec<LiveCard>,
-    /// The firmware that it was started with.
     pub firmware: Firmware,
     /// The CPU model that the guest sees.
     pub cpu_model: CpuModel,
     /// The machine type that it was started with.
     pub machine: MachineType,
     pub disk_bus: DiskBus,
-    /// The model of its network cards.
     pub card_model: CardModel,
     /// The SMBIOS data that its firmware reports.
     pub smbios: Smbios,
-    /// Whether the guest has a seed disk for cloud-init.
     pub seed: bool,
 }
 
-/// A disk of a running guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiveDisk {
     /// The disk's slot; none for the root disk.
     pub slot: Option<u8>,
     /// The size that the guest sees.
     pub size: ByteSize,
-    /// The path of its file.
     pub path: PathBuf,
 }
 
-/// A network card of a running guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiveCard {
-    /// The MAC address.
     pub mac: Mac,
     /// The host's name of the bridge that the card is connected to.
     pub bridge: String,
@@ -87,7 +78,6 @@ pub struct LiveCard {
 /// an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Adjustment {
-    /// Set the number of CPUs.
     Cpus(u32),
     /// Set the memory, through the balloon.
     Memory(ByteSize),
@@ -98,18 +88,15 @@ pub enum Adjustment {
         size: ByteSize,
     },
     Attach(ExtraDisk),
-    /// Detach the disk in a slot.
     Detach {
         slot: u8,
     },
     /// Change the image in the CD drive, or remove it.
     Cd(Option<PathBuf>),
-    /// Attach a network card.
     AttachCard(Card),
     /// Connect the network card with this MAC address to another bridge. The guest keeps the card, as if its cable
     /// were moved.
     MoveCard(Card),
-    /// Detach the network card with this MAC address.
     DetachCard(Mac),
 }
 

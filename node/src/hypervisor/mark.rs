@@ -29,7 +29,6 @@ pub(super) const PREFIX: &str = "waifud";
 pub struct Mark {
     pub cluster: ClusterId,
     pub vm: VmId,
-    /// The generation of the definition.
     pub generation: Generation,
     /// Which start of the guest the definition is for. The live XML of a running guest keeps the mark it was started
     /// with, so there this identifies the start that is running.
@@ -52,7 +51,6 @@ pub struct Mark {
     /// The `instance` number of the VM for which the guest last reported that cloud-init has finished. cloud-init
     /// reports it only once for each.
     pub cloud_init_done: Option<u32>,
-    /// The guest's IP address.
     pub ip: Ipv4Addr,
 }
 
@@ -97,9 +95,6 @@ impl Mark {
     }
 
     /// Parses the element, with or without the prefix. Unknown attributes come from newer versions and are ignored.
-    ///
-    /// # Errors
-    /// If the text is not a mark, or a required attribute is missing or invalid.
     pub fn parse(xml: &str) -> Result<Self, Cause> {
         let mut reader = Reader::from_str(xml);
         loop {

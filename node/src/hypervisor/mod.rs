@@ -65,28 +65,17 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Line for T {}
 /// effect.
 #[async_trait]
 pub trait Hypervisor: Send + Sync + Debug {
-    /// All domains of this cluster on this node, sorted by id. One bulk request, however many there are.
-    ///
-    /// # Errors
-    /// If the domains cannot be listed; an error never means that there are none.
+    /// All domains of this cluster on this node, sorted by id. One bulk request, however many there are. An error never means
+    /// that there are no domains.
     async fn list(&self) -> Result<Vec<Domain>, HypervisorError>;
 
     /// One domain, with its current state. None if there is no such domain, or only a foreign one of that name.
-    ///
-    /// # Errors
-    /// If the domain's state cannot be determined.
     async fn find(&self, vm: VmId) -> Result<Option<Domain>, HypervisorError>;
 
     /// The resource usage of the running domains, sorted by id. One bulk request. Domains that are busy are left out.
-    ///
-    /// # Errors
-    /// If the usage cannot be determined.
     async fn usage(&self) -> Result<Vec<Usage>, HypervisorError>;
 
     /// The IPv4 addresses that the guest's agent reports; none if no agent responds.
-    ///
-    /// # Errors
-    /// If the hypervisor does not respond.
     async fn agent_addresses(&self, vm: VmId) -> Result<Vec<Ipv4Addr>, HypervisorError>;
 
     /// Sends one request to the guest's agent, and returns its answer, both as JSON. Use [`agent::Agent`] instead.
@@ -95,84 +84,55 @@ pub trait Hypervisor: Send + Sync + Debug {
     }
 
     /// Creates the domain, or updates its definition to `spec`. A running guest keeps its current hardware; the new
-    /// definition applies at its next start.
-    ///
-    /// # Errors
-    /// [`HypervisorError::Foreign`] if a foreign domain has that name or UUID.
+    /// definition applies at its next start. Fails with [`HypervisorError::Foreign`] if a foreign domain has that name or UUID.
     async fn define(&self, spec: &DomainSpec) -> Result<(), HypervisorError>;
 
     /// Starts the domain, and records in its mark the `generation` it was started for, the time, and the boot
     /// counters. If the guest is already on, only the generation is recorded, and the guest stays running or paused
-    /// as it is.
-    ///
-    /// # Errors
-    /// If the domain is not defined, or the guest could not be started.
+    /// as it is. Fails if the domain is not defined.
     async fn start(&self, vm: VmId, generation: Generation, mode: StartMode) -> Result<(), HypervisorError>;
 
     /// Records in the domain's mark that the guest's cloud-init has finished for this `instance` number of the VM,
-    /// and emits a [`DomainEventKind::Definition`]. If that is already recorded, no event is emitted.
-    ///
-    /// # Errors
-    /// If the domain is not defined, or the mark could not be written.
+    /// and emits a [`DomainEventKind::Definition`]. If that is already recorded, no event is emitted. Fails if the domain is
+    /// not defined.
     async fn note_cloud_init(&self, vm: VmId, instance: u32) -> Result<(), HypervisorError>;
 
-    /// Pauses the guest. Its memory is kept, and the guest does not notice.
-    ///
-    /// # Errors
-    /// If the domain is not defined, or is off. A paused guest is not an error.
+    /// Pauses the guest. Its memory is kept, and the guest does not notice. A domain that is off or not defined is an error; a
+    /// paused guest is not.
     async fn suspend(&self, vm: VmId) -> Result<(), HypervisorError>;
 
-    /// Resumes a paused guest, whatever the reason for the pause was.
-    ///
-    /// # Errors
-    /// If the domain is not defined, or is off. A running guest is not an error.
+    /// Resumes a paused guest, whatever the reason for the pause was. A domain that is off or not defined is an error; a
+    /// running guest is not.
     async fn resume(&self, vm: VmId) -> Result<(), HypervisorError>;
 
     /// Applies a change to the running guest. The definition does not change; use [`Self::define`] for that. After a
-    /// reduction of memory, the guest may still be giving some back when this returns.
-    ///
-    /// # Errors
-    /// [`HypervisorError::NotLive`] if the guest cannot apply the change while it runs; other errors if the
-    /// hypervisor rejects it, or the guest is off.
+    /// reduction of memory, the guest may still be giving some back when this returns. Fails if the guest is off, and with
+    /// [`HypervisorError::NotLive`] if it cannot apply the change while it runs.
     async fn adjust(&self, vm: VmId, adjustment: &Adjustment) -> Result<(), HypervisorError>;
 
     /// Asks the guest to shut down, like a press of its power button. Returns once the guest was asked, before it is
-    /// off.
-    ///
-    /// # Errors
-    /// If the domain is not defined. A guest that is off is not an error.
+    /// off. A domain that is not defined is an error; a guest that is off is not.
     async fn shutdown(&self, vm: VmId) -> Result<(), HypervisorError>;
 
-    /// Powers the guest off by force. Data that the guest has not written to disk is lost.
-    ///
-    /// # Errors
-    /// If the guest may still run. A domain that is off or does not exist is not an error.
+    /// Powers the guest off by force. Data that the guest has not written to disk is lost. After an error, the guest may still
+    /// run. A domain that is off or does not exist is not an error.
     async fn force_stop(&self, vm: VmId) -> Result<(), HypervisorError>;
 
     /// Removes the definition and everything that the hypervisor stores with it: saved memory, firmware variables,
-    /// snapshot records. The disks are kept.
-    ///
-    /// # Errors
-    /// If the guest is running, or the domain may still exist. A domain that does not exist is not an error.
+    /// snapshot records. The disks are kept. A running guest is an error; a domain that does not exist is not.
     async fn undefine(&self, vm: VmId) -> Result<(), HypervisorError>;
 
     /// Opens the host's end of the guest's serial port; none if the guest is off. While nobody has it open, the
     /// guest's output goes only to the log. Open it once at a time: two readers would each get some of the bytes.
-    ///
-    /// # Errors
-    /// If the guest's state cannot be determined, or the port cannot be opened.
     async fn console(&self, vm: VmId) -> Result<Option<Box<dyn Line>>, HypervisorError>;
 
-    /// A new connection to the guest's screen, in RFB (RFC 6143), without authentication; none if the guest is off.
-    ///
-    /// # Errors
-    /// If the guest's state cannot be determined, or the guest was started without a screen.
+    /// A new connection to the guest's screen, in RFB (RFC 6143), without authentication; none if the guest is off. Fails if
+    /// the guest was started without a screen.
     async fn screen(&self, vm: VmId) -> Result<Option<Box<dyn Line>>, HypervisorError>;
 
     /// Subscribes to domain events from now on. A receiver that lags loses the oldest events, and should then check
     /// all domains.
     fn events(&self) -> broadcast::Receiver<DomainEvent>;
 
-    /// Whether the hypervisor responds.
     fn health(&self) -> watch::Receiver<Health>;
 }

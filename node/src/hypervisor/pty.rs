@@ -23,15 +23,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, unix::AsyncFd};
 /// The major device numbers of pseudo terminals (`Documentation/admin-guide/devices.txt`: 136 to 143).
 const MAJORS: std::ops::RangeInclusive<u64> = 136..=143;
 
-/// An open terminal.
 #[derive(Debug)]
 pub(super) struct Pty(AsyncFd<File>);
 
 impl Pty {
-    /// Opens the terminal. Needs a tokio runtime.
-    ///
-    /// # Errors
-    /// If the file does not exist, or is not a pseudo terminal.
+    /// Opens the terminal. Needs a tokio runtime. Fails if the file is not a pseudo terminal.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = File::options()
             .read(true)

@@ -29,7 +29,6 @@ const SPARE_PORTS: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DomainType {
     Kvm,
-    /// Emulation by QEMU.
     Qemu,
     /// libvirt's mock driver, which runs nothing.
     Test,
@@ -78,7 +77,6 @@ struct DomainXml<'a> {
     /// Whether the cards on bridges come before the cluster's. Guests name cards by their places, so the first card of an
     /// imported guest usually keeps its name.
     bridges_first: bool,
-    /// The number of PCI Express ports.
     ports: usize,
     root: DiskXml<'a>,
     disks: Vec<DiskXml<'a>>,
@@ -113,10 +111,7 @@ fn cpu(model: &CpuModel) -> (Option<&str>, Vec<CpuFeature>) {
 }
 
 /// Renders the XML of a domain. `before` is the domain's current mark: its record of the last start is kept in the
-/// new definition.
-///
-/// # Errors
-/// [`HypervisorError::BadSpec`] if a value cannot be represented in XML.
+/// new definition. Fails with [`HypervisorError::BadSpec`] if a value cannot be represented in XML.
 pub fn domain_xml(
     spec: &DomainSpec,
     cluster: ClusterId,

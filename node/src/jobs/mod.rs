@@ -59,7 +59,6 @@ use waifud_tasks::{Cancelled, Kind, Object, Task, Tasks};
 
 type Result<T> = std::result::Result<T, JobError>;
 
-/// Why a job was not done.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JobError {
     #[error(transparent)]

@@ -68,7 +68,6 @@ fn may_start(entry: Entry, line: &[Entry]) -> bool {
     !line.iter().any(|other| other.work.excludes(entry.work) && is_ahead(other))
 }
 
-/// Why the upkeep of a VM has failed.
 #[derive(Debug, Clone)]
 pub(crate) struct Problem {
     pub(crate) cause: String,

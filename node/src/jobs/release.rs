@@ -22,7 +22,6 @@ use waifud_storage::volumes::{DataVolume, DomainNote, Which};
 /// Where libvirt's users keep disks. Those from pools go there.
 const IMAGES: &str = "/var/lib/libvirt/images";
 
-/// What a release will do.
 #[derive(Debug)]
 pub(crate) struct ReleasePlan {
     /// The name of the plain domain.

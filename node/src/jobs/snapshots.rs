@@ -24,7 +24,6 @@ const READY_AGAIN: Duration = Duration::from_millis(200);
 /// How long the proposal of a restore may take.
 const PINNED_FOR: Duration = Duration::from_secs(30);
 
-/// A snapshot to take.
 #[derive(Debug)]
 pub(super) struct Wanted {
     pub(super) id: SnapshotId,

@@ -18,7 +18,6 @@ const LAST_LOOK: Duration = Duration::from_secs(1);
 /// How many of a VM's last events are searched for the request of a move.
 const EVENTS_SEARCHED: u32 = 100;
 
-/// What a call has done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transferred {
     Nothing,

@@ -23,7 +23,6 @@ impl Backoff {
         Self { first, most, spread: Arc::new(|delay| delay) }
     }
 
-    /// Applies `spread` to each delay.
     #[must_use]
     pub fn spread(self, spread: impl Fn(Duration) -> Duration + Send + Sync + 'static) -> Self {
         Self { spread: Arc::new(spread), ..self }

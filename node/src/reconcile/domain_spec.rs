@@ -19,7 +19,6 @@ use waifud_storage::volumes::Volume;
 pub struct DomainDefaults {
     /// Whether guests run on the CPU or are emulated, which depends on the node.
     pub accel: Accel,
-    /// The node's instruction set.
     pub arch: Arch,
     /// The node's hardware threads, which limit how many CPUs a running guest can get.
     pub threads: u32,
@@ -27,18 +26,12 @@ pub struct DomainDefaults {
     pub console_dir: PathBuf,
 }
 
-/// The files that a domain uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Files {
-    /// Its root disk.
     pub root: Volume,
-    /// Its data disks.
     pub disks: Vec<ExtraDisk>,
-    /// The image in its CD drive.
     pub cd: Option<PathBuf>,
-    /// The type of its CD drive.
     pub drive: Drive,
-    /// Its cloud-init seed, if it has one.
     pub seed: Option<PathBuf>,
 }
 
@@ -92,7 +85,6 @@ pub(super) fn cards(vm: &Vm) -> Vec<Card> {
 }
 
 impl DomainDefaults {
-    /// The domain of `vm`.
     pub fn domain(&self, vm: &Vm, files: Files, attachment: Attachment) -> DomainSpec {
         let current = vm.spec.cpus;
         DomainSpec {
@@ -146,7 +138,6 @@ impl DomainDefaults {
         }
     }
 
-    /// The logs of the guests' consoles.
     #[must_use]
     pub fn logs(&self) -> SerialLogs {
         SerialLogs::new(self.console_dir.clone())

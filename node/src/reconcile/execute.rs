@@ -79,7 +79,6 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    /// Observes what exists of a VM on this node.
     pub(super) async fn observe(&self, id: VmId, desired: Option<&DesiredVm>) -> Result<Observed, StepError> {
         let mut domain = self.hypervisor.find(id).await?;
         if desired.is_some_and(|desired| desired.vm.phase == Phase::Live) {

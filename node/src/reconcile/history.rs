@@ -46,7 +46,6 @@ pub(super) struct VmHistory {
     reported_gone: bool,
 }
 
-/// The outcome of a live change.
 #[derive(Debug, Clone)]
 enum Outcome {
     RequestedAt(Instant),
@@ -155,7 +154,6 @@ impl VmHistory {
         (!left.is_zero()).then_some(left)
     }
 
-    /// Records a completed step.
     pub(super) fn record_step(&mut self, step: &Step, vm: Option<&Vm>, now: Instant) {
         match step {
             Step::Shutdown => {

@@ -63,21 +63,16 @@ use tokio_util::sync::CancellationToken;
 use waifud_model::{ids::VmId, observed::Sighting};
 use waifud_storage::{images::ImageStore, volumes::Volumes};
 
-/// The services that reconcile depends on.
 #[derive(Debug, Clone)]
 pub struct Services {
     pub hypervisor: Arc<dyn Hypervisor>,
-    /// Stores their disks.
     pub volumes: Arc<dyn Volumes>,
-    /// Takes snapshots of them, and moves them.
+    /// Takes snapshots of disks, and moves disks.
     pub jobs: Arc<dyn DiskJobs>,
-    /// Stores the images that disks are created from.
     pub images: Arc<dyn ImageStore>,
-    /// Assigns addresses to guests.
     pub network: Arc<dyn GuestNetwork>,
     /// The desired state.
     pub intent: Arc<dyn Intent>,
-    /// Sends reports to the cluster.
     pub proposer: Arc<dyn Proposer>,
     /// Publishes observations to the other nodes.
     pub observations: Arc<dyn Observations>,

@@ -36,10 +36,8 @@ pub struct OverrideReplay {
     proposed: BTreeMap<VmId, Override>,
 }
 
-/// What to do with an override.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// Propose it to the cluster.
     Propose,
     /// The record agrees with it, and this node still has to carry it out.
     CarryOut,
@@ -203,7 +201,6 @@ async fn sleep_until(at: Option<Instant>) {
     }
 }
 
-/// Why an override has to wait.
 #[derive(Debug, thiserror::Error)]
 enum ReplayError {
     #[error(transparent)]

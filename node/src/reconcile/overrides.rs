@@ -33,7 +33,6 @@ use waifud_web::ports::PowerError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Override {
-    /// The wanted power state.
     pub desired: Desired,
     /// How long the guest may take to shut down, in seconds.
     pub grace: Option<u32>,
@@ -69,7 +68,6 @@ impl Override {
     }
 }
 
-/// The overrides of one node.
 #[derive(Debug)]
 pub struct Overrides {
     path: PathBuf,
@@ -81,7 +79,6 @@ pub struct Overrides {
     changed: watch::Sender<u64>,
 }
 
-/// Why the overrides cannot be stored.
 #[derive(Debug, thiserror::Error)]
 #[error("{path} cannot be used", path = path.display())]
 pub struct OverridesError {
@@ -90,10 +87,8 @@ pub struct OverridesError {
 }
 
 impl Overrides {
-    /// Reads the overrides in `path`; `storage` says how to write them.
-    ///
-    /// # Errors
-    /// If the file exists but cannot be read: commands that users gave must not be lost silently.
+    /// Reads the overrides in `path`; `storage` says how to write them. A file that exists but cannot be read is an error:
+    /// commands that users gave must not be lost silently.
     pub fn open(path: PathBuf, storage: Storage) -> Result<Arc<Self>, OverridesError> {
         let kept = files::read(&path).and_then(|text| match text {
             Some(text) => serde_json::from_slice(&text).map_err(io::Error::other),
@@ -104,10 +99,8 @@ impl Overrides {
         Ok(Arc::new(Self { path, storage, kept, writing, changed: watch::Sender::new(0) }))
     }
 
-    /// Stores an override and replaces an earlier one of the same VM. When this returns, it survives a power failure.
-    ///
-    /// # Errors
-    /// If it cannot be written; then it has no effect.
+    /// Stores an override and replaces an earlier one of the same VM. When this returns, it survives a power failure. After an
+    /// error, the override has no effect.
     pub async fn give(&self, vm: VmId, request: Override) -> Result<(), OverridesError> {
         self.write(|kept| {
             kept.insert(vm, request);
@@ -115,10 +108,7 @@ impl Overrides {
         .await
     }
 
-    /// Removes an override, unless a newer one has replaced it.
-    ///
-    /// # Errors
-    /// If that cannot be written; then the override stays in effect.
+    /// Removes an override, unless a newer one has replaced it. After an error, the override stays in effect.
     pub(crate) async fn remove(&self, vm: VmId, request: &Override) -> Result<(), OverridesError> {
         self.write(|kept| {
             if kept.get(&vm) == Some(request) {
@@ -169,9 +159,6 @@ impl Overrides {
 
     /// Checks whether this command may be accepted without quorum: only if the cluster will accept it, provided that the VM is not
     /// changed in the meantime.
-    ///
-    /// # Errors
-    /// If it may not.
     pub fn fits(&self, vm: &Vm, desired: Desired) -> Result<(), PowerError> {
         match (desired, self.desired(vm), vm.desired) {
             (Desired::Paused, Desired::Stopped, _) => Err(PowerError::NotRunning),

@@ -37,10 +37,8 @@ pub trait Intent: Send + Sync + Debug {
         false
     }
 
-    /// All VMs that this node owns, including those being deleted. Read from the local replica, however old it is.
-    ///
-    /// # Errors
-    /// If the replica cannot be read, or has no cluster yet. An error never means that this node owns no VMs.
+    /// All VMs that this node owns, including those being deleted. Read from the local replica, however old it is. A replica
+    /// without a cluster is an error; an error never means that this node owns no VMs.
     async fn desired_vms(&self) -> Result<Vec<Arc<DesiredVm>>, IntentError>;
 
     /// The contents of the small disk that gives `vm`'s cloud-init the data it needs before it has a network; none if the VM needs no
@@ -48,10 +46,8 @@ pub trait Intent: Send + Sync + Debug {
     async fn seed(&self, vm: &Vm) -> Result<Option<Vec<u8>>, IntentError>;
 
     /// What happened to a VM that exists on this node but is not assigned to it by the replica. Called before anything of the VM is
-    /// removed, so the answer must be *linearizable*: a stale replica may not know a VM that was just created.
-    ///
-    /// # Errors
-    /// If that cannot be determined now, for example without quorum.
+    /// removed, so the answer must be *linearizable*: a stale replica may not know a VM that was just created. Fails without
+    /// quorum.
     async fn locate(&self, vm: VmId) -> Result<VmLocation, IntentError>;
 
     /// True if a user removed this data disk from `vm`. A disk that the record does not name may also have been created after the
@@ -62,7 +58,6 @@ pub trait Intent: Send + Sync + Debug {
     async fn was_used(&self, vm: VmId, disk: Option<&DataVolume>) -> Result<bool, IntentError>;
 }
 
-/// Where a VM is, according to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VmLocation {
     /// This node owns it after all.
@@ -70,11 +65,9 @@ pub enum VmLocation {
     /// Another node owns it, or the cluster does not know it and nobody requested its deletion. We must not remove what is left of
     /// it here.
     Elsewhere,
-    /// It was deleted.
     Gone,
 }
 
-/// Why the desired state is not available.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IntentError {
     #[error("this node has not heard from its cluster yet")]
@@ -88,14 +81,11 @@ pub enum IntentError {
 /// Sends a node's commands to the cluster.
 #[async_trait]
 pub trait Proposer: Send + Sync + Debug {
-    /// Proposes a command in the node's own name. The same `key` always comes with the same command, so a repetition is harmless.
-    ///
-    /// # Errors
-    /// [`ProposeFailure::Refused`] is final; after [`ProposeFailure::NotNow`] the caller retries.
+    /// Proposes a command in the node's own name. The same `key` always comes with the same command, so a repetition is
+    /// harmless. [`ProposeFailure::Refused`] is final; after [`ProposeFailure::NotNow`] the caller retries.
     async fn propose(&self, key: &str, command: Command) -> Result<(), ProposeFailure>;
 }
 
-/// Why a command was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeFailure {
     /// The command is invalid: every node would refuse it.
@@ -111,6 +101,5 @@ pub trait Observations: Send + Sync + Debug {
     /// Replaces the VM's last observation.
     fn publish(&self, vm: VmId, seen: VmObservation);
 
-    /// Removes the VM's observation.
     fn withdraw(&self, vm: VmId);
 }

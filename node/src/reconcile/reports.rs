@@ -51,7 +51,6 @@ impl Entry {
     }
 }
 
-/// The queue of reports.
 #[derive(Debug)]
 pub(super) struct Reports {
     queue: Mutex<VecDeque<Entry>>,

@@ -46,7 +46,6 @@ impl Reserved {
         lock(&self.vm_addresses).get(&ip).copied()
     }
 
-    /// The address of a VM of this node.
     pub(super) fn address(&self, vm: VmId) -> Option<Ipv4Addr> {
         lock(&self.vm_addresses).iter().find(|(_, whose)| **whose == vm).map(|(ip, _)| *ip)
     }

@@ -3,10 +3,8 @@
 use super::{backoff::Backoff, plan::GuestTimeouts};
 use std::time::Duration;
 
-/// Intervals, timeouts and limits.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// How long to wait for guests.
     pub timeouts: GuestTimeouts,
     /// The delay before a failed step is retried.
     pub retry: Backoff,

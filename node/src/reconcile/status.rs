@@ -25,12 +25,10 @@ const ANSWERS_WITHIN: Duration = Duration::from_mins(2);
 /// How long a guest may take from its start to its first packet. An emulated full distribution needs that long.
 const BOOTS_WITHIN: Duration = Duration::from_mins(3);
 
-/// The status of a VM on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VmStatus {
     /// The part that is sent to the other nodes.
     pub observation: VmObservation,
-    /// The current step.
     pub doing: Option<Step>,
     /// Why a VM that is not as desired has to wait.
     pub hold: Option<Hold>,
@@ -103,7 +101,6 @@ pub struct StepFailure {
     pub attempts: u32,
     /// The time of the first of these failures.
     pub since: Timestamp,
-    /// The time of the next try.
     pub next_try: Timestamp,
 }
 
@@ -118,7 +115,6 @@ pub(super) struct Guest {
     pub(super) waits: Waits,
 }
 
-/// The statuses of all VMs of this node.
 #[derive(Debug)]
 pub(super) struct Statuses {
     vms: Mutex<BTreeMap<VmId, VmStatus>>,
@@ -212,7 +208,6 @@ impl Statuses {
         }
     }
 
-    /// The running guests.
     pub(super) fn running(&self) -> Vec<VmId> {
         let vms = lock(&self.vms);
         vms.iter().filter(|(_, status)| status.observation.state == VmState::Running).map(|(vm, _)| *vm).collect()
@@ -235,7 +230,6 @@ impl Statuses {
         }
     }
 
-    /// Marks the state of every VM as unknown.
     pub(super) fn set_all_unknown(&self) {
         let known: Vec<_> = lock(&self.vms).keys().copied().collect();
         for vm in known {

@@ -9,7 +9,6 @@ use waifud_model::vm::{Desired, Phase, Vm};
 /// inside libvirt cannot.
 const STARTS: usize = 1;
 
-/// The limits of one node.
 #[derive(Debug)]
 pub(super) struct StepLimits {
     start: Semaphore,

@@ -32,7 +32,6 @@ const PAUSE_FACTOR: u32 = 10;
 /// predict the next one, and users' requests wait for the next read.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The supervisor's side of a VM's task.
 struct TaskHandle {
     target: watch::Sender<Target>,
     notifier: Arc<Notifier>,

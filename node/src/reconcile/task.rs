@@ -45,7 +45,6 @@ impl Target {
     }
 }
 
-/// The state that all tasks share.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) executor: Executor,
@@ -66,7 +65,6 @@ pub(super) struct Notifier {
     pub(super) retry: Notify,
 }
 
-/// The task of one VM.
 pub(super) struct Task {
     id: VmId,
     shared: Arc<Shared>,
@@ -79,9 +77,7 @@ pub(super) struct Task {
     taken: Option<(Target, Vec<Step>)>,
 }
 
-/// How to wait after a pass.
 enum Wait {
-    /// Do not wait.
     No,
     /// Wait for any change, or for this time.
     Rest(Duration),

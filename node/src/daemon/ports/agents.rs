@@ -36,7 +36,6 @@ struct Shared {
 }
 
 impl NodeAgents {
-    /// Sets the hypervisor once it runs.
     pub(crate) fn attach(&self, hypervisor: Arc<dyn Hypervisor>) {
         if self.0.hypervisor.set(hypervisor).is_err() {
             tracing::error!("the hypervisor was started twice");

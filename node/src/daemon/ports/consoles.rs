@@ -12,7 +12,6 @@ use waifud_web::ports::{Attached, ConsoleError, Consoles as Port, Line, Log, Vie
 pub(crate) struct GuestConsoles(Arc<OnceLock<Consoles>>);
 
 impl GuestConsoles {
-    /// Sets the consoles once they have started.
     pub(crate) fn attach(&self, consoles: Consoles) {
         if self.0.set(consoles).is_err() {
             tracing::error!("the consoles were started twice");

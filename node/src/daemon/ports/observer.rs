@@ -43,7 +43,6 @@ const GATHER: Duration = Duration::from_millis(30);
 /// How often to check whether refused nodes still try to connect.
 const UNKNOWN_NODES: Duration = Duration::from_secs(3);
 
-/// Provides the latest observed state.
 #[derive(Debug, Clone)]
 pub(crate) struct GossipObserver {
     observed: watch::Receiver<Arc<Observed>>,

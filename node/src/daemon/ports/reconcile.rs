@@ -90,10 +90,8 @@ impl ReplicaIntent {
         Self { notes: Some(notes), ..self }
     }
 
-    /// Waits until the replica contains everything committed while this node was off, for at most [`CATCH_UP_WITHIN`].
-    ///
-    /// # Errors
-    /// If this node must not act on its replica yet.
+    /// Waits until the replica contains everything committed while this node was off, for at most [`CATCH_UP_WITHIN`]. After an
+    /// error, this node must not act on its replica yet.
     async fn catch_up(&self) -> Result<(), IntentError> {
         let heard = async {
             while self.consensus.linearize(CATCH_UP_WITHIN).await.is_err() {
@@ -249,7 +247,6 @@ impl Observations for GossipObservations {
 pub(crate) struct NodeReconciler(Arc<OnceLock<(Arc<Reconciler>, Arc<Overrides>)>>);
 
 impl NodeReconciler {
-    /// Sets the running parts.
     pub(crate) fn attach(&self, reconciler: Arc<Reconciler>, overrides: Arc<Overrides>) {
         if self.0.set((reconciler, overrides)).is_err() {
             tracing::error!("reconcile was started twice");

@@ -6,10 +6,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Returns when the daemon should stop. If this node is removed from the cluster, this logs an error and keeps waiting: its guests
-/// still run, and whoever removed it may want to look at them here.
-///
-/// # Errors
-/// If the task that follows the node table has ended.
+/// still run, and whoever removed it may want to look at them here. Fails if the task that follows the node table has ended.
 pub(super) async fn wait_for_end(
     member_state: &mut watch::Receiver<MemberState>,
     stop: &CancellationToken,

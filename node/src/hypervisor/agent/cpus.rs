@@ -31,7 +31,6 @@ struct Cpu {
 }
 
 impl Agent<'_> {
-    /// How many CPUs the guest uses.
     pub async fn online_cpus(self) -> Result<u32, AgentError> {
         self.cpus().await.map(|cpus| online(&cpus))
     }
@@ -40,10 +39,7 @@ impl Agent<'_> {
         self.ask("guest-get-vcpus", json!({})).await
     }
 
-    /// Brings CPUs online until the guest uses this many. None if it does.
-    ///
-    /// # Errors
-    /// If it is unknown how many the guest uses.
+    /// Brings CPUs online until the guest uses this many. None if it does. Fails only if it is unknown how many the guest uses.
     pub async fn use_cpus(self, wanted: u32) -> Result<Option<IdleCpus>, AgentError> {
         let until = Instant::now() + REGISTERED_WITHIN;
         loop {

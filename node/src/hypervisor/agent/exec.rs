@@ -139,10 +139,8 @@ impl Agent<'_> {
 }
 
 /// Runs a command in a guest, and returns its output and its end. The command is ended when the receiver is dropped.
-/// `name` is part of a file's name in the guest: it must be unique, and no user of the guest may guess it.
-///
-/// # Errors
-/// See [`AgentError`]. The command has not run then.
+/// `name` is part of a file's name in the guest: it must be unique, and no user of the guest may guess it. After an error, the
+/// command has not run.
 pub async fn exec(
     hypervisor: Arc<dyn Hypervisor>,
     vm: VmId,
@@ -185,7 +183,6 @@ fn lost(error: &AgentError) -> ExecOutput {
     ExecOutput::Lost { detail: error.to_string() }
 }
 
-/// A command that was started.
 struct Running<'a> {
     agent: Agent<'a>,
     dir: String,

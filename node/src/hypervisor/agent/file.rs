@@ -49,10 +49,8 @@ struct Written {
 }
 
 impl Agent<'_> {
-    /// Writes a file, and replaces its contents if it exists. Without a `mode`, only its owner can read a new file.
-    ///
-    /// # Errors
-    /// See [`AgentError`]. The file may be incomplete then.
+    /// Writes a file, and replaces its contents if it exists. Without a `mode`, only its owner can read a new file. After an
+    /// error, the file may be incomplete.
     pub async fn write_file(
         self,
         path: &str,
@@ -120,7 +118,6 @@ impl Agent<'_> {
     }
 }
 
-/// Reads a file in a guest.
 pub async fn read_file(
     hypervisor: Arc<dyn Hypervisor>,
     vm: VmId,

@@ -36,7 +36,6 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The pause before such a request is repeated.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// Why an agent did not do something.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     #[error("the guest is off")]
@@ -61,7 +60,6 @@ pub enum AgentError {
     Hypervisor(#[from] HypervisorError),
 }
 
-/// The agent of one guest.
 #[derive(Debug, Clone, Copy)]
 pub struct Agent<'a> {
     hypervisor: &'a dyn Hypervisor,
@@ -69,7 +67,6 @@ pub struct Agent<'a> {
     patience: Duration,
 }
 
-/// What an agent says about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentInfo {
     /// Its version, which is that of QEMU.
@@ -108,7 +105,6 @@ impl<'a> Agent<'a> {
         Self { patience: PATIENCE, ..self }
     }
 
-    /// What the agent says about itself.
     pub async fn info(self) -> Result<AgentInfo, AgentError> {
         let Info { version, supported_commands } = self.ask("guest-info", json!({})).await?;
         let blocked = supported_commands.into_iter().filter(|command| !command.enabled);

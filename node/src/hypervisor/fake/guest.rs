@@ -150,7 +150,6 @@ impl Guest {
         self.open = OpenDisks::default();
     }
 
-    /// Applies a live change to the guest.
     pub(super) fn adjust(
         &mut self,
         vm: VmId,

@@ -22,17 +22,14 @@ impl FakeHypervisor {
         lock(&self.world).clock = Some(clock);
     }
 
-    /// The guest crashes.
     pub fn crash(&self, vm: VmId) {
         self.stop(vm, OffReason::Crashed, None);
     }
 
-    /// The guest shuts itself down.
     pub fn power_off_inside(&self, vm: VmId) {
         self.stop(vm, OffReason::ShutDown, None);
     }
 
-    /// Another tool powers the guest off by force.
     pub fn destroy_outside(&self, vm: VmId) {
         self.stop(vm, OffReason::Destroyed, None);
     }
@@ -63,7 +60,6 @@ impl FakeHypervisor {
         self.emit(Some(vm), DomainEventKind::Definition);
     }
 
-    /// Another tool edits the definition.
     pub fn edit_outside(&self, vm: VmId) {
         if let Some(guest) = lock(&self.world).guests.get_mut(&vm) {
             guest.edited = true;
@@ -72,16 +68,12 @@ impl FakeHypervisor {
     }
 
     /// Another tool changes the running guest.
-    ///
-    /// # Errors
-    /// As [`Hypervisor::adjust`](crate::hypervisor::Hypervisor::adjust).
     pub fn adjust_outside(&self, vm: VmId, adjustment: &Adjustment) -> Result<(), HypervisorError> {
         let world = &mut *lock(&self.world);
         let guest = world.guests.get_mut(&vm).ok_or(HypervisorError::NoDomain(vm))?;
         guest.adjust(vm, adjustment, world.volumes.as_deref())
     }
 
-    /// The guest is paused.
     pub fn pause(&self, vm: VmId, reason: PauseReason) {
         self.set(vm, DomainState::Paused(reason), DomainEventKind::Paused);
     }
@@ -105,7 +97,6 @@ impl FakeHypervisor {
         lock(&self.world).shutdown_takes = time;
     }
 
-    /// Sets whether events are lost from now on.
     pub fn lose_events(&self, lose: bool) {
         lock(&self.world).loses_events = lose;
     }

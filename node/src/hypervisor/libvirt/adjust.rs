@@ -28,7 +28,6 @@ pub(super) enum Awaited {
     Card(Mac),
 }
 
-/// The progress of an [`Awaited`] change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Progress {
     /// The guest has completed it, or is off.

@@ -27,7 +27,6 @@ pub(crate) fn read_only_rules() -> Option<&'static str> {
 #[derive(Debug)]
 pub(super) struct Profile(PathBuf);
 
-/// Why the rules could not be read or changed.
 #[derive(Debug, thiserror::Error)]
 #[error("could not use AppArmor's rules in {}: {source} (waifud.service needs ReadWritePaths=-{DIRECTORY})", path.display())]
 pub(super) struct ProfileError {

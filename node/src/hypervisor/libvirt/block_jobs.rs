@@ -70,7 +70,6 @@ impl Disk {
     }
 }
 
-/// A running guest.
 struct Guest {
     vm: VmId,
     handle: Handle,

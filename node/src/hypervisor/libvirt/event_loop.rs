@@ -12,10 +12,7 @@ const TICK_MS: i32 = 500;
 
 static STARTED: OnceLock<Result<(), Cause>> = OnceLock::new();
 
-/// Starts the loop, if it is not running yet.
-///
-/// # Errors
-/// If libvirt or the system refuses. The result is remembered, so later calls return the same error.
+/// Starts the loop, if it is not running yet. A failure is remembered, so later calls return the same error.
 pub fn start() -> Result<(), Cause> {
     STARTED
         .get_or_init(|| {

@@ -57,7 +57,6 @@ fn explain_refusal(message: &str, cannot: bool) -> Option<Cause> {
     }
 }
 
-/// True if the error is of this kind.
 pub(super) fn is(error: &Error, kind: ErrorNumber) -> bool {
     error.code() == kind.into()
 }

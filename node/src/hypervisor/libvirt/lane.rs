@@ -35,7 +35,6 @@ const RECONNECT: (Duration, Duration) = (Duration::from_millis(100), Duration::f
 /// How many threads may hang at once. A libvirtd that hangs for days must not cost a new thread every half minute.
 const STUCK: usize = 4;
 
-/// Opens a connection.
 pub(super) type Opener = Arc<dyn Fn() -> Result<Session, Cause> + Send + Sync>;
 /// Called whenever the lane's health changes.
 pub(super) type Report = Arc<dyn Fn(Health) + Send + Sync>;

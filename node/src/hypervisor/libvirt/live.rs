@@ -117,7 +117,6 @@ struct SerialSource {
     path: Option<PathBuf>,
 }
 
-/// A disk or a drive.
 #[derive(Debug, Deserialize)]
 pub(super) struct DiskDevice {
     #[serde(rename = "@device", default)]
@@ -148,7 +147,6 @@ pub(super) struct Target {
     pub(super) bus: String,
 }
 
-/// A network card.
 #[derive(Debug, Deserialize)]
 pub(super) struct InterfaceDevice {
     #[serde(rename = "@type")]
@@ -185,17 +183,14 @@ struct Alias {
 }
 
 impl Description {
-    /// Parses libvirt's XML.
     pub(super) fn parse(xml: &str) -> Result<Self, Cause> {
         quick_xml::de::from_str(xml).map_err(|e| Cause::new(format!("libvirt's description of it cannot be read: {e}")))
     }
 
-    /// True if the guest is on.
     pub(super) const fn is_active(&self) -> bool {
         self.id.is_some()
     }
 
-    /// True if QEMU emulates the CPU.
     pub(super) fn is_emulated(&self) -> bool {
         self.kind == "qemu"
     }
@@ -253,12 +248,10 @@ impl Description {
         self.disks().into_iter().find(|(place, _)| *place == slot).map(|(_, disk)| disk)
     }
 
-    /// True if the guest has a seed disk for cloud-init.
     pub(super) fn has_seed(&self) -> bool {
         self.devices.disk.iter().any(|disk| disk.target.dev == SEED)
     }
 
-    /// The CD drive.
     pub(super) fn drive(&self) -> Option<&DiskDevice> {
         self.devices.disk.iter().find(|disk| disk.is_drive())
     }
@@ -279,7 +272,6 @@ impl Description {
         bridged.filter_map(|card| Some(LiveCard { mac: card.mac.as_ref()?.address, bridge: card.bridge() })).collect()
     }
 
-    /// The network card with this MAC address.
     pub(super) fn card(&self, mac: Mac) -> Option<&InterfaceDevice> {
         self.devices.interface.iter().find(|card| card.mac.as_ref().is_some_and(|there| there.address == mac))
     }
@@ -290,7 +282,6 @@ impl DiskDevice {
         self.device == "cdrom"
     }
 
-    /// The path of its file.
     pub(super) fn path(&self) -> Option<&Path> {
         self.source.as_ref()?.file.as_deref()
     }

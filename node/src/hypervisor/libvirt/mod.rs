@@ -97,7 +97,6 @@ impl LibvirtConfig {
     }
 }
 
-/// The libvirt implementation of [`Hypervisor`].
 #[derive(Debug)]
 pub struct Libvirt {
     look: Lane,
@@ -124,9 +123,6 @@ pub struct Libvirt {
 impl Libvirt {
     /// Starts to connect in the background, and retries without limit. It is not an error if libvirtd is not running
     /// yet.
-    ///
-    /// # Errors
-    /// If libvirt's event loop or a thread cannot be started.
     pub fn start(config: LibvirtConfig) -> Result<Self, HypervisorError> {
         // This must happen before the first connection, so it cannot be left to a lane's thread.
         event_loop::start().map_err(HypervisorError::Unavailable)?;

@@ -77,7 +77,6 @@ impl Marked {
     }
 }
 
-/// An open connection.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) connection: Connection,

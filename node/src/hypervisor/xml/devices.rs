@@ -172,12 +172,10 @@ impl<'a> CardXml<'a> {
     }
 }
 
-/// The XML to attach a data disk.
 pub(crate) fn data_disk_xml(vm: VmId, extra: &ExtraDisk, bus: DiskBus) -> Result<String, HypervisorError> {
     render(vm, &DiskXml::data(vm, extra, bus)?)
 }
 
-/// The XML to attach a network card.
 pub(crate) fn card_xml(vm: VmId, card: &Card, model: CardModel) -> Result<String, HypervisorError> {
     render(vm, &CardXml::new(card, model))
 }

@@ -24,7 +24,6 @@ const PEEK: Duration = Duration::from_secs(2);
 /// A difference between a running guest and its record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// The kind of change.
     pub waiting: Waiting,
     /// The field's name in the API.
     pub field: String,
@@ -45,10 +44,8 @@ pub enum Way {
     AtStart(String),
 }
 
-/// A change that has to wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pending {
-    /// The kind of change.
     pub waiting: Waiting,
     /// The field's name in the API.
     pub field: String,
@@ -56,16 +53,13 @@ pub struct Pending {
     pub now: String,
     /// The value in the record.
     pub wanted: String,
-    /// Why it has to wait.
     pub why: String,
 }
 
 /// What to do about the differences.
 #[derive(Debug, Default)]
 pub(super) struct Remedy {
-    /// The changes to apply now.
     pub(super) adjust: Vec<Adjust>,
-    /// The changes that have to wait.
     pub(super) pending: Vec<Pending>,
     /// When to check a requested change again.
     pub(super) look_again: Option<Duration>,
@@ -139,7 +133,6 @@ pub fn differences(vm: &Vm, seen: &Observed, live: &Live) -> Vec<Difference> {
     found.0
 }
 
-/// The differences found so far.
 struct Found(Vec<Difference>);
 
 impl Found {

@@ -152,9 +152,7 @@ impl GuestTimeouts {
 pub struct Plan {
     /// The steps, in order. Empty if the VM is as desired, or if it has to wait.
     pub steps: Vec<Step>,
-    /// The VM's state, as shown to users.
     pub state: VmState,
-    /// Why the VM has to wait.
     pub hold: Option<Hold>,
     /// The changes that the running guest has not applied.
     pub pending: Vec<Pending>,

@@ -8,7 +8,6 @@ use std::{
 use waifud_model::{ids::Generation, name::DiskName, size::ByteSize, vm::Mac};
 use waifud_storage::volumes::DataVolume;
 
-/// One action on a VM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Fetch the template version.
@@ -23,28 +22,21 @@ pub enum Step {
     RemoveDisk(DataVolume),
     /// Keep the disks from before a restore or recreation as a snapshot.
     SaveReplaced,
-    /// Remove the root disks of earlier lives.
     RemoveOldRoots,
     ReserveAddress,
     /// Define the domain, or update its definition.
     DefineDomain,
     /// Start the guest. If it is on, only record that it also satisfies this generation.
     Start,
-    /// Apply a change to the running guest.
     Adjust(Adjust),
-    /// Pause the guest.
     Suspend,
-    /// Resume the guest.
     Resume,
     /// Ask the guest to shut down.
     Shutdown,
-    /// Force the guest off.
     ForceStop,
-    /// Report that the guest shut itself down.
     ReportShutDown,
     /// Report that it stays off because it is not started with its host.
     ReportNotStarted,
-    /// Undefine the domain.
     Undefine,
     /// Give away what must outlast a VM that is being deleted: its detached disks, and everything if it is released. If it
     /// was asked for, delete its disks outside the pools instead.
@@ -77,9 +69,7 @@ impl Step {
 /// A change that can be applied to a running guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Adjust {
-    /// Set the number of CPUs.
     Cpus(u32),
-    /// Set the memory size.
     Memory(ByteSize),
     /// Grow the disk in this slot to this size; no slot means the root disk.
     Grow(Option<u8>, ByteSize),
@@ -87,13 +77,11 @@ pub enum Adjust {
     Attach(u8),
     /// Detach the disk in this slot.
     Detach(u8),
-    /// Change the image in the CD drive.
     Cd,
     /// Attach the network card with this number.
     AttachCard(u8),
     /// Move the network card with this number to its desired bridge.
     MoveCard(u8),
-    /// Detach the network card with this MAC address.
     DetachCard(Mac),
 }
 

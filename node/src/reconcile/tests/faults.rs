@@ -29,7 +29,6 @@ use waifud_storage::volumes::Disks;
 const LASTS: Duration = Duration::from_secs(150);
 /// Two tries are at most a minute apart, a hung call takes another 25 s, and a guest may take a minute to shut down.
 const HEALED_WITHIN: Duration = Duration::from_mins(4);
-/// How often conditions are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A VM operation and its expected result.
@@ -160,7 +159,6 @@ fn scenarios() -> Vec<Scenario> {
     ]
 }
 
-/// One run of a scenario.
 struct Run<'a> {
     scenario: &'a Scenario,
     interceptor: Arc<Interceptor>,

@@ -30,16 +30,12 @@ use waifud_storage::{
     volumes::{DataVolume, Disks, NewDisk, Volume, VolumeError, Volumes},
 };
 
-/// The faults that can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
     /// waifud is killed.
     Death,
-    /// The call fails.
     Error,
-    /// The call does not return.
     Hang,
-    /// No space is left.
     NoSpace,
     /// No fault by itself: the call is halted until [`Interceptor::heal`], so that the test can break something else
     /// meanwhile.
@@ -94,7 +90,6 @@ impl Interceptor {
         *lock(&self.script) = Script { armed, ..Script::default() };
     }
 
-    /// Ends the fault.
     pub(super) fn heal(&self) {
         let mut script = lock(&self.script);
         (script.armed, script.struck) = (None, None);

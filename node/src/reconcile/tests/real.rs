@@ -154,7 +154,6 @@ fn scenarios() -> [Scenario; 6] {
     ]
 }
 
-/// One run of a scenario.
 struct Run<'a> {
     environment: &'a Environment,
     scenario: &'a Scenario,

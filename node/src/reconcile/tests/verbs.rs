@@ -24,7 +24,6 @@ use waifud_storage::volumes::{DataVolume, VolumeError, Volumes};
 const CHANGES: [HypervisorOp; 5] =
     [HypervisorOp::Start, HypervisorOp::Shutdown, HypervisorOp::ForceStop, HypervisorOp::Suspend, HypervisorOp::Resume];
 
-/// A world with one running guest.
 async fn running() -> (World, VmId) {
     let world = World::start();
     let vm = world.add(1);

@@ -209,7 +209,6 @@ impl World {
         self.volumes.disks(id).await.unwrap()
     }
 
-    /// The live hardware of a running guest.
     pub(super) async fn live(&self, id: VmId) -> Live {
         self.hypervisor.find(id).await.unwrap().and_then(|domain| domain.live).unwrap()
     }

@@ -56,7 +56,6 @@ impl ImageStore for OneImage {
     }
 }
 
-/// The libvirtd of this host.
 #[derive(Debug)]
 pub(super) struct Libvirtd {
     pid_file: String,
@@ -210,7 +209,6 @@ impl Environment {
         }
     }
 
-    /// The reserved addresses.
     pub(super) async fn reserved(&self) -> Result<Vec<Ipv4Addr>, String> {
         let reserved = self.network().reserved().await.map_err(|error| error.to_string())?;
         Ok(reserved.into_iter().map(|reservation| reservation.ip).collect())
