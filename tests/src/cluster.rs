@@ -45,10 +45,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates a cluster of all hosts of `lab` and waits until it has the expected number of voters (one for one or two nodes,
-    /// three for three or four).
-    ///
-    /// # Errors
-    /// When a program is not built, or the cluster is not ready within [`SOON`].
+    /// three for three or four). Waits for at most [`SOON`].
     pub async fn start(lab: Lab, settings: &str) -> Result<Self> {
         let count = lab.hosts().len();
         Self::start_on(lab, count, settings).await
@@ -67,9 +64,6 @@ impl Cluster {
     }
 
     /// Stops the daemon of a host, if it runs, and starts this version there.
-    ///
-    /// # Errors
-    /// When the old daemon does not end, or the new one does not answer.
     pub fn upgrade(&mut self, index: usize, settings: &str) -> Result<()> {
         self.configure(index, settings)?;
         self.released.iter_mut().for_each(|(_, upgraded)| upgraded.extend([index]));
@@ -77,9 +71,6 @@ impl Cluster {
     }
 
     /// Undoes [`Self::upgrade`].
-    ///
-    /// # Errors
-    /// As that.
     pub fn downgrade(&mut self, index: usize) -> Result<()> {
         self.released.iter_mut().for_each(|(_, upgraded)| upgraded.retain(|other| *other != index));
         self.restart(index)
@@ -105,10 +96,7 @@ impl Cluster {
         Self::start_with(lab, count, settings, vec!["WAIFUD_LOG=debug".into()], None).await
     }
 
-    /// As [`Self::start`], with disks that [`Host::slow_down_disk`] can slow down.
-    ///
-    /// # Errors
-    /// As [`Self::start`]; when there is no C compiler.
+    /// As [`Self::start`], with disks that [`Host::slow_down_disk`] can slow down. Needs a C compiler.
     pub async fn start_on_slow_disks(lab: Lab, settings: &str) -> Result<Self> {
         let count = lab.hosts().len();
         let mut preload = OsString::from("LD_PRELOAD=");
@@ -178,18 +166,12 @@ impl Cluster {
     }
 
     /// Makes a new host join the cluster through the node `member`.
-    ///
-    /// # Errors
-    /// When no join token can be created, or the node is rejected.
     pub fn join_through(&mut self, index: usize, member: usize, settings: &str) -> Result<()> {
         self.configure(index, settings)?;
         self.join(index, member)
     }
 
     /// Writes the configuration of a host, which need not be a node yet.
-    ///
-    /// # Errors
-    /// When it cannot be written.
     pub fn configure(&mut self, index: usize, settings: &str) -> Result<()> {
         if self.daemons.len() < index {
             self.daemons.resize_with(index, || None);
@@ -210,9 +192,6 @@ impl Cluster {
     }
 
     /// Runs `waifud join` on a host with a token from `member`. On an existing node, this updates its list of members.
-    ///
-    /// # Errors
-    /// When no token can be created, or it is rejected.
     pub fn introduce(&self, index: usize, member: usize) -> Result<()> {
         // After a change of voters, some nodes cannot reach a new voter for a moment.
         let token = eventually("a join token", SOON, || {
@@ -226,10 +205,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts the daemon of a host and waits until it answers.
-    ///
-    /// # Errors
-    /// When the daemon is already running or does not answer.
+    /// Starts the daemon of a host and waits until it answers. Fails if it is already running.
     pub fn start_daemon(&mut self, index: usize) -> Result<()> {
         if self.daemons[index - 1].as_mut().is_some_and(Process::is_running) {
             bail!("the daemon of n{index} is already running");
@@ -250,9 +226,6 @@ impl Cluster {
     }
 
     /// Waits for a daemon to exit with an error and restarts it, as systemd does.
-    ///
-    /// # Errors
-    /// When the daemon does not exit, or exits without an error.
     pub fn restart_ended_daemon(&mut self, index: usize) -> Result<()> {
         let status = self.daemon(index).wait(SOON)?;
         ensure!(status.code() == Some(1), "the daemon of n{index} ended with {status}: {}", self.daemon(index).log());
@@ -260,18 +233,12 @@ impl Cluster {
     }
 
     /// Reboots a host: [`Self::shut_down`], then [`Self::boot`].
-    ///
-    /// # Errors
-    /// As these two.
     pub fn reboot(&mut self, index: usize) -> Result<()> {
         self.shut_down(index)?;
         self.boot(index)
     }
 
     /// Shuts a host down in the order of the package's units: waifud, its guests, everything else.
-    ///
-    /// # Errors
-    /// When one of them does not stop.
     pub fn shut_down(&mut self, index: usize) -> Result<()> {
         if self.daemons[index - 1].as_mut().is_some_and(Process::is_running) {
             self.daemon(index).terminate(SOON)?;
@@ -285,18 +252,12 @@ impl Cluster {
 
     /// Boots a host after [`Self::shut_down`] or [`Host::cut_power`]: first libvirtd, which starts its own networks, then
     /// waifud.
-    ///
-    /// # Errors
-    /// When one of them does not answer.
     pub fn boot(&mut self, index: usize) -> Result<()> {
         self.lab.host(index).boot()?;
         self.start_daemon(index)
     }
 
-    /// The daemon of a host, for stopping, freezing or killing it.
-    ///
-    /// # Panics
-    /// When the daemon was not started.
+    /// The daemon of a host, for stopping, freezing or killing it. Panics if it was not started.
     pub fn daemon(&mut self, index: usize) -> &mut Process {
         self.daemons[index - 1].as_mut().expect("the daemon was started")
     }
@@ -320,10 +281,7 @@ impl Cluster {
         Endpoint::Unix(self.lab.host(index).path(SOCKET))
     }
 
-    /// Runs `waifuctl` against one node.
-    ///
-    /// # Errors
-    /// When `waifuctl` cannot be run. A failure of the command itself is in the output.
+    /// Runs `waifuctl` against one node. A failure of the command itself is in the output, not an error.
     pub fn waifuctl(&self, index: usize, arguments: &[&str]) -> Result<Output> {
         let socket = self.lab.host(index).path(SOCKET);
         std::process::Command::new(program("waifuctl")?)
@@ -336,17 +294,11 @@ impl Cluster {
     }
 
     /// The cluster's status as reported by a node.
-    ///
-    /// # Errors
-    /// When the node does not answer.
     pub async fn status(&self, index: usize) -> Result<ClusterStatus> {
         Ok(self.client(index).cluster().await?.value)
     }
 
-    /// The number of the leader's host, as reported by the node `asked`.
-    ///
-    /// # Errors
-    /// When there is no leader within [`SOON`].
+    /// The number of the leader's host, as reported by the node `asked`. Waits for a leader for at most [`SOON`].
     pub async fn leader(&self, asked: usize) -> Result<usize> {
         let client = self.client(asked);
         let name = wait("a leader", async || client.cluster().await.ok()?.value.leader).await?;
@@ -355,10 +307,7 @@ impl Cluster {
     }
 }
 
-/// Calls `ask` until it returns a value, for at most [`SOON`].
-///
-/// # Errors
-/// When there is no value in time; the message contains `what`.
+/// Calls `ask` until it returns a value, for at most [`SOON`]. The error contains `what`.
 pub async fn wait<T>(what: &str, ask: impl AsyncFn() -> Option<T>) -> Result<T> {
     let began = std::time::Instant::now();
     let asking = async {

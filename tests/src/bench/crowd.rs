@@ -65,19 +65,14 @@ pub struct Crowd {
     like: VmName,
 }
 
-/// The measured times.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Made {
-    /// The time for all joins.
     pub(super) joining: Duration,
     /// The creation of the VMs.
     pub(super) creating: Measured,
 }
 
 /// Creates the nodes and VMs, and returns `Made` as JSON.
-///
-/// # Errors
-/// When a join or a VM is rejected.
 pub async fn make(crowd: &Crowd) -> Result<String> {
     let token: JoinToken = std::fs::read_to_string(&crowd.token_file)?.trim().parse()?;
     let begun = Instant::now();
@@ -154,7 +149,6 @@ impl ActiveNode {
     }
 }
 
-/// A client that creates VMs.
 struct Creator {
     handle: Handle,
     nodes: Vec<NodeId>,

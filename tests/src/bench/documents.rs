@@ -48,7 +48,6 @@ impl Document {
         Ok(())
     }
 
-    /// Sends one request.
     pub(super) async fn once(&self) -> Result<()> {
         Connection::open(self.next_source(), self.server).await?.get(self).await
     }

@@ -16,7 +16,6 @@ use tokio::net::UnixStream;
 pub(super) struct Connection(SendRequest<Full<Bytes>>);
 
 impl Connection {
-    /// Connects to a socket.
     pub(super) async fn open(socket: &Path) -> Result<Self> {
         let stream = UnixStream::connect(socket).await.with_context(|| format!("connect to {}", socket.display()))?;
         let (sender, connection) = handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
@@ -84,7 +83,6 @@ pub(super) struct Puts {
 }
 
 impl Puts {
-    /// Client number `client`.
     pub(super) fn new(connection: Connection, client: usize) -> Self {
         Self { connection, client, count: 0 }
     }

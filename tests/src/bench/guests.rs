@@ -35,7 +35,6 @@ struct Start {
     ready: Duration,
 }
 
-/// Measures and adds to the table.
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     // Built before the lab starts, so that the lab does not wait for it.
     tiny_image()?;

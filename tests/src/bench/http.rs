@@ -17,7 +17,6 @@ use waifud_model::token::Role;
 pub(super) struct Connection(SendRequest<Full<Bytes>>);
 
 impl Connection {
-    /// Connects to a socket.
     pub(super) async fn open(socket: &Path) -> Result<Self> {
         let stream = UnixStream::connect(socket).await.with_context(|| format!("connect to {}", socket.display()))?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
@@ -50,7 +49,6 @@ pub(super) struct Tokens {
 }
 
 impl Tokens {
-    /// A client on this connection.
     pub(super) fn new(connection: Connection) -> Result<Self> {
         let description = "x".repeat(200);
         let create = ApiTokenCreate { role: Role::Viewer, description, valid_seconds: None, scope: None };
@@ -73,7 +71,6 @@ pub(super) fn metric(text: &str, name: &str) -> Option<f64> {
     values.fold(None, |sum, value| Some(sum.unwrap_or(0.0) + value))
 }
 
-/// Reads a node's metrics.
 pub(super) async fn metrics(socket: &Path) -> Result<String> {
     let text = Connection::open(socket).await?.send(Method::GET, paths::METRICS, Bytes::new()).await?;
     Ok(String::from_utf8_lossy(&text).into_owned())

@@ -7,7 +7,6 @@ use std::{fs, time::Duration};
 /// The kernel reports CPU time to user space in hundredths of a second (`USER_HZ`, which is part of its stable interface).
 const TICKS: f64 = 100.0;
 
-/// Memory and CPU of a process.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
     /// Resident memory, in MiB.

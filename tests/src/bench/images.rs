@@ -25,7 +25,6 @@ const TORRENT_PORT: u16 = 6881;
 /// The directory of aria2 on each host.
 const DIR: &str = "/var/lib/waifud/torrent";
 
-/// Measures and adds to the table.
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     let cluster = Cluster::start(Lab::plain(*RECEIVERS.end())?, WITHOUT_GUESTS).await?;
     for host in cluster.lab().hosts() {

@@ -26,7 +26,6 @@ pub(super) struct Pace {
     pub(super) time: Duration,
 }
 
-/// The result of a measurement.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Measured {
     /// The duration of each acknowledged write, sorted.
@@ -63,7 +62,6 @@ impl Measured {
         self.took.get(at).copied().unwrap_or_default()
     }
 
-    /// The longest duration.
     pub(super) fn max(&self) -> Duration {
         self.took.last().copied().unwrap_or_default()
     }
@@ -79,10 +77,8 @@ impl Measured {
     }
 }
 
-/// Runs all writers for the given time.
-///
-/// # Errors
-/// When any write fails, because results of a system that loses writes are meaningless.
+/// Runs all writers for the given time. Any failed write is an error, because results of a system that loses writes are
+/// meaningless.
 pub(super) async fn drive<W: Writer>(writers: Vec<W>, pace: Pace) -> Result<Measured> {
     let begin = Instant::now() + pace.warm_up;
     let end = begin + pace.time;
@@ -116,10 +112,7 @@ pub(super) async fn drive<W: Writer>(writers: Vec<W>, pace: Pace) -> Result<Meas
     Ok(Measured::during(all, begin.elapsed(), written))
 }
 
-/// Runs the writers until they have done this many writes together.
-///
-/// # Errors
-/// When any write fails.
+/// Runs the writers until they have done this many writes together. Any failed write is an error.
 pub(super) async fn count<W: Writer>(writers: &mut [W], writes: usize) -> Result<Measured> {
     let begun = Instant::now();
     let left = AtomicUsize::new(writes);

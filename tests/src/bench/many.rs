@@ -39,7 +39,6 @@ const SPEAKER: &str = "/var/lib/waifud/crowd";
 /// A filter that selects the VMs of one node.
 const FILTER: &str = "filter=node%3Dcrowd-0";
 
-/// Measures and adds to the table.
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     let mut cluster = Cluster::start(Lab::plain(DAEMONS)?, &format!("{WITHOUT_GUESTS}{NETWORK}")).await?;
     add_tiny(&cluster).await?;

@@ -25,7 +25,6 @@ const STREAMS: [usize; 2] = [1, 8];
 /// The limit for a daemon's shutdown.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// Measures and adds to the table.
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     // Built before the lab starts, so that the lab does not wait for it.
     tiny_image()?;

@@ -20,7 +20,6 @@ use bytes::Bytes;
 use nix::sys::signal::Signal;
 use std::{fs, net::Ipv4Addr, time::Duration};
 
-/// The number of parallel connections.
 const CONNECTIONS: usize = 16;
 /// The size of the document in bytes.
 const SIZE: usize = 2048;
@@ -57,7 +56,6 @@ http {
 }
 ";
 
-/// Measures and adds to the table.
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     // Built before the lab starts, so that the lab does not wait for it.
     tiny_image()?;
@@ -106,7 +104,6 @@ fn rows(table: &mut Table, ours: &Fetched, beside: &Fetched, [rate, p99]: [&'sta
     table.row("CPU of the serving processes, 1,000 requests", Figure::Ms(ours.cpu), Figure::Ms(beside.cpu), "");
 }
 
-/// The result of a measurement.
 #[derive(Debug)]
 struct Fetched {
     took: Measured,

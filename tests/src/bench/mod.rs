@@ -53,10 +53,7 @@ pub use table::Table;
 use anyhow::Result;
 use std::collections::BTreeSet;
 
-/// Runs these parts one after the other and reports each step to `progress`.
-///
-/// # Errors
-/// When a measured system fails. The table has all earlier results.
+/// Runs these parts one after the other and reports each step to `progress`. After an error, the table has all earlier results.
 pub async fn run(scale: &Scale, parts: &BTreeSet<Part>, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     for part in parts {
         match part {

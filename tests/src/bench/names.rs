@@ -32,7 +32,6 @@ const EVERY: Duration = Duration::from_millis(1);
 /// A query without an answer after this time counts as lost, because the name server is on the same machine.
 const TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Measures and adds to the table.
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     // Built before the lab starts, so that the lab does not wait for it.
     tiny_image()?;

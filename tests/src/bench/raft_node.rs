@@ -51,7 +51,6 @@ pub(super) enum Order {
     /// Create a cluster of all peers, and answer when all are voters.
     Form,
     Load {
-        /// The number of parallel clients.
         clients: usize,
         pace: Pace,
     },
@@ -59,21 +58,15 @@ pub(super) enum Order {
     Tell,
 }
 
-/// A node's answer.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Report {
-    /// The result of the load.
     pub(super) measured: Measured,
     /// The number of transactions of the node's log since its start.
     pub(super) commits: u64,
-    /// Whether the node is the leader.
     pub(super) leads: bool,
 }
 
 /// Runs a node until the process is killed.
-///
-/// # Errors
-/// When the node cannot start, or an order fails.
 pub async fn serve(dir: &Path) -> Result<()> {
     let identity = IdentityDir::open(dir.join(IDENTITY))?.load()?.context("there is no identity")?;
     let me = identity.node();
@@ -189,7 +182,6 @@ impl Writer for Proposer {
     }
 }
 
-/// The wall clock.
 pub(super) fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

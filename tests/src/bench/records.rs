@@ -25,7 +25,6 @@ const VMS_A_NODE: usize = 250;
 /// The number of parallel clients that create most VMs.
 pub(super) const CLIENTS: usize = 64;
 
-/// Measures and adds to the table.
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     let nodes = scale.vms.div_ceil(VMS_A_NODE).max(3);
     let mut cluster = Cluster::start(Lab::plain(nodes)?.with_much_memory()?, WITHOUT_GUESTS).await?;

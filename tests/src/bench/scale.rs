@@ -24,7 +24,6 @@ pub enum Part {
     Mesh,
 }
 
-/// Counts and times.
 #[derive(Debug, Clone)]
 pub struct Scale {
     /// The duration of each load.
@@ -43,7 +42,6 @@ pub struct Scale {
     pub(super) vms: usize,
     /// How often the VMs are listed.
     pub(super) lists: usize,
-    /// The number of silent nodes.
     pub(super) silent: usize,
     /// The total number of VMs on the silent nodes.
     pub(super) crowd: usize,

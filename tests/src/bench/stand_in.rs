@@ -106,7 +106,6 @@ impl StandIn {
         Ok(stand_in)
     }
 
-    /// The process id of the program.
     pub(super) fn pid(&self) -> i32 {
         self.process.pid()
     }

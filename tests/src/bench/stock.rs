@@ -77,7 +77,6 @@ impl Stock {
         Ok(Self { ends: [first, second] })
     }
 
-    /// The process ids.
     pub(super) fn pids(&self) -> [i32; 2] {
         self.ends.each_ref().map(Process::pid)
     }

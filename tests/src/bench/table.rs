@@ -5,15 +5,12 @@ use std::{fmt, time::Duration};
 /// A figure with its unit.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Figure {
-    /// Milliseconds.
     Ms(f64),
-    /// Seconds.
     Seconds(f64),
     /// Events per second.
     PerSecond(f64),
     /// An average count.
     Mean(f64),
-    /// Mebibytes.
     MiB(f64),
     /// Percent of one core.
     Core(f64),

@@ -22,9 +22,6 @@ pub struct BackupTargets {
 
 impl BackupTargets {
     /// Starts no server yet.
-    ///
-    /// # Errors
-    /// When there is no temporary directory.
     pub fn new() -> Result<Self> {
         Ok(Self { servers: Vec::new(), dir: tempfile::tempdir()? })
     }
@@ -40,9 +37,6 @@ impl BackupTargets {
     }
 
     /// Starts `rclone serve restic`, and returns the arguments of `backup target add` after the name.
-    ///
-    /// # Errors
-    /// When it does not answer.
     pub fn rest(&mut self, host: &Host, append_only: bool) -> Result<String> {
         let address = format!("{}:8000", host.address());
         fs::create_dir(self.path("rest"))?;
@@ -53,9 +47,6 @@ impl BackupTargets {
     }
 
     /// The same for `moto`, with a bucket.
-    ///
-    /// # Errors
-    /// When it cannot be installed, or does not answer.
     pub fn s3(&mut self, host: &Host) -> Result<String> {
         let program = PathBuf::from(checked(&mut Command::new(MOTO))?.trim());
         let bucket = format!("http://{}:9000/bucket", host.address());
@@ -75,9 +66,6 @@ impl BackupTargets {
     }
 
     /// Runs a shell script on a host, in this directory and with the variables of the recovery sheet `NAME.sheet`.
-    ///
-    /// # Errors
-    /// When it fails.
     pub fn with_sheet(&self, host: &Host, name: &str, script: &str) -> Result<String> {
         let start = format!("cd {}; . ./{name}.sheet; export RESTIC_CACHE_DIR=$PWD/cache no_proxy='*'", self.text(""));
         host.exec("sh", ["-ec", &format!("{start}\n{script}")])

@@ -21,10 +21,7 @@ pub struct ShiftedClock {
 }
 
 impl ShiftedClock {
-    /// A clock at the beginning of the next hour, so that no test crosses one by chance.
-    ///
-    /// # Errors
-    /// When there is no C compiler.
+    /// A clock at the beginning of the next hour, so that no test crosses one by chance. Needs a C compiler.
     pub fn new(lab: &Lab) -> Result<Self> {
         Self::after(lab, now()?)
     }
@@ -40,9 +37,6 @@ impl ShiftedClock {
     }
 
     /// Jumps to the beginning of a later hour.
-    ///
-    /// # Errors
-    /// When its file cannot be written.
     pub fn advance(&mut self, hours: u64) -> Result<()> {
         self.hour += hours;
         let seconds = (self.hour * HOUR_S).cast_signed() - now()?.cast_signed();

@@ -9,10 +9,7 @@ pub(crate) fn pause(began: Instant) -> Duration {
     (began.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_millis(300))
 }
 
-/// Calls `ask` until it returns a value, and returns that value.
-///
-/// # Errors
-/// When there is no value within `limit`; the message contains `what`.
+/// Calls `ask` until it returns a value, and returns that value. After `limit`, it fails with a message that contains `what`.
 pub fn eventually<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> Result<T> {
     poll(what, limit, pause, ask)
 }

@@ -14,10 +14,7 @@ const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/lab");
 const DELAY: &str = "/run/waifud/disk-delay-ms";
 
 impl Lab {
-    /// Builds the library for `LD_PRELOAD` that makes [`Host::slow_down_disk`] affect a program.
-    ///
-    /// # Errors
-    /// When there is no C compiler.
+    /// Builds the library for `LD_PRELOAD` that makes [`Host::slow_down_disk`] affect a program. Needs a C compiler.
     pub fn slow_disk(&self) -> Result<PathBuf> {
         self.library("slow-disk")
     }
@@ -33,17 +30,11 @@ impl Lab {
 
 impl Host {
     /// Sets the duration of each sync, including those in progress.
-    ///
-    /// # Errors
-    /// When the setting cannot be written.
     pub fn slow_down_disk(&self, write: Duration) -> Result<()> {
         self.set_delay(&write.as_millis().to_string())
     }
 
     /// Makes every sync fail.
-    ///
-    /// # Errors
-    /// When the setting cannot be written.
     pub fn break_disk(&self) -> Result<()> {
         self.set_delay("-1")
     }
@@ -58,9 +49,6 @@ impl Host {
     }
 
     /// Restores the disk's normal speed.
-    ///
-    /// # Errors
-    /// When the setting cannot be removed.
     pub fn mend_disk(&self) -> Result<()> {
         match fs::remove_file(self.path(DELAY)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),

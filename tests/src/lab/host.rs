@@ -27,7 +27,6 @@ const WHEREABOUTS: &str = r#"
 for task in /proc/$0/task/*; do echo "$(cat "$task/comm"): $(cat "$task/wchan")"; done
 ! command -v gdb > /dev/null || timeout 30 gdb -p "$0" -batch -ex 'thread apply all backtrace' 2> /dev/null"#;
 
-/// A host of a [`super::Lab`].
 #[derive(Debug)]
 pub struct Host {
     name: String,
@@ -75,10 +74,7 @@ impl Host {
         command
     }
 
-    /// Runs a program to its end and returns its output.
-    ///
-    /// # Errors
-    /// When the program cannot be run or fails; the message contains its output.
+    /// Runs a program to its end and returns its output. If the program fails, the error contains its output.
     pub fn exec<A: AsRef<OsStr>>(
         &self,
         program: impl AsRef<OsStr>,
@@ -87,10 +83,8 @@ impl Host {
         checked(self.command(program).args(args))
     }
 
-    /// Starts a program that runs until it is stopped or the handle is dropped. Its output goes to a log file.
-    ///
-    /// # Errors
-    /// When the program cannot be started, or ends immediately.
+    /// Starts a program that runs until it is stopped or the handle is dropped. Its output goes to a log file. Fails if the
+    /// program ends immediately.
     pub fn spawn<A: AsRef<OsStr>>(
         &self,
         program: impl AsRef<OsStr>,
@@ -106,9 +100,6 @@ impl Host {
     }
 
     /// The IPv4 addresses that a name server returns to this host for a name.
-    ///
-    /// # Errors
-    /// When the server does not answer.
     pub fn resolve(&self, name: &str, server: &str) -> Result<Vec<String>> {
         let answer = self.exec("drill", [&format!("@{server}"), name, "A"])?;
         // Records have the form `name. TTL IN A address`; all other lines are comments.
@@ -117,17 +108,11 @@ impl Host {
     }
 
     /// Disconnects the host's network cable: its interface loses the carrier.
-    ///
-    /// # Errors
-    /// When `ip` fails.
     pub fn link_down(&self) -> Result<()> {
         self.link("down")
     }
 
     /// Reconnects the network cable.
-    ///
-    /// # Errors
-    /// When `ip` fails.
     pub fn link_up(&self) -> Result<()> {
         self.link("up")
     }
@@ -138,17 +123,11 @@ impl Host {
     }
 
     /// Kills libvirtd, like a crash. Guests keep running.
-    ///
-    /// # Errors
-    /// When libvirtd does not run, or does not end.
     pub fn libvirtd_kill(&self) -> Result<()> {
         self.stop_libvirtd(Signal::SIGKILL)
     }
 
-    /// Starts libvirtd and waits until it answers.
-    ///
-    /// # Errors
-    /// When it does not answer within 20 s.
+    /// Starts libvirtd and waits until it answers. Gives up after 20 s.
     pub fn libvirtd_start(&self) -> Result<()> {
         self.exec("libvirtd", ["--daemon", "--pid-file", LIBVIRTD_PID])?;
         eventually(&format!("libvirtd of {}", self.name), Duration::from_secs(20), || {
@@ -159,9 +138,6 @@ impl Host {
 
     /// Restarts libvirtd, like an upgrade. If libvirtd does not end in time, it is killed, like a service manager does. In that
     /// case, its backtraces and log are written to standard error, even if the test succeeds.
-    ///
-    /// # Errors
-    /// When libvirtd does not run, does not end, or does not answer after the start.
     pub fn libvirtd_restart(&self) -> Result<()> {
         self.stop_libvirtd(Signal::SIGTERM)?;
         self.libvirtd_start()

@@ -10,9 +10,7 @@ use super::checked;
 
 /// The path of the tiny image, which is built first if necessary. It boots in three seconds without KVM, writes
 /// `READY <uptime> <name> <address>` to its serial port, and serves a page with name and address on port 80.
-///
-/// # Errors
-/// When a tool is missing. `tests/lab/install.sh` installs them.
+/// `tests/lab/install.sh` installs the tools for the build.
 pub fn tiny_image() -> Result<PathBuf> {
     // The script needs a second to find that nothing has changed.
     static PATH: OnceLock<Result<PathBuf>> = OnceLock::new();
@@ -20,10 +18,8 @@ pub fn tiny_image() -> Result<PathBuf> {
 }
 
 /// The path of an image of Debian 12 with its cloud-init, which is built first if necessary. The build takes a minute or two. The
-/// guest detects its datasource like standard images, and cloud-init writes `Cloud-init … finished` to the serial port.
-///
-/// # Errors
-/// When not run as root, when apt cannot download, or when a tool is missing. `tests/lab/install.sh --for test` installs them.
+/// guest detects its datasource like standard images, and cloud-init writes `Cloud-init … finished` to the serial port. The
+/// build needs root, apt's downloads, and the tools from `tests/lab/install.sh --for test`.
 pub fn debian_image() -> Result<PathBuf> {
     built("debian-image.sh", &[])
 }

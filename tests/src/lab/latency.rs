@@ -30,9 +30,6 @@ pub struct AddedLatency(#[expect(dead_code, reason = "held to be dropped")] Drop
 
 impl Wire {
     /// Delays every packet to and from a host by `way`.
-    ///
-    /// # Errors
-    /// When the interfaces cannot be created.
     pub async fn add_latency(&self, host: &Host, way: Duration) -> Result<AddedLatency> {
         let [here, there, end] = ["here", "there", "end"].map(|part| format!("{}-{part}", host.name()));
         let stop = CancellationToken::new();

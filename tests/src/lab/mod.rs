@@ -69,18 +69,14 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Starts `count` hosts, each with its own libvirtd, and waits until these answer.
-    ///
-    /// # Errors
-    /// When not run as root, or when the machine lacks what `tests/lab/install.sh` installs.
+    /// Starts `count` hosts, each with its own libvirtd, and waits until these answer. Needs root, and the tools from
+    /// `tests/lab/install.sh`.
     pub fn new(count: usize) -> Result<Self> {
         Self::start(count, &[])
     }
 
-    /// Starts `count` hosts without libvirtd. This is five times as fast, and enough for daemons on `test:///default`.
-    ///
-    /// # Errors
-    /// When not run as root.
+    /// Starts `count` hosts without libvirtd. This is five times as fast, and enough for daemons on `test:///default`. Needs
+    /// root.
     pub fn plain(count: usize) -> Result<Self> {
         Self::start(count, &["--plain"])
     }
@@ -118,9 +114,6 @@ impl Lab {
     }
 
     /// The host `n<index>`, counted from 1 like its name and address.
-    ///
-    /// # Panics
-    /// When there is no such host.
     pub fn host(&self, index: usize) -> &Host {
         &self.hosts[index - 1]
     }

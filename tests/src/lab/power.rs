@@ -27,9 +27,6 @@ find /run/dbus /run/libvirt /run/waifud -mindepth 1 -delete"#;
 impl Host {
     /// Cuts the host's power: kills all its processes and removes what the kernel and `/run` held, such as interfaces except `eth0`,
     /// packet filters, routing rules and sysctls. All files remain, even unsynced ones.
-    ///
-    /// # Errors
-    /// When a process or an interface cannot be removed.
     pub fn cut_power(&self) -> Result<()> {
         eventually(&format!("the end of all processes of {}", self.name()), DEATH, || {
             self.exec("sh", ["-c", KILL_ALL]).ok()
@@ -38,9 +35,6 @@ impl Host {
     }
 
     /// Starts what a machine starts before waifud: libvirtd, if the host has one, which starts its networks.
-    ///
-    /// # Errors
-    /// When libvirtd does not answer.
     pub fn boot(&self) -> Result<()> {
         if self.has_libvirtd() { self.libvirtd_start() } else { Ok(()) }
     }

@@ -52,15 +52,11 @@ impl Process {
         read(&self.log)
     }
 
-    /// Whether the program is still running.
     pub fn is_running(&mut self) -> bool {
         matches!(self.nsenter.try_wait(), Ok(None))
     }
 
     /// Sends a signal to the program: `SIGSTOP` freezes it, `SIGCONT` resumes it.
-    ///
-    /// # Errors
-    /// When the program has already ended.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         // The process id cannot be reused while the shell runs, because the shell ends as soon as it has reaped the program.
         if !self.is_running() {
@@ -69,10 +65,8 @@ impl Process {
         kill(self.program, signal).with_context(|| format!("cannot send {signal}"))
     }
 
-    /// Kills the program, like a crash or the kernel's OOM killer, and waits for its end.
-    ///
-    /// # Errors
-    /// When the program had already ended by itself, because a test that kills a program expects it to run.
+    /// Kills the program, like a crash or the kernel's OOM killer, and waits for its end. Fails if it had already ended,
+    /// because a test that kills a program expects it to run.
     pub fn kill9(&mut self) -> Result<()> {
         self.signal(Signal::SIGKILL)?;
         let status = self.wait(Duration::from_secs(10))?;
@@ -82,19 +76,13 @@ impl Process {
         Ok(())
     }
 
-    /// Sends SIGTERM, like a service manager, and waits for the program's end.
-    ///
-    /// # Errors
-    /// When the program had already ended, or does not end within `limit`.
+    /// Sends SIGTERM, like a service manager, and waits for the program's end. Fails if it had already ended.
     pub fn terminate(&mut self, limit: Duration) -> Result<ExitStatus> {
         self.signal(Signal::SIGTERM)?;
         self.wait(limit)
     }
 
     /// Waits for the program's end.
-    ///
-    /// # Errors
-    /// When the program does not end within `limit`.
     pub fn wait(&mut self, limit: Duration) -> Result<ExitStatus> {
         eventually("the end of the program", limit, || self.nsenter.try_wait().transpose())?
             .context("cannot wait for the program")
@@ -110,10 +98,8 @@ impl Drop for Process {
     }
 }
 
-/// The path of a program of this workspace, for [`super::Host::spawn`]. It is in the directory of the running test or its parent.
-///
-/// # Errors
-/// When the program has not been built. For a test, cargo builds only the programs of the test's own crate.
+/// The path of a program of this workspace, for [`super::Host::spawn`]. It is in the directory of the running test or its
+/// parent. For a test, cargo builds only the programs of the test's own crate.
 pub fn program(name: &str) -> Result<PathBuf> {
     let test = std::env::current_exe().context("this program has no path")?;
     let beside = test.ancestors().skip(1).take(2).map(|directory| directory.join(name));

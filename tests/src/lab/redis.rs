@@ -16,10 +16,7 @@ impl Redis {
     /// The server's port, on every address of its host.
     pub const PORT: u16 = 6379;
 
-    /// Starts a server and waits until it answers.
-    ///
-    /// # Errors
-    /// When the server cannot be started, or does not answer within 20 s.
+    /// Starts a server and waits until it answers. Gives up after 20 s.
     pub fn start(host: &Host) -> Result<Self> {
         let process = host.spawn(
             "redis-server",
@@ -44,9 +41,6 @@ impl Redis {
     }
 
     /// Sends a command to the server on `host` and returns the answer.
-    ///
-    /// # Errors
-    /// When the server does not answer.
     pub fn ask(host: &Host, command: &[&str]) -> Result<String> {
         let output = host.exec("timeout", [&["5", "redis-cli"], command].concat())?;
         Ok(output.trim().to_owned())

@@ -19,9 +19,6 @@ pub struct SshKey {
 
 impl SshKey {
     /// Generates a key pair in a directory that nothing else writes to.
-    ///
-    /// # Errors
-    /// When `ssh-keygen` is missing or fails.
     pub fn make(directory: &Path) -> Result<Self> {
         let file = directory.join("id_lab");
         checked(std::process::Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&file))?;
@@ -35,9 +32,6 @@ impl SshKey {
     }
 
     /// Installs the private key on `host` and returns its path there.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
     pub fn lay(&self, host: &Host) -> Result<&'static str> {
         let file = host.path(IDENTITY);
         fs::write(&file, &self.private)?;
@@ -47,9 +41,6 @@ impl SshKey {
     }
 
     /// Runs a command in a guest over SSH from `host`, and returns its output. The guest's host key is new, so it is not checked.
-    ///
-    /// # Errors
-    /// When the guest cannot be reached, rejects the key, or the command fails.
     pub fn run(&self, host: &Host, user: &str, address: &str, command: &str) -> Result<String> {
         let to = format!("{user}@{address}");
         let mut words = vec!["-i", self.lay(host)?];

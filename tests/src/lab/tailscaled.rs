@@ -20,9 +20,6 @@ impl Tailscaled {
     pub const CERTIFICATE: &str = "/run/tailscale/certificate.pem";
 
     /// Starts it on a host. A daemon that is started afterwards asks it at once.
-    ///
-    /// # Errors
-    /// When `openssl` fails, or the socket cannot be created.
     pub fn start(host: &Host) -> Result<Self> {
         fs::create_dir_all(host.path("/run/tailscale"))?;
         let make = format!(

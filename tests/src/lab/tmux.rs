@@ -16,10 +16,7 @@ pub struct Tmux {
 }
 
 impl Tmux {
-    /// Starts a shell with this environment and waits for its prompt.
-    ///
-    /// # Errors
-    /// When tmux cannot be run; `tests/lab/install.sh --for test` installs it.
+    /// Starts a shell with this environment and waits for its prompt. `tests/lab/install.sh --for test` installs tmux.
     pub fn start(environment: &[(&str, &str)]) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let tmux = Self { socket: dir.path().join("s"), _dir: dir };
@@ -40,63 +37,43 @@ impl Tmux {
     }
 
     /// Types a line and presses Enter.
-    ///
-    /// # Errors
-    /// When the terminal is gone.
     pub fn line(&self, text: &str) -> Result<()> {
         checked(self.command().args(["send-keys", "-l", "--", text]))?;
         self.key("Enter")
     }
 
     /// Presses a key, given by its tmux name, such as `C-]`.
-    ///
-    /// # Errors
-    /// When the terminal is gone.
     pub fn key(&self, key: &str) -> Result<()> {
         checked(self.command().args(["send-keys", "--", key])).map(drop)
     }
 
     /// Resizes the terminal.
-    ///
-    /// # Errors
-    /// When the terminal is gone.
     pub fn resize(&self, columns: u16, lines: u16) -> Result<()> {
         let (columns, lines) = (columns.to_string(), lines.to_string());
         checked(self.command().args(["resize-window", "-x", &columns, "-y", &lines])).map(drop)
     }
 
     /// The text on the screen, without trailing blanks and empty lines.
-    ///
-    /// # Errors
-    /// When the terminal is gone.
     pub fn screen(&self) -> Result<String> {
         let shown = checked(self.command().args(["capture-pane", "-p"]))?;
         let lines: Vec<&str> = shown.lines().map(str::trim_end).collect();
         Ok(lines.join("\n").trim_end().to_owned())
     }
 
-    /// Waits until the screen contains the text, and returns the screen.
-    ///
-    /// # Errors
-    /// When the text does not appear; the message contains the screen.
+    /// Waits until the screen contains the text, and returns the screen. If the text does not appear, the error contains the
+    /// screen.
     pub fn shows(&self, text: &str) -> Result<String> {
         let shown = eventually("the terminal", SOON, || self.screen().ok().filter(|screen| screen.contains(text)));
         shown.with_context(|| format!("{text:?} is not on {:?}", self.screen().unwrap_or_default()))
     }
 
     /// The terminal's settings in the format of `stty -g`.
-    ///
-    /// # Errors
-    /// When the terminal is gone.
     pub fn settings(&self) -> Result<String> {
         let terminal = self.says("#{pane_tty}")?;
         checked(Command::new("stty").args(["-g", "-F", &terminal]))
     }
 
     /// The program that the shell runs.
-    ///
-    /// # Errors
-    /// When the shell runs no program.
     pub fn child(&self) -> Result<i32> {
         let shell = self.says("#{pane_pid}")?;
         let children = std::fs::read_to_string(format!("/proc/{shell}/task/{shell}/children"))?;
@@ -104,9 +81,6 @@ impl Tmux {
     }
 
     /// Evaluates a tmux format, such as `#{alternate_on}`.
-    ///
-    /// # Errors
-    /// When the terminal is gone.
     pub fn says(&self, format: &str) -> Result<String> {
         Ok(checked(self.command().args(["display-message", "-p", format]))?.trim().to_owned())
     }

@@ -17,9 +17,6 @@ pub struct WebServer {
 
 impl WebServer {
     /// Starts it with an empty directory.
-    ///
-    /// # Errors
-    /// When it does not answer.
     pub fn start(host: &Host) -> Result<Self> {
         let root = host.path(ROOT);
         fs::create_dir_all(&root)?;
@@ -37,9 +34,6 @@ impl WebServer {
     }
 
     /// Runs a shell script in the served directory, and returns its output.
-    ///
-    /// # Errors
-    /// When the script fails.
     pub fn publish(&self, script: &str) -> Result<String> {
         let output = std::process::Command::new("sh").args(["-ec", script]).current_dir(&self.root).output()?;
         anyhow::ensure!(output.status.success(), "{script}: {output:?}");

@@ -20,7 +20,6 @@ add rule bridge lab forward iifname . oifname @cut drop
 add rule bridge lab forward jump loss
 ";
 
-/// The network of a [`super::Lab`].
 #[derive(Debug)]
 pub struct Wire {
     holder: String,
@@ -39,9 +38,6 @@ impl Wire {
     }
 
     /// Disconnects two hosts from each other.
-    ///
-    /// # Errors
-    /// When `nft` fails. The same applies to the functions below.
     pub fn cut(&self, one: &Host, other: &Host) -> Result<()> {
         self.cut_one_way(one, other)?;
         self.cut_one_way(other, one)

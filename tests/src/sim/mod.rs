@@ -58,7 +58,6 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// What to simulate.
 pub struct Run {
     /// Determines the whole run.
     pub seed: u64,
@@ -78,7 +77,6 @@ impl fmt::Debug for Run {
     }
 }
 
-/// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     pub seed: u64,
@@ -86,14 +84,11 @@ pub struct Outcome {
     pub trace: String,
     /// The first violation, if there was one.
     pub violation: Option<String>,
-    /// Counts of what happened.
     pub tally: Tally,
 }
 
-/// Runs a seed to its end, or to the first violation.
-///
-/// # Errors
-/// If the simulation itself cannot be set up, which is no fault of the product.
+/// Runs a seed to its end, or to the first violation. An error means that the simulation could not be set up, which is no fault
+/// of the product.
 pub fn run(run: Run) -> anyhow::Result<Outcome> {
     panics::watch();
     waifud_consensus::seed_this_thread(run.seed);

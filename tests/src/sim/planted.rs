@@ -24,7 +24,6 @@ pub enum Planted {
 }
 
 impl Planted {
-    /// All bugs.
     pub const ALL: [Self; 8] = [
         Self::EarlyAck,
         Self::Divergence,

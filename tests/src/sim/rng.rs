@@ -48,7 +48,6 @@ impl SimRng {
         Duration::from_millis(self.within(range))
     }
 
-    /// Sixteen random bytes.
     pub fn bytes(&mut self) -> [u8; 16] {
         let (high, low) = (self.number(), self.number());
         ((u128::from(high) << 64) | u128::from(low)).to_be_bytes()

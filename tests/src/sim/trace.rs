@@ -24,7 +24,6 @@ impl Trace {
         Self(Arc::new(Mutex::new(Inner { began: Instant::now(), digest: blake3::Hasher::new(), echo })))
     }
 
-    /// Adds a line.
     pub(crate) fn line(&self, what: fmt::Arguments<'_>) {
         let mut inner = lock(&self.0);
         let time = clock::simulated_time().map_or_else(|| inner.began.elapsed(), |_| clock::elapsed());

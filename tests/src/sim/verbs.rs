@@ -51,7 +51,6 @@ impl Verb {
         })
     }
 
-    /// Whether this is a power command.
     pub(crate) const fn is_power(&self) -> bool {
         matches!(self, Self::Power { .. } | Self::Reboot { .. })
     }

@@ -35,7 +35,6 @@ use waifud_model::{
     token::{ApiToken, JoinToken, Role as Rights},
 };
 
-/// The number of nodes.
 const NODES: u8 = 3;
 
 /// The limit for the nodes to become voters. It takes much less on a network without faults.
@@ -159,7 +158,6 @@ impl World {
         Ok(self.handle(node)?.propose(Proposal { request, actor, command, request_id: None }).await?.index)
     }
 
-    /// Starts the daemon of a host.
     pub(crate) async fn start(&mut self, host: &Host) -> Result<()> {
         let boot = self.rng.number();
         let node = Node::start(host, &self.fabric, &self.gossip, boot, self.planted).await?;
@@ -168,7 +166,6 @@ impl World {
         Ok(())
     }
 
-    /// Access to a running node.
     pub(crate) fn access(&self, node: NodeId) -> Result<NodeAccess> {
         let running = self.nodes.get(&node).ok_or_else(|| anyhow!("node {node} does not run"))?;
         let host = self.hosts.iter().find(|host| host.id == node).context("a node without a host")?;
@@ -235,7 +232,6 @@ impl World {
         Ok(None)
     }
 
-    /// The statistics of the run.
     pub(crate) fn count(&mut self) -> Tally {
         let oracle = lock(&self.client.oracle);
         (self.tally.messages, self.tally.snapshots) = self.fabric.counts();

@@ -17,11 +17,9 @@ use super::{host::Host, oracle::Oracle};
 use std::{fmt::Debug, sync::Arc};
 use waifud_model::{digest::Blake3, ids::NodeId, state::ClusterState};
 
-/// A running node's replica.
 #[derive(Debug, Clone)]
 pub(crate) struct Replica {
     pub(crate) node: NodeId,
-    /// The last applied log index.
     pub(crate) index: u64,
     pub(crate) digest: Blake3,
     pub(crate) state: Arc<ClusterState>,
@@ -31,7 +29,6 @@ pub(crate) struct Replica {
     pub(crate) halted: Option<String>,
 }
 
-/// The data that an invariant can check.
 #[derive(Debug)]
 pub(crate) struct ClusterView<'a> {
     pub(crate) replicas: &'a [Replica],
@@ -43,10 +40,7 @@ pub(crate) trait Invariant: Debug {
     /// The name for reports.
     fn name(&self) -> &'static str;
 
-    /// Checks the invariant.
-    ///
-    /// # Errors
-    /// A description of the violation.
+    /// Checks the invariant. The error describes the violation.
     fn check(&mut self, view: &ClusterView<'_>) -> Result<(), String>;
 }
 
