@@ -32,7 +32,7 @@ use waifud_tasks::{Next, Periodic};
 
 /// Delay after a failed attempt.
 const AGAIN: Duration = Duration::from_secs(5);
-/// How often to compare the record with the address that other nodes observe.
+/// How often at most to compare the record with the address that other nodes observe.
 const LOOK_AT_RECORD: Duration = Duration::from_secs(5);
 /// Delay after a refusal, and its maximum. Every attempt adds an entry to every node's log, and only another change makes the next succeed.
 const REFUSED: Duration = Duration::from_secs(30);
@@ -59,16 +59,18 @@ pub(crate) async fn maintain(
     periodic: Periodic,
 ) {
     let (members, observations) = (gossip.members(), gossip.observations());
+    let work = periodic.work("node record", REFUSED_MAX).retry_after(REFUSED).at_most_every(LOOK_AT_RECORD);
+    let work = work.woken_by(consensus.applied()).woken_by(members.clone()).woken_by(observations.clone());
     let mut refused = 0;
     let round = async move || {
         let is_parked = refused % PARK_AFTER == PARK_AFTER - 1;
         let advertise = configured.address().await;
+        let address_status = || addresses::address_status(me, &members.borrow(), &observations.borrow());
         let lacks = |known: &Node| {
-            let address_status = addresses::address_status(me, &members.borrow(), &observations.borrow());
             let wanted = match advertise {
                 Some(advertise) => advertise,
                 None if configured.is_given() => known.advertise,
-                None => follow(known.advertise, address_status, nearby::own_address),
+                None => follow(known.advertise, address_status(), nearby::own_address),
             };
             let advertise = if is_parked { parked(wanted) } else { wanted };
             // Before that level, not all nodes would store it.
@@ -84,9 +86,11 @@ pub(crate) async fn maintain(
         if done.map_err(|reject| format!("the cluster refused this node's capacity or address: {reject}"))? {
             tracing::info!(capacity = ?facts.capacity, "this node's record is up to date");
         }
-        Ok(Next::After(LOOK_AT_RECORD))
+        // Nothing announces a new address of a configured name, or of this machine.
+        let must_ask = is_parked || configured.is_given() || address_status() == AddressStatus::Lost;
+        Ok(if must_ask { Next::After(LOOK_AT_RECORD) } else { Next::WhenWoken })
     };
-    periodic.work("node record", REFUSED_MAX).retry_after(REFUSED).run(round).await;
+    work.run(round).await;
 }
 
 /// The address that the record should have if it now has `known`.

@@ -35,6 +35,7 @@ use waifud_metadata::{
     stack::{Limits, Stack},
 };
 use waifud_model::{node::Node, state::ClusterInfo};
+use waifud_tasks::Periodic;
 
 /// Delay before a port that was in use is tried again.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -60,6 +61,7 @@ pub(super) struct Dependencies<'a> {
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) notes: Arc<crate::ahead::Notes>,
     pub(super) member_state: watch::Receiver<MemberState>,
+    pub(super) periodic: &'a Periodic,
 }
 
 /// Starts all services, which end with `stop`. Returns the shared cache, if one is configured. A failure (the mesh's key, the
@@ -82,13 +84,15 @@ pub(super) fn start(
         reconciler,
         notes,
         member_state,
+        periodic,
     } = dependencies;
     let key = PrivateKey::load_or_make(&layout.cluster().mesh_key())?;
     let cache = cache::open(&config.cache, cluster)?;
     let mtu = config.network.mtu;
     if let Some(cache) = cache.clone() {
         let expire = config.cache.expire;
-        tracker.spawn(cache::fill(cache, record.id, mtu, expire, consensus.clone(), stop.clone()));
+        let fill = cache::fill(cache, record.id, mtu, expire, consensus.clone(), periodic.clone());
+        tracker.spawn(stop.clone().run_until_cancelled_owned(fill));
     }
 
     let guests = ReplicaGuests::new(record.id, mtu, consensus.clone(), hypervisor, reconciler, notes, cache.clone());

@@ -323,6 +323,7 @@ impl LocalNode {
             reconciler: reconciler.clone(),
             notes,
             member_state: confirmed,
+            periodic,
         };
         let cache = guest_services::start(dependencies, tracker, stop)?;
         doctor.attach(workload.hypervisor(), cache);

@@ -14,7 +14,6 @@ use std::{
     time::Duration,
 };
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use waifud_cloudinit::Instance;
 use waifud_consensus::{
     Handle,
@@ -25,6 +24,7 @@ use waifud_model::{
     ids::{Generation, NodeId, VmId},
     state::ClusterInfo,
 };
+use waifud_tasks::{Next, Periodic};
 
 /// Minimum time between two reads of the replica, so that a busy cluster causes few of them.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -54,48 +54,35 @@ struct Written {
     ip: Ipv4Addr,
 }
 
+/// Never returns.
 pub(crate) async fn fill(
     cache: Arc<Cache>,
     me: NodeId,
     mtu: u16,
     expire: Duration,
     consensus: Handle,
-    stop: CancellationToken,
+    periodic: Periodic,
 ) {
-    let mut applied = consensus.applied();
-    let mut written: BTreeMap<VmId, Written> = BTreeMap::new();
     // Entries are rewritten twice in their lifetime, so that a lost one is soon replaced.
-    let mut renew_at = Instant::now() + expire / 2;
+    let work = periodic.work("shared cache", expire / 2).retry_after(PAUSE).woken_by(consensus.applied());
+    let mut written: BTreeMap<VmId, Written> = BTreeMap::new();
+    let mut renew_at = Instant::now();
     let mut secret = Vec::new();
-    loop {
-        applied.borrow_and_update();
+    let round = async move || {
+        if let Some(cluster) = consensus.read(|view| view.cluster()).await?.filter(|cluster| cluster.ca_key != secret) {
+            cache.use_secret(&cluster.ca_key);
+            secret = cluster.ca_key;
+            renew_at = Instant::now();
+        }
         if Instant::now() >= renew_at {
             written.clear();
             renew_at = Instant::now() + expire / 2;
         }
         let known = written.clone();
-        match consensus.read(move |view| Ok((view.cluster()?, changes(view, me, mtu, &known)?))).await {
-            Ok((Some(cluster), _)) if cluster.ca_key != secret => {
-                cache.use_secret(&cluster.ca_key);
-                secret = cluster.ca_key;
-                written.clear();
-                continue;
-            }
-            Ok((_, changes)) => write(&cache, changes, &mut written),
-            Err(error) => tracing::warn!(%error, "could not read the VMs to be cached"),
-        }
-        let changed = async {
-            tokio::select! {
-                changed = applied.changed() => changed.is_ok(),
-                () = tokio::time::sleep_until(renew_at) => true,
-            }
-        };
-        if stop.run_until_cancelled(changed).await != Some(true)
-            || stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_none()
-        {
-            return;
-        }
-    }
+        write(&cache, consensus.read(move |view| changes(view, me, mtu, &known)).await?, &mut written);
+        Ok(if written.is_empty() { Next::WhenWoken } else { Next::After(renew_at - Instant::now()) })
+    };
+    work.at_most_every(PAUSE).run(round).await;
 }
 
 /// The changes to a node's VMs since the last write.

@@ -62,7 +62,12 @@ impl ImageCopier {
                     missing.failed(&wanted, &error);
                 }
             }
-            Ok(if missing.is_empty() { Next::Interval } else { Next::After(MISSING_AGAIN) })
+            let can_lose = self.consensus.read(|view| Ok(view.nodes()?.len() > 1 && !view.templates()?.is_empty()));
+            Ok(match (missing.is_empty(), can_lose.await?) {
+                (false, _) => Next::After(MISSING_AGAIN),
+                (true, true) => Next::Interval,
+                (true, false) => Next::WhenWoken,
+            })
         };
         work.run(round).await;
     }
