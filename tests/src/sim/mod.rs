@@ -25,6 +25,7 @@ mod client;
 mod clock;
 mod fabric;
 mod faults;
+mod founding;
 mod gossip;
 mod host;
 mod invariants;

@@ -6,6 +6,7 @@ use super::{
     client::{Client, NodeAccess, TOKEN},
     clock::WallClock,
     fabric::Fabric,
+    founding,
     gossip::{self, Gossip},
     host::{Host, join_data},
     invariants::{self, ClusterView, Invariant, Replica},
@@ -25,14 +26,14 @@ use tokio::{
 };
 use waifud_consensus::{Handle, Proposal, Role};
 use waifud_model::{
-    command::{Actor, AddNode, Command, InitCluster, Origin, RequestKey},
+    command::{Actor, Command, Origin, RequestKey},
     digest::Blake3,
     ids::{ClusterId, NodeId, TokenId, VmId},
     level,
     name::NodeName,
     scope::Scope,
     time::Timestamp,
-    token::{ApiToken, JoinToken, Role as Rights},
+    token::{ApiToken, Role as Rights},
 };
 
 const NODES: u8 = 3;
@@ -95,20 +96,10 @@ impl World {
         let founder = hosts.first().context("there are no hosts")?;
         self.start(founder).await?;
         self.handle(founder.id)?.bootstrap().await?;
-        let init = Command::InitCluster(Box::new(InitCluster {
-            cluster: ClusterId::from_random(self.rng.bytes()),
-            ca_cert: b"certificate".to_vec(),
-            ca_key: b"key".to_vec(),
-            cidr: waifud_model::network::DEFAULT_CIDR,
-            // The smallest subnets have room for thirteen guests a node, so that addresses are reused.
-            subnet_prefix: 28,
-            node: join_data(founder.number)?,
-        }));
+        // The smallest subnets have room for thirteen guests a node, so that addresses are reused.
+        let [init, join] = founding::init(ClusterId::from_random(self.rng.bytes()), 28, join_data(founder.number)?);
         self.as_root(founder.id, "init", init).await?;
-        let later = Timestamp(u64::MAX >> 1);
-        let token = TokenId::from_random(1);
-        let join = JoinToken { id: token, key: [1; 32], expires_at: later, uses_left: 100, created_at: Timestamp(0) };
-        self.as_root(founder.id, "join-token", Command::CreateJoinToken(join)).await?;
+        self.as_root(founder.id, "join-token", join).await?;
         let api = ApiToken {
             id: TokenId::from_random(TOKEN),
             description: "the client".to_owned(),
@@ -123,7 +114,7 @@ impl World {
         self.as_root(founder.id, "api-token", Command::CreateApiToken(Box::new(api))).await?;
         for host in &hosts[1..] {
             self.start(host).await?;
-            let add = Command::AddNode(Box::new(AddNode { node: join_data(host.number)?, token }));
+            let add = founding::add_node(join_data(host.number)?);
             let joined = self.as_root(founder.id, &format!("add-{}", host.name), add).await?;
             self.fabric.joined(host.id, joined);
         }

@@ -1,7 +1,7 @@
 //! Three machines whose daemons take turns, and the way to their API.
 
 use super::daemon::{CLUSTER, Daemon, Host, Network};
-use crate::sim::{Run, SimRng, Tally, clock, fabric::Fabric, trace::Trace};
+use crate::sim::{Run, SimRng, Tally, clock, fabric::Fabric, founding, trace::Trace};
 use anyhow::{Context as _, Result, bail};
 use axum::body::Body;
 use futures::FutureExt as _;
@@ -12,13 +12,12 @@ use tokio_util::task::AbortOnDropHandle;
 use waifud_api::headers;
 use waifud_consensus::{Proposal, ProposeError};
 use waifud_model::{
-    command::{Actor, AddNode, Command, InitCluster, Origin, RequestKey},
+    command::{Actor, Command, Origin, RequestKey},
     digest::Blake3,
-    ids::{ClusterId, TokenId},
+    ids::ClusterId,
     level,
     scope::Scope,
-    time::Timestamp,
-    token::{JoinToken, Role},
+    token::Role,
 };
 use waifud_web::Caller;
 
@@ -42,7 +41,8 @@ pub(super) struct Cluster {
     pub(super) alarm: Option<usize>,
     /// The highest log index in any answer, as a client keeps it.
     pub(super) index: u64,
-    ran: Duration,
+    /// The time by the machines' monotonic clocks.
+    pub(super) uptime: Duration,
 }
 
 impl Cluster {
@@ -54,22 +54,14 @@ impl Cluster {
         let daemons = hosts.iter().map(|host| Daemon::start(host, &network).map(Some)).collect::<Result<_>>()?;
         let tally = Tally::default();
         let mut cluster =
-            Self { trace, rng, tally, hosts, daemons, network, alarm: None, index: 0, ran: Duration::ZERO };
+            Self { trace, rng, tally, hosts, daemons, network, alarm: None, index: 0, uptime: Duration::ZERO };
         let founder = cluster.daemon(0)?.consensus.clone();
         cluster.finish(0, async move { founder.bootstrap().await })??;
-        cluster.propose(Command::InitCluster(Box::new(InitCluster {
-            cluster: ClusterId::from_random(CLUSTER),
-            ca_cert: b"certificate".to_vec(),
-            ca_key: b"key".to_vec(),
-            cidr: waifud_model::network::DEFAULT_CIDR,
-            subnet_prefix: 24,
-            node: cluster.hosts[0].node.clone(),
-        })))?;
-        let (token, expires_at) = (TokenId::from_random(1), Timestamp(u64::MAX >> 1));
-        let join = JoinToken { id: token, key: [1; 32], expires_at, uses_left: 2, created_at: Timestamp(0) };
-        cluster.propose(Command::CreateJoinToken(join))?;
+        for command in founding::init(ClusterId::from_random(CLUSTER), 24, cluster.hosts[0].node.clone()) {
+            cluster.propose(command)?;
+        }
         for at in 1..3 {
-            cluster.propose(Command::AddNode(Box::new(AddNode { node: cluster.hosts[at].node.clone(), token })))?;
+            cluster.propose(founding::add_node(cluster.hosts[at].node.clone()))?;
         }
         for level in level::FIRST + 1..=level::NEWEST {
             cluster.propose(Command::RaiseFeatureLevel(level))?;
@@ -89,9 +81,9 @@ impl Cluster {
 
     /// Runs until the condition holds, the time is over or an alarm goes off. Returns whether it holds.
     pub(super) fn run_until(&mut self, most: Duration, mut condition: impl FnMut(&Self) -> bool) -> bool {
-        let end = self.ran + most;
+        let end = self.uptime + most;
         while !condition(self) {
-            if self.ran >= end || self.alarm.is_some() {
+            if self.uptime >= end || self.alarm.is_some() {
                 return false;
             }
             for (at, daemon) in self.daemons.iter().enumerate() {
@@ -103,18 +95,13 @@ impl Cluster {
                 }
             }
             clock::advance(TICK);
-            self.ran += TICK;
+            self.uptime += TICK;
         }
         true
     }
 
     pub(super) fn run_for(&mut self, time: Duration) {
         self.run_until(time, |_| false);
-    }
-
-    /// The time by the machines' monotonic clocks.
-    pub(super) const fn uptime(&self) -> Duration {
-        self.ran
     }
 
     fn finish<T: Send + 'static>(&mut self, at: usize, work: impl Future<Output = T> + Send + 'static) -> Result<T> {
@@ -130,7 +117,7 @@ impl Cluster {
         let is_own = matches!(command, Command::RaiseFeatureLevel(_));
         let actor = if is_own { Actor::Node(self.hosts[0].node.id) } else { self.root(0).actor };
         let proposal = Proposal { request, actor, command, request_id: None };
-        let end = self.ran + PATIENCE;
+        let end = self.uptime + PATIENCE;
         loop {
             let (consensus, proposal) = (self.daemon(0)?.consensus.clone(), proposal.clone());
             match self.finish(0, async move { consensus.propose(proposal).await })? {
@@ -138,7 +125,7 @@ impl Cluster {
                     self.index = self.index.max(committed.index);
                     return Ok(());
                 }
-                Err(error) if self.ran > end || matches!(error, ProposeError::Rejected { .. }) => {
+                Err(error) if self.uptime > end || matches!(error, ProposeError::Rejected { .. }) => {
                     bail!("the cluster takes no command: {error:?}")
                 }
                 Err(_) => self.run_for(Duration::from_millis(200)),
@@ -181,6 +168,6 @@ impl Cluster {
 
     pub(super) fn count(&self) -> Tally {
         let (messages, snapshots) = self.network.fabric.counts();
-        Tally { messages, snapshots, millis: self.ran.as_millis() as u64, ..self.tally }
+        Tally { messages, snapshots, millis: self.uptime.as_millis() as u64, ..self.tally }
     }
 }

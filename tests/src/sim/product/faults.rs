@@ -2,18 +2,13 @@
 
 use super::{
     daemon::{Daemon, POOLS, RESERVE},
-    stored::unmounted,
+    stored::{list, unmounted},
     user::User,
 };
 use crate::sim::power::Unsynced;
 use anyhow::Result;
 use serde_json::Value;
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 use waifud_api::{disk::Unrecorded, vm::Vm};
 use waifud_model::{command::Command, labels::LabelPatch};
 use waifud_node::hypervisor::fake::HypervisorOp;
@@ -200,9 +195,10 @@ impl User {
         self.repair()?;
         let Some(saved) = self.saved.take() else {
             self.cluster.trace.line(format_args!("the state is saved"));
-            let mut saved = SavedState::new();
-            self.cluster.hosts.iter().try_for_each(|host| read_all(&host.raft(), &mut saved))?;
-            self.saved = Some(saved);
+            let mut paths = Vec::new();
+            self.cluster.hosts.iter().try_for_each(|host| list(&host.raft(), &mut paths))?;
+            self.saved =
+                Some(paths.into_iter().map(|path| Ok((path.clone(), fs::read(path)?))).collect::<Result<_>>()?);
             return Ok(());
         };
         self.cluster.trace.line(format_args!("the saved state is put back"));
@@ -229,12 +225,4 @@ impl User {
         self.ledger.vms.values_mut().flat_map(|vm| &mut vm.deleted).for_each(|deletion| deletion.schedules = None);
         self.inspect_all()
     }
-}
-
-fn read_all(dir: &Path, files: &mut SavedState) -> Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.is_dir() { read_all(&path, files)? } else { drop(files.insert(path.clone(), fs::read(path)?)) }
-    }
-    Ok(())
 }

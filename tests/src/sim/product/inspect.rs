@@ -42,7 +42,7 @@ impl User {
         if let Some(panic) = panics::take() {
             bail!("a panic: {panic}");
         }
-        let now = self.cluster.uptime();
+        let now = self.cluster.uptime;
         self.ledger.vms.retain(|_, vm| vm.deleted.as_ref().is_none_or(|deletion| now - deletion.at < UNDONE_WITHIN));
         for (at, host) in self.cluster.hosts.iter().enumerate() {
             let stored = Stored::read(&host.dir)?;

@@ -88,7 +88,8 @@ impl Stored {
     }
 }
 
-fn list(dir: &Path, paths: &mut Vec<PathBuf>) -> Result<()> {
+/// Adds all files below `dir`.
+pub(super) fn list(dir: &Path, paths: &mut Vec<PathBuf>) -> Result<()> {
     for entry in if dir.exists() { fs::read_dir(dir)?.collect() } else { Vec::new() } {
         let entry = entry?;
         if entry.file_type()?.is_dir() { list(&entry.path(), paths)? } else { paths.push(entry.path()) }

@@ -293,7 +293,7 @@ impl User {
         let schedules = self.rules(id)?.map(|[own, _]| own);
         self.vm(id)?.is_settled = false;
         self.at_risk = Some(id);
-        let at = self.cluster.uptime();
+        let at = self.cluster.uptime;
         let was_full = self.ledger.full.clone();
         if self.command(&format!("DELETE vms/{id}?now={now}"), &Null, RepeatDeletion)?.is_some() {
             self.vm(id)?.deleted = Some(Deletion { at, schedules });
