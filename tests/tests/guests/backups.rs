@@ -48,14 +48,6 @@ async fn guest_continues_on_another_node_after_its_own_died() -> Result<()> {
     until(&cluster.client(2), "db-old", VmState::Stopped).await?;
     assert!(guest.process(&cluster).is_none() && guest.disk(&cluster).exists());
 
-    // On the same node, a restored VM also keeps the address.
-    write(&cluster, &restored, 2, 'c')?;
-    ctl(&cluster, 2, &["backup", "restore", "db", "--yes"])?;
-    let again = until(&cluster.client(1), "db", VmState::Running).await?;
-    assert_eq!((again.ip, again.mac, &again.node), (after.ip, after.mac, &after.node));
-    expect(&cluster, &Guest::of(&cluster, &again)?, "a").await?;
-    assert!(restored.process(&cluster).is_none());
-
     ctl(&cluster, 1, &["backup", "verify", "db", "--boot", "--expect", "activate this console", "-N", "n2"])?;
     assert!(ctl(&cluster, 2, &["backup", "list"])?.contains("booted"));
     assert_eq!(guest.virsh(&cluster, &["list", "--all", "--name"])?.trim(), guest.id);

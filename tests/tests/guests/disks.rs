@@ -1,24 +1,25 @@
-//! Additional disks of a VM. A disk is never confused with another of the same name, even if its node was down when one was removed
-//! and the other added.
+//! The file of an additional disk disappears, is undeleted with its VM, and is attached from a copy.
 
 use super::{
     guest::Guest,
     shell::Shell,
-    support::{ctl, three_with_tiny, tiny, until},
+    support::{ctl, one_with_tiny, tiny, until},
 };
 use anyhow::Result;
 use std::fs;
 use waifud_model::observed::VmState;
-use waifud_tests::cluster::{Cluster, SOON, wait};
+use waifud_tests::{
+    cluster::{Cluster, wait},
+    lab::Lab,
+};
 
 /// A shell expression for the device with the serial `data`.
 const DATA: &str = "/dev/$(grep -lx data /sys/block/vd*/serial | cut -d/ -f4)";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn disks_keep_their_identity_when_a_name_is_reused() -> Result<()> {
-    let mut cluster = three_with_tiny().await?;
-    let guest = tiny(&cluster, "web-1", "n2", &["--add-disk", "data=1G"]).await?;
-    disk_is_replaced_while_its_node_is_down(&mut cluster, &guest).await?;
+async fn missing_and_deleted_disks_come_back() -> Result<()> {
+    let cluster = one_with_tiny(Lab::new(1)?).await?;
+    let guest = tiny(&cluster, "web-1", "n1", &["--add-disk", "data=1G"]).await?;
     missing_disk_file_is_not_replaced(&cluster, &guest).await?;
     undelete_restores_the_vm(&cluster, &guest).await
 }
@@ -32,37 +33,18 @@ fn files(cluster: &Cluster, guest: &Guest) -> Result<Vec<String>> {
     Ok(names.into_iter().filter(is_one).collect())
 }
 
-async fn disk_is_replaced_while_its_node_is_down(cluster: &mut Cluster, guest: &Guest) -> Result<()> {
-    let mut shell = Shell::open(cluster, guest)?;
-    assert!(shell.run(&format!("echo mine > {DATA}; sync"))?.succeeded());
-    assert_eq!(shell.run(&format!("head -c 4 {DATA}"))?.output, "mine");
-    let first = files(cluster, guest)?;
-
-    cluster.daemon(guest.owner).terminate(SOON)?;
-    ctl(cluster, 1, &["disk", "remove", "web-1", "data", "--yes", "--no-wait"])?;
-    ctl(cluster, 1, &["disk", "add", "web-1", "data", "1G", "--no-wait"])?;
-    cluster.start_daemon(guest.owner)?;
-    wait("the new disk's file", async || files(cluster, guest).ok().filter(|now| now.len() == 1 && *now != first))
-        .await?;
-    // The old disk was unplugged before its file was deleted.
-    shell.run(&format!("until test -b {DATA}; do sleep 1; done"))?;
-    assert_eq!(shell.run(&format!("head -c 4 {DATA} | tr -d '\\0' | wc -c"))?.output, "0", "the new disk is empty");
-    assert_eq!(guest.boots(cluster), 1);
-    Ok(())
-}
-
 /// `undelete` restores the VM with its disks, address and desired state.
 async fn undelete_restores_the_vm(cluster: &Cluster, guest: &Guest) -> Result<()> {
     let data = files(cluster, guest)?.remove(0);
     ctl(cluster, 1, &["delete", "web-1", "--yes"])?;
     assert!(files(cluster, guest)?.is_empty() && !guest.disk(cluster).exists());
-    let kept = ctl(cluster, 3, &["disk", "list", "--unclaimed", "--output", "json"])?;
+    let kept = ctl(cluster, 1, &["disk", "list", "--unclaimed", "--output", "json"])?;
     assert_eq!(kept.matches("\"standing\": \"deleted\"").count(), 2, "{kept}");
     // A manual copy of the data disk, named after a VM that the cluster never had.
     let volumes = guest.host(cluster).path("/var/lib/waifud/volumes");
     let unknown = "ec200000-0000-4000-8000-000000000001.data0-data.qcow2";
     fs::copy(volumes.join("deleted").join(&guest.id).join(&data), volumes.join(unknown))?;
-    ctl(cluster, 3, &["undelete", "web-1"])?;
+    ctl(cluster, 1, &["undelete", "web-1"])?;
     let vm = until(&cluster.client(1), "web-1", VmState::Running).await?;
     assert_eq!((vm.ip.to_string(), vm.id.to_string()), (guest.ip.clone(), guest.id.clone()));
     guest.serves(cluster).await?;

@@ -20,7 +20,8 @@ use waifud_tests::{
     lab::{Lab, tiny_image},
 };
 
-const ROUNDS: u32 = 2;
+/// The simulation tries many more moments.
+const ROUNDS: u32 = 1;
 
 /// The arguments of `waifuctl`, and the state that the VM must reach. `None`: the VM must be gone.
 type Operation = (&'static [&'static str], Option<VmState>);
