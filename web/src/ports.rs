@@ -248,7 +248,7 @@ pub trait Disks: Send + Sync + fmt::Debug {
     async fn rename(&self, file: &str, vm: VmId, disk: &DataDisk) -> Result<String, DisksError>;
 
     /// Takes a file that was deleted or attached out of the detached disks of its VM, which count in quotas.
-    async fn forget_detached(&self, _vm: VmId, _file: &str) {}
+    async fn forget_detached(&self, _file: &str) {}
 
     /// Undoes [`Self::rename`]. After an error it still has the new name.
     async fn rename_back(&self, renamed: &str, file: &str) -> Result<(), DisksError>;

@@ -6,6 +6,7 @@
 
 mod judge;
 mod report;
+mod rules;
 
 use judge::Standing;
 use serde::{Deserialize, Serialize};

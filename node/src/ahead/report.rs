@@ -3,7 +3,7 @@
 use super::{Note, Notes};
 use crate::{doctor::Probe, jobs::Jobs};
 use async_trait::async_trait;
-use std::{collections::BTreeSet, error::Error, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, error::Error, fs, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{files, mutex::lock};
@@ -90,7 +90,9 @@ impl Notes {
                 let (deleted, path) = (jobs.pools.deleted(), self.path(vm));
                 if tokio::task::spawn_blocking(move || deleted.find(vm)).await??.is_none() {
                     lock(&self.all).remove(&vm);
-                    tokio::task::spawn_blocking(move || files::remove(&path)).await??;
+                    let rules = self.rules_dir(Some(vm));
+                    let remove = move || files::if_exists(fs::remove_dir_all(rules)).and_then(|_| files::remove(&path));
+                    tokio::task::spawn_blocking(remove).await??;
                 }
             }
         }

@@ -27,13 +27,17 @@ impl Jobs {
         Ok(self.pools.set_waiting_variables(vm.id, vm.disk_life, variables).await?)
     }
 
-    /// Gives each detached disk the id of no VM, because everything with this VM's id goes with it.
+    /// Gives each detached disk the id of no VM, because everything with this VM's id goes with it. Fails while the pool
+    /// of one is away.
     async fn keep_detached(&self, vm: &Vm) -> Result<()> {
         let detached: BTreeSet<_> = vm.history.detached.iter().map(|disk| Which::Data(disk.into())).collect();
         for disk in self.pools.inventory().await?.iter().filter(|disk| disk.vm == vm.id) {
             if let Some(which) = disk.which.as_ref().filter(|which| detached.contains(which)) {
                 self.pools.rename(disk, &which.file(VmId::from_random(rand::random()))).await?;
             }
+        }
+        for which in &detached {
+            self.pools.check_not_away(vm.id, which).await?;
         }
         Ok(())
     }

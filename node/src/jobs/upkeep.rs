@@ -164,15 +164,31 @@ impl Jobs {
         // The beginning of a history, which the leader is about to record, ends all recorded rules.
         let is_recorded = lineage.present() == epoch(status.term);
         let known = known.filter(|_| is_recorded);
-        let change = if is_costly { RuleChange::Costly } else { RuleChange::Usual };
-        if known.as_ref().is_none_or(|known| known.keep != keep) && status.is_led && is_recorded {
-            let command = Command::Storage(StorageCommand::Retain(series.clone(), change));
-            if let Err(error) = self.proposer.propose(&format!("storage/{}", rand::random::<u64>()), command).await {
-                tracing::info!(?series, %error, "could not record a retention rule; the earlier one stays in force");
-            }
+        let change = match &known {
+            _ if !is_costly => RuleChange::Usual,
+            Some(known) if self.notes.has_later_rule(known).await => RuleChange::Forgotten,
+            _ => RuleChange::Costly,
+        };
+        let is_new = match change {
+            // Until then, this replica may only be catching up.
+            RuleChange::Forgotten => self.notes.is_current(),
+            _ => known.as_ref().is_none_or(|known| known.keep != keep),
+        };
+        if is_new && status.is_led && is_recorded {
+            self.record_rule(series.clone(), change).await?;
         }
         let now = SystemClock.now();
         Ok(Retention::after(known, series, keep, change, now).in_force(now))
+    }
+
+    async fn record_rule(&self, series: Series, change: RuleChange) -> Result<()> {
+        let command = Command::Storage(StorageCommand::Retain(series.clone(), change));
+        if let Err(error) = self.proposer.propose(&format!("storage/{}", rand::random::<u64>()), command).await {
+            tracing::info!(?series, %error, "could not record a retention rule; the earlier one stays in force");
+        } else if let Some(rule) = self.consensus.read(move |view| view.retention(&series)).await? {
+            self.notes.store_rule(&rule).await;
+        }
+        Ok(())
     }
 
     pub(super) async fn expire_and_merge(&self, vm: VmId) -> Result<Transferred> {

@@ -273,7 +273,10 @@ impl Task {
         let is_behind = (seen.obstacle.is_some() && plan.hold.is_some()) || desired.is_some_and(needs_restart);
         let generation = if plan.state == VmState::Running && is_behind {
             // The guest runs, but a change is still outstanding, so it does not satisfy the record's generation.
-            domain.and_then(|domain| domain.started)
+            // A pass may have marked it with that generation, and left a live change to the next pass.
+            let is_true =
+                |started: &Generation| desired.is_none_or(|now| *started < now.vm.generation || needs_restart(now));
+            domain.and_then(|domain| domain.started).filter(is_true)
         } else {
             // The status so far may have the record's generation, although the VM does not satisfy it yet.
             let is_new = statuses.get(self.id).is_some_and(|status| status.observation.state == VmState::Pending);

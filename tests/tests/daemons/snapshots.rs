@@ -74,6 +74,21 @@ async fn schedule_runs_after_a_restart_without_quorum() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn detached_disk_outlives_a_vm_that_is_deleted_while_the_pool_is_away() -> Result<()> {
+    let cluster = with_pool().await?;
+    ctl(&cluster, "disk add web data 8M")?;
+    ctl(&cluster, "disk detach web data --yes")?;
+    let id = cluster.host(2).path("/var/lib/waifud/big/pool-id");
+    fs::rename(&id, id.with_extension("away"))?;
+    shows(&cluster, "node show n2", "big (dir): unavailable").await?;
+    ctl(&cluster, "delete web --now --yes --no-wait")?;
+    shows(&cluster, "show web", "pool big is unavailable").await?;
+    fs::rename(id.with_extension("away"), &id)?;
+    wait("the VM to go", async || cluster.client(1).vm(&"web".parse().ok()?).await.err()).await?;
+    shows(&cluster, "disk list --unclaimed", "data0-data").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn move_is_cancelled_or_begins_again_after_a_crash() -> Result<()> {
     let mut cluster = with_pool().await?;
     let in_pool = |cluster: &Cluster, pool: &str| -> Result<usize> {

@@ -22,6 +22,7 @@ use axum::response::Response;
 use http::{HeaderMap, Method, StatusCode};
 use std::collections::BTreeMap;
 use waifud_api::disk::{AttachQuery, HostDisk};
+use waifud_consensus::Committed;
 use waifud_model::{change::VmChange, command::Command, level, name::NodeName};
 
 pub(crate) async fn run(
@@ -38,6 +39,9 @@ pub(crate) async fn run(
         .map_err(Failure::Missing)?;
     if record.id != app.node {
         return at_node(app, caller, &record, Method::POST, path.to_owned(), headers, WHILE_ALIVE).await;
+    }
+    if let Some(committed) = author.replay(&app.consensus).await? {
+        return attached(app, committed, &file).await;
     }
     let (vm, owner) = find(app, &author.scope, VmRef::new(vm, headers)?).await?.map_err(Failure::Missing)?;
     let refuse = |why: String| Err(Failure::Field { field: "file", why });
@@ -67,10 +71,7 @@ pub(crate) async fn run(
     let renamed = app.disks.rename(&file, vm.id, added).await.map_err(Failure::Disks)?;
     let command = Command::ChangeVm { vm: vm.id, change: Box::new(change), expect: Some(vm.generation) };
     match author.propose(&app.consensus, command).await {
-        Ok(committed) => {
-            app.disks.forget_detached(found.vm_id, &file).await;
-            Ok(vm_changed(StatusCode::OK, shown(app, expect(committed, vm_of)?).await?))
-        }
+        Ok(committed) => attached(app, committed, &file).await,
         Err(failure) => {
             if matches!(failure, Failure::Rejected { .. }) {
                 app.disks.rename_back(&renamed, &file).await.map_err(Failure::Disks)?;
@@ -78,4 +79,9 @@ pub(crate) async fn run(
             Err(failure)
         }
     }
+}
+
+async fn attached(app: &App, committed: Committed, file: &str) -> Result<Response, Failure> {
+    app.disks.forget_detached(file).await;
+    Ok(vm_changed(StatusCode::OK, shown(app, expect(committed, vm_of)?).await?))
 }

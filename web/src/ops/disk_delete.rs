@@ -25,15 +25,15 @@ pub(crate) async fn run(
     }
     let disks = view::own_disks(app).await?;
     let refuse = |why| Err(Failure::Field { field: "file", why });
-    let vm = match disks.iter().find(|disk| disk.file == file) {
+    match disks.iter().find(|disk| disk.file == file) {
         None => return refuse(format!("there is no disk {file} on {node}")),
         Some(disk) if disk.standing == HostDisk::USED => {
             return refuse("a VM uses it: waifuctl disk remove, or delete".to_owned());
         }
-        Some(disk) => disk.vm_id,
-    };
+        Some(_) => {}
+    }
     author.propose(&app.consensus, Command::DeleteDisk { node: record.id, disk: file.clone() }).await?;
     app.disks.delete(&file).await.map_err(Failure::Disks)?;
-    app.disks.forget_detached(vm, &file).await;
+    app.disks.forget_detached(&file).await;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

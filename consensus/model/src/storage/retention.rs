@@ -25,6 +25,7 @@ pub struct Retention {
     pub series: Series,
     /// What its schedules kept when this was recorded.
     pub keep: Keep,
+    pub since: Timestamp,
     /// What is kept in addition, and until when.
     pub earlier: Option<(Keep, Timestamp)>,
 }
@@ -36,6 +37,8 @@ pub enum RuleChange {
     Usual,
     /// It would delete something. If no rule is recorded, that was kept by an unknown one.
     Costly,
+    /// It would delete something, and the recorded one is that of an older state.
+    Forgotten,
     /// A user wants it to take effect at once.
     Now,
 }
@@ -46,11 +49,12 @@ impl Retention {
         let until = now.plus(EARLIER_RULE_LASTS);
         let earlier = match (known, change) {
             (_, RuleChange::Now) | (None, RuleChange::Usual) => None,
-            (None, RuleChange::Costly) => Some((Keep::ALL, until)),
+            (None, RuleChange::Costly) | (_, RuleChange::Forgotten) => Some((Keep::ALL, until)),
             (Some(known), _) if keep.covers(known.keep) => known.earlier,
             (Some(known), _) => Some((known.in_force(now), until)),
         };
-        Self { series, keep, earlier: earlier.filter(|(earlier, until)| now < *until && !keep.covers(*earlier)) }
+        let earlier = earlier.filter(|(earlier, until)| now < *until && !keep.covers(*earlier));
+        Self { series, keep, since: now, earlier }
     }
 
     /// What is kept now.
@@ -75,7 +79,7 @@ mod tests {
 
     #[test]
     fn smaller_rule_waits_seven_days() {
-        use RuleChange::{Costly, Now, Usual};
+        use RuleChange::{Costly, Forgotten, Now, Usual};
         let (long, short) = ((0, "7d,4w", Usual), (100, "2d", Costly));
         assert_eq!(in_force(&[long, short], [106, 107]), ["7d,4w", "2d"]);
         assert_eq!(in_force(&[long, short, (105, "2d", Costly)], [106, 107]), ["7d,4w", "2d"], "it is not prolonged");
@@ -83,5 +87,6 @@ mod tests {
         assert_eq!(in_force(&[long, short, (101, "2d", Now)], [101, 107]), ["2d", "2d"]);
         assert_eq!(in_force(&[long, (1, "24h", Usual)], [7, 8]), ["24h,7d,4w", "24h"]);
         assert_eq!(in_force(&[short], [106, 107]), [Keep::ALL.to_string(), "2d".to_owned()]);
+        assert_eq!(in_force(&[(0, "2d", Usual), (100, "2d", Forgotten)], [106, 107]), in_force(&[short], [106, 107]));
     }
 }

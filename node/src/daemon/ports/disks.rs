@@ -202,7 +202,8 @@ impl Disks for NodeDisks {
         Ok(name)
     }
 
-    async fn forget_detached(&self, vm: VmId, file: &str) {
+    async fn forget_detached(&self, file: &str) {
+        let Some((vm, _)) = Which::of_file(file) else { return };
         let forget = async {
             let read = self.unused_disks.consensus.read(move |view| Ok((view.vm(vm)?, view.orphans()?)));
             // The file of an orphan has the id of no VM.

@@ -16,7 +16,8 @@ impl User {
         }
         while let Some(id) = self.ledger.deleted().pop() {
             let name = self.unused_name();
-            ensure!(self.undelete(id, &name)?, "VM {id} cannot be undeleted: {}", self.refusal);
+            // Disks in a pool that was away are set aside a little after its return.
+            self.until(&format!("VM {id} to be undeleted"), |user| user.undelete(id, &name))?;
         }
         for id in self.ledger.live() {
             self.read(id)?;

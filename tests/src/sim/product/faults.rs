@@ -146,6 +146,7 @@ impl User {
         let pool = host.dir.join(POOLS[1].1);
         if fault == PoolAway && pool.exists() {
             fs::rename(&pool, unmounted(&pool))?;
+            self.ledger.lacked_pool.insert(at);
         }
         self.check()?;
         if fault == PoolAway || self.rng.permille(700) { self.start(at) } else { Ok(()) }
@@ -203,6 +204,7 @@ impl User {
         };
         self.cluster.trace.line(format_args!("the saved state is put back"));
         self.cluster.daemons.fill_with(|| None);
+        self.ledger.vms.retain(|_, vm| vm.deleted.as_ref().is_none_or(|deletion| deletion.was_settled));
         self.cluster.hosts.iter().try_for_each(|host| fs::remove_dir_all(host.raft()))?;
         for (path, bytes) in saved {
             path.parent().map(fs::create_dir_all).transpose()?;
@@ -219,7 +221,11 @@ impl User {
         for vm in self.list::<Vec<Vm>>("vms")? {
             match self.ledger.vms.get_mut(&vm.id) {
                 Some(known) => (known.deleted, known.is_settled) = (None, false),
-                None => drop(self.insist(&format!("DELETE vms/{}?now=true", vm.id), &Value::Null)?),
+                None => {
+                    self.insist(&format!("DELETE vms/{}?now=true", vm.id), &Value::Null)?;
+                    // It has taken back its guest, with the backups, from any VM that had replaced it.
+                    self.ledger.vms.values_mut().for_each(|vm| vm.scheduled[1] = 0);
+                }
             }
         }
         self.ledger.vms.values_mut().flat_map(|vm| &mut vm.deleted).for_each(|deletion| deletion.schedules = None);

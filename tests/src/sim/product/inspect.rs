@@ -4,7 +4,7 @@ use super::{
     daemon::KEEP_DELETED,
     ledger::{Disks, TEMPLATE, content},
     stored::{self, Stored},
-    user::User,
+    user::{InDoubt, User},
 };
 use crate::sim::{clock, panics};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -100,13 +100,19 @@ impl User {
             user.refusal = serde_json::to_value(&vm.status)?;
             let is_settled =
                 !vm.status.pending && vm.status.state == VmState::of(vm.desired) && vm.status.silent.is_none();
+            // The guest has refused a change.
+            let must_reboot = is_settled && !vm.status.waits.is_empty();
             user.vm(id)?.shown = vm;
-            Ok(is_settled)
+            if must_reboot {
+                user.command(&format!("POST vms/{id}/reboot"), &Value::Null, InDoubt::Repeat)?;
+            }
+            Ok(is_settled && !must_reboot)
         })?;
         if !is_settled {
             return Ok(());
         }
-        self.vm(id)?.is_settled = true;
+        let vm = self.vm(id)?;
+        (vm.is_settled, vm.had_disks) = (true, true);
         let vm = &self.ledger.vms[&id];
         for (name, disk) in self.cluster.hosts[vm.host].hypervisor.read_disks(id)? {
             let size = name.as_ref().map_or(Some(vm.shown.disk), |name| vm.shown.hardware.disks.get(name).copied());
@@ -124,7 +130,7 @@ impl User {
     pub(super) fn read_snapshots(&mut self, id: VmId) -> Result<Vec<Snapshot>> {
         let Some(listed) = self.get::<Vec<Snapshot>>(&format!("vms/{id}/snapshots"))? else { return Ok(Vec::new()) };
         let stored = Stored::read(&self.cluster.hosts[self.ledger.vms[&id].host].dir)?;
-        let is_broken = self.is_broken;
+        let (is_broken, lacked_pool) = (self.is_broken, self.ledger.lacked_pool.contains(&self.ledger.vms[&id].host));
         let vm = self.vm(id)?;
         for Snapshot { name, kind, .. } in listed.iter().filter(|snapshot| snapshot.complete) {
             // It may have expired a moment ago.
@@ -142,8 +148,9 @@ impl User {
                 |name: &&String| listed.iter().any(|listed| listed.complete && listed.name.as_str() == *name);
             let missing = vm.snapshots.keys().find(|name| !is_listed(name));
             ensure!(missing.is_none(), "snapshot {missing:?} of VM {id} is not listed");
+            let is_kept = |disk| lacked_pool && stored.disks.iter().any(|(_, kept)| kept == disk);
             ensure!(
-                vm.replaced.is_none() || !vm.is_settled,
+                vm.replaced.iter().flat_map(Disks::values).all(is_kept) || !vm.is_settled,
                 "no snapshot has what VM {id} had before: {:x?}",
                 vm.replaced
             );

@@ -27,6 +27,8 @@ pub(super) struct Ledger {
     pub(super) backups: BTreeMap<String, Disks>,
     /// The hosts with a full pool. They keep no deleted VMs.
     pub(super) full: BTreeSet<usize>,
+    /// The hosts on which a pool has been away. If a VM's root disk was in it, a restore keeps the old disks as unclaimed ones.
+    pub(super) lacked_pool: BTreeSet<usize>,
 }
 
 /// The promises about one VM.
@@ -39,6 +41,8 @@ pub(super) struct Promised {
     pub(super) states: Vec<Disks>,
     /// False from a command that changes its disks until the API says that this is done. Its guest writes nothing meanwhile.
     pub(super) is_settled: bool,
+    /// Whether its node has surely created its first disks. Otherwise, a deletion may leave nothing to bring back.
+    pub(super) had_disks: bool,
     /// Those that stay until they are deleted.
     pub(super) snapshots: BTreeMap<String, Disks>,
     /// What a restore or recreation has replaced, until a snapshot with it is listed.
@@ -52,6 +56,8 @@ pub(super) struct Promised {
 #[derive(Debug)]
 pub(super) struct Deletion {
     pub(super) at: Duration,
+    /// Whether it had all disks of its record. If not, those count as lost after an older state is put back.
+    pub(super) was_settled: bool,
     /// The VM's own schedules, which come back with it. None if that is not promised.
     pub(super) schedules: Option<[Option<usize>; 2]>,
 }
@@ -79,9 +85,18 @@ impl Ledger {
 
     pub(super) fn add(&mut self, shown: Vm, disks: Disks) -> VmId {
         let (id, host) = (shown.id, shown.node.as_str().bytes().last().map_or(0, |digit| usize::from(digit - b'1')));
-        let (snapshots, replaced, scheduled, deleted) = Default::default();
-        let vm =
-            Promised { shown, host, states: vec![disks], is_settled: false, snapshots, replaced, scheduled, deleted };
+        let (is_settled, had_disks, snapshots, replaced, scheduled, deleted) = Default::default();
+        let vm = Promised {
+            shown,
+            host,
+            states: vec![disks],
+            is_settled,
+            had_disks,
+            snapshots,
+            replaced,
+            scheduled,
+            deleted,
+        };
         self.vms.insert(id, vm);
         id
     }

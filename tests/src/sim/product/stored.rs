@@ -35,8 +35,8 @@ struct Tree {
 pub(super) struct Stored {
     /// What a guest would read in each file whose chain is whole.
     pub(super) files: Vec<Content>,
-    /// The disks, by the names that users see.
-    pub(super) disks: BTreeMap<String, Content>,
+    /// The disks, with the names that users see. A pool that a disk has left may still have a file of that name.
+    pub(super) disks: Vec<(String, Content)>,
     pub(super) snapshots: BTreeMap<(VmId, String), (SnapshotKind, Disks)>,
 }
 

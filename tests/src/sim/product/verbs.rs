@@ -239,8 +239,9 @@ impl User {
         let (host, disk) = self.ledger.detached[at].clone();
         let listed = self.get::<HostDisks>("disks")?.map(|all| all.disks).unwrap_or_default();
         let stored = Stored::read(&self.cluster.hosts[host].dir)?;
-        let fits =
-            |found: &&HostDisk| found.standing == HostDisk::UNCLAIMED && stored.disks.get(&found.file) == Some(&disk);
+        let fits = |found: &&HostDisk| {
+            found.standing == HostDisk::UNCLAIMED && stored.disks.contains(&(found.file.clone(), disk.clone()))
+        };
         let Some(HostDisk { node, file, .. }) = listed.iter().find(fits) else {
             self.refusal = "it is not listed as unclaimed".into();
             return Ok(false);
@@ -291,13 +292,14 @@ impl User {
 
     pub(super) fn delete_vm(&mut self, id: VmId, now: bool) -> Result<()> {
         let schedules = self.rules(id)?.map(|[own, _]| own);
-        self.vm(id)?.is_settled = false;
+        let was_settled = std::mem::take(&mut self.vm(id)?.is_settled);
         self.at_risk = Some(id);
         let at = self.cluster.uptime;
         let was_full = self.ledger.full.clone();
         if self.command(&format!("DELETE vms/{id}?now={now}"), &Null, RepeatDeletion)?.is_some() {
-            self.vm(id)?.deleted = Some(Deletion { at, schedules });
-            if now || was_full.union(&self.ledger.full).any(|host| *host == self.ledger.vms[&id].host) {
+            self.vm(id)?.deleted = Some(Deletion { at, was_settled, schedules });
+            let vm = &self.ledger.vms[&id];
+            if now || !vm.had_disks || was_full.union(&self.ledger.full).any(|host| *host == vm.host) {
                 self.ledger.vms.remove(&id);
             }
         }

@@ -175,11 +175,15 @@ impl Volumes for Pools {
     }
 
     async fn remove_data(&self, vm: VmId, disk: &DataVolume) -> Result<()> {
-        self.remove_disk(vm, &Which::Data(disk.clone())).await
+        let which = Which::Data(disk.clone());
+        self.end_move(vm, &which).await?;
+        self.remove_disk(vm, &which).await
     }
 
     async fn keep_data(&self, vm: VmId, disk: &DataVolume) -> Result<()> {
-        self.keep_disk(vm, &Which::Data(disk.clone())).await
+        let which = Which::Data(disk.clone());
+        self.end_move(vm, &which).await?;
+        self.keep_disk(vm, &which).await
     }
 
     async fn write_seed(&self, vm: VmId, contents: Vec<u8>) -> Result<PathBuf> {

@@ -93,6 +93,20 @@ impl Pools {
         self.note(disk.disk()?, move |records, which| records.forget(old, which)).await
     }
 
+    /// For a disk that no available pool has: fails if it was not deleted, and a pool is unavailable.
+    pub async fn check_not_away(&self, vm: VmId, which: &Which) -> Result<()> {
+        let records = on_thread(&self.records, move |records| records.of(vm)).await?;
+        if records.kept.contains(which) || records.made.contains_key(which) {
+            self.check_available().await
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) async fn check_available(&self) -> Result<()> {
+        self.statuses().await.into_iter().try_for_each(|status| status.available().map(drop))
+    }
+
     /// Deletes something that no VM uses. With the last disk of a deleted VM goes everything else of it.
     pub async fn delete_unused(&self, disk: &DiskFile) -> Result<()> {
         let vm = disk.vm;

@@ -107,8 +107,19 @@ impl Pools {
 
     /// Deletes the sources of finished moves, and the targets of interrupted ones.
     pub async fn drop_copies(&self, vm: VmId) -> Result<()> {
+        self.drop_some_copies(vm, |_| true).await
+    }
+
+    /// The same for a disk that leaves its VM, because afterwards no record says which copy counts.
+    pub(super) async fn end_move(&self, vm: VmId, which: &Which) -> Result<()> {
+        self.drop_some_copies(vm, |moving| moving == which).await?;
+        let records = on_thread(&self.records, move |records| records.of(vm)).await?;
+        if records.moving.contains_key(which) { self.check_available().await } else { Ok(()) }
+    }
+
+    async fn drop_some_copies(&self, vm: VmId, is_meant: impl Fn(&Which) -> bool) -> Result<()> {
         let located = self.locate(vm).await?;
-        for (which, pools) in &located.records.moving {
+        for (which, pools) in located.records.moving.iter().filter(|(which, _)| is_meant(which)) {
             // If the copy that counts is missing, the other one is all that is left.
             let Some((valid, _)) = located.disks.get(which).filter(|(valid, _)| pools.contains(valid)) else {
                 continue;

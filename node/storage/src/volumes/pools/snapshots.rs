@@ -81,7 +81,7 @@ impl Pools {
         if all.iter().all(|id| listed.iter().any(|snapshot| snapshot.id == *id)) {
             return Ok(());
         }
-        self.statuses().await.into_iter().try_for_each(|status| status.available().map(drop))
+        self.check_available().await
     }
 
     /// The most files that a disk of the VM consists of, including its image.

@@ -84,6 +84,18 @@ async fn moved_disk_leaves_its_snapshots_restorable() {
 }
 
 #[tokio::test]
+async fn disk_that_is_detached_during_a_move_is_kept_once() {
+    let node = Node::new();
+    let mut vm = node.vm().await;
+    node.add_disk(&mut vm, tested()).await;
+    let data = DataVolume::from(&vm.spec.hardware.disks[0]);
+    node.pools.begin_move(vm.id, &Which::Data(data.clone()), &PoolName::default()).await.unwrap();
+    node.pools.keep_data(vm.id, &data).await.unwrap();
+    let kept = node.pools.inventory().await.unwrap().into_iter().filter(|disk| disk.is_kept);
+    assert_eq!(kept.map(|disk| disk.pool).collect::<Vec<_>>(), [tested()]);
+}
+
+#[tokio::test]
 async fn copy_and_export_outlive_their_original() {
     let node = Node::new();
     let vm = node.vm().await;
@@ -233,6 +245,7 @@ fn pools_of_the_simulation_pass_this_suite() {
     any_snapshot_is_restored_with_its_disks_and_sizes();
     snapshots_are_deleted_in_any_order();
     moved_disk_leaves_its_snapshots_restorable();
+    disk_that_is_detached_during_a_move_is_kept_once();
     copy_and_export_outlive_their_original();
     snapshot_is_read_for_a_backup_and_written_to_any_pool();
     unclaimed_disk_is_found_at_start_and_can_be_attached();
