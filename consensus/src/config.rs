@@ -18,7 +18,6 @@ pub struct Config {
     /// Which threads do the database work, and whether it is durable.
     pub storage: Storage,
     pub snapshot: SnapshotRule,
-    /// When a dead voter is replaced.
     pub voters: VoterRule,
     /// The clock for stamping commands while this node leads.
     pub clock: Clock,
@@ -122,7 +121,6 @@ impl Default for SnapshotRule {
     }
 }
 
-/// When a dead voter is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VoterRule {
     /// A voter that has been dead this long is replaced by a live learner. The time is long enough for a reboot.

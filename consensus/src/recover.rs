@@ -84,14 +84,12 @@ pub(crate) fn followed(dir: &Path) -> io::Result<Option<u64>> {
 
 #[derive(Debug, Clone)]
 pub struct StateCopy {
-    /// How far the state has applied the log.
     pub applied: Applied,
     pub last: u64,
     /// Its history: the [`epoch`] of its last entry.
     pub history: u64,
     pub vms: BTreeMap<VmId, VmName>,
     pub tokens: Vec<ApiToken>,
-    /// The voters according to Raft.
     pub voters: BTreeSet<NodeId>,
     pub nodes: Vec<Node>,
     /// The cluster that the copy belongs to; none before the cluster exists.
@@ -126,7 +124,6 @@ impl Files {
         Ok(Self { dir: dir.to_owned(), _lock: DirLock::take(dir).map_err(StartError::Locked)? })
     }
 
-    /// Reads what the files contain.
     pub async fn inspect(&self) -> Result<StateCopy, StartError> {
         let open = OpenFiles::new(&self.dir)?;
         let copy = open.copy().await;

@@ -89,7 +89,6 @@ impl Out {
         Self { format, columns: global.columns.clone(), style, terminal }
     }
 
-    /// Creates an output for tests.
     #[cfg(test)]
     pub(crate) const fn of(format: Option<Format>, style: Style, terminal: Terminal) -> Self {
         Self { format, columns: Vec::new(), style, terminal }

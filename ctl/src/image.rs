@@ -22,10 +22,12 @@ pub(crate) struct Image {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// A file on this machine.
     File(PathBuf),
     /// A download, perhaps with the URL of a file of checksums.
-    Url { url: String, sums: Option<String> },
+    Url {
+        url: String,
+        sums: Option<String>,
+    },
     /// The present image of a catalog entry.
     Catalog(TemplateName),
 }

@@ -54,7 +54,6 @@ impl Progress {
         self.begin(doing, ProgressBar::new_spinner(), style)
     }
 
-    /// Starts a phase that transfers data.
     pub(crate) fn transfer(&self, doing: &str) -> Phase {
         let style = ProgressStyle::with_template(
             "{spinner} {msg}  {bytes}/{total_bytes}  {bytes_per_sec}  {wide_bar}  {eta} left",
@@ -93,7 +92,6 @@ impl Progress {
 }
 
 impl Phase {
-    /// Changes the text of the phase.
     pub(crate) fn doing(&self, doing: &str) {
         if let Some(bar) = &self.bar {
             bar.set_message(printable(doing));

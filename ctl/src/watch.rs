@@ -145,7 +145,6 @@ pub(crate) async fn vms(
     }
 }
 
-/// The result of one request.
 pub(crate) struct Snapshot {
     pub(crate) vms: Vec<Vm>,
     /// A remark, for example that the answer may be out of date.

@@ -101,7 +101,6 @@ fn to_text(observed_addresses: &ObservedAddresses) -> String {
     observed_addresses.moved.iter().map(one).collect::<Vec<_>>().join(" ")
 }
 
-/// Parses the members and their addresses.
 fn from_text(text: &str) -> BTreeMap<NodeId, Option<SocketAddr>> {
     let one = |word: &str| {
         let (node, addr) = word.split_once('=')?;

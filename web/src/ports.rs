@@ -130,7 +130,6 @@ pub struct NodeSeen {
     pub vms: BTreeMap<VmId, VmObservation>,
     /// The last measured resource usage of its running VMs. A change of usage alone is not published immediately.
     pub usage: BTreeMap<VmId, VmUsage>,
-    /// The digests of the images that it has.
     pub images: BTreeSet<Blake3>,
 }
 
@@ -178,7 +177,6 @@ impl Observed {
         self.nodes.get(&node).map(Arc::as_ref)
     }
 
-    /// The observations of a node, if it is alive.
     pub fn alive(&self, node: NodeId) -> Option<&NodeSeen> {
         self.seen(node).filter(|seen| seen.alive)
     }
@@ -275,7 +273,6 @@ pub struct OwnerDetails {
     pub last_error: Option<LastError>,
     /// The changes that take effect at the guest's next start.
     pub changes: Vec<PendingChange>,
-    /// What the owner is currently doing for it.
     pub doing: Option<String>,
     /// Why nothing is done although the desired state is not reached, or another unusual condition.
     pub held: Option<String>,
@@ -341,7 +338,6 @@ pub struct MintError(#[source] pub Box<dyn std::error::Error + Send + Sync>);
 
 /// The source of randomness: ids, names and secrets are drawn from it.
 pub trait Random: Send + Sync + fmt::Debug {
-    /// Fills `bytes` with unpredictable bytes.
     fn fill(&self, bytes: &mut [u8]);
 }
 

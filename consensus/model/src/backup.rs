@@ -29,7 +29,6 @@ pub fn short_id(id: Sha256) -> String {
     hex::encode(&id.0[..4])
 }
 
-/// A restic repository for backups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     pub name: TargetName,
@@ -56,7 +55,6 @@ pub struct Access {
     pub user: Option<String>,
     /// The secret key, or that user's password.
     pub secret: Option<String>,
-    /// The region of S3.
     pub region: Option<String>,
     /// The certificate of the server's CA, as PEM.
     pub ca: Option<String>,
@@ -81,7 +79,6 @@ pub struct Pruning {
     pub problem: Option<String>,
 }
 
-/// A complete backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     /// The id of its restic snapshot.
@@ -99,7 +96,6 @@ pub struct Backup {
     pub scheduled: bool,
     /// The sizes of its disks, by the names of their files.
     pub disks: BTreeMap<String, ByteSize>,
-    /// The size of everything in it.
     pub size: ByteSize,
     /// What it added to the target.
     pub added: ByteSize,
@@ -162,7 +158,6 @@ pub struct Proof {
     pub damage: Option<String>,
     /// When an earlier backup that has expired was last verified. Otherwise each expiry would make a check due.
     pub earlier_verified_at: Option<Timestamp>,
-    /// When one was last booted.
     pub earlier_booted_at: Option<Timestamp>,
 }
 
@@ -172,7 +167,6 @@ impl Proof {
         self.verified_at.max(self.earlier_verified_at).filter(|_| self.damage.is_none())
     }
 
-    /// When one of them was last booted.
     pub fn last_booted(&self) -> Option<Timestamp> {
         self.booted_at.max(self.earlier_booted_at).filter(|_| self.damage.is_none())
     }
@@ -224,7 +218,6 @@ pub struct Notify {
     pub mail: Option<Mail>,
 }
 
-/// How a mail is sent.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mail {
     /// The URL of the server, with its credentials.

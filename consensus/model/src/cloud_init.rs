@@ -28,7 +28,6 @@ pub struct CloudInit {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {why}")]
 pub struct Contradiction {
-    /// The field, as in the API.
     pub field: &'static str,
     /// The rule, and an acceptable value.
     pub why: String,

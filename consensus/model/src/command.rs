@@ -58,13 +58,11 @@ pub enum Origin {
     Internal,
 }
 
-/// Who issued a command.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Actor {
     /// A process on a node's local socket; always an admin.
     Local {
-        /// The node with that socket.
         node: NodeId,
         /// The process's user id, as reported by the kernel.
         uid: u32,
@@ -123,7 +121,6 @@ impl FromStr for Actor {
 /// Everything that can change the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first command of every cluster.
     InitCluster(Box<InitCluster>),
     AddNode(Box<AddNode>),
     UpdateNode {
@@ -215,7 +212,6 @@ pub enum Command {
     /// Lets a machine outside the cluster reach the guests; apply gives it an address.
     AddNetPeer {
         name: PeerName,
-        /// Its public key.
         key: MeshKey,
     },
     RemoveNetPeer(PeerName),
@@ -251,7 +247,6 @@ pub enum Command {
     RaiseFeatureLevel(u32),
     /// Records that a user had a node delete a disk that no VM uses. Since feature level 2.
     DeleteDisk {
-        /// The node that holds it.
         node: NodeId,
         disk: String,
     },
@@ -266,14 +261,11 @@ pub enum Command {
     ChangeTemplateVersion(VersionChange),
     /// Downloads, the settings of templates, and the catalog.
     Template(TemplateCommand),
-    /// Pools and snapshots.
     Storage(StorageCommand),
-    /// The sessions of browsers.
     Session(SessionCommand),
     Backup(BackupCommand),
 }
 
-/// The first command of every cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitCluster {
     pub cluster: ClusterId,
@@ -286,7 +278,6 @@ pub struct InitCluster {
     /// The network that all VMs' addresses come from.
     pub cidr: Ipv4Net,
     pub subnet_prefix: u8,
-    /// The first member.
     pub node: NewNode,
 }
 
@@ -360,14 +351,10 @@ pub struct VmReport {
 pub enum Reply {
     /// Done; there is nothing to return.
     Done,
-    /// The node as it is now.
     Node(Box<Node>),
-    /// The VM as it is now.
     Vm(Box<Vm>),
-    /// The template version as it is now.
     Template(Box<TemplateVersion>),
     /// The cloud-init defaults as they are now.
     CloudDefaults(Box<CloudDefaults>),
-    /// The peer as it is now.
     NetPeer(Box<NetPeer>),
 }

@@ -69,7 +69,6 @@ pub enum Subject {
     Node(NodeId, NodeName),
     Vm(VmId, VmName),
     Template(TemplateName),
-    /// A join or API token.
     Token(TokenId),
     /// A machine outside the cluster that may reach the guests.
     Peer(PeerName),
@@ -100,7 +99,6 @@ impl Subject {
     }
 }
 
-/// The kinds of objects that events are about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SubjectKind {
@@ -108,7 +106,6 @@ pub enum SubjectKind {
     Node,
     Vm,
     Template,
-    /// Join and API tokens.
     Token,
     /// Machines outside the cluster that may reach the guests.
     Peer,
@@ -117,7 +114,6 @@ pub enum SubjectKind {
 impl SubjectKind {
     pub const ALL: [Self; 6] = [Self::Cluster, Self::Node, Self::Vm, Self::Template, Self::Token, Self::Peer];
 
-    /// The name in text.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Cluster => "cluster",

@@ -37,7 +37,6 @@ crate::vm_struct! {
             pub memory_max: Option<ByteSize>,
             /// Data disks, by slot.
             pub disks: Vec<DataDisk>,
-            /// The image in its CD drive.
             pub cd: Option<ImageRef>,
             /// The host bridges it has a network card on, in order, in addition to its card on the cluster's network.
             pub bridges: Vec<BridgeName>,
@@ -91,7 +90,6 @@ impl Hardware {
         if self.pool.is_outside() { PoolName::default() } else { self.pool.clone() }
     }
 
-    /// The lowest free slot.
     pub fn free_slot(&self) -> Option<u8> {
         (0..).take(DISKS_MAX).find(|slot| self.disks.iter().all(|disk| disk.slot != *slot))
     }

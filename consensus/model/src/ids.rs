@@ -115,7 +115,6 @@ impl NodeId {
         Self(positive(random))
     }
 
-    /// The DNS name in the node's certificate.
     pub fn dns_name(self) -> String {
         format!("{self}.node.waifud.internal")
     }
@@ -203,7 +202,6 @@ impl ClusterId {
 pub struct Generation(pub u64);
 
 impl Generation {
-    /// The generation of a new record.
     pub const FIRST: Self = Self(1);
 
     #[must_use]

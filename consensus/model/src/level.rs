@@ -6,7 +6,6 @@
 
 use crate::{backup::BackupCommand, command::Command, settings, storage::StorageCommand, vm::Console};
 
-/// What the first release supports.
 pub const FIRST: u32 = 1;
 
 /// VMs record the time of their last power command, and a deletion can be undone: what version 0.2 supports.

@@ -34,7 +34,6 @@ pub struct Quota {
     pub cpus: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<ByteSize>,
-    /// The space of all disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<ByteSize>,
 }
@@ -74,7 +73,6 @@ pub enum Quantity {
     Cpus,
     /// Bytes of memory.
     Memory,
-    /// Bytes of disk space.
     Disk,
 }
 
@@ -108,7 +106,6 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// What one VM uses.
     pub fn of(spec: &VmSpec) -> Self {
         Self { vms: 1, cpus: spec.cpus.into(), memory: spec.memory_promised(), disk: spec.disk_promised() }
     }

@@ -51,7 +51,6 @@ impl<'de> Deserialize<'de> for MeshKey {
     }
 }
 
-/// A node's endpoint in the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshEnd {
     pub key: MeshKey,

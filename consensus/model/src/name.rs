@@ -157,7 +157,6 @@ impl PoolName {
         Self(Self::OUTSIDE.to_owned())
     }
 
-    /// See [`Self::outside`].
     pub fn is_outside(&self) -> bool {
         self.0 == Self::OUTSIDE
     }

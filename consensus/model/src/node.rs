@@ -29,7 +29,6 @@ pub struct Node {
     pub labels: Labels,
     /// No new VMs are placed here; existing VMs keep running.
     pub cordoned: bool,
-    /// The capacity that it offers to VMs.
     pub capacity: Capacity,
     /// The subnet its VMs are addressed from; unique, inside the cluster's CIDR.
     pub subnet: Ipv4Net,
@@ -51,7 +50,6 @@ pub struct Platform {
     /// The highest baseline that its CPU has, with its mitigations, or `host` if it has none. None if guests are
     /// emulated, because that does not depend on the CPU.
     pub cpu_model: Option<CpuModel>,
-    /// The newest machine type.
     pub machine: MachineType,
 }
 

@@ -18,7 +18,6 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// The state of a VM as its owner observes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VmState {
@@ -132,7 +131,6 @@ pub enum Waiting {
     Disks,
     /// Firmware or CPU model.
     Hardware,
-    /// The image in its CD drive.
     Cd,
     Network,
     /// The data that the firmware passes to cloud-init.

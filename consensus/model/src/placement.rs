@@ -97,7 +97,6 @@ impl Reserved {
     }
 }
 
-/// What is known of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     pub id: NodeId,
@@ -118,7 +117,6 @@ pub struct Candidate {
     pub pool_misfit: Option<String>,
 }
 
-/// The chosen node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
     pub node: NodeId,
@@ -148,11 +146,9 @@ fn list(rejected: &[(NodeName, NodeRejection)]) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeRejection {
-    /// Another node was requested.
     NotAsked,
     /// It is not reachable by its peers.
     Dead,
-    /// It is excluded from placement.
     Cordoned,
     /// The VM has a CPU model or a machine type of x86, and the node is of another architecture.
     NotX86,
@@ -169,10 +165,15 @@ pub enum NodeRejection {
         /// The model that has them.
         wanted: CpuModel,
     },
-    /// It lacks a required label.
-    Label { key: String, value: String },
+    Label {
+        key: String,
+        value: String,
+    },
     /// It does not offer a required bridge to VMs.
-    Bridge { wanted: BridgeName, has: Vec<BridgeName> },
+    Bridge {
+        wanted: BridgeName,
+        has: Vec<BridgeName>,
+    },
     /// One VM cannot have more CPUs than the host has threads.
     Threads {
         /// The host's threads.
@@ -181,7 +182,9 @@ pub enum NodeRejection {
         wanted: u32,
     },
     /// It has VMs of the same group.
-    Group { count: u32 },
+    Group {
+        count: u32,
+    },
     /// It does not have enough unallocated capacity.
     Short(Vec<Shortage>),
     /// Its pools cannot hold the VM's disks, for this reason.

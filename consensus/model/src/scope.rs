@@ -16,7 +16,6 @@ impl Scope {
         Self(labels)
     }
 
-    /// True if it includes all VMs.
     pub fn is_whole(&self) -> bool {
         self.0.is_empty()
     }
@@ -44,7 +43,6 @@ impl fmt::Display for Scope {
 /// The object of a command, for checks against a scope.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target<'a> {
-    /// An existing VM.
     Vm(VmId),
     NewVm(&'a Labels),
     /// Anything else; scopes do not apply to it.

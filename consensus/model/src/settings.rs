@@ -127,7 +127,6 @@ pub enum TakesEffect {
     AtOnce,
     /// While it runs if the guest supports it, otherwise at the next start.
     LiveOrNextStart,
-    /// At the next start.
     NextStart,
 }
 
@@ -145,7 +144,6 @@ pub struct Setting {
 /// How to read a setting from a specification.
 #[derive(Debug, Clone, Copy)]
 pub enum Value {
-    /// One value.
     One(fn(&VmSpec) -> DisplayValue),
     /// Several values with a name each.
     Named(fn(&VmSpec) -> Vec<(String, DisplayValue)>),

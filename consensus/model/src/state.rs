@@ -33,7 +33,6 @@ pub struct ClusterState {
     pub claims: BTreeMap<TemplateName, Claim>,
     /// The cluster's own catalog entries, by name and instruction set.
     pub catalog: Vec<CatalogEntry>,
-    /// The schedules of snapshots, by target.
     pub schedules: Vec<Schedule>,
     /// The cloud-init data that all guests get.
     pub cloud_defaults: CloudDefaults,

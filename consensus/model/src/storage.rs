@@ -50,7 +50,6 @@ impl fmt::Display for PoolKind {
     }
 }
 
-/// A pool in its node's record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolRecord {
     pub kind: PoolKind,
@@ -134,8 +133,10 @@ pub fn misfit(
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StorageCommand {
-    /// Replaces the pools in a node's record.
-    SetPools { node: NodeId, pools: NodePools },
+    SetPools {
+        node: NodeId,
+        pools: NodePools,
+    },
     /// Gives a VM new disks that start from a snapshot.
     Restore {
         vm: VmId,
@@ -152,7 +153,10 @@ pub enum StorageCommand {
     /// Ends a schedule. Its snapshots stay.
     DeleteSchedule(ScheduleTarget),
     /// Records an event about a VM's storage; changes nothing else.
-    Record { vm: VmId, event: StorageEvent },
+    Record {
+        vm: VmId,
+        event: StorageEvent,
+    },
     /// Creates a VM that takes over a libvirt domain of its node.
     Import(Box<CreateVm>),
     /// Deletes a VM, whose owner first makes a plain libvirt domain of it.
@@ -189,9 +193,7 @@ pub enum StorageCommand {
 /// Something that a VM's owner does without a change of the record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StorageEvent {
-    /// A snapshot was taken on request.
     SnapshotCreated(SnapshotName),
-    /// The deletion of a snapshot was requested.
     SnapshotDeleted(SnapshotName),
     /// A message, such as why the guest was paused.
     Notice(String),

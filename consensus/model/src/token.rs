@@ -7,7 +7,6 @@ use std::fmt;
 /// Lets machines join. Any node can redeem it, even if the node that issued it is gone.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// Its public part.
     pub id: TokenId,
     /// Derived from the secret with BLAKE3. The joining machine proves that it knows the secret by an HMAC with this
     /// key.
@@ -35,7 +34,6 @@ impl fmt::Debug for JoinToken {
 /// Lets a client use the API over HTTPS.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiToken {
-    /// Its public part.
     pub id: TokenId,
     pub description: String,
     /// BLAKE3 of the secret, which has 256 random bits and so needs no slow hash.

@@ -9,7 +9,6 @@ use crate::{
 };
 
 impl Command {
-    /// The command's name.
     pub const fn verb(&self) -> &'static str {
         match self {
             Self::InitCluster(_) => "init_cluster",

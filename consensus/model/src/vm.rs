@@ -28,7 +28,6 @@ pub struct Vm {
     pub node: NodeId,
     pub spec: VmSpec,
     pub desired: Desired,
-    /// Whether it is being deleted.
     pub phase: Phase,
     /// Its address; unique in the cluster, from its owner's subnet.
     pub ip: Ipv4Addr,
@@ -73,7 +72,6 @@ impl Vm {
         self.history.identity.map_or(self.id, |identity| identity.id)
     }
 
-    /// Its name, or the one that it had when it was deleted.
     pub fn last_name(&self) -> &VmName {
         self.history.deletion.as_ref().map_or(&self.name, |deletion| &deletion.name)
     }
@@ -107,13 +105,11 @@ pub struct Allocation {
 }
 
 crate::vm_struct! {
-    /// A VM's specification.
     #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
     pub struct VmSpec {
         {
             pub cpus: u32,
             pub memory: ByteSize,
-            /// Size of the root disk.
             pub disk: ByteSize,
             /// The template version that the root disk is created from.
             pub image: ImageRef,
@@ -164,7 +160,6 @@ impl VmSpec {
         std::iter::once((&self.hardware.pool, self.disk)).chain(data)
     }
 
-    /// The space that is allocated to it in a pool.
     pub fn allocated_in(&self, pool: &PoolName) -> ByteSize {
         self.disks().filter(|(name, _)| *name == pool).map(|(_, size)| size).sum()
     }
@@ -191,7 +186,6 @@ impl ImageRef {
         Self { template: TemplateName::none(), version: Self::NO_VERSION }
     }
 
-    /// See [`Self::none`].
     pub fn is_none(&self) -> bool {
         self.version == Self::NO_VERSION && self.template == TemplateName::none()
     }
@@ -213,7 +207,6 @@ pub enum Desired {
 pub enum Console {
     /// The serial port, with input.
     Serial,
-    /// The serial port, read-only.
     SerialReadOnly,
     /// The screen, with keyboard and mouse.
     Screen,
@@ -331,7 +324,6 @@ pub(crate) mod samples {
     use super::*;
     use crate::command::CreateVm;
 
-    /// A VM with default settings.
     pub(crate) fn vm() -> Vm {
         let image = ImageRef { template: TemplateName::new("tiny").unwrap(), version: Blake3::of(b"tiny") };
         let create = CreateVm {

@@ -87,7 +87,6 @@ pub enum LinearizeError {
     Behind {
         /// The index that it must reach.
         index: u64,
-        /// The index that it has reached.
         applied: u64,
     },
     #[error("consensus has stopped on this node: {0}")]

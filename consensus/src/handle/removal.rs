@@ -100,7 +100,6 @@ impl Handle {
         }
     }
 
-    /// Answers the request as the leader.
     pub(super) async fn lead_removal(&self, request: RemovalRequest) -> RemovalAnswer {
         self.inner.voters.hand_over(request).await.unwrap_or_else(|error| {
             tracing::warn!(error = chain(&error), "the node table could not be read for a removal");

@@ -48,7 +48,6 @@ pub enum Role {
     /// It follows without a vote, or belongs to no cluster yet.
     Learner,
     Follower,
-    /// It asks for votes.
     Candidate,
     /// It leads, or believes that it does.
     Leader,
@@ -62,7 +61,6 @@ pub struct Status {
     pub node: NodeId,
     pub role: Role,
     pub term: u64,
-    /// The leader that this node knows.
     pub leader: Option<NodeId>,
     /// Whether that leader contacted this node within the last seconds. On the leader: whether a majority answered.
     pub is_led: bool,
@@ -72,7 +70,6 @@ pub struct Status {
     /// the new voters.
     pub membership_changing: bool,
     pub learners: BTreeSet<NodeId>,
-    /// The last index in this node's log.
     pub last_log: u64,
     pub applied: u64,
     /// The last index in this node's newest snapshot.

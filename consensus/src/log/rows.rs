@@ -13,12 +13,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::ops::Range;
 use waifud_model::ids::NodeId;
 
-/// A note in `log.db`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Note {
-    /// The last vote.
     Vote,
-    /// The last entry that was purged.
     Purged,
     /// The last entry that is known to be committed.
     Committed,

@@ -327,7 +327,6 @@ fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-/// The index after `id`.
 fn after(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index() + 1)
 }

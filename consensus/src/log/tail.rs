@@ -66,7 +66,6 @@ impl Tail {
         self.entries.front().map(RaftEntry::index)
     }
 
-    /// The entries of a range that are in memory.
     pub(super) fn read(&self, range: &Range<u64>) -> Vec<Entry> {
         let Some(first) = self.first() else { return Vec::new() };
         let place =

@@ -99,7 +99,6 @@ impl AppliedState {
         &self.halted
     }
 
-    /// Connections for readers.
     pub(crate) const fn readers(&self) -> &Readers {
         &self.readers
     }

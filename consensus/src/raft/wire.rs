@@ -86,30 +86,19 @@ pub struct Proposal {
 pub(crate) enum ProposalAnswer {
     /// The command was committed and applied there.
     Accepted {
-        /// Its index in the log.
         index: u64,
         reply: Reply,
         /// True: it was accepted before.
         replayed: bool,
     },
     /// The command was committed, but apply refused it.
-    Rejected {
-        /// Its index in the log.
-        index: u64,
-        reject: Reject,
-    },
+    Rejected { index: u64, reject: Reject },
     /// The node does not lead, or may not accept writes now. Nothing was written.
-    NotLeader {
-        /// The leader that the node knows.
-        leader: Option<NodeId>,
-    },
+    NotLeader { leader: Option<NodeId> },
     /// The outcome is unknown: the node lost its leadership while the command was being committed.
     Unknown,
     /// The leader's clock is too far off to stamp commands. Nothing was written.
-    ClockSkew {
-        /// The offset in milliseconds.
-        offset_ms: i64,
-    },
+    ClockSkew { offset_ms: i64 },
     /// Raft has stopped on that node.
     Halted { why: String },
 }
@@ -140,10 +129,7 @@ pub(crate) enum ReadIndexAnswer {
     /// A reader that has applied this entry sees everything that was committed before the request.
     Upto { index: u64 },
     /// The node does not lead, or no majority confirms that it does.
-    NotLeader {
-        /// The leader that the node knows.
-        leader: Option<NodeId>,
-    },
+    NotLeader { leader: Option<NodeId> },
     /// Raft has stopped on that node.
     Halted { why: String },
 }

@@ -120,7 +120,6 @@ impl Snapshots {
         self.shared.storage
     }
 
-    /// A path for a new file.
     pub(super) fn partial(&self) -> PathBuf {
         let number = self.shared.partials.fetch_add(1, Ordering::Relaxed);
         self.shared.dir.join(format!("{number}.{PARTIAL}"))

@@ -26,7 +26,6 @@ pub(crate) struct SnapshotHeader {
     pub(crate) vote: Vote,
     /// The last entry and the membership that the snapshot includes.
     pub(crate) meta: SnapshotMeta,
-    /// The size of the file.
     pub(crate) bytes: u64,
     pub(crate) digest: Blake3,
 }

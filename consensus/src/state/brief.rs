@@ -9,9 +9,7 @@ use waifud_model::{cloud_init::UserData, digest::Blake3, vm::Vm};
 pub struct VmBrief {
     /// The record. In `spec.cloud_init` the documents are missing.
     pub vm: Vm,
-    /// Summary of its user-data.
     pub user_data: Option<DocumentBrief>,
-    /// Summary of its network-config.
     pub network_config: Option<DocumentBrief>,
 }
 

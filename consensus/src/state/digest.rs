@@ -4,7 +4,6 @@ use super::{read::ReadError, view::View};
 use rusqlite::{Connection, types::ValueRef};
 use waifud_model::{digest::Blake3, level};
 
-/// A replicated table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Table {
     pub name: &'static str,

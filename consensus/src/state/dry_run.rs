@@ -22,7 +22,6 @@ use waifud_model::{
 };
 
 impl View<'_> {
-    /// Whether a VM could be created now.
     pub fn try_create(&self, create: &CreateVm) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::vms::may_create(*self, create, self.log_time()?).map(drop))
     }
@@ -98,7 +97,6 @@ impl View<'_> {
         answer(rules::storage::may_restore(*self, id, Default::default(), disks, expect).map(|edit| edit.after))
     }
 
-    /// Whether a VM could be deleted now.
     pub fn try_delete(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::vms::may_delete(*self, id, expect).map(drop))
     }

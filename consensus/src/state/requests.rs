@@ -19,7 +19,6 @@ use waifud_model::{
 /// Longest key, in bytes; UUIDs and hashes are much shorter.
 const KEY_MAX: usize = 255;
 
-/// The limits for requests of one origin.
 struct Bounds {
     lifetime: Duration,
     number: i64,

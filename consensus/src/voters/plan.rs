@@ -36,7 +36,6 @@ impl Situation {
     }
 }
 
-/// One membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Let these nodes follow without a vote.

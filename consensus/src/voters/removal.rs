@@ -51,7 +51,6 @@ pub(crate) enum RemovalAnswer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Handover {
     Done,
-    /// It cannot succeed.
     Blocked(BTreeSet<NodeId>),
     /// The votes must be moved first.
     Moving,

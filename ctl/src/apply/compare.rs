@@ -25,7 +25,6 @@ use waifud_model::{
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Field {
-    /// The name of the field, as in the document.
     pub(crate) field: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) old: Option<String>,
@@ -267,7 +266,6 @@ pub(crate) fn labels(wanted: &Labels, have: &Labels) -> (Vec<Field>, LabelPatch)
     (fields, LabelPatch(patch.collect()))
 }
 
-/// Whether the selector matches the template.
 pub(crate) fn is_from(selector: &TemplateSelector, template: &TemplateRef) -> bool {
     selector.name == template.name && selector.version.as_ref().is_none_or(|prefix| prefix.matches(template.version))
 }

@@ -19,7 +19,6 @@ pub(crate) struct Plan {
     pub(crate) steps: Vec<Step>,
 }
 
-/// What to do with one object.
 #[derive(Debug)]
 pub(crate) struct Step {
     /// `vm web-1`.
@@ -77,7 +76,6 @@ pub(crate) enum Action {
         difference: Box<Difference>,
         cloud_init: Option<Box<CloudInit>>,
     },
-    /// Changes the labels of a node.
     Label {
         node: NodeName,
         fields: Vec<Field>,
@@ -144,7 +142,6 @@ impl Plan {
         self.steps.sort_by(|a, b| (a.action.rank(), &a.object).cmp(&(b.action.rank(), &b.object)));
     }
 
-    /// The plan for structured output.
     pub(crate) fn rows(&self) -> Vec<PlanRow<'_>> {
         self.steps.iter().map(PlanRow::of).collect()
     }

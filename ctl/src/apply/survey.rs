@@ -202,7 +202,6 @@ async fn cloud_init(
     Ok((Some(cloud_init), warnings.iter().map(|warning| wanted.sources.name(warning)).collect()))
 }
 
-/// The step for a VM that is pruned.
 async fn prune_step(context: &Context, vm: Vm) -> Result<Step, Failure> {
     let object = Object::vm(&vm.name);
     let action = match context.client.preview_delete(&vm.name).await {

@@ -59,7 +59,6 @@ mod user_disks;
 pub(crate) mod vnc;
 pub(crate) mod wait;
 
-/// The help topics that are not commands.
 pub(crate) fn topic_names() -> impl Iterator<Item = &'static str> {
     topics::ALL.iter().map(|topic| topic.name)
 }

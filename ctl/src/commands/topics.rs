@@ -4,7 +4,6 @@ use waifud_api::exit::Exit;
 
 pub(super) struct Topic {
     pub(super) name: &'static str,
-    /// A summary for the list of topics.
     pub(super) about: &'static str,
     pub(super) text: fn() -> String,
 }

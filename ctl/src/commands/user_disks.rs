@@ -20,7 +20,6 @@ pub(super) async fn mention(context: &Context, vm: &Vm, sentence: impl Fn(&Outsi
     }
 }
 
-/// Says where the disks are.
 pub(super) async fn show(context: &Context, vm: &Vm) {
     let name = |disk: &OutsideDisk| disk.name.as_ref().map_or_else(|| "root".to_owned(), ToString::to_string);
     mention(context, vm, |disk| Some(format!("disk {} is outside the pools: {}", name(disk), disk.path))).await;

@@ -314,7 +314,6 @@ fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|source| Failure::Io { what: "signals", source })
 }
 
-/// The signals that end the session.
 #[derive(Debug)]
 struct Signals([Signal; 4]);
 

@@ -35,7 +35,6 @@ const TRIES: usize = 5;
 /// The initial text for an empty document.
 const BLANK: &str = "#cloud-config\n";
 
-/// What to edit.
 pub(crate) trait Target {
     /// The documents, which are read and replaced together.
     type Documents: Clone + PartialEq;
@@ -118,7 +117,6 @@ pub(crate) async fn by_hand<T: Target>(context: &Context, target: &mut T) -> Res
     }
 }
 
-/// An editing session.
 struct Work<'a, D> {
     context: &'a Context,
     editor: Editor,
@@ -132,7 +130,6 @@ struct Work<'a, D> {
     draft: Draft,
     /// The user's text before it was merged with another change; kept until the end.
     mine: Option<Draft>,
-    /// The last text that was refused.
     refused: Option<String>,
 }
 
@@ -272,7 +269,6 @@ fn is_refusal(failure: &Failure) -> bool {
     [ProblemCode::Invalid, ProblemCode::TooLarge].into_iter().any(|code| has_code(failure, code))
 }
 
-/// The error as lines.
 fn describe(problem: &Problem) -> String {
     let errors = problem.errors.iter().map(|error| format!("{}: {}", error.field, error.message));
     let errors = errors.filter(|error| *error != problem.detail);

@@ -5,7 +5,6 @@ const PREFIX: &str = "# waifuctl:";
 /// The last line of our notes.
 const END: &str = "# waifuctl: ---- the text begins below this line, which is not part of it ----";
 
-/// The text with notes above it.
 pub(super) fn with(words: &[String], text: &str) -> String {
     let lines = words.iter().flat_map(|words| words.lines()).map(|line| format!("{PREFIX} {line}\n"));
     lines.chain([format!("{END}\n"), text.to_owned()]).collect()

@@ -49,7 +49,6 @@ type Result<T> = std::result::Result<T, Failure>;
 
 pub(crate) type GivenDisks = BTreeMap<DiskName, PathBuf>;
 
-/// The note for a VM that had a TPM.
 const TPM: &str = "the TPM is not kept: a guest with BitLocker asks for its recovery key";
 
 /// What the files say about a VM.
@@ -156,7 +155,6 @@ fn stem(path: &Path) -> String {
     name.rsplit_once('.').map_or(name, |(stem, _)| stem).to_owned()
 }
 
-/// The error for a file that cannot be imported.
 fn refuse(file: &str, why: impl std::fmt::Display, hint: impl Into<String>) -> Failure {
     Failure::ended(Exit::Failed, format!("{file}: {why}"), hint)
 }

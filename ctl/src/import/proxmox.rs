@@ -33,7 +33,6 @@ struct Config<'a> {
     has_snapshots: bool,
 }
 
-/// A drive with a disk.
 struct Drive<'a> {
     name: DiskName,
     /// Its volume and options, as in `local-lvm:vm-100-disk-0,size=32G`.

@@ -29,7 +29,6 @@ const CLUSTER: usize = 16 * BLOCK;
 
 #[derive(Debug)]
 pub(super) struct Header {
-    /// The configuration of the VM.
     pub(super) config: String,
     /// The id and the size of each device, by its name.
     pub(super) devices: BTreeMap<String, (u8, u64)>,

@@ -23,7 +23,6 @@ const TABLES_MAX: u64 = 1 << 21;
 const MARKER: u64 = 12;
 const CONSOLIDATE: &str = "delete the VM's snapshots in VMware, or export it as OVF";
 
-/// A part of a disk.
 #[derive(Debug)]
 pub(super) enum Extent {
     Flat(Span),
@@ -31,7 +30,6 @@ pub(super) enum Extent {
     Zeros(u64),
 }
 
-/// A sparse file.
 #[derive(Debug)]
 pub(super) struct Sparse {
     file: Span,

@@ -44,7 +44,6 @@ impl Access {
         Self { address, link: secret(), cookie: secret(), used: AtomicBool::new(false) }
     }
 
-    /// The one-time link.
     pub(crate) fn link(&self) -> String {
         format!("http://{}{SIGN_IN}{}", self.address, self.link)
     }

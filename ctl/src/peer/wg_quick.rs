@@ -11,7 +11,6 @@ const KEEPALIVE_SECONDS: u32 = 25;
 /// A resolver asks one name server after the other, so more than three only delay the answer when no node is reachable.
 const NAME_SERVERS: usize = 3;
 
-/// The data for the file.
 #[derive(Debug)]
 pub(crate) struct WgQuick<'a> {
     /// None if the user has the key and fills it in.

@@ -11,7 +11,6 @@ use std::{
     io::{self, IsTerminal as _, Write as _},
 };
 
-/// Which of the three are terminals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Terminal {
     pub(crate) input: bool,

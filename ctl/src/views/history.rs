@@ -48,7 +48,6 @@ fn effect(effect: &Effect, style: &Style) -> String {
     [vec![word(effect.kind).0.to_owned()], changes].concat().join(" ")
 }
 
-/// The time in which an object existed.
 pub(crate) fn lifetime(object: &ObjectHistory) -> String {
     let from = object.created_at.map_or_else(|| "an unknown time".to_owned(), clock);
     match object.deleted_at {

@@ -13,7 +13,6 @@ pub(crate) fn reasons(placement: &Placement) -> String {
     }
 }
 
-/// The preview of a VM's placement.
 pub(crate) fn preview(preview: &PlacementPreview, style: &Style) -> Details {
     Details::default()
         .with("node", &preview.placement.node)

@@ -127,7 +127,6 @@ const fn word(one: Sighting) -> &'static str {
     }
 }
 
-/// The address, and how the guest was seen at it.
 fn address(vm: &Vm) -> String {
     let seen = vm.status.met.iter().map(|one| match one {
         Sighting::Lease => "DHCP lease",

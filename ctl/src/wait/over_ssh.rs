@@ -36,7 +36,6 @@ impl From<CheckError> for Failure {
     }
 }
 
-/// The time limit of the whole wait.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TimeLimit {
     start: Instant,

@@ -82,7 +82,6 @@ pub(super) fn verdict(goal: Goal, before: (Desired, Generation), vm: &Vm) -> Ver
     }
 }
 
-/// Whether the VM is in its desired state.
 pub(super) fn is_settled(vm: &Vm) -> bool {
     !vm.status.pending && vm.status.state == VmState::of(vm.desired)
 }

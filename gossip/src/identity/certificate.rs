@@ -57,7 +57,6 @@ pub(super) fn trust_domain(cluster: ClusterId) -> String {
     format!("spiffe://{cluster}")
 }
 
-/// A parsed node certificate.
 #[derive(Debug)]
 pub(crate) struct Certificate {
     pub(crate) der: CertificateDer<'static>,
@@ -84,7 +83,6 @@ impl Certificate {
         })
     }
 
-    /// Whether the key of `ca` signed this certificate.
     pub(crate) fn is_signed_by(&self, ca: &CertificateDer<'_>) -> Result<bool, CertificateError> {
         let anchor = webpki_anchor(ca)?;
         let provider = rustls::crypto::ring::default_provider();
@@ -109,7 +107,6 @@ fn webpki_anchor(ca: &CertificateDer<'_>) -> Result<rustls::RootCertStore, Certi
     Ok(roots)
 }
 
-/// The cluster that a CA belongs to.
 pub(crate) fn cluster_of_ca(ca: &CertificateDer<'_>) -> Result<ClusterId, CertificateError> {
     let x509 = parse(ca)?;
     uri_of(&x509)

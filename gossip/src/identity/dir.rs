@@ -45,12 +45,10 @@ impl IdentityDir {
         }
     }
 
-    /// The identity, if this node has one.
     pub fn load(&self) -> Result<Option<Identity>, DirError> {
         read_identity(&self.current())
     }
 
-    /// Stores `identity` durably.
     pub fn save(&self, identity: &Identity) -> Result<(), DirError> {
         write(&self.current(), to_pem(identity).as_bytes())
     }

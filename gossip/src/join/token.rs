@@ -89,7 +89,6 @@ impl JoinToken {
         self.0.ca_pin
     }
 
-    /// Its public part.
     pub fn id(&self) -> TokenId {
         self.0.id
     }

@@ -9,7 +9,6 @@ use std::{
 use tokio::time::Instant;
 use waifud_model::ids::NodeId;
 
-/// Gossip's information about a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     pub addr: SocketAddr,

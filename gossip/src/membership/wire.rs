@@ -37,7 +37,6 @@ struct Frame<'a> {
     rest: &'a [u8],
 }
 
-/// One node of a digest.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 struct Entry {
     /// Eight bytes and not a variable-length number, because ids are random.

@@ -24,13 +24,7 @@ pub enum PeerError {
     #[error("node {0} is this node")]
     Myself(NodeId),
     #[error("node {name} ({addr}) cannot be reached: {why}")]
-    Unreachable {
-        node: NodeId,
-        name: NodeName,
-        addr: SocketAddr,
-        /// The error of the last attempt.
-        why: String,
-    },
+    Unreachable { node: NodeId, name: NodeName, addr: SocketAddr, why: String },
     #[error("node {name} ({addr}) refuses this node: {why}{}", remedy(.why))]
     Refused { node: NodeId, name: NodeName, addr: SocketAddr, why: String },
     #[error("what answers at {addr} is not node {name}: {why}{}", remedy(.why))]

@@ -299,7 +299,6 @@ impl Inner {
         self.identity.borrow().node()
     }
 
-    /// The table with the introduced members.
     fn table(&self) -> Arc<PeerTable> {
         self.members.table()
     }

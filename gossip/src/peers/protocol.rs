@@ -15,7 +15,6 @@ use std::{
 use tokio::io::AsyncWrite;
 use waifud_model::ids::NodeId;
 
-/// Connections between members.
 pub(crate) const MEMBER_ALPN: &[u8] = b"waifud/1";
 /// Connections of machines that want to become members.
 pub(crate) const JOIN_ALPN: &[u8] = b"waifud-join/1";

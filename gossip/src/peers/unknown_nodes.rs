@@ -30,7 +30,6 @@ pub struct UnknownNode {
     pub fingerprint: Fingerprint,
 }
 
-/// All refused nodes, by the id in their certificate.
 pub type UnknownNodes = BTreeMap<NodeId, UnknownNode>;
 
 /// Records refused nodes until they are in the table.

@@ -24,7 +24,6 @@ pub struct Partition {
     pub kind: String,
 }
 
-/// A name in a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     /// As the guest chose it: it may contain control characters. Bytes that are not UTF-8 are replaced.

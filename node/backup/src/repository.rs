@@ -31,7 +31,6 @@ const COMPRESSED: u8 = 2;
 pub struct Stored {
     /// The id of restic's snapshot: 64 hexadecimal digits.
     pub id: String,
-    /// The name of the VM.
     pub host: String,
     /// Milliseconds since 1970.
     pub time_ms: u64,

@@ -24,7 +24,6 @@ pub(crate) struct Extent {
     pub(crate) span: Range<u64>,
 }
 
-/// A backup that is ready to be read.
 pub(crate) struct Backup {
     repository: Repository,
     index: Index,

@@ -46,7 +46,6 @@ pub struct Instance {
     pub defaults: CloudDefaults,
     /// The node that it runs on. Guests see it as the availability zone; EC2's documents have a letter for it.
     pub node: NodeName,
-    /// The template that it was created from.
     pub template: TemplateName,
     pub created_at: Timestamp,
     /// The labels, which are EC2's tags. An instance in the cache has none if an earlier version wrote it.

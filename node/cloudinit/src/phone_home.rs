@@ -6,10 +6,8 @@
 //! `_recurse_dict`). So all settings other than the URL must be cloud-init's defaults; anything else would change the
 //! user's own `phone_home`.
 
-/// The path to which the form is posted.
 pub const PATH: &str = "/waifud/cloud-init-done";
 
-/// The form field with the instance-id.
 pub const INSTANCE_ID: &str = "instance_id";
 
 /// The cloud-config with which cloud-init sends the report. It is a part of the default vendor-data.

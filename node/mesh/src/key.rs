@@ -122,7 +122,6 @@ impl FromStr for PrivateKey {
     }
 }
 
-/// A public key, which identifies a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PublicKey([u8; 32]);
 

@@ -6,11 +6,9 @@ use std::net::Ipv4Addr;
 
 /// WireGuard's message types (whitepaper, section 5.4), as the first byte on the wire.
 pub(crate) const HANDSHAKE_INITIATION: u8 = 1;
-/// The response to an initiation.
 pub(crate) const HANDSHAKE_RESPONSE: u8 = 2;
 /// The reply under load: the sender has to prove its address before the handshake continues.
 pub(crate) const COOKIE_REPLY: u8 = 3;
-/// An encrypted packet.
 pub(crate) const TRANSPORT_DATA: u8 = 4;
 
 /// How much encryption adds to a packet: 16 bytes of header, 16 of authentication.

@@ -26,7 +26,6 @@ pub(super) const STATE_HOST: &str = "waifud.cluster";
 /// Raised if an older waifud would restore a backup wrongly.
 const FORMAT: u32 = 1;
 
-/// The file of a data disk, or of the root disk.
 pub(super) fn disk_file(disk: Option<&DiskName>) -> String {
     disk.map_or_else(|| "root.raw".to_owned(), |name| format!("disk-{name}.raw"))
 }

@@ -40,7 +40,6 @@ impl Backups {
         Ok(shown.collect())
     }
 
-    /// The size of a file, and its bytes.
     pub(crate) async fn file(&self, backup: &Backup, query: BackupFileQuery) -> Result<(u64, Upload)> {
         let open = self.opener(backup, &query).await?;
         let (found, size) = oneshot::channel();

@@ -160,7 +160,6 @@ impl Backups {
         }
     }
 
-    /// The present history of the cluster.
     fn history(&self) -> u64 {
         epoch(self.node.consensus.status().borrow().term)
     }

@@ -18,10 +18,8 @@ use waifud_model::{
 use waifud_storage::mounts;
 use waifud_web::ports::WantedRepository;
 
-/// The result of an attempt to reach a target.
 type Reached = std::result::Result<(), String>;
 
-/// What this node has of each target.
 #[derive(Debug, Default)]
 pub(super) struct Targets(Mutex<BTreeMap<TargetName, Arc<Known>>>);
 

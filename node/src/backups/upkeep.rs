@@ -52,7 +52,6 @@ pub(super) enum Activity {
 
 pub(super) type AllAttempts = BTreeMap<(TargetName, Activity), Attempts>;
 
-/// What is remembered of an activity.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Attempts {
     is_running: bool,

@@ -24,7 +24,6 @@ pub(crate) type HttpsCas = watch::Receiver<Arc<Vec<CertificateAuthority>>>;
 /// Minimum time between two reads of the CAs: there may be thousands of commits, but CAs change rarely.
 const PACE: Duration = Duration::from_millis(500);
 
-/// Generates CAs for the whole cluster.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NewCas;
 

@@ -79,7 +79,6 @@ pub enum InitError {
 #[derive(Debug, Clone)]
 pub struct Initialised {
     pub cluster: ClusterId,
-    /// Its first member.
     pub node: Node,
 }
 

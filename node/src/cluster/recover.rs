@@ -116,7 +116,6 @@ impl Replica {
         })
     }
 
-    /// The history of its content.
     pub fn history(&self) -> Option<u64> {
         self.copy.as_ref().ok().map(|copy| copy.history)
     }
@@ -159,7 +158,6 @@ impl Stopped {
         self.members.get(&me).map_or_else(|| me.to_string(), |own| own.name.to_string())
     }
 
-    /// The directory of its membership.
     pub fn directory(&self) -> &Path {
         self.cluster.root()
     }

@@ -43,7 +43,6 @@ pub struct Survivor {
     pub name: NodeName,
     /// The history of its copy.
     pub history: u64,
-    /// The last change in its log.
     pub last: u64,
     /// Whether it is in contact with a majority of the voters.
     pub quorum: bool,
@@ -54,7 +53,6 @@ pub struct Survivor {
 pub struct Unasked {
     pub name: NodeName,
     pub why: String,
-    /// Whether it runs, and refuses this node.
     pub refuses: bool,
     /// The history in which this node is no member, if that is why it refuses.
     pub no_member_in: Option<u64>,
@@ -71,7 +69,6 @@ pub enum NoHistory {
 }
 
 impl Survey {
-    /// The nodes with this history.
     pub fn with_history(&self, history: u64) -> impl Iterator<Item = &Survivor> {
         self.survivors.iter().filter(move |node| node.history == history)
     }

@@ -8,10 +8,12 @@ const LOOK_UP_WITHIN: Duration = Duration::from_secs(3);
 /// An IP address or host name, with a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Advertise {
-    /// A fixed address.
     Address(SocketAddr),
     /// A name, with the address that it has at the moment.
-    Name { host: String, port: u16 },
+    Name {
+        host: String,
+        port: u16,
+    },
 }
 
 impl Advertise {

@@ -12,7 +12,6 @@ pub enum Place {
     },
     Variable(String),
     Flag(String),
-    /// The configuration as a whole.
     Whole,
 }
 

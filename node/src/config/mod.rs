@@ -196,7 +196,6 @@ impl Default for CacheConfig {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HypervisorConfig {
-    /// The libvirt connection.
     pub uri: String,
     /// How long a guest may take to shut down before it is switched off.
     pub shutdown_grace: Duration,
@@ -210,9 +209,7 @@ impl Default for HypervisorConfig {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImagesConfig {
-    /// Maximum size of an image file.
     pub max_size: ByteSize,
-    /// Maximum virtual disk size of an image.
     pub max_virtual_size: ByteSize,
     /// Allow downloads from private, link-local and loopback addresses.
     pub allow_private_urls: bool,

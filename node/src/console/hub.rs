@@ -51,7 +51,6 @@ const RETRY_OPEN: Duration = Duration::from_secs(2);
 /// How often to check whether a viewer that is behind has room again, and whether one with pending input has left.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A request to view the console.
 #[derive(Debug)]
 pub(super) struct Join {
     pub(super) who: Who,

@@ -33,7 +33,6 @@ pub(super) struct Viewer {
     missed_notice: bool,
 }
 
-/// The current state of the console for one viewer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) seat: Seat,

@@ -64,7 +64,6 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    /// Starts it for the node of `record`.
     #[expect(clippy::too_many_arguments, reason = "a composition root passes on everything it holds")]
     pub(super) async fn start(
         config: &Config,

@@ -88,7 +88,6 @@ pub(crate) async fn fill(
 /// The changes to a node's VMs since the last write.
 #[derive(Debug, Default)]
 struct VmChanges {
-    /// All VMs of the node.
     there: BTreeSet<VmId>,
     /// The VMs whose present version was not written yet.
     changed: Vec<(Written, Instance)>,

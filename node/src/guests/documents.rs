@@ -37,7 +37,6 @@ const NOBODY_FOR: Duration = Duration::from_secs(1);
 /// How long libvirt may take to list what runs here. After that, the replica's answer is used.
 const LIBVIRT_WITHIN: Duration = Duration::from_millis(500);
 
-/// The guests of this node.
 #[derive(Debug)]
 pub(crate) struct ReplicaGuests {
     me: NodeId,

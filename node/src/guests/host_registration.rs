@@ -20,7 +20,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay of the first check after the start, because the interface does not exist at once.
 const FIRST: Duration = Duration::from_secs(3);
 
-/// The registrations of one node.
 #[derive(Debug)]
 pub(crate) struct HostRegistration {
     pub(crate) own: OwnNetwork,

@@ -53,7 +53,6 @@ pub(crate) struct MeshSettings {
 /// The mesh while it is up, for the doctor.
 #[derive(Debug, Clone)]
 pub(crate) struct Running {
-    /// The data plane.
     pub(crate) mesh: Arc<dyn Mesh>,
     pub(crate) members: Arc<Members>,
 }

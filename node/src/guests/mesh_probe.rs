@@ -51,7 +51,6 @@ pub(crate) struct MeshProbe {
     began: Instant,
 }
 
-/// The result for one other node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Way {
     /// The largest packets arrive.

@@ -52,7 +52,6 @@ pub enum StopGuestsError {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StoppedGuests {
-    /// Guests that shut down by themselves.
     pub shut_down: BTreeSet<VmId>,
     /// Guests that did not shut down in time and were switched off.
     pub switched_off: BTreeSet<VmId>,

@@ -18,7 +18,6 @@ pub(crate) fn behind(last_change: Timestamp) -> Option<Duration> {
     Some(last_change.since(now())).filter(|behind| *behind > BEHIND)
 }
 
-/// The clock as a function.
 pub(crate) fn wall() -> Arc<dyn Fn() -> Timestamp + Send + Sync> {
     Arc::new(now)
 }

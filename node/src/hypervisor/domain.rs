@@ -46,9 +46,7 @@ pub struct DomainSpec {
     pub seed: Option<PathBuf>,
     /// The firmware. On Arm it is always UEFI, whatever this field says.
     pub firmware: Firmware,
-    /// The CPU model that the guest sees.
     pub cpu_model: CpuModel,
-    /// The bus of the root disk and the data disks.
     pub disk_bus: DiskBus,
     pub card_model: CardModel,
     /// The hardware that an imported guest keeps. Its chipset is in [`Self::machine`].
@@ -57,7 +55,6 @@ pub struct DomainSpec {
     pub disks: Vec<ExtraDisk>,
     /// The image in the CD drive, which always exists; an absolute path.
     pub cd: Option<PathBuf>,
-    /// The bus of the CD drive.
     pub drive: Drive,
     /// Network cards other than [`Self::nic`], in order.
     pub cards: Vec<Card>,
@@ -274,7 +271,6 @@ pub struct Usage {
     /// The longest time that one of its CPUs has waited for a CPU of the host, in nanoseconds. Zero if the host's kernel
     /// does not count it.
     pub waited_ns: u64,
-    /// The current number of CPUs.
     pub cpus: u32,
     /// The memory that the guest's kernel could not give to another program, as its balloon driver reported within
     /// the last minute.

@@ -83,7 +83,6 @@ impl Element {
             .try_fold(self, |parent, name| parent.children.iter().find(|child| child.name == name))
     }
 
-    /// See [`Self::find`].
     pub(crate) fn find_mut(&mut self, path: &str) -> Option<&mut Self> {
         let mut names = path.split_terminator('/');
         names.try_fold(self, |parent, name| parent.children.iter_mut().find(|child| child.name == name))
@@ -95,7 +94,6 @@ impl Element {
         self.find(path)?.attributes.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// The text of the element at a path, unless it is empty.
     pub(crate) fn text(&self, path: &str) -> Option<String> {
         let text = unescape(&self.find(path)?.text).ok()?;
         (!text.trim().is_empty()).then(|| text.into_owned())
@@ -114,7 +112,6 @@ impl Element {
         }
     }
 
-    /// Removes the children with one of these names.
     pub(crate) fn remove(&mut self, names: &[&str]) {
         self.children.retain(|child| !names.contains(&child.name.as_str()));
     }

@@ -79,7 +79,6 @@ struct World {
     variables: PathBuf,
     foreign: BTreeMap<Uuid, ForeignDomain>,
     trials: BTreeSet<VmId>,
-    /// The clock for start times.
     clock: Option<Arc<dyn Clock>>,
     changes: Vec<(HypervisorOp, VmId)>,
     shutdown_takes: Duration,

@@ -41,9 +41,7 @@ pub trait BlockJobs {
 /// A merge or copy that a guest is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlockJob {
-    /// The bytes that are done.
     pub done: ByteSize,
-    /// All bytes.
     pub total: ByteSize,
     /// True if it waits for the guest to change to its target. A merge below the top of a chain ends by itself.
     pub is_ready: bool,
@@ -75,7 +73,6 @@ pub trait ForeignDomains {
     /// Defines a domain without a mark.
     async fn define_foreign(&self, xml: String) -> Result<()>;
 
-    /// The definition of a VM's own domain, if it has one.
     async fn definition(&self, vm: VmId) -> Result<Option<String>>;
 }
 
@@ -108,7 +105,6 @@ pub struct DomainDetails {
     pub snapshots: u32,
 }
 
-/// A change of a foreign domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ForeignChange {
     Resume,

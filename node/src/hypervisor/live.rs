@@ -47,9 +47,7 @@ pub struct Live {
     /// The network cards other than the one in the cluster's network, in order.
     pub cards: Vec<LiveCard>,
     pub firmware: Firmware,
-    /// The CPU model that the guest sees.
     pub cpu_model: CpuModel,
-    /// The machine type that it was started with.
     pub machine: MachineType,
     pub disk_bus: DiskBus,
     pub card_model: CardModel,

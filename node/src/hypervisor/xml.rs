@@ -25,7 +25,6 @@ use waifud_model::{
 /// and every port costs the firmware and the kernel some time at each start.
 const SPARE_PORTS: usize = 8;
 
-/// libvirt's domain type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DomainType {
     Kvm,

@@ -22,7 +22,6 @@ pub(super) struct Inventory {
     pub(super) unread: BTreeMap<PathBuf, String>,
 }
 
-/// A base image.
 #[derive(Debug)]
 pub(super) struct Image {
     pub(super) version: Blake3,
@@ -30,7 +29,6 @@ pub(super) struct Image {
     pub(super) template: Option<TemplateName>,
     /// The VMs and other disks that need it.
     pub(super) disks: BTreeSet<String>,
-    /// Whether it is intact on this node.
     pub(super) is_here: bool,
     /// Number of other live nodes that have it.
     pub(super) elsewhere: usize,

@@ -41,7 +41,6 @@ pub(crate) struct ImageCopier {
     pub(crate) consensus: Handle,
 }
 
-/// An image of which a copy is missing.
 #[derive(Debug)]
 struct Missing {
     /// Since when some node could copy it.

@@ -16,7 +16,6 @@ pub(crate) use read::{Host, Reading, read};
 /// What users read before an import: one sentence for each finding.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Findings {
-    /// What will be different.
     pub(crate) changes: Vec<String>,
     /// What the VM will not have.
     pub(crate) losses: Vec<String>,

@@ -17,7 +17,6 @@ pub(crate) struct Place {
     pub(crate) is_from_pool: bool,
 }
 
-/// The definition of a plain domain.
 #[derive(Debug)]
 pub(crate) struct PlainDomain(pub(crate) Element);
 

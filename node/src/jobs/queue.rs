@@ -186,7 +186,6 @@ impl Drop for Place {
     }
 }
 
-/// A task in the queue of a VM.
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) vm: VmId,

@@ -10,7 +10,6 @@ use waifud_model::{ids::VmId, vm::Vm};
 use waifud_storage::volumes::{OpenDisk, Snapshot, SnapshotKind, Which};
 use waifud_tasks::Task;
 
-/// A VM at one moment.
 #[derive(Debug)]
 pub(crate) struct Moment {
     pub(crate) vm: Vm,

@@ -36,7 +36,6 @@ impl Jobs {
         job.task.finish(self.in_turn(&job, self.remove(&job, id)).await)
     }
 
-    /// Keeps a snapshot from expiring.
     pub(crate) async fn keep_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId) -> Result<Snapshot> {
         let job = self.begin(vm, Kind::Snapshot, "keep", Some(by));
         job.task.finish(self.in_turn(&job, self.make_manual(&job, id)).await)

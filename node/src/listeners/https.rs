@@ -120,7 +120,6 @@ fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, HttpsError> {
 struct Current {
     since: Instant,
     address: IpAddr,
-    /// The certificate of the CA that signed it.
     ca: Vec<u8>,
     key: Arc<CertifiedKey>,
 }

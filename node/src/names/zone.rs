@@ -64,7 +64,6 @@ impl Answer {
     }
 }
 
-/// The place of a name in the zones.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Place {
     /// No record can exist here.

@@ -10,7 +10,6 @@ use virt::connect::Connect;
 /// The default deadline. libvirtd restarts dnsmasq for some changes, which takes up to a second on a busy host.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Access to a libvirtd.
 #[derive(Debug, Clone)]
 pub(super) struct Calls {
     uri: Arc<str>,

@@ -33,7 +33,6 @@ use std::{collections::BTreeSet, future, net::Ipv4Addr, process::Stdio, time::Du
 use tokio::{io::AsyncWriteExt, process::Command, sync::watch};
 use waifud_model::hardware::{BRIDGES_MAX, bridge_mac};
 
-/// The name of both tables.
 pub(super) const TABLE: &str = "waifud";
 
 /// The deadline for nft. It takes milliseconds, or seconds if another program holds its lock.

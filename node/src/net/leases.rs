@@ -10,7 +10,6 @@ use std::{
 };
 use virt::{error::Error, network::Network, sys};
 
-/// A valid lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Lease {
     /// The leased address; none if it is not IPv4.

@@ -25,7 +25,6 @@ pub struct Members {
     pub addresses: Vec<(Ipv4Addr, NodeId)>,
 }
 
-/// The settings of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnNetwork {
     pub node: NodeId,

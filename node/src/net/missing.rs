@@ -18,9 +18,7 @@ const INTERFACES: &str = "/sys/class/net";
 /// A part of the guests' network that differs from what waifud set up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Missing {
-    /// IP forwarding is off.
     Forwarding,
-    /// Rules of our tables are missing.
     Rules,
     /// Docker's packet filter drops the guests' packets.
     Docker,

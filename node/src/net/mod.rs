@@ -65,7 +65,6 @@ pub struct SeenGuest {
 /// The settings that a domain needs to connect to the network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attachment {
-    /// The libvirt network.
     pub network: String,
     /// The packet filter for its interface; it takes the IP address as parameter `IP`.
     pub filter: String,
@@ -73,7 +72,6 @@ pub struct Attachment {
     pub mtu: u32,
 }
 
-/// Assigns addresses to guests.
 #[async_trait]
 pub trait GuestNetwork: Send + Sync + Debug {
     /// Reserves `ip` for `mac`. An existing reservation with the same IP or MAC address is replaced: the replicated

@@ -45,7 +45,6 @@ const HIDDEN: Duration = Duration::from_secs(10 * 60);
 
 #[derive(Debug, Default)]
 struct RepairResult {
-    /// The parts that were missing and have been restored.
     restored: Vec<Missing>,
     /// The parts that are missing and could not be restored.
     broken: Vec<(Missing, NetworkError)>,

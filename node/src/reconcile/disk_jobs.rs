@@ -54,7 +54,6 @@ pub trait DiskJobs: Send + Sync + Debug {
     }
 }
 
-/// A node without jobs.
 #[derive(Debug)]
 pub struct NoDiskJobs;
 

@@ -14,7 +14,6 @@ use waifud_model::{
 };
 use waifud_storage::volumes::Volume;
 
-/// The properties that all domains of a node share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DomainDefaults {
     /// Whether guests run on the CPU or are emulated, which depends on the node.

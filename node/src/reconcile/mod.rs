@@ -71,10 +71,8 @@ pub struct Services {
     pub jobs: Arc<dyn DiskJobs>,
     pub images: Arc<dyn ImageStore>,
     pub network: Arc<dyn GuestNetwork>,
-    /// The desired state.
     pub intent: Arc<dyn Intent>,
     pub proposer: Arc<dyn Proposer>,
-    /// Publishes observations to the other nodes.
     pub observations: Arc<dyn Observations>,
     /// The clock for timestamps that people read.
     pub clock: Arc<dyn Clock>,
@@ -121,7 +119,6 @@ impl Reconciler {
         }
     }
 
-    /// The status of a VM of this node, if known.
     pub fn status(&self, vm: VmId) -> Option<VmStatus> {
         self.shared.statuses.get(vm)
     }

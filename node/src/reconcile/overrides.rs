@@ -47,7 +47,6 @@ pub struct Override {
 }
 
 impl Override {
-    /// An override based on this record.
     pub fn new(vm: &Vm, desired: Desired, grace: Option<u32>, at: Timestamp) -> Self {
         let asked = vm.power_at.map(|last| at.max(last.plus(Duration::from_millis(1))));
         Self { desired, grace, base: vm.generation, asked, at }
@@ -148,7 +147,6 @@ impl Overrides {
         lock(&self.kept).clone()
     }
 
-    /// The VM's record with its override applied.
     pub(crate) fn apply_to(&self, mut desired: DesiredVm) -> DesiredVm {
         if let Some(request) = self.of(desired.vm.id).filter(|request| request.counts(&desired.vm)) {
             (desired.vm.desired, desired.vm.grace) = (request.desired, request.grace);

@@ -20,19 +20,16 @@ pub(super) struct Reserved {
     listed: Mutex<Option<(Instant, BTreeSet<Reservation>)>>,
     /// Allows one listing at a time; other tasks wait for it and share the result.
     listing: tokio::sync::Mutex<()>,
-    /// The addresses of this node's VMs.
     vm_addresses: Mutex<BTreeMap<Ipv4Addr, VmId>>,
     /// The addresses of the guests that were on in the last listing, including guests that the cluster does not know.
     running: Mutex<BTreeMap<VmId, Ipv4Addr>>,
 }
 
 impl Reserved {
-    /// Sets the addresses of this node's VMs.
     pub(super) fn set_vm_addresses(&self, addresses: BTreeMap<Ipv4Addr, VmId>) {
         *lock(&self.vm_addresses) = addresses;
     }
 
-    /// Sets the addresses of the guests that are on.
     pub(super) fn set_running(&self, addresses: BTreeMap<VmId, Ipv4Addr>) {
         *lock(&self.running) = addresses;
     }
@@ -41,7 +38,6 @@ impl Reserved {
         lock(&self.running).iter().find(|(id, ip)| **ip == vm.ip && **id != vm.id).map(|(id, _)| *id)
     }
 
-    /// The VM of this node that has the address.
     pub(super) fn vm_at(&self, ip: Ipv4Addr) -> Option<VmId> {
         lock(&self.vm_addresses).get(&ip).copied()
     }

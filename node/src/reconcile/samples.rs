@@ -29,7 +29,6 @@ pub(crate) fn image() -> TemplateVersion {
     }
 }
 
-/// An image for a CD drive.
 pub(crate) fn cd() -> TemplateVersion {
     TemplateVersion {
         template: "installer".parse().unwrap(),

@@ -43,12 +43,10 @@ pub struct VmStatus {
     last_seen: LastSeen,
 }
 
-/// When a guest was last seen on the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LastSeen {
     /// Not seen in this run, which this node has watched since this time.
     None(Timestamp),
-    /// Last seen at this time.
     Last(Timestamp),
 }
 
@@ -97,7 +95,6 @@ pub struct StepFailure {
     pub error: String,
     /// The step that failed; none if the VM could not be observed.
     pub step: Option<Step>,
-    /// The number of consecutive failures.
     pub attempts: u32,
     /// The time of the first of these failures.
     pub since: Timestamp,
@@ -107,7 +104,6 @@ pub struct StepFailure {
 /// What an observation of a guest shows besides its state.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Guest {
-    /// When it was started, if known.
     pub(super) started: Option<Timestamp>,
     /// Whether cloud-init has finished in this life of the VM.
     pub(super) cloud_init_done: bool,

@@ -227,7 +227,6 @@ impl Supervisor {
     }
 }
 
-/// The domains and disks on this node.
 struct Listing {
     /// None if the domains could not be listed.
     domains: Option<BTreeMap<VmId, DomainState>>,

@@ -56,7 +56,6 @@ pub(super) struct Shared {
     pub(super) step_limits: StepLimits,
 }
 
-/// Wakes a task.
 #[derive(Debug, Default)]
 pub(super) struct Notifier {
     /// The VM may have changed. This wakes only a task that is idle, not one that waits for a retry, because the failing step itself

@@ -61,7 +61,6 @@ impl Kind {
 pub enum Object {
     /// By its id, because another VM may get its name.
     Vm(VmId),
-    /// A VM that the task creates.
     NewVm(VmName),
     Template(TemplateName),
     Backup(Sha256),

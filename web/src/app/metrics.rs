@@ -122,7 +122,6 @@ pub(crate) struct Gauges {
     pub(crate) periodic: BTreeMap<&'static str, LastRound>,
     pub(crate) host: HostReadings,
     pub(crate) applied: u64,
-    /// The last index in the local log.
     pub(crate) last_log: u64,
     /// Transactions of the local log since the start.
     pub(crate) log_commits: u64,

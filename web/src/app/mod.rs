@@ -38,9 +38,7 @@ pub struct App {
     pub name: NodeName,
     /// The version of waifud, as `waifud --version` prints it.
     pub version: &'static str,
-    /// The replicated state.
     pub consensus: Handle,
-    /// The observations of all nodes.
     pub observer: Arc<dyn Observer>,
     pub forwarder: Arc<dyn Forwarder>,
     pub images: Arc<dyn Images>,
@@ -50,7 +48,6 @@ pub struct App {
     pub disks: Arc<dyn Disks>,
     /// The snapshots and jobs of this node's VMs.
     pub storage: Arc<dyn Storage>,
-    /// This node's part in backups.
     pub backups: Arc<dyn Backups>,
     /// This node's libvirt domains that are no VMs.
     pub domains: Arc<dyn Domains>,
@@ -65,9 +62,7 @@ pub struct App {
     pub ca_generator: Arc<dyn CaGenerator>,
     pub clock: Arc<dyn Clock>,
     pub random: Arc<dyn Random>,
-    /// The request counters for `/metrics`.
     pub metrics: Arc<Metrics>,
-    /// The rate limiter for HTTPS.
     pub rates: Arc<Rates>,
     /// The VMs that this node has placed, and the cluster has not recorded yet.
     pub placing: Arc<placing::Placing>,

@@ -37,7 +37,6 @@ pub(crate) enum Stale {
 }
 
 impl Stale {
-    /// The value of the header.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::NoQuorum => "no_quorum",

@@ -22,7 +22,6 @@ const CALLER: Rate = Rate { per_second: 2_000, burst: 4_000 };
 /// to keep a core busy with HTTP handshakes.
 const ANONYMOUS: Rate = Rate { per_second: 50, burst: 200 };
 
-/// The recent callers.
 #[derive(Debug)]
 pub struct Rates {
     callers: Limiter<Actor>,

@@ -24,7 +24,6 @@ impl ApiSecret {
         Self { id, secret }
     }
 
-    /// Its public part.
     pub(crate) const fn id(&self) -> TokenId {
         self.id
     }

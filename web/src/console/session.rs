@@ -54,7 +54,6 @@ enum End {
     Silent,
     /// The node is stopping, or the console was closed here. Reconnecting may help.
     Away,
-    /// The guest is off.
     Over,
     Forbidden,
     /// The VM is being deleted, or no longer exists.

@@ -34,7 +34,6 @@ pub(crate) fn part<T: Listed + Serialize>(Page { items, next }: Page<T>) -> Resp
     response
 }
 
-/// The response to a change of a VM, with its `ETag`.
 pub(crate) fn vm_changed(status: StatusCode, done: Done<Vm>) -> Response {
     tagged(conditional::of_vm(done.value.id, done.value.generation), changed(status, done))
 }

@@ -70,7 +70,6 @@ fn user(bytes: &[u8]) -> Result<Vec<Warning>, CheckError> {
     check(bytes).map(|checked| checked.warnings)
 }
 
-/// Checks one optional document.
 fn examine(
     field: &'static str,
     document: Option<&UserData>,

@@ -57,7 +57,6 @@ impl Author {
         Self { actor, scope, key }
     }
 
-    /// This node as the author of one command.
     pub(crate) fn node(app: &App) -> Self {
         Self::once(app, Actor::Node(app.node))
     }

@@ -27,7 +27,6 @@ const COUNTED_WITHIN: Duration = Duration::from_millis(1500);
 /// More VMs than this are only counted in a message.
 const NAMED: usize = 4;
 
-/// What to look at.
 #[derive(Debug, Clone)]
 pub(crate) enum Kinds {
     Snapshots,

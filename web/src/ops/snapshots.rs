@@ -41,7 +41,6 @@ async fn find(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Fa
     })
 }
 
-/// A snapshot that has all its disks.
 pub(super) async fn find_complete(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Failure> {
     let why = format!("a disk of snapshot {name} is missing: its pool is unavailable, or the snapshot was interrupted");
     Some(find(app, vm, name).await?)
@@ -77,7 +76,6 @@ fn lasting(vm: &Vm, found: OwnSnapshot) -> Result<OwnSnapshot, Failure> {
     if found.shown.kind == "temporary" { Err(failure_of(vm)(StorageError::NotNow(why))) } else { Ok(found) }
 }
 
-/// Keeps a snapshot from expiring.
 pub(crate) async fn keep(app: &App, author: &Author, vm: &Vm, name: SnapshotName) -> Result<Done<Snapshot>, Failure> {
     let found = lasting(vm, find_complete(app, vm, &name).await?)?;
     let kept = app.storage.keep_snapshot(job(author, vm), found.id).await.map_err(failure_of(vm))?;

@@ -88,7 +88,6 @@ pub(crate) async fn absent(app: &App) -> Result<Vec<NodeName>, Failure> {
     Ok(absent.map(|node| node.name).collect())
 }
 
-/// Revokes an API token on all nodes.
 pub(crate) async fn revoke(app: &App, author: &Author, id: TokenId) -> Result<Done<()>, Failure> {
     done(author, app, Command::RevokeApiToken(id)).await
 }

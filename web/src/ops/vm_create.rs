@@ -144,7 +144,6 @@ fn create(app: &App, id: VmId, request: &VmCreate, spec: VmSpec, node: NodeId) -
     })
 }
 
-/// Decides what to create, and where.
 async fn decide(
     app: &App,
     actor: &Actor,

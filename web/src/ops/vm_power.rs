@@ -48,7 +48,6 @@ pub(crate) struct PowerChange {
 
 #[derive(Debug)]
 pub(crate) enum Powered {
-    /// The cluster agreed.
     Agreed(Box<Done<wire::Vm>>),
     /// This node makes the change without the cluster.
     Alone(Box<wire::Vm>),

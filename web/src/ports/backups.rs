@@ -46,7 +46,6 @@ pub trait Backups: Send + Sync + fmt::Debug {
     /// Backs up a VM of this node, or the cluster's state. Also returns whether the cluster has recorded the backup.
     async fn create(&self, vm: Option<&Vm>, target: &Target, by: Actor) -> Result<(Backup, bool), BackupsError>;
 
-    /// The VM in a backup, and its architecture.
     async fn describe(&self, backup: &Backup) -> Result<(Vm, Arch), BackupsError>;
 
     /// Creates all disks of a VM that is not recorded yet, or none.
@@ -58,7 +57,6 @@ pub trait Backups: Send + Sync + fmt::Debug {
     /// Boots such a VM without network until it answers, removes it again, and records the result.
     async fn boot(&self, backup: &Backup, vm: &Vm, expect: Option<&str>, by: Actor) -> Result<(), BackupsError>;
 
-    /// Lists a directory in a backup.
     async fn directory(&self, backup: &Backup, query: BackupFileQuery) -> Result<Vec<BackupEntry>, BackupsError>;
 
     /// The size and the bytes of a file in a backup.

@@ -4,7 +4,6 @@ use std::{error::Error, fmt};
 use waifud_model::{ca::CertificateAuthority, ids::ClusterId};
 
 pub trait CaGenerator: Send + Sync + fmt::Debug {
-    /// A new CA for HTTPS.
     fn https_ca(&self, cluster: ClusterId) -> Result<CertificateAuthority, GenerateCaError>;
 
     /// A new CA for the nodes' certificates for each other.

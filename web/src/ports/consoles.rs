@@ -61,7 +61,6 @@ pub enum ToViewer {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FromViewer {
-    /// The viewer's input.
     Bytes(Bytes),
     Control(ToConsole),
 }

@@ -19,7 +19,6 @@ pub trait Domains: Send + Sync + fmt::Debug {
     async fn plan_release(&self, vm: &Vm) -> Result<(String, Vec<String>), StorageError>;
 }
 
-/// A domain of this node.
 #[derive(Debug, Clone)]
 pub struct OwnDomain {
     /// How the API shows it.

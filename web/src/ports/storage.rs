@@ -87,7 +87,6 @@ pub struct DiskBlock {
     pub bytes: Vec<u8>,
 }
 
-/// A snapshot on this node.
 #[derive(Debug, Clone)]
 pub struct OwnSnapshot {
     pub id: SnapshotId,

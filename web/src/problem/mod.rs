@@ -160,7 +160,6 @@ pub(crate) enum Failure {
         #[source]
         error: ConsoleError,
     },
-    /// The agent in a guest did not carry out the request.
     #[error("the guest agent of {vm} did not carry it out")]
     Agent {
         vm: VmName,

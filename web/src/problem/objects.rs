@@ -15,23 +15,41 @@ use waifud_model::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Missing {
     /// No VM has this name. `similar` is a VM and its node.
-    Vm { name: VmName, similar: Option<(VmName, NodeName)> },
+    Vm {
+        name: VmName,
+        similar: Option<(VmName, NodeName)>,
+    },
     /// The name belongs to another VM than the expected one, or that one has another name.
     OtherVm(VmName),
-    /// No node has this name.
-    Node { name: NodeName, similar: Option<NodeName> },
-    /// No template has this name.
-    Template { name: TemplateName, similar: Option<TemplateName> },
+    Node {
+        name: NodeName,
+        similar: Option<NodeName>,
+    },
+    Template {
+        name: TemplateName,
+        similar: Option<TemplateName>,
+    },
     /// The catalog has no such entry.
-    Entry { name: TemplateName, arch: Arch, similar: Option<TemplateName> },
+    Entry {
+        name: TemplateName,
+        arch: Arch,
+        similar: Option<TemplateName>,
+    },
     /// No running task has this id.
     Task(TaskId),
-    /// No peer has this name.
-    Peer { name: PeerName, similar: Option<PeerName> },
+    Peer {
+        name: PeerName,
+        similar: Option<PeerName>,
+    },
     /// The template has no such version.
-    Version { template: TemplateName, prefix: String },
+    Version {
+        template: TemplateName,
+        prefix: String,
+    },
     /// No object has this name, and the kept events mention none that had it.
-    Past { object: ObjectName },
+    Past {
+        object: ObjectName,
+    },
 }
 
 pub(super) fn missing(missing: &Missing) -> Problem {

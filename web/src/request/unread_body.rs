@@ -24,7 +24,6 @@ const BYTES: usize = 64 << 20;
 /// How long to read. 20 MiB need as long at 10 Mbit/s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The rest of a body.
 #[derive(Debug)]
 pub(crate) struct UnreadBody(Option<Arc<Mutex<BodyDataStream>>>);
 

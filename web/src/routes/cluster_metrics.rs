@@ -23,7 +23,6 @@ const TEXT_MAX: usize = 4 << 20;
 /// The last line. A text without it is incomplete.
 const EOF: &str = "# EOF";
 
-/// The label for the node of a sample.
 const LABEL: &str = "node";
 
 /// The new name of a sample's own label `node`. Prometheus uses the same name.

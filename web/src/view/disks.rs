@@ -9,7 +9,6 @@ use waifud_api::{
 };
 use waifud_model::node::Node;
 
-/// The disks of this node.
 pub(crate) async fn own(app: &App) -> Result<Vec<HostDisk>, Failure> {
     app.disks.list().await.map_err(Failure::Disks)
 }

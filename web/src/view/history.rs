@@ -64,7 +64,6 @@ pub(crate) fn history(
     Ok(Some(History { objects, more }))
 }
 
-/// The object that has the name now.
 fn living(view: &View<'_>, object: &ObjectName) -> Result<Option<Subject>, ReadError> {
     let name = object.name();
     Ok(match object.kind() {

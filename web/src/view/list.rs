@@ -64,7 +64,6 @@ impl Records {
     }
 }
 
-/// The cached list.
 #[derive(Debug, Default)]
 pub(crate) struct VmList(Mutex<Option<Kept>>);
 

@@ -18,7 +18,6 @@ pub enum BackupCommand {
     SetTarget {
         name: TargetName,
         access: Box<Access>,
-        /// The repository's id.
         repository: String,
         /// The limit for reading.
         rate: Option<ByteSize>,
@@ -75,7 +74,6 @@ pub enum BackupCommand {
     BeginHistory(u64, Timestamp),
 }
 
-/// The result of a check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     Verified,

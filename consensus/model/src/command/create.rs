@@ -14,7 +14,6 @@ use std::net::Ipv4Addr;
 pub struct CreateVm {
     pub id: VmId,
     pub name: VmName,
-    /// The node that placement chose.
     pub node: NodeId,
     pub spec: VmSpec,
     /// The power state it starts with.
@@ -33,7 +32,6 @@ pub struct CreateVm {
 pub struct PreservedState {
     /// Its address, if that is still free.
     pub ip: Ipv4Addr,
-    /// The last generation of its record.
     pub generation: Generation,
     /// See [`Vm::instance`].
     pub instance: u32,

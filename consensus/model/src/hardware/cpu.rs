@@ -13,7 +13,6 @@ use std::{fmt, str::FromStr};
 #[serde(transparent)]
 pub struct CpuModel(String);
 
-/// The host's own CPU.
 const HOST: &str = "host";
 
 /// Separates mitigations. No name of a model contains it, and the first release accepts it.
@@ -57,7 +56,6 @@ impl CpuModel {
         Baseline::ALL.into_iter().find(|baseline| baseline.name() == name)
     }
 
-    /// The mitigations that follow a baseline.
     pub fn mitigations(&self) -> impl Iterator<Item = &'static str> + '_ {
         MITIGATIONS.into_iter().filter(move |mitigation| self.has(mitigation))
     }

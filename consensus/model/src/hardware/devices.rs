@@ -24,7 +24,6 @@ pub enum CardModel {
     E1000e,
     /// Intel 82540EM.
     E1000,
-    /// Realtek 8139.
     Rtl8139,
     /// VMware's paravirtual card.
     Vmxnet3,
@@ -48,7 +47,6 @@ impl DiskBus {
     /// How many data disks fit on IDE: it has four places, and the root disk and the CD drive take two.
     pub const IDE_SLOTS: u8 = 2;
 
-    /// True for the default.
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
     pub const fn is_virtio(&self) -> bool {
         matches!(self, Self::Virtio)
@@ -66,7 +64,6 @@ impl DiskBus {
 }
 
 impl CardModel {
-    /// True for the default.
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
     pub const fn is_virtio(&self) -> bool {
         matches!(self, Self::Virtio)

@@ -15,7 +15,6 @@ pub struct Q35 {
 const PREFIX: &str = "pc-q35-";
 
 impl Q35 {
-    /// The version with QEMU's name `name`.
     pub fn parse(name: &str) -> Option<Self> {
         let (major, minor) = name.strip_prefix(PREFIX)?.split_once('.')?;
         let number = |text: &str| text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()));

@@ -73,7 +73,6 @@ impl DiskSet {
     }
 }
 
-/// A request to restore a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
     pub snapshot: SnapshotId,
@@ -106,7 +105,6 @@ pub struct Deletion {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orphans {
     pub vm: VmId,
-    /// The node that has the disks.
     pub node: NodeId,
     pub labels: Labels,
     /// Those that no user has deleted or attached yet.
@@ -148,7 +146,6 @@ impl DiskHistory {
         self.detached.push(disk);
     }
 
-    /// Remembers disks that are being replaced.
     pub fn remember(&mut self, disks: DiskSet) {
         if self.replaced.len() == REPLACED_MAX {
             self.replaced.remove(0);

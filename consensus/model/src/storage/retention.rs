@@ -57,7 +57,6 @@ impl Retention {
         Self { series, keep, since: now, earlier }
     }
 
-    /// What is kept now.
     pub fn in_force(&self, now: Timestamp) -> Keep {
         self.earlier.filter(|(_, until)| now < *until).map_or(self.keep, |(earlier, _)| self.keep.with(earlier))
     }

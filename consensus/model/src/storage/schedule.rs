@@ -36,7 +36,6 @@ impl Schedule {
     }
 }
 
-/// The VMs of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleTarget {
     Vm(VmId),
@@ -87,7 +86,6 @@ impl Interval {
         [time / HOUR_MS, days, (days + 3) / 7, month_of(days)][self.unit] / u64::from(self.count)
     }
 
-    /// Its shortest length.
     pub fn length(self) -> Duration {
         Duration::from_hours(UNIT_HOURS[self.unit] * u64::from(self.count))
     }
@@ -142,7 +140,6 @@ impl Keep {
         Self(std::array::from_fn(|unit| self.0[unit].max(other.0[unit])))
     }
 
-    /// Whether it keeps everything that `other` keeps.
     pub fn covers(self, other: Self) -> bool {
         self.with(other) == self
     }

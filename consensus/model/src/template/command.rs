@@ -31,7 +31,6 @@ pub enum TemplateCommand {
     DeleteCatalogEntry(TemplateName),
 }
 
-/// The result of a download.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publication {
     pub job: DownloadJob,

@@ -39,7 +39,6 @@ pub struct DownloadJob {
     pub system: GuestSystem,
 }
 
-/// A published file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RemoteFile {
     pub url: String,
@@ -60,7 +59,6 @@ pub struct RemoteHead {
 /// The value by which a web server recognises that a file has not changed (RFC 9110, 8.8).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Validator {
-    /// An `ETag`.
     Tag(String),
     /// A `Last-Modified`.
     Date(String),
@@ -69,7 +67,6 @@ pub enum Validator {
 /// The progress of a transfer. It is observed state, and never enters the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Progress {
-    /// The bytes that have arrived.
     pub done: ByteSize,
     /// All bytes, if their number is known.
     pub total: Option<ByteSize>,

@@ -15,7 +15,6 @@ pub struct TemplateSettings {
     /// Unused versions that are older than the newest this many are deleted. None keeps all.
     pub keep: Option<NonZeroU32>,
     pub auto_refresh: bool,
-    /// What it is refreshed from.
     pub follows: Option<Followed>,
 }
 

@@ -16,7 +16,6 @@ pub struct Location {
     pub sha256: Option<Sha256>,
 }
 
-/// What a template is refreshed from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upstream {
     /// The catalog entry. Its present location counts, so that a correction of the catalog reaches the template.

@@ -52,7 +52,6 @@ pub struct Accepted {
 struct Work<'a> {
     db: &'a Connection,
     view: View<'a>,
-    /// The command's index in the log.
     index: i64,
     now: Timestamp,
     caller: Permissions,

@@ -46,7 +46,6 @@ pub(super) fn insert_api(work: &mut Work<'_>, token: &ApiToken) -> Result<Reply,
     Ok(Reply::Done)
 }
 
-/// The limits of a new token in its event.
 fn limit_changes(limits: &TokenLimits) -> Changes {
     let bridges: Vec<_> = limits.bridges.iter().map(BridgeName::as_str).collect();
     let bridges = if bridges.is_empty() { "none".to_owned() } else { bridges.join(" ") };
@@ -74,7 +73,6 @@ pub(super) fn revoke_api(work: &mut Work<'_>, id: TokenId) -> Result<Reply, Stop
     delete_with_sessions(work, id)
 }
 
-/// Deletes an API token and the sessions that descend from it.
 pub(super) fn delete_with_sessions(work: &mut Work<'_>, id: TokenId) -> Result<Reply, Stop> {
     for id in [vec![id], rules::sessions::descendants(work.view, id)?].concat() {
         delete_api(work, id)?;

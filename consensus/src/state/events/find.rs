@@ -25,9 +25,7 @@ const COLUMNS: &str = "place, at, subject, name, actor, kind, body";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventQuery {
-    /// Only events after this place.
     pub after: Option<EventPosition>,
-    /// Only events before this place.
     pub before: Option<EventPosition>,
     /// Only events about these objects; none means any object.
     pub subject: Option<BySubject>,
@@ -56,7 +54,6 @@ impl EventQuery {
         }
     }
 
-    /// The newest `limit` events.
     pub fn last(limit: u32) -> Self {
         Self { newest: true, ..Self::first(limit) }
     }
@@ -200,7 +197,6 @@ pub(in crate::state) fn commands(view: View<'_>, query: &EventQuery) -> Result<V
     Ok(found)
 }
 
-/// All objects of a kind that have events with this name.
 pub(in crate::state) fn named(view: View<'_>, kind: SubjectKind, name: &str) -> Result<Vec<SubjectKey>, ReadError> {
     let sql = "SELECT DISTINCT subject FROM events WHERE name = ?1 AND subject >= ?2 AND subject < ?3 ORDER BY subject";
     let [from, to] = range(kind);

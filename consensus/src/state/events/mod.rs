@@ -41,7 +41,6 @@ fn number(position: EventPosition) -> i64 {
     index << SEQ_BITS | i64::from(position.seq).min(most)
 }
 
-/// The place for a stored number.
 fn position(number: i64) -> EventPosition {
     let seq = number & ((1 << SEQ_BITS) - 1);
     EventPosition { index: (number >> SEQ_BITS).unsigned_abs(), seq: u32::try_from(seq).unwrap_or(u32::MAX) }
@@ -54,7 +53,6 @@ pub enum SubjectKey {
     Node(NodeId),
     Vm(VmId),
     Template(TemplateName),
-    /// A join or API token.
     Token(TokenId),
     /// A machine outside the cluster that may reach the guests.
     Peer(PeerName),

@@ -76,7 +76,6 @@ impl<'a> EventWriter<'a> {
         Self { db, stored, index, at, author, seq: 0 }
     }
 
-    /// Adds an event of this command.
     pub(in crate::state) fn add(&mut self, subject: Subject, kind: EventKind, changes: Changes) -> Result<(), Stop> {
         if self.seq >> SEQ_BITS != 0 {
             return Err(Reject::Constraint("a command changes too many objects".to_owned()).into());

@@ -47,7 +47,6 @@ pub(in super::super) fn insert_join(db: &Connection, token: &JoinToken) -> Resul
     Ok(())
 }
 
-/// Takes one use of the token.
 pub(in super::super) fn use_join(db: &Connection, token: TokenId) -> Result<(), Stop> {
     db.prepare_cached("UPDATE join_tokens SET uses_left = uses_left - 1 WHERE id = ?1")?.execute([key(token)])?;
     Ok(())

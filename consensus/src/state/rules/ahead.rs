@@ -13,7 +13,6 @@ use waifud_model::{
     vm::{Phase, Vm},
 };
 
-/// A VM as its node has it.
 #[derive(Debug)]
 pub(in crate::state) enum Adoption {
     Changed(Box<Edit>),

@@ -19,7 +19,6 @@ use waifud_model::{
 /// Linux's limit for the name of a file, in bytes.
 const FILE_NAME_MAX: usize = 255;
 
-/// How a machine is added.
 #[derive(Debug)]
 pub(in crate::state) enum Join {
     Member(Box<Node>),

@@ -66,7 +66,6 @@ pub(in crate::state) fn may_open(view: View<'_>, actor: &Actor, hash: Blake3) ->
     Ok(link)
 }
 
-/// The session that the actor is.
 pub(in crate::state) fn may_close(view: View<'_>, actor: &Actor) -> Result<ApiToken, RuleError> {
     own(view, actor, false)
 }

@@ -34,7 +34,6 @@ impl View<'_> {
         named::all(*self)
     }
 
-    /// The same for one VM.
     pub fn ahead(&self, vm: VmId) -> Result<Option<Ahead>, ReadError> {
         named::one(*self, &vm.to_string())
     }

@@ -73,7 +73,6 @@ impl View<'_> {
         Ok(named::one(*self, name.as_str())?.unwrap_or_else(|| TemplateSettings::default_of(name.clone())))
     }
 
-    /// All recorded settings, by template.
     pub fn all_template_settings(&self) -> Result<Vec<TemplateSettings>, ReadError> {
         named::all(*self)
     }
@@ -101,7 +100,6 @@ impl View<'_> {
         Ok(changes.any(|change| change.field == "task" && change.old == Some(task.to_string())))
     }
 
-    /// All claims on downloads, by template.
     pub fn claims(&self) -> Result<Vec<Claim>, ReadError> {
         named::all(*self)
     }

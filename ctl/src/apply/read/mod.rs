@@ -35,7 +35,6 @@ const FILE_MIB: u64 = 64;
 pub(crate) struct Origin {
     /// The file, as the user named it.
     pub(crate) file: String,
-    /// The line it begins on.
     pub(crate) line: usize,
 }
 

@@ -60,7 +60,6 @@ struct Open {
     /// The start: byte, line, column.
     start: (usize, usize, usize),
     flow: bool,
-    /// The last line with a part of it.
     last_line: usize,
     /// The texts of its parts, if an alias may need them: keys and values, or items.
     parts: Option<Vec<String>>,
@@ -77,7 +76,6 @@ enum Filling {
     },
 }
 
-/// A complete value.
 struct Node {
     value: Value,
     anchor: usize,
@@ -248,7 +246,6 @@ impl Reader<'_> {
         }
     }
 
-    /// The path to the next value.
     fn path(&self) -> Path {
         let step = |open: &Open| match &open.into {
             Filling::Sequence(list) => list.len().to_string(),

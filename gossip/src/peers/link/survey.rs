@@ -19,7 +19,6 @@ const BELIEF: Duration = Duration::from_secs(5 * 60);
 /// Most members to dial in one round.
 const AT_ONCE: usize = 16;
 
-/// The result for one member.
 struct Finding {
     recorded: SocketAddr,
     seen: SocketAddr,

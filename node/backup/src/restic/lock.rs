@@ -95,7 +95,6 @@ pub(crate) struct Lock {
 pub(crate) struct Holder {
     repository: Repository,
     exclusive: bool,
-    /// The operation that the lock protects.
     operation: Control,
     state: Mutex<State>,
 }

@@ -31,7 +31,6 @@ pub(crate) struct Added {
     pub(crate) data_blobs: u64,
     pub(crate) tree_blobs: u64,
     pub(crate) content: u64,
-    /// The size of the new packs.
     pub(crate) packed: u64,
 }
 

@@ -72,7 +72,6 @@ impl Unlocked {
         })
     }
 
-    /// Whether `sealed` is the config of this repository.
     pub(crate) fn owns_config(&self, sealed: &[u8]) -> bool {
         let config = self.cipher.open(sealed).and_then(|text| serde_json::from_slice::<ConfigFile>(&text).ok());
         config.is_some_and(|config| config.id.to_hex().as_str() == self.id)

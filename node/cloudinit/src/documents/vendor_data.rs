@@ -19,7 +19,6 @@ const GUEST_AGENT: &str = include_str!("vendor_data/guest-agent");
 /// A line that none of the parts contains.
 const BOUNDARY: &str = "waifud-vendor-data";
 
-/// The vendor-data that a guest gets.
 pub(super) fn render(instance: &Instance) -> Cow<'_, [u8]> {
     if let Some(given) = &instance.defaults.vendor_data {
         return Cow::Borrowed(given.as_bytes());

@@ -29,7 +29,6 @@ pub enum Kind {
     PartHandler,
     /// `## template: jinja`: rendered in the guest, which then determines the kind of the result.
     Jinja,
-    /// A MIME message.
     Multipart,
     Gzip,
     /// A script or a certificate for cloudbase-init, which configures Windows.
@@ -59,7 +58,6 @@ const BEGINNINGS: [(&str, Kind); 9] = [
 const MIME_WITHIN: usize = 4096;
 
 impl Kind {
-    /// The kind that the guest recognises in `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         if bytes.starts_with(&[0x1f, 0x8b]) {
             return Self::Gzip;

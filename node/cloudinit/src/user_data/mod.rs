@@ -131,7 +131,6 @@ impl CheckError {
         }
     }
 
-    /// The column of the error, from 1, if it is known.
     pub const fn column(&self) -> Option<usize> {
         match self {
             Self::Yaml { column, .. } | Self::Unloadable { column, .. } | Self::Json { column, .. } => Some(*column),
@@ -249,7 +248,6 @@ fn boothook(text: &str) -> Result<Vec<Warning>, CheckError> {
     Ok(warnings)
 }
 
-/// Checks that a configuration for Ignition is JSON.
 fn ignition(text: &str) -> Result<Vec<Warning>, CheckError> {
     match serde_json::from_str::<serde::de::IgnoredAny>(text) {
         Ok(_) => Ok(Vec::new()),

@@ -121,7 +121,6 @@ pub(crate) async fn delete_link(name: &str) -> Result<(), HostError> {
     }
 }
 
-/// The sysctls of the interface.
 const SYSCTLS: [(&str, &str, &str); 5] = [
     // Replies from 169.254.169.254 arrive on this interface, but the main table has another route there, or none.
     // WireGuard itself checks the source of every packet, which is stricter than this filter.

@@ -35,10 +35,8 @@ pub const CLUSTER_PREFERENCE: u32 = 5200;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Routing {
-    /// The mesh's interface.
     pub interface: String,
     pub mtu: u16,
-    /// The bridge of this node's guests.
     pub bridge: String,
     pub cluster: Ipv4Net,
     /// The bridge's own address, from which the host contacts guests of other nodes. The bridge must already exist.

@@ -13,7 +13,6 @@ use crate::key::PublicKey;
 /// reliable.
 const SESSION: Duration = Duration::from_secs(180);
 
-/// A peer in the kernel's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Seen {
     pub(super) config: PeerConfig,

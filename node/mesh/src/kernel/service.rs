@@ -23,14 +23,12 @@ use crate::packet::{self, DATA_OVERHEAD, LONGEST_HANDSHAKE};
 /// How often the timers of a `Tunn` must be updated.
 const TICK: std::time::Duration = std::time::Duration::from_millis(250);
 
-/// The kernel's end of the tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HostEnd {
     pub(super) key: PublicKey,
     pub(super) address: SocketAddr,
 }
 
-/// A handle to the task.
 #[derive(Debug)]
 pub(super) struct Service {
     key: PublicKey,

@@ -22,7 +22,6 @@ const MESSAGES_AT_ONCE: usize = 300;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// The interface's end.
     Host,
     Service,
 }

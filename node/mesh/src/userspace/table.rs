@@ -63,9 +63,7 @@ impl Peer {
 
 #[derive(Clone)]
 pub(super) enum Target {
-    /// A peer, over UDP.
     Peer(Arc<Peer>),
-    /// The metadata service in this process.
     MetadataPeer(Arc<MetadataPeer>),
 }
 

@@ -61,7 +61,6 @@ impl Reads {
         }
     }
 
-    /// Waits for packets.
     pub(super) async fn read(&mut self, tun: &AsyncDevice) -> io::Result<()> {
         self.count = 0;
         self.count = tun.recv_multiple(&mut self.whole, &mut self.packets, &mut self.sizes, 0).await?;

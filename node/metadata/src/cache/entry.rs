@@ -61,7 +61,6 @@ pub enum EntryError {
 }
 
 impl Entry {
-    /// Creates the entry for an instance.
     pub fn of(instance: &Instance, generation: Generation) -> Result<Self, EntryError> {
         let documents = Documents::render(instance);
         Ok(Self {

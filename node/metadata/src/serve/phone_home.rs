@@ -34,7 +34,6 @@ pub(super) enum ReportedInstance {
     Other,
 }
 
-/// Reads a form.
 pub(super) async fn read(documents: &Documents, request: Request) -> Result<ReportedInstance, StatusCode> {
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     if !kind.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/x-www-form-urlencoded"))

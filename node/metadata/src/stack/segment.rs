@@ -7,7 +7,6 @@
 use smoltcp::wire::{IpAddress, IpProtocol, Ipv4Packet, TcpPacket};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-/// A TCP segment for the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Segment {
     /// The source in its header, which is the key of its connection.

@@ -38,9 +38,7 @@ pub struct Restore {
     cluster: ClusterDir,
     unsealed: TempDir,
     identity: Identity,
-    /// The content of the backup.
     pub backup: StateCopy,
-    /// The state that it replaces.
     pub replica: Replica,
     /// The node that this machine will be.
     pub node: Node,

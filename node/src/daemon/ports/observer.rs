@@ -223,7 +223,6 @@ fn seen(
     }
 }
 
-/// The template version in an image's key.
 fn version_of(key: &str) -> Option<Blake3> {
     let version: Blake3 = key.strip_prefix("image/")?.parse().ok()?;
     (image_key(version) == key).then_some(version)

@@ -272,7 +272,6 @@ impl ports::Reconciler for NodeReconciler {
     }
 }
 
-/// Converts reconcile's status for the API.
 fn known(status: VmStatus, request: Option<Override>) -> OwnerDetails {
     let held = status.held();
     let changes = status.pending.into_iter().map(|pending| PendingChange {

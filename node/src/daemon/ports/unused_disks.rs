@@ -32,9 +32,7 @@ pub(crate) struct UnusedDisks {
 /// The cluster's record of a VM that has disks here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// It is on this node.
     Here(String),
-    /// It is on another node.
     Elsewhere(String),
     /// The cluster has no record of it. Its last name, if an event still contains it.
     Unknown(Option<String>),

@@ -26,7 +26,6 @@ struct Guest {
 }
 
 impl History {
-    /// The samples of a guest.
     pub(crate) fn of(&self, vm: VmId) -> UsageHistory {
         let samples = lock(&self.0).get(&vm).map(|guest| guest.samples.iter().map(|(_, sample)| *sample).collect());
         UsageHistory { interval_seconds: EVERY.as_secs(), samples: samples.unwrap_or_default() }

@@ -75,7 +75,6 @@ pub struct AgentInfo {
     pub blocks: Vec<String>,
 }
 
-/// The answer to every request.
 #[derive(Deserialize)]
 struct Answer<T> {
     #[serde(rename = "return")]
@@ -95,7 +94,6 @@ struct CommandInfo {
 }
 
 impl<'a> Agent<'a> {
-    /// The agent of this VM's guest.
     pub const fn new(hypervisor: &'a dyn Hypervisor, vm: VmId) -> Self {
         Self { hypervisor, vm, patience: Duration::ZERO }
     }

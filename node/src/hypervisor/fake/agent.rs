@@ -18,7 +18,6 @@ use waifud_api::agent::Base64;
 use waifud_common::mutex::lock;
 use waifud_model::ids::VmId;
 
-/// The agents of all guests that have one.
 #[derive(Debug, Default)]
 pub(super) struct Agents(BTreeMap<VmId, Arc<Mutex<FakeAgent>>>);
 

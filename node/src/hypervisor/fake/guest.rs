@@ -30,9 +30,7 @@ pub(super) struct Guest {
     /// The running guest's hardware and the sizes of its disks; only while it is on.
     pub(super) running: Option<(DomainSpec, Vec<LiveDisk>)>,
     pub(super) open: OpenDisks,
-    /// The guest ignores its power button.
     pub(super) ignores_shutdown: bool,
-    /// The guest rejects all live changes.
     pub(super) refuses_live_changes: bool,
     /// Incremented at every start, so that a pending shutdown does not stop a guest that was restarted meanwhile.
     pub(super) start_count: u64,

@@ -208,7 +208,6 @@ impl Description {
         MachineType(Q35::parse(&self.os.kind.machine))
     }
 
-    /// The file with the UEFI variables.
     pub(super) fn variables(&self) -> Option<&Path> {
         self.os.nvram.path.as_deref()
     }
@@ -238,7 +237,6 @@ impl Description {
         buses.min().unwrap_or_default()
     }
 
-    /// The model of the first network card.
     pub(super) fn card_model(&self) -> CardModel {
         let model = self.devices.interface.first().and_then(|card| card.model.as_ref());
         model.and_then(|model| model.kind.parse().ok()).unwrap_or_default()

@@ -14,7 +14,6 @@ use waifud_model::{
 
 /// libvirt's name for the CD drive if the disks' names begin with `sd` too.
 const DRIVE_AFTER_DISKS: &str = "sdz";
-/// The ports of a SATA controller.
 const SATA_PORTS: u8 = 6;
 /// libvirt's name for cloud-init's seed disk. It sorts after those of all data disks.
 pub(crate) const SEED: &str = "vdz";
@@ -133,7 +132,6 @@ impl<'a> DiskXml<'a> {
     }
 }
 
-/// The CD drive and the image in it.
 #[derive(Debug, Template)]
 #[template(path = "cd.xml")]
 pub(super) struct CdXml<'a> {

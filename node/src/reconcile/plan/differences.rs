@@ -38,9 +38,7 @@ pub struct Difference {
 /// How a change reaches the guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Way {
-    /// While it runs.
     Now(Adjust),
-    /// At its next start, for this reason.
     AtStart(String),
 }
 
@@ -56,7 +54,6 @@ pub struct Pending {
     pub why: String,
 }
 
-/// What to do about the differences.
 #[derive(Debug, Default)]
 pub(super) struct Remedy {
     pub(super) adjust: Vec<Adjust>,

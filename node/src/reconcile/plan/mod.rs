@@ -61,7 +61,6 @@ pub struct Observed {
     pub image: bool,
     /// The path of the image for its CD drive, if it needs one and the image is here.
     pub cd: Option<PathBuf>,
-    /// Whether its address is reserved for it.
     pub reserved: bool,
     /// Why its storage does not let it run.
     pub obstacle: Option<Obstacle>,
@@ -111,11 +110,9 @@ pub struct Recent {
 pub enum Attempt {
     /// The guest refused it, for this reason. It is not tried again before the next start or the next generation.
     Refused(String),
-    /// It was requested this long ago.
     Requested(Duration),
 }
 
-/// How long to wait for guests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GuestTimeouts {
     /// How long a guest may take to shut down before it is forced off, unless its VM sets another time.

@@ -24,7 +24,6 @@ pub enum Step {
     SaveReplaced,
     RemoveOldRoots,
     ReserveAddress,
-    /// Define the domain, or update its definition.
     DefineDomain,
     /// Start the guest. If it is on, only record that it also satisfies this generation.
     Start,
@@ -41,7 +40,6 @@ pub enum Step {
     /// Give away what must outlast a VM that is being deleted: its detached disks, and everything if it is released. If it
     /// was asked for, delete its disks outside the pools instead.
     HandOver,
-    /// Remove all disks of the VM.
     RemoveVolumes,
     ReleaseAddress,
     /// Report that nothing of the VM is left.
@@ -73,12 +71,9 @@ pub enum Adjust {
     Memory(ByteSize),
     /// Grow the disk in this slot to this size; no slot means the root disk.
     Grow(Option<u8>, ByteSize),
-    /// Attach the disk in this slot.
     Attach(u8),
-    /// Detach the disk in this slot.
     Detach(u8),
     Cd,
-    /// Attach the network card with this number.
     AttachCard(u8),
     /// Move the network card with this number to its desired bridge.
     MoveCard(u8),

@@ -32,11 +32,7 @@ pub enum ImageError {
     Fetch(#[from] FetchError),
     /// What the disk gave back is not what was written to it.
     #[error("{path} does not read back as what was written ({expected}); the disk may be failing", path = path.display())]
-    Misread {
-        path: PathBuf,
-        /// The digest of what was written.
-        expected: Blake3,
-    },
+    Misread { path: PathBuf, expected: Blake3 },
     /// The image is here, with bytes that are not its own.
     #[error("{path} is damaged and could not be repaired from another node", path = path.display())]
     Damaged {

@@ -31,7 +31,6 @@ impl FileFormat {
     }
 }
 
-/// What a file contains.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Checked {
     /// The size that a guest sees.

@@ -54,7 +54,6 @@ pub struct Expected {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Most bytes of a file.
     pub max_size: ByteSize,
     /// Largest disk that an image may make.
     pub max_virtual_size: ByteSize,

@@ -33,7 +33,6 @@ const IMPORT: &str = ".import-";
 const DOWNLOAD: &str = ".download-";
 /// How temporary names of fetches end.
 const PART: &str = ".part";
-/// Suffix of a BLAKE3 tree.
 const TREE: &str = ".obao";
 /// Images are never written to again. Readable by all: the hypervisor runs under an account of its own.
 const MODE: u32 = 0o444;

@@ -37,7 +37,6 @@ mod incompatible {
     pub(super) const KNOWN: u64 = DIRTY | CORRUPT | EXTERNAL_DATA | COMPRESSION | EXTENDED_L2;
 }
 
-/// Types of header extensions.
 mod extension {
     pub(super) const END: u32 = 0;
     pub(super) const EXTERNAL_DATA_NAME: u32 = 0x4441_5441;

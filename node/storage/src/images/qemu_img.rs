@@ -178,7 +178,6 @@ impl Output {
         ToolError::Failed { program: NAME, command: command.to_owned(), status: self.status, message: self.message }
     }
 
-    /// The standard output as JSON.
     pub fn json<T: serde::de::DeserializeOwned>(&self, command: &str) -> Result<T, ToolError> {
         serde_json::from_slice(&self.stdout).map_err(|source| ToolError::Answer {
             program: NAME,

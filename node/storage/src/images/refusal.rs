@@ -4,7 +4,6 @@
 use std::io;
 use waifud_model::size::ByteSize;
 
-/// What is wrong with the bytes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("the file is empty")]
@@ -20,7 +19,6 @@ pub enum Refusal {
     WebPage,
     #[error("the file is neither qcow2 nor a disk with a partition table: {why}")]
     NotAnImage { why: &'static str },
-    /// A version of qcow2 that is not known.
     #[error("the image is qcow2 version {0}; only 2 and 3 are known")]
     Version(u32),
     /// It continues in another file, which would be read from this host with the hypervisor's rights.

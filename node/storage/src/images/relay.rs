@@ -52,7 +52,6 @@ impl Relays {
         image
     }
 
-    /// The image, if this node is fetching it.
     pub(super) fn arriving(&self, version: Blake3) -> Option<Arc<Arriving>> {
         lock(&self.arriving).get(&version)?.upgrade()
     }

@@ -17,7 +17,6 @@ const TURN: Duration = Duration::from_secs(20);
 /// The slowest copy that is waited for, in bytes per second.
 const SLOWEST: u64 = 4 << 20;
 
-/// An image, and how long it has needed a copy.
 #[derive(Debug, Clone, Copy)]
 pub struct Image {
     pub version: Blake3,
@@ -28,7 +27,6 @@ pub struct Image {
     pub missing_for: Duration,
 }
 
-/// A node, as another one sees it.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeView {
     pub id: NodeId,
@@ -55,7 +53,6 @@ pub enum Decision {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
     OnlyNode,
-    /// No live node has the image.
     NoSource,
     OthersSilent,
     /// The other live nodes are cordoned or full.

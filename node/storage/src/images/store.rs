@@ -373,7 +373,6 @@ struct TakenIn {
     is_new: bool,
 }
 
-/// What is wrong with an image that is here.
 struct Damage {
     path: PathBuf,
     format: ImageFormat,

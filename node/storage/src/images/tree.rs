@@ -55,7 +55,6 @@ impl Tree {
         Ok(Blake3(*root.as_bytes()))
     }
 
-    /// Opens a whole image.
     pub(super) fn open(version: Blake3, data: &Path, tree: &Path) -> io::Result<Self> {
         let data = File::open(data)?;
         let len = data.metadata()?.len();

@@ -25,7 +25,6 @@ const FRAME_MAX: u32 = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) version: Blake3,
-    /// From this byte.
     pub(super) start: u64,
     /// Up to, but not including, this one; at most [`PART_MAX`] further.
     pub(super) end: u64,

@@ -32,7 +32,6 @@ pub struct Deleted(PathBuf);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// When it happened, by this node's clock.
     pub deleted_at: Timestamp,
     /// See [`Deleted::run_time`].
     pub run_time: u64,

@@ -114,7 +114,6 @@ fn base_name(base: Option<&Path>) -> String {
     base.map_or_else(|| "nothing".to_owned(), |base| base.display().to_string())
 }
 
-/// Adds the operation and the path to an error.
 pub(super) fn at<'a>(doing: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> VolumeError + 'a {
     move |source| VolumeError::Io { doing, path: path.to_owned(), source }
 }

@@ -31,7 +31,6 @@ pub enum VolumeOp {
     List,
 }
 
-/// What a disk stands on, and its size.
 type Made = (Option<PathBuf>, ByteSize);
 
 #[derive(Debug, Default)]

@@ -38,7 +38,6 @@ const DATA_AT: usize = 1024;
 /// The size of every file system.
 const SPACE: ByteSize = ByteSize::gib(1024);
 
-/// Sectors by their numbers.
 pub type Sectors = BTreeMap<u64, Vec<u8>>;
 
 /// What one file has.
@@ -125,7 +124,6 @@ impl FakeFiles {
         Ok(chain)
     }
 
-    /// Changes what a file has.
     fn change(&self, (path, file): &(PathBuf, File), change: impl FnOnce(&mut Layer)) -> io::Result<()> {
         let mut layer = Layer::read(file)?;
         change(&mut layer);
@@ -203,7 +201,6 @@ impl Chain {
         Ok(all)
     }
 
-    /// Changes the top file.
     pub fn change(&self, change: impl FnOnce(&mut Layer)) -> io::Result<()> {
         self.host.change(&self.files[0], change)
     }

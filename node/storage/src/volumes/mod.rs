@@ -89,7 +89,6 @@ impl NewDisk {
     }
 }
 
-/// A data disk that is here.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DataVolume {
     pub slot: u8,
@@ -109,7 +108,6 @@ impl From<&DataDisk> for DataVolume {
 pub struct Disks {
     /// Where the root disks of its lives are.
     pub roots: BTreeMap<u32, PathBuf>,
-    /// Where its data disks are.
     pub data: BTreeMap<DataVolume, PathBuf>,
 }
 
@@ -182,7 +180,6 @@ pub trait Volumes: Send + Sync + Debug {
         new: &NewDisk,
     ) -> Result<Volume, VolumeError>;
 
-    /// A data disk of `vm`, if it is here.
     async fn find_data(&self, vm: VmId, disk: &DataVolume) -> Result<Option<Volume>, VolumeError>;
 
     /// Deletes a data disk of `vm`; nothing happens if there is none.

@@ -60,7 +60,6 @@ pub(super) struct NbdDisk {
 }
 
 impl NbdDisk {
-    /// Opens the first file of `source`.
     pub(super) async fn open(source: &Source, writable: bool) -> Result<Self> {
         let top = &source.chain[0];
         let chain: Vec<_> = source.chain.iter().map(PathBuf::as_path).collect();

@@ -28,7 +28,6 @@ pub(super) struct Examined {
     pub(super) warning: Option<String>,
 }
 
-/// What a pool has of one VM.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     pub(super) disks: BTreeMap<Which, Volume>,
@@ -60,7 +59,6 @@ pub(super) enum Origin<'a> {
     Snapshot(VmId, SnapshotId, &'a Which),
 }
 
-/// The two parts of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Area {
     Live,
@@ -140,7 +138,6 @@ pub(super) trait Pool: Send + Sync + Debug {
     /// Records a snapshot of these disks, all or none.
     async fn snapshot(&self, vm: VmId, disks: &[Which], snapshot: &Snapshot) -> Result<()>;
 
-    /// Replaces the description of a snapshot.
     async fn describe(&self, _vm: VmId, _disks: &[Which], _snapshot: &Snapshot) -> Result<()> {
         Ok(())
     }

@@ -44,7 +44,6 @@ use waifud_model::{
 #[derive(Debug)]
 pub struct Pools {
     all: BTreeMap<PoolName, Arc<WatchedPool>>,
-    /// The default pool, and its directory.
     default: DirPool,
     dir: PathBuf,
     records: Records,

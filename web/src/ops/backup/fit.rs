@@ -22,7 +22,6 @@ use waifud_model::{
 pub(super) struct Wishes {
     pub(super) arch: Arch,
     pub(super) starts: bool,
-    /// The node that it must get.
     pub(super) node: Option<NodeName>,
     /// The node that it gets if it fits there unchanged.
     pub(super) preferred: Option<NodeName>,

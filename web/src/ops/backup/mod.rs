@@ -104,7 +104,6 @@ pub(crate) async fn delete(app: &App, author: &Author, backup: Backup) -> Result
     ))
 }
 
-/// Keeps a backup from expiring.
 pub(crate) async fn keep(app: &App, author: &Author, backup: &Backup) -> Result<Done<wire::Backup>, Failure> {
     if backup.deleted {
         return Err(BackupsError::Missing(format!("backup {} was deleted", short_id(backup.id))).into());

@@ -41,7 +41,6 @@ const STEM_MAX: usize = 52;
 pub(crate) struct Plan {
     backup: Backup,
     command: RestoreVm,
-    /// The VM as it would be.
     pub(crate) vm: Vm,
     pub(crate) node: NodeName,
     notes: Vec<String>,
@@ -53,7 +52,6 @@ struct Surroundings {
     /// The VM with that name, and the name that it would get.
     holder: Option<(Vm, VmName)>,
     has_cd: bool,
-    /// The template that the VM was created from.
     version: Option<TemplateVersion>,
 }
 
@@ -83,7 +81,6 @@ fn free_name(view: &View<'_>, name: &VmName) -> Result<VmName, ReadError> {
     Ok(name.clone())
 }
 
-/// Decides what to restore, and where.
 pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Result<Plan, Failure> {
     if backup.of.is_none() {
         let why = "this is a backup of the cluster's state; waifud restore creates a cluster from it";

@@ -15,7 +15,6 @@ const SILENT_FOR: Duration = Duration::from_secs(3);
 /// How much longer other nodes wait than the successor, which has the bytes so far.
 const HEAD_START: Duration = Duration::from_secs(8);
 
-/// The present claim for a template.
 pub(super) async fn claim_for(app: &App, template: &TemplateName) -> Result<Option<Claim>, Failure> {
     let template = template.clone();
     Ok(app.consensus.read(move |view| view.claim(&template)).await?)

@@ -14,7 +14,6 @@ use waifud_model::template::Claim;
 /// Changes of the state that are closer together than this are processed together.
 const GATHER: Duration = Duration::from_secs(1);
 
-/// Follows all claims.
 pub(super) async fn run(app: &App) {
     let mut applied = app.consensus.applied();
     let mut followed = BTreeSet::new();

@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 
-/// Sets the pattern of a name in a path.
 pub(super) fn name_of(parameter: &mut Value, path: &str) {
     let pattern = match parameter["name"].as_str() {
         Some("id") if path.starts_with("/api/v1/backups") => "^[0-9a-f]{64}$",

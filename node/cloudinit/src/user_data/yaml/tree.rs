@@ -242,7 +242,6 @@ pub(super) fn fault(span: Span, message: &str) -> CheckError {
     CheckError::Yaml { line: span.start.line(), column: span.start.col() + 1, message: message.to_owned() }
 }
 
-/// Whether the tag of a node, if it has one, is valid.
 pub(super) fn check_tag(event: &Event<'_>, span: Span) -> Result<(), CheckError> {
     match event.tag() {
         Some(tag) if !is_tag_valid(tag, event) => {

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use waifud_model::ids::SnapshotId;
 
-/// The file of each disk.
 pub(super) type DiskFiles = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -58,7 +57,6 @@ impl Tree {
         children.map(|(name, _)| name.as_str()).collect()
     }
 
-    /// The file of a disk, or of its content in a snapshot.
     pub(super) fn file(&self, disk: &str, snapshot: Option<SnapshotId>) -> Option<&str> {
         let files = match snapshot {
             None => &self.disks,

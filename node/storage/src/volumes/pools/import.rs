@@ -31,7 +31,6 @@ const CHECK_EVERY: u64 = 8 << 20;
 /// A disk to create, and the file that it is created from.
 #[derive(Debug, Clone)]
 pub struct IncomingDisk {
-    /// Which disk of its VM it is.
     pub which: Which,
     pub pool: PoolName,
     pub size: ByteSize,
@@ -69,7 +68,6 @@ type Result<T> = std::result::Result<T, DiskImportError>;
 #[derive(Debug)]
 struct Received<'a> {
     disk: &'a IncomingDisk,
-    /// The pool that the file is in, and its directory.
     pool: PoolName,
     dir: PathBuf,
     file: Arc<NamedTempFile>,

@@ -15,7 +15,6 @@ use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, storage::PoolKind,
 /// A disk, or all snapshots of a VM in one pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskFile {
-    /// The VM that it belongs or belonged to.
     pub vm: VmId,
     /// The disk; none for snapshots.
     pub which: Option<Which>,
@@ -51,7 +50,6 @@ impl Pools {
         self.items(Area::Live).await
     }
 
-    /// What belongs to deleted VMs.
     pub async fn deleted_disks(&self) -> Result<Vec<DiskFile>> {
         self.items(Area::Deleted).await
     }

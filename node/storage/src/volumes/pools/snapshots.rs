@@ -38,7 +38,6 @@ pub struct PreparedSnapshot {
 }
 
 impl PreparedSnapshot {
-    /// The step for a running guest, if it needs one.
     #[must_use]
     pub fn step(&self) -> Option<GuestStep> {
         (!self.switch.is_empty()).then(|| GuestStep::Switch(self.switch.clone()))

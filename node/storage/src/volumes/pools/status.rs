@@ -29,7 +29,6 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 pub struct PoolSettings {
     pub name: PoolName,
     pub kind: PoolKind,
-    /// Its directory or dataset.
     pub place: String,
     /// The space that must stay free, if it is not the default.
     pub reserve: Option<ByteSize>,
@@ -72,7 +71,6 @@ impl PoolStatus {
     }
 }
 
-/// A pool with its last status.
 #[derive(Debug)]
 pub(super) struct WatchedPool {
     pub(super) settings: PoolSettings,

@@ -49,12 +49,10 @@ pub(super) async fn change(vm: VmId, arguments: &[&str]) -> Result<()> {
 }
 
 impl Dataset {
-    /// The disk that this volume is.
     pub(super) fn as_disk(&self) -> Option<(VmId, Which)> {
         Which::of_file(self.disk.as_ref()?).filter(|(vm, which)| self.name.ends_with(&format!("/{vm}/{}", leaf(which))))
     }
 
-    /// The snapshot that this is a part of.
     pub(super) fn part_of(&self) -> Option<SnapshotId> {
         self.name.split_once('@').filter(|_| self.snapshot.is_some() && !self.is_deferred)?.1.parse().ok()
     }

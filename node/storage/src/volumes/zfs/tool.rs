@@ -87,7 +87,6 @@ impl Dataset {
     }
 }
 
-/// Runs `zfs`, and returns its output.
 pub(super) async fn zfs(arguments: &[&str]) -> Result<String> {
     let _turn = AT_ONCE.acquire().await;
     let until = Instant::now() + BUSY_FOR;
