@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# lint.sh: formatting and lints of Rust, shell and JavaScript, links in the documentation of the code, and the licences of
-# dependencies. All of them run, whatever fails, so that one run shows all there is to mend.
+# lint.sh: formatting and lints of Rust, shell and JavaScript, and the licences of dependencies. All of them run, whatever
+# fails, so that one run shows all there is to mend.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
@@ -29,5 +29,4 @@ scripts || failed+=(scripts)
 { tests/lab/build.sh --panel && npm --prefix web/panel run --silent check; } || failed+=(panel)
 dependencies || failed+=(dependencies)
 cargo clippy --workspace --all-targets --locked --quiet -- -D warnings || failed+=(clippy)
-RUSTDOCFLAGS='-D warnings' cargo doc --workspace --locked --no-deps --quiet || failed+=(documentation)
 [ ${#failed[@]} = 0 ] || { echo "lint: failed: ${failed[*]}" >&2 && exit 1; }

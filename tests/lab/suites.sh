@@ -14,7 +14,9 @@ machine=(tests/lab/{machine.sh,machine-image.sh,kernel-options,debian})
 hosts=(tests/lab/hosts.sh tests/src/{lab,cluster.rs})
 
 # These keep all cores busy, so only one of them runs at a time.
-parallel=(unit sample simulation daemons guests incidents)
+parallel=(unit sample daemons guests incidents)
+# These and the lints only compute, so they get the CPU time that the others leave while they wait for guests and hosts.
+patient=(simulation)
 
 # With the whole workspace, because cargo would compile the dependencies again with other features for one crate.
 cargo_test() { cargo test --workspace --locked --no-fail-fast "$@"; }
@@ -90,6 +92,9 @@ boringtun() {
 	cargo install --quiet --debug --root "$tools" boringtun-cli@0.7.1
 	PATH=$tools/bin:$PATH cargo_test --test mesh boringtun_cli -- --ignored
 }
+
+suite rustdoc slow 5 '*.rs'
+rustdoc() { RUSTDOCFLAGS='-D warnings' cargo doc --workspace --locked --no-deps --quiet; }
 
 suite whole_stock_12 release 90
 whole_stock_12() { tests/lab/stock.sh bookworm; }
