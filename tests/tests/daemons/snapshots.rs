@@ -85,7 +85,14 @@ async fn detached_disk_outlives_a_vm_that_is_deleted_while_the_pool_is_away() ->
     shows(&cluster, "show web", "pool big is unavailable").await?;
     fs::rename(id.with_extension("away"), &id)?;
     wait("the VM to go", async || cluster.client(1).vm(&"web".parse().ok()?).await.err()).await?;
-    shows(&cluster, "disk list --unclaimed", "data0-data").await.map(drop)
+    shows(&cluster, "disk list --unclaimed", "data0-data").await?;
+
+    ctl(&cluster, "create -t disk -n other -m 64M -d 16M -N n2 --no-start")?;
+    let file = ctl(&cluster, "disk list --unclaimed -o name")?;
+    let url = format!("http://n2/api/v1/disks/n2/{}/attach?vm=other&disk=data", file.trim());
+    let post = ["--fail-with-body", "--unix-socket", "/run/waifud/api.sock", "-XPOST", "-HIdempotency-Key: once", &url];
+    // A client that has lost the answer repeats the request.
+    (0..2).try_for_each(|_| cluster.host(2).exec("curl", post).map(drop))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,13 +1,22 @@
 //! Tests for a busy host: slow starts, many VMs and slow reads.
 
 use super::World;
-use crate::hypervisor::{DomainState, fake::HypervisorOp};
-use std::time::Duration;
+use crate::{
+    hypervisor::{
+        DomainState, Hypervisor as _,
+        fake::{FakeHypervisor, HypervisorOp},
+    },
+    reconcile::{DiskAccess, DiskJobs, Obstacle},
+};
+use async_trait::async_trait;
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use waifud_model::{
-    ids::VmId,
+    hardware::DataDisk,
+    ids::{Generation, VmId},
     observed::VmState,
-    vm::{Desired, Phase},
+    size::ByteSize,
+    vm::{Desired, Phase, Vm},
 };
 
 #[tokio::test(start_paused = true)]
@@ -73,4 +82,31 @@ async fn slow_read_does_not_delay_the_next_change() {
     let asked = Instant::now();
     world.seen(vm, VmState::Running, 3).await;
     assert!(asked.elapsed() < Duration::from_secs(2), "{:?}", asked.elapsed());
+}
+
+/// The disks cannot be examined once a pass has marked the guest with the second generation.
+#[derive(Debug)]
+struct FailsBetweenPasses(Arc<FakeHypervisor>);
+
+#[async_trait]
+impl DiskJobs for FailsBetweenPasses {
+    async fn access(&self, id: VmId, _: Option<&Vm>) -> DiskAccess {
+        let started = self.0.find(id).await.unwrap().and_then(|domain| domain.started);
+        let obstacle = (started == Some(Generation(2))).then(|| Obstacle::Unavailable("no answer".to_owned()));
+        DiskAccess { obstacle, ..DiskAccess::default() }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn half_done_change_is_not_shown_as_done() {
+    let mut world = World::start();
+    world.stop().await;
+    world.jobs = Arc::new(FailsBetweenPasses(world.hypervisor.clone()));
+    world.begin();
+    let vm = world.add(1);
+    world.seen(vm, VmState::Running, 1).await;
+    let disk = DataDisk { name: "data".parse().unwrap(), slot: 0, size: ByteSize::mib(1), born: Generation(2) };
+    world.change(vm, |vm| vm.spec.hardware.disks.push(disk));
+    world.until("the hold", || world.reconciler().status(vm).is_some_and(|status| status.hold.is_some())).await;
+    assert_eq!(world.observation(vm).unwrap().generation, Generation(1));
 }

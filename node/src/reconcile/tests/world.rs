@@ -1,6 +1,7 @@
 //! A node with fake services, in a simulated [cluster](super::cluster) of its own.
 
 use super::{cluster::Ports, interceptor::Interceptor};
+use crate::reconcile::{DiskJobs, NoDiskJobs};
 use crate::{
     hypervisor::{
         Accel, Hypervisor as _, Live,
@@ -28,6 +29,8 @@ pub(super) struct World {
     pub(super) volumes: Arc<FakeVolumes>,
     pub(super) images: Arc<FakeImages>,
     pub(super) network: Arc<FakeNetwork>,
+    /// For the next start.
+    pub(super) jobs: Arc<dyn DiskJobs>,
     ports: Arc<Ports>,
     reconciler: Option<Reconciler>,
     interceptor: Option<Arc<Interceptor>>,
@@ -49,6 +52,7 @@ impl World {
             volumes: Arc::default(),
             images: Arc::default(),
             network: Arc::default(),
+            jobs: Arc::new(NoDiskJobs),
             ports: Ports::new(),
             reconciler: None,
             interceptor,
@@ -63,7 +67,7 @@ impl World {
     pub(super) fn begin(&mut self) {
         let interceptor = self.interceptor.as_ref();
         let services = Services {
-            jobs: Arc::new(crate::reconcile::NoDiskJobs),
+            jobs: Arc::clone(&self.jobs),
             hypervisor: interceptor
                 .map_or(self.hypervisor.clone() as _, |interceptor| interceptor.hypervisor(self.hypervisor.clone())),
             volumes: interceptor

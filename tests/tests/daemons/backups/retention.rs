@@ -1,7 +1,10 @@
 //! Nothing goes by surprise: smaller rules, reused names, undelete, and targets that lose their backups.
 
 use super::{add_target, listed, with_vm};
-use crate::lines::{ctl, refused, shows};
+use crate::{
+    lines::{ctl, refused, shows},
+    support::with_template,
+};
 use anyhow::{Context as _, Result};
 use std::fs;
 use waifud_tests::{
@@ -38,6 +41,32 @@ async fn backups_and_snapshots_go_only_as_announced() -> Result<()> {
     ctl(&cluster, "backup delete --vanished --yes")?;
     assert!(!ctl(&cluster, "backup list")?.contains("vanished"));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rule_of_a_directory_that_was_copied_back_waits_too() -> Result<()> {
+    let lab = Lab::plain(3)?;
+    let mut clock = ShiftedClock::new(&lab)?;
+    let mut cluster = with_template(Cluster::start_with_clock(lab, WITHOUT_GUESTS, &clock).await?).await?;
+    let while_off = |cluster: &mut Cluster, script: &str| -> Result<()> {
+        (1..=3).try_for_each(|node| cluster.daemon(node).kill9())?;
+        for node in 1..=3 {
+            cluster.host(node).exec("sh", ["-ec", &format!("cd /var/lib/waifud; {script}")])?;
+            cluster.start_daemon(node)?;
+        }
+        Ok(())
+    };
+    ctl(&cluster, "create -t disk -n db -m 64M -d 16M -N n2 --no-start")?;
+    ctl(&cluster, "snapshot schedule db --every 1h --keep 1h")?;
+    has(&cluster, 0, 1).await?;
+    while_off(&mut cluster, "cp -a cluster saved")?;
+    shows(&cluster, "snapshot schedule db --every 1h --keep 2h", "2h").await?;
+    clock.advance(1)?;
+    ctl(&cluster, "snapshot schedule -l round=2 --every 1h --keep 1h")?;
+    has(&cluster, 0, 2).await?;
+    while_off(&mut cluster, "rm -r cluster; mv saved cluster")?;
+    shows(&cluster, "history db", "keep 1h takes effect in seven days").await?;
+    has(&cluster, 0, 2).await
 }
 
 /// Waits until `db` has so many backups and lasting snapshots.
