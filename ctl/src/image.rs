@@ -5,6 +5,7 @@ use std::{convert::Infallible, path::PathBuf, time::Duration};
 use waifud_api::{
     catalog::CatalogDownload,
     client::{Answer, ClientError},
+    exit::Exit,
     template::{TemplateVersion, VersionDownload, VersionUpload},
 };
 use waifud_model::{checksum::Checksum, name::TemplateName, template::GuestSystem};
@@ -83,7 +84,12 @@ pub(crate) async fn download<T>(
 ) -> Result<(Answer<T>, Phase), Failure> {
     let phase = context.progress.phase(&format!("template {name}: asking its server"));
     let answer = tokio::select! {
-        answer = wait::accepted(request) => answer?,
+        answer = wait::accepted(request) => answer.map_err(|failure| match failure {
+            Failure::Ended { exit: Exit::TimedOut, .. } => {
+                Failure::ended(Exit::TimedOut, "stopped waiting; a download that has begun continues", "waifuctl task list")
+            }
+            other => other,
+        })?,
         never = follow(context, name, &phase), if context.terminal.err => match never {},
     };
     Ok((answer, phase))

@@ -254,6 +254,11 @@ pub trait Disks: Send + Sync + fmt::Debug {
 
 pub type DisksError = Box<dyn std::error::Error + Send + Sync>;
 
+/// A [`DisksError`] that is no fault of the node.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct DiskRefused(pub String);
+
 /// This node's reconciler, which runs the VMs of this node.
 #[async_trait]
 pub trait Reconciler: Send + Sync + fmt::Debug {

@@ -72,7 +72,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             let task = find(context, id).await?;
             context.out.one(&task, |style| details(&task, style))?;
         }
-        Command::Wait { id } => wait_for(context, find(context, id).await?).await?,
+        Command::Wait { id } => wait_for(context, id).await?,
         Command::Cancel { id } => {
             context.value(wait::accepted(context.client.cancel_task(id)).await?);
             context.progress.done(&format!("task {id} is cancelled"), "");
@@ -94,34 +94,37 @@ async fn find(context: &Context, id: TaskId) -> Result<Task, Failure> {
     tasks.pop().ok_or_else(|| Failure::ended(Exit::NotFound, format!("no task {id}"), hint))
 }
 
-async fn wait_for(context: &Context, mut task: Task) -> Result<(), Failure> {
-    let id = task.id;
-    let title = format!("{} of {}", task.kind, task.object);
+async fn wait_for(context: &Context, id: TaskId) -> Result<(), Failure> {
+    let (mut title, mut node) = (format!("task {id}"), None);
     let phase = context.progress.phase(&title);
     let ended = async {
         loop {
             let Answer { value: TaskList { mut tasks, silent }, freshness } =
                 context.client.find_tasks(only(id)).await?;
-            match tasks.pop() {
-                Some(now) if now.result.is_none() => {
-                    phase.doing(&format!("{title}: {}", progress(&now)));
-                    task = now;
-                }
-                None if silent.iter().any(|node| node.as_str() == task.node) => {
-                    phase.doing(&format!("{title}: {} does not answer", task.node));
-                }
-                ended => return Ok(Answer { value: ended, freshness }),
+            let task = tasks.pop();
+            if let Some(task) = &task {
+                (title, node) = (format!("{} of {}", task.kind, task.object), Some(task.node.clone()));
+            }
+            // A task that no node has shown yet may be on any silent one.
+            let silent = silent.iter().find(|silent| node.as_ref().is_none_or(|node| silent.as_str() == node));
+            match (task, silent) {
+                (Some(task), _) if task.result.is_none() => phase.doing(&format!("{title}: {}", progress(&task))),
+                (None, Some(silent)) => phase.doing(&format!("{title}: {silent} does not answer")),
+                (ended, _) => return Ok(Answer { value: ended, freshness }),
             }
             tokio::time::sleep(POLL).await;
         }
     };
     let why = match wait::job(context, ended).await?.map(|task| (task.result.unwrap_or_default(), task.error)) {
         Some((result, _)) if result == "done" => {
-            phase.done(&title, "");
+            phase.done(&format!("the {title} is done"), "");
             return Ok(());
         }
         Some((_, Some(error))) => format!("failed: {error}"),
         Some((result, None)) => format!("was {result}"),
+        None if node.is_none() => {
+            return Err(Failure::ended(Exit::NotFound, format!("no task {id}"), "waifuctl task list --all"));
+        }
         None => "has ended, but its node keeps no result; it may run an older version".to_owned(),
     };
     Err(Failure::ended(Exit::Failed, format!("the {title} {why}"), "waifuctl task list --all"))

@@ -76,10 +76,15 @@ pub(crate) async fn job<T>(
 ) -> Result<T, Failure> {
     tokio::select! {
         answer = job => Ok(context.value(answer?)),
-        _ = tokio::time::timeout(context.timeout.unwrap_or(Duration::MAX), interrupt()) => {
+        () = given_up(context) => {
             Err(Failure::ended(Exit::TimedOut, "stopped waiting; the task continues", "waifuctl task list"))
         }
     }
+}
+
+/// Returns after Ctrl-C, or after the time of `--timeout` if that is given.
+pub(crate) async fn given_up(context: &Context) {
+    tokio::time::timeout(context.timeout.unwrap_or(Duration::MAX), interrupt()).await.unwrap_or_default();
 }
 
 /// Waits until `vm` reaches `goal`, and returns its state then (for [`Goal::Gone`], its last state). Calls `seen` at

@@ -1,29 +1,29 @@
-//! Notices a retention rule that is older than one that this node had recorded.
+//! Notes the retention rules that this node has had recorded, because an older state forgets them.
 
 use super::Notes;
-use std::path::PathBuf;
+use std::{io, path::PathBuf};
 use waifud_common::files;
 use waifud_model::{
     ids::VmId,
     storage::{Retention, Series},
-    time::Timestamp,
 };
 
 impl Notes {
-    /// Whether the state has forgotten a later rule than this one. If the note cannot be read, it may have.
-    pub(crate) async fn has_later_rule(&self, rule: &Retention) -> bool {
-        let (path, since) = (self.rule_path(&rule.series), rule.since);
-        let is_later = move || match files::read(&path) {
-            Ok(text) => text.is_some_and(|text| !serde_json::from_slice(&text).is_ok_and(|at: Timestamp| at <= since)),
-            Err(_) => true,
-        };
-        tokio::task::spawn_blocking(is_later).await.unwrap_or(true)
+    /// The rule that this node had recorded last. An unreadable note is logged and left out.
+    pub(crate) async fn rule(&self, series: &Series) -> Option<Retention> {
+        let path = self.rule_path(series);
+        let read =
+            move || -> io::Result<_> { Ok(files::read(&path)?.map(|text| serde_json::from_slice(&text)).transpose()?) };
+        let noted = tokio::task::spawn_blocking(read).await.unwrap_or_else(|error| Err(error.into()));
+        noted
+            .inspect_err(|error| tracing::error!(?series, %error, "could not read the note of a retention rule"))
+            .ok()?
     }
 
     /// A failure is only logged: on a full disk, snapshots must still expire.
     pub(crate) async fn store_rule(&self, rule: &Retention) {
-        let (dir, path, since) = (self.rules_dir(rule.series.vm), self.rule_path(&rule.series), rule.since);
-        let write = move || files::private_dir(&dir).and_then(|()| files::replace(&path, &serde_json::to_vec(&since)?));
+        let (dir, path, noted) = (self.rules_dir(rule.series.vm), self.rule_path(&rule.series), rule.clone());
+        let write = move || files::private_dir(&dir).and_then(|()| files::replace(&path, &serde_json::to_vec(&noted)?));
         if let Err(error) = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(series = ?rule.series, %error, "could not note a retention rule");
         }

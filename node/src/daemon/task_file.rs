@@ -30,7 +30,11 @@ impl TaskFile {
     /// Saves the list after each change. Never returns.
     pub(super) async fn follow(self, periodic: Periodic) {
         let work = periodic.work("task list", RETRY_MAX).retry_after(PACE).woken_by(self.tasks.changes());
-        work.at_most_every(PACE).run(async move || Ok(self.save().await.map(|()| Next::WhenWoken)?)).await;
+        let save = async move || match self.save().await {
+            Ok(()) => Ok(Next::WhenWoken),
+            Err(error) => Err(format!("{} cannot be written: {error}", self.path.display()).into()),
+        };
+        work.at_most_every(PACE).run(save).await;
     }
 
     pub(super) async fn save(&self) -> io::Result<()> {

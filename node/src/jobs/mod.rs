@@ -82,7 +82,7 @@ pub(crate) enum JobError {
     Unrecorded(DiskName),
     #[error("there is a snapshot {0} already")]
     NameTaken(SnapshotName),
-    #[error("take the snapshot without a name, because one that cannot be listed now may be called {0}")]
+    #[error("a snapshot that cannot be listed now may be called {0}")]
     NameUnsure(SnapshotName, #[source] VolumeError),
     #[error("the snapshot is being restored")]
     BeingRestored,

@@ -164,20 +164,23 @@ impl Jobs {
         // The beginning of a history, which the leader is about to record, ends all recorded rules.
         let is_recorded = lineage.present() == epoch(status.term);
         let known = known.filter(|_| is_recorded);
-        let change = match &known {
-            _ if !is_costly => RuleChange::Usual,
-            Some(known) if self.notes.has_later_rule(known).await => RuleChange::Forgotten,
-            _ => RuleChange::Costly,
+        let now = SystemClock.now();
+        let noted = self.notes.rule(&series).await;
+        let change = match noted.filter(|noted| known.as_ref().is_none_or(|known| known.since < noted.since)) {
+            // Another node may have had a still later rule recorded for the backups of the cluster's state.
+            Some(noted) if is_costly && series.vm.is_none() => RuleChange::Forgotten(Keep::ALL, noted.since),
+            Some(noted) => RuleChange::Forgotten(noted.in_force(now), noted.since),
+            None if is_costly => RuleChange::Costly,
+            None => RuleChange::Usual,
         };
         let is_new = match change {
             // Until then, this replica may only be catching up.
-            RuleChange::Forgotten => self.notes.is_current(),
+            RuleChange::Forgotten(..) => self.notes.is_current(),
             _ => known.as_ref().is_none_or(|known| known.keep != keep),
         };
         if is_new && status.is_led && is_recorded {
             self.record_rule(series.clone(), change).await?;
         }
-        let now = SystemClock.now();
         Ok(Retention::after(known, series, keep, change, now).in_force(now))
     }
 

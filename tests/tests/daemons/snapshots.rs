@@ -77,10 +77,13 @@ async fn schedule_runs_after_a_restart_without_quorum() -> Result<()> {
 async fn detached_disk_outlives_a_vm_that_is_deleted_while_the_pool_is_away() -> Result<()> {
     let cluster = with_pool().await?;
     ctl(&cluster, "disk add web data 8M")?;
+    ctl(&cluster, "snapshot create web s1")?;
     ctl(&cluster, "disk detach web data --yes")?;
+    ctl(&cluster, "disk move web --pool default")?;
     let id = cluster.host(2).path("/var/lib/waifud/big/pool-id");
     fs::rename(&id, id.with_extension("away"))?;
     shows(&cluster, "node show n2", "big (dir): unavailable").await?;
+    refused(&cluster, "snapshot delete web s1 --yes --if-exists", "pool big is unavailable")?;
     ctl(&cluster, "delete web --now --yes --no-wait")?;
     shows(&cluster, "show web", "pool big is unavailable").await?;
     fs::rename(id.with_extension("away"), &id)?;
@@ -88,8 +91,9 @@ async fn detached_disk_outlives_a_vm_that_is_deleted_while_the_pool_is_away() ->
     shows(&cluster, "disk list --unclaimed", "data0-data").await?;
 
     ctl(&cluster, "create -t disk -n other -m 64M -d 16M -N n2 --no-start")?;
-    let file = ctl(&cluster, "disk list --unclaimed -o name")?;
-    let url = format!("http://n2/api/v1/disks/n2/{}/attach?vm=other&disk=data", file.trim());
+    let files = ctl(&cluster, "disk list --unclaimed -o name")?;
+    let file = files.lines().find(|file| file.contains("data0-data")).unwrap_or_default();
+    let url = format!("http://n2/api/v1/disks/n2/{file}/attach?vm=other&disk=data");
     let post = ["--fail-with-body", "--unix-socket", "/run/waifud/api.sock", "-XPOST", "-HIdempotency-Key: once", &url];
     // A client that has lost the answer repeats the request.
     (0..2).try_for_each(|_| cluster.host(2).exec("curl", post).map(drop))

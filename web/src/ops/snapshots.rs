@@ -34,11 +34,13 @@ fn job(author: &Author, vm: &Vm) -> Requested {
 
 async fn find(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Failure> {
     let all = app.storage.snapshots(vm.id).await.map_err(failure_of(vm))?;
-    all.iter().rfind(|snapshot| snapshot.shown.name == *name).cloned().ok_or_else(|| {
-        let similar = nearest(name.as_str(), all.iter().map(|snapshot| snapshot.shown.name.as_str()));
-        let guess = similar.map(|name| format!("; did you mean \"{name}\"?")).unwrap_or_default();
-        failure_of(vm)(StorageError::Missing(format!("no snapshot \"{name}\"{guess}")))
-    })
+    if let Some(found) = all.iter().rfind(|snapshot| snapshot.shown.name == *name) {
+        return Ok(found.clone());
+    }
+    app.storage.check_all_listed(vm.id).await.map_err(failure_of(vm))?;
+    let similar = nearest(name.as_str(), all.iter().map(|snapshot| snapshot.shown.name.as_str()));
+    let guess = similar.map(|name| format!("; did you mean \"{name}\"?")).unwrap_or_default();
+    Err(failure_of(vm)(StorageError::Missing(format!("no snapshot \"{name}\"{guess}"))))
 }
 
 pub(super) async fn find_complete(app: &App, vm: &Vm, name: &SnapshotName) -> Result<OwnSnapshot, Failure> {

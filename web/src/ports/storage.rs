@@ -29,6 +29,11 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// The snapshots of a VM, oldest first.
     async fn snapshots(&self, vm: VmId) -> Result<Vec<OwnSnapshot>, StorageError>;
 
+    /// Fails if the VM may have more snapshots than are listed, in a pool that is unavailable.
+    async fn check_all_listed(&self, _vm: VmId) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Takes a snapshot, unless the VM has one with this id.
     async fn create_snapshot(
         &self,

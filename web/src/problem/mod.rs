@@ -16,7 +16,8 @@ mod storage;
 pub(crate) mod template_spread;
 
 use crate::ports::{
-    AgentError, BackupsError, ConsoleError, DisksError, ImportError, MintError, StorageError, agents::agent_problem,
+    AgentError, BackupsError, ConsoleError, DiskRefused, DisksError, ImportError, MintError, StorageError,
+    agents::agent_problem,
 };
 use axum::{
     Json,
@@ -234,6 +235,9 @@ impl Failure {
                     .with_remedy("waifuctl cluster status; on the node itself: systemctl status waifud")
             }
             Self::Behind { wanted, applied } => consensus::behind(*wanted, *applied),
+            Self::Disks(error) if error.is::<DiskRefused>() => {
+                Problem::new(ProblemCode::Invalid, error.to_string()).with_remedy("waifuctl disk list")
+            }
             Self::Disks(error) => {
                 Problem::new(ProblemCode::Internal, format!("the disks of this node cannot be used: {error}"))
                     .with_remedy("waifuctl doctor")

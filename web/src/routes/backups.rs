@@ -2,7 +2,7 @@
 
 use super::agent::broken_off_by;
 use crate::{
-    app::App,
+    app::{App, request_id},
     auth::roles::{Admin, Operator, Viewer, WholeViewer},
     console::Reader,
     ops::{
@@ -170,18 +170,24 @@ pub(super) async fn restore(
     if let Some(done) = restore::replay(&app, &author).await? {
         return Ok(changed(StatusCode::CREATED, done));
     }
-    query.node = request.here_if_forwarded().or(query.node);
-    // The node that is named may be the only one that reaches the target.
-    if let Some(node) = query.node.clone().filter(|node| *node != app.name) {
-        return request.pass_to(&caller, node).await;
-    }
-    let plan = restore::plan(&app, backup::find_for(&app, &caller, id).await?, &query).await?;
-    if query.dry_run {
-        return Ok(changed(StatusCode::OK, restore::run(&app, None, plan).await?));
-    }
-    let node = plan.node.clone();
-    let work = async move |app| Ok(changed(StatusCode::CREATED, restore::run(&app, Some(&author), plan).await?));
-    request.answer_on(&caller, Some(node), work).await
+    // The plan reads the target, which may take long, so a client may leave before the task has begun.
+    let restore = async move {
+        query.node = request.here_if_forwarded().or(query.node);
+        // The node that is named may be the only one that reaches the target.
+        if let Some(node) = query.node.clone().filter(|node| *node != app.name) {
+            return request.pass_to(&caller, node).await;
+        }
+        let plan = restore::plan(&app, backup::find_for(&app, &caller, id).await?, &query).await?;
+        if query.dry_run {
+            return Ok(changed(StatusCode::OK, restore::run(&app, None, plan).await?));
+        }
+        if plan.node != app.name {
+            return request.pass_to(&caller, plan.node).await;
+        }
+        Ok(changed(StatusCode::CREATED, restore::run(&app, Some(&author), plan).await?))
+    };
+    // In a debug build, the copies of so large a future would fill the stack.
+    request_id::detached(Box::pin(restore)).await
 }
 
 /// List a directory in a backup. This reads ext2, ext3 and ext4.

@@ -50,7 +50,12 @@ pub(super) async fn disks(Viewer(caller): Viewer, request: OwnerRequest, name: V
 pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest, name: VmRef) -> Result<Response, Failure> {
     let answer = request.answer(&caller, name, async |app, vm| {
         let all = app.storage.snapshots(vm.id).await.map_err(snapshots::failure_of(&vm))?;
-        Ok(Json(all.into_iter().map(|snapshot| snapshot.shown).collect::<Vec<_>>()).into_response())
+        let unlisted = app.storage.check_all_listed(vm.id).await.err();
+        let warning = unlisted.map(|why| format!("some snapshots of {} are not listed: {why}", vm.name));
+        Ok(with_warning(
+            warning,
+            Json(all.into_iter().map(|snapshot| snapshot.shown).collect::<Vec<_>>()).into_response(),
+        ))
     });
     answer.await
 }

@@ -37,8 +37,8 @@ pub enum RuleChange {
     Usual,
     /// It would delete something. If no rule is recorded, that was kept by an unknown one.
     Costly,
-    /// It would delete something, and the recorded one is that of an older state.
-    Forgotten,
+    /// The node remembers that this was kept since that time. A recorded rule from before it is that of an older state.
+    Forgotten(Keep, Timestamp),
     /// A user wants it to take effect at once.
     Now,
 }
@@ -49,7 +49,11 @@ impl Retention {
         let until = now.plus(EARLIER_RULE_LASTS);
         let earlier = match (known, change) {
             (_, RuleChange::Now) | (None, RuleChange::Usual) => None,
-            (None, RuleChange::Costly) | (_, RuleChange::Forgotten) => Some((Keep::ALL, until)),
+            (None, RuleChange::Costly) => Some((Keep::ALL, until)),
+            (None, RuleChange::Forgotten(kept, _)) => Some((kept, until)),
+            (Some(known), RuleChange::Forgotten(kept, since)) if known.since < since => {
+                Some((kept.with(known.in_force(now)), until))
+            }
             (Some(known), _) if keep.covers(known.keep) => known.earlier,
             (Some(known), _) => Some((known.in_force(now), until)),
         };
@@ -86,6 +90,8 @@ mod tests {
         assert_eq!(in_force(&[long, short, (101, "2d", Now)], [101, 107]), ["2d", "2d"]);
         assert_eq!(in_force(&[long, (1, "24h", Usual)], [7, 8]), ["24h,7d,4w", "24h"]);
         assert_eq!(in_force(&[short], [106, 107]), [Keep::ALL.to_string(), "2d".to_owned()]);
-        assert_eq!(in_force(&[(0, "2d", Usual), (100, "2d", Forgotten)], [106, 107]), in_force(&[short], [106, 107]));
+        let forgotten = [(0, "2d", Usual), (100, "2d", Forgotten("7d".parse().unwrap(), Timestamp(1)))];
+        assert_eq!(in_force(&forgotten, [106, 107]), ["7d", "2d"]);
+        assert_eq!(in_force(&[forgotten[0], (99, "2d", Now), forgotten[1]], [100, 107]), ["2d", "2d"]);
     }
 }

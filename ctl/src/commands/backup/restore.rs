@@ -11,6 +11,7 @@ use crate::{
 };
 use waifud_api::{
     backup::{Backup, RestoreQuery, Restored},
+    exit::Exit,
     vm::Vm,
 };
 use waifud_model::name::{NodeName, PoolName, VmName};
@@ -63,9 +64,14 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
 }
 
 async fn show_plan(context: &Context, backup: &Backup, query: &RestoreQuery) -> Result<Restored, Failure> {
-    let plan =
-        wait::job(context, context.client.restore_backup(backup.id, &RestoreQuery { dry_run: true, ..query.clone() }))
-            .await?;
+    let query = RestoreQuery { dry_run: true, ..query.clone() };
+    let plan = tokio::select! {
+        answer = context.client.restore_backup(backup.id, &query) => context.value(answer?),
+        () = wait::given_up(context) => {
+            let what = "stopped waiting for the plan; the restore has not begun";
+            return Err(Failure::ended(Exit::TimedOut, what, "waifuctl doctor shows whether the target answers"));
+        }
+    };
     let Vm { name, node, .. } = &plan.vm;
     let over = plan.replaced.as_ref().map(|old| format!("; the present one becomes {old}")).unwrap_or_default();
     context.hint(&format!("{name} on {node}, from backup {} of {}{over}", backup.short_id(), clock(backup.created_at)));

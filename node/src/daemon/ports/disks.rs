@@ -23,7 +23,7 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{Deleted, DiskFile, PoolStatus, Pools, VolumeError, Which};
 use waifud_tasks::{Next, Periodic};
-use waifud_web::ports::{Disks, DisksError};
+use waifud_web::ports::{DiskRefused, Disks, DisksError};
 
 /// How often to check for deleted VMs whose disks are due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -111,6 +111,13 @@ fn is_full(pool: &PoolStatus) -> bool {
     keeps_no_deleted(pool.room.free, pool.room.all)
 }
 
+fn refused(error: VolumeError) -> DisksError {
+    match error {
+        VolumeError::InUse { .. } | VolumeError::Foreign { .. } => DiskRefused(error.to_string()).into(),
+        other => other.into(),
+    }
+}
+
 #[async_trait]
 impl Disks for NodeDisks {
     async fn list(&self) -> Result<Vec<HostDisk>, DisksError> {
@@ -189,11 +196,11 @@ impl Disks for NodeDisks {
     async fn delete(&self, file: &str) -> Result<(), DisksError> {
         let disk = self.unused(file).await?;
         let _exclusive = self.unused_disks.storage.jobs().await?.exclusive(disk.vm).await;
-        Ok(self.pools().await?.delete_unused(&disk).await?)
+        self.pools().await?.delete_unused(&disk).await.map_err(refused)
     }
 
     async fn room(&self, file: &str) -> Result<ByteSize, DisksError> {
-        Ok(self.pools().await?.unused_size(&self.unused(file).await?).await?)
+        self.pools().await?.unused_size(&self.unused(file).await?).await.map_err(refused)
     }
 
     async fn rename(&self, file: &str, vm: VmId, disk: &DataDisk) -> Result<String, DisksError> {

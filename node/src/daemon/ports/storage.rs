@@ -127,6 +127,11 @@ impl Storage for NodeStorage {
         Ok(found.into_iter().map(snapshot).collect())
     }
 
+    async fn check_all_listed(&self, vm: VmId) -> Result<(), StorageError> {
+        let pools = &self.jobs().await?.pools;
+        pools.check_all_listed(vm, &pools.snapshots(vm).await.map_err(failed)?).await.map_err(failed)
+    }
+
     async fn create_snapshot(
         &self,
         job: Requested,

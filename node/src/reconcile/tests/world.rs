@@ -1,14 +1,13 @@
 //! A node with fake services, in a simulated [cluster](super::cluster) of its own.
 
 use super::{cluster::Ports, interceptor::Interceptor};
-use crate::reconcile::{DiskJobs, NoDiskJobs};
 use crate::{
     hypervisor::{
         Accel, Hypervisor as _, Live,
         fake::{FakeHypervisor, HypervisorOp},
     },
     net::{GuestNetwork, fake::FakeNetwork},
-    reconcile::{DomainDefaults, Reconciler, Services, Settings, VmLocation, samples},
+    reconcile::{DiskJobs, DomainDefaults, NoDiskJobs, Reconciler, Services, Settings, VmLocation, samples},
 };
 use std::{path::PathBuf, sync::Arc, time::Duration};
 use waifud_model::{

@@ -38,7 +38,7 @@ pub enum VolumeError {
     #[error("no space is left in {dir} for the disk of VM {vm}; free some, or move the data directory", dir = dir.display())]
     NoSpace { vm: VmId, dir: PathBuf },
     /// The disk is open elsewhere on this machine, most likely by its running guest.
-    #[error("the disk of VM {vm} is in use; see whether a guest uses it: virsh list")]
+    #[error("the disk of VM {vm} is in use; see whether a guest or a restore uses it: virsh list; waifuctl task list")]
     InUse { vm: VmId },
     /// The file is there but is not a disk of ours.
     #[error("{path} is not a disk of this node: {why}", path = path.display())]

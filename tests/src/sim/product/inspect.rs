@@ -112,7 +112,7 @@ impl User {
             return Ok(());
         }
         let vm = self.vm(id)?;
-        (vm.is_settled, vm.had_disks) = (true, true);
+        (vm.is_settled, vm.had_disks, vm.is_restoring) = (true, true, false);
         let vm = &self.ledger.vms[&id];
         for (name, disk) in self.cluster.hosts[vm.host].hypervisor.read_disks(id)? {
             let size = name.as_ref().map_or(Some(vm.shown.disk), |name| vm.shown.hardware.disks.get(name).copied());

@@ -43,6 +43,8 @@ pub(super) struct Promised {
     pub(super) is_settled: bool,
     /// Whether its node has surely created its first disks. Otherwise, a deletion may leave nothing to bring back.
     pub(super) had_disks: bool,
+    /// True from a restore until it is settled. Its data disks may then exist only in the snapshot.
+    pub(super) is_restoring: bool,
     /// Those that stay until they are deleted.
     pub(super) snapshots: BTreeMap<String, Disks>,
     /// What a restore or recreation has replaced, until a snapshot with it is listed.
@@ -85,13 +87,14 @@ impl Ledger {
 
     pub(super) fn add(&mut self, shown: Vm, disks: Disks) -> VmId {
         let (id, host) = (shown.id, shown.node.as_str().bytes().last().map_or(0, |digit| usize::from(digit - b'1')));
-        let (is_settled, had_disks, snapshots, replaced, scheduled, deleted) = Default::default();
+        let (is_settled, had_disks, is_restoring, snapshots, replaced, scheduled, deleted) = Default::default();
         let vm = Promised {
             shown,
             host,
             states: vec![disks],
             is_settled,
             had_disks,
+            is_restoring,
             snapshots,
             replaced,
             scheduled,

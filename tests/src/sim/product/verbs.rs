@@ -169,6 +169,7 @@ impl User {
             let vm = self.vm(id)?;
             let (host, old) = (vm.host, vm.disks().clone());
             vm.replaced = was_settled.then(|| old.clone());
+            vm.is_restoring = true;
             vm.states.push(new.clone());
             let added =
                 old.into_iter().filter(|(name, disk)| !new.contains_key(name) && !disk.is_empty() && was_settled);
@@ -220,7 +221,7 @@ impl User {
         if is_done {
             let (vm, mut taken) = (self.vm(id)?, None);
             vm.change(|disks| taken = disks.remove(&Some(name)));
-            let host = vm.host;
+            let (host, is_kept) = (vm.host, is_kept && !vm.is_restoring);
             self.ledger.detached.extend(taken.filter(|disk| is_kept && !disk.is_empty()).map(|disk| (host, disk)));
         }
         Ok(())

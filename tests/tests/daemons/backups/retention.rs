@@ -64,8 +64,11 @@ async fn rule_of_a_directory_that_was_copied_back_waits_too() -> Result<()> {
     clock.advance(1)?;
     ctl(&cluster, "snapshot schedule -l round=2 --every 1h --keep 1h")?;
     has(&cluster, 0, 2).await?;
+    ctl(&cluster, "delete db --yes")?;
     while_off(&mut cluster, "rm -r cluster; mv saved cluster")?;
     shows(&cluster, "history db", "keep 1h takes effect in seven days").await?;
+    let again = cluster.waifuctl(1, &["snapshot", "schedule", "db", "--every", "1h", "--keep", "2h"])?;
+    assert!(again.status.success() && !String::from_utf8_lossy(&again.stderr).contains("smaller rule"), "{again:?}");
     has(&cluster, 0, 2).await
 }
 
