@@ -185,6 +185,9 @@ impl User {
         self.until("all backups to be listed", |user| {
             let listed = user.get::<Vec<Backup>>("backups")?.unwrap_or_default();
             let is_listed = |id: &String| listed.iter().any(|backup| backup.id.to_string() == *id && !backup.deleting);
+            if user.ledger.made_in_trouble.iter().any(|id| user.ledger.backups.contains_key(id) && !is_listed(id)) {
+                user.command("POST backup-targets/nas/prune", &Value::Null, InDoubt::Leave)?;
+            }
             let mut vms = user.ledger.vms.iter().filter(|(_, vm)| vm.deleted.is_none());
             let short = vms.find(|(_, vm)| scheduled_backups(&listed, &vm.shown).count() < vm.scheduled[1]);
             user.refusal = format!("too few scheduled ones of {:?}", short.map(|(id, _)| id)).into();

@@ -25,6 +25,8 @@ pub(super) struct Ledger {
     pub(super) detached: Vec<(usize, Content)>,
     /// Backups that were asked for, by their ids. They stay until they are deleted.
     pub(super) backups: BTreeMap<String, Disks>,
+    /// Those that were made during a fault. Without a quorum, and after a crash, only a prune lists them.
+    pub(super) made_in_trouble: BTreeSet<String>,
     /// The hosts with a full pool. They keep no deleted VMs.
     pub(super) full: BTreeSet<usize>,
     /// The hosts on which a pool has been away. If a VM's root disk was in it, a restore keeps the old disks as unclaimed ones.

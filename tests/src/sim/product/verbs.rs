@@ -339,6 +339,7 @@ impl User {
         self.ledger
             .backups
             .insert(backup.id.to_string(), disks.with_context(|| format!("the new backup has {found:x?}"))?.clone());
+        self.ledger.made_in_trouble.extend(self.is_broken.then(|| backup.id.to_string()));
         if !self.is_broken
             && let Some((vm, listed)) =
                 self.get::<Vm>(&format!("vms/{id}"))?.zip(self.get::<Backup>(&format!("backups/{}", backup.id))?)
