@@ -45,7 +45,7 @@ pub(super) struct Promised {
     pub(super) is_settled: bool,
     /// Whether its node has surely created its first disks. Otherwise, a deletion may leave nothing to bring back.
     pub(super) had_disks: bool,
-    /// True from a restore until it is settled. Its data disks may then exist only in the snapshot.
+    /// True from a restore or recreation until it is settled. Its new disks may not exist yet.
     pub(super) is_restoring: bool,
     /// Those that stay until they are deleted.
     pub(super) snapshots: BTreeMap<String, Disks>,

@@ -418,6 +418,10 @@ impl User {
 
     fn delete_template(&mut self) -> Result<()> {
         let name = self.any(&TEMPLATES)?;
-        self.command(&format!("DELETE templates/{name}"), &Null, RepeatDeletion).map(drop)
+        if self.command(&format!("DELETE templates/{name}"), &Null, RepeatDeletion)?.is_some() {
+            // A VM that was deleted before its node had recreated it would come back with an empty root disk.
+            self.ledger.vms.retain(|_, vm| vm.deleted.is_none() || !vm.is_restoring);
+        }
+        Ok(())
     }
 }
