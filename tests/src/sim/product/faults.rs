@@ -204,7 +204,12 @@ impl User {
         };
         self.cluster.trace.line(format_args!("the saved state is put back"));
         self.cluster.daemons.fill_with(|| None);
-        self.ledger.vms.retain(|_, vm| vm.deleted.as_ref().is_none_or(|deletion| deletion.was_settled));
+        // Disks in a pool that was away may not be set aside yet. Without the record of their deletion, they stay as unclaimed ones.
+        let (now, lacked_pool) = (self.cluster.uptime, &self.ledger.lacked_pool);
+        self.ledger.vms.retain(|_, vm| {
+            let is_set_aside = |at| !lacked_pool.contains(&vm.host) || now - at > Duration::from_mins(1);
+            vm.deleted.as_ref().is_none_or(|deletion| deletion.was_settled && is_set_aside(deletion.at))
+        });
         self.cluster.hosts.iter().try_for_each(|host| fs::remove_dir_all(host.raft()))?;
         for (path, bytes) in saved {
             path.parent().map(fs::create_dir_all).transpose()?;
