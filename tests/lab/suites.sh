@@ -14,9 +14,7 @@ machine=(tests/lab/{machine.sh,machine-image.sh,kernel-options,debian})
 hosts=(tests/lab/hosts.sh tests/src/{lab,cluster.rs})
 
 # These keep all cores busy, so only one of them runs at a time.
-parallel=(unit sample daemons guests incidents)
-# These and the lints only compute, so they get the CPU time that the others leave while they wait for guests and hosts.
-patient=(simulation)
+parallel=(unit sample simulation daemons guests incidents)
 
 # With the whole workspace, because cargo would compile the dependencies again with other features for one crate.
 cargo_test() { cargo test --workspace --locked --no-fail-fast "$@"; }

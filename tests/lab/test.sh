@@ -141,18 +141,11 @@ for step in install build; do
 	measure $step
 	! grep -q FAILED "$work/table" || exit 1
 done
+[[ $mode != --@(ci|all) ]] || measure lints
 export WAIFUD_LAB_BUILT=1
-serial=() first=() last=()
-for name in "${chosen[@]}"; do
-	if [[ " ${patient[*]} " = *" $name "* ]]; then last+=("$name"); else first+=("$name"); fi
-	[[ " ${parallel[*]} ${patient[*]} " = *" $name "* ]] || serial+=("$name")
-done
-(
-	renice --priority 19 --pid $BASHPID > /dev/null
-	worker "${last[@]}"
-	[[ $mode != --@(ci|all) ]] || measure lints
-) &
+serial=()
+for name in "${chosen[@]}"; do [[ " ${parallel[*]} " = *" $name "* ]] || serial+=("$name"); done
 worker "${serial[@]}" &
-worker "${first[@]}"
+worker "${chosen[@]}"
 wait
 report
