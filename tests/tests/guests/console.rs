@@ -13,9 +13,10 @@ use std::{
     net::TcpStream,
     process::{Command, Stdio},
 };
-use tokio::time::timeout;
+use tokio::{sync::mpsc, time::timeout};
+use tokio_util::task::AbortOnDropHandle;
 use waifud_api::{
-    client::{Client, ConsoleReader, ConsoleWriter, Frame},
+    client::{Client, ConsoleEnd, ConsoleWriter, Frame},
     console::{ConsoleQuery, FromConsole, Replay, Seat, ToConsole},
     problem::ProblemCode,
 };
@@ -45,15 +46,27 @@ async fn any_node_opens_console_vnc_and_logs() -> Result<()> {
 }
 
 struct Viewer {
-    reader: ConsoleReader,
+    /// A task reads them at once and so answers pings, also while the test waits for a command.
+    frames: mpsc::UnboundedReceiver<Result<Frame, ConsoleEnd>>,
+    _reader: AbortOnDropHandle<()>,
     writer: ConsoleWriter,
     seen: String,
 }
 
 impl Viewer {
     async fn open(client: &Client, query: ConsoleQuery) -> Result<(Self, Seat)> {
-        let (_, reader, writer) = client.console(&"web-1".parse()?, query).await?;
-        let mut viewer = Self { reader, writer, seen: String::new() };
+        let (_, mut reader, writer) = client.console(&"web-1".parse()?, query).await?;
+        let (sender, frames) = mpsc::unbounded_channel();
+        let read = tokio::spawn(async move {
+            loop {
+                let frame = reader.next().await;
+                let is_last = frame.is_err();
+                if sender.send(frame).is_err() || is_last {
+                    return;
+                }
+            }
+        });
+        let mut viewer = Self { frames, _reader: AbortOnDropHandle::new(read), writer, seen: String::new() };
         match viewer.frame().await? {
             Frame::Told(FromConsole::Hello { node, seat, .. }) => {
                 assert_eq!(node.as_str(), "n2");
@@ -64,7 +77,8 @@ impl Viewer {
     }
 
     async fn frame(&mut self) -> Result<Frame> {
-        Ok(timeout(SOON, self.reader.next()).await.with_context(|| format!("after {:?}", self.seen))??)
+        let frame = timeout(SOON, self.frames.recv()).await.with_context(|| format!("after {:?}", self.seen))?;
+        Ok(frame.context("the console has ended")??)
     }
 
     /// Reads until the console has written this text, and drops everything up to its end.
