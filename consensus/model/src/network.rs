@@ -1,4 +1,5 @@
 //! Address allocation: each node gets a subnet of the cluster's CIDR, and each VM an address of its node's subnet.
+//! A VM may also have a *foreign* address, of any other subnet: one that was chosen, or that it had on another node.
 //!
 //! Both are allocated next-fit: the search begins after the last allocated one and wraps around. So a freed address
 //! is reused as late as possible, when caches, leases and open connections no longer refer to its previous holder.
@@ -101,8 +102,7 @@ pub fn next_subnet(
 /// The subnet for peers, which are machines outside the cluster. It is the last one, because next-fit reaches it
 /// last. None if the cluster has only one subnet, which its only node needs.
 pub fn peer_subnet(cidr: Ipv4Net, prefix: u8) -> Option<Ipv4Net> {
-    let last = subnets(cidr, prefix, None).last();
-    last.filter(|last| last.network() != cidr.network())
+    Some(subnet_of(cidr.broadcast(), prefix)).filter(|_| (cidr.prefix_len() + 1..=32).contains(&prefix))
 }
 
 /// The node's own address in its subnet: the guests' gateway and name server.
@@ -113,6 +113,25 @@ pub fn gateway(subnet: Ipv4Net) -> Ipv4Addr {
 /// True for addresses that a guest can have: within the subnet, but not its network, gateway or broadcast address.
 pub fn is_guest(subnet: Ipv4Net, ip: Ipv4Addr) -> bool {
     subnet.contains(&ip) && ip > gateway(subnet) && ip != subnet.broadcast()
+}
+
+/// The subnet that contains `ip`.
+pub fn subnet_of(ip: Ipv4Addr, prefix: u8) -> Ipv4Net {
+    Ipv4Net::new(ip, prefix).map_or(ip.into(), |subnet| subnet.trunc())
+}
+
+/// Why no VM of the cluster can have this address, as the continuation of a sentence that begins with it.
+pub fn unusable(cidr: Ipv4Net, prefix: u8, ip: Ipv4Addr) -> Option<String> {
+    let subnet = subnet_of(ip, prefix);
+    if !cidr.contains(&ip) {
+        Some(format!("is not in the cluster's range, {cidr}"))
+    } else if Some(subnet) == peer_subnet(cidr, prefix) {
+        Some(format!("is in {subnet}, which is reserved for laptops"))
+    } else if !is_guest(subnet, ip) {
+        Some(format!("is the network, gateway or broadcast address of {subnet}"))
+    } else {
+        None
+    }
 }
 
 /// All guest addresses of a subnet in the order to try them: from the one after `last`, once around.

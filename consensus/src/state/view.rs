@@ -151,6 +151,18 @@ impl<'a> View<'a> {
         })
     }
 
+    /// For each node, the addresses of its VMs that are not of its subnet, sorted.
+    pub fn foreign_addresses(&self) -> Result<BTreeMap<NodeId, Vec<Ipv4Addr>>, ReadError> {
+        let subnets: BTreeMap<_, _> = self.nodes()?.into_iter().map(|node| (node.id, node.subnet)).collect();
+        let mut foreign: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (ip, node) in self.addresses()? {
+            if !subnets.get(&node).is_some_and(|subnet| subnet.contains(&ip)) {
+                foreign.entry(node).or_default().push(ip);
+            }
+        }
+        Ok(foreign)
+    }
+
     /// A node's VMs, including those being deleted, sorted by name.
     pub fn vms_on(&self, id: NodeId) -> Result<Vec<Vm>, ReadError> {
         let sql = format!("SELECT {} FROM vms WHERE node = ?1 ORDER BY name", vm::COLUMNS);

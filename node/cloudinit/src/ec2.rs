@@ -134,8 +134,8 @@ pub(crate) fn render(instance: &Instance, user_data: Option<&[u8]>) -> Paths {
 }
 
 /// The availability zone. As in EC2, it is the region and one letter: clients such as botocore remove the last
-/// character to get the region. The letter stands for the node. It follows from the number of the node's subnet, so the
-/// first 26 nodes have different zones.
+/// character to get the region. The letter follows from the number of the guest's subnet, so the first 26 nodes
+/// have different zones, and a guest keeps its zone on another node.
 fn zone(subnet: Ipv4Net) -> String {
     let host_bits = 32 - u32::from(subnet.prefix_len());
     let number = u32::from(subnet.network()).checked_shr(host_bits).unwrap_or_default() & 0xff;

@@ -64,7 +64,11 @@ impl HostRegistration {
 
     async fn register_tailscale(&self, logged: &mut Logged) {
         let Some(tailscale) = &self.tailscale else { return };
-        match tailscale.ensure(self.own.subnet).await {
+        let foreign = match self.consensus.read(|view| view.foreign_addresses()).await {
+            Ok(mut all) => all.remove(&self.own.node).unwrap_or_default(),
+            Err(error) => return warn_once(&mut logged.tailscale, &error, "the guests' addresses could not be read"),
+        };
+        match tailscale.ensure(&self.own, &foreign).await {
             Ok(Advertised::Changed) => {
                 tracing::info!(subnet = %self.own.subnet, "tailscaled advertises this node's guests")
             }
@@ -121,7 +125,7 @@ impl HostRegistration {
     async fn unregister(&self) {
         if let Some(tailscale) = &self.tailscale {
             let subnet = self.own.subnet;
-            match tailscale.withdraw(subnet).await {
+            match tailscale.withdraw(&self.own).await {
                 Ok(Advertised::Changed) => tracing::info!(%subnet, "tailscaled no longer advertises this subnet"),
                 Ok(Advertised::NotRunning | Advertised::Already) => {}
                 Err(error) => give_up(&error, subnet),

@@ -20,7 +20,7 @@ pub(crate) fn build(vm: &Vm, owner: &Node, defaults: CloudDefaults, mtu: u16) ->
         instance: vm.instance,
         name: vm.name.clone(),
         ip: vm.ip,
-        subnet: owner.subnet,
+        subnet: network::subnet_of(vm.ip, owner.subnet.prefix_len()),
         gateway,
         mac: vm.mac,
         dns: vec![gateway],

@@ -162,7 +162,9 @@ impl MeshTask {
 
     async fn read(&self) -> Result<Members, ReadError> {
         self.consensus
-            .read(|view| Ok(Members { nodes: view.nodes()?, peers: view.net_peers()?, addresses: view.addresses()? }))
+            .read(|view| {
+                Ok(Members { nodes: view.nodes()?, peers: view.net_peers()?, foreign: view.foreign_addresses()? })
+            })
             .await
     }
 

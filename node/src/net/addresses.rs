@@ -60,7 +60,7 @@ pub(super) async fn connect(bridge: &str, interfaces: &[String]) -> Result<(), N
     Ok(())
 }
 
-fn index(interface: &str) -> Result<u32, rtnetlink::Error> {
+pub(super) fn index(interface: &str) -> Result<u32, rtnetlink::Error> {
     nix::net::if_::if_nametoindex(interface).map_err(|error| rtnetlink::Error::NamespaceError(error.to_string()))
 }
 

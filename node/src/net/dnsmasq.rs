@@ -28,7 +28,16 @@ pub(super) fn options(layout: &NetworkLayout) -> Vec<String> {
         "no-negcache".to_owned(),
         asked(DOMAIN),
     ];
-    fixed.into_iter().chain(reverse_zones(layout.cluster).iter().map(|zone| asked(zone))).collect()
+    let zones = reverse_zones(layout.cluster);
+    fixed.into_iter().chain(zones.iter().map(|zone| asked(zone))).chain(foreign_range(layout)).collect()
+}
+
+/// The line that serves addresses of other subnets. Their guests get the mask of the whole cluster, so that this node's
+/// gateway is on their link. dnsmasq takes the first range that fits, and libvirt writes that of the node's subnet first.
+pub(super) fn foreign_range(layout: &NetworkLayout) -> Option<String> {
+    let all = layout.cluster;
+    let line = format!("dhcp-range={},static,{},{}", all.network(), all.netmask(), all.broadcast());
+    (all.prefix_len() < layout.subnet.prefix_len()).then_some(line)
 }
 
 #[cfg(test)]

@@ -59,7 +59,8 @@ fn rules(bridge: &str, uplinks: &BTreeSet<&str>, offered: &[BridgeName]) -> Vec<
     let to_guests = [
         format!("-o {bridge} -j ACCEPT"),
         format!("-i {bridge} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"),
-        format!("-i {bridge} -o {MESH} -j ACCEPT"),
+        format!("-o {MESH} -j ACCEPT"),
+        format!("-i {MESH} -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"),
     ];
     let to_world = uplinks.iter().map(|uplink| format!("-i {bridge} -o {uplink} -j ACCEPT"));
     let on_bridges = offered.iter().map(|bridge| format!("-i {bridge} -o {bridge} -j ACCEPT"));
@@ -134,7 +135,8 @@ br0\t0001A8C0\t010200C0\t0003\t0\t0\t0\t00FFFFFF\t0\t0\t0
         let expected = [
             "-o waifubr0 -j ACCEPT",
             "-i waifubr0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
-            "-i waifubr0 -o waifu0 -j ACCEPT",
+            "-o waifu0 -j ACCEPT",
+            "-i waifu0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
             "-i waifubr0 -o br0 -j ACCEPT",
             "-i waifubr0 -o ppp0 -j ACCEPT",
             "-i br0 -o br0 -j ACCEPT",

@@ -15,6 +15,14 @@
 //!   guest ──> bridge of the host  anything but answers of a DHCP server and router advertisements
 //! ```
 //!
+//! A guest may have an address of any subnet. Its DNS and DHCP requests to the gateway of another node are answered here.
+//! Outside it always has the host's address, because answers to its own would go to another node. Laptops, the LAN and the
+//! tailnet send to the node of its subnet, which passes their packets on from its gateway: WireGuard accepts no other
+//! source, and the answers must return the same way.
+//!
+//! The chain `between_guests` belongs to the [`router`](super::router). Not all kernels can match a bridge's name, so it
+//! recognises our guests by their addresses: libvirt's own MAC addresses begin with `52:54:00`.
+//!
 //! Services that others offer in 169.254.0.0/16 (the metadata service of the cloud that this host runs in, with its
 //! credentials) are reachable only from the host.
 //!
@@ -31,7 +39,10 @@ use askama::Template;
 use ipnet::Ipv4Net;
 use std::{collections::BTreeSet, future, net::Ipv4Addr, process::Stdio, time::Duration};
 use tokio::{io::AsyncWriteExt, process::Command, sync::watch};
-use waifud_model::hardware::{BRIDGES_MAX, bridge_mac};
+use waifud_model::{
+    hardware::{BRIDGES_MAX, bridge_mac},
+    network,
+};
 
 pub(super) const TABLE: &str = "waifud";
 
@@ -82,6 +93,14 @@ table inet waifud {
 		type filter hook prerouting priority dstnat - 5; policy accept;
 		iifname "{{ bridge }}" fib daddr type local jump guest_to_host
 	}
+	chain any_gateway {
+		type nat hook prerouting priority dstnat; policy accept;
+		iifname "{{ bridge }}" ip daddr {{ cluster }} ip daddr & {{ subnet.hostmask() }} == 0.0.0.1 meta l4proto { tcp, udp } th dport { 53, 67 } dnat ip to {{ gateway }}
+	}
+	chain output {
+		type filter hook output priority filter - 5; policy accept;
+		oifname { "{{ bridge }}", "{{ mesh }}" } icmp type redirect drop
+	}
 	chain input {
 		type filter hook input priority filter - 5; policy accept;
 		iifname "{{ bridge }}" jump guest_to_host
@@ -91,7 +110,7 @@ table inet waifud {
 		ct state established,related accept
 		udp sport 68 udp dport 67 accept
 		meta nfproto != ipv4 drop
-		ip saddr != {{ subnet }} drop
+		ip saddr != {{ cluster }} drop
 		ip daddr {{ gateway }} udp dport 53 accept
 		ip daddr {{ gateway }} tcp dport 53 accept
 		ip protocol icmp accept
@@ -120,7 +139,7 @@ table inet waifud {
 	}
 	chain guest_to_world {
 		meta nfproto != ipv4 drop
-		ip saddr != {{ subnet }} drop
+		ip saddr != {{ cluster }} drop
 		ip daddr {{ link_local }} goto guest_to_metadata
 		ct direction reply accept
 		oifname { "{{ bridge }}", "{{ mesh }}" } accept
@@ -137,6 +156,9 @@ table inet waifud {
 	chain world_to_guest {
 		ct state established,related accept
 		iifname "{{ mesh }}" ip saddr {{ cluster }} accept
+		goto from_outside
+	}
+	chain from_outside {
 {%- if !friends.is_empty() %}
 		ip saddr @friends accept
 {%- endif %}
@@ -152,15 +174,25 @@ table inet waifud {
 	}
 	chain world_to_mesh {
 		ct state established,related accept
+		ip daddr {{ subnet }} goto from_outside
 		reject with icmpx admin-prohibited
 	}
 	chain postrouting {
 		type nat hook postrouting priority srcnat; policy accept;
 		ip saddr {{ subnet }} ip daddr != @direct oifname != { "{{ bridge }}", "{{ mesh }}" } masquerade
+		iifname "{{ bridge }}" ip saddr != {{ subnet }} oifname != { "{{ bridge }}", "{{ mesh }}" } masquerade
+		oifname "{{ mesh }}" ip saddr != {{ cluster }} snat ip to {{ gateway }}
+{%- if let Some(laptops) = laptops %}
+		oifname "{{ mesh }}" ip saddr {{ laptops }} snat ip to {{ gateway }}
+{%- endif %}
 	}
 }
-{%- if !cards.is_empty() %}
 table bridge waifud {
+	chain between_guests {
+		type filter hook forward priority filter; policy accept;
+		iifname "vnet*" ether saddr 52:54:01:00:00:00-52:54:ff:ff:ff:ff arp saddr ip {{ cluster }} drop
+	}
+{%- if !cards.is_empty() %}
 	set cards {
 		type ether_addr
 		flags interval
@@ -175,8 +207,8 @@ table bridge waifud {
 		udp dport { 68, 546 } drop
 		icmpv6 type nd-router-advert drop
 	}
-}
 {%- endif %}
+}
 "#
 )]
 struct Ruleset<'a> {
@@ -184,6 +216,7 @@ struct Ruleset<'a> {
     mesh: &'static str,
     subnet: Ipv4Net,
     cluster: Ipv4Net,
+    laptops: Option<Ipv4Net>,
     gateway: Ipv4Addr,
     metadata: Ipv4Addr,
     link_local: Ipv4Net,
@@ -235,6 +268,7 @@ fn ruleset(layout: &NetworkLayout, access: &Access, nodes: &BTreeSet<Ipv4Addr>) 
         mesh: MESH,
         subnet: layout.subnet.trunc(),
         cluster: layout.cluster.trunc(),
+        laptops: network::peer_subnet(layout.cluster, layout.subnet.prefix_len()),
         gateway: layout.gateway(),
         metadata: METADATA,
         link_local: LINK_LOCAL,

@@ -1,9 +1,9 @@
 //! The guests' network as a libvirt network (bridge and dnsmasq), with our packet filters around it. An existing
 //! network is used as it is if it matches the [`NetworkLayout`], and redefined if not. A network that guests are
-//! connected to must never be stopped.
+//! connected to is restarted only once, if an earlier release started it; see [`set_up`].
 
 use super::{
-    Attachment, GuestNetwork, NetworkError, Reservation, SeenGuest,
+    Attachment, GuestNetwork, NetworkError, Reservation, SeenGuest, addresses,
     calls::{CallError, Calls},
     filter,
     firewall::{self, Firewall},
@@ -12,6 +12,7 @@ use super::{
     missing::{IP_FORWARD, dnsmasq_runs, running_bridge},
     neighbours,
     other_firewalls::{self, OtherFirewall},
+    router,
     routes::refuse_overlap,
     upkeep::{NetworkProblems, Upkeep},
     xml::{self, Seen},
@@ -119,11 +120,17 @@ impl LibvirtNetwork {
         route()?;
         // Before the bridge exists, so that no guest is ever connected without the firewall.
         firewall.apply().await?;
+        router::set_up(&running).await?;
+        let guests = guests_on(&running).unwrap_or_default();
         let remembered = self.remembered.clone();
         let setup =
             self.calls.call("set up the guests' network", move |libvirt| set_up(libvirt, &layout, &remembered)).await?;
-        if let Setup::Deferred(what) = &setup {
-            tracing::warn!(?what, "the guests' network cannot be changed while guests use it");
+        let bridge = &firewall.layout.bridge;
+        router::set_up(bridge).await?;
+        match &setup {
+            Setup::Deferred(what) => tracing::warn!(?what, "the guests' network cannot be changed while guests use it"),
+            Setup::Ready if guests.is_empty() => {}
+            Setup::Ready => addresses::connect(bridge, &guests).await?,
         }
         let upkeep =
             Upkeep::start(self.calls.clone(), firewall, &setup, self.problems.clone(), self.remembered.clone()).await?;
@@ -185,6 +192,9 @@ pub(super) fn find(libvirt: &Connect) -> Result<Option<Network>, virt::error::Er
     }
 }
 
+/// libvirt gives dnsmasq new options only when the network starts. Guests from other nodes need one that earlier releases
+/// did not set, so such a network is restarted even if it has guests. The caller connects them again. They keep their
+/// addresses, filters and connections.
 pub(super) fn set_up(libvirt: &Connect, layout: &NetworkLayout, remembered: &Remembered) -> Result<Setup, CallError> {
     // Before the network exists, so that no guest is ever connected without the filter.
     filter::ensure(libvirt)?;
@@ -211,7 +221,8 @@ pub(super) fn set_up(libvirt: &Connect, layout: &NetworkLayout, remembered: &Rem
         let running = Seen::parse(&network.xml_desc(0)?)?;
         let differences = running.differences(layout);
         if !differences.is_empty() {
-            if has_guests(&network.bridge_name()?) {
+            let must_restart = !running.serves_foreign_addresses(layout) && !is_elsewhere(&differences);
+            if has_guests(&network.bridge_name()?) && !must_restart {
                 setup = Setup::Deferred(differences);
             } else {
                 network.destroy()?;
@@ -234,11 +245,20 @@ pub fn bridge_with_guests() -> Option<String> {
 
 /// True if any guest is connected to the bridge, or if that cannot be determined.
 fn has_guests(bridge: &str) -> bool {
-    match fs::read_dir(Path::new("/sys/class/net").join(bridge).join("brif")) {
-        // Old versions of libvirt connect an interface of their own, to keep the bridge's MAC address.
-        Ok(ports) => ports.flatten().any(|port| !port.file_name().to_string_lossy().ends_with("-nic")),
-        Err(e) => e.kind() != io::ErrorKind::NotFound,
-    }
+    guests_on(bridge).map_or_else(|error| error.kind() != io::ErrorKind::NotFound, |guests| !guests.is_empty())
+}
+
+/// The interfaces of the guests that are connected to the bridge.
+fn guests_on(bridge: &str) -> io::Result<Vec<String>> {
+    let ports = fs::read_dir(Path::new("/sys/class/net").join(bridge).join("brif"))?;
+    let names = ports.flatten().map(|port| port.file_name().to_string_lossy().into_owned());
+    // Old versions of libvirt connect an interface of their own, to keep the bridge's MAC address.
+    Ok(names.filter(|name| !name.ends_with("-nic")).collect())
+}
+
+/// True if a network with these differences has another bridge or other addresses than the configured ones.
+pub(super) fn is_elsewhere(differences: &[&str]) -> bool {
+    differences.iter().any(|what| ["bridge", "addresses"].contains(what))
 }
 
 pub(super) fn reserved(network: &Network) -> Result<Vec<Reservation>, CallError> {

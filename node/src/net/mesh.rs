@@ -5,7 +5,7 @@
 
 use ipnet::Ipv4Net;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddr},
 };
 use waifud_mesh::{PeerConfig, PublicKey, host::Routing};
@@ -21,8 +21,8 @@ pub struct Members {
     pub nodes: Vec<Node>,
     /// The peers that are not nodes, such as laptops.
     pub peers: Vec<NetPeer>,
-    /// The node on which each guest address is used.
-    pub addresses: Vec<(Ipv4Addr, NodeId)>,
+    /// For each node, the addresses of its guests that are not of its subnet.
+    pub foreign: BTreeMap<NodeId, Vec<Ipv4Addr>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,12 +40,11 @@ impl Members {
     /// The WireGuard configuration for all peers. Nodes that have not published their key yet are left out. `moved`
     /// contains the current addresses of nodes that differ from the recorded ones.
     pub fn peers(&self, own: &OwnNetwork, moved: &BTreeMap<NodeId, SocketAddr>) -> Vec<PeerConfig> {
-        let mut away = self.moved_addresses();
         let others = self.nodes.iter().filter(|node| node.id != own.node);
         let nodes = others.filter_map(|node| {
             let end = node.mesh?;
             let mut allowed_ips = vec![node.subnet];
-            allowed_ips.extend(away.remove(&node.id).unwrap_or_default());
+            allowed_ips.extend(self.foreign_on(node.id));
             // Keep the whole socket address, because a link-local address includes its interface.
             let mut endpoint = moved.get(&node.id).copied().unwrap_or(node.advertise);
             endpoint.set_port(end.port);
@@ -68,9 +67,11 @@ impl Members {
     }
 
     pub fn routing(&self, own: &OwnNetwork) -> Routing {
-        let mut away = self.moved_addresses();
-        let local = away.remove(&own.node).unwrap_or_default();
-        let subnets = self.nodes.iter().filter(|node| node.id != own.node).map(|node| node.subnet);
+        let others = || self.nodes.iter().filter(|node| node.id != own.node);
+        // A subnet needs a route even if no node has it: the bridge answers ARP only for addresses that have one.
+        let in_use = self.foreign.values().flatten().map(|ip| network::subnet_of(*ip, own.subnet.prefix_len()));
+        let subnets: BTreeSet<_> = others().map(|node| node.subnet).chain(in_use).collect();
+        let subnets = subnets.into_iter().filter(|subnet| *subnet != own.subnet);
         let laptops = self.peers.iter().map(|peer| Ipv4Net::from(peer.ip));
         Routing {
             interface: own.interface.clone(),
@@ -78,21 +79,13 @@ impl Members {
             bridge: own.bridge.clone(),
             cluster: own.cluster,
             gateway: network::gateway(own.subnet),
-            remote: subnets.chain(laptops).chain(away.into_values().flatten()).collect(),
-            local,
+            remote: subnets.chain(laptops).chain(others().flat_map(|node| self.foreign_on(node.id))).collect(),
+            local: self.foreign_on(own.node).collect(),
         }
     }
 
-    /// The guest addresses from another node's subnet, by the node that the guest runs on.
-    fn moved_addresses(&self) -> BTreeMap<NodeId, Vec<Ipv4Net>> {
-        let subnets: BTreeMap<NodeId, Ipv4Net> = self.nodes.iter().map(|node| (node.id, node.subnet)).collect();
-        let mut away: BTreeMap<NodeId, Vec<Ipv4Net>> = BTreeMap::new();
-        for (ip, node) in &self.addresses {
-            if !subnets.get(node).is_some_and(|subnet| subnet.contains(ip)) {
-                away.entry(*node).or_default().push(Ipv4Net::from(*ip));
-            }
-        }
-        away
+    fn foreign_on(&self, node: NodeId) -> impl Iterator<Item = Ipv4Net> {
+        self.foreign.get(&node).into_iter().flatten().map(|ip| Ipv4Net::from(*ip))
     }
 }
 
@@ -142,12 +135,12 @@ mod tests {
             ip: [10, 77, 255, 2].into(),
             created_at: Timestamp(0),
         };
-        let at = |ip: [u8; 4], n: u8| (Ipv4Addr::from(ip), NodeId::from_random(u64::from(n)));
+        let at = |ip: [u8; 4], n: u8| (NodeId::from_random(u64::from(n)), vec![Ipv4Addr::from(ip)]);
         Members {
             nodes: vec![node(1, Some(1)), node(2, Some(2)), node(3, None)],
             peers: vec![laptop],
-            // One guest on its home node, one that moved to n2, and one that moved here.
-            addresses: vec![at([10, 77, 1, 2], 1), at([10, 77, 1, 3], 2), at([10, 77, 2, 7], 1)],
+            // A guest of our subnet on n2, one here of n2's, and one of a subnet without a node.
+            foreign: [at([10, 77, 1, 3], 2), at([10, 77, 2, 7], 1), at([10, 77, 9, 9], 3)].into(),
         }
     }
 
@@ -182,7 +175,10 @@ mod tests {
     fn routes_cover_all_remote_addresses() {
         let routing = members().routing(&own());
         let shown = |nets: &[Ipv4Net]| nets.iter().map(ToString::to_string).collect::<Vec<_>>();
-        assert_eq!(shown(&routing.remote), ["10.77.2.0/24", "10.77.3.0/24", "10.77.255.2/32", "10.77.1.3/32"]);
+        assert_eq!(
+            shown(&routing.remote),
+            ["10.77.2.0/24", "10.77.3.0/24", "10.77.9.0/24", "10.77.255.2/32", "10.77.1.3/32", "10.77.9.9/32"]
+        );
         assert_eq!(shown(&routing.local), ["10.77.2.7/32"]);
         assert_eq!(routing.gateway, Ipv4Addr::new(10, 77, 1, 1));
     }

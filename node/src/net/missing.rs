@@ -6,6 +6,7 @@ use super::{
     layout::{NETWORK, NetworkLayout},
     nftables::{self, Family, Rule},
     ports::Port,
+    router,
 };
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use std::{fmt, fs, io, net::Ipv4Addr, path::Path};
@@ -28,6 +29,8 @@ pub(super) enum Missing {
     Bridge,
     /// The bridge is down, or has lost its address.
     Address,
+    /// This bridge has lost its MAC address or proxy ARP.
+    Router(String),
     /// The DHCP and DNS server does not run.
     Dnsmasq,
     /// These guest interfaces are not connected to the bridge.
@@ -43,6 +46,7 @@ impl fmt::Display for Missing {
             Self::GuestRules(ports) => write!(f, "libvirt's packet filters of {}", ports.join(", ")),
             Self::Bridge => write!(f, "the guests' bridge"),
             Self::Address => write!(f, "the bridge's address, or its link is down"),
+            Self::Router(bridge) => write!(f, "the MAC address or proxy ARP of {bridge}"),
             Self::Dnsmasq => write!(f, "the guests' DHCP and DNS server (dnsmasq)"),
             Self::Ports(ports) => write!(f, "the connection of {} to the bridge", ports.join(", ")),
         }
@@ -56,6 +60,7 @@ pub(super) fn on_host(layout: &NetworkLayout, ports: &[Port]) -> io::Result<Vec<
         missing.push(Missing::Forwarding);
     }
     missing.extend(bridge(layout)?);
+    missing.extend(running_bridge().filter(|bridge| router::is_missing(bridge)).map(Missing::Router));
     if !dnsmasq_runs() && !missing.contains(&Missing::Bridge) {
         missing.push(Missing::Dnsmasq);
     }

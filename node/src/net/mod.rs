@@ -21,6 +21,7 @@ mod nftables;
 mod other_firewalls;
 mod ports;
 mod resolved;
+mod router;
 mod routes;
 mod tailscale;
 mod upkeep;

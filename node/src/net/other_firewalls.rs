@@ -77,7 +77,7 @@ fn dropping(listing: &str) -> Tables<'_> {
 
 fn ufw(bridge: &str) -> String {
     let to_host = format!("ufw allow in on {bridge}; ufw allow in on {MESH}");
-    format!("{to_host}; ufw route allow in on {bridge}; ufw route allow out on {bridge}")
+    format!("{to_host}; ufw route allow in on {bridge}; ufw route allow out on {bridge}; ufw route allow out on {MESH}")
 }
 
 fn firewalld(bridge: &str) -> String {
@@ -168,7 +168,7 @@ table inet waifud {
             nftables("waifubr0", "inet", "mine", &[("in", "input"), ("through", "forward")]),
         ];
         expect![[r#"
-            ufw allow in on waifubr0; ufw allow in on waifu0; ufw route allow in on waifubr0; ufw route allow out on waifubr0
+            ufw allow in on waifubr0; ufw allow in on waifu0; ufw route allow in on waifubr0; ufw route allow out on waifubr0; ufw route allow out on waifu0
             firewall-cmd --permanent --zone=trusted --add-interface=waifubr0 --add-interface=waifu0; firewall-cmd --reload
             iptables -I DOCKER-USER -i waifubr0 -o eth0 -j ACCEPT; iptables -I DOCKER-USER -o waifubr0 -j ACCEPT
             nft insert rule inet mine in iifname '{ waifubr0, waifu0 }' accept; nft insert rule inet mine through iifname '{ waifubr0, waifu0 }' accept; nft insert rule inet mine through oifname '{ waifubr0, waifu0 }' accept

@@ -1,4 +1,4 @@
-//! Makes a running tailscaled advertise the guests' subnet, in addition to the routes that it already advertises.
+//! Makes a running tailscaled advertise the guests' subnet and their foreign addresses, in addition to the routes that it already advertises.
 //! Only its `AdvertiseRoutes` setting is changed, and routes of others are never removed. Also gets the machine's
 //! certificate from it (`ipn/localapi/cert.go`).
 //!
@@ -6,13 +6,16 @@
 //! stable (`client/local`, `ipn.MaskedPrefs`: a field is only changed if its `…Set` is true). An advertised route
 //! takes effect once the network's administrator approves it, or through an `autoApprovers` rule.
 
+use super::OwnNetwork;
 use axum::body::{Body, to_bytes};
 use http::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::{
+    collections::BTreeSet,
     io,
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -92,15 +95,17 @@ impl Tailscale {
         Self { socket: socket.into() }
     }
 
-    /// Advertises `subnet`, if it is not advertised yet. Call this from time to time: tailscaled may have been
-    /// started since, or its routes may have been replaced. It succeeds if tailscaled is not running.
-    pub async fn ensure(&self, subnet: Ipv4Net) -> Result<Advertised, TailscaleError> {
-        self.change(|routes| with(routes, subnet)).await
+    /// Advertises the node's subnet and the `foreign` addresses of its guests, and no other addresses of the cluster. Call
+    /// this from time to time: tailscaled may have been started since, or its routes may have been replaced. It succeeds if
+    /// tailscaled is not running.
+    pub async fn ensure(&self, own: &OwnNetwork, foreign: &[Ipv4Addr]) -> Result<Advertised, TailscaleError> {
+        let wanted = foreign.iter().map(|ip| Ipv4Net::from(*ip)).chain([own.subnet.trunc()]).collect();
+        self.change(|routes| replace_ours(routes, own, wanted)).await
     }
 
-    /// Stops advertising `subnet`. It is no error if tailscaled does not run.
-    pub async fn withdraw(&self, subnet: Ipv4Net) -> Result<Advertised, TailscaleError> {
-        self.change(|routes| without(routes, subnet)).await
+    /// Stops advertising all of these. It is no error if tailscaled does not run.
+    pub async fn withdraw(&self, own: &OwnNetwork) -> Result<Advertised, TailscaleError> {
+        self.change(|routes| replace_ours(routes, own, BTreeSet::new())).await
     }
 
     /// The machine's name, and its key and certificates as PEM. None if tailscaled does not run, or offers none.
@@ -212,22 +217,13 @@ fn error_text(body: &[u8]) -> String {
     }
 }
 
-/// The routes with `subnet` added; none if it is already among them.
-fn with(routes: &[String], subnet: Ipv4Net) -> Option<Vec<String>> {
-    if routes.iter().any(|route| is_subnet(route, subnet)) {
-        return None;
-    }
-    Some(routes.iter().cloned().chain([subnet.trunc().to_string()]).collect())
-}
-
-/// The routes without `subnet`; none if it is not among them.
-fn without(routes: &[String], subnet: Ipv4Net) -> Option<Vec<String>> {
-    let rest: Vec<_> = routes.iter().filter(|route| !is_subnet(route, subnet)).cloned().collect();
-    (rest.len() < routes.len()).then_some(rest)
-}
-
-fn is_subnet(route: &str, subnet: Ipv4Net) -> bool {
-    route.parse() == Ok(subnet.trunc())
+/// The routes of others, and the `wanted` ones; none if that changes nothing.
+fn replace_ours(routes: &[String], own: &OwnNetwork, wanted: BTreeSet<Ipv4Net>) -> Option<Vec<String>> {
+    let is_foreign = |net: &Ipv4Net| net.prefix_len() == 32 && own.cluster.contains(net) && !own.subnet.contains(net);
+    let as_ours = |route: &String| route.parse().ok().filter(|net| *net == own.subnet.trunc() || is_foreign(net));
+    let others = routes.iter().filter(|route| as_ours(route).is_none()).cloned();
+    let ours: BTreeSet<_> = routes.iter().filter_map(as_ours).collect();
+    (ours != wanted).then(|| others.chain(wanted.iter().map(ToString::to_string)).collect())
 }
 
 #[cfg(test)]

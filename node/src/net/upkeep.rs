@@ -13,10 +13,11 @@ use super::{
     docker,
     firewall::{self, Firewall},
     layout::{NETWORK, NetworkLayout},
-    libvirt::{Remembered, Setup, find, reserved, route, set_up, update_in},
+    libvirt::{Remembered, Setup, find, is_elsewhere, reserved, route, set_up, update_in},
     missing::{Missing, dnsmasq_runs, exists, on_host, unfiltered},
     nftables::{self, Family, Rule},
     ports::{self, Port},
+    router,
 };
 use std::{
     collections::BTreeMap,
@@ -107,8 +108,7 @@ impl Upkeep {
     ) -> Result<Option<AbortOnDropHandle<()>>, NetworkError> {
         let Some(ports) = list(&calls).await? else { return Ok(None) };
         let rules = own_rules()?;
-        let is_elsewhere =
-            matches!(setup, Setup::Deferred(what) if what.iter().any(|what| ["bridge", "addresses"].contains(what)));
+        let is_elsewhere = matches!(setup, Setup::Deferred(what) if is_elsewhere(what));
         let mut upkeep = Self {
             calls,
             firewall,
@@ -193,7 +193,9 @@ impl Upkeep {
             }
         }
         missing.extend(on_host(&self.firewall.layout, &self.settled()).map_err(unreadable)?);
-        missing.retain(|part| !self.is_elsewhere || matches!(part, Missing::Rules | Missing::Forwarding));
+        missing.retain(|part| {
+            !self.is_elsewhere || matches!(part, Missing::Rules | Missing::Forwarding | Missing::Router(_))
+        });
         for part in missing {
             self.restore(part, &mut repaired).await;
         }
@@ -254,6 +256,7 @@ impl Upkeep {
                     .await?;
             }
             Missing::Address => addresses::set_up(&layout.bridge, layout.subnet).await?,
+            Missing::Router(bridge) => router::set_up(bridge).await?,
             Missing::Dnsmasq => {
                 return calls.call("start dnsmasq", move |libvirt| start_dnsmasq(libvirt, &layout)).await;
             }

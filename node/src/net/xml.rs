@@ -3,7 +3,7 @@
 
 use super::{
     Reservation,
-    dnsmasq::options,
+    dnsmasq::{foreign_range, options},
     layout::{DOMAIN, NETWORK, NetworkLayout},
 };
 use askama::Template;
@@ -195,6 +195,11 @@ impl Seen {
         let mut found: Vec<_> = hosts.filter_map(reservation).collect();
         found.sort();
         found
+    }
+
+    /// True if its DHCP server also gives out addresses of other subnets.
+    pub(super) fn serves_foreign_addresses(&self, layout: &NetworkLayout) -> bool {
+        foreign_range(layout).is_none_or(|line| self.options.option.iter().any(|option| option.value == line))
     }
 
     /// The settings that differ from the layout, except for reservations. If there are none, the network can be used

@@ -17,7 +17,7 @@ use std::path::Path;
 pub use plan::{Routing, Step};
 
 use crate::config::Kind;
-use netlink::{Link, LinkKind, Netlink};
+use netlink::{Link, LinkKind, Links, Netlink};
 
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
@@ -42,9 +42,11 @@ pub enum HostError {
 pub async fn ensure(routing: &Routing) -> Result<Vec<Step>, HostError> {
     let netlink = Netlink::open()?;
     let link = bring_up_by(&netlink, &routing.interface, routing.mtu).await?;
-    let seen = (netlink.rules().await?, netlink.routes(link.index).await?);
+    let bridge = netlink.link(&routing.bridge).await?;
+    let links = Links { mesh: link.index, bridge: bridge.map_or(0, |bridge| bridge.index) };
+    let seen = (netlink.rules().await?, netlink.routes(links).await?);
     let steps = plan::plan(&plan::rules(routing), &plan::routes(routing), &seen.0, &seen.1);
-    execute(&netlink, link.index, &steps).await?;
+    execute(&netlink, links, &steps).await?;
     Ok(steps)
 }
 
@@ -53,9 +55,10 @@ pub async fn ensure(routing: &Routing) -> Result<Vec<Step>, HostError> {
 pub async fn remove(interface: &str) -> Result<(), HostError> {
     let netlink = Netlink::open()?;
     let link = netlink.link(interface).await?;
-    let index = link.as_ref().map_or(0, |link| link.index);
-    let steps = plan::plan(&[], &[], &netlink.rules().await?, &netlink.routes(index).await?);
-    let done = execute(&netlink, index, &steps).await;
+    // A route is removed whichever way it leads.
+    let links = Links::default();
+    let steps = plan::plan(&[], &[], &netlink.rules().await?, &netlink.routes(links).await?);
+    let done = execute(&netlink, links, &steps).await;
     match link {
         Some(link) if link.kind != LinkKind::Other => netlink.delete(interface, link.index).await?,
         _ => {}
@@ -63,10 +66,10 @@ pub async fn remove(interface: &str) -> Result<(), HostError> {
     done
 }
 
-async fn execute(netlink: &Netlink, index: u32, steps: &[Step]) -> Result<(), HostError> {
+async fn execute(netlink: &Netlink, links: Links, steps: &[Step]) -> Result<(), HostError> {
     let mut first = Ok(());
     for step in steps {
-        if let Err(error) = netlink.execute(index, step).await {
+        if let Err(error) = netlink.execute(links, step).await {
             tracing::warn!(%step, %error, "a host routing step failed");
             first = first.and(Err(error));
         } else {

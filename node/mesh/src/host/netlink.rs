@@ -47,6 +47,13 @@ pub(super) struct Link {
     pub(super) mtu: u32,
 }
 
+/// The indexes of the interfaces to which our routes lead.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Links {
+    pub(super) mesh: u32,
+    pub(super) bridge: u32,
+}
+
 /// The error code. `ENODEV`, `ESRCH`, `ENOENT`: the object to remove or read does not exist. `EEXIST`: the object to
 /// add exists.
 fn code(error: &rtnetlink::Error) -> Option<i32> {
@@ -140,7 +147,7 @@ impl Netlink {
         Ok(all.iter().filter_map(read_rule).collect())
     }
 
-    pub(super) async fn routes(&self, index: u32) -> Result<Vec<Route>, HostError> {
+    pub(super) async fn routes(&self, links: Links) -> Result<Vec<Route>, HostError> {
         let all: Vec<RouteMessage> = self
             .handle
             .route()
@@ -149,10 +156,10 @@ impl Netlink {
             .try_collect()
             .await
             .map_err(refused("list the routes"))?;
-        Ok(all.iter().filter_map(|message| read_route(message, index)).collect())
+        Ok(all.iter().filter_map(|message| read_route(message, links)).collect())
     }
 
-    pub(super) async fn execute(&self, index: u32, step: &Step) -> Result<(), HostError> {
+    pub(super) async fn execute(&self, links: Links, step: &Step) -> Result<(), HostError> {
         let done = match step {
             Step::AddRule(rule) => {
                 let mut add = self.handle.rule().add();
@@ -163,7 +170,7 @@ impl Netlink {
                 }
             }
             Step::RemoveRule(rule) => absent_is_fine(self.handle.rule().del(write_rule(rule)).execute().await),
-            Step::SetRoute(route) => self.handle.route().add(write_route(route, index)).replace().execute().await,
+            Step::SetRoute(route) => self.handle.route().add(write_route(route, links)).replace().execute().await,
             Step::RemoveRoute(to) => {
                 // Match any scope and type; these values stand for "any" in the kernel.
                 let any = in_table(*to).scope(RouteScope::NoWhere).kind(RouteType::Unspec);
@@ -217,7 +224,7 @@ fn write_rule(rule: &Rule) -> RuleMessage {
     message
 }
 
-fn read_route(message: &RouteMessage, index: u32) -> Option<Route> {
+fn read_route(message: &RouteMessage, links: Links) -> Option<Route> {
     let mut table = u32::from(message.header.table);
     let (mut to, mut out, mut source) = (Ipv4Addr::UNSPECIFIED, None, None);
     for attribute in &message.attributes {
@@ -232,9 +239,9 @@ fn read_route(message: &RouteMessage, index: u32) -> Option<Route> {
     if table != TABLE || message.header.protocol != RouteProtocol::from(PROTOCOL) {
         return None;
     }
-    let by = match message.header.kind {
-        RouteType::Throw => RouteTarget::Throw,
-        RouteType::Unicast if out == Some(index) => RouteTarget::Mesh(source),
+    let by = match (message.header.kind, source) {
+        (RouteType::Unicast, _) if out == Some(links.mesh) => RouteTarget::Mesh(source),
+        (RouteType::Unicast, Some(source)) if out == Some(links.bridge) => RouteTarget::Bridge(source),
         _ => RouteTarget::Other,
     };
     let to = Ipv4Net::new(to, message.header.destination_prefix_length).ok()?;
@@ -249,16 +256,12 @@ fn in_table(to: Ipv4Net) -> RouteMessageBuilder<Ipv4Addr> {
         .protocol(RouteProtocol::from(PROTOCOL))
 }
 
-fn write_route(route: &Route, index: u32) -> RouteMessage {
+fn write_route(route: &Route, links: Links) -> RouteMessage {
+    let by = |index| in_table(route.to).output_interface(index).scope(RouteScope::Link);
     match route.by {
-        RouteTarget::Throw => in_table(route.to).kind(RouteType::Throw).scope(RouteScope::Universe).build(),
-        RouteTarget::Mesh(source) => {
-            let message = in_table(route.to).output_interface(index).scope(RouteScope::Link);
-            match source {
-                Some(source) => message.pref_source(source).build(),
-                None => message.build(),
-            }
-        }
+        RouteTarget::Mesh(None) => by(links.mesh).build(),
+        RouteTarget::Mesh(Some(source)) => by(links.mesh).pref_source(source).build(),
+        RouteTarget::Bridge(source) => by(links.bridge).pref_source(source).build(),
         // We never plan such a route, so it is never written; the kernel would reject it.
         RouteTarget::Other => in_table(route.to).build(),
     }

@@ -6,13 +6,13 @@
 //!
 //!  table 7744   169.254.169.254/32   dev <mesh>
 //!               <peer's subnet>      dev <mesh> src <gateway>
-//!               <guest from there>   throw                    runs here: go on to main, where the bridge is
+//!               <guest from there>   dev <bridge> src <gateway>   it runs here
 //! ```
 //!
 //! The table has no default route, so packets without a match continue to the main table: the node's own subnet is on
 //! the bridge. Rules and routes without our protocol number must never be removed.
 
-use std::net::Ipv4Addr;
+use std::{collections::HashSet, net::Ipv4Addr};
 
 use ipnet::Ipv4Net;
 
@@ -60,18 +60,18 @@ pub struct Rule {
 }
 
 /// A route in our table.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Route {
     pub to: Ipv4Net,
     pub by: RouteTarget,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RouteTarget {
     /// Into the mesh; the host itself uses this source address.
     Mesh(Option<Ipv4Addr>),
-    /// Not through this table: continue with the next rule.
-    Throw,
+    /// To the guests' bridge; the host itself uses this source address.
+    Bridge(Ipv4Addr),
     /// Another way, which we never plan (only found on the host).
     Other,
 }
@@ -112,7 +112,7 @@ impl std::fmt::Display for Route {
         match &self.by {
             RouteTarget::Mesh(None) => write!(f, "{} by the mesh", self.to),
             RouteTarget::Mesh(Some(source)) => write!(f, "{} by the mesh, from {source}", self.to),
-            RouteTarget::Throw => write!(f, "{} left to main", self.to),
+            RouteTarget::Bridge(source) => write!(f, "{} by the bridge, from {source}", self.to),
             RouteTarget::Other => write!(f, "{} elsewhere", self.to),
         }
     }
@@ -128,22 +128,19 @@ pub fn rules(routing: &Routing) -> Vec<Rule> {
 /// The routes that `routing` needs, one for each network. Local guests take precedence over networks behind the mesh.
 pub fn routes(routing: &Routing) -> Vec<Route> {
     let metadata = Route { to: metadata_network(), by: RouteTarget::Mesh(None) };
-    let local = routing.local.iter().map(|to| Route { to: to.trunc(), by: RouteTarget::Throw });
+    let local = routing.local.iter().map(|to| Route { to: to.trunc(), by: RouteTarget::Bridge(routing.gateway) });
     let remote = routing.remote.iter().map(|to| Route { to: to.trunc(), by: RouteTarget::Mesh(Some(routing.gateway)) });
-    let mut routes: Vec<Route> = Vec::new();
-    for route in std::iter::once(metadata).chain(local).chain(remote) {
-        if routes.iter().all(|before| before.to != route.to) {
-            routes.push(route);
-        }
-    }
-    routes
+    let mut known = HashSet::new();
+    std::iter::once(metadata).chain(local).chain(remote).filter(|route| known.insert(route.to)).collect()
 }
 
 /// The steps from our existing rules and routes to the wanted ones. Routes are added before the rules that lead to
 /// them, and removed after them.
 pub fn plan(rules: &[Rule], routes: &[Route], rules_seen: &[Rule], routes_seen: &[Route]) -> Vec<Step> {
     let mut steps = Vec::new();
-    steps.extend(routes.iter().filter(|route| !routes_seen.contains(route)).cloned().map(Step::SetRoute));
+    let there: HashSet<_> = routes_seen.iter().collect();
+    let wanted: HashSet<_> = routes.iter().map(|route| route.to).collect();
+    steps.extend(routes.iter().filter(|route| !there.contains(route)).cloned().map(Step::SetRoute));
     steps.extend(rules.iter().filter(|rule| !rules_seen.contains(rule)).cloned().map(Step::AddRule));
     steps.extend(
         rules_seen
@@ -153,12 +150,7 @@ pub fn plan(rules: &[Rule], routes: &[Route], rules_seen: &[Rule], routes_seen: 
             .filter(|(at, rule)| !rules.contains(rule) || rules_seen[..*at].contains(rule))
             .map(|(_, rule)| Step::RemoveRule(rule.clone())),
     );
-    steps.extend(
-        routes_seen
-            .iter()
-            .filter(|seen| routes.iter().all(|route| route.to != seen.to))
-            .map(|seen| Step::RemoveRoute(seen.to)),
-    );
+    steps.extend(routes_seen.iter().filter(|seen| !wanted.contains(&seen.to)).map(|seen| Step::RemoveRoute(seen.to)));
     steps
 }
 
@@ -194,7 +186,7 @@ mod tests {
             &[],
             expect![[r#"
             set route 169.254.169.254/32 by the mesh
-            set route 10.77.2.9/32 left to main
+            set route 10.77.2.9/32 by the bridge, from 10.77.1.1
             set route 10.77.2.0/24 by the mesh, from 10.77.1.1
             set route 10.77.1.7/32 by the mesh, from 10.77.1.1
             add rule 5199: iif waifubr0 to 169.254.169.254/32

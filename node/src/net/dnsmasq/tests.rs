@@ -33,7 +33,8 @@ fn options_match_golden() {
         no-dhcp-interface=waifu0
         no-negcache
         server=/waifu.internal/127.0.0.1#7453
-        server=/77.10.in-addr.arpa/127.0.0.1#7453"#]]
+        server=/77.10.in-addr.arpa/127.0.0.1#7453
+        dhcp-range=10.77.0.0,static,255.255.0.0,10.77.255.255"#]]
     .assert_eq(&options(&example()).join("\n"));
 }
 
@@ -52,6 +53,7 @@ dhcp-option=option:mtu,1420
 no-resolv
 server=127.0.0.1#5399
 dhcp-host=52:54:0a:4d:03:02,10.77.3.2
+dhcp-host=52:54:0a:4d:09:09,10.77.9.9
 ";
 
 /// The host, whose own /etc/hosts also contains a `db`, and a guest on its bridge.
@@ -212,4 +214,9 @@ async fn inside(dir: &Path) {
     assert_eq!(resolve("example.net", RecordType::A).await, "203.0.113.80.");
     let _names = serve().await.unwrap();
     assert_eq!(resolve("db.waifu.internal", RecordType::A).await, "10.77.200.10.");
+
+    // A guest with an address of another subnet.
+    let changed = Command::new("ip").args("-n guest link set eth0 address 52:54:0a:4d:09:09".split(' ')).status();
+    assert!(changed.unwrap().success());
+    assert_eq!(lease(dir).await, given.replace("10.77.3.2/24", "10.77.9.9/16"));
 }

@@ -2,6 +2,7 @@
 //! machine are network namespaces that exist only during the test.
 
 mod bridges;
+mod routing;
 
 use super::{super::layout::example, *};
 use expect_test::expect_file;
@@ -68,7 +69,7 @@ fn ruleset_replaces_only_its_own_tables() {
         "nft add table inet other; for i in 1 2; do nft -f - <<'R'\n{rules}R\ndone
          nft list tables; nft list table inet waifud | grep -c masquerade"
     );
-    assert_eq!(in_namespace(&script, ""), "table inet other\ntable inet waifud\ntable bridge waifud\n1\n");
+    assert_eq!(in_namespace(&script, ""), "table inet other\ntable inet waifud\ntable bridge waifud\n2\n");
 }
 
 /// The example's network with one guest; an external machine, which has the addresses of a stranger (203.0.113.2), of
@@ -217,10 +218,14 @@ impl Drop for Listener {
     }
 }
 
-/// Whether `from` can connect. A rejected connection fails at once; the timeout is for dropped packets.
 fn connects(from: &str, to: &str, port: u16) -> bool {
+    connects_within("1", from, to, port)
+}
+
+/// Whether `from` can connect. A rejected connection fails at once; the timeout is for dropped packets.
+fn connects_within(seconds: &str, from: &str, to: &str, port: u16) -> bool {
     let script = format!("exec 3<>/dev/tcp/{to}/{port}");
-    let output = Process::new("ip").args(["netns", "exec", from, "timeout", "1", "bash", "-c", &script]).output();
+    let output = Process::new("ip").args(["netns", "exec", from, "timeout", seconds, "bash", "-c", &script]).output();
     output.unwrap().status.success()
 }
 

@@ -25,5 +25,6 @@
     <dnsmasq:option value="no-negcache"/>
     <dnsmasq:option value="server=/waifu.internal/127.0.0.1#7453"/>
     <dnsmasq:option value="server=/77.10.in-addr.arpa/127.0.0.1#7453"/>
+    <dnsmasq:option value="dhcp-range=10.77.0.0,static,255.255.0.0,10.77.255.255"/>
   </dnsmasq:options>
 </network>
