@@ -4,7 +4,7 @@
 use crate::{
     hardware::{BRIDGES_MAX, DISKS_MAX, DataDisk, DiskBus},
     import::NEEDS_A_POOL,
-    labels::LabelPatch,
+    labels::{self, LabelPatch},
     level,
     name::{BridgeName, DiskName, PoolName},
     reject::Reject,
@@ -227,6 +227,9 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
     }
     if spec.description.len() > DESCRIPTION_MAX || spec.description.chars().any(|c| c.is_control() && c != '\n') {
         return bad("description", format!("at most {DESCRIPTION_MAX} bytes, without control characters"));
+    }
+    if !spec.spread.is_empty() && labels::check(&spec.spread, "").is_err() {
+        return bad("spread", "give only the key of a label, such as app for the label app=web");
     }
     if hardware.disks.len() > DISKS_MAX {
         return bad("disks", format!("{} given; at most {DISKS_MAX}", hardware.disks.len()));

@@ -34,8 +34,8 @@ pub enum Violation {
     StraySubnet { node: NodeId, subnet: String },
     #[error("VM {vm} is placed on {node}, which is no member")]
     NoOwner { vm: VmId, node: NodeId },
-    #[error("VM {vm} has the address {ip}, which is no guest address of {subnet}")]
-    StrayAddress { vm: VmId, ip: String, subnet: String },
+    #[error("VM {vm} has the address {ip}, which {why}")]
+    StrayAddress { vm: VmId, ip: String, why: String },
     #[error("VM {vm} has the MAC {mac}, which is not that of its address")]
     StrayMac { vm: VmId, mac: Mac },
     #[error("VM {vm} stands on {template}@{version}, which does not exist")]
@@ -188,15 +188,11 @@ fn subnets(state: &ClusterState, found: &mut Vec<Violation>) {
 
 fn vms(state: &ClusterState, found: &mut Vec<Violation>) {
     for vm in state.vms.values() {
-        match state.nodes.get(&vm.node) {
-            None => found.push(Violation::NoOwner { vm: vm.id, node: vm.node }),
-            Some(owner) if !network::is_guest(owner.subnet, vm.ip) => found.push(Violation::StrayAddress {
-                vm: vm.id,
-                ip: vm.ip.to_string(),
-                subnet: owner.subnet.to_string(),
-            }),
-            Some(_) => {}
+        if !state.nodes.contains_key(&vm.node) {
+            found.push(Violation::NoOwner { vm: vm.id, node: vm.node });
         }
+        let flaw = state.cluster.as_ref().and_then(|of| network::unusable(of.cidr, of.subnet_prefix, vm.ip));
+        found.extend(flaw.map(|why| Violation::StrayAddress { vm: vm.id, ip: vm.ip.to_string(), why }));
         if vm.mac != vm.history.identity.map_or(Mac::of(vm.ip), |identity| identity.mac) {
             found.push(Violation::StrayMac { vm: vm.id, mac: vm.mac });
         }

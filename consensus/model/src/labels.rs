@@ -27,9 +27,11 @@ pub enum LabelError {
     Value(String),
     #[error("{0} labels are too many; at most 64")]
     Count(usize),
+    #[error("the label {0} is given with two values, but a node can have only one")]
+    Twice(String),
 }
 
-fn check(key: &str, value: &str) -> Result<(), LabelError> {
+pub(crate) fn check(key: &str, value: &str) -> Result<(), LabelError> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/');
     if key.len() > KEY_MAX || !key.starts_with(|c: char| c.is_ascii_alphanumeric()) || !key.chars().all(allowed) {
         return Err(LabelError::Key(key.chars().take(80).collect()));
@@ -149,6 +151,42 @@ impl fmt::Display for Label {
     }
 }
 
+/// The labels that a VM's node must have, written as a list: `disk=nvme,room=a`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct RequiredLabels(Labels);
+
+impl RequiredLabels {
+    /// The first one that is not among `labels`.
+    pub fn missing_in(&self, labels: &Labels) -> Option<Label> {
+        let missing = self.0.iter().find(|(key, value)| labels.get(key) != Some(*value));
+        missing.map(|(key, value)| Label { key: key.to_owned(), value: value.to_owned() })
+    }
+}
+
+impl FromStr for RequiredLabels {
+    type Err = LabelError;
+
+    fn from_str(text: &str) -> Result<Self, LabelError> {
+        let mut all = BTreeMap::new();
+        for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+            let Label { key, value } = part.parse()?;
+            if all.insert(key.clone(), value.clone()).is_some_and(|other| other != value) {
+                return Err(LabelError::Twice(key));
+            }
+        }
+        all.try_into().map(Self)
+    }
+}
+
+impl fmt::Display for RequiredLabels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","))
+    }
+}
+
+crate::stored_as_text!(RequiredLabels);
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,6 +213,15 @@ mod tests {
         let parts: Vec<_> =
             "env=prod,team=a,b".parse::<Label>().unwrap().split().iter().map(Label::to_string).collect();
         assert_eq!(parts, ["env=prod", "team=a,b"]);
+    }
+
+    #[test]
+    fn required_labels_have_one_spelling() {
+        let read = |text: &str| text.parse::<RequiredLabels>().map(String::from);
+        assert_eq!(read("room=a, disk=nvme,room=a,").unwrap(), "disk=nvme,room=a");
+        assert_eq!(read("").unwrap(), "");
+        assert_eq!(read("room=a,room=b"), Err(LabelError::Twice("room".to_owned())));
+        assert_eq!(read("room=a,b"), Err(LabelError::Form("b".to_owned())));
     }
 
     #[test]

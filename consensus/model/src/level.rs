@@ -38,6 +38,10 @@ impl Command {
             Self::Backup(BackupCommand::Restore(vm)) if vm.create.spec.hardware.inherited.user.is_some() => THIRD,
             // CreateVm.beside_at_most
             Self::CreateVm(create) if create.beside_at_most.is_some() => THIRD,
+            // CreateVm.address
+            Self::CreateVm(create) if create.address.is_some() => THIRD,
+            Self::CreateVm(create) if settings::level_of(&create.spec) == THIRD => THIRD,
+            Self::Backup(BackupCommand::Restore(vm)) if settings::level_of(&vm.create.spec) == THIRD => THIRD,
             Self::SetPower { asked: Some(_), .. }
             | Self::DeleteVm { now: true, .. }
             | Self::DeleteDisk { .. }

@@ -30,7 +30,7 @@ pub struct Node {
     /// No new VMs are placed here; existing VMs keep running.
     pub cordoned: bool,
     pub capacity: Capacity,
-    /// The subnet its VMs are addressed from; unique, inside the cluster's CIDR.
+    /// The subnet from which its new VMs get their addresses; unique, inside the cluster's CIDR.
     pub subnet: Ipv4Net,
     /// Its endpoint in the mesh; none until the node has reported it.
     pub mesh: Option<MeshEnd>,

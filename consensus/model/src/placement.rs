@@ -12,12 +12,13 @@ pub use headroom::default_memory_max;
 use crate::{
     hardware::{Baseline, CpuModel, MachineType},
     ids::NodeId,
-    labels::Labels,
+    labels::{Label, Labels, RequiredLabels},
     level,
-    name::{BridgeName, NodeName},
+    name::{BridgeName, NodeName, PoolName},
     node::{Arch, Capacity, Platform},
     reject::Resource,
     size::ByteSize,
+    vm::VmSpec,
 };
 use serde::{Deserialize, Serialize};
 use std::{cmp::Reverse, fmt};
@@ -48,22 +49,35 @@ pub struct Request {
     /// Use only this node.
     pub pin: Option<NodeName>,
     /// The node must have all of these.
-    pub node_labels: Labels,
+    pub node_labels: RequiredLabels,
     /// The node must offer all of these host bridges to VMs.
     pub bridges: Vec<BridgeName>,
-    /// How strictly to avoid nodes with VMs of the same group.
-    pub spread: Spread,
 }
 
-/// How strictly to avoid nodes that already have VMs of the same group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Spread {
-    /// Prefer other nodes.
-    #[default]
-    Prefer,
-    /// Never use such a node.
-    Require,
+impl Request {
+    /// What a VM with this specification needs of any node.
+    pub fn of(spec: &VmSpec) -> Self {
+        Self {
+            cpus: spec.cpus,
+            memory: spec.memory_promised(),
+            disk: spec.allocated_in(&PoolName::default()),
+            arch: None,
+            cpu: spec.hardware.cpu_model.baseline(),
+            machine: spec.hardware.machine,
+            pin: None,
+            node_labels: spec.node_labels.clone(),
+            bridges: spec.hardware.bridges.clone(),
+        }
+    }
+}
+
+/// The label of the VMs from which this one is kept apart. They are its group, also if they are not spread themselves.
+pub fn group(spec: &VmSpec) -> Option<Label> {
+    spec.labels.get(&spec.spread).map(|value| Label { key: spec.spread.clone(), value: value.to_owned() })
+}
+
+pub fn is_in_group(labels: &Labels, group: &Label) -> bool {
+    labels.get(&group.key) == Some(&group.value)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -181,10 +195,6 @@ pub enum NodeRejection {
         /// The VM's CPUs.
         wanted: u32,
     },
-    /// It has VMs of the same group.
-    Group {
-        count: u32,
-    },
     /// It does not have enough unallocated capacity.
     Short(Vec<Shortage>),
     /// Its pools cannot hold the VM's disks, for this reason.
@@ -233,8 +243,6 @@ impl fmt::Display for NodeRejection {
                 write!(f, "does not let VMs on bridge {wanted}, only on {}", has.join(", "))
             }
             Self::Threads { has, wanted } => write!(f, "has {has} CPU threads, one VM cannot have {wanted} CPUs there"),
-            Self::Group { count: 1 } => f.write_str("has a VM of the same group"),
-            Self::Group { count } => write!(f, "has {count} VMs of the same group"),
             Self::Short(shortages) => {
                 for (n, shortage) in shortages.iter().enumerate() {
                     write!(f, "{}{shortage}", if n == 0 { "" } else { ", " })?;
@@ -292,6 +300,9 @@ pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, Pl
         None if request.pin.is_some() => "the node that was asked for".to_owned(),
         None if rejected.is_empty() => "the only node".to_owned(),
         None => format!("the only one of {} nodes that fits", candidates.len()),
+        Some(_) if scored.iter().any(|(other, _)| other.group < score.group) => {
+            format!("fewest VMs of its group, best of {} nodes", scored.len())
+        }
         Some((next, _)) => format!("{} of {} nodes", score.advantage(next), scored.len()),
     };
     Ok(Decision { node: winner.id, name: winner.name.clone(), reason, rejected })
@@ -314,19 +325,14 @@ fn obstacle(request: &Request, candidate: &Candidate) -> Option<NodeRejection> {
     if let Some(why) = lacking_hardware(capacity.arch, &candidate.platform, request.cpu, request.machine) {
         return Some(why);
     }
-    if let Some((key, value)) =
-        request.node_labels.iter().find(|(key, value)| candidate.labels.get(key) != Some(*value))
-    {
-        return Some(NodeRejection::Label { key: key.to_owned(), value: value.to_owned() });
+    if let Some(Label { key, value }) = request.node_labels.missing_in(&candidate.labels) {
+        return Some(NodeRejection::Label { key, value });
     }
     if let Some(wanted) = request.bridges.iter().find(|wanted| !capacity.bridges.contains(wanted)) {
         return Some(NodeRejection::Bridge { wanted: wanted.clone(), has: capacity.bridges.clone() });
     }
     if request.cpus > capacity.threads {
         return Some(NodeRejection::Threads { has: capacity.threads, wanted: request.cpus });
-    }
-    if request.spread == Spread::Require && candidate.group_count > 0 {
-        return Some(NodeRejection::Group { count: candidate.group_count });
     }
     let short = shortages(capacity, &candidate.reserved, request.cpus, request.memory, request.disk);
     (!short.is_empty())
@@ -351,7 +357,6 @@ impl Score {
     /// The score with the largest lead over the next best node.
     fn advantage(self, next: &Self) -> &'static str {
         let margins = [
-            (self.group - next.group, "fewest VMs of the group"),
             (self.memory - next.memory, "most free memory"),
             (self.cpus - next.cpus, "most free CPUs"),
             (self.template - next.template, "the template is there already, best"),

@@ -56,6 +56,20 @@ macro_rules! vm_settings {
                     type: bool, json: bool, default: true, takes: AtOnce,
                     missing: "waifud_model::settings::default::autostart", omitted: "Clone::clone",
                 }
+                /// Labels that its node must have, such as `disk=nvme,room=a`. A change does not move the VM.
+                node_labels {
+                    type: $crate::labels::RequiredLabels, json: String,
+                    default: $crate::labels::RequiredLabels::default(), takes: AtOnce,
+                    missing: "waifud_model::settings::default::node_labels",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::THIRD,
+                }
+                /// The key of one of its labels. Where possible, it is placed apart from VMs with the same value of
+                /// that label. A change does not move the VM.
+                spread {
+                    type: String, json: String, default: String::new(), takes: AtOnce,
+                    missing: "waifud_model::settings::default::spread", omitted: "String::is_empty",
+                    since: $crate::level::THIRD,
+                }
             }
             // A group of its own, because stored records have it before the others, and events after them.
             restart {

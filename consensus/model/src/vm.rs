@@ -29,7 +29,7 @@ pub struct Vm {
     pub spec: VmSpec,
     pub desired: Desired,
     pub phase: Phase,
-    /// Its address; unique in the cluster, from its owner's subnet.
+    /// Its address; unique in the cluster. Before feature level 3, it is always of its owner's subnet.
     pub ip: Ipv4Addr,
     /// The MAC of its network card; unique in the cluster.
     pub mac: Mac,
@@ -334,6 +334,7 @@ pub(crate) mod samples {
             desired: Desired::Running,
             past: None,
             beside_at_most: None,
+            address: None,
         };
         create.record(Ipv4Addr::new(10, 77, 1, 2), Timestamp(0))
     }

@@ -17,7 +17,7 @@ use waifud_model::{
     size::ByteSize,
     storage::{DiskHistory, Identity, Lead, RuleChange, ScheduleTarget, Series, StorageCommand},
     time::Timestamp,
-    vm::{Desired, Mac, Vm},
+    vm::{Desired, Mac, Vm, VmSpec},
 };
 
 fn nas() -> TargetName {
@@ -80,7 +80,7 @@ fn schedule() -> BackupCommand {
 }
 
 /// Restores the guest of `was` as VM `n`, with the name of VM 0.
-fn restore(was: &Vm, n: u8, on: u8, replaces: Option<u8>) -> BackupCommand {
+pub(crate) fn restore(was: &Vm, n: u8, on: u8, replaces: Option<u8>) -> BackupCommand {
     let history =
         DiskHistory { identity: Some(Identity { id: was.guest_id(), mac: was.mac }), ..DiskHistory::default() };
     let past =
@@ -130,7 +130,7 @@ fn by_node(bench: &mut Bench, n: u8, command: BackupCommand) -> Result<(), Strin
     bench.by(node(n), Command::Backup(command)).map(drop).map_err(|reject| reject.to_string())
 }
 
-fn record(bench: &Bench, n: u8) -> Vm {
+pub(crate) fn record(bench: &Bench, n: u8) -> Vm {
     assert_eq!(invariant::check(&bench.view().whole().unwrap()), []);
     bench.view().vm(vm_id(n)).unwrap().unwrap()
 }
@@ -225,14 +225,14 @@ fn inherited_mac_is_never_given_out_twice() {
     assert_eq!((second.mac, second.guest_id()), (Mac::of(second.ip), second.id));
 }
 
-fn at_third_level() -> Bench {
+pub(crate) fn at_third_level() -> Bench {
     let mut bench = bench();
     bench.by(node(0), Command::RaiseFeatureLevel(3)).unwrap();
     bench
 }
 
 /// Deletes VM 0, and returns the command that undoes it.
-fn delete(bench: &mut Bench) -> CreateVm {
+pub(crate) fn delete(bench: &mut Bench) -> CreateVm {
     bench.done(Command::DeleteVm { vm: vm_id(0), expect: None, now: false });
     CreateVm { past: Some(PreservedState::from(&record(bench, 0))), ..vm(0, 0) }
 }
@@ -297,6 +297,13 @@ fn commands_of_the_third_level_keep_their_bytes() {
             gone: vec![],
         }),
         Command::CreateVm(Box::new(CreateVm { beside_at_most: Some(2), ..vm(1, 0) })),
+        Command::CreateVm(Box::new(CreateVm { address: Some([10, 77, 0, 40].into()), ..vm(1, 0) })),
+        Command::CreateVm(Box::new(CreateVm { spec: VmSpec { spread: "app".to_owned(), ..spec() }, ..vm(1, 0) })),
+        Command::ChangeVm {
+            vm: vm_id(0),
+            change: Box::new(VmChange { node_labels: "disk=nvme".parse().ok(), ..VmChange::default() }),
+            expect: None,
+        },
     ];
     assert!(commands.iter().all(|command| command.level() == 3));
     let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");

@@ -194,6 +194,8 @@ pub(crate) fn vm_change() -> VmChange {
         description: Some("what it is for".to_owned()),
         protected: Some(false),
         autostart: Some(false),
+        node_labels: None,
+        spread: None,
         restart: Some(RestartPolicy::Never),
         firmware: Some(Firmware::Uefi),
         cpu_model: "Skylake-Server".parse().ok(),
@@ -217,6 +219,7 @@ pub(crate) fn vm(n: u8, node: u8) -> CreateVm {
         desired: Desired::Running,
         past: None,
         beside_at_most: None,
+        address: None,
     }
 }
 

@@ -182,11 +182,13 @@ fn commands() -> impl Strategy<Value = Command> {
     // Rarely the first node, because most commands come from its users.
     let removed = prop_oneof![1 => Just(node_id(0)), 8 => (1..5_u8).prop_map(node_id)];
     let token = || (9..15_u8).prop_map(token_id);
-    let creates =
-        (0..6_u8, 0..6_u8, 0..4_u8, specs(), wishes(), pasts()).prop_map(|(id, name, n, spec, desired, past)| {
+    let addresses = option::weighted(0.1, (0..80_u8).prop_map(|host| [10, 77, 0, host].into()));
+    let creates = (0..6_u8, 0..6_u8, 0..4_u8, specs(), wishes(), pasts(), addresses).prop_map(
+        |(id, name, n, spec, desired, past, address)| {
             let (id, name, node) = (vm_id(id), vm_name(name), node_id(n));
-            Command::CreateVm(Box::new(CreateVm { id, name, node, spec, desired, past, beside_at_most: None }))
-        });
+            Command::CreateVm(Box::new(CreateVm { id, name, node, spec, desired, past, beside_at_most: None, address }))
+        },
+    );
     let templates = (0..2_u8, 0..3_u8, 0..5_u8).prop_map(|(t, v, origin)| {
         let format = if v == 2 { ImageFormat::Iso } else { ImageFormat::Qcow2 };
         Command::AddTemplateVersion(Box::new(TemplateVersion {

@@ -120,6 +120,9 @@ impl Finder {
         if let Some(node) = document.node.as_ref().filter(|node| **node != vm.node) {
             self.difference.notes.push(format!("node: it is on {}; {node} would only apply to a new VM", vm.node));
         }
+        if let Some(address) = document.address.filter(|address| *address != vm.ip) {
+            self.difference.notes.push(format!("address: it has {}; {address} would only apply to a new VM", vm.ip));
+        }
     }
 
     fn sizes(&mut self, document: &VmDocument, vm: &Vm) {
@@ -329,6 +332,7 @@ pub(crate) fn create(document: &VmDocument) -> VmCreate {
         memory,
         disk: document.disk.map(|size| size.0),
         node: document.node,
+        address: document.address,
         user_data: document.user_data.flatten(),
         network_config: document.network_config.flatten(),
         ssh_keys: document.ssh_keys.unwrap_or_default(),

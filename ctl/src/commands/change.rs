@@ -11,7 +11,7 @@ use super::{
     change_args::OrNone,
     host_disks,
     selection::Selection,
-    shared_args::{LabelChange, patch},
+    shared_args::{LabelChange, patch, required_labels},
 };
 use crate::{
     confirm,
@@ -94,6 +94,8 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
     let update = VmUpdate {
         description: args.description,
         autostart: args.autostart,
+        node_labels: (!args.node_label.is_empty()).then(|| required_labels(&args.node_label)).transpose()?,
+        spread: args.spread,
         restart: args.restart.map(Into::into),
         firmware: args.firmware.map(Into::into),
         cpu_model: args.cpu_model,

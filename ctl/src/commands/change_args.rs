@@ -67,6 +67,12 @@ pub(crate) struct SetArgs {
     /// What to do when the VM stops by itself
     #[arg(long, value_enum, group = "what")]
     pub(super) restart: Option<Restart>,
+    /// Label that its node must have; list all, or '' for none. This does not move the VM
+    #[arg(long, value_name = "KEY=VALUE", group = "what")]
+    pub(super) node_label: Vec<String>,
+    /// Key of the label by which it is kept apart from other VMs, or '' for none. This does not move the VM
+    #[arg(long, value_name = "LABEL", group = "what")]
+    pub(super) spread: Option<String>,
     /// Firmware type
     #[arg(long, value_enum, group = "what")]
     pub(super) firmware: Option<FirmwareArg>,

@@ -1,6 +1,6 @@
 //! The arguments of `create`, and how they become API requests.
 
-use super::shared_args::{FirmwareArg, Restart};
+use super::shared_args::{FirmwareArg, Restart, required_labels};
 use crate::{
     complete,
     documents::{DatasourceArg, ImdsArg, Sources, ssh_keys},
@@ -9,7 +9,7 @@ use crate::{
     typed::{one_or_more, size},
     wait::Goal,
 };
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, net::Ipv4Addr, path::PathBuf};
 use waifud_api::{exit::Exit, template::TemplateSelector, vm::VmCreate};
 use waifud_model::{
     hardware::{CardMacs, CardModel, CpuModel, DiskBus},
@@ -52,6 +52,15 @@ pub(crate) struct Args {
     /// Node to place the VM on [default: the cluster chooses]
     #[arg(short = 'N', long, add = complete::nodes())]
     node: Option<NodeName>,
+    /// Label that its node must have; may be given several times
+    #[arg(long, value_name = "KEY=VALUE")]
+    node_label: Vec<String>,
+    /// Key of one of its labels; VMs with the same value go to different nodes where possible
+    #[arg(long, value_name = "LABEL")]
+    spread: Option<String>,
+    /// Its address: any free one of the cluster's range [default: one of its node's subnet]
+    #[arg(long, value_name = "IP")]
+    address: Option<Ipv4Addr>,
     /// File with cloud-init user-data, passed on unchanged; - is stdin
     #[arg(short, long, value_name = "FILE")]
     user_data: Option<PathBuf>,
@@ -166,6 +175,9 @@ impl Args {
 
     /// Reads all files and returns the requests, and which document came from which file.
     pub(super) fn requests(self) -> Result<(Vec<VmCreate>, Sources), Failure> {
+        if self.address.is_some() && self.count > 1 {
+            return Err(Failure::Usage("only one VM can have an address; leave out --count or --address".to_owned()));
+        }
         let labels: BTreeMap<_, _> = self.label.into_iter().map(|label| (label.key, label.value)).collect();
         let labels = Labels::try_from(labels).map_err(|e| Failure::Usage(e.to_string()))?;
         let disks: BTreeMap<_, _> = self.add_disk.into_iter().map(|NewDisk(name, size)| (name, size)).collect();
@@ -177,6 +189,9 @@ impl Args {
             memory: self.memory,
             disk: self.disk,
             node: self.node,
+            node_labels: required_labels(&self.node_label)?,
+            spread: self.spread.unwrap_or_default(),
+            address: self.address,
             user_data: document("user_data", self.user_data)?,
             network_config: document("network_config", self.network_config)?,
             ssh_keys: ssh_keys(&self.ssh_key)?,
@@ -303,6 +318,9 @@ mod tests {
             "create -t a -m lots",
             "create -t a --add-disk data=20",
             "create -t a --label x",
+            "create -t a --node-label x",
+            "create -t a --address 10.77.1.5/24",
+            "create -t a --address 10.77.1.5 --count 2",
             "create -t a -u /nonexistent",
             "create -t a --network-config /nonexistent",
             "create -t a --datasource azure",

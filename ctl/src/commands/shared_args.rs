@@ -1,8 +1,9 @@
-//! Types for the arguments that several commands have: restart policy, firmware, changes to labels.
+//! Types for the arguments that several commands have: restart policy, firmware, changes to labels, placement.
 
+use crate::exit::Failure;
 use waifud_model::{
     hardware::Firmware,
-    labels::{Label, LabelPatch},
+    labels::{Label, LabelPatch, RequiredLabels},
     vm::RestartPolicy,
 };
 
@@ -93,6 +94,11 @@ impl LabelChange {
 
 pub(crate) fn patch(words: &[LabelChange]) -> LabelPatch {
     LabelPatch(words.iter().map(|LabelChange(key, value)| (key.clone(), value.clone())).collect())
+}
+
+/// Joins the values of `--node-label`.
+pub(super) fn required_labels(given: &[String]) -> Result<RequiredLabels, Failure> {
+    given.join(",").parse().map_err(|error| Failure::Usage(format!("--node-label: {error}")))
 }
 
 #[cfg(test)]

@@ -60,10 +60,14 @@ impl WgQuick<'_> {
     fn peers(&self) -> String {
         let mut text = String::new();
         for (node, end) in self.ends() {
+            let networks: Vec<_> = node.networks().map(|network| network.to_string()).collect();
             let _ = write!(
                 text,
                 "\n# {}\n[Peer]\nPublicKey = {}\nEndpoint = {}\nAllowedIPs = {}\nPersistentKeepalive = {KEEPALIVE_SECONDS}\n",
-                node.node, end.key, end.endpoint, node.subnet
+                node.node,
+                end.key,
+                end.endpoint,
+                networks.join(", ")
             );
         }
         text
@@ -119,6 +123,7 @@ pub(crate) mod tests {
                     { "node": "n1", "subnet": "10.77.1.0/24", "gateway": "10.77.1.1", "address": "192.168.1.11",
                       "mesh": { "key": "BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=", "endpoint": "192.168.1.11:7444" } },
                     { "node": "n2", "subnet": "10.77.2.0/24", "gateway": "10.77.2.1", "address": "2001:db8::2",
+                      "foreign_addresses": ["10.77.1.9"],
                       "mesh": { "key": "CAgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAg=", "endpoint": "[2001:db8::2]:7444" } },
                     { "node": "n3", "subnet": "10.77.3.0/24", "gateway": "10.77.3.1", "address": "192.168.1.13" }
                 ]
@@ -151,7 +156,7 @@ pub(crate) mod tests {
             [Peer]
             PublicKey = CAgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAg=
             Endpoint = [2001:db8::2]:7444
-            AllowedIPs = 10.77.2.0/24
+            AllowedIPs = 10.77.2.0/24, 10.77.1.9/32
             PersistentKeepalive = 25
         "#]]
         .assert_eq(&text);

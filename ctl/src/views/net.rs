@@ -56,12 +56,12 @@ impl Row for NetPeer {
 /// The `ip route` commands for a Linux router in the LAN, and the nodes without a route, because their address is a loopback address.
 pub(crate) fn routes(net: &Net) -> (String, Vec<&NodeNet>) {
     let (near, far): (Vec<_>, Vec<_>) = net.nodes.iter().partition(|node| node.address.is_loopback());
-    let route = |node: &&NodeNet| match node.address {
-        IpAddr::V4(via) => format!("ip route add {} via {via}\n", node.subnet),
+    let route = |node: &NodeNet, to| match node.address {
+        IpAddr::V4(via) => format!("ip route add {to} via {via}\n"),
         // An IPv4 subnet behind an IPv6 neighbour (RFC 5549; Linux 5.2).
-        IpAddr::V6(via) => format!("ip route add {} via inet6 {via}\n", node.subnet),
+        IpAddr::V6(via) => format!("ip route add {to} via inet6 {via}\n"),
     };
-    (far.iter().map(route).collect(), near)
+    (far.iter().flat_map(|node| node.networks().map(|to| route(node, to))).collect(), near)
 }
 
 /// One sentence about the subnets and the domain, printed above the list on a terminal.
@@ -115,6 +115,7 @@ mod tests {
         expect![[r#"
             ip route add 10.77.1.0/24 via 192.168.1.11
             ip route add 10.77.2.0/24 via inet6 2001:db8::2
+            ip route add 10.77.1.9/32 via inet6 2001:db8::2
         "#]]
         .assert_eq(&routes);
         assert_eq!(near.len(), 1);

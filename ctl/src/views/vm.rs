@@ -229,7 +229,7 @@ pub(crate) fn pending(change: &PendingChange) -> String {
 
 /// The plain settings that have no line of their own in [`details`].
 fn others(vm: &Vm) -> impl Iterator<Item = (String, String)> {
-    let settings = vm.settings().into_iter();
+    let settings = vm.settings().into_iter().filter(|(_, text)| !text.is_empty());
     settings.filter(|(name, _)| !matches!(*name, "description" | "protected" | "restart")).map(|(name, text)| {
         let text = match text.as_str() {
             "true" => "yes".to_owned(),

@@ -44,6 +44,7 @@ async fn disk_contract(stage: &dyn Stage, hypervisor: &dyn FullHypervisor, pools
         desired: Desired::Running,
         past: None,
         beside_at_most: None,
+        address: None,
     };
     let disks = DiskSet::of(&record.record(spec.nic.ip, Default::default()));
     hypervisor.begin_step(vm, pools.prepare_snapshot(vm, disks).await.unwrap().step().unwrap()).await.unwrap();

@@ -173,6 +173,7 @@ impl Writer for Creator {
             desired: Desired::Stopped,
             past: None,
             beside_at_most: None,
+            address: None,
         };
         let actor = Actor::Local { node: self.nodes[0], uid: 0 };
         let command = Command::CreateVm(Box::new(create));

@@ -22,9 +22,9 @@ use waifud_model::{
     command::{Actor, Command, CreateVm, Origin, Reply, RequestKey},
     digest::{Blake3, Sha256},
     ids::{NodeId, TokenId, VmId},
-    labels::{LabelPatch, Labels},
+    labels::LabelPatch,
     name::{NodeName, TemplateName, VmName},
-    placement::{self, Candidate, Spread, place},
+    placement::{self, Candidate, place},
     size::ByteSize,
     template::{ImageFormat, Source, TemplateVersion},
     time::Timestamp,
@@ -224,6 +224,7 @@ async fn command(operation: &Operation, access: &NodeAccess, rng: &mut SimRng) -
                 desired,
                 past: None,
                 beside_at_most: None,
+                address: None,
             })))
         }
         Operation::Do { vm, verb, expect } => verb.command(vm, expect, access).await,
@@ -256,9 +257,8 @@ async fn placed(wanted: Spec, access: &NodeAccess) -> Option<(NodeId, VmSpec)> {
         cpu: None,
         machine: Default::default(),
         pin: wanted.pin,
-        node_labels: Labels::default(),
+        node_labels: Default::default(),
         bridges: Vec::new(),
-        spread: Spread::Prefer,
     };
     let candidate = |node: &waifud_model::node::Node| Candidate {
         pool_misfit: None,

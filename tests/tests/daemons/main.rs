@@ -20,6 +20,7 @@ mod mixed;
 mod moved;
 mod node_ca;
 mod openapi;
+mod placement;
 mod quorum;
 mod refresh;
 mod released;

@@ -6,7 +6,7 @@ use super::{
     shell::Shell,
     support::{ctl, three_with_tiny, tiny, until},
 };
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use waifud_model::observed::VmState;
 use waifud_tests::{
     cluster::{Cluster, wait},
@@ -39,19 +39,42 @@ async fn guest_continues_on_another_node_after_its_own_died() -> Result<()> {
     wait("the restore", offered).await?;
     let after = until(&cluster.client(1), "db", VmState::Running).await?;
     assert!(after.id != before.id && after.node != before.node);
-    assert_eq!((after.mac, &after.instance_id), (before.mac, &before.instance_id));
+    assert_eq!((after.ip, after.mac, &after.instance_id), (before.ip, before.mac, &before.instance_id));
     let restored = Guest::of(&cluster, &after)?;
     expect(&cluster, &restored, "a").await?;
     disks_show_one_moment(&cluster, &restored)?;
+    network_of_the_old_node_works(&cluster, &restored)?;
 
     cluster.boot(2)?;
-    until(&cluster.client(2), "db-old", VmState::Stopped).await?;
+    until(&cluster.client(1), "db-old", VmState::Stopped).await?;
     assert!(guest.process(&cluster).is_none() && guest.disk(&cluster).exists());
 
     ctl(&cluster, 1, &["backup", "verify", "db", "--boot", "--expect", "activate this console", "-N", "n2"])?;
     assert!(ctl(&cluster, 2, &["backup", "list"])?.contains("booted"));
     assert_eq!(guest.virsh(&cluster, &["list", "--all", "--name"])?.trim(), guest.id);
     assert_eq!(ctl(&cluster, 1, &["disk", "list", "--unclaimed", "-o", "name"])?, "");
+
+    ctl(&cluster, 1, &["delete", "db-old", "--now", "--yes"])?;
+    ctl(&cluster, 1, &["node", "remove", "n2", "--yes"])?;
+    network_of_the_old_node_works(&cluster, &restored)
+}
+
+/// The guest uses the mask and the gateway of its address's subnet, as with a static configuration.
+fn network_of_the_old_node_works(cluster: &Cluster, guest: &Guest) -> Result<()> {
+    let (ip, mut shell) = (&guest.ip, Shell::open(cluster, guest)?);
+    let gateway = format!("{}.1", ip.rsplit_once('.').context("not an IPv4 address")?.0);
+    let fixed = format!("ip address flush eth0; ip address add {ip}/24 dev eth0; ip route add default via {gateway}");
+    ensure!(shell.run(&fixed)?.succeeded());
+    for command in [
+        format!("nslookup -type=a db.waifu.internal {gateway}"),
+        "timeout 30 wget -q -O - http://169.254.169.254/latest/meta-data/local-ipv4".to_owned(),
+    ] {
+        let answer = shell.run(&command)?;
+        ensure!(answer.succeeded() && answer.output.ends_with(ip), "{command}: {answer:?}");
+    }
+    for node in [1, 3] {
+        cluster.host(node).exec("curl", ["--silent", "--fail", "--max-time", "30", &format!("http://{ip}/")])?;
+    }
     Ok(())
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn mesh_peer_reaches_all_guests_but_no_node_api(cluster: &Cluster, gu
         eventually(&format!("{} by its name", guest.name), SOON, || reaches(laptop, &name, guest).then_some(()))?;
     }
     node_apis_are_not_reached(cluster, laptop, &gateways);
+    older_file_reaches_a_foreign_address(laptop, guests[1])?;
 
     ctl(cluster, 2, &["net", "peer", "delete", "laptop"])?;
     for guest in guests {
@@ -58,12 +59,27 @@ fn join_mesh(cluster: &Cluster, laptop: &Host) -> Result<Vec<String>> {
     // This host has no systemd-resolved. The interface must come up anyway.
     let servers: String = gateways.iter().map(|gateway| format!("nameserver {gateway}\n")).collect();
     fs::write(laptop.path("/etc/resolv.conf"), servers)?;
-    // All hosts have their control sockets in one directory, so the interface needs a name of its own.
-    let file = format!("{DIRECTORY}/wg{}.conf", std::process::id());
+    let file = file();
     fs::write(laptop.path(&file), config)?;
     laptop.exec("chmod", ["600", &file])?;
     laptop.exec("wg-quick", ["up", &file])?;
     Ok(gateways)
+}
+
+/// All hosts have their control sockets in one directory, so the interface needs a name of its own.
+fn file() -> String {
+    format!("{DIRECTORY}/wg{}.conf", std::process::id())
+}
+
+/// A file from before the guest had this address sends to the node of the address's subnet.
+fn older_file_reaches_a_foreign_address(laptop: &Host, guest: &Guest) -> Result<()> {
+    let (file, own) = (file(), format!(", {}/32", guest.ip));
+    let config = fs::read_to_string(laptop.path(&file))?;
+    assert!(config.contains(&own), "{config}");
+    laptop.exec("wg-quick", ["down", &file])?;
+    fs::write(laptop.path(&file), config.replace(&own, ""))?;
+    laptop.exec("wg-quick", ["up", &file])?;
+    eventually("the guest, through another node", SOON, || reaches(laptop, &guest.ip, guest).then_some(()))
 }
 
 /// Laptops may use a node's DNS and ping it, but must not reach its API, although that listens on all addresses.

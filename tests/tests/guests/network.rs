@@ -24,7 +24,17 @@ async fn guests_laptops_and_names_share_one_network() -> Result<()> {
     let _resolver = names::resolver(lab.host(1))?;
     let settings = format!("[network]\ndns = [\"{}\"]\n", lab.host(1).address());
     let mut cluster = three_of(lab, &settings).await?;
-    let (inside, asker) = tokio::try_join!(tiny(&cluster, "inside", "n2", &[]), tiny(&cluster, "asker", "n3", &[]))?;
+    // The second guest has an address of the first one's subnet.
+    let net = cluster.client(1).net().await?.value;
+    let foreign = net.nodes[1].subnet.hosts().nth(200).context("the subnet is too small")?.to_string();
+    let foreign = ["--address", &foreign];
+    let (inside, asker) =
+        tokio::try_join!(tiny(&cluster, "inside", "n2", &[]), tiny(&cluster, "asker", "n3", &foreign))?;
+    for (from, to) in [(&inside, &asker), (&asker, &inside)] {
+        let page = Shell::open(&cluster, from)?.run(&format!("timeout 30 wget -q -O - http://{}/", to.name))?;
+        assert_eq!(page.output, format!("Hello from {} at {}", to.name, to.ip));
+    }
+    the_outside_is_reached(&cluster, &asker, &mut Shell::open(&cluster, &asker)?)?;
     guest_reaches_the_outside_but_not_its_host(&cluster, &inside)?;
     laptop::mesh_peer_reaches_all_guests_but_no_node_api(&cluster, [&inside, &asker])?;
     names::vm_name_resolves_everywhere_until_it_is_deleted(&mut cluster, &asker).await

@@ -3,9 +3,10 @@
 use super::{
     cells::{expect, merged, snapshots, write},
     guest::Guest,
+    shell::Shell,
     support::{ctl, tiny, until, with_tiny},
 };
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use waifud_model::{level, observed::VmState};
 use waifud_tests::{
     cluster::{Cluster, WITH_GUESTS, wait},
@@ -23,6 +24,7 @@ async fn guest_and_its_data_survive_upgrade_and_downgrade() -> Result<()> {
     let mut cluster = with_tiny(Cluster::start_released(Lab::new(2)?, WITH_GUESTS).await?)?;
     let guest = tiny(&cluster, "web", "n2", &["--add-disk", "data=1G"]).await?;
     let process = guest.process(&cluster);
+    let talkers = connect(&cluster, &guest).await?;
     let release_has_snapshots = cluster.status(1).await?.feature_level >= level::SECOND;
     write(&cluster, &guest, 0, 'a')?;
     if release_has_snapshots {
@@ -49,9 +51,27 @@ async fn guest_and_its_data_survive_upgrade_and_downgrade() -> Result<()> {
         assert!(run(&cluster, list)?.contains("web"), "{list}");
     }
     assert_eq!((guest.process(&cluster), guest.boots(&cluster)), (process, 1), "the guest has kept running");
+    for talker in &talkers {
+        let flows = "n=$(wc -c < /echoed); until [ $(wc -c < /echoed) -gt $n ]; do sleep 1; done";
+        assert!(Shell::open(&cluster, talker)?.run(flows)?.succeeded(), "the connection of {}", talker.name);
+    }
+    // The network that the release started still has guests.
+    tiny(&cluster, "foreign", "n2", &["--address", "10.77.9.9"]).await?;
     write(&cluster, &guest, 2, 'c')?;
     run(&cluster, "snapshot restore web first --yes")?;
     expect(&cluster, &guest, if release_has_snapshots { "a" } else { "ab" }).await
+}
+
+/// Starts a guest on each node, with a connection to `server` that is never opened again.
+async fn connect(cluster: &Cluster, server: &Guest) -> Result<[Guest; 2]> {
+    let (far, near) = tokio::try_join!(tiny(cluster, "far", "n1", &[]), tiny(cluster, "near", "n2", &[]))?;
+    for (talker, port) in [(&far, 7001), (&near, 7002)] {
+        let listen = format!("(nc -l -p {port} -e cat &); until netstat -ltn | grep -q {port}; do sleep 1; done");
+        ensure!(Shell::open(cluster, server)?.run(&listen)?.succeeded());
+        let talk = format!("(while echo x; do sleep 1; done | nc {} {port} > /echoed &)", server.ip);
+        ensure!(Shell::open(cluster, talker)?.run(&talk)?.succeeded());
+    }
+    Ok([far, near])
 }
 
 /// Changes the version of one node after the other.

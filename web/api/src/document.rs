@@ -18,7 +18,7 @@ use crate::{
     vm_change::given,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, net::Ipv4Addr};
 use utoipa::ToSchema;
 use waifud_model::{
     cloud_init::{Datasource, Imds},
@@ -58,6 +58,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub node: Option<NodeName>,
+            /// Its address. Without this, it gets one of its node's subnet. Only used when the VM is created.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[schema(value_type = Option<String>, format = Ipv4)]
+            pub address: Option<Ipv4Addr>,
             /// Whether it should run. Without this, a new VM is started.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub running: Option<bool>,
@@ -141,6 +145,7 @@ impl VmDocument {
                 name,
                 template,
                 node: None,
+                address: None,
                 running: None,
                 cpus: None,
                 memory: None,

@@ -32,9 +32,13 @@ pub struct NodeNet {
     /// The node.
     #[schema(value_type = String)]
     pub node: NodeName,
-    /// The subnet of the node's VMs.
+    /// The subnet from which the node's new VMs get their addresses.
     #[schema(value_type = String)]
     pub subnet: Ipv4Net,
+    /// The addresses of its VMs that are of other subnets. Tokens with a scope do not get them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub foreign_addresses: Vec<Ipv4Addr>,
     /// The node's own address in that subnet: the guests' gateway and name server.
     #[schema(value_type = String, format = Ipv4)]
     pub gateway: Ipv4Addr,
@@ -44,6 +48,13 @@ pub struct NodeNet {
     /// The node's mesh endpoint. Absent until the node has published it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshEnd>,
+}
+
+impl NodeNet {
+    /// The networks that others should route to this node.
+    pub fn networks(&self) -> impl Iterator<Item = Ipv4Net> {
+        std::iter::once(self.subnet).chain(self.foreign_addresses.iter().map(|ip| Ipv4Net::from(*ip)))
+    }
 }
 
 /// A node's mesh endpoint.

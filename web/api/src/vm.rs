@@ -248,6 +248,8 @@ pub(crate) mod tests {
             description: String::new(),
             protected: false,
             autostart: true,
+            node_labels: Default::default(),
+            spread: String::new(),
             hardware: Hardware::default(),
             ssh_keys: vec!["ssh-ed25519 AAAA me".to_owned()],
             user_data: None,

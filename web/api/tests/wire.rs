@@ -560,6 +560,7 @@ fn network_json_is_stable() {
     let node = NodeNet {
         node: node_name("n1"),
         subnet: "10.77.0.0/24".parse().unwrap(),
+        foreign_addresses: Vec::new(),
         gateway: [10, 77, 0, 1].into(),
         address: "192.168.1.11".parse().unwrap(),
         mesh: Some(MeshEnd { key, endpoint: "192.168.1.11:7444".parse().unwrap() }),

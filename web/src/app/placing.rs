@@ -11,11 +11,12 @@ use std::{
 use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{NodeId, VmId},
-    placement::{Candidate, Decision, PlacementError, QEMU_MEMORY, Request, place},
-    vm::Allocation,
+    labels::Labels,
+    placement::{Candidate, Decision, PlacementError, QEMU_MEMORY, Request, group, is_in_group, place},
+    vm::{Allocation, VmSpec},
 };
 
-type Placed = BTreeMap<VmId, (NodeId, Allocation)>;
+type Placed = BTreeMap<VmId, (NodeId, Allocation, Labels)>;
 
 #[derive(Debug, Default)]
 pub struct Placing(Mutex<Placed>);
@@ -27,7 +28,7 @@ pub(crate) struct Turn<'a> {
     pub(crate) vm: VmId,
     /// These may be recorded, and leave the list, after the state was read without them.
     earlier: Placed,
-    /// The number of other VMs on the chosen node.
+    /// See [`Self::beside_at_most`].
     beside: AtomicU32,
 }
 
@@ -40,13 +41,22 @@ impl Placing {
 
 impl Turn<'_> {
     /// Chooses a node. The other VMs may never be recorded, so they are no reason for a refusal.
-    pub(crate) fn place(&self, request: &Request, candidates: &[Candidate]) -> Result<Decision, PlacementError> {
+    pub(crate) fn place(
+        &self,
+        request: &Request,
+        spec: &VmSpec,
+        candidates: &[Candidate],
+    ) -> Result<Decision, PlacementError> {
         let mut placed = lock(&self.placing.0);
         placed.remove(&self.vm);
         let mut loaded = candidates.to_vec();
         let earlier = self.earlier.iter().filter(|(vm, _)| !placed.contains_key(vm));
-        for (_, (node, taken)) in placed.iter().chain(earlier) {
-            if let Some(Candidate { reserved, .. }) = loaded.iter_mut().find(|candidate| candidate.id == *node) {
+        let group = group(spec);
+        for (_, (node, taken, labels)) in placed.iter().chain(earlier) {
+            if let Some(Candidate { reserved, group_count, .. }) =
+                loaded.iter_mut().find(|candidate| candidate.id == *node)
+            {
+                *group_count += u32::from(group.as_ref().is_some_and(|group| is_in_group(labels, group)));
                 reserved.cpus += u64::from(taken.cpus);
                 reserved.memory = reserved.memory + taken.memory + QEMU_MEMORY;
                 reserved.disk = reserved.disk + taken.disk;
@@ -56,16 +66,17 @@ impl Turn<'_> {
         let decision = place(request, &loaded).or_else(|_| place(request, candidates))?;
         let Request { cpus, memory, disk, .. } = *request;
         let chosen = loaded.iter().find(|candidate| candidate.id == decision.node);
-        self.beside.store(chosen.map_or(0, |chosen| chosen.reserved.vms), Ordering::Relaxed);
-        placed.insert(self.vm, (decision.node, Allocation { cpus, memory, disk }));
+        let beside = chosen.map_or(0, |chosen| chosen.reserved.vms);
+        // On a node with many VMs, a few more are not worth another try, unless they may be of its group.
+        self.beside.store(if group.is_some() { beside } else { beside + beside / 4 }, Ordering::Relaxed);
+        placed.insert(self.vm, (decision.node, Allocation { cpus, memory, disk }, spec.labels.clone()));
         Ok(decision)
     }
 
     /// The most VMs that the chosen node may have when this one is recorded. Only the cluster knows those that other nodes
-    /// have placed. On a node with many VMs, a few more are not worth another try.
+    /// have placed.
     pub(crate) fn beside_at_most(&self) -> u32 {
-        let beside = self.beside.load(Ordering::Relaxed);
-        beside + beside / 4
+        self.beside.load(Ordering::Relaxed)
     }
 }
 

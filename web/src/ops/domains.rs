@@ -61,6 +61,7 @@ pub(crate) async fn import(
         desired: if domain.running { Desired::Running } else { Desired::Stopped },
         past: None,
         beside_at_most: None,
+        address: None,
     };
     if query.dry_run {
         let preview = create.record(Ipv4Addr::UNSPECIFIED, app.clock.now());

@@ -18,6 +18,7 @@ mod hardware;
 pub(crate) mod https_ca_change;
 pub(crate) mod join_token_create;
 pub(crate) mod level_raise;
+pub(crate) mod misplaced;
 pub(crate) mod net_peer_change;
 pub(crate) mod node_ca_replace;
 pub(crate) mod node_change;

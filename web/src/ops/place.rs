@@ -10,21 +10,21 @@ use axum::body::Body;
 use http::Request;
 use std::{collections::BTreeMap, time::Duration};
 use waifud_api::{problem::NodeEvidence, vm::Placement};
-use waifud_consensus::state::{ReadError, View};
+use waifud_consensus::state::{ReadError, View, VmBrief};
 use waifud_model::{
     command::Actor,
     digest::Blake3,
-    ids::NodeId,
+    ids::{NodeId, VmId},
     level,
     name::PoolName,
     node::{Node, Platform},
-    placement::{Candidate, Decision, NodeRejection, PlacementError, QEMU_MEMORY, Reserved},
+    placement::{Candidate, Decision, NodeRejection, PlacementError, QEMU_MEMORY, Reserved, group, is_in_group},
     scope::Scope,
     size::ByteSize,
     storage::{self, PoolHealth, PoolReading},
     template::TemplateVersion,
     token::Role,
-    vm::VmSpec,
+    vm::{Phase, VmSpec},
 };
 
 /// Images up to this size are fetched from another node within about a second, so it does not matter which nodes have
@@ -70,15 +70,26 @@ impl ClusterNodes {
         self.nodes.iter().map(candidate).collect()
     }
 
-    /// Marks the candidates whose pools cannot hold the disks of a new VM.
-    pub(crate) async fn check_pools(
+    /// Adds what depends on the VM: whether a node's pools can hold its disks, and how many VMs of its group the node
+    /// has, apart from the one that it `replaces`.
+    pub(crate) async fn fit_to(
         &self,
         app: &App,
         candidates: &mut [Candidate],
         spec: &VmSpec,
+        replaces: Option<VmId>,
     ) -> Result<(), Failure> {
+        let mut members: BTreeMap<NodeId, u32> = BTreeMap::new();
+        if let Some(group) = group(spec) {
+            for VmBrief { vm, .. } in app.consensus.read(|view| view.vms_brief()).await? {
+                if vm.phase == Phase::Live && Some(vm.id) != replaces && is_in_group(&vm.spec.labels, &group) {
+                    *members.entry(vm.node).or_default() += 1;
+                }
+            }
+        }
         for (node, candidate) in self.nodes.iter().zip(candidates) {
             let id = node.id;
+            candidate.group_count = members.get(&id).copied().unwrap_or_default();
             let is_counted = spec.disks().any(|(pool, _)| !pool.is_default() && node.pools.contains_key(pool));
             let allocated = if is_counted {
                 app.consensus.read(move |view| view.allocated_by_pool(id)).await?

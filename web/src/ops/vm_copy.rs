@@ -64,7 +64,16 @@ pub(crate) async fn to_vm(
         spec.hardware.installed =
             version.as_ref().map_or(spec.hardware.installed, |version| version.format == ImageFormat::Iso);
         let desired = if query.stopped { Desired::Stopped } else { Desired::Running };
-        CreateVm { id, name: query.to.clone(), node: vm.node, spec, desired, past: None, beside_at_most: None }
+        CreateVm {
+            id,
+            name: query.to.clone(),
+            node: vm.node,
+            spec,
+            desired,
+            past: None,
+            beside_at_most: None,
+            address: None,
+        }
     };
     let planned = create(&disks);
     let preview = planned.record(Ipv4Addr::UNSPECIFIED, app.clock.now());

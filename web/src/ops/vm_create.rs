@@ -31,12 +31,12 @@ use waifud_model::{
     command::{Actor, Command, CreateVm},
     hardware::{Baseline, CpuModel, DISKS_MAX, DataDisk, Firmware, Hardware},
     ids::{Generation, NodeId, VmId},
-    labels::Labels,
     level,
-    name::{PoolName, VmName},
+    name::VmName,
     node::{Arch, Platform},
-    placement::{self, Candidate, Decision, Spread},
+    placement::{self, Candidate, Decision},
     reject::Reject,
+    scope::Scope,
     settings,
     template::{ImageFormat, TemplateVersion},
     vm::{Desired, ImageRef, Vm, VmSpec},
@@ -54,8 +54,7 @@ pub(crate) async fn run(
     (request, wants_newest_machine): (VmCreate, bool),
     unchecked: Unchecked,
 ) -> Result<Done<VmCreated>, Failure> {
-    let warnings = documents::of_vm(&cloud_init_of(&request), None, unchecked)?;
-    within(&author.scope, &request.labels)?;
+    let warnings = check(&author.scope, &request, unchecked)?;
     let mut tries = TRIES;
     let mut is_tight = false;
     loop {
@@ -109,8 +108,7 @@ pub(crate) async fn preview(
     request: VmCreate,
     unchecked: Unchecked,
 ) -> Result<PlacementPreview, Failure> {
-    let warnings = documents::of_vm(&cloud_init_of(&request), None, unchecked)?;
-    within(&caller.scope, &request.labels)?;
+    let warnings = check(&caller.scope, &request, unchecked)?;
     let turn = app.placing.begin(VmId::from_random(draw(app.random.as_ref())));
     let (plan, decision) = decide(app, &caller.actor, &app.observed(), &request, &turn).await?;
     let ImageRef { template, version } = plan.spec.image.clone();
@@ -128,6 +126,21 @@ pub(crate) async fn preview(
     })
 }
 
+/// Checks what does not depend on the state, and returns warnings.
+fn check(scope: &Scope, request: &VmCreate, unchecked: Unchecked) -> Result<Vec<String>, Failure> {
+    let mut warnings = documents::of_vm(&cloud_init_of(request), None, unchecked)?;
+    within(scope, &request.labels)?;
+    // With the address of a deleted VM, a guest would get what others still send to it, or allow it.
+    if request.address.is_some() && !scope.is_whole() {
+        let why = "a token with a scope cannot choose an address".to_owned();
+        return Err(Failure::rejected(Reject::BadSpec { field: "address".to_owned(), why }));
+    }
+    if !request.spread.is_empty() && request.labels.get(&request.spread).is_none() {
+        warnings.push(format!("spread: the VM has no label {}, so it is kept apart from no other", request.spread));
+    }
+    Ok(warnings)
+}
+
 fn create(app: &App, id: VmId, request: &VmCreate, spec: VmSpec, node: NodeId) -> Result<CreateVm, Failure> {
     let name = match &request.name {
         Some(name) => name.clone(),
@@ -141,6 +154,7 @@ fn create(app: &App, id: VmId, request: &VmCreate, spec: VmSpec, node: NodeId) -
         desired: if request.start { Desired::Running } else { Desired::Stopped },
         past: None,
         beside_at_most: None,
+        address: request.address,
     })
 }
 
@@ -161,14 +175,16 @@ async fn decide(
     let common = nodes.common_platform();
     hardware::check_model(app, &request.cpu_model, &version)?;
     let mut plan = plan(request, &version, cd.as_ref())?;
-    app.consensus.check_level(settings::level_of(&plan.spec)).map_err(Failure::Propose)?;
+    let needed = if request.address.is_some() { level::THIRD } else { settings::level_of(&plan.spec) };
+    app.consensus.check_level(needed).map_err(Failure::Propose)?;
     let level = app.consensus.applied().borrow().level;
     let mut candidates = nodes.candidates(app.node, observed, version.image());
     place::leave_out_full(&mut candidates, &*app.observer, &version);
-    nodes.check_pools(app, &mut candidates, &plan.spec).await?;
+    nodes.fit_to(app, &mut candidates, &plan.spec, None).await?;
     place::ignore_small_image(&mut candidates, &version);
     place::count_at_level(&mut candidates, level, request.start);
-    let placed = place::on_answering_node(app, &mut candidates, |all| turn.place(&plan.placement, all)).await;
+    let placed =
+        place::on_answering_node(app, &mut candidates, |all| turn.place(&plan.placement, &plan.spec, all)).await;
     let decision = placed.map_err(Failure::Refused)?;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == decision.node) {
         complete(&mut plan, request, chosen, &common, level);
@@ -269,16 +285,10 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
         .and_then(|()| change::check(&spec))
         .map_err(Failure::rejected)?;
     let placement = placement::Request {
-        cpus: spec.cpus,
-        memory: spec.memory_promised(),
-        disk: spec.allocated_in(&PoolName::default()),
         arch: version.guest().arch,
         cpu: least_cpu(&spec.hardware.cpu_model, version),
-        machine: spec.hardware.machine,
         pin: request.node.clone(),
-        node_labels: Labels::default(),
-        bridges: spec.hardware.bridges.clone(),
-        spread: Spread::Prefer,
+        ..placement::Request::of(&spec)
     };
     Ok(Plan { spec, placement })
 }

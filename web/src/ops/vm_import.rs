@@ -24,11 +24,9 @@ use waifud_model::{
     command::{Command, CreateVm},
     hardware::{CpuModel, DataDisk, Hardware},
     ids::{Generation, VmId},
-    labels::Labels,
     level,
-    name::PoolName,
     node::Node,
-    placement::{self, Spread},
+    placement,
     size::ByteSize,
     storage::DiskSet,
     vm::{Desired, ImageRef, VmSpec},
@@ -56,21 +54,10 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
     app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
     app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
     let mut spec = spec_of(import)?;
-    let request = placement::Request {
-        cpus: spec.cpus,
-        memory: spec.memory,
-        disk: spec.allocated_in(&PoolName::default()),
-        arch: import.arch,
-        cpu: spec.hardware.cpu_model.baseline(),
-        machine: spec.hardware.machine,
-        pin: import.node.clone(),
-        node_labels: Labels::default(),
-        bridges: spec.hardware.bridges.clone(),
-        spread: Spread::Prefer,
-    };
+    let request = placement::Request { arch: import.arch, pin: import.node.clone(), ..placement::Request::of(&spec) };
     let nodes = app.consensus.read(ClusterNodes::read).await?;
     let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
-    nodes.check_pools(app, &mut candidates, &spec).await?;
+    nodes.fit_to(app, &mut candidates, &spec, None).await?;
     place::count_at_level(&mut candidates, level::SECOND, !import.stopped);
     let decision = place::on_answering_node(app, &mut candidates, |all| waifud_model::placement::place(&request, all))
         .await
@@ -87,6 +74,7 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
         desired: if import.stopped { Desired::Stopped } else { Desired::Running },
         past: None,
         beside_at_most: None,
+        address: None,
     };
     let tried = create.clone();
     propose::dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_create(&tried)).await?;

@@ -5,7 +5,7 @@ use crate::{
     app::App,
     auth::roles::Viewer,
     caller::Caller,
-    ops::{backup, retention, upstream::refresh},
+    ops::{backup, misplaced, retention, upstream::refresh},
     problem::Failure,
     request::{extract::Path, forward::at_node, lookup::look_up},
     view,
@@ -43,15 +43,16 @@ pub(super) async fn report(
 ) -> Result<Response, Failure> {
     let record = look_up(&app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
     if record.id == app.node {
-        let (mut findings, of_backups, of_retention) = tokio::join!(
+        let (mut findings, of_backups, of_retention, of_placement) = tokio::join!(
             app.doctor.examine(),
             backup::findings::collect(&app, &caller.scope),
-            retention::findings(&app, &caller)
+            retention::findings(&app, &caller),
+            misplaced::findings(&app, &record, &caller.scope)
         );
         findings.extend(periodic_work(&app));
         findings.retain(|finding| may_see(&caller, finding));
         findings.extend(refresh::findings(&app).await);
-        findings.extend(of_backups.into_iter().chain(of_retention));
+        findings.extend(of_backups.into_iter().chain(of_retention).chain(of_placement));
         let version = app.version.to_owned();
         return Ok(
             Json(NodeReport { node: record.name, at: app.clock.now().into(), version, findings }).into_response()

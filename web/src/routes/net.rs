@@ -33,8 +33,8 @@ use waifud_model::name::PeerName;
 /// Show the subnets and the mesh between the nodes.
 #[utoipa::path(get, path = "/api/v1/net", tag = "net", operation_id = "show_net",
     responses((status = 200, body = Net)))]
-pub(super) async fn show(_: Viewer, State(app): State<App>) -> Result<Json<Net>, Failure> {
-    view::net(&app.consensus).await.map(Json)
+pub(super) async fn show(Viewer(caller): Viewer, State(app): State<App>) -> Result<Json<Net>, Failure> {
+    view::net(&app.consensus, &caller.scope).await.map(Json)
 }
 
 /// List the peers: machines that are not nodes but may reach the guests.

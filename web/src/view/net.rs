@@ -4,7 +4,7 @@ use crate::{
     problem::{Failure, Missing},
     request::conditional::Revision,
 };
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use waifud_api::net as wire;
 use waifud_cloudinit::instance::DOMAIN;
 use waifud_common::nearest::nearest;
@@ -12,26 +12,29 @@ use waifud_consensus::{
     Handle,
     state::{ReadError, View},
 };
-use waifud_model::{mesh::NetPeer, name::PeerName, network, node::Node};
+use waifud_model::{mesh::NetPeer, name::PeerName, network, node::Node, scope::Scope};
 
-pub(crate) async fn net(consensus: &Handle) -> Result<wire::Net, Failure> {
-    let (cluster, nodes) = consensus.read(|view| Ok((view.cluster()?, view.nodes()?))).await?;
+pub(crate) async fn net(consensus: &Handle, scope: &Scope) -> Result<wire::Net, Failure> {
+    let (cluster, nodes, mut foreign) =
+        consensus.read(|view| Ok((view.cluster()?, view.nodes()?, view.foreign_addresses()?))).await?;
+    foreign.retain(|_, _| scope.is_whole());
     let cluster = cluster.ok_or(Failure::NotInitialised)?;
     Ok(wire::Net {
         cidr: cluster.cidr,
         peers_subnet: network::peer_subnet(cluster.cidr, cluster.subnet_prefix),
         domain: DOMAIN.to_owned(),
-        nodes: nodes.into_iter().map(node_net).collect(),
+        nodes: nodes.into_iter().map(|node| node_net(foreign.remove(&node.id).unwrap_or_default(), node)).collect(),
     })
 }
 
-fn node_net(node: Node) -> wire::NodeNet {
+fn node_net(foreign_addresses: Vec<Ipv4Addr>, node: Node) -> wire::NodeNet {
     let address = node.advertise.ip();
     let end =
         |end: waifud_model::mesh::MeshEnd| wire::MeshEnd { key: end.key, endpoint: SocketAddr::new(address, end.port) };
     wire::NodeNet {
         node: node.name,
         subnet: node.subnet,
+        foreign_addresses,
         gateway: network::gateway(node.subnet),
         address,
         mesh: node.mesh.map(end),

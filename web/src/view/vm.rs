@@ -193,6 +193,7 @@ mod tests {
             desired: Desired::Running,
             past: None,
             beside_at_most: None,
+            address: None,
         };
         Vm { generation: Generation(2), ..create.record(Ipv4Addr::new(10, 77, 1, 2), Timestamp(0)) }
     }

@@ -25,6 +25,9 @@ pub struct CreateVm {
     /// level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub beside_at_most: Option<u32>,
+    /// The address that it must get. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<Ipv4Addr>,
 }
 
 /// What a restored VM keeps from before its deletion.

@@ -33,7 +33,8 @@ pub(super) fn create(work: &mut Work<'_>, create: &CreateVm) -> Result<Reply, St
 pub(super) fn insert(work: &mut Work<'_>, mut vm: Vm, origin: Changes) -> Result<Reply, Stop> {
     vm.power_at = (work.level >= level::SECOND).then_some(work.now);
     free_name(work, &vm.name)?;
-    rows::vm::insert(work.db, &vm)?;
+    let is_of_its_subnet = work.view.node(vm.node)?.is_some_and(|node| node.subnet.contains(&vm.ip));
+    rows::vm::insert(work.db, &vm, is_of_its_subnet.then_some(vm.ip))?;
     work.events.add(subject(&vm), EventKind::Created, created_changes(&vm).and(origin))?;
     Ok(Reply::Vm(Box::new(vm)))
 }

@@ -135,7 +135,8 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
     Ok(VmBrief { vm, user_data: more.user_data, network_config: more.network_config })
 }
 
-pub(in super::super) fn insert(db: &Connection, vm: &Vm) -> Result<(), Stop> {
+/// `given` is the address after which the node's next search begins.
+pub(in super::super) fn insert(db: &Connection, vm: &Vm, given: Option<Ipv4Addr>) -> Result<(), Stop> {
     write(
         db,
         vm,
@@ -143,7 +144,7 @@ pub(in super::super) fn insert(db: &Connection, vm: &Vm) -> Result<(), Stop> {
          created_at, more, cd_template, cd_version, user_data, network_config)
          VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20)",
     )?;
-    super::node::recount(db, vm.node, [None, Some(vm.allocation())], Some(vm.ip))
+    super::node::recount(db, vm.node, [None, Some(vm.allocation())], given)
 }
 
 /// Writes the whole row. `before` is what the VM took of its node's capacity until now.

@@ -88,7 +88,7 @@ pub(in crate::state) struct Takeover {
 /// Whether a VM may be restored.
 ///
 /// If the replaced VM has the guest's identity, the two exchange theirs. So the replaced one is like a copy if it is
-/// ever started. On the same node, they also exchange their addresses.
+/// ever started. They also exchange their addresses; before feature level 3, only on the same node.
 pub(in crate::state) fn may_restore(
     view: View<'_>,
     RestoreVm { backup, create, replaces }: &RestoreVm,
@@ -106,6 +106,7 @@ pub(in crate::state) fn may_restore(
     let mut probe = CreateVm { name: replaces.name.clone(), ..create.clone() };
     let mut after = Vm { name: replaces.name.clone(), desired: Desired::Stopped, grace: Some(0), ..before.clone() };
     after.spec.labels = Labels::default();
+    after.spec.spread.clear();
     if create.spec.hardware.macs.chosen().all(|mac| before.spec.hardware.macs.chosen().any(|old| old == mac)) {
         probe.spec.hardware.macs = CardMacs::default();
     }
@@ -126,7 +127,7 @@ pub(in crate::state) fn may_restore(
         after.mac = Mac::of(new.ip);
         new.mac = identity.mac;
         new.history.identity = wanted;
-        if new.node == before.node {
+        if new.node == before.node || view.level()? >= level::THIRD {
             std::mem::swap(&mut new.ip, &mut after.ip);
         }
     }

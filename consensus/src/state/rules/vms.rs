@@ -1,6 +1,6 @@
 //! Rules for creating, changing and deleting VMs.
 
-use super::{super::view::View, RuleError, ahead::unless_ahead, imports, next, specification};
+use super::{super::view::View, RuleError, ahead::unless_ahead, bad, imports, next, specification};
 use std::{collections::BTreeSet, net::Ipv4Addr};
 use waifud_model::{
     change::{self, VmChange},
@@ -74,7 +74,7 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
     // For changes, this check is part of applying the change.
     change::check(&create.spec)?;
     specification::fits(view, &node, create.id, &create.spec, create.desired, None)?;
-    let mut vm = create.record(free_address(view, &node, create.id, create.past.as_ref().map(|past| past.ip))?, now);
+    let mut vm = create.record(free_address(view, &node, create)?, now);
     vm.history.deletion = None;
     // If another VM has its former MAC, the guest needs another instance-id to configure its network again.
     if vm.history.identity.is_some() && view.vm_by_mac(vm.mac)?.is_some() {
@@ -84,17 +84,32 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
     Ok(vm)
 }
 
-/// The `former` address if it is free, otherwise the next free one.
-fn free_address(view: View<'_>, node: &Node, id: VmId, former: Option<Ipv4Addr>) -> Result<Ipv4Addr, RuleError> {
-    let last = view.last_guest_ip(node.id)?;
-    let former = former.filter(|former| network::guest_addresses(node.subnet, None).any(|ip| ip == *former));
+/// The chosen address; or else the former one if it is free, or the next free one of the node's subnet.
+fn free_address(view: View<'_>, node: &Node, create: &CreateVm) -> Result<Ipv4Addr, RuleError> {
+    let cluster = view.cluster()?.ok_or(Reject::NotInitialised)?;
+    let unusable = |ip| network::unusable(cluster.cidr, cluster.subnet_prefix, ip);
     let withheld: BTreeSet<_> = view
         .all_ahead()?
         .iter()
-        .filter(|ahead| ahead.vm.id != id)
+        .filter(|ahead| ahead.vm.id != create.id)
         .flat_map(|Ahead { vm, .. }| [vm.ip, vm.mac.last_octets()])
         .collect();
-    for ip in former.into_iter().chain(network::guest_addresses(node.subnet, last)) {
+    if let Some(ip) = create.address {
+        let why = if let Some(holder) = view.vm_by_ip(ip)? {
+            Some(format!("belongs to VM {}", holder.name))
+        } else if let Some(holder) = view.vm_by_mac(Mac::of(ip))? {
+            Some(format!("is not free: VM {} has the MAC address that belongs to it", holder.name))
+        } else if withheld.contains(&ip) {
+            Some("belongs to a VM that an older state lacks; waifuctl doctor names it".to_owned())
+        } else {
+            unusable(ip)
+        };
+        return Ok(why.map_or(Ok(ip), |why| bad("address", format!("{ip} {why}")))?);
+    }
+    let works_anywhere = cluster.feature_level >= level::THIRD;
+    let is_usable = |ip: &Ipv4Addr| network::is_guest(node.subnet, *ip) || (works_anywhere && unusable(*ip).is_none());
+    let former = create.past.as_ref().map(|past| past.ip).filter(is_usable);
+    for ip in former.into_iter().chain(network::guest_addresses(node.subnet, view.last_guest_ip(node.id)?)) {
         if !withheld.contains(&ip) && !view.has_guest_ip(ip)? {
             return Ok(ip);
         }

@@ -92,6 +92,7 @@ impl View<'_> {
             node: was.node,
             past,
             beside_at_most: None,
+            address: None,
             desired: was.desired,
             spec: was.spec,
         })

@@ -47,8 +47,8 @@ impl Reference {
             return Err(taken("address", holder));
         }
         // There are four subnets with sixteen addresses each; the last one is not for nodes.
-        let taken: BTreeSet<u32> =
-            self.state.nodes.values().map(|n| (n.subnet.network().to_bits() & 0x3f) / 16).collect();
+        let used = self.state.nodes.values().map(|n| n.subnet.network()).chain(self.state.vms.values().map(|vm| vm.ip));
+        let taken: BTreeSet<u32> = used.map(|ip| (ip.to_bits() & 0x3f) / 16).collect();
         let free = (1..=4).map(|step| (self.last_subnet + step) % 4).find(|n| *n != 3 && !taken.contains(n));
         Ok(self.admit(new, free.ok_or(Reject::NoSubnet)?))
     }

@@ -46,20 +46,24 @@ impl Reference {
         sizes(&node, spec)?;
         self.images(spec)?;
         self.room(&node, spec, create.desired, None)?;
-        let there: Vec<&Vm> = self.state.vms.values().filter(|vm| vm.node == node.id).collect();
-        // Guests have the host numbers 2 to 14 of sixteen.
-        let base = node.subnet.network().to_bits();
-        let taken: BTreeSet<u32> = there.iter().map(|vm| vm.ip.to_bits() - base).collect();
-        let last = self.last_host.get(&node.id).copied().unwrap_or(14);
         let past = create.past.as_ref();
-        let former = past.and_then(|past| past.ip.to_bits().checked_sub(base));
-        let former = former.filter(|host| (2..=14).contains(host));
-        let next = (1..=13).map(|step| (last - 2 + step) % 13 + 2);
-        let free = former.into_iter().chain(next).find(|host| !taken.contains(host));
-        let host = free.ok_or(Reject::NoAddress(node.id))?;
-        self.last_host.insert(node.id, host);
+        // Guests have the host numbers 2 to 14 of sixteen, in the first three subnets.
+        let base = node.subnet.network().to_bits();
+        let is_free = |ip: &Ipv4Addr| {
+            let [.., host] = ip.octets();
+            host < 48 && (2..=14).contains(&(host % 16)) && self.state.vms.values().all(|vm| vm.ip != *ip)
+        };
+        let last = self.last_host.get(&node.id).copied().unwrap_or(14);
+        let former = past.map(|past| past.ip).filter(|ip| self.is_at_third_level() || node.subnet.contains(ip));
+        let next = (1..=13).map(|step| Ipv4Addr::from_bits(base + (last - 2 + step) % 13 + 2));
+        let ip = match create.address {
+            Some(chosen) => Some(chosen).filter(is_free).ok_or(bad("address"))?,
+            None => former.into_iter().chain(next).find(is_free).ok_or(Reject::NoAddress(node.id))?,
+        };
+        if node.subnet.contains(&ip) {
+            self.last_host.insert(node.id, ip.to_bits() - base);
+        }
         self.take_name(&create.name);
-        let ip = Ipv4Addr::from_bits(base + host);
         let [a, b, c, d] = ip.octets();
         let vm = Vm {
             history: past.map(|past| past.history.clone()).unwrap_or_default(),

@@ -372,7 +372,15 @@ fn record(seed: u8) -> waifud_model::vm::Vm {
     let spec =
         VmSpec::new(1, mib(64), mib(1), ImageRef { template: "tiny".parse().unwrap(), version: Blake3::of(b"") });
     let (name, node) = ("web".parse().unwrap(), NodeId::from_random(1));
-    let create =
-        CreateVm { id: vm(seed), name, node, spec, desired: Desired::Running, past: None, beside_at_most: None };
+    let create = CreateVm {
+        id: vm(seed),
+        name,
+        node,
+        spec,
+        desired: Desired::Running,
+        past: None,
+        beside_at_most: None,
+        address: None,
+    };
     create.record([10, 77, 1, seed].into(), Default::default())
 }

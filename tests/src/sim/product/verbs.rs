@@ -120,6 +120,10 @@ impl User {
         if self.rng.permille(600) {
             vm["node"] = "n2".into();
         }
+        // Few addresses, so that they are often taken, or were those of a deleted VM.
+        if self.rng.permille(200) {
+            vm["address"] = self.any(&["10.77.0.2", "10.77.1.3", "10.77.9.9"])?.into();
+        }
         match self.command("POST vms", &vm, Repeat)? {
             Some(answer) => self
                 .enter(serde_json::from_value::<VmCreated>(answer)?.vm, [(None, from_template(template))].into())

@@ -8,7 +8,7 @@ use crate::{
     user_data::UserDataIn,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     cloud_init::{Datasource, Imds},
@@ -48,6 +48,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub node: Option<NodeName>,
+            /// Its address: any free one of the cluster's range. Without this, it gets one of its node's subnet.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[schema(value_type = Option<String>, format = Ipv4)]
+            pub address: Option<Ipv4Addr>,
             /// cloud-init user-data, byte for byte.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub user_data: Option<UserDataIn>,
@@ -113,6 +117,7 @@ impl VmCreate {
                 memory: Self::default_memory(),
                 disk: None,
                 node: None,
+                address: None,
                 user_data: None,
                 network_config: None,
                 ssh_keys: Vec::new(),
@@ -215,6 +220,6 @@ mod tests {
     #[test]
     fn unknown_field_is_rejected_by_name() {
         let error = serde_json::from_str::<VmCreate>(r#"{"template":"debian-12","memroy":"4G"}"#).unwrap_err();
-        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `memory_max`, `disks`, `disk_pools`, `cd`, `bridges`, `start` at line 1 column 32"].assert_eq(&error.to_string());
+        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `address`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `node_labels`, `spread`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `memory_max`, `disks`, `disk_pools`, `cd`, `bridges`, `start` at line 1 column 32"].assert_eq(&error.to_string());
     }
 }

@@ -8,6 +8,9 @@
  * @property {string} memory
  * @property {string} [disk]
  * @property {string} [node]
+ * @property {string} [node_labels]
+ * @property {string} [spread]
+ * @property {string} [address]
  * @property {string} [pool]
  * @property {string} [cd]
  * @property {Record<string, string>} [disks]
@@ -34,7 +37,8 @@ export function asCommand(vm) {
   const parts = [
     ["waifuctl create", ...given({ "-n": vm.name })].join(" "),
     given({ "-t": vm.template, "-c": String(vm.cpus), "-m": vm.memory, "-d": vm.disk }).join(" "),
-    ...given({ "--node": vm.node, "--pool": vm.pool, "--cd": vm.cd }),
+    ...given({ "--node": vm.node, "--node-label": vm.node_labels, "--spread": vm.spread }),
+    ...given({ "--address": vm.address, "--pool": vm.pool, "--cd": vm.cd }),
     ...pairs("--add-disk", vm.disks),
     ...(vm.bridges ?? []).map((bridge) => option("--bridge", bridge)),
     ...pairs("--label", vm.labels),

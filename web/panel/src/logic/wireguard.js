@@ -23,13 +23,14 @@ export function wireguardConfig(net, ip, { privateKey, forApp }) {
       `PostUp = resolvectl domain %i ${net.domain} && resolvectl default-route %i no && resolvectl dns %i ${servers.join(" ")} || true`,
     );
   }
-  for (const { mesh, subnet } of nodes) {
+  for (const { mesh, subnet, foreign_addresses = [] } of nodes) {
+    const networks = [subnet, ...foreign_addresses.map((address) => `${address}/32`)];
     rows.push(
       "",
       "[Peer]",
       `PublicKey = ${mesh?.key}`,
       `Endpoint = ${mesh?.endpoint}`,
-      `AllowedIPs = ${subnet}`,
+      `AllowedIPs = ${networks.join(", ")}`,
       "PersistentKeepalive = 25",
     );
   }

@@ -80,6 +80,7 @@ export default view(html, (life) => {
       columns: [
         { title: "Node", cell: ({ node }) => ({ text: node, href: `/nodes/${node}` }) },
         { title: "Subnet", cell: ({ subnet }) => subnet },
+        { title: "Other addresses", class: "drop", cell: ({ foreign_addresses }) => foreign_addresses?.join(", ") },
         { title: "Gateway and DNS", class: "drop", cell: ({ gateway }) => gateway },
         { title: "WireGuard endpoint", class: "mid", cell: ({ mesh }) => mesh?.endpoint },
         {

@@ -34,3 +34,8 @@ test("only a plain domain enters the command of wg-quick", () => {
   assert.match(wireguardConfig(NET, "", {}), /^PostUp = resolvectl domain %i waifu.internal .* 10.77.1.1/m);
   assert.doesNotMatch(wireguardConfig({ ...NET, domain: "a; b" }, "", {}), /PostUp/);
 });
+
+test("addresses of other subnets go to the node of their VM", () => {
+  const nodes = [{ ...NET.nodes[0], foreign_addresses: ["10.77.2.9"] }];
+  assert.match(wireguardConfig({ ...NET, nodes }, "", {}), /^AllowedIPs = 10.77.1.0\/24, 10.77.2.9\/32$/m);
+});

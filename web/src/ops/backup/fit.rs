@@ -7,11 +7,11 @@ use crate::{
 };
 use waifud_model::{
     hardware::{CardMacs, CpuModel},
-    labels::Labels,
+    ids::VmId,
     level,
     name::{NodeName, PoolName},
     node::Arch,
-    placement::{Decision, Request, Spread},
+    placement::{Decision, Request},
     size::ByteSize,
     storage::ZFS_BLOCK,
     vm::VmSpec,
@@ -25,6 +25,7 @@ pub(super) struct Wishes {
     pub(super) node: Option<NodeName>,
     /// The node that it gets if it fits there unchanged.
     pub(super) preferred: Option<NodeName>,
+    pub(super) replaces: Option<VmId>,
     /// The pool that all disks must get.
     pub(super) pool: Option<PoolName>,
 }
@@ -104,25 +105,14 @@ pub(super) async fn choose(
 async fn attempt(app: &App, spec: &VmSpec, wishes: &Wishes, pin: Option<&NodeName>) -> Result<Decision, Failure> {
     let nodes = app.consensus.read(ClusterNodes::read).await?;
     let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
-    nodes.check_pools(app, &mut candidates, spec).await?;
+    nodes.fit_to(app, &mut candidates, spec, wishes.replaces).await?;
     place::count_at_level(&mut candidates, level::SECOND, wishes.starts);
     let mut bridges = spec.hardware.bridges.clone();
     // On its own node, an imported VM may stay on bridges that the node does not offer.
     if pin.is_some() && pin == wishes.preferred.as_ref() {
         bridges.retain(|bridge| !spec.hardware.inherited.bridges.contains(bridge));
     }
-    let request = Request {
-        cpus: spec.cpus,
-        memory: spec.memory_promised(),
-        disk: spec.allocated_in(&PoolName::default()),
-        arch: Some(wishes.arch),
-        cpu: spec.hardware.cpu_model.baseline(),
-        machine: spec.hardware.machine,
-        pin: pin.cloned(),
-        node_labels: Labels::default(),
-        bridges,
-        spread: Spread::Prefer,
-    };
+    let request = Request { arch: Some(wishes.arch), pin: pin.cloned(), bridges, ..Request::of(spec) };
     place::on_answering_node(app, &mut candidates, |all| waifud_model::placement::place(&request, all))
         .await
         .map_err(Failure::Refused)

@@ -27,6 +27,7 @@ use waifud_model::{
     name::{NodeName, VmName},
     reject::Reject,
     scope::Scope,
+    settings,
     storage::{DiskHistory, Identity},
     template::TemplateVersion,
     vm::{Desired, Phase, Vm},
@@ -107,6 +108,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         starts: !query.stopped && was.desired != Desired::Stopped,
         node: query.node.clone(),
         preferred: None,
+        replaces: holder.as_ref().map(|(old, _)| old.id),
         pool: query.pool.clone(),
     };
     if let Some((old, _)) = &holder {
@@ -122,6 +124,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
             return Err(about(old, Reject::Protected(old.id)));
         }
         spec.labels = old.spec.labels.clone();
+        (spec.node_labels, spec.spread) = (old.spec.node_labels.clone(), old.spec.spread.clone());
         spec.protected = old.spec.protected;
         wishes.starts = !query.stopped && old.desired != Desired::Stopped;
         wishes.preferred = Some(owner_name(app, old).await?);
@@ -137,6 +140,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     let (spec, decision) = fit::choose(app, spec, &wishes, &mut notes).await?;
     let create = CreateVm {
         beside_at_most: None,
+        address: None,
         id: VmId::from_random(draw(app.random.as_ref())),
         name,
         node: decision.node,
@@ -147,25 +151,46 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     let replaces = holder.as_ref().map(|(old, name)| Replaced { vm: old.id, name: name.clone() });
     let command = RestoreVm { backup: backup.id, create, replaces };
     let tried = command.clone();
-    let vm =
-        propose::dry_run(&app.consensus, &Scope::default(), level::SECOND, move |view| view.try_restore_backup(&tried))
-            .await?;
+    let needed = settings::level_of(&command.create.spec).max(level::SECOND);
+    let vm = propose::dry_run(&app.consensus, &Scope::default(), needed, move |view| view.try_restore_backup(&tried))
+        .await?;
     if vm.history.identity.is_none() {
         let why = if query.to.is_some() { "it is a copy" } else { "another VM has its MAC address now" };
         notes.push(format!(
             "{why}, so cloud-init takes it for a new machine: new host keys, and the user-data runs again"
         ));
     }
+    let moves = holder.as_ref().is_none_or(|(old, _)| old.node != vm.node);
+    if moves && needs_new_laptop_files(app, &vm).await? {
+        let update = "waifuctl net peer config NAME --update FILE";
+        notes.push(format!(
+            "laptops may not reach {} on {} until their files are updated: {update}",
+            vm.ip, decision.name
+        ));
+    }
     if let Some((old, renamed)) = holder {
         if old.ip != vm.ip {
-            let why =
-                if old.node == vm.node { "stays with the present VM" } else { "belongs to the subnet of the old node" };
+            let is_bound = moves && app.consensus.check_level(level::THIRD).is_err();
+            let why = if is_bound { "belongs to the subnet of the old node" } else { "stays with the present VM" };
             notes.push(format!("it does not keep the address {}, which {why}", old.ip));
+        }
+        if old.desired != Desired::Stopped && old.node != app.node && app.observed().alive(old.node).is_none() {
+            let node = owner_name(app, &old).await?;
+            notes.push(format!(
+                "{node} is silent; if it is only cut off, the old guest still runs there until {node} is back, so switch it off"
+            ));
         }
         let power = if old.desired == Desired::Stopped { "" } else { "its power is cut, and " };
         notes.push(format!("{renamed} keeps the snapshots; {power}its labels and schedules go to the restored VM"));
     }
     Ok(Plan { backup, command, vm, node: decision.name, notes })
+}
+
+/// True if there are laptops, and no living node has the VM's address in its subnet. Such a node would pass their packets on.
+async fn needs_new_laptop_files(app: &App, vm: &Vm) -> Result<bool, Failure> {
+    let (nodes, peers) = app.consensus.read(|view| Ok((view.nodes()?, view.net_peers()?))).await?;
+    let lives = |node| node == vm.node || node == app.node || app.observed().alive(node).is_some();
+    Ok(!peers.is_empty() && !nodes.iter().any(|node| node.subnet.contains(&vm.ip) && lives(node.id)))
 }
 
 /// What lets a new VM continue as this guest.

@@ -100,6 +100,18 @@ export function editSettings(vm) {
       hint: "One KEY=VALUE on each line.",
     },
     {
+      name: "node_labels",
+      label: "Its node must have",
+      value: vm.node_labels,
+      hint: "For example disk=nvme,room=a. A change does not move the VM.",
+    },
+    {
+      name: "spread",
+      label: "Spread by",
+      value: vm.spread,
+      hint: "The key of a label. VMs with the same value go to different nodes.",
+    },
+    {
       name: "restart",
       kind: "select",
       label: "Restart it",

@@ -26,6 +26,8 @@ function facts(vm) {
     ["Starts with its node", vm.autostart === false ? "No" : "Yes"],
     ["Protected", vm.protected ? "Yes" : ""],
     ["Labels", Object.keys(vm.labels).length ? labelLinks(vm.labels) : "None"],
+    ["Its node must have", vm.node_labels ?? ""],
+    ["Spread by", vm.spread ?? ""],
     ["Created", moment(vm.created_at, store.now)],
   ];
 }

@@ -1,0 +1,84 @@
+//! Users choose addresses, require labels of nodes, and keep groups of VMs apart.
+
+use super::{
+    lines::{attempt, ctl, refused, shows},
+    support::{key, small, three_with_template},
+};
+use anyhow::{Context as _, Result};
+use futures::future::try_join_all;
+use std::collections::BTreeSet;
+use waifud_api::vm::{Vm, VmCreate};
+use waifud_tests::{cluster::Cluster, lab::BackupTargets};
+
+const CREATE: &str = "create -t disk -m 64M -d 16M --no-start";
+
+async fn vm(cluster: &Cluster, name: &str) -> Result<Vm> {
+    Ok(cluster.client(1).vm(&name.parse()?).await?.value)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn users_steer_placement() -> Result<()> {
+    let cluster = &three_with_template().await?;
+    let targets = BackupTargets::new()?;
+    ctl(cluster, &format!("backup target add nas {} --yes", targets.text("nas")))?;
+    address_is_chosen(cluster).await?;
+    node_must_have_the_labels(cluster).await?;
+    concurrent_creates_are_spread(cluster).await?;
+    remedy_of_the_doctor_spreads_a_group(cluster).await
+}
+
+async fn address_is_chosen(cluster: &Cluster) -> Result<()> {
+    ctl(cluster, &format!("{CREATE} -n fixed -N n2 --address 10.77.9.9"))?;
+    assert_eq!(vm(cluster, "fixed").await?.ip.to_string(), "10.77.9.9");
+    refused(cluster, &format!("{CREATE} --address 10.77.9.9 --dry-run"), "10.77.9.9 belongs to VM fixed")?;
+    shows(cluster, "net list --routes", &format!("ip route add 10.77.9.9/32 via {}", cluster.host(2).address())).await
+}
+
+async fn node_must_have_the_labels(cluster: &Cluster) -> Result<()> {
+    let create = format!("{CREATE} -n picky --node-label disk=nvme --node-label room=a");
+    ctl(cluster, "node label n1 disk=nvme")?;
+    refused(cluster, &create, "has no label room=a")?;
+    ctl(cluster, "node label n3 disk=nvme room=a")?;
+    ctl(cluster, &create)?;
+    assert_eq!(vm(cluster, "picky").await?.node.as_str(), "n3");
+    ctl(cluster, "backup create picky")?;
+    ctl(cluster, "node label n3 room-")?;
+    shows(cluster, "doctor", "picky needs a node with the label room=a").await?;
+    refused(cluster, "backup restore picky --as twin", "has no label room=a")?;
+    ctl(cluster, "node label n1 room=a")?;
+    ctl(cluster, "backup restore picky --yes")?;
+    assert_eq!(vm(cluster, "picky").await?.node.as_str(), "n1");
+    Ok(())
+}
+
+async fn concurrent_creates_are_spread(cluster: &Cluster) -> Result<()> {
+    // Without a group, this node would get none of them.
+    ctl(cluster, &format!("{CREATE} -n large -N n1 --memory-max 2G"))?;
+    let create = async |(name, through): (&str, usize)| {
+        let labels = serde_json::from_str(r#"{"app":"web"}"#)?;
+        let request = VmCreate { labels, spread: "app".to_owned(), ..small(name) };
+        anyhow::Ok(cluster.client(through).create_vm(&request, &key(name)).await?.value.vm.node)
+    };
+    let nodes = try_join_all([("web-1", 1), ("web-2", 2), ("web-3", 3)].map(create)).await?;
+    assert_eq!(nodes.iter().collect::<BTreeSet<_>>().len(), 3, "{nodes:?}");
+    ctl(cluster, &format!("{CREATE} -n web-4 --label app=web --spread app"))?;
+    let (_, report) = attempt(cluster, "doctor")?;
+    assert!(!report.contains("share this node"), "four VMs do not fit on three nodes alone: {report}");
+    Ok(())
+}
+
+async fn remedy_of_the_doctor_spreads_a_group(cluster: &Cluster) -> Result<()> {
+    ctl(cluster, &format!("{CREATE} -n db --count 2 -N n2 --label app=db --spread app"))?;
+    let before = vm(cluster, "db-1").await?;
+    let report = cluster.client(1).node_doctor(&before.node).await?.value;
+    let finding = report.findings.iter().find(|finding| finding.seen.starts_with("db-1, db-2 have the label app=db"));
+    let remedy = finding.and_then(|finding| finding.remedy.as_deref()).with_context(|| format!("{report:?}"))?;
+    let (commands, _) = remedy.split_once("; or").context("there is no second way")?;
+    for command in commands.split(" && ").filter_map(|command| command.strip_prefix("waifuctl ")) {
+        ctl(cluster, &format!("{command} --yes"))?;
+    }
+    let after = vm(cluster, "db-1").await?;
+    assert!(after.node != before.node && after.ip == before.ip && after.spread == "app", "{after:?}");
+    assert!(!attempt(cluster, "doctor")?.1.contains("share this node"));
+    Ok(())
+}

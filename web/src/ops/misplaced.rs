@@ -1,0 +1,107 @@
+//! The doctor's findings about VMs of this node that are not where their settings want them. Nothing moves them by itself.
+
+use super::place::{self, ClusterNodes};
+use crate::{app::App, problem::Failure};
+use std::collections::BTreeMap;
+use waifud_api::doctor::{Check, Finding};
+use waifud_common::causes::chain;
+use waifud_consensus::state::VmBrief;
+use waifud_model::{
+    labels::Label,
+    level,
+    name::NodeName,
+    node::Node,
+    placement::{self, Request},
+    scope::Scope,
+    settings::is_blank,
+    vm::{Desired, Phase, Vm},
+};
+
+pub(crate) async fn findings(app: &App, here: &Node, scope: &Scope) -> Vec<Finding> {
+    if !scope.is_whole() {
+        return Vec::new();
+    }
+    let found = examine(app, here).await.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, chain(&error))]);
+    found.into_iter().map(|finding| finding.about("placement")).collect()
+}
+
+async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
+    let (all, nodes) = app.consensus.read(|view| Ok((view.vms_brief()?, ClusterNodes::read(view)?))).await?;
+    let vms = all.into_iter().map(|VmBrief { vm, .. }| vm);
+    let vms: Vec<Vm> = vms.filter(|vm| vm.node == here.id && vm.phase == Phase::Live).collect();
+    let mut found: Vec<_> =
+        vms.iter().flat_map(|vm| [lacks_node_label(vm, here), lacks_own_label(vm)]).flatten().collect();
+    let mut groups: BTreeMap<_, Vec<&Vm>> = BTreeMap::new();
+    for vm in &vms {
+        if let Some(Label { key, value }) = placement::group(&vm.spec) {
+            groups.entry((key, value)).or_default().push(vm);
+        }
+    }
+    for ((key, value), spread) in groups {
+        let group = Label { key, value };
+        let members = vms.iter().filter(|vm| placement::is_in_group(&vm.spec.labels, &group));
+        let members: Vec<_> = members.map(|vm| vm.name.as_str()).collect();
+        for vm in spread.into_iter().filter(|_| members.len() > 1) {
+            if let Some(node) = better_node(app, &nodes, here, vm, members.len() - 1).await? {
+                let (name, members) = (&vm.name, members.join(", "));
+                let mut steps =
+                    format!("waifuctl backup create {name} && waifuctl backup restore {name} --node {node}");
+                if vm.desired != Desired::Stopped {
+                    steps = format!("waifuctl stop {name} && {steps} && waifuctl start {name}");
+                }
+                found.push(Finding::warning(
+                    Check::Other,
+                    format!("{members} have the label {group} and share this node, although {node} could take {name}"),
+                    "they all stop if this node does",
+                    format!("{steps}; or accept it: waifuctl set {name} --spread ''"),
+                ));
+                break;
+            }
+        }
+    }
+    if found.is_empty() && vms.iter().any(|vm| !vm.spec.spread.is_empty() || !is_blank(&vm.spec.node_labels)) {
+        found.push(Finding::well(
+            Check::Other,
+            "this node has the labels that its VMs need, and groups are spread as far as possible",
+        ));
+    }
+    Ok(found)
+}
+
+/// A node that could take the VM, and has fewer VMs of its group than the `others` here.
+async fn better_node(
+    app: &App,
+    nodes: &ClusterNodes,
+    here: &Node,
+    vm: &Vm,
+    others: usize,
+) -> Result<Option<NodeName>, Failure> {
+    let mut candidates = nodes.candidates(app.node, &app.observed(), vm.spec.image.version);
+    nodes.fit_to(app, &mut candidates, &vm.spec, None).await?;
+    place::count_at_level(&mut candidates, level::THIRD, vm.desired != Desired::Stopped);
+    candidates.retain(|candidate| usize::try_from(candidate.group_count).is_ok_and(|count| count < others));
+    let request = Request { arch: Some(here.capacity.arch), ..Request::of(&vm.spec) };
+    Ok(placement::place(&request, &candidates).ok().map(|decision| decision.name))
+}
+
+fn lacks_node_label(vm: &Vm, here: &Node) -> Option<Finding> {
+    let (name, label) = (&vm.name, vm.spec.node_labels.missing_in(&here.labels)?);
+    Some(Finding::warning(
+        Check::Other,
+        format!("{name} needs a node with the label {label}, which this one lacks"),
+        "it stays here, but can only be restored on a node with that label",
+        format!("label this node with waifuctl node label {}, or run: waifuctl set {name} --node-label ''", here.name),
+    ))
+}
+
+fn lacks_own_label(vm: &Vm) -> Option<Finding> {
+    let (name, key) = (&vm.name, &vm.spec.spread);
+    (!key.is_empty() && vm.spec.labels.get(key).is_none()).then(|| {
+        Finding::warning(
+            Check::Other,
+            format!("{name} is to be spread by the label {key}, but has no such label"),
+            "it is kept apart from no other VM",
+            format!("waifuctl label {name} {key}=VALUE, or waifuctl set {name} --spread ''"),
+        )
+    })
+}
