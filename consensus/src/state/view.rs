@@ -151,11 +151,17 @@ impl<'a> View<'a> {
         })
     }
 
+    /// The same with the guests that an older state lacks. If two have one address, the recorded VM has it.
+    pub(super) fn addresses_in_use(&self) -> Result<BTreeMap<Ipv4Addr, NodeId>, ReadError> {
+        let unrecorded = self.all_ahead()?.into_iter().map(|ahead| (ahead.vm.ip, ahead.vm.node));
+        Ok(unrecorded.chain(self.addresses()?).collect())
+    }
+
     /// For each node, the addresses of its VMs that are not of its subnet, sorted.
     pub fn foreign_addresses(&self) -> Result<BTreeMap<NodeId, Vec<Ipv4Addr>>, ReadError> {
         let subnets: BTreeMap<_, _> = self.nodes()?.into_iter().map(|node| (node.id, node.subnet)).collect();
         let mut foreign: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (ip, node) in self.addresses()? {
+        for (ip, node) in self.addresses_in_use()? {
             if !subnets.get(&node).is_some_and(|subnet| subnet.contains(&ip)) {
                 foreign.entry(node).or_default().push(ip);
             }

@@ -8,6 +8,7 @@ use expect_test::expect;
 use waifud_model::{
     command::{Actor, Command, CreateVm},
     reject::Reject,
+    storage::Lead,
 };
 
 fn at(n: u8, node: u8, host: u8) -> Command {
@@ -64,7 +65,7 @@ fn restored_vm_keeps_its_address_on_another_node() {
     let mut bench = at_third_level();
     let was = record(&bench, 0);
     bench.done(Command::Backup(restore(&was, 1, 1, Some(0))));
-    assert_eq!([1, 0].map(|n| record(&bench, n).ip.octets()[3]), [2, 18], "over the present VM");
+    assert_eq!([1, 0].map(|n| record(&bench, n).ip.octets()[3]), [2, 3], "over the present VM");
     forget(&mut bench, 1, 1);
     bench.done(Command::Backup(restore(&was, 2, 1, None)));
     assert_eq!(record(&bench, 2).ip, was.ip, "when it is gone");
@@ -79,4 +80,14 @@ fn undeleted_vm_keeps_its_foreign_address() {
     bench.by(Actor::Node(node_id(0)), Command::ConfirmVmGone { vm: vm_id(0) }).unwrap();
     bench.done(Command::CreateVm(Box::new(undo)));
     assert_eq!(record(&bench, 0).ip.octets()[3], 40);
+}
+
+#[test]
+fn guest_that_an_older_state_lacks_keeps_its_route() {
+    let mut newer = at_third_level();
+    newer.done(at(1, 1, 40));
+    let (mut older, lacking) = (at_third_level(), record(&newer, 1));
+    older.by(Actor::Node(node_id(1)), crate::ahead::report(lacking.clone(), Lead::Disks)).unwrap();
+    assert_eq!(older.view().foreign_addresses().unwrap(), [(node_id(1), vec![lacking.ip])].into());
+    assert!(older.refused(at(2, 0, 40)).contains("an older state lacks"));
 }

@@ -329,7 +329,7 @@ fn restored_vm_is_adopted_with_its_name_and_address() {
     let mut newer = at_third_level();
     newer.done(Command::Backup(restore(&record(&newer, 0), 1, 1, Some(0))));
     let mut older = at_third_level();
-    older.done(Command::CreateVm(Box::new(CreateVm { name: vm_name(100), ..vm(2, 0) })));
+    older.done(Command::CreateVm(Box::new(CreateVm { name: vm_name(100), ..vm(2, 1) })));
     for n in [0, 1] {
         older.by(node(n), crate::ahead::report(record(&newer, n), Lead::Disks)).unwrap();
     }

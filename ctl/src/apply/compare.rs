@@ -15,7 +15,7 @@ use waifud_api::{
 };
 use waifud_model::{
     labels::{LabelPatch, Labels},
-    name::DiskName,
+    name::{DiskName, TemplateName},
     observed::VmState,
     settings::{self, TakesEffect},
     size::ByteSize,
@@ -109,7 +109,12 @@ impl Finder {
 
     /// Fields that only apply to new VMs.
     fn creation_fields(&mut self, document: &VmDocument, vm: &Vm) {
-        if !is_from(&document.template, &vm.template) {
+        let is_same = is_from(&document.template, &vm.template);
+        if !is_same && vm.template.name == TemplateName::none() {
+            self.difference
+                .notes
+                .push("template: it has none any more, as after a restore, and keeps its root disk".to_owned());
+        } else if !is_same {
             let (have, wanted) = (selector(&vm.template), &document.template);
             self.difference.cannot.push(format!(
                 "template: it was created from {have}, not from {wanted}; waifuctl reinit {} -t {wanted} recreates it \

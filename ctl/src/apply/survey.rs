@@ -29,28 +29,37 @@ use waifud_api::{
 use waifud_model::{
     labels::Label,
     name::{TemplateName, VmName},
+    settings::is_blank,
     vm::Phase,
 };
 
 /// The number of parallel requests: enough to plan a hundred VMs quickly without loading the nodes.
 const AT_ONCE: usize = 8;
 
+/// What earlier steps of the plan bring, so that the cluster cannot check a new VM that needs it yet.
+#[derive(Debug, Default)]
+struct Coming {
+    templates: BTreeSet<TemplateName>,
+    node_labels: bool,
+}
+
 /// Makes the plan. VMs that have all labels in `prune` but are not in `wanted` are deleted; if `prune` is empty, none are.
 pub(crate) async fn survey(context: &Context, wanted: Wanted, prune: &[Label]) -> Result<Plan, Failure> {
     let mut plan = Plan::default();
-    let mut coming = BTreeSet::new();
+    let mut coming = Coming::default();
     if !wanted.templates.is_empty() {
         let have = context.value(context.client.templates().await?);
         for template in wanted.templates {
             let step = version(context, template, &have)?;
             if let Action::AddVersion { wanted, .. } = &step.action {
-                coming.insert(wanted.name.clone());
+                coming.templates.insert(wanted.name.clone());
             }
             plan.steps.push(step);
         }
     }
     let steps = stream::iter(wanted.nodes).map(|node| labels(context, node)).buffered(AT_ONCE);
     plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
+    coming.node_labels = plan.steps.iter().any(|step| matches!(step.action, Action::Label { .. }));
     let kept: BTreeSet<VmName> = wanted.vms.iter().map(|vm| vm.document.name.clone()).collect();
     let steps = stream::iter(wanted.vms).map(|vm| create_or_change(context, vm, &coming)).buffered(AT_ONCE);
     plan.steps.extend(steps.try_collect::<Vec<_>>().await?);
@@ -123,11 +132,7 @@ async fn labels(context: &Context, wanted: WantedNode) -> Result<Step, Failure> 
 }
 
 /// The step for a VM that is in a file.
-async fn create_or_change(
-    context: &Context,
-    wanted: WantedVm,
-    coming: &BTreeSet<TemplateName>,
-) -> Result<Step, Failure> {
+async fn create_or_change(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Step, Failure> {
     match context.client.vm(&wanted.document.name).await {
         Ok(answer) => change(context, wanted, context.value(answer)).await,
         Err(error) if wait::is_missing(&error) => new(context, wanted, coming).await,
@@ -135,12 +140,17 @@ async fn create_or_change(
     }
 }
 
-async fn new(context: &Context, wanted: WantedVm, coming: &BTreeSet<TemplateName>) -> Result<Step, Failure> {
+async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Step, Failure> {
     let object = Object::vm(&wanted.document.name);
     let request = Box::new(compare::create(&wanted.document));
-    let waits = [Some(&request.template), request.cd.as_ref()].into_iter().flatten().find(|t| coming.contains(&t.name));
-    if let Some(template) = waits {
-        let notes = vec![format!("its node is chosen once template {} is available", template.name)];
+    let waits = [Some(&request.template), request.cd.as_ref()]
+        .into_iter()
+        .flatten()
+        .find(|t| coming.templates.contains(&t.name));
+    let for_labels =
+        (coming.node_labels && !is_blank(&request.node_labels)).then(|| "the nodes are labelled".to_owned());
+    if let Some(until) = waits.map(|template| format!("template {} is available", template.name)).or(for_labels) {
+        let notes = vec![format!("its node is chosen once {until}")];
         let action = Action::Create { wanted: Box::new(wanted), request, placement: None };
         return Ok(Step { object, action, notes });
     }

@@ -52,6 +52,7 @@ pub(crate) struct ResizeArgs {
   waifuctl set web-1 --description 'the shop'
   waifuctl set web-1 --autostart no --restart never
   waifuctl set web-1 --firmware uefi --cpu-model host
+  waifuctl set web-1 --node-label disk=nvme --spread app
   waifuctl set gw --bridge br0 --bridge br1")]
 #[command(group(clap::ArgGroup::new("what").required(true).multiple(true)))]
 pub(crate) struct SetArgs {

@@ -23,6 +23,7 @@ async fn users_steer_placement() -> Result<()> {
     ctl(cluster, &format!("backup target add nas {} --yes", targets.text("nas")))?;
     address_is_chosen(cluster).await?;
     node_must_have_the_labels(cluster).await?;
+    file_labels_a_node_and_requires_that(cluster, &targets).await?;
     concurrent_creates_are_spread(cluster).await?;
     remedy_of_the_doctor_spreads_a_group(cluster).await
 }
@@ -30,6 +31,9 @@ async fn users_steer_placement() -> Result<()> {
 async fn address_is_chosen(cluster: &Cluster) -> Result<()> {
     ctl(cluster, &format!("{CREATE} -n fixed -N n2 --address 10.77.9.9"))?;
     assert_eq!(vm(cluster, "fixed").await?.ip.to_string(), "10.77.9.9");
+    let third = cluster.client(1).net().await?.value.nodes[2].subnet.hosts().nth(50).context("it is too small")?;
+    ctl(cluster, &format!("{CREATE} -n local --address {third}"))?;
+    assert_eq!(vm(cluster, "local").await?.node.as_str(), "n3");
     refused(cluster, &format!("{CREATE} --address 10.77.9.9 --dry-run"), "10.77.9.9 belongs to VM fixed")?;
     shows(cluster, "net list --routes", &format!("ip route add 10.77.9.9/32 via {}", cluster.host(2).address())).await
 }
@@ -44,10 +48,25 @@ async fn node_must_have_the_labels(cluster: &Cluster) -> Result<()> {
     ctl(cluster, "backup create picky")?;
     ctl(cluster, "node label n3 room-")?;
     shows(cluster, "doctor", "picky needs a node with the label room=a").await?;
-    refused(cluster, "backup restore picky --as twin", "has no label room=a")?;
+    refused(cluster, "backup restore picky --as twin", "waifuctl node label n1 room='a'")?;
     ctl(cluster, "node label n1 room=a")?;
     ctl(cluster, "backup restore picky --yes")?;
     assert_eq!(vm(cluster, "picky").await?.node.as_str(), "n1");
+    Ok(())
+}
+
+/// The VM `picky` was restored, so it has no template.
+async fn file_labels_a_node_and_requires_that(cluster: &Cluster, targets: &BackupTargets) -> Result<()> {
+    let documents = [
+        "{kind: vm, name: filed, template: disk, running: false, memory: 64M, node_labels: {gpu: one}, address: 10.77.9.8}",
+        "{kind: node, name: n2, labels: {gpu: one}}",
+        "{kind: vm, name: picky, template: disk, node_labels: null}",
+    ];
+    std::fs::write(targets.path("vms.yaml"), documents.join("\n---\n"))?;
+    ctl(cluster, &format!("apply -f {} --yes", targets.text("vms.yaml")))?;
+    let filed = vm(cluster, "filed").await?;
+    assert_eq!(format!("{} {} {}", filed.node, filed.ip, filed.node_labels), "n2 10.77.9.8 gpu=one");
+    assert_eq!(vm(cluster, "picky").await?.node_labels.to_string(), "");
     Ok(())
 }
 

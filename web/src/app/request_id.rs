@@ -62,12 +62,16 @@ pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
 }
 
 /// Waits for `work`, which goes on if the client leaves.
-pub(crate) async fn detached<T: Send + 'static>(
+pub(crate) fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
-) -> Result<T, Failure> {
-    let (sender, answer) = oneshot::channel();
-    spawn(async move { drop(sender.send(work.await)) });
-    answer.await.map_err(|_| Failure::Panicked)?
+) -> impl Future<Output = Result<T, Failure>> {
+    // Such futures are large, and a debug build would copy them on the stack for each wrapper.
+    let work = Box::pin(work);
+    async move {
+        let (sender, answer) = oneshot::channel();
+        spawn(async move { drop(sender.send(work.await)) });
+        answer.await.map_err(|_| Failure::Panicked)?
+    }
 }
 
 /// The id of the request that this task answers. `None` outside of a request.

@@ -1,7 +1,10 @@
 //! The doctor's findings about VMs of this node that are not where their settings want them. Nothing moves them by itself.
 
 use super::place::{self, ClusterNodes};
-use crate::{app::App, problem::Failure};
+use crate::{
+    app::App,
+    problem::{Failure, refusal::label_node},
+};
 use std::collections::BTreeMap;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
@@ -41,7 +44,7 @@ async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
         let group = Label { key, value };
         let members = vms.iter().filter(|vm| placement::is_in_group(&vm.spec.labels, &group));
         let members: Vec<_> = members.map(|vm| vm.name.as_str()).collect();
-        for vm in spread.into_iter().filter(|_| members.len() > 1) {
+        for vm in spread.iter().filter(|_| members.len() > 1) {
             if let Some(node) = better_node(app, &nodes, here, vm, members.len() - 1).await? {
                 let (name, members) = (&vm.name, members.join(", "));
                 let mut steps =
@@ -49,11 +52,12 @@ async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
                 if vm.desired != Desired::Stopped {
                     steps = format!("waifuctl stop {name} && {steps} && waifuctl start {name}");
                 }
+                let accept: Vec<_> = spread.iter().map(|vm| format!("waifuctl set {} --spread ''", vm.name)).collect();
                 found.push(Finding::warning(
                     Check::Other,
                     format!("{members} have the label {group} and share this node, although {node} could take {name}"),
                     "they all stop if this node does",
-                    format!("{steps}; or accept it: waifuctl set {name} --spread ''"),
+                    format!("{steps}; or accept it: {}", accept.join(" && ")),
                 ));
                 break;
             }
@@ -90,7 +94,10 @@ fn lacks_node_label(vm: &Vm, here: &Node) -> Option<Finding> {
         Check::Other,
         format!("{name} needs a node with the label {label}, which this one lacks"),
         "it stays here, but can only be restored on a node with that label",
-        format!("label this node with waifuctl node label {}, or run: waifuctl set {name} --node-label ''", here.name),
+        format!(
+            "{}; or require no labels: waifuctl set {name} --node-label ''",
+            label_node(&here.name, &label.key, &label.value)
+        ),
     ))
 }
 

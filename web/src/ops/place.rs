@@ -8,7 +8,7 @@ use crate::{
 };
 use axum::body::Body;
 use http::Request;
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, net::Ipv4Addr, time::Duration};
 use waifud_api::{problem::NodeEvidence, vm::Placement};
 use waifud_consensus::state::{ReadError, View, VmBrief};
 use waifud_model::{
@@ -16,7 +16,7 @@ use waifud_model::{
     digest::Blake3,
     ids::{NodeId, VmId},
     level,
-    name::PoolName,
+    name::{NodeName, PoolName},
     node::{Node, Platform},
     placement::{Candidate, Decision, NodeRejection, PlacementError, QEMU_MEMORY, Reserved, group, is_in_group},
     scope::Scope,
@@ -50,6 +50,10 @@ impl ClusterNodes {
     /// What all nodes can give to guests.
     pub(crate) fn common_platform(&self) -> Platform {
         Platform::common(&self.nodes)
+    }
+
+    pub(crate) fn with_subnet_of(&self, address: Ipv4Addr) -> Option<NodeName> {
+        self.nodes.iter().find(|node| node.subnet.contains(&address)).map(|node| node.name.clone())
     }
 
     /// The candidates for a VM that uses the image `version`. The answering node counts as alive.
@@ -190,7 +194,7 @@ mod tests {
     use std::sync::Arc;
     use tokio::sync::watch;
     use waifud_model::{
-        name::{NodeName, TemplateName},
+        name::TemplateName,
         node::{Arch, Capacity},
         template::{ImageFormat, Source},
         time::Timestamp,

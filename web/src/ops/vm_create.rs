@@ -183,8 +183,17 @@ async fn decide(
     nodes.fit_to(app, &mut candidates, &plan.spec, None).await?;
     place::ignore_small_image(&mut candidates, &version);
     place::count_at_level(&mut candidates, level, request.start);
-    let placed =
-        place::on_answering_node(app, &mut candidates, |all| turn.place(&plan.placement, &plan.spec, all)).await;
+    // Laptops and routers send to the node of an address's subnet.
+    let is_free_to_choose = request.node.is_none() && placement::group(&plan.spec).is_none();
+    let home = request.address.filter(|_| is_free_to_choose).and_then(|address| nodes.with_subnet_of(address));
+    let choose = |all: &[Candidate]| {
+        let at_home = home.clone().and_then(|node| {
+            turn.place(&placement::Request { pin: Some(node), ..plan.placement.clone() }, &plan.spec, all).ok()
+        });
+        let at_home = at_home.map(|decision| Decision { reason: "its subnet has the address".to_owned(), ..decision });
+        at_home.map_or_else(|| turn.place(&plan.placement, &plan.spec, all), Ok)
+    };
+    let placed = place::on_answering_node(app, &mut candidates, choose).await;
     let decision = placed.map_err(Failure::Refused)?;
     if let Some(chosen) = candidates.iter().find(|candidate| candidate.id == decision.node) {
         complete(&mut plan, request, chosen, &common, level);

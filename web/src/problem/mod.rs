@@ -8,7 +8,7 @@ mod consensus;
 mod console;
 mod import;
 mod objects;
-mod refusal;
+pub(crate) mod refusal;
 mod reject;
 mod removal;
 mod request;

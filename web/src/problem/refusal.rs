@@ -2,6 +2,7 @@
 
 use waifud_api::problem::{Problem, ProblemCode};
 use waifud_model::{
+    name::NodeName,
     placement::{NodeRejection, PlacementError},
     reject::Resource,
 };
@@ -31,7 +32,7 @@ pub(super) fn describe(refusal: &PlacementError) -> Problem {
 }
 
 /// The simplest remedy that applies to any of the nodes.
-fn remedy(all: &[(waifud_model::name::NodeName, NodeRejection)]) -> String {
+fn remedy(all: &[(NodeName, NodeRejection)]) -> String {
     if let Some((name, _)) = all.iter().find(|(_, why)| *why == NodeRejection::Cordoned) {
         return format!("waifuctl node uncordon {name}, or make room: waifuctl node list shows what is allocated");
     }
@@ -46,5 +47,15 @@ fn remedy(all: &[(waifud_model::name::NodeName, NodeRejection)]) -> String {
     if all.iter().any(|(_, why)| matches!(why, NodeRejection::Short(_) | NodeRejection::Threads { .. })) {
         return "choose a smaller VM, or delete one: waifuctl node list shows what is allocated".to_owned();
     }
+    if let Some((name, NodeRejection::Label { key, value })) =
+        all.iter().find(|(_, why)| matches!(why, NodeRejection::Label { .. }))
+    {
+        return format!("{}; waifuctl node list -o wide shows the labels", label_node(name, key, value));
+    }
     "waifuctl node list shows the state of the nodes".to_owned()
+}
+
+/// The command that gives a node this label.
+pub(crate) fn label_node(node: &NodeName, key: &str, value: &str) -> String {
+    format!("waifuctl node label {node} {key}='{}'", value.replace('\'', r"'\''"))
 }

@@ -187,7 +187,7 @@ pub(super) async fn restore(
         Ok(changed(StatusCode::CREATED, restore::run(&app, Some(&author), plan).await?))
     };
     // In a debug build, the copies of so large a future would fill the stack.
-    request_id::detached(Box::pin(restore)).await
+    request_id::detached(restore).await
 }
 
 /// List a directory in a backup. This reads ext2, ext3 and ext4.

@@ -80,6 +80,26 @@ async fn token_with_a_scope_has_a_quota_and_its_own_bridges() {
 }
 
 #[tokio::test]
+async fn address_and_placement_need_the_third_level_and_an_address_no_scope() {
+    let cluster = Cluster::start(1).await;
+    let node = &cluster.nodes[0];
+    raise_level(node).await;
+    let (vms, admin) = ("/api/v1/vms", bearer(node, r#"{"role":"admin"}"#).await);
+    let addressed = web_vm("web-1", value!({ "address": "10.77.9.9" }));
+    let others = [value!({ "spread": "team" }), value!({ "node_labels": "a=b" })].map(|more| web_vm("web-1", more));
+    for body in others.iter().chain([&addressed]) {
+        assert!(refused(&admin, Method::POST, vms, body).await.contains("does not support it"), "{body}");
+    }
+    node.propose_as(Actor::Node(node_id(1)), "third", Command::RaiseFeatureLevel(3)).await;
+    let scoped = bearer(node, LIMITED).await;
+    assert!(refused(&scoped, Method::POST, vms, &addressed).await.contains("cannot choose an address"));
+    assert_eq!(admin.post(vms, &addressed).await.status, StatusCode::CREATED);
+    assert!(node.get("/api/v1/net").await.text().contains("10.77.9.9"));
+    let seen = scoped.ask(json(Method::GET, "/api/v1/net", "")).await;
+    assert!(seen.status.is_success() && !seen.text().contains("10.77.9.9"), "{}", seen.text());
+}
+
+#[tokio::test]
 async fn tokens_from_the_first_level_keep_their_rights() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];

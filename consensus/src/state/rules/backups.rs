@@ -1,6 +1,7 @@
 //! Rules for backups, their targets, and restored VMs.
 
-use super::{super::view::View, RuleError, bad, imports, vms};
+use super::{super::view::View, RuleError, bad, imports, nodes, vms};
+use std::net::Ipv4Addr;
 use waifud_model::{
     backup::{self, Backup, RestoreVm, Target},
     command::CreateVm,
@@ -88,7 +89,7 @@ pub(in crate::state) struct Takeover {
 /// Whether a VM may be restored.
 ///
 /// If the replaced VM has the guest's identity, the two exchange theirs. So the replaced one is like a copy if it is
-/// ever started. They also exchange their addresses; before feature level 3, only on the same node.
+/// ever started. The restored one also gets its address; before feature level 3, only on the same node.
 pub(in crate::state) fn may_restore(
     view: View<'_>,
     RestoreVm { backup, create, replaces }: &RestoreVm,
@@ -124,12 +125,16 @@ pub(in crate::state) fn may_restore(
     }
     let wanted = create.past.as_ref().and_then(|past| past.history.identity);
     if let Some(identity) = wanted.filter(|identity| identity.mac == before.mac) {
-        after.mac = Mac::of(new.ip);
+        let mut spare = new.ip;
+        if new.node == before.node || view.level()? >= level::THIRD {
+            if new.node != before.node {
+                spare = address_on(view, before.node, &probe)?.unwrap_or(spare);
+            }
+            (new.ip, after.ip) = (before.ip, spare);
+        }
+        after.mac = Mac::of(spare);
         new.mac = identity.mac;
         new.history.identity = wanted;
-        if new.node == before.node || view.level()? >= level::THIRD {
-            std::mem::swap(&mut new.ip, &mut after.ip);
-        }
     }
     if after.mac != before.mac || new.guest_id() == before.guest_id() {
         let id = if new.guest_id() == before.guest_id() { new.id } else { before.guest_id() };
@@ -137,4 +142,12 @@ pub(in crate::state) fn may_restore(
     }
     vms::unshare_guest(view, &mut new, Some(before.id))?;
     Ok(Takeover { new, old: Some(vms::Edit { before, after }) })
+}
+
+/// The next free address of a node's subnet, if there is one.
+fn address_on(view: View<'_>, node: NodeId, create: &CreateVm) -> Result<Option<Ipv4Addr>, RuleError> {
+    match vms::free_address(view, &nodes::find(view, node)?, &CreateVm { past: None, ..create.clone() }) {
+        Err(RuleError::Reject(Reject::NoAddress(_))) => Ok(None),
+        found => found.map(Some),
+    }
 }

@@ -48,9 +48,7 @@ pub(in crate::state) fn may_join(view: View<'_>, add: &AddNode, now: Timestamp) 
     let mut taken: BTreeSet<Ipv4Net> = nodes.iter().map(|node| node.subnet).collect();
     taken.extend(network::peer_subnet(cluster.cidr, cluster.subnet_prefix));
     // A subnet without a node stays reserved while VMs have its addresses.
-    let withheld = view.all_ahead()?.into_iter().map(|ahead| ahead.vm.ip);
-    let in_use = view.addresses()?.into_iter().map(|(ip, _)| ip).chain(withheld);
-    taken.extend(in_use.map(|ip| network::subnet_of(ip, cluster.subnet_prefix)));
+    taken.extend(view.addresses_in_use()?.into_keys().map(|ip| network::subnet_of(ip, cluster.subnet_prefix)));
     let last = view.last_subnet()?;
     let subnet = network::next_subnet(cluster.cidr, cluster.subnet_prefix, last, |subnet| taken.contains(&subnet));
     Ok(Join::New(subnet.ok_or(Reject::NoSubnet)?))

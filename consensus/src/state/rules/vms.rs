@@ -85,7 +85,7 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
 }
 
 /// The chosen address; or else the former one if it is free, or the next free one of the node's subnet.
-fn free_address(view: View<'_>, node: &Node, create: &CreateVm) -> Result<Ipv4Addr, RuleError> {
+pub(super) fn free_address(view: View<'_>, node: &Node, create: &CreateVm) -> Result<Ipv4Addr, RuleError> {
     let cluster = view.cluster()?.ok_or(Reject::NotInitialised)?;
     let unusable = |ip| network::unusable(cluster.cidr, cluster.subnet_prefix, ip);
     let withheld: BTreeSet<_> = view

@@ -3,7 +3,7 @@
 
 use super::{
     Origin, WantedNode, WantedTemplate, WantedVm,
-    mend::{Mended, mend, variants},
+    mend::{Mended, mend, placement_as_text, variants},
     tree::{Fault, Path, Tree},
 };
 use crate::{
@@ -58,7 +58,10 @@ pub(super) fn document(
         }
     };
     let described = match kind.as_str() {
-        "vm" => reader.typed(&mut tree).and_then(|document| reader.vm(document, &tree)),
+        "vm" => {
+            placement_as_text(&mut tree);
+            reader.typed(&mut tree).and_then(|document| reader.vm(document, &tree))
+        }
         "template" => {
             let checksums = ["sha256", "sha512"].map(|field| reader.take_checksum(&mut tree, field));
             reader.typed(&mut tree).and_then(|document| reader.template(document, checksums, &tree))

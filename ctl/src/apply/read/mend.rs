@@ -38,6 +38,23 @@ pub(super) fn mend(tree: &mut Tree, path: &[String], why: &str) -> Option<Mended
     Some(Mended::Refused(message))
 }
 
+/// Lets `null` clear the settings for placement, and `node_labels` be a mapping, as `labels` is.
+pub(super) fn placement_as_text(tree: &mut Tree) {
+    for field in ["node_labels", "spread"] {
+        let Some(value) = tree.value.get_mut(field) else { continue };
+        let pairs: Option<Vec<_>> = match &*value {
+            Value::Null => Some(Vec::new()),
+            Value::Object(labels) => {
+                labels.iter().map(|(key, value)| Some(format!("{key}={}", value.as_str()?))).collect()
+            }
+            _ => None,
+        };
+        if let Some(pairs) = pairs {
+            *value = pairs.join(",").into();
+        }
+    }
+}
+
 /// The value that a text stands for, if the field needs another type or another spelling.
 fn respelled(text: &str, why: &str) -> Option<Value> {
     if why.ends_with("expected a boolean") {

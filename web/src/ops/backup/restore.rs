@@ -160,6 +160,9 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
             "{why}, so cloud-init takes it for a new machine: new host keys, and the user-data runs again"
         ));
     }
+    if holder.is_none() && query.to.is_none() && vm.ip != was.ip {
+        notes.push(format!("it gets the address {}, because it cannot have {} again", vm.ip, was.ip));
+    }
     let moves = holder.as_ref().is_none_or(|(old, _)| old.node != vm.node);
     if moves && needs_new_laptop_files(app, &vm).await? {
         let update = "waifuctl net peer config NAME --update FILE";

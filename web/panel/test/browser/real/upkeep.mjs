@@ -65,9 +65,14 @@ export const upkeepSteps = {
     await field(page, "Name").fill("spare");
     await button(page, "Add a data disk").click();
     await field(page, "Start it at once").uncheck();
+    await field(page, "It must have").fill("room=none");
+    await sees(page, "has no label room=none");
+    await field(page, "It must have").fill("");
+    await field(page, "Address").fill("10.77.9.9");
     await sees(page, "It would run on");
     await button(page, "Create VM").click();
     await isInState(page, "Stopped");
+    await sees(page, "10.77.9.9");
     await tab(page, "Hardware");
     await button(page, "Grow the disk data").click();
     await confirm(page, "Grow", { "New size": "11G" });
