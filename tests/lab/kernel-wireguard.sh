@@ -21,7 +21,7 @@ program=$(cargo test --quiet --locked --workspace --test mesh --no-run --message
 cp "$program" "$work/kernel"
 cat > "$work/run" <<'RUN'
 #!/bin/sh
-modprobe wireguard && modprobe tun && ip link set lo up && exec ./kernel --ignored --test-threads=1
+modprobe wireguard && modprobe tun && ip link set lo up && exec ./kernel --ignored --test-threads=1 kernel::
 RUN
 chmod 755 "$work/run"
 tar -C "$work" -cf "$work/payload.tar" kernel run
