@@ -66,7 +66,7 @@ async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
     if found.is_empty() && vms.iter().any(|vm| !vm.spec.spread.is_empty() || !is_blank(&vm.spec.node_labels)) {
         found.push(Finding::well(
             Check::Other,
-            "this node has the labels that its VMs need, and groups are spread as far as possible",
+            "this node has the labels that its VMs need, and no group shares it without need",
         ));
     }
     Ok(found)
@@ -106,7 +106,7 @@ fn lacks_own_label(vm: &Vm) -> Option<Finding> {
     (!key.is_empty() && vm.spec.labels.get(key).is_none()).then(|| {
         Finding::warning(
             Check::Other,
-            format!("{name} is to be spread by the label {key}, but has no such label"),
+            format!("{name} has the setting spread={key}, but no label {key}"),
             "it is kept apart from no other VM",
             format!("waifuctl label {name} {key}=VALUE, or waifuctl set {name} --spread ''"),
         )

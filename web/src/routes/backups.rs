@@ -186,7 +186,6 @@ pub(super) async fn restore(
         }
         Ok(changed(StatusCode::CREATED, restore::run(&app, Some(&author), plan).await?))
     };
-    // In a debug build, the copies of so large a future would fill the stack.
     request_id::detached(restore).await
 }
 
