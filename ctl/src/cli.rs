@@ -3,8 +3,8 @@
 use crate::{
     commands::{
         self, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit,
-        events, exec, export, file, history, import, list, login, logs, net, node, notify, panel, power, release,
-        shell, show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
+        events, exec, export, file, history, import, list, login, logs, migrate, net, node, notify, panel, power,
+        release, shell, show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
     },
     complete,
     options::Global,
@@ -67,6 +67,8 @@ pub(crate) enum Command {
     Notify(notify::Command),
     /// Create a VM with copies of another one's disks
     Copy(copy::Args),
+    /// Move VMs to other nodes, with their disks; running ones keep running
+    Migrate(migrate::Args),
     /// Bring existing virtual machines into the cluster
     Import(Box<import::Args>),
     /// Give a VM back to plain libvirt on its node

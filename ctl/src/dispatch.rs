@@ -4,8 +4,8 @@ use crate::{
     cli::{Cli, Command},
     commands::{
         adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit, events,
-        exec, export, file, history, import, list, local, login, logs, net, node, notify, panel, power, release, shell,
-        show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
+        exec, export, file, history, import, list, local, login, logs, migrate, net, node, notify, panel, power,
+        release, shell, show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
     },
     context::{Context, Ui},
     exit::Failure,
@@ -30,6 +30,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Notify(command) => notify::run(&context()?, command).await,
         Command::Top(args) => top::run(&context()?, &args).await,
         Command::Copy(args) => copy::run(&context()?, args).await,
+        Command::Migrate(args) => migrate::run(&context()?, args).await,
         Command::Import(args) => import::run(&context()?, *args).await,
         Command::Release(args) => release::run(&context()?, &args).await,
         Command::Adopt(args) => adopt::run(&context()?, &args).await,

@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "VMs",
         &[
             "list", "create", "show", "ip", "start", "stop", "reboot", "pause", "resume", "wait", "reinit", "delete",
-            "undelete", "adopt", "snapshot", "copy", "import", "release",
+            "undelete", "adopt", "snapshot", "copy", "migrate", "import", "release",
         ],
     ),
     ("Change a VM", &["edit", "resize", "set", "label", "rename", "protect", "unprotect", "disk", "cd"]),

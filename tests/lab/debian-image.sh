@@ -101,7 +101,7 @@ if [ ! -f "$image" ]; then
 	apt-config dump | grep -E '^Acquire::(https?|Retries|AllowInsecure)' > "$work/apt.conf" || true
 	build_root "$work/root"
 	build_disk "$work/root" "$work/debian.qcow2"
-	find "$images" -name "$release-*.qcow2" -delete # earlier recipes
+	find "$images" -maxdepth 1 -name "$release-*.qcow2" -delete # earlier recipes
 	mv "$work/debian.qcow2" "$image"
 fi
 if [ $# -gt 0 ]; then cp --reflink=auto "$image" "$1" && image=$1; fi

@@ -4,6 +4,7 @@
 #
 # If DIRECTORY has debian/systemd-init as `init`, the script runs as a service, and again after it has rebooted the machine. With
 # WAIFUD_MACHINE_SHELL=SOCKET, such a machine stays on afterwards, and has a root shell on that UNIX socket.
+# With WAIFUD_MACHINE_WIRE='OWN OTHER', it has a network card, whose cable is this pair of UNIX sockets.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -25,6 +26,11 @@ else
 fi
 if [ -n "${WAIFUD_MACHINE_SHELL:-}" ]; then
 	more+=(-serial "unix:$WAIFUD_MACHINE_SHELL,server=on,wait=off") options+=' systemd.debug_shell=ttyS1'
+fi
+if [ -n "${WAIFUD_MACHINE_WIRE:-}" ]; then
+	read -r own other <<< "$WAIFUD_MACHINE_WIRE"
+	more+=(-netdev "dgram,id=wire,local.type=unix,local.path=$own,remote.type=unix,remote.path=$other"
+		-device "virtio-net-pci,netdev=wire,romfile=,mac=52:54:00:00:00:0${own: -1}") options+=' net.ifnames=0'
 fi
 status=0
 timeout --foreground "$patience" qemu-system-x86_64 -accel tcg -cpu Westmere -m 3072 -nodefaults -display none \

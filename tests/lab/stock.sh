@@ -4,6 +4,8 @@
 #
 # PARTs are functions of stock/run. Without any, it runs all; CI begins with `short`. It fails on any denial by AppArmor and on any
 # finding of waifuctl doctor that it does not expect.
+#
+# stock.sh bookworm+trixie|zfs+zfs: makes a cluster of two such machines instead, and moves a VM between them (stock/pair).
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -15,6 +17,7 @@ work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT
 payload=$work/payload
 mkdir "$payload"
 cp "$here"/stock/{run,steps.sh} "$payload"
+[[ $1 != *+* ]] || cp "$here/stock/pair" "$payload/run"
 cp "$here/debian/systemd-init" "$payload/init"
 echo "${*:2}" > "$payload/parts"
 
@@ -30,6 +33,13 @@ for package in waifud waifuctl; do
 	dpkg-deb --raw-extract "$work/debs/${package}_"*.deb "$work/$package"
 	pack "$package" "$package"
 done
+if [[ $1 == *+* ]]; then
+	cp -r "$payload" "$work/second" && touch "$work/second/is-second"
+	WAIFUD_MACHINE_WIRE="$work/n2 $work/n1" "$here/machine.sh" "${1#*+}" "$work/second" > "$work/second.log" &
+	WAIFUD_MACHINE_WIRE="$work/n1 $work/n2" "$here/machine.sh" "${1%+*}" "$payload" || failed=1
+	wait $! || { cat "$work/second.log" && failed=1; }
+	exit "${failed:-0}"
+fi
 if [[ $# = 1 || " $* " == *" upgrade "* ]]; then
 	strip -o "$work/waifud/usr/bin/waifud" "$("$here/released.sh" $stuck)/waifud"
 	git -C "$here" show $stuck:node/package/waifud.service > "$(find "$work/waifud" -name waifud.service)"

@@ -100,6 +100,12 @@ whole_stock_12() { tests/lab/stock.sh bookworm; }
 suite whole_stock_13 release 90
 whole_stock_13() { tests/lab/stock.sh trixie; }
 
+suite moves release 40
+moves() {
+	tests/lab/stock.sh bookworm+trixie
+	tests/lab/stock.sh zfs+zfs
+}
+
 suite incidents release 50
 incidents() { cargo_test --test guests --test daemons -- --ignored incidents:: datasources::; }
 

@@ -84,7 +84,7 @@ if [ ! -f "$image" ]; then
 	dpkg -x "$work"/*.deb "$work/kernel"
 	build_initramfs "$work/kernel" "$work/initrd"
 	build_disk "$work"/kernel/boot/vmlinuz-* "$work/initrd" "$work/tiny.qcow2"
-	find "$images" -name 'tiny-*.qcow2' -delete # earlier recipes
+	find "$images" -maxdepth 1 -name 'tiny-*.qcow2' -delete # earlier recipes
 	cp "$work/tiny.qcow2" "$image.part" && mv "$image.part" "$image"
 fi
 if [ $# -gt 0 ]; then cp --reflink=auto "$image" "$1" && image=$1; fi

@@ -119,6 +119,7 @@ fn unwrapped(words: &[String]) -> &[String] {
 }
 
 fn filled(word: &str) -> String {
+    let word = word.strip_prefix('$').filter(|name| *name == "NODE").unwrap_or(word);
     match PLACEHOLDERS.iter().find(|(name, _)| *name == word) {
         Some((_, value)) => (*value).to_owned(),
         None if word.chars().all(|c| c.is_ascii_uppercase()) => word.to_lowercase(),

@@ -33,7 +33,7 @@ use std::{
     str::FromStr,
     sync::Arc,
 };
-pub use storage::{DiskBlock, DiskBlocks, OwnSnapshot, PoolReadings, Requested, Storage, StorageError};
+pub use storage::{DiskBlock, DiskBlocks, OwnSnapshot, PoolReadings, Requested, Storage, StorageError, Survey};
 use tokio::sync::watch;
 use waifud_api::{
     cluster::StateDigest,

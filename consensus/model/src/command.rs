@@ -14,6 +14,7 @@ use crate::{
     ids::{ClusterId, Generation, NodeId, TokenId, VmId},
     labels::LabelPatch,
     mesh::{MeshEnd, MeshKey, NetPeer},
+    migration::MigrationCommand,
     name::{NodeName, PeerName, TemplateName, VmName},
     node::{Capacity, Node, Platform},
     storage::StorageCommand,
@@ -264,6 +265,7 @@ pub enum Command {
     Storage(StorageCommand),
     Session(SessionCommand),
     Backup(BackupCommand),
+    Migration(MigrationCommand),
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

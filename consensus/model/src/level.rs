@@ -25,7 +25,10 @@ impl Command {
             | Self::Storage(
                 StorageCommand::ReportAhead(_) | StorageCommand::ForgetAhead(_) | StorageCommand::Adopt(_),
             )
+            | Self::Migration(_)
             | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..)) => THIRD,
+            // Vm.moves and
+            // Node.evacuation are only set by a MigrationCommand.
             // BackupCommand.read_only
             // Target.read_only is only set by it.
             Self::Backup(BackupCommand::SetTarget { read_only: true, .. }) => THIRD,

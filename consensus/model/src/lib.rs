@@ -36,6 +36,7 @@ pub mod labels;
 pub mod level;
 pub mod limits;
 pub mod mesh;
+pub mod migration;
 pub mod name;
 pub mod network;
 pub mod node;

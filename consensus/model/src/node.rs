@@ -6,6 +6,7 @@ use crate::{
     ids::NodeId,
     labels::Labels,
     mesh::MeshEnd,
+    migration::Evacuation,
     name::{BridgeName, NodeName},
     size::ByteSize,
     storage::NodePools,
@@ -42,6 +43,9 @@ pub struct Node {
     /// Its pools, as it last reported them. Since feature level 2.
     #[serde(default, skip_serializing_if = "NodePools::is_empty")]
     pub pools: NodePools,
+    /// Set while it moves its VMs away, and afterwards. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evacuation: Option<Evacuation>,
 }
 
 /// The CPU model and machine type that a node can give to guests. VMs get what all nodes have, so that they can move.

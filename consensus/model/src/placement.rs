@@ -285,7 +285,7 @@ pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, Pl
     }
     let (mut fit, mut rejected) = (Vec::new(), Vec::new());
     for candidate in candidates {
-        match obstacle(request, candidate) {
+        match obstacles(request, candidate).into_iter().next() {
             None => fit.push(candidate),
             Some(why) => rejected.push((candidate.name.clone(), why)),
         }
@@ -308,36 +308,31 @@ pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, Pl
     Ok(Decision { node: winner.id, name: winner.name.clone(), reason, rejected })
 }
 
-fn obstacle(request: &Request, candidate: &Candidate) -> Option<NodeRejection> {
-    if request.pin.as_ref().is_some_and(|pin| *pin != candidate.name) {
-        return Some(NodeRejection::NotAsked);
-    }
-    if !candidate.alive {
-        return Some(NodeRejection::Dead);
-    }
-    if candidate.cordoned {
-        return Some(NodeRejection::Cordoned);
-    }
+/// All reasons why a node cannot take a VM, the most general first.
+pub fn obstacles(request: &Request, candidate: &Candidate) -> Vec<NodeRejection> {
     let capacity = &candidate.capacity;
-    if let Some(wanted) = request.arch.filter(|wanted| *wanted != capacity.arch) {
-        return Some(NodeRejection::Arch { has: capacity.arch, wanted });
-    }
-    if let Some(why) = lacking_hardware(capacity.arch, &candidate.platform, request.cpu, request.machine) {
-        return Some(why);
-    }
-    if let Some(Label { key, value }) = request.node_labels.missing_in(&candidate.labels) {
-        return Some(NodeRejection::Label { key, value });
-    }
-    if let Some(wanted) = request.bridges.iter().find(|wanted| !capacity.bridges.contains(wanted)) {
-        return Some(NodeRejection::Bridge { wanted: wanted.clone(), has: capacity.bridges.clone() });
-    }
-    if request.cpus > capacity.threads {
-        return Some(NodeRejection::Threads { has: capacity.threads, wanted: request.cpus });
-    }
+    let bridge = request.bridges.iter().find(|wanted| !capacity.bridges.contains(wanted));
     let short = shortages(capacity, &candidate.reserved, request.cpus, request.memory, request.disk);
-    (!short.is_empty())
-        .then_some(NodeRejection::Short(short))
-        .or(candidate.pool_misfit.clone().map(NodeRejection::Pool))
+    let all = [
+        request.pin.as_ref().filter(|pin| **pin != candidate.name).map(|_| NodeRejection::NotAsked),
+        (!candidate.alive).then_some(NodeRejection::Dead),
+        candidate.cordoned.then_some(NodeRejection::Cordoned),
+        request
+            .arch
+            .filter(|arch| *arch != capacity.arch)
+            .map(|wanted| NodeRejection::Arch { has: capacity.arch, wanted }),
+        lacking_hardware(capacity.arch, &candidate.platform, request.cpu, request.machine),
+        request
+            .node_labels
+            .missing_in(&candidate.labels)
+            .map(|Label { key, value }| NodeRejection::Label { key, value }),
+        bridge.map(|wanted| NodeRejection::Bridge { wanted: wanted.clone(), has: capacity.bridges.clone() }),
+        (request.cpus > capacity.threads)
+            .then_some(NodeRejection::Threads { has: capacity.threads, wanted: request.cpus }),
+        (!short.is_empty()).then_some(NodeRejection::Short(short)),
+        candidate.pool_misfit.clone().map(NodeRejection::Pool),
+    ];
+    all.into_iter().flatten().collect()
 }
 
 /// The scores of one node, comparable with those of other nodes.

@@ -153,6 +153,12 @@ pub enum Reject {
     NoUpstream(TemplateName),
     #[error("no catalog entry {0} was added to the cluster")]
     NoSuchEntry(TemplateName),
+    /// Since feature level 3, as the next one.
+    #[error("VM {0} is moving to another node")]
+    Migrating(VmId),
+    /// The move that the command names has ended, or is in another phase.
+    #[error("the move of VM {0} has gone on meanwhile")]
+    MigrationChanged(VmId),
 }
 
 impl From<LabelError> for Reject {

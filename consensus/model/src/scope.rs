@@ -63,6 +63,7 @@ impl Command {
             | Self::ConfirmVmGone { vm }
             | Self::OpenConsole { vm, .. } => Target::Vm(*vm),
             Self::Storage(command) => command.vm().map_or(Target::Other, Target::Vm),
+            Self::Migration(command) => command.vm().map_or(Target::Other, Target::Vm),
             Self::SetCloudInit(set) => Target::Vm(set.vm),
             Self::InitCluster(_)
             | Self::AddNode(_)

@@ -57,6 +57,7 @@ impl Command {
             Self::Storage(StorageCommand::Record { event: StorageEvent::SnapshotDeleted(_), .. }) => "delete_snapshot",
             Self::Storage(StorageCommand::Record { event: StorageEvent::Notice(_), .. }) => "report_storage",
             Self::Backup(command) => command.verb(),
+            Self::Migration(command) => command.verb(),
             Self::Storage(StorageCommand::Import(_)) => "import_vm",
             Self::Storage(StorageCommand::Release { .. }) => "release_vm",
             Self::Storage(StorageCommand::DeleteWithUserDisks { .. }) => "delete_vm",

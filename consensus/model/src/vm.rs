@@ -8,6 +8,7 @@ use crate::{
     import::Removal,
     labels::Labels,
     level,
+    migration::Moves,
     name::{PoolName, TemplateName, VmName},
     size::ByteSize,
     storage::DiskHistory,
@@ -57,6 +58,9 @@ pub struct Vm {
     /// Its restores and recreations. Since feature level 2.
     #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
     pub history: DiskHistory,
+    /// Its move to another node. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Moves::is_empty")]
+    pub moves: Moves,
     /// When it was created, in log time.
     pub created_at: Timestamp,
 }

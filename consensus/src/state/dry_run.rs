@@ -14,6 +14,7 @@ use waifud_model::{
     digest::Blake3,
     event::Change,
     ids::{Generation, NodeId, VmId},
+    migration::Migration,
     name::TemplateName,
     reject::Reject,
     storage::DiskSet,
@@ -95,6 +96,10 @@ impl View<'_> {
         expect: Option<Generation>,
     ) -> Result<Result<Vm, Reject>, ReadError> {
         answer(rules::storage::may_restore(*self, id, Default::default(), disks, expect).map(|edit| edit.after))
+    }
+
+    pub fn try_migrate(&self, id: VmId, migration: &Migration) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::migrations::may_begin(*self, id, migration, None).map(drop))
     }
 
     pub fn try_delete(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {

@@ -55,6 +55,7 @@ fn name(command: &Command) -> &'static str {
         Command::Storage(_) => "Storage",
         Command::Session(_) => "Session",
         Command::Backup(_) => "Backup",
+        Command::Migration(_) => "Migration",
         Command::DeleteTemplate { .. } => "DeleteTemplate",
         Command::ReportVmEvents(_) => "ReportVmEvents",
         Command::RaiseFeatureLevel(_) => "RaiseFeatureLevel",
@@ -163,6 +164,7 @@ fn envelopes() -> Vec<Envelope> {
         crate::storage::one_of_each(0, true),
         crate::sessions::one_of_each(12),
         crate::backups::one_of_each().into_iter().map(|(_, command)| command).collect(),
+        crate::migrations::one_of_each(),
     ]
     .concat();
     let later = later.into_iter().map(|command| (local(), command));
@@ -184,7 +186,7 @@ fn envelopes() -> Vec<Envelope> {
 fn log_entries_keep_their_bytes() {
     let envelopes = envelopes();
     let names: std::collections::BTreeSet<&str> = envelopes.iter().map(|e| name(&e.command)).collect();
-    assert_eq!(names.len(), 38, "a variant is missing: {names:?}");
+    assert_eq!(names.len(), 39, "a variant is missing: {names:?}");
     let mut lines = String::new();
     for envelope in &envelopes {
         let bytes = rmp_serde::to_vec_named(envelope).unwrap();
@@ -211,7 +213,7 @@ fn token_with_limits_keeps_its_bytes() {
 fn states_keep_their_digest() {
     let mut bench = Bench::empty();
     let outcomes: Vec<bool> = envelopes().iter().map(|envelope| bench.apply(envelope).unwrap().is_ok()).collect();
-    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 38, "{outcomes:?}");
+    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 44, "{outcomes:?}");
     expect!["627769ad60dfd18d173d2f28b28371faa32e9d64033d178db1b0f5810336819f"]
         .assert_eq(&bench.view().digest().unwrap().to_string());
 }

@@ -15,6 +15,7 @@ mod golden;
 mod history;
 mod imports;
 mod limits;
+mod migrations;
 mod property;
 mod reference;
 mod rules;

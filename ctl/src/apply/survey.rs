@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use waifud_api::{
     client::{ClientError, IdempotencyKey},
     cloud_init::{CloudInit, CloudInitQuery},
+    document::VmDocument,
     exit::Exit,
     filter::{Filter, Term},
     node::NodeUpdate,
@@ -165,10 +166,24 @@ async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Ste
     }
 }
 
-async fn change(context: &Context, wanted: WantedVm, vm: Vm) -> Result<Step, Failure> {
+/// Takes the pools out of a document that its VM's node lacks, as after a move. Returns a note for each.
+async fn drop_absent_pools(context: &Context, document: &mut VmDocument, vm: &Vm) -> Result<Vec<String>, Failure> {
+    let VmUpdate { pool, disk_pools, .. } = compare::compare(document, vm).update;
+    let mut absent: BTreeSet<_> = pool.into_iter().chain(disk_pools.into_values()).collect();
+    if !absent.is_empty() {
+        let node = context.value(context.client.node(&vm.node).await?);
+        absent.retain(|pool| !pool.is_default() && node.pools.iter().all(|has| has.name != *pool));
+    }
+    document.pool.take_if(|pool| absent.contains(pool));
+    document.disk_pools.iter_mut().for_each(|pools| pools.retain(|_, pool| !absent.contains(pool)));
+    Ok(absent.iter().map(|pool| format!("pool: {} has no pool {pool}, so no disk moves there", vm.node)).collect())
+}
+
+async fn change(context: &Context, mut wanted: WantedVm, vm: Vm) -> Result<Step, Failure> {
     let object = Object::vm(&vm.name);
+    let mut notes = drop_absent_pools(context, &mut wanted.document, &vm).await?;
     let mut difference = compare::compare(&wanted.document, &vm);
-    let mut notes = std::mem::take(&mut difference.notes);
+    notes.append(&mut difference.notes);
     if !difference.cannot.is_empty() {
         let (fields, why) = (difference.fields, difference.cannot);
         return Ok(Step { object, action: Action::Cannot { fields, why, exit: Exit::Conflict }, notes });

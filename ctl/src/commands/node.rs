@@ -1,6 +1,9 @@
 //! `node`: manages the nodes of the cluster.
 
-use super::shared_args::{LabelChange, patch};
+use super::{
+    evacuate,
+    shared_args::{LabelChange, patch},
+};
 use crate::{complete, confirm, context::Context, exit::Failure, output::Select, views::node::details, wait};
 use waifud_api::{
     cluster::NodeFind,
@@ -61,6 +64,31 @@ pub(crate) enum Command {
         #[arg(add = complete::nodes())]
         name: NodeName,
     },
+    /// Cordon a node and move all its VMs away, for example before a reboot
+    ///
+    /// The node moves them one after the other, also if this command is interrupted. It fails if a VM has to stay.
+    #[command(before_help = "Examples:
+  waifuctl node evacuate n1 --dry-run
+  waifuctl node evacuate n1 --restart")]
+    Evacuate {
+        /// Node
+        #[arg(add = complete::nodes())]
+        name: NodeName,
+        /// Shut down the guests that cannot move live, and start them on their targets
+        #[arg(long)]
+        restart: bool,
+        /// Only show the plan
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Uncordon an evacuated node and bring its VMs back; `uncordon` leaves them where they are
+    #[command(before_help = "Examples:
+  waifuctl node restore n1")]
+    Restore {
+        /// Node
+        #[arg(add = complete::nodes())]
+        name: NodeName,
+    },
     /// Reconnect nodes that lost each other because their addresses changed
     ///
     /// Nodes on the same network find each other automatically. Otherwise give one new address to any node; it passes the address
@@ -106,6 +134,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         Command::Label { name, labels } => label(context, &name, &labels).await,
         Command::Cordon { name } => cordon(context, &name, true).await,
         Command::Uncordon { name } => cordon(context, &name, false).await,
+        Command::Evacuate { name, restart, dry_run } => evacuate::evacuate(context, &name, restart, dry_run).await,
+        Command::Restore { name } => evacuate::restore(context, &name).await,
         Command::Find { address } => {
             let found = context.value(context.client.find_node(&NodeFind { address }).await?);
             context.progress.done(
@@ -139,7 +169,8 @@ async fn cordon(context: &Context, name: &NodeName, cordoned: bool) -> Result<()
 
 async fn remove(context: &Context, name: &NodeName, force: bool, dry_run: bool) -> Result<(), Failure> {
     let node = context.value(context.client.node(name).await?);
-    let lost = match node.vms {
+    // The number includes VMs that are on their way there.
+    let lost = match if force { node.vms } else { 0 } {
         0 => "no VM is placed on it".to_owned(),
         1 => "the VM on it is lost".to_owned(),
         count => format!("the {count} VMs on it are lost"),

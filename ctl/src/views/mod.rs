@@ -11,6 +11,7 @@ pub(crate) mod doctor;
 mod domain;
 pub(crate) mod event;
 pub(crate) mod history;
+pub(crate) mod migration;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod placement;

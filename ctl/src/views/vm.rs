@@ -1,5 +1,6 @@
 //! VMs as table rows and details.
 
+use super::migration;
 use crate::output::{Cell, Column, Details, Row, Style, Tone, short_span};
 use waifud_api::{
     agent::GuestAgent,
@@ -110,7 +111,8 @@ fn status(vm: &Vm, style: &Style) -> Cell {
         (_, Desired::Running, VmState::Stopped) if vm.status.pending => Some("to be started"),
         _ => None,
     };
-    match on_its_way {
+    let moving = vm.status.migration.as_ref().map(migration::short);
+    match moving.as_deref().or(on_its_way) {
         Some("deleting") if !style.human => Cell { text: VmState::Deleting.to_string(), tone: Tone::Warn },
         Some(what) if style.human => Cell { text: format!("{state} ({what})"), tone: Tone::Warn },
         _ => Cell { text: state.to_string(), tone: tone(state) },
@@ -165,6 +167,9 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
             vm.status.fetching.map(|far| format!("{} of {}", style.size(far.done), style.size(far.total))),
         )
         .with_some("not recorded", vm.status.ahead.as_ref().map(|has| format!("{has}; waifuctl adopt {}", vm.name)))
+        .with_some("moving", vm.status.migration.as_ref().map(migration::progress))
+        .with_some("home", vm.status.home.as_ref().map(|home| format!("{home}; it returns when that node is restored")))
+        .with_some("stays here", vm.status.stays.as_ref())
         .with_some("held up", vm.status.held.as_ref())
         .with_each("pending", vm.status.changes.iter().map(pending))
         .with_some("restarts", Some(vm.status.restarts).filter(|count| *count > 0))

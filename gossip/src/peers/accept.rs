@@ -8,7 +8,7 @@ use super::{
     Inner,
     admission::{self, Refusal},
     link::canonical,
-    protocol::{CloseCode, JOIN_ALPN, MEMBER_ALPN, WELCOME},
+    protocol::{BULK_ALPN, CloseCode, JOIN_ALPN, MEMBER_ALPN, WELCOME},
     serve, transport,
     unknown_nodes::UnknownNode,
 };
@@ -62,7 +62,8 @@ async fn handshake(inner: Arc<Inner>, incoming: quinn::Incoming, permit: OwnedSe
     drop(permit);
     let data = connection.handshake_data().and_then(|any| any.downcast::<HandshakeData>().ok());
     match data.as_ref().and_then(|data| data.protocol.as_deref()) {
-        Some(MEMBER_ALPN) => match admit(&inner, &connection).await {
+        Some(alpn @ (MEMBER_ALPN | BULK_ALPN)) => match admit(&inner, &connection, alpn == MEMBER_ALPN).await {
+            Ok(node) if alpn == BULK_ALPN => serve::run_bulk(inner, node, connection).await,
             Ok(node) => serve::run(inner, node, connection).await,
             Err(refusal) => {
                 tracing::warn!(%remote, %refusal, "a peer was refused");
@@ -73,7 +74,7 @@ async fn handshake(inner: Arc<Inner>, incoming: quinn::Incoming, permit: OwnedSe
         Some(JOIN_ALPN) => match (inner.handler(), joins.try_acquire_owned()) {
             (Some(handler), Ok(_permit)) => {
                 join::serve(&connection, &*handler).await;
-                CloseCode::JoinOver.close(&connection);
+                CloseCode::Done.close(&connection);
             }
             (None, _) => CloseCode::Refused.close_with(&connection, "this node cannot let others join yet"),
             (_, Err(_)) => CloseCode::Refused.close_with(&connection, "too many machines join at once; try again"),
@@ -82,8 +83,8 @@ async fn handshake(inner: Arc<Inner>, incoming: quinn::Incoming, permit: OwnedSe
     }
 }
 
-/// Checks the peer, sends the welcome and stores the connection.
-async fn admit(inner: &Arc<Inner>, connection: &quinn::Connection) -> Result<NodeId, Refusal> {
+/// Checks the peer, sends the welcome, and stores a connection that `is_shared` by all protocols.
+async fn admit(inner: &Arc<Inner>, connection: &quinn::Connection, is_shared: bool) -> Result<NodeId, Refusal> {
     let myself = inner.identity.borrow().subject();
     let (subject, key) = admission::certified(connection)?;
     let node = admission::admit(&inner.table(), myself, subject, key).inspect_err(|refusal| {
@@ -96,7 +97,7 @@ async fn admit(inner: &Arc<Inner>, connection: &quinn::Connection) -> Result<Nod
     // which the serving task will notice.
     let _ = timeout(HANDSHAKE_TIMEOUT, welcome(connection)).await;
     let still_member = || admission::admit(&inner.table(), myself, subject, key).is_ok();
-    if !inner.links.add(node, connection, still_member) {
+    if is_shared && !inner.links.add(node, connection, still_member) {
         return Err(Refusal::NotAMember(node));
     }
     inner.errors.clear(node);

@@ -8,7 +8,7 @@ use super::{
     admission::{self, Refusal},
     error::PeerError,
     link::{Next, search},
-    protocol::{CloseCode, PeerStream, Protocol, StreamCode, WELCOME},
+    protocol::{CloseCode, MEMBER_ALPN, PeerStream, Protocol, StreamCode, WELCOME},
     serve, tls,
 };
 use crate::table::Peer;
@@ -83,7 +83,7 @@ impl Drop for ResetOnDrop {
     }
 }
 
-async fn begin(to: NodeId, send: &mut quinn::SendStream, protocol: Protocol) -> Result<(), PeerError> {
+pub(super) async fn begin(to: NodeId, send: &mut quinn::SendStream, protocol: Protocol) -> Result<(), PeerError> {
     let lost = |why: String| PeerError::Lost { node: to, why };
     send.set_priority(protocol.priority()).map_err(|e| lost(e.to_string()))?;
     send.write_all(&[protocol as u8]).await.map_err(|e| lost(e.to_string()))
@@ -147,10 +147,19 @@ async fn dial_and_note(inner: Arc<Inner>, to: NodeId, peer: Peer, done: watch::S
 /// Connects to `to` at the address in `peer`, verifies the peer's identity and waits for the welcome. Pass the
 /// connection to [`add_to_pool`].
 pub(super) async fn greet(inner: &Arc<Inner>, to: NodeId, peer: &Peer) -> Result<quinn::Connection, PeerError> {
+    greet_for(inner, to, peer, MEMBER_ALPN).await
+}
+
+pub(super) async fn greet_for(
+    inner: &Arc<Inner>,
+    to: NodeId,
+    peer: &Peer,
+    alpn: &[u8],
+) -> Result<quinn::Connection, PeerError> {
     let unreachable = |why: String| PeerError::Unreachable { node: to, name: peer.name.clone(), addr: peer.addr, why };
     let impostor = |why: String| PeerError::Impostor { node: to, name: peer.name.clone(), addr: peer.addr, why };
     let identity = inner.identity.borrow().clone();
-    let config = tls::client_config(&identity, &inner.members).map_err(|e| unreachable(e.to_string()))?;
+    let config = tls::client_config(&identity, &inner.members, alpn).map_err(|e| unreachable(e.to_string()))?;
     let connecting =
         inner.endpoint.connect_with(config, peer.addr, &to.dns_name()).map_err(|e| unreachable(e.to_string()))?;
     let connection = connecting.await.map_err(|e| match &e {

@@ -17,6 +17,7 @@
 
 mod accept;
 mod admission;
+mod bulk;
 mod dial;
 mod error;
 mod failures;
@@ -32,6 +33,7 @@ mod tls;
 mod transport;
 mod unknown_nodes;
 
+pub use bulk::BulkConnection;
 pub use dial::DIAL_TIMEOUT;
 pub use error::{BindError, PeerError};
 pub use failures::{Acceptance, Failures};

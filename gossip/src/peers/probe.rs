@@ -11,7 +11,7 @@ use waifud_model::{digest::Fingerprint, ids::NodeId};
 /// Former members know the CA's key too, so the caller must have the address from a trusted member.
 pub(super) async fn key_at(inner: &Inner, node: NodeId, addr: SocketAddr) -> Option<Fingerprint> {
     let identity = inner.identity.borrow().clone();
-    let config = tls::client_config(&identity, &inner.members).ok()?;
+    let config = tls::client_config(&identity, &inner.members, super::protocol::MEMBER_ALPN).ok()?;
     let connecting = inner.endpoint.connect_with(config, addr, &node.dns_name()).ok()?;
     let connection = timeout(DIAL_TIMEOUT, connecting).await.ok()?.ok()?;
     let certified = admission::certified(&connection);

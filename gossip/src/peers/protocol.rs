@@ -16,6 +16,8 @@ use tokio::io::AsyncWrite;
 use waifud_model::ids::NodeId;
 
 pub(crate) const MEMBER_ALPN: &[u8] = b"waifud/1";
+/// Connections for much data, which would delay consensus on the usual one.
+pub(crate) const BULK_ALPN: &[u8] = b"waifud-bulk/1";
 /// Connections of machines that want to become members.
 pub(crate) const JOIN_ALPN: &[u8] = b"waifud-join/1";
 
@@ -42,10 +44,13 @@ pub enum Protocol {
     Image = 5,
     /// The address of another machine with the receiver's identity; one unidirectional stream for each message.
     Duplicate = 6,
+    /// The move of a VM, on a [connection of its own](super::BulkConnection).
+    Migration = 7,
 }
 
 impl Protocol {
-    const ALL: [Self; 6] = [Self::Gossip, Self::Raft, Self::Snapshot, Self::Api, Self::Image, Self::Duplicate];
+    const ALL: [Self; 7] =
+        [Self::Gossip, Self::Raft, Self::Snapshot, Self::Api, Self::Image, Self::Duplicate, Self::Migration];
 
     pub(crate) fn from_byte(byte: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|p| *p as u8 == byte)
@@ -57,7 +62,7 @@ impl Protocol {
             Self::Gossip | Self::Raft => 2,
             Self::Api | Self::Duplicate => 1,
             Self::Snapshot => 0,
-            Self::Image => -1,
+            Self::Image | Self::Migration => -1,
         }
     }
 }
@@ -144,7 +149,7 @@ pub(crate) enum CloseCode {
     Removed = 2,
     /// The peer has more connections than it needs.
     Surplus = 3,
-    JoinOver = 4,
+    Done = 4,
 }
 
 impl CloseCode {
@@ -154,7 +159,7 @@ impl CloseCode {
             Self::Refused => "refused",
             Self::Removed => "the node was removed from the cluster",
             Self::Surplus => "the node has newer connections",
-            Self::JoinOver => "done",
+            Self::Done => "done",
         }
     }
 

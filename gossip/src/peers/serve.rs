@@ -2,7 +2,7 @@
 
 use super::{
     Inner,
-    protocol::{GOSSIP_MESSAGE_MAX, PeerStream, Protocol, StreamCode},
+    protocol::{CloseCode, GOSSIP_MESSAGE_MAX, PeerStream, Protocol, StreamCode},
 };
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
@@ -30,6 +30,16 @@ pub(super) async fn run(inner: Arc<Inner>, node: NodeId, connection: quinn::Conn
         }
     };
     tracing::debug!(%node, %error, "disconnected");
+}
+
+/// The same for a bulk connection. The pool does not close it when its node is removed, so each stream is checked.
+pub(super) async fn run_bulk(inner: Arc<Inner>, node: NodeId, connection: quinn::Connection) {
+    while let Ok((send, recv)) = connection.accept_bi().await {
+        if !inner.table().contains_key(&node) {
+            return CloseCode::Removed.close(&connection);
+        }
+        tokio::spawn(request(inner.clone(), node, PeerStream { send, recv }));
+    }
 }
 
 async fn first_byte(recv: &mut quinn::RecvStream) -> Option<u8> {

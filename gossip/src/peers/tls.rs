@@ -1,6 +1,6 @@
 //! TLS 1.3 with rustls and ring, and the QUIC endpoint that uses it.
 //!
-//! One server configuration is used for both ALPN names. It requests a client certificate and, if there is one,
+//! One server configuration is used for all ALPN names. It requests a client certificate and, if there is one,
 //! verifies it as described in [`members`](super::members). Whether a certificate is required, and of which node, is decided in
 //! [`admission`](super::admission) once the ALPN name is known. Sessions are never resumed: every connection must
 //! prove its key again, so that removing a node or rotating its key takes effect.
@@ -10,7 +10,7 @@ use super::{
     error::BindError,
     link::{announce, connect_to::AnyNode},
     members::{ClientVerifier, Members, ServerVerifier},
-    protocol::{JOIN_ALPN, MEMBER_ALPN},
+    protocol::{BULK_ALPN, JOIN_ALPN, MEMBER_ALPN},
     server_check::ServerCheck,
     transport,
 };
@@ -74,7 +74,7 @@ pub(super) fn server_config(identity: &Identity, members: &Arc<Members>) -> Resu
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(ClientVerifier { ca, members: members.clone() }))
         .with_single_cert(identity.chain(), identity.key().secret_der())?;
-    tls.alpn_protocols = vec![MEMBER_ALPN.to_vec(), JOIN_ALPN.to_vec()];
+    tls.alpn_protocols = vec![MEMBER_ALPN.to_vec(), BULK_ALPN.to_vec(), JOIN_ALPN.to_vec()];
     tls.session_storage = Arc::new(NoServerSessionStorage {});
     tls.send_tls13_tickets = 0;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
@@ -89,8 +89,12 @@ pub(super) fn server_config(identity: &Identity, members: &Arc<Members>) -> Resu
 
 /// The configuration for connecting to a known member. The server's certificate chain and DNS name are verified here,
 /// its key in [`admission`](super::admission).
-pub(super) fn client_config(identity: &Identity, members: &Arc<Members>) -> Result<quinn::ClientConfig, BindError> {
-    for_members(identity, server_verifier(identity, members)?)
+pub(super) fn client_config(
+    identity: &Identity,
+    members: &Arc<Members>,
+    alpn: &[u8],
+) -> Result<quinn::ClientConfig, BindError> {
+    for_members(identity, alpn, server_verifier(identity, members)?)
 }
 
 /// The configuration for connecting to an unknown member. The server's certificate chain is verified here.
@@ -98,16 +102,20 @@ pub(super) fn client_config_for_any_node(
     identity: &Identity,
     members: &Arc<Members>,
 ) -> Result<quinn::ClientConfig, BindError> {
-    for_members(identity, AnyNode(server_verifier(identity, members)?))
+    for_members(identity, MEMBER_ALPN, AnyNode(server_verifier(identity, members)?))
 }
 
-fn for_members(identity: &Identity, check: impl ServerCheck + 'static) -> Result<quinn::ClientConfig, BindError> {
+fn for_members(
+    identity: &Identity,
+    alpn: &[u8],
+    check: impl ServerCheck + 'static,
+) -> Result<quinn::ClientConfig, BindError> {
     let mut tls = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier(check)))
         .with_client_auth_cert(identity.chain(), identity.key().secret_der())?;
-    tls.alpn_protocols = vec![MEMBER_ALPN.to_vec()];
+    tls.alpn_protocols = vec![alpn.to_vec()];
     tls.resumption = Resumption::disabled();
     let mut config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
     config.transport_config(transport::client_transport());

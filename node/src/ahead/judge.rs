@@ -20,12 +20,14 @@ pub(super) enum Standing {
     Ahead(Lead),
     /// The record asks for a deletion that was undone since.
     Undeleted,
+    /// The record names this node, but the VM has moved away since.
+    Left,
 }
 
 impl Standing {
     pub(super) const fn lead(self) -> Option<Lead> {
         match self {
-            Self::Known | Self::Settled => None,
+            Self::Known | Self::Settled | Self::Left => None,
             Self::Ahead(lead) => Some(lead),
             Self::Undeleted => Some(Lead::Disks),
         }
@@ -40,7 +42,10 @@ impl Notes {
     pub(super) fn judge(&self, view: &View<'_>, note: &Note, record: Option<&Vm>) -> Result<Standing, ReadError> {
         let was = &note.vm;
         match record {
-            Some(record) if record.node != self.me => return Ok(Standing::Settled),
+            _ if note.has_left && record.is_none_or(|record| record.node != self.me) => return Ok(Standing::Settled),
+            Some(record) if record.node != self.me && (was.node != self.me || was.phase == Phase::Deleting) => {
+                return Ok(Standing::Settled);
+            }
             Some(_) if note.is_confirmed.load(Ordering::Relaxed) => return Ok(Standing::Known),
             None if was.phase == Phase::Deleting => return Ok(Standing::Settled),
             None if note.cluster != self.cluster => return Ok(Standing::Ahead(Lead::OtherCluster)),
@@ -60,6 +65,14 @@ impl Notes {
         if is_known || (may_be_dropped && record.generation >= was.generation && view.ahead(was.id)?.is_none()) {
             note.is_confirmed.store(true, Ordering::Relaxed);
             return Ok(Standing::Known);
+        }
+        if note.has_left || record.node != self.me {
+            let has_moved = later.iter().flat_map(|event| &event.changes).any(|change| change.field == "node");
+            return Ok(match has_moved || has(&["adopt_vm", "delete_vm"]) {
+                true => Standing::Settled,
+                false if note.has_left => Standing::Left,
+                false => Standing::Ahead(Lead::Disks),
+            });
         }
         if has(&["adopt_vm", "create_vm"]) {
             return Ok(Standing::Settled);

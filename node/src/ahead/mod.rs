@@ -26,7 +26,7 @@ use waifud_consensus::{
 };
 use waifud_model::{
     ids::{ClusterId, NodeId, VmId},
-    storage::Lead,
+    storage::{Ahead, Lead},
     time::Timestamp,
     vm::{Phase, Vm},
 };
@@ -38,6 +38,9 @@ pub(crate) struct Note {
     vm: Vm,
     /// The index and the time of the VM's last event then; none if all its events had been dropped.
     event: Option<(u64, Timestamp)>,
+    /// The VM has moved to another node since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_left: bool,
     /// Whether the state has that event. A state does not go back while the daemon runs.
     #[serde(skip)]
     is_confirmed: AtomicBool,
@@ -90,14 +93,19 @@ impl Notes {
         self.is_current.store(true, Ordering::SeqCst);
     }
 
-    /// The VM that this node has to run for a record. None if the record asks for a deletion that was undone since.
+    /// The VM that this node has to run for a record. None if the record asks for a deletion that was undone since, or
+    /// if the VM is on another node, whatever the record says.
     pub(crate) fn as_here(&self, view: &View<'_>, record: Vm) -> Result<Option<Vm>, ReadError> {
+        let is_elsewhere = |ahead: Ahead| ahead.vm.node != self.me && record.phase == Phase::Live;
+        if record.node != self.me || view.ahead(record.id)?.is_some_and(is_elsewhere) {
+            return Ok(None);
+        }
         let Some(note) = self.of(record.id) else { return Ok(Some(record)) };
         Ok(match self.judge(view, &note, Some(&record))? {
             Standing::Known | Standing::Settled | Standing::Ahead(Lead::OtherCluster) => Some(record),
             Standing::Ahead(Lead::Counters) => Some(record.with_counters_of(&note.vm)),
             Standing::Ahead(Lead::Disks) => Some(view.as_on_node(record.with_counters_of(&note.vm), &note.vm)?),
-            Standing::Undeleted => None,
+            Standing::Undeleted | Standing::Left => None,
         })
     }
 
@@ -114,14 +122,24 @@ impl Notes {
             Some(note) => match self.judge(view, &note, Some(record))? {
                 Standing::Known => (note.vm.generation, note.vm.phase) != (record.generation, record.phase),
                 Standing::Settled => is_current,
-                Standing::Ahead(_) | Standing::Undeleted => false,
+                Standing::Ahead(_) | Standing::Undeleted | Standing::Left => false,
             },
         };
-        if !is_due {
-            return Ok(None);
-        }
+        is_due.then(|| self.note(view, record)).transpose()
+    }
+
+    fn note(&self, view: &View<'_>, record: &Vm) -> Result<Note, ReadError> {
         let event = judge::events(view, record.id, EventQuery::last(1))?.pop().map(|event| (event.index, event.at));
-        Ok(Some(Note { cluster: self.cluster, vm: record.clone(), event, is_confirmed: true.into() }))
+        let has_left = record.node != self.me;
+        Ok(Note { cluster: self.cluster, vm: record.clone(), event, has_left, is_confirmed: true.into() })
+    }
+
+    /// Notes that a VM has moved away, so that an older state does not make this node create it again.
+    pub(crate) async fn note_departure(self: &Arc<Self>, vm: VmId) -> Result<(), waifud_consensus::ReadError> {
+        let this = Arc::clone(self);
+        let note = self.consensus.read(move |view| view.vm(vm)?.map(|record| this.note(view, &record)).transpose());
+        futures::future::OptionFuture::from(note.await?.map(|note| self.store(note))).await;
+        Ok(())
     }
 
     /// A failure is only logged: on a full disk, VMs must still stop and be deleted.

@@ -1,6 +1,6 @@
 //! Reports to the cluster and to the doctor where this node is ahead, and removes the notes of VMs that have nothing here.
 
-use super::{Note, Notes};
+use super::{Note, Notes, Standing};
 use crate::{doctor::Probe, jobs::Jobs};
 use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, fs, sync::Arc, time::Duration};
@@ -77,8 +77,8 @@ impl Notes {
         Ok(is_deleting || !found.is_empty())
     }
 
-    /// The note of a deleted VM stays as long as its disks, because an older state may bring the VM back. Returns
-    /// whether a VM is still being deleted.
+    /// The note of a deleted VM stays as long as its disks, and that of a VM on another node as long as its record,
+    /// because an older state may bring the VM back. Returns whether a VM is still being deleted.
     async fn sweep(&self, jobs: &Jobs) -> Result<bool, Box<dyn Error + Send + Sync>> {
         let (mut all, me): (BTreeSet<_>, _) = (lock(&self.all).keys().copied().collect(), self.me);
         let known = self.consensus.read(move |view| view.vms_on(me)).await?;
@@ -86,7 +86,8 @@ impl Notes {
             all.remove(&vm.id);
         }
         for vm in all {
-            if jobs.pools.places(vm).await?.is_empty() {
+            let is_elsewhere = self.consensus.read(move |view| view.vm(vm)).await?.is_some();
+            if !is_elsewhere && jobs.pools.places(vm).await?.is_empty() {
                 let (deleted, path) = (jobs.pools.deleted(), self.path(vm));
                 if tokio::task::spawn_blocking(move || deleted.find(vm)).await??.is_none() {
                     lock(&self.all).remove(&vm);
@@ -97,6 +98,16 @@ impl Notes {
             }
         }
         Ok(known.iter().any(|vm| vm.phase == Phase::Deleting))
+    }
+
+    /// The names of the VMs that the state has here, although they have moved away.
+    fn left(&self, view: &View<'_>) -> Result<Vec<String>, ReadError> {
+        let mut names = Vec::new();
+        for record in view.vms_on(self.me)? {
+            let standing = self.of(record.id).map(|note| self.judge(view, &note, Some(&record))).transpose()?;
+            names.extend((standing == Some(Standing::Left)).then(|| record.name.to_string()));
+        }
+        Ok(names)
     }
 
     /// Where this node is ahead, with the records.
@@ -125,13 +136,19 @@ impl Probe for Arc<Notes> {
 
     async fn findings(&self) -> Vec<Finding> {
         let this = Self::clone(self);
-        let mut found = match self.consensus.read(move |view| this.find(view)).await {
+        let (mut found, left) = match self.consensus.read(move |view| Ok((this.find(view)?, this.left(view)?))).await {
             Ok(found) => found,
             Err(error) => return vec![Finding::unknown(Check::Other, error.to_string()).about(self.topic())],
         };
         found.retain(|(ahead, _)| ahead.lead == Lead::Disks && self.is_current());
+        let left = (!left.is_empty() && self.is_current()).then(|| {
+            let what =
+                format!("the cluster's state has these VMs here, but they have moved away since: {}", left.join(", "));
+            let remedy = "waifuctl adopt, while their nodes are on; delete again those that you had deleted";
+            Finding::warning(Check::Other, what, "this node does not start them", remedy).about(self.topic())
+        });
         if found.is_empty() {
-            return Vec::new();
+            return Vec::from_iter(left);
         }
         let line = |(ahead, record): &(Ahead, Option<Vm>)| {
             format!("{} ({})", record.as_ref().unwrap_or(&ahead.vm).name, ahead.describe(record.as_ref()))
@@ -145,6 +162,6 @@ impl Probe for Arc<Notes> {
             "the guests keep their disks, but the disks cannot be changed, and VMs without a record take no commands",
             if is_possible { "waifuctl adopt" } else { "waifuctl cluster upgrade; waifuctl adopt" },
         );
-        vec![finding.about(self.topic())]
+        left.into_iter().chain([finding.about(self.topic())]).collect()
     }
 }

@@ -173,7 +173,7 @@ impl Backups {
         }
         let me = self.node.id;
         let mut vms = consensus.read(move |view| view.vms_on(me)).await?;
-        vms.retain(|vm| vm.phase == Phase::Live);
+        vms.retain(|vm| vm.phase == Phase::Live && vm.moves.current.is_none());
         let (seen, unseen): (Vec<_>, Vec<_>) = vms.into_iter().partition(|vm| self.node.jobs.has_seen(vm.id));
         for vm in seen.into_iter().map(Some).chain(leads.then_some(None)) {
             let all = self.known(vm.as_ref().map(Vm::guest_id)).await?;

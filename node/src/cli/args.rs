@@ -73,6 +73,13 @@ pub(super) fn command() -> Command {
             ),
         )
         .subcommand(
+            Command::new("move-guests").about("Move this node's VMs away before the host shuts down").long_about(
+                "Moves this node's VMs to other nodes, for at most [node] evacuate_at_shutdown. Without that setting, \
+                 it does nothing. Meant for the host's shutdown, while the daemon still runs. The VMs return when the \
+                 daemon starts again. To empty a node at another time, use waifuctl node evacuate.",
+            ),
+        )
+        .subcommand(
             Command::new("recover")
                 .about("Recover from the loss of a majority: make this node the only voter")
                 .long_about(
@@ -144,11 +151,12 @@ pub(super) fn command() -> Command {
                         .value_name("NAME")
                         .required(true)
                         .value_parser(UNITS.map(|(name, _)| name))
-                        .help("a node needs both services; zfs.conf is a drop-in for nodes with a ZFS pool"),
+                        .help("a node needs the three services; zfs.conf is a drop-in for nodes with a ZFS pool"),
                 )
                 .after_help(
                     "Example:\n  waifud unit waifud.service > /etc/systemd/system/waifud.service\n  \
                      waifud unit waifud-guests.service > /etc/systemd/system/waifud-guests.service\n  \
+                     waifud unit waifud-moves.service > /etc/systemd/system/waifud-moves.service\n  \
                      systemctl daemon-reload",
                 ),
         )

@@ -16,9 +16,10 @@ use waifud_node::config::DEFAULT_FILE;
 const SECTION: &str = "8";
 
 /// The package's files for systemd, by name.
-pub(super) const UNITS: [(&str, &str); 3] = [
+pub(super) const UNITS: [(&str, &str); 4] = [
     ("waifud.service", include_str!("../../package/waifud.service")),
     ("waifud-guests.service", include_str!("../../package/waifud-guests.service")),
+    ("waifud-moves.service", include_str!("../../package/waifud-moves.service")),
     ("zfs.conf", include_str!("../../package/zfs.conf")),
 ];
 
@@ -111,7 +112,7 @@ mod tests {
 
     #[test]
     fn units_name_the_program_where_it_is() {
-        let [daemon, guests, _] = UNITS.map(|(_, text)| unit(text, "/root/.cargo/bin/waifud".as_ref()).unwrap());
+        let [daemon, guests, ..] = UNITS.map(|(_, text)| unit(text, "/root/.cargo/bin/waifud".as_ref()).unwrap());
         assert!(daemon.contains("\nExecStart=/root/.cargo/bin/waifud run\n"), "{daemon}");
         assert!(guests.contains("\nExecStop=/root/.cargo/bin/waifud stop-guests\n"), "{guests}");
         assert!(!(daemon + &guests).contains("/usr/bin/waifud"));

@@ -8,6 +8,7 @@ mod documents;
 mod input;
 #[cfg(test)]
 mod manual_tests;
+mod move_guests;
 mod output;
 mod recover;
 mod status;
@@ -81,6 +82,7 @@ async fn dispatch(invocation: &Invocation<'_>) -> Result<(), Box<dyn Error>> {
         "recover" => recover::recover(config, matches).await,
         "rejoin" => recover::rejoin(config, matches).await,
         "restore" => recover::restore(config, matches).await,
+        "move-guests" => move_guests::run(config).await,
         "stop-guests" => stop_guests(config).await,
         other => Err(format!("there is no command {other:?}").into()),
     }

@@ -75,6 +75,11 @@ fn duration(values: &[String]) -> Result<Duration, String> {
     }
 }
 
+fn shutdown_limit(values: &[String]) -> Result<Duration, String> {
+    let limit = if values == ["0s"] { Duration::ZERO } else { duration(values)? };
+    if limit > Duration::from_mins(20) { Err("expected at most 20m".to_owned()) } else { Ok(limit) }
+}
+
 fn size(values: &[String]) -> Result<ByteSize, String> {
     one::<TypedSize>(values, "a size").map(|typed| typed.0)
 }
@@ -144,6 +149,9 @@ pub const KEYS: &[Key] = &[
     Key { section: "node", name: "keep_deleted", form: "TIME", list: false,
         help: "how long the disks of a deleted VM are kept, so that it can be undone (default 1d)",
         set: |c, v| duration(v).map(|x| c.node.keep_deleted = x) },
+    Key { section: "node", name: "evacuate_at_shutdown", form: "TIME", list: false,
+        help: "how long the host's shutdown waits for its VMs to move to other nodes, at most 20m (default 0s: they stay)",
+        set: |c, v| shutdown_limit(v).map(|x| c.node.evacuate_at_shutdown = x) },
     Key { section: "node", name: "accel", form: "auto|kvm|tcg", list: false,
         help: "how guests run (default auto: with KVM if possible, else emulated)",
         set: |c, v| one(v, "auto, kvm or tcg").map(|x| c.node.accel = x) },

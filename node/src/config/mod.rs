@@ -75,6 +75,8 @@ pub struct NodeConfig {
     pub disk_reserve: Option<ByteSize>,
     /// How long the disks of a deleted VM are kept.
     pub keep_deleted: Duration,
+    /// How long the host's shutdown waits for its VMs to move away. Zero if they stay.
+    pub evacuate_at_shutdown: Duration,
     pub accel: Accel,
 }
 
@@ -90,6 +92,7 @@ impl Default for NodeConfig {
             disk: None,
             disk_reserve: None,
             keep_deleted: Duration::from_hours(24),
+            evacuate_at_shutdown: Duration::ZERO,
             accel: Accel::Auto,
         }
     }

@@ -20,7 +20,7 @@ use nix::{
 use std::{
     fs::{self, File},
     io::{self, Write as _},
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 use waifud_common::files;
@@ -75,6 +75,21 @@ impl SerialLogs {
     fn boots(&self, vm: VmId, log: &LogFiles) -> Vec<u64> {
         let text = fs::read_to_string(self.starts(vm)).unwrap_or_default();
         text.lines().filter_map(|line| log.offset(Place::parse(line)?)).collect()
+    }
+
+    /// The output of the previous boot, and that of the current one.
+    pub(crate) fn last_boots(&self, vm: VmId) -> io::Result<[Vec<u8>; 2]> {
+        let Some(log) = self.open(vm)? else { return Ok(Default::default()) };
+        let read = |previous| {
+            let Part { begin, end } = self.boot_range(vm, &log, previous)?;
+            log.read_part(Part { begin: begin.max(end.saturating_sub(MOST)), end })
+        };
+        Ok([read(true)?, read(false)?])
+    }
+
+    /// Adds output that the guest wrote on another node.
+    pub(crate) fn append(&self, vm: VmId, output: &[u8]) -> io::Result<()> {
+        File::options().append(true).create(true).mode(0o600).open(self.path(vm))?.write_all(output)
     }
 
     /// Removes the guest's log and all files that belong to it.

@@ -27,9 +27,10 @@ pub use crate::cluster::recover::{RecoverError, Replica, Restore, Stopped, repla
 pub use crate::cluster::survivors::{NoHistory, Survey, Survivor, Unasked};
 pub use crate::guests::stop_guests::{StopGuestsError, StoppedGuests, stop_guests};
 pub use crate::host::layout::check_mounted;
+pub use crate::jobs::{Link, Links};
 pub use crate::reconcile::override_replay::OverrideReplay;
 pub use crate::reconcile::overrides::{Override, Overrides, OverridesError};
 pub use ports::reconcile::ReplicaIntent;
 pub use run::{RunError, run};
-pub use vm_service::{Machine, OtherPorts, Started, VmService};
+pub use vm_service::{Arrivals, Machine, OtherPorts, Started, VmService};
 pub use workload::WorkloadError;

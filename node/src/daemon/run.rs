@@ -249,11 +249,13 @@ impl LocalNode {
         let app = self.vms.app(config, ports);
         until_stop(Box::pin(waifud_web::maintain_feature_level(app.clone())));
         until_stop(Box::pin(waifud_web::maintain_templates(app.clone())));
+        until_stop(Box::pin(waifud_web::maintain_evacuation(app.clone())));
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
         let router = waifud_web::router(app.clone()).layer(Extension(finder.clone()));
         self.peers.register(Protocol::Raft, Arc::new(RaftCalls(consensus.clone())));
         self.peers.register(Protocol::Snapshot, Arc::new(RaftSnapshots(consensus.clone())));
         self.peers.register(Protocol::Image, Arc::new(ImageBlocks(store.clone())));
+        self.peers.register(Protocol::Migration, Arc::new(self.vms.arrivals()));
         self.peers.register(Protocol::Api, Arc::new(PeerHttp(router.clone())));
         self.peers.accept_joins(Arc::new(ReplicaJoinHandler::new(self.me, consensus.clone(), clock::now)));
 

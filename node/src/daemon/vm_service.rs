@@ -30,8 +30,8 @@ use crate::{
     console::{Consoles, SerialLogs},
     doctor::Probe,
     host::{layout::Layout, random},
-    hypervisor::FullHypervisor,
-    jobs::Jobs,
+    hypervisor::{FullHypervisor, Line},
+    jobs::{Jobs, Links, Migrator, Passages},
     net::GuestNetwork,
     reconcile::{
         DomainDefaults, Observations, Reconciler, Services, Settings, override_replay::OverrideReplay,
@@ -74,6 +74,7 @@ pub struct Machine {
     pub pools: Arc<Pools>,
     pub images: Arc<dyn ImageStore>,
     pub network: Arc<dyn GuestNetwork>,
+    pub links: Arc<dyn Links>,
     pub observer: Arc<dyn Observer>,
     pub observations: Arc<dyn Observations>,
     pub pool_readings: Arc<dyn PublishPools>,
@@ -105,6 +106,18 @@ pub struct Started {
     pub(super) probes: Vec<Arc<dyn Probe>>,
 }
 
+#[derive(Debug, Clone)]
+pub struct Arrivals(NodeStorage);
+
+impl Arrivals {
+    /// A node that has not opened its pools yet closes the stream, as if it were still off.
+    pub async fn serve(&self, from: NodeId, line: Box<dyn Line>) {
+        if let Ok(migrator) = self.0.migrator().await {
+            migrator.serve(from, line).await;
+        }
+    }
+}
+
 impl VmService {
     pub fn new(config: &Config, me: NodeId, name: NodeName, consensus: Handle, targets: Arc<dyn Repositories>) -> Self {
         let storage = NodeStorage::default();
@@ -128,6 +141,11 @@ impl VmService {
 
     pub fn tasks(&self) -> &Tasks {
         &self.task_file.tasks
+    }
+
+    /// Serves the streams that other nodes open to move VMs here.
+    pub fn arrivals(&self) -> Arrivals {
+        Arrivals(self.storage.clone())
     }
 
     pub fn app(
@@ -193,13 +211,14 @@ impl VmService {
             notes.clone(),
             self.tasks().clone(),
             layout.frozen(),
+            Passages::open(layout.passages()).map_err(unusable(layout.passages()))?,
         ));
         let intent = ReplicaIntent::new(me, consensus.clone(), config.network.mtu, overrides.clone());
         let services = Services {
             hypervisor: hypervisor.clone(),
             volumes: pools,
             jobs: jobs.clone(),
-            images: machine.images,
+            images: machine.images.clone(),
             network: machine.network,
             intent: Arc::new(intent.with_copy_check(machine.gossip).with_notes(notes.clone())),
             proposer: proposer.clone(),
@@ -224,7 +243,16 @@ impl VmService {
             unfinished: layout.restoring(),
             is_drill: layout.cluster().drill().exists(),
         };
-        self.storage.attach(jobs.clone());
+        let (links, images) = (machine.links, machine.images);
+        let migrator = Arc::new(Migrator {
+            me,
+            jobs: jobs.clone(),
+            links,
+            images,
+            logs: logs.clone(),
+            reconciler: reconciler.clone(),
+        });
+        self.storage.attach(migrator.clone());
         self.reconciler.attach(reconciler.clone(), overrides);
         self.agents.attach(hypervisor.clone());
         self.consoles.attach(Consoles::start(self.name.clone(), hypervisor, logs, stop.clone()));
@@ -235,6 +263,7 @@ impl VmService {
             Box::pin(self.backups.attach(node, periodic.clone())),
             Box::pin(notes.clone().maintain(jobs, periodic.clone())),
             Box::pin(self.disks.clone().maintain(periodic.clone())),
+            Box::pin(migrator.maintain()),
         ];
         upkeep.into_iter().for_each(|work| drop(tracker.spawn(stop.clone().run_until_cancelled_owned(work))));
         let probes: Vec<Arc<dyn Probe>> = vec![

@@ -6,7 +6,7 @@
 mod network_probe;
 mod node_addresses;
 
-use super::ports::reconcile::GossipObservations;
+use super::ports::{links::PeerLinks, reconcile::GossipObservations};
 use super::vm_service::Machine;
 use crate::{
     config::Config,
@@ -104,6 +104,7 @@ impl Workload {
             pools: pools.clone(),
             images: Arc::new(AnnouncedStore::new(store.clone(), gossip.clone()).await?),
             network,
+            links: Arc::new(PeerLinks(gossip.peers().clone())),
             observer,
             observations: Arc::new(GossipObservations(gossip.clone())),
             pool_readings: Arc::new(gossip.clone()),

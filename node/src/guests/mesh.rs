@@ -122,7 +122,7 @@ impl MeshTask {
             self.running.send_replace(Some(Running { mesh: mesh.0.clone(), members: members.clone() }));
         };
         show(&members);
-        let mut check_at = Instant::now();
+        let (mut check_at, mut read_at) = (Instant::now(), Instant::now());
         loop {
             tokio::select! {
                 error = mesh.0.failed() => return Err(error.into()),
@@ -131,7 +131,8 @@ impl MeshTask {
                     if changed.is_err() {
                         return Ok(());
                     }
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep_until(read_at + PAUSE).await;
+                    read_at = Instant::now();
                     applied.borrow_and_update();
                     let now = self.read().await?;
                     if now != *members {

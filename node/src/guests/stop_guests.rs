@@ -19,6 +19,7 @@ use crate::{
         Domain, Hypervisor, HypervisorError,
         libvirt::{Libvirt, LibvirtConfig},
     },
+    jobs::Passages,
 };
 use std::{
     collections::BTreeSet,
@@ -46,6 +47,8 @@ pub enum StopGuestsError {
     DaemonRuns(PathBuf),
     #[error("this node's identity cannot be used")]
     Identity(#[from] DirError),
+    #[error("the notes of moves cannot be read")]
+    Moves(#[source] std::io::Error),
     #[error("the hypervisor could not stop the guests")]
     Hypervisor(#[from] HypervisorError),
 }
@@ -71,6 +74,13 @@ pub async fn stop_guests(config: &Config) -> Result<StoppedGuests, StopGuestsErr
         uri: config.hypervisor.uri.clone(),
         ..LibvirtConfig::system(identity.subject().cluster)
     })?;
+    // A guest that has arrived from another node must not be resumed before the cluster has recorded that.
+    let passages = Passages::open(layout.passages()).map_err(StopGuestsError::Moves)?;
+    for vm in running(&hypervisor).await? {
+        if passages.of(vm).is_some_and(|passage| passage.is_incoming) {
+            hypervisor.force_stop(vm).await?;
+        }
+    }
     stop_all(&hypervisor, config.hypervisor.shutdown_grace).await
 }
 

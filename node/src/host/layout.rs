@@ -97,6 +97,11 @@ impl Layout {
         self.data().join("frozen")
     }
 
+    /// A file for each VM that is moving to this node or away.
+    pub(crate) fn passages(&self) -> PathBuf {
+        self.data().join("migrations")
+    }
+
     pub(crate) fn serial(&self) -> PathBuf {
         self.data.join("serial")
     }

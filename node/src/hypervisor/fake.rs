@@ -9,6 +9,7 @@ mod agent;
 mod guest;
 mod jobs;
 mod lines;
+mod migration;
 mod outside;
 
 use super::{
@@ -85,6 +86,8 @@ struct World {
     loses_events: bool,
     down: bool,
     pretending: BTreeSet<HypervisorOp>,
+    /// A planted bug: guests that arrive from another host run at once.
+    resumes_arrivals: bool,
     lines: Lines,
     agents: Agents,
 }
@@ -113,6 +116,7 @@ impl Default for FakeHypervisor {
             loses_events: false,
             down: false,
             pretending: BTreeSet::new(),
+            resumes_arrivals: false,
             lines: Lines::default(),
             agents: Agents::default(),
         };

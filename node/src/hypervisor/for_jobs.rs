@@ -1,6 +1,6 @@
 //! What only a VM's jobs ask of the hypervisor. Reconcile needs none of it.
 
-use super::{DomainSpec, DomainState, Element, Hypervisor, HypervisorError};
+use super::{DomainSpec, DomainState, Element, Hypervisor, HypervisorError, Migrations};
 use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,9 +12,9 @@ use waifud_storage::volumes::GuestStep;
 
 type Result<T> = std::result::Result<T, HypervisorError>;
 
-pub trait FullHypervisor: Hypervisor + BlockJobs + ForeignDomains + Trials {}
+pub trait FullHypervisor: Hypervisor + BlockJobs + ForeignDomains + Migrations + Trials {}
 
-impl<T: Hypervisor + BlockJobs + ForeignDomains + Trials> FullHypervisor for T {}
+impl<T: Hypervisor + BlockJobs + ForeignDomains + Migrations + Trials> FullHypervisor for T {}
 
 /// The files of guests, and the steps that the storage returns for running ones.
 #[async_trait]

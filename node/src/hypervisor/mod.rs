@@ -21,6 +21,7 @@ mod hanging;
 pub mod libvirt;
 mod live;
 mod mark;
+mod migration;
 mod oom;
 mod pty;
 mod xml;
@@ -41,21 +42,15 @@ pub(crate) use libvirt::read_only_rules;
 pub use libvirt::{Libvirt, LibvirtConfig};
 pub use live::{Adjustment, Boot, Live, LiveCard, LiveDisk, StartMode};
 pub use mark::Mark;
+pub use migration::{Channel, Channels, HostFacts, Migrations, Outbound};
+pub use waifud_storage::volumes::wire::Line;
 pub(crate) use xml::CARD_TAP;
 pub use xml::{DomainType, domain_xml};
 
 use async_trait::async_trait;
 use std::{fmt::Debug, net::Ipv4Addr};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::{broadcast, watch},
-};
+use tokio::sync::{broadcast, watch};
 use waifud_model::ids::{Generation, VmId};
-
-/// A byte stream to and from a guest. Reads return the end of the stream when the guest is off.
-pub trait Line: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Line for T {}
 
 /// Runs guests on this node.
 ///

@@ -59,7 +59,8 @@ impl Jobs {
     }
 
     async fn obstacle(&self, vm: &Vm, queue: &Queue) -> Option<Obstacle> {
-        match self.take_over(vm, queue).await {
+        // A VM that is moving has its disks, and the note that shows this may already be gone.
+        match if vm.moves.current.is_some() { Ok(None) } else { self.take_over(vm, queue).await } {
             Ok(None) => {}
             Ok(Some(why)) => return Some(Obstacle::Import(why)),
             Err(error) => return Some(Obstacle::Unavailable(chain(&error))),
@@ -84,8 +85,12 @@ impl DiskJobs for Jobs {
         let vm = vm.filter(|vm| vm.phase == Phase::Live);
         let queue = self.queue(id);
         let guard = queue.start(Work::Pass).await;
+        let migration = vm.and_then(|vm| vm.moves.current.as_ref()).map(|current| current.id);
         let job_ran = {
             let mut state = queue.state();
+            if std::mem::replace(&mut state.migration, migration) != migration {
+                self.passages.attend(id);
+            }
             let generation = vm.map(|vm| vm.generation);
             if std::mem::replace(&mut state.generation, generation) != generation {
                 state.needs_upkeep |= state.problem.is_some();
@@ -101,7 +106,10 @@ impl DiskJobs for Jobs {
             std::mem::take(&mut state.job_ran)
         };
         let mut access = DiskAccess { guard: Some(Box::new(guard)), job_ran, ..DiskAccess::default() };
+        access.is_in_passage =
+            self.passages.of(id).is_some_and(|passage| passage.is_incoming || Some(passage.id) != migration);
         let looked = match vm {
+            _ if access.is_in_passage => return access,
             Some(vm) => {
                 access.obstacle = self.obstacle(vm, &queue).await;
                 self.pools.user_disks(id).await.map_err(JobError::from)

@@ -9,11 +9,13 @@
 //!                       ├─► queue ───┤
 //!   timer ──► upkeep ───┘      ▲     └─► transfers (merge, move)
 //!   backups ───► reading ──────┤
+//!   other nodes ► migration ───┤
 //!   reconcile ─► access ───────┴─► takeover, removal ─► release
 //! ```
 
 mod access;
 mod freeze;
+mod migration;
 mod queue;
 mod reading;
 mod release;
@@ -25,6 +27,8 @@ mod takeover;
 mod transfers;
 mod upkeep;
 
+pub use migration::{Link, Links};
+pub(crate) use migration::{Migrator, Passages};
 pub(crate) use queue::Problem;
 pub(crate) use reading::Moment;
 pub(crate) use removal::why_undeletable;
@@ -71,7 +75,7 @@ pub(crate) enum JobError {
     File(PathBuf, #[source] io::Error),
     #[error("the task was cancelled")]
     Cancelled,
-    #[error("the VM is being deleted")]
+    #[error("the VM is being deleted, or has moved to another node")]
     Deleted,
     #[error("the VM does not have all its disks yet")]
     NotReady,
@@ -100,6 +104,15 @@ pub(crate) enum JobError {
     DomainInTheWay(String),
     #[error("the disk was enlarged to {0} outside waifud; give it that size with waifuctl resize or disk grow")]
     Enlarged(ByteSize),
+    #[error(transparent)]
+    Image(#[from] waifud_storage::images::ImageError),
+    #[error(transparent)]
+    Network(#[from] crate::net::NetworkError),
+    #[error(transparent)]
+    Propose(#[from] crate::reconcile::ProposeFailure),
+    /// Why a move to another node cannot go on.
+    #[error("{0}")]
+    Migration(String),
 }
 
 impl From<Cancelled> for JobError {
@@ -128,6 +141,7 @@ pub(crate) struct Jobs {
     pub(crate) tasks: Tasks,
     /// A directory with an empty file for each guest that may be frozen.
     frozen: PathBuf,
+    pub(crate) passages: Passages,
     queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
     scheduled: Semaphore,
     /// Changes when a VM may need upkeep.
@@ -137,6 +151,7 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
+    #[expect(clippy::too_many_arguments, reason = "it is called once, with all that jobs use")]
     pub(crate) fn new(
         pools: Arc<Pools>,
         hypervisor: Arc<dyn FullHypervisor>,
@@ -145,6 +160,7 @@ impl Jobs {
         notes: Arc<Notes>,
         tasks: Tasks,
         frozen: PathBuf,
+        passages: Passages,
     ) -> Self {
         Self {
             pools,
@@ -154,6 +170,7 @@ impl Jobs {
             notes,
             tasks,
             frozen,
+            passages,
             queues: Mutex::default(),
             scheduled: Semaphore::new(upkeep::SCHEDULED_AT_ONCE),
             due: watch::Sender::default(),

@@ -21,7 +21,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use waifud_common::mutex::lock;
 use waifud_model::{
-    ids::{Generation, SnapshotId, VmId},
+    ids::{Generation, SnapshotId, TaskId, VmId},
     name::PoolName,
 };
 use waifud_storage::volumes::Which;
@@ -88,6 +88,8 @@ pub(super) struct State {
     pub(super) job_ran: bool,
     /// The generation that reconcile has seen last; none if it has not seen the VM as a live one of this node.
     pub(super) generation: Option<Generation>,
+    /// The move to another node that reconcile has seen last. It starts no guest during that.
+    pub(super) migration: Option<TaskId>,
     pub(super) is_paused_for_room: bool,
     pub(super) needs_upkeep: bool,
     /// There is no upkeep before this time, unless the VM is changed.

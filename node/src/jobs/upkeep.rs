@@ -88,9 +88,10 @@ impl Jobs {
         let turn = queue.start(Work::Job).await;
         queue.state().needs_upkeep = false;
         self.thaw(vm).await;
-        let scheduled = self.follow_schedule(vm).await;
+        let is_moving = queue.state().migration.is_some();
+        let scheduled = if is_moving { Ok(()) } else { self.follow_schedule(vm).await };
         // Merges and moves wait for a backup, whose end asks for upkeep again.
-        let must_wait = queue.state().has(Work::Backup);
+        let must_wait = is_moving || queue.state().has(Work::Backup);
         let transferred = if must_wait { Ok(Transferred::Nothing) } else { self.merge_and_move(vm).await };
         // The failure of a merge comes first, because it may be the cause of the other one.
         let (rest, problem) = match transferred.and_then(|end| scheduled.map(|()| end)) {

@@ -112,6 +112,7 @@ mod tests {
             fingerprint: Fingerprint([n; 32]),
             labels: Labels::default(),
             cordoned: false,
+            evacuation: None,
             capacity: Capacity {
                 cpus: 1,
                 threads: 1,

@@ -19,6 +19,8 @@ pub struct DiskAccess {
     pub job_ran: bool,
     /// The disks of the VM that are outside the pools.
     pub user_disks: BTreeSet<PathBuf>,
+    /// A move between nodes has left something here, and must complete or remove that first.
+    pub is_in_passage: bool,
 }
 
 #[async_trait]

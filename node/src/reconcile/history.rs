@@ -76,7 +76,7 @@ impl VmHistory {
                 self.resumed = None;
                 self.adjusted.1.clear();
                 let ours = std::mem::take(&mut self.ours);
-                let should_run = vm.desired != Desired::Stopped && !needs_restart;
+                let should_run = vm.power() != Desired::Stopped && !needs_restart;
                 let died = should_run && served && is_death(reason, vm.spec.restart);
                 if died {
                     self.died_at.get_or_insert(now);
@@ -102,7 +102,7 @@ impl VmHistory {
                 }
                 let over = |(first, _): &(Instant, Instant)| now - *first >= settings.timeouts.grace;
                 // A guest that has yet to restart is still being asked, and its grace period goes on.
-                let stays_on = vm.desired != Desired::Stopped && !needs_restart;
+                let stays_on = vm.power() != Desired::Stopped && !needs_restart;
                 if stays_on && self.asked.as_ref().is_some_and(over) {
                     (self.asked, self.ours) = (None, false);
                 }
@@ -227,6 +227,7 @@ fn end_of(vm: &Vm, reason: OffReason, should_run: bool, died_of: Option<String>)
         OffReason::Crashed => died("its QEMU process ended, and the hypervisor does not know why"),
         OffReason::Failed => died("it could not go on"),
         OffReason::Unknown => event(EventKind::Stopped, "the hypervisor does not know why"),
+        OffReason::Migrated if vm.moves.current.is_some() => None,
         OffReason::Migrated => event(EventKind::Stopped, "it was moved to another host by something else"),
         OffReason::Saved => event(EventKind::Stopped, "its memory was saved"),
     }

@@ -41,15 +41,18 @@ pub use backoff::Backoff;
 pub use disk_jobs::{DiskAccess, DiskJobError, DiskJobs, NoDiskJobs};
 pub use domain_spec::{DomainDefaults, Files};
 pub use plan::{
-    Adjust, Attempt, Difference, GuestTimeouts, Hold, Observed, Obstacle, Pending, Plan, Recent, Step, Way,
-    differences, plan,
+    Adjust, Attempt, Difference, GuestTimeouts, Hold, MoveAttempt, MoveStep, Observed, Obstacle, Pending, Plan, Recent,
+    Step, TargetGuest, Way, differences, plan, plan_move,
 };
 pub use ports::{DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, VmLocation};
 pub use settings::Settings;
 pub use status::{StepFailure, VmStatus};
 pub use waifud_common::clock::{Clock, SystemClock};
 
-use crate::{hypervisor::Hypervisor, net::GuestNetwork};
+use crate::{
+    hypervisor::Hypervisor,
+    net::{GuestNetwork, NetworkError},
+};
 use execute::Executor;
 use reports::Reports;
 use reserved::Reserved;
@@ -117,6 +120,16 @@ impl Reconciler {
         if let Some(vm) = self.shared.executor.reserved.vm_at(ip) {
             self.shared.statuses.record_sighting(vm, Sighting::Metadata, None);
         }
+    }
+
+    /// Frees the address of a VM that has moved away, unless another VM of this node has it by now.
+    pub(crate) async fn release_address(&self, vm: VmId, ip: Ipv4Addr) -> Result<(), NetworkError> {
+        let Executor { network, reserved, .. } = &self.shared.executor;
+        if reserved.vm_at(ip).is_none_or(|holder| holder == vm) {
+            network.release(vm, ip).await?;
+            reserved.forget(ip);
+        }
+        Ok(())
     }
 
     pub fn status(&self, vm: VmId) -> Option<VmStatus> {

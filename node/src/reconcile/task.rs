@@ -126,8 +126,11 @@ impl Task {
             // This shows the other nodes that the owner knows the VM.
             self.shared.statuses.record_state(self.id, VmState::Pending, Some(desired.vm.generation));
         }
-        let DiskAccess { guard: _guard, obstacle, job_ran, user_disks } =
+        let DiskAccess { guard: _guard, obstacle, job_ran, user_disks, is_in_passage } =
             self.shared.executor.jobs.access(self.id, desired.map(|desired| &desired.vm)).await;
+        if is_in_passage {
+            return self.rest();
+        }
         let seen = match self.in_time(self.shared.executor.observe(self.id, desired)).await {
             Ok(seen) => Observed { obstacle, user_disks, ..seen },
             Err(error) => return self.failed(None, &error, desired),
@@ -160,7 +163,9 @@ impl Task {
             self.succeeded();
             return self.rest_until(plan.hold.as_ref().and_then(super::plan::Hold::look_again));
         }
-        if plan.steps.iter().any(Step::needs_disks) && self.shared.executor.jobs.interrupt(self.id).await {
+        let is_moving = desired.is_some_and(|desired| desired.vm.moves.current.is_some());
+        if (is_moving || plan.steps.iter().any(Step::needs_disks)) && self.shared.executor.jobs.interrupt(self.id).await
+        {
             return ControlFlow::Continue(Wait::No);
         }
         // A job may have run since the last pass, and may need the same steps again.

@@ -37,6 +37,7 @@ pub enum Kind {
     Prune,
     Download,
     Import,
+    Migration,
 }
 
 impl Kind {
@@ -52,6 +53,7 @@ impl Kind {
             Self::Prune => "prune",
             Self::Download => "download",
             Self::Import => "import",
+            Self::Migration => "migration",
         }
     }
 }

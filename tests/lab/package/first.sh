@@ -15,7 +15,7 @@ getent group waifud
 [ "$(stat -c '%a %U %G' /run/waifud)" = '755 root root' ]
 [ "$(stat -c '%a %U %G' /var/lib/waifud)" = '755 root root' ]
 [ "$(stat -c '%a %U %G' /etc/waifud/waifud.toml)" = '640 root waifud' ]
-systemd-analyze verify /usr/lib/systemd/system/waifud.service /usr/lib/systemd/system/waifud-guests.service 2>&1 | tee /root/verify
+systemd-analyze verify /usr/lib/systemd/system/waifud*.service 2>&1 | tee /root/verify
 fails grep waifud /root/verify
 systemd-analyze security --offline=true --threshold=38 waifud.service
 systemd-analyze security --offline=true --threshold=24 waifud-guests.service

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Sourced by `run`: how it executes steps, and how it looks at a VM without asking waifud.
+# Sourced by `run` and `pair`: how it executes steps, and how it looks at a VM without asking waifud.
 set -euo pipefail
 
 # The machine's seconds. Those of bash would jump with the clock.
@@ -55,7 +55,7 @@ merged() { eventually "has_files $1"; } # FILES
 # Lets the guest's QEMU write a byte into a block of its own, of all disks. AppArmor checks that as it does the guest's writes.
 write() { # BYTE
 	local device
-	for device in $(domain qemu-monitor-command --hmp 'info block' | grep -A1 '(qcow2)' | grep -o '/machine/.*/virtio-backend'); do
+	for device in $(domain qemu-monitor-command --hmp 'info block' | grep -A1 -E '\(qcow2\)|/dev/zvol/' | grep -o '/machine/.*/virtio-backend'); do
 		domain qemu-monitor-command --hmp "qemu-io -d $device \"write -f -P $1 $((1024 + $1 * 64))k 512\""
 	done > /dev/null
 }
@@ -64,7 +64,7 @@ write() { # BYTE
 holds() { # BYTE...
 	local disk byte reads=()
 	for byte; do reads+=(-c "read -q -P $byte $((1024 + byte * 64))k 512"); done
-	domain domblklist | grep -o '/.*\.qcow2' > /root/disks
+	domain domblklist | grep -oE '/.*\.qcow2|/dev/zvol/.*' > /root/disks
 	while read -r disk; do qemu-io -r -U "${reads[@]}" "$disk" || return; done < /root/disks
 }
 

@@ -15,6 +15,7 @@
 //!   records  many VMs that are not started: create, list, idle
 //!   many     ten times as many VMs, on nodes that are simulated by one process (crowd)
 //!   guests   a real guest, started by waifud and by virsh
+//!   moves    a running guest to another node, by waifud and by virsh
 //!   images   one image to four nodes, by waifud and by BitTorrent
 //!   names    from a VM's creation to its name on another node
 //!   mesh     throughput between guests, with waifud's mesh and with other programs (stock)
@@ -35,6 +36,7 @@ mod load;
 mod many;
 mod mesh;
 mod metadata;
+mod moves;
 mod names;
 mod raft;
 mod raft_node;
@@ -61,6 +63,7 @@ pub async fn run(scale: &Scale, parts: &BTreeSet<Part>, table: &mut Table, progr
             Part::Records => records::measure(scale, table, progress).await?,
             Part::Crowd => many::measure(scale, table, progress).await?,
             Part::Guests => guests::measure(scale, table, progress).await?,
+            Part::Moves => moves::measure(scale, table, progress).await?,
             Part::Images => images::measure(scale, table, progress).await?,
             Part::Metadata => metadata::measure(scale, table, progress).await?,
             Part::Names => names::measure(scale, table, progress).await?,

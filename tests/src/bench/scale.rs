@@ -14,6 +14,8 @@ pub enum Part {
     Crowd,
     /// Booting a guest
     Guests,
+    /// Moving a running guest to another node
+    Moves,
     /// Copying an image to four nodes
     Images,
     /// The metadata service on 169.254.169.254
@@ -45,9 +47,9 @@ pub struct Scale {
     pub(super) silent: usize,
     /// The total number of VMs on the silent nodes.
     pub(super) crowd: usize,
-    /// How often a guest boots.
+    /// How often a guest boots, and how often it moves.
     pub(super) boots: usize,
-    /// The size of the image that is copied.
+    /// The size of the image that is copied, and of the data of a guest that moves.
     pub(super) image_mib: u32,
     /// Guests that request metadata.
     pub(super) askers: usize,

@@ -93,7 +93,7 @@ pub struct Outcome {
 pub fn run(run: Run) -> anyhow::Result<Outcome> {
     panics::watch();
     waifud_consensus::seed_this_thread(run.seed);
-    if run.ledger {
+    if run.ledger || run.planted == Some(Planted::EarlyResume) {
         return product::play(run);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;

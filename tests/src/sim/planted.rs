@@ -21,10 +21,12 @@ pub enum Planted {
     LostDisk,
     /// A node ignores reboots.
     MissedReboots,
+    /// A guest that has moved runs before the command that gives it to its new node. Only the ledger has moves.
+    EarlyResume,
 }
 
 impl Planted {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::EarlyAck,
         Self::Divergence,
         Self::ForeignOwner,
@@ -33,6 +35,7 @@ impl Planted {
         Self::FreshKeys,
         Self::LostDisk,
         Self::MissedReboots,
+        Self::EarlyResume,
     ];
 
     /// Its name on the command line.
@@ -47,6 +50,7 @@ impl Planted {
             Self::FreshKeys => "fresh-keys",
             Self::LostDisk => "lost-disk",
             Self::MissedReboots => "missed-reboots",
+            Self::EarlyResume => "early-resume",
         }
     }
 }

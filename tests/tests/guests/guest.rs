@@ -25,6 +25,11 @@ impl Guest {
         Ok(Self { name: vm.name.to_string(), id: vm.id.to_string(), ip: vm.ip.to_string(), owner })
     }
 
+    /// The guest of a VM, wherever that is now.
+    pub(crate) fn named(cluster: &Cluster, name: &str) -> Result<Self> {
+        Self::of(cluster, &serde_json::from_str(&super::support::ctl(cluster, 1, &["show", name, "-o", "json"])?)?)
+    }
+
     pub(crate) fn host<'a>(&self, cluster: &'a Cluster) -> &'a Host {
         cluster.host(self.owner)
     }

@@ -216,7 +216,7 @@ async fn restart_policy_applies_after_a_poweroff(cluster: &Cluster, guest: &Gues
 }
 
 /// The smallest valid ECMA-119 image: one directory with one file.
-fn iso(text: &str) -> Vec<u8> {
+pub(crate) fn iso(text: &str) -> Vec<u8> {
     const SECTOR: usize = 2048;
     const ROOT: u32 = 19;
     const DATA: u32 = 20;

@@ -23,6 +23,8 @@ mod killed;
 mod laptop;
 mod life;
 mod metadata;
+mod move_faults;
+mod moves;
 mod names;
 mod network;
 mod overrides;

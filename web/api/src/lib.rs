@@ -28,6 +28,7 @@ pub mod headers;
 pub mod history;
 pub mod import;
 pub mod metrics;
+pub mod migration;
 pub mod net;
 pub mod node;
 pub mod page;

@@ -37,6 +37,9 @@ pub struct Node {
     pub since: Option<Time>,
     /// True while no new VMs are placed on it.
     pub cordoned: bool,
+    /// True from its evacuation until it is restored or uncordoned. It moves its VMs away meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub evacuated: bool,
     /// Its role in the consensus.
     pub role: NodeRole,
     /// The total capacity that it can allocate to VMs.

@@ -150,6 +150,15 @@ pub const DOMAINS: &str = "/api/v1/domains";
 pub const DOMAIN_IMPORT: &str = "/api/v1/domains/{node}/{uuid}/import";
 /// `POST` gives a VM back to libvirt, with the answer [`Release`](crate::domain::Release).
 pub const VM_RELEASE: &str = "/api/v1/vms/{name}/release";
+/// `POST` (query [`MigrateQuery`](crate::migration::MigrateQuery)) gives a
+/// [`MigrationPlan`](crate::migration::MigrationPlan).
+pub const VM_MIGRATE: &str = "/api/v1/vms/{name}/migrate";
+/// `DELETE` cancels the move of a VM and gives the [`Vm`](crate::vm::Vm).
+pub const VM_MIGRATION: &str = "/api/v1/vms/{name}/migration";
+/// `POST` (query [`EvacuateQuery`](crate::migration::EvacuateQuery)) gives a [`Node`](crate::node::Node).
+pub const NODE_EVACUATE: &str = "/api/v1/nodes/{name}/evacuate";
+/// `POST` gives a [`Node`](crate::node::Node).
+pub const NODE_RESTORE: &str = "/api/v1/nodes/{name}/restore";
 /// `POST` restores a deleted VM and gives the [`Vm`](crate::vm::Vm).
 pub const VM_UNDELETE: &str = "/api/v1/vms/{name}/undelete";
 /// `GET` lists what is [`Unrecorded`](crate::disk::Unrecorded).

@@ -11,7 +11,7 @@ pub struct Task {
     /// Its id. If another node takes the job over, it gets a new one.
     #[schema(value_type = String)]
     pub id: TaskId,
-    /// The kind of task: `download`, `snapshot`, `merge`, `move`, `copy`, `backup`, `restore`, `verify`, `prune`, or
+    /// The kind of task: `download`, `snapshot`, `merge`, `move`, `migration`, `copy`, `backup`, `restore`, `verify`, `prune`, or
     /// with `all` also `import`. Later versions have more kinds.
     pub kind: String,
     /// The object that it is for, such as `template/debian-13`.

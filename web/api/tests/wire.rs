@@ -65,6 +65,7 @@ fn node_json_is_stable() {
         alive: true,
         since: Some(at(0)),
         cordoned: false,
+        evacuated: false,
         role: NodeRole::Leader,
         capacity: Resources { cpus: 16, memory: ByteSize::gib(31), disk: ByteSize::gib(400) },
         reserved: Resources { cpus: 2, memory: ByteSize::gib(4), disk: ByteSize::gib(10) },
@@ -342,6 +343,9 @@ fn event_json_is_stable() {
     );
     let status = VmStatus {
         state: VmState::Failed,
+        migration: None,
+        home: None,
+        stays: None,
         since: Some(at(5)),
         pending: true,
         waits: Vec::new(),

@@ -25,7 +25,12 @@ use waifud_consensus::{
     Handle,
     state::{SubjectKey, View},
 };
-use waifud_model::{command::Actor, ids::VmId, scope::Scope, vm::Phase};
+use waifud_model::{
+    command::Actor,
+    ids::{NodeId, VmId},
+    scope::Scope,
+    vm::Phase,
+};
 
 const PING: Duration = Duration::from_secs(10);
 /// How often the viewer's permission is checked. A revoked token must take effect quickly.
@@ -45,6 +50,8 @@ pub(crate) struct Reader {
     scope: Scope,
     /// None for a reader without a scope whose data needs no VM.
     vm: Option<VmId>,
+    /// Set if the session ends when the VM leaves this node. Its client then connects again.
+    owner: Option<NodeId>,
 }
 
 /// The reason why a session ends, which is sent to the viewer.
@@ -64,7 +71,7 @@ impl Reader {
     /// A viewer of a VM, whose permission is checked against this node's replica.
     pub(crate) fn new(app: &App, caller: Caller, vm: impl Into<Option<VmId>>) -> Self {
         let Caller { actor, scope, .. } = caller;
-        Self { app: app.clone(), actor, scope, vm: vm.into() }
+        Self { app: app.clone(), actor, scope, vm: vm.into(), owner: None }
     }
 
     /// Returns when the viewer loses permission, or when the VM is deleted.
@@ -84,14 +91,16 @@ impl Reader {
     }
 
     async fn ended(&self, consensus: &Handle) -> Option<End> {
-        let (Self { actor, scope, vm, .. }, now) = (self.clone(), self.app.clock.now());
+        let (Self { actor, scope, vm, owner, .. }, now) = (self.clone(), self.app.clock.now());
         let check = move |view: &View<'_>| {
             let Some(vm) = vm else { return Ok((!may_look(view, &actor, now)?).then_some(End::Forbidden)) };
             if !may_look(view, &actor, now)? || !view.sees(&scope, &SubjectKey::Vm(vm))? {
                 return Ok(Some(End::Forbidden));
             }
-            let is_there = view.vm(vm)?.is_some_and(|vm| vm.phase != Phase::Deleting);
-            Ok((!is_there).then_some(End::Deleted))
+            Ok(match view.vm(vm)?.filter(|vm| vm.phase != Phase::Deleting) {
+                Some(vm) => owner.filter(|owner| *owner != vm.node).map(|_| End::Away),
+                None => Some(End::Deleted),
+            })
         };
         consensus.read(check).await.unwrap_or_else(|error| {
             // If the replica cannot be read, the viewer keeps access, and the next check follows soon.
@@ -102,6 +111,7 @@ impl Reader {
 }
 
 pub(crate) async fn serial(socket: WebSocket, attached: Attached, reader: Reader) {
+    let reader = Reader { owner: Some(reader.app.node), ..reader };
     let (mut sink, mut stream) = socket.split();
     let Attached { mut output, input } = attached;
     let shown = async {

@@ -32,8 +32,17 @@ async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
     let (all, nodes) = app.consensus.read(|view| Ok((view.vms_brief()?, ClusterNodes::read(view)?))).await?;
     let vms = all.into_iter().map(|VmBrief { vm, .. }| vm);
     let vms: Vec<Vm> = vms.filter(|vm| vm.node == here.id && vm.phase == Phase::Live).collect();
-    let mut found: Vec<_> =
-        vms.iter().flat_map(|vm| [lacks_node_label(vm, here), lacks_own_label(vm)]).flatten().collect();
+    let mut found: Vec<_> = vms
+        .iter()
+        .flat_map(|vm| {
+            [
+                lacks_node_label(vm, here),
+                lacks_own_label(vm),
+                super::evacuation::finding(vm, &here.name, here.evacuation.is_some()),
+            ]
+        })
+        .flatten()
+        .collect();
     let mut groups: BTreeMap<_, Vec<&Vm>> = BTreeMap::new();
     for vm in &vms {
         if let Some(Label { key, value }) = placement::group(&vm.spec) {
@@ -47,17 +56,12 @@ async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
         for vm in spread.iter().filter(|_| members.len() > 1) {
             if let Some(node) = better_node(app, &nodes, here, vm, members.len() - 1).await? {
                 let (name, members) = (&vm.name, members.join(", "));
-                let mut steps =
-                    format!("waifuctl backup create {name} && waifuctl backup restore {name} --node {node}");
-                if vm.desired != Desired::Stopped {
-                    steps = format!("waifuctl stop {name} && {steps} && waifuctl start {name}");
-                }
                 let accept: Vec<_> = spread.iter().map(|vm| format!("waifuctl set {} --spread ''", vm.name)).collect();
                 found.push(Finding::warning(
                     Check::Other,
                     format!("{members} have the label {group} and share this node, although {node} could take {name}"),
                     "they all stop if this node does",
-                    format!("{steps}; or accept it: {}", accept.join(" && ")),
+                    format!("waifuctl migrate {name} --to {node}; or accept it: {}", accept.join(" && ")),
                 ));
                 break;
             }
@@ -93,7 +97,7 @@ fn lacks_node_label(vm: &Vm, here: &Node) -> Option<Finding> {
     Some(Finding::warning(
         Check::Other,
         format!("{name} needs a node with the label {label}, which this one lacks"),
-        "it stays here, but can only be restored on a node with that label",
+        "it stays here, but can only be moved to or restored on a node with that label",
         format!(
             "{}; or require no labels: waifuctl set {name} --node-label ''",
             label_node(&here.name, &label.key, &label.value)

@@ -19,6 +19,7 @@ use waifud_consensus::RemovalError;
 use waifud_model::{
     command::{Command, Reply},
     ids::NodeId,
+    migration::{Evacuation, MigrationCommand},
     name::NodeName,
     scope::Scope,
 };
@@ -38,6 +39,19 @@ pub(crate) async fn cordon(
     expect: IfRevision,
 ) -> Result<Done<(wire::Node, Revision)>, Failure> {
     change(app, author, name, expect, |node| Command::SetCordon { node, cordoned }).await
+}
+
+/// Begins the evacuation of a node, or without one restores the node.
+pub(crate) async fn evacuate(
+    app: &App,
+    author: &Author,
+    name: NodeName,
+    evacuation: Option<Evacuation>,
+    expect: IfRevision,
+) -> Result<Done<(wire::Node, Revision)>, Failure> {
+    let command =
+        |node| evacuation.map_or(MigrationCommand::Restore(node), |wanted| MigrationCommand::Evacuate(node, wanted));
+    change(app, author, name, expect, |node| Command::Migration(command(node))).await
 }
 
 pub(crate) async fn update(

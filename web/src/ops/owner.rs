@@ -5,6 +5,7 @@
 //! at most half a second. If the owner is silent, the answer has only what this node knows. Requests are forwarded
 //! only once: the header [`HOPS`] prevents two nodes with different replicas from asking each other forever.
 
+use super::vm_change::about;
 use crate::{
     app::{App, request_id},
     caller::Caller,
@@ -23,7 +24,7 @@ use axum::{
 use http::{HeaderMap, Method, Request, Response, request::Parts};
 use std::{convert::Infallible, time::Duration};
 use waifud_api::{paths, vm as wire};
-use waifud_model::{level, name::NodeName, observed::VmState, storage::Lead, vm::Vm};
+use waifud_model::{level, name::NodeName, observed::VmState, reject::Reject, storage::Lead, vm::Vm};
 
 /// How long to wait for the owner. It must not noticeably delay a person who looks at ten VMs.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -68,8 +69,30 @@ impl OwnerRequest {
         at_node(&app, caller, &node, method, path, &headers, WHILE_ALIVE).await
     }
 
-    /// Forwards the request, or does the `work` if this node is the owner. The work goes on if the client leaves.
+    /// Forwards the request, or does the `work` if this node is the owner. The work goes on if the client leaves. A
+    /// change is refused while the VM is moving, because it would wait for the move and then find the VM gone.
     pub(crate) async fn answer<F>(
+        self,
+        caller: &Caller,
+        name: VmRef,
+        work: impl FnOnce(App, Vm) -> F,
+    ) -> Result<Response<Body>, Failure>
+    where
+        F: Future<Output = Result<Response<Body>, Failure>> + Send + 'static,
+    {
+        let is_change = !self.method.is_safe();
+        let unless_moving = |app, vm: Vm| {
+            let work = if is_change && vm.moves.current.is_some() {
+                Err(about(&vm, Reject::Migrating(vm.id)))
+            } else {
+                Ok(work(app, vm))
+            };
+            async { work?.await }
+        };
+        self.answer_while_moving(caller, name, unless_moving).await
+    }
+
+    pub(crate) async fn answer_while_moving<F>(
         mut self,
         caller: &Caller,
         name: VmRef,
@@ -127,6 +150,11 @@ async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, s
             (status.last_error, status.changes, status.doing) = (last_error, changes, doing);
             (status.held, status.restarts) = (held, restarts);
         }
+        if let Some(migration) = &mut shown.status.migration {
+            let progress =
+                app.tasks.records().into_iter().rfind(|task| task.id == migration.id).and_then(|task| task.progress);
+            (migration.done, migration.total) = (progress.map(|far| far.done), progress.and_then(|far| far.total));
+        }
         if shown.status.state == VmState::Fetching
             && let Ok(image) = crate::view::stored_image(&app.consensus, shown.template.clone()).await
         {
@@ -145,7 +173,15 @@ async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, s
     match tokio::time::timeout(TIMEOUT, ask(app, caller, vm)).await {
         // Only the status is taken over, and only for the same generation: this answer is not about a newer one.
         Ok(Ok(owners)) if owners.id == shown.id && owners.generation == shown.generation => {
-            shown.status = owners.status
+            // The move is part of the record, of which the owner may have an older or a newer one.
+            let wire::VmStatus { migration, home, stays, .. } = std::mem::replace(&mut shown.status, owners.status);
+            let progress = shown
+                .status
+                .migration
+                .take()
+                .filter(|theirs| migration.as_ref().is_some_and(|ours| ours.id == theirs.id));
+            shown.status.migration = progress.or(migration);
+            (shown.status.home, shown.status.stays) = (home, stays);
         }
         Ok(Ok(_)) => {}
         Ok(Err(error)) => {
@@ -162,7 +198,11 @@ fn worth_asking(shown: &wire::Vm) -> bool {
     let status = &shown.status;
     let settled = status.state == VmState::of(shown.desired);
     status.silent.is_none()
-        && (status.pending || !settled || status.state == VmState::Running || !status.waits.is_empty())
+        && (status.pending
+            || status.migration.is_some()
+            || !settled
+            || status.state == VmState::Running
+            || !status.waits.is_empty())
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -182,6 +182,8 @@ fn names(view: &View<'_>, scope: &Scope, reject: &Reject) -> Result<Names, ReadE
         | Reject::Protected(vm)
         | Reject::NotRunning(vm)
         | Reject::NotDeleting(vm)
+        | Reject::Migrating(vm)
+        | Reject::MigrationChanged(vm)
         | Reject::Stale { vm, .. } => (None, Some(*vm)),
         _ => (None, None),
     };

@@ -21,7 +21,8 @@ pub(crate) fn list(view: &View<'_>) -> Result<Vec<Unrecorded>, ReadError> {
         let record = view.vm(ahead.vm.id)?;
         let has = ahead.describe(record.as_ref());
         let (is_new, ip) = (record.is_none(), ahead.vm.ip);
-        let Record { id, name, node, .. } = record.unwrap_or(ahead.vm);
+        let node = ahead.vm.node;
+        let Record { id, name, .. } = record.unwrap_or(ahead.vm);
         found.extend(view.node(node)?.map(|node| (is_new, Unrecorded { id, name, node: node.name, ip, has })));
     }
     found.sort_by_key(|(is_new, vm)| (*is_new, vm.name.clone()));

@@ -11,7 +11,9 @@ use waifud_api::{
 use waifud_model::{
     command::Actor,
     ids::{SnapshotId, VmId},
+    migration::Migration,
     name::{PoolName, SnapshotName},
+    size::ByteSize,
     storage::{DiskSet, PoolReading},
     vm::Vm,
 };
@@ -68,8 +70,26 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// The root disk of a snapshot, or of the VM as it is, as an image.
     async fn export(&self, task: &Task, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError>;
 
+    /// What this move would send, and what the two nodes know against it. With `measure`, also the speed.
+    async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey, StorageError>;
+
     /// Whether the last scheduled snapshot, merge or move of a VM has failed.
     fn upkeep_has_failed(&self, vm: &Vm) -> bool;
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Survey {
+    /// Whether the guest is on.
+    pub is_on: bool,
+    /// About how many bytes of disks and snapshots are sent.
+    pub bytes: ByteSize,
+    pub per_second: Option<ByteSize>,
+    pub snapshots: u32,
+    pub leaves_snapshots: bool,
+    /// Reasons and their remedies.
+    pub obstacles: Vec<(String, String)>,
+    /// Those that a restart avoids.
+    pub live_obstacles: Vec<(String, String)>,
 }
 
 /// The VM of a job, and who asks for it.

@@ -2,7 +2,7 @@
 
 use waifud_api::problem::{Problem, ProblemCode};
 use waifud_model::{
-    name::NodeName,
+    name::{NodeName, VmName},
     placement::{NodeRejection, PlacementError},
     reject::Resource,
 };
@@ -53,6 +53,30 @@ fn remedy(all: &[(NodeName, NodeRejection)]) -> String {
         return format!("{}; waifuctl node list -o wide shows the labels", label_node(name, key, value));
     }
     "waifuctl node list shows the state of the nodes".to_owned()
+}
+
+/// The remedy for a node that cannot take a VM that exists.
+pub(crate) fn for_migration(vm: &VmName, node: &NodeName, why: &NodeRejection) -> String {
+    match why {
+        // This also ends a plain cordon.
+        NodeRejection::Cordoned => format!("waifuctl node restore {node}"),
+        NodeRejection::Dead => format!("bring {node} back; waifuctl node list shows its state"),
+        NodeRejection::Label { key, value } => label_node(node, key, value),
+        NodeRejection::Bridge { wanted, .. } => {
+            format!("add {wanted} to bridges below [network] in the waifud.toml of {node}")
+        }
+        NodeRejection::Machine(_) => {
+            format!("upgrade QEMU on {node}, or give the VM an older machine type with waifuctl set")
+        }
+        NodeRejection::Cpu { .. } => "give the VM a lower CPU model with waifuctl set, and reboot it".to_owned(),
+        NodeRejection::Pool(_) => format!("waifuctl migrate {vm} --to {node} --pool default"),
+        NodeRejection::Short(_) | NodeRejection::Threads { .. } => {
+            format!("make room on {node}, or make the VM smaller")
+        }
+        NodeRejection::NotAsked | NodeRejection::NotX86 | NodeRejection::Arch { .. } => {
+            "choose another node".to_owned()
+        }
+    }
 }
 
 /// The command that gives a node this label.

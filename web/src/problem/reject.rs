@@ -68,7 +68,7 @@ pub(super) fn describe(reject: &Reject, names: &Names) -> Problem {
             let node = names.node(*node);
             Problem::new(ProblemCode::InUse, format!("node {node} has {}, which would be lost with it", vms(*count)))
                 .with_remedy(format!(
-                    "delete them (waifuctl list --node {node}), or waifuctl node remove {node} --force"
+                    "waifuctl node evacuate {node} moves them away; or delete them (waifuctl list --node {node}), or waifuctl node remove {node} --force"
                 ))
         }
         Reject::LastNode => Problem::new(ProblemCode::LastNode, "this is the last node, and it holds the whole state")
@@ -121,6 +121,17 @@ fn objects(reject: &Reject, names: &Names) -> Problem {
             let vm = names.vm(*id);
             Problem::new(ProblemCode::BeingDeleted, format!("VM {vm} is being deleted"))
                 .with_remedy(format!("waifuctl show {vm} tells how far it is"))
+        }
+        Reject::Migrating(id) => {
+            let vm = names.vm(*id);
+            Problem::new(ProblemCode::InUse, format!("VM {vm} is moving to another node")).with_remedy(format!(
+                "wait until that has ended (waifuctl show {vm}), or: waifuctl migrate {vm} --cancel"
+            ))
+        }
+        Reject::MigrationChanged(id) => {
+            let vm = names.vm(*id);
+            Problem::new(ProblemCode::Invalid, format!("VM {vm} is not moving"))
+                .with_remedy(format!("waifuctl show {vm}"))
         }
         Reject::Protected(id) => {
             let vm = names.vm(*id);

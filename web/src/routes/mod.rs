@@ -19,6 +19,7 @@ mod events;
 mod health;
 mod if_match;
 mod imports;
+mod migration;
 mod net;
 mod nodes;
 mod openapi;
@@ -80,6 +81,9 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(nodes::show, nodes::update, nodes::remove))
         .routes(routes!(nodes::cordon))
         .routes(routes!(nodes::uncordon))
+        .routes(routes!(migration::evacuate))
+        .routes(routes!(migration::restore))
+        .routes(routes!(migration::cancel))
         .routes(routes!(cluster::status))
         .routes(routes!(cluster::find))
         .routes(routes!(cluster::upgrade))
@@ -136,6 +140,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(domains::list))
         .routes(routes!(domains::import))
         .routes(routes!(domains::release))
+        .routes(routes!(migration::migrate))
         .routes(routes!(snapshots::disks))
         .routes(routes!(snapshots::list, snapshots::create))
         .routes(routes!(snapshots::delete))

@@ -51,7 +51,7 @@ pub(super) async fn show(_: Viewer, State(app): State<App>, Path(name): Path<Nod
     Ok(shown(revision, Json(node).into_response()))
 }
 
-fn node_changed(done: Done<(Node, Revision)>) -> Response {
+pub(super) fn node_changed(done: Done<(Node, Revision)>) -> Response {
     let revision = done.value.1.clone();
     tagged(revision, changed(StatusCode::OK, done.map(|(node, _)| node)))
 }

@@ -3,7 +3,7 @@
 use crate::{
     app::App,
     auth::roles::{Operator, Viewer},
-    ops::{Author, Done, answer::gone, owner::OwnerRequest, upstream::change},
+    ops::{Author, Done, answer::gone, migration, owner::OwnerRequest, upstream::change},
     problem::{Failure, Missing},
     request::{
         extract::{Path, Query},
@@ -61,6 +61,9 @@ pub(super) async fn cancel(
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
     let author = Author::new(caller.clone(), key);
+    if let Some(done) = migration::cancel_task(&request.app, &author, id).await? {
+        return Ok(gone(done));
+    }
     let query = TasksQuery { all: true, running: true, id: Some(id) };
     let TaskList { mut tasks, mut silent } =
         view::task::list(&request.app, &caller, query, request.is_forwarded()).await?;

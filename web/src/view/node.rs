@@ -97,6 +97,7 @@ fn show(app: &App, view: &View<'_>, node: &Node) -> Result<wire::Node, ReadError
         alive: node.id == status.node || seen.is_some_and(|seen| seen.alive),
         since: seen.map(|seen| seen.since.into()),
         cordoned: node.cordoned,
+        evacuated: node.evacuation.is_some(),
         role: quorum_status::role(status, node.id),
         capacity: Resources { cpus: capacity.cpus, memory: capacity.memory, disk: capacity.disk },
         reserved: Resources {

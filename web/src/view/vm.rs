@@ -7,6 +7,7 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use waifud_api::{
+    migration::Migration as WireMigration,
     user_data::UserDataInfo,
     vm::{Hardware as WireHardware, Silent, TemplateRef, Vm as WireVm, VmStatus},
 };
@@ -15,10 +16,11 @@ use waifud_consensus::state::{DocumentBrief, ReadError, View, VmBrief};
 use waifud_model::{
     hardware::Hardware,
     ids::NodeId,
+    migration::{Migration, MigrationPhase, Mode},
     name::{NodeName, VmName},
     observed::VmState,
     scope::Scope,
-    vm::{ImageRef, Vm},
+    vm::{Desired, ImageRef, Vm},
     vm_value,
 };
 
@@ -136,6 +138,23 @@ fn hardware(hardware: &Hardware) -> WireHardware {
     }
 }
 
+fn migration(vm: &Vm, current: &Migration, state: Option<VmState>) -> WireMigration {
+    let has_left = current.mode == Mode::Live && vm.desired == Desired::Running && state == Some(VmState::Paused);
+    let phase = if has_left && current.phase == MigrationPhase::Copying {
+        "switching".to_owned()
+    } else {
+        current.phase.to_string()
+    };
+    WireMigration {
+        id: current.id,
+        to: current.to_name.clone(),
+        mode: current.mode.to_string(),
+        phase,
+        done: None,
+        total: None,
+    }
+}
+
 /// The observed state of a VM, from what its owner last reported.
 pub(crate) fn status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
     let report = owner.and_then(|owner| owner.vms.get(&vm.id));
@@ -155,6 +174,9 @@ pub(crate) fn status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         doing: None,
         held: None,
         ahead: None,
+        migration: vm.moves.current.as_deref().map(|current| migration(vm, current, report.map(|report| report.state))),
+        home: vm.moves.home.as_ref().map(|home| home.name.clone()),
+        stays: vm.moves.stays.as_ref().map(|stay| stay.why.clone()),
         restarts: 0,
         agent: None,
         cpu_percent: usage.cpu,

@@ -148,7 +148,7 @@ async fn all_json_endpoints_support_if_none_match() {
 async fn stale_if_match_is_rejected_by_every_operation() {
     let cluster = with_objects().await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_level(node).await;
+    crate::placement::raise_to_newest(node).await;
     let operations = taking(node, "If-Match").await;
     assert!(operations.len() >= 16, "{operations:?}");
     for (path, method, _) in operations {

@@ -74,7 +74,7 @@ async fn removing_a_node_with_vms_requires_force() {
     node.post("/api/v1/vms", r#"{"name":"web-1","template":"tiny","node":"n2"}"#).await;
     expect![[r#"
         409 in_use: node n2 has 1 VM, which would be lost with it
-        → delete them (waifuctl list --node n2), or waifuctl node remove n2 --force
+        → waifuctl node evacuate n2 moves them away; or delete them (waifuctl list --node n2), or waifuctl node remove n2 --force
     "#]]
     .assert_eq(&node.call(delete("/api/v1/nodes/n2")).await.summary());
     let tried = node.call(delete("/api/v1/nodes/n2?dry_run=true")).await;

@@ -14,6 +14,12 @@ pub(crate) async fn raise_level(node: &Node) {
     node.propose_as(Actor::Node(node.app.node), "level", raise).await;
 }
 
+pub(crate) async fn raise_to_newest(node: &Node) {
+    for level in level::SECOND..=level::NEWEST {
+        node.propose_as(Actor::Node(node.app.node), &format!("level-{level}"), Command::RaiseFeatureLevel(level)).await;
+    }
+}
+
 /// Reports what the node can give to its guests, and waits until `other` has applied it.
 async fn report(node: &Node, cpu_model: &str, machine: &str, other: &Node) {
     let nodes = node.consensus.read(|view| view.nodes()).await.unwrap();

@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 122] = [
+const OPERATIONS: [(&str, &str, Rule); 126] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -60,6 +60,8 @@ const OPERATIONS: [(&str, &str, Rule); 122] = [
     ("post", "/api/v1/vms/{name}/snapshots", Rule::Vm("")),
     ("delete", "/api/v1/vms/{name}/snapshots/{snapshot}", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/snapshots/{snapshot}/restore", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/migrate", Rule::Vm("")),
+    ("delete", "/api/v1/vms/{name}/migration", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/snapshots/{snapshot}/keep", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/copy", Rule::Vm("")),
     ("get", "/api/v1/history/{kind}/{name}", Rule::Vm("")),
@@ -130,6 +132,8 @@ const OPERATIONS: [(&str, &str, Rule); 122] = [
     ("delete", "/api/v1/nodes/{name}", Rule::Forbidden),
     ("post", "/api/v1/nodes/{name}/cordon", Rule::Forbidden),
     ("post", "/api/v1/nodes/{name}/uncordon", Rule::Forbidden),
+    ("post", "/api/v1/nodes/{name}/evacuate", Rule::Forbidden),
+    ("post", "/api/v1/nodes/{name}/restore", Rule::Forbidden),
     ("post", "/api/v1/cluster/find", Rule::Forbidden),
     ("post", "/api/v1/cluster/upgrade", Rule::Forbidden),
     ("post", "/api/v1/cluster/https-ca", Rule::Forbidden),
@@ -233,7 +237,7 @@ async fn every_api_operation_has_a_scope_rule() {
 async fn vm_outside_the_scope_is_not_found() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    crate::placement::raise_level(node).await;
+    crate::placement::raise_to_newest(node).await;
     let bearer = Bearer::of(node, "operator").await;
     make(node, "web-1", "web").await;
     let other = make(node, "db-1", "db").await.id.to_string();

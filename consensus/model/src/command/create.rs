@@ -76,6 +76,7 @@ impl CreateVm {
             delete_now: false,
             removal: None,
             history: past.map(|past| past.history.clone()).unwrap_or_default(),
+            moves: Default::default(),
             created_at,
         }
     }

@@ -31,6 +31,9 @@ impl Ahead {
         };
         let (here, known) = (DiskSet::of(&self.vm), DiskSet::of(record));
         let mut parts = Vec::new();
+        if self.vm.node != record.node {
+            return "the whole VM, which has moved there".to_owned();
+        }
         if here.disk_life != known.disk_life {
             parts.push("a newer root disk".to_owned());
         } else if here.root != known.root {

@@ -17,6 +17,7 @@ use waifud_model::{
     ids::{NodeId, VmId},
     storage::{Ahead, Lead},
     token::Role,
+    vm::Vm,
 };
 
 /// The record's counters overtake those of the node, so that no number is used twice.
@@ -57,6 +58,13 @@ pub(super) fn adopt(work: &mut Work<'_>, vm: VmId) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let ahead = rules::find(work.view, vm)?;
     named::delete(work.db, &ahead)?;
+    if let Some(mut record) = work.view.vm(vm)?.filter(|record| record.node != ahead.vm.node) {
+        super::migrations::release(work, &record)?;
+        record.moves = Default::default();
+        super::migrations::change_owner(work, &record, &Vm { node: ahead.vm.node, ..record.clone() })?;
+    } else if let Some(mut record) = work.view.vm(vm)? {
+        super::migrations::undo(work, &mut record, "an older state was put back")?;
+    }
     let adopted = Changes::none().set("adopted", true);
     match rules::may_adopt(work.view, ahead.vm, work.now)? {
         Adoption::New(vm) => vms::insert(work, *vm, adopted),

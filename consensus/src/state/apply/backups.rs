@@ -197,6 +197,7 @@ fn restore(work: &mut Work<'_>, request: &RestoreVm) -> Result<Reply, Stop> {
     let rules::Takeover { new, old } = rules::may_restore(work.view, request, work.now)?;
     if let Some(Edit { before, mut after }) = old {
         after.power_at = power::power_time(work, &before, None);
+        super::migrations::undo(work, &mut after, "a backup was restored in its place")?;
         let changes = Changes::none()
             .diff("name", &before.name, &after.name)
             .diff("desired", &before.desired.word(), &after.desired.word())

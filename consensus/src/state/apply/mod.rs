@@ -12,6 +12,7 @@ mod changes;
 mod cloud_init;
 mod cluster;
 mod imports;
+mod migrations;
 mod net_peers;
 mod nodes;
 mod power;
@@ -163,6 +164,7 @@ fn dispatch(work: &mut Work<'_>, actor: &Actor, command: &Command) -> Result<Rep
         Command::ChangeTemplateVersion(change) => templates::change(work, change),
         Command::Storage(command) => storage::apply(work, command),
         Command::Backup(command) => backups::apply(work, command),
+        Command::Migration(command) => migrations::apply(work, command),
         Command::Template(command) => upstreams::apply(work, command),
         Command::DeleteTemplate { template, version } => templates::delete(work, template, *version),
         Command::ReportVmEvents(reports) => reports::report(work, reports),

@@ -7,7 +7,7 @@ use super::{
         rules::{self, nodes::Join},
         stop::Stop,
     },
-    Work, tokens, vms,
+    Work, migrations, tokens, vms,
 };
 use ipnet::Ipv4Net;
 use std::net::SocketAddr;
@@ -58,6 +58,7 @@ pub(super) fn insert(work: &mut Work<'_>, new: &NewNode, subnet: Ipv4Net) -> Res
         joined_at: work.now,
         platform: None,
         pools: Default::default(),
+        evacuation: None,
     };
     rows::node::insert(work.db, &node)?;
     let capacity = &node.capacity;
@@ -121,7 +122,11 @@ pub(super) fn set_cordon(work: &mut Work<'_>, id: NodeId, cordoned: bool) -> Res
     work.caller.at_least_or_owner(Role::Admin, id)?;
     let old = rules::nodes::find(work.view, id)?;
     let changes = Changes::none().diff("cordoned", &old.cordoned, &cordoned);
-    change(work, Node { cordoned, ..old }, changes)
+    let evacuation = old.evacuation.filter(|_| cordoned);
+    if evacuation != old.evacuation {
+        migrations::forget_node(work, id)?;
+    }
+    change(work, Node { cordoned, evacuation, ..old }, changes)
 }
 
 pub(super) fn set_labels(work: &mut Work<'_>, id: NodeId, patch: &LabelPatch) -> Result<Reply, Stop> {
@@ -152,7 +157,7 @@ fn list(bridges: &[BridgeName]) -> String {
     bridges.iter().map(BridgeName::as_str).collect::<Vec<_>>().join(" ")
 }
 
-fn change(work: &mut Work<'_>, node: Node, changes: Changes) -> Result<Reply, Stop> {
+pub(super) fn change(work: &mut Work<'_>, node: Node, changes: Changes) -> Result<Reply, Stop> {
     rows::node::update(work.db, &node)?;
     work.events.add(subject(&node), EventKind::Changed, changes)?;
     Ok(Reply::Node(Box::new(node)))
@@ -163,7 +168,10 @@ fn change(work: &mut Work<'_>, node: Node, changes: Changes) -> Result<Reply, St
 pub(super) fn remove(work: &mut Work<'_>, id: NodeId, force: bool) -> Result<Reply, Stop> {
     work.caller.at_least_or_owner(Role::Admin, id)?;
     let (node, removed) = rules::nodes::may_remove(work.view, id, force)?;
+    migrations::forget_node(work, id)?;
     for vm in &removed {
+        // This does not count as undone, because the target may have the only copy.
+        migrations::release(work, vm)?;
         vms::delete_record(work, vm)?;
     }
     super::ahead::forget_node(work, id)?;

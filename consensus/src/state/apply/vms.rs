@@ -75,6 +75,7 @@ fn created_changes(vm: &Vm) -> Changes {
 pub(super) fn delete(work: &mut Work<'_>, id: VmId, expect: Option<Generation>, now: bool) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let mut vm = rules::vms::may_delete(work.view, id, expect)?;
+    super::migrations::undo(work, &mut vm, "the VM was deleted")?;
     let before = std::mem::replace(&mut vm.phase, Phase::Deleting);
     let mut changes = Changes::none().diff("phase", &before.word(), &vm.phase.word());
     let is_hastened = now && !vm.delete_now;

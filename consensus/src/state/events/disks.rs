@@ -24,8 +24,20 @@ const BEGINNINGS: [&str; 3] = ["create_vm", "import_vm", "adopt_vm"];
 const HAD_DISKS: [&str; 3] = ["create_backup", "restore_backup", "adopt_vm"];
 
 /// The fields in events of a VM that are not part of its record.
-const BESIDE_THE_RECORD: [&str; 7] =
-    ["snapshot", "schedule", "retention", "storage", "backup", "backup_schedule", "backup_failed"];
+const BESIDE_THE_RECORD: [&str; 12] = [
+    "snapshot",
+    "schedule",
+    "retention",
+    "storage",
+    "backup",
+    "backup_schedule",
+    "backup_failed",
+    "migration",
+    "migration_to",
+    "task",
+    "error",
+    "stays",
+];
 
 /// The events of a VM since it was created.
 fn events(view: View<'_>, vm: VmId) -> Result<Vec<Event>, ReadError> {

@@ -9,6 +9,7 @@ use waifud_model::{
     ids::NodeId,
     labels::Labels,
     mesh::{MeshEnd, MeshKey},
+    migration::Evacuation,
     name::BridgeName,
     node::{Arch, Capacity, Node, Platform},
     placement::Reserved,
@@ -29,6 +30,8 @@ struct More {
     platform: Option<Platform>,
     #[serde(default, skip_serializing_if = "NodePools::is_empty")]
     pools: NodePools,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    evacuation: Option<Evacuation>,
 }
 
 /// The stored number of a node's id. Apply accepts only ids for which it is positive.
@@ -48,9 +51,23 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<Node, ReadError> {
     let (key, port): (Option<[u8; 32]>, Option<u16>) = (cells.plain()?, cells.plain()?);
     let mesh = key.zip(port).map(|(key, port)| MeshEnd { key: MeshKey(key), port });
     let joined_at = cells.time()?;
-    let More { labels, arch, kvm, bridges, platform, pools } = cells.packed()?;
+    let More { labels, arch, kvm, bridges, platform, pools, evacuation } = cells.packed()?;
     let capacity = Capacity { cpus, threads, memory, disk, arch, kvm, bridges };
-    Ok(Node { id, name, advertise, fingerprint, labels, cordoned, capacity, subnet, mesh, joined_at, platform, pools })
+    Ok(Node {
+        id,
+        name,
+        advertise,
+        fingerprint,
+        labels,
+        cordoned,
+        capacity,
+        subnet,
+        mesh,
+        joined_at,
+        platform,
+        pools,
+        evacuation,
+    })
 }
 
 /// Writes a new row. It does not use `REPLACE`, which would delete other rows with the same unique values.
@@ -81,6 +98,7 @@ fn write(db: &Connection, node: &Node, sql: &str) -> Result<(), Stop> {
         bridges,
         platform: node.platform.clone(),
         pools: node.pools.clone(),
+        evacuation: node.evacuation,
     };
     db.prepare_cached(sql)?.execute(params![
         key(node.id),
@@ -113,7 +131,7 @@ pub(in super::super) fn last_ip(row: &Row<'_>) -> Result<Option<Ipv4Addr>, ReadE
 
 /// Updates a node's totals when a VM is added, changed or removed, from what it took before and takes now. `given` is a
 /// newly allocated address.
-pub(super) fn recount(
+pub(in super::super) fn recount(
     db: &Connection,
     node: NodeId,
     [before, after]: [Option<Allocation>; 2],

@@ -17,6 +17,7 @@ use waifud_model::{
     ids::{Generation, NodeId, VmId},
     import::Removal,
     labels::Labels,
+    migration::Moves,
     name::{TemplateName, VmName},
     storage::DiskHistory,
     time::Timestamp,
@@ -57,6 +58,8 @@ waifud_model::vm_struct! {
             removal: Option<Removal>,
             #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
             history: DiskHistory,
+            #[serde(default, skip_serializing_if = "Moves::is_empty")]
+            moves: Moves,
             /// The documents' digests and sizes. They are stored in addition, so that lists need not read and hash
             /// every document.
             user_data: Option<DocumentBrief>,
@@ -111,7 +114,7 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
     let spec = vm_value! {
         VmSpec { cpus, memory, disk, image, cloud_init, labels, hardware, } copied general from more
     };
-    let More { disk_life, reboots, grace, power_at, delete_now, removal, history, .. } = more;
+    let More { disk_life, reboots, grace, power_at, delete_now, removal, history, moves, .. } = more;
     let vm = Vm {
         id,
         name,
@@ -130,6 +133,7 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
         delete_now,
         removal,
         history,
+        moves,
         created_at,
     };
     Ok(VmBrief { vm, user_data: more.user_data, network_config: more.network_config })
@@ -208,6 +212,7 @@ fn more(vm: &Vm) -> Result<Vec<u8>, Stop> {
             delete_now: vm.delete_now,
             removal: vm.removal,
             history: vm.history.clone(),
+            moves: vm.moves.clone(),
             user_data, network_config,
         } copied general from spec
     })?)

@@ -20,7 +20,12 @@ pub(in crate::state) enum Adoption {
 }
 
 /// Refuses a change of disks that the node does not have in this form. It could give a new disk the name of an existing one.
+/// Also refuses other hardware for a VM that is moving.
 pub(super) fn unless_ahead(view: View<'_>, edit: Edit) -> Result<Edit, RuleError> {
+    let hardware = |vm: &Vm| (vm.spec.cpus, vm.spec.memory, vm.spec.hardware.clone(), DiskSet::of(vm));
+    if edit.before.moves.current.is_some() && hardware(&edit.before) != hardware(&edit.after) {
+        return Err(Reject::Migrating(edit.before.id).into());
+    }
     if DiskSet::of(&edit.before) != DiskSet::of(&edit.after)
         && let Some(ahead) = view.ahead(edit.before.id)?
     {
@@ -33,9 +38,13 @@ pub(super) fn unless_ahead(view: View<'_>, edit: Edit) -> Result<Edit, RuleError
 }
 
 /// Whether a node may report this. Returns the VM's record, if there is one.
-pub(in crate::state) fn may_report(view: View<'_>, Ahead { vm, .. }: &Ahead) -> Result<Option<Vm>, RuleError> {
+pub(in crate::state) fn may_report(view: View<'_>, Ahead { vm, lead }: &Ahead) -> Result<Option<Vm>, RuleError> {
+    // The VM may have moved to the node. If it has been on several, the last one counts.
+    let is_last =
+        view.ahead(vm.id)?.is_none_or(|other| other.vm.node == vm.node || other.vm.generation < vm.generation);
     match view.vm(vm.id)? {
-        Some(record) if record.node != vm.node => Err(Reject::NotYours(vm.node).into()),
+        _ if !is_last => Err(Reject::NotYours(vm.node).into()),
+        Some(record) if record.node != vm.node && *lead != Lead::Disks => Err(Reject::NotYours(vm.node).into()),
         record => Ok(record),
     }
 }

@@ -73,6 +73,9 @@ pub(in crate::state) fn may_delete_with_disks(
 
 fn unprotected(view: View<'_>, id: VmId, expect: Option<Generation>) -> Result<Vm, RuleError> {
     let vm = vms::find_changeable(view, id, expect)?;
+    if vm.moves.current.is_some() {
+        return Err(Reject::Migrating(id).into());
+    }
     if vm.spec.protected { Err(Reject::Protected(id).into()) } else { Ok(vm) }
 }
 

@@ -13,6 +13,7 @@ pub(super) mod cloud_init;
 pub(super) mod cluster;
 pub(super) mod imports;
 pub(super) mod limits;
+pub(super) mod migrations;
 pub(super) mod net_peers;
 pub(super) mod nodes;
 pub(super) mod permissions;

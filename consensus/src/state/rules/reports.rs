@@ -25,9 +25,10 @@ pub(in crate::state) fn may_report(reports: &[VmReport]) -> Result<(), Reject> {
     }
 }
 
-/// The VM that `node` reports about; none if it no longer exists.
+/// The VM that `node` reports about; none if it no longer exists, or has moved away.
 pub(in crate::state) fn reported_vm(view: View<'_>, report: &VmReport, node: NodeId) -> Result<Option<Vm>, RuleError> {
     match view.vm(report.vm)? {
+        Some(vm) if vm.node != node && view.has_moved(vm.id)? => Ok(None),
         Some(vm) if vm.node != node => Err(Reject::NotYours(node).into()),
         found => Ok(found),
     }

@@ -65,6 +65,7 @@ impl Reference {
             fingerprint: new.fingerprint,
             labels: Labels::default(),
             cordoned: false,
+            evacuation: None,
             capacity: new.capacity.clone(),
             subnet: format!("10.77.0.{}/28", subnet * 16).parse().unwrap(),
             mesh: None,

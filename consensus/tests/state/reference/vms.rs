@@ -67,6 +67,7 @@ impl Reference {
         let [a, b, c, d] = ip.octets();
         let vm = Vm {
             history: past.map(|past| past.history.clone()).unwrap_or_default(),
+            moves: Default::default(),
             id: create.id,
             name: create.name.clone(),
             node: create.node,

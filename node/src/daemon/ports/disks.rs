@@ -79,7 +79,55 @@ impl NodeDisks {
             let name = record.vm.map(|vm| vm.name.to_string());
             tracing::info!(vm = %id, name, "permanently deleted the disks of a deleted VM");
         }
+        for departure in pools.departures().await?.iter().filter(|departure| !departure.has_snapshots) {
+            let mut is_due = self.left(departure.run_time, run_time).is_zero();
+            if pools.statuses().await.iter().any(is_full) {
+                for disk in pools.departed_disks(departure).await? {
+                    is_due |= is_full(&pools.status(&disk.pool).await?);
+                }
+            }
+            if is_due
+                && self
+                    .unused_disks
+                    .storage
+                    .jobs()
+                    .await?
+                    .passages
+                    .of(departure.vm)
+                    .is_none_or(|passage| passage.id != departure.id)
+            {
+                pools.purge_departed(departure).await?;
+                tracing::info!(vm = %departure.vm, "deleted the copy that a move had left behind");
+            }
+        }
         counted
+    }
+
+    /// One entry for each pool in which a move has left something behind.
+    async fn departed(&self, node: &NodeName, run_time: u64) -> Result<Vec<HostDisk>, DisksError> {
+        let (pools, mut found) = (self.pools().await?, Vec::new());
+        for departure in pools.departures().await? {
+            let mut sizes = BTreeMap::<_, ByteSize>::new();
+            for disk in pools.departed_disks(&departure).await? {
+                let sum = sizes.entry(disk.pool).or_default();
+                *sum = *sum + disk.size;
+            }
+            let snapshots = if departure.has_snapshots { ", with the snapshots that stayed" } else { "" };
+            found.extend(sizes.into_iter().map(|(pool, size)| HostDisk {
+                node: node.clone(),
+                file: departure.file(),
+                pool,
+                size,
+                changed_at: departure.at.into(),
+                standing: HostDisk::UNCLAIMED.to_owned(),
+                vm_id: departure.vm,
+                vm: Some(departure.name.clone()),
+                why: Some(format!("the copy of VM {} from before it moved to another node{snapshots}", departure.name)),
+                deleted_at: None,
+                kept_seconds: (!departure.has_snapshots).then(|| self.left(departure.run_time, run_time).as_secs()),
+            }));
+        }
+        Ok(found)
     }
 
     /// A disk that no VM uses.
@@ -147,6 +195,7 @@ impl Disks for NodeDisks {
         }
         let (run_time, records) =
             self.with_deleted(|deleted| Ok((deleted.run_time(), BTreeMap::from_iter(deleted.list()?)))).await?;
+        found.extend(self.departed(&node, run_time).await?);
         let mut deleted = self.pools().await?.deleted_disks().await?;
         // Without these, a VM whose pool is away would seem to be gone.
         let here: BTreeSet<_> = deleted.iter().map(|disk| disk.vm).collect();
@@ -194,12 +243,20 @@ impl Disks for NodeDisks {
     }
 
     async fn delete(&self, file: &str) -> Result<(), DisksError> {
+        if let Some(departure) =
+            self.pools().await?.departures().await?.iter().find(|departure| departure.file() == file)
+        {
+            return Ok(self.pools().await?.purge_departed(departure).await?);
+        }
         let disk = self.unused(file).await?;
         let _exclusive = self.unused_disks.storage.jobs().await?.exclusive(disk.vm).await;
         self.pools().await?.delete_unused(&disk).await.map_err(refused)
     }
 
     async fn room(&self, file: &str) -> Result<ByteSize, DisksError> {
+        if self.pools().await?.departures().await?.iter().any(|departure| departure.file() == file) {
+            return Err(DiskRefused("a copy that a move has left behind cannot be attached".to_owned()).into());
+        }
         self.pools().await?.unused_size(&self.unused(file).await?).await.map_err(refused)
     }
 

@@ -1,6 +1,6 @@
 //! Gives the web crate the snapshots and jobs of this node's VMs.
 
-use crate::jobs::{JobError, Jobs, SAFETY_KEPT_FOR, why_undeletable};
+use crate::jobs::{JobError, Jobs, Migrator, SAFETY_KEPT_FOR, why_undeletable};
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
 use std::{sync::Arc, time::Duration};
@@ -14,6 +14,7 @@ use waifud_api::{
 use waifud_common::causes::chain;
 use waifud_model::{
     ids::{SnapshotId, VmId},
+    migration::Migration,
     name::SnapshotName,
     storage::DiskSet,
     vm::Vm,
@@ -23,7 +24,7 @@ use waifud_storage::{
     volumes::{DiskImportError, IncomingBlock, IncomingDisk, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which},
 };
 use waifud_tasks::Task;
-use waifud_web::ports::{DiskBlock, DiskBlocks, OwnSnapshot, Requested, Storage, StorageError, Upload};
+use waifud_web::ports::{DiskBlock, DiskBlocks, OwnSnapshot, Requested, Storage, StorageError, Survey, Upload};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
@@ -32,18 +33,22 @@ const PIECE: usize = 1 << 20;
 
 /// Empty until the pools are open: a machine that has just joined serves its API before it knows its record.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct NodeStorage(Arc<SetOnce<Arc<Jobs>>>);
+pub(crate) struct NodeStorage(Arc<SetOnce<Arc<Migrator>>>);
 
 impl NodeStorage {
-    pub(crate) fn attach(&self, jobs: Arc<Jobs>) {
-        if self.0.set(jobs).is_err() {
+    pub(crate) fn attach(&self, migrator: Arc<Migrator>) {
+        if self.0.set(migrator).is_err() {
             tracing::error!("the pools were opened twice");
         }
     }
 
     pub(crate) async fn jobs(&self) -> Result<&Arc<Jobs>, StorageError> {
-        let jobs = tokio::time::timeout(READY_WITHIN, self.0.wait()).await;
-        jobs.map_err(|_| StorageError::NotNow("this node has not opened its pools yet".to_owned()))
+        Ok(&self.migrator().await?.jobs)
+    }
+
+    pub(crate) async fn migrator(&self) -> Result<&Arc<Migrator>, StorageError> {
+        let attached = tokio::time::timeout(READY_WITHIN, self.0.wait()).await;
+        attached.map_err(|_| StorageError::NotNow("this node has not opened its pools yet".to_owned()))
     }
 }
 
@@ -193,7 +198,11 @@ impl Storage for NodeStorage {
         Ok(Box::pin(ReaderStream::with_capacity(tokio::fs::File::from_std(file), PIECE)))
     }
 
+    async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey, StorageError> {
+        self.migrator().await?.survey(vm, migration, measure).await.map_err(failed)
+    }
+
     fn upkeep_has_failed(&self, vm: &Vm) -> bool {
-        self.0.get().is_some_and(|jobs| jobs.problem_of(vm).is_some())
+        self.0.get().is_some_and(|migrator| migrator.jobs.problem_of(vm).is_some())
     }
 }

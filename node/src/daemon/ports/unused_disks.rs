@@ -99,7 +99,10 @@ impl UnusedDisks {
         let owned = self.consensus.read(move |view| {
             disks.into_iter().map(|disk| Owner::of(view, &notes, me, disk.vm).map(|owner| (disk, owner))).collect()
         });
-        Ok(owned.await?)
+        let mut owned: Vec<(DiskFile, Owner)> = owned.await?;
+        // What a move still has to complete or remove is not for users to attach or delete.
+        owned.retain(|(disk, owner)| matches!(owner, Owner::Here(_)) || jobs.passages.of(disk.vm).is_none());
+        Ok(owned)
     }
 }
 

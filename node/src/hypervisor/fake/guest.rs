@@ -24,8 +24,8 @@ pub(super) struct Guest {
     pub(super) ip: Ipv4Addr,
     pub(super) state: DomainState,
     pub(super) started: Option<Generation>,
-    since: Option<Timestamp>,
-    booted: Boot,
+    pub(super) since: Option<Timestamp>,
+    pub(super) booted: Boot,
     pub(super) cloud_init_done: Option<u32>,
     /// The running guest's hardware and the sizes of its disks; only while it is on.
     pub(super) running: Option<(DomainSpec, Vec<LiveDisk>)>,

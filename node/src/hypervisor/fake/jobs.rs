@@ -32,7 +32,7 @@ const LOOKS: u64 = 6;
 /// The open disks of a guest by their slots, and its merge or copy with the looks so far.
 #[derive(Debug, Default)]
 pub(super) struct OpenDisks {
-    chains: BTreeMap<Option<u8>, Chain>,
+    pub(super) chains: BTreeMap<Option<u8>, Chain>,
     job: Option<(GuestStep, u64)>,
 }
 

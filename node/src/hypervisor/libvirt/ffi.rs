@@ -271,6 +271,26 @@ impl Handle {
     }
 }
 
+impl Handle {
+    pub(super) fn abort_job(&self) -> Result<(), Error> {
+        // SAFETY: the handle is valid for the call.
+        checked(unsafe { sys::virDomainAbortJob(self.0.as_ptr()) }).map(drop)
+    }
+
+    /// The milliseconds for which the last migration has paused the guest, if libvirt knows them.
+    pub(super) fn downtime(&self) -> Result<Option<u64>, Error> {
+        let (mut kind, mut params, mut count, flags) = (0, ptr::null_mut(), 0, sys::VIR_DOMAIN_JOB_STATS_COMPLETED);
+        // SAFETY: the handle and the out-pointers are valid. libvirt returns `count` parameters, which are freed after use.
+        unsafe {
+            checked(sys::virDomainGetJobStats(self.0.as_ptr(), &mut kind, &mut params, &mut count, flags))?;
+            let mut values = (0..usize::try_from(count).unwrap_or(0)).filter_map(|at| read_value(&*params.add(at)));
+            let found = values.find(|(name, _)| name == "downtime");
+            sys::virTypedParamsFree(params, count);
+            Ok(if let Some((_, Value::Number(downtime))) = found { Some(downtime) } else { None })
+        }
+    }
+}
+
 fn checked(result: c_int) -> Result<c_int, Error> {
     if result < 0 { Err(Error::last_error()) } else { Ok(result) }
 }

@@ -9,6 +9,7 @@
 //!             ├── lane "stop"    suspend, shut down, stop, undefine    ├──> libvirtd
 //!             ├── lane "agent"   calls of the agents in guests         │
 //!             ├── lane "disks"   snapshots, merges and moves           │
+//!             ├── lane "moves"   guests that go to other hosts         │
 //!             ├── lane "foreign" imports and releases                  │
 //!             ├── lane "console" serial ports and screens ─────────────┤
 //!   event_loop (one a process): events, keep-alive, lost connections ──┘
@@ -28,6 +29,7 @@ mod foreign;
 mod lane;
 mod live;
 mod measure;
+mod migration;
 mod power;
 mod session;
 mod state;
@@ -112,6 +114,8 @@ pub struct Libvirt {
     disks: OnceCell<Lane>,
     /// For imports and releases. The disks of other domains may be on storage that hangs.
     foreign: OnceCell<Lane>,
+    /// For guests that go to other hosts. The call that sends one has a connection of its own.
+    moves: OnceCell<Lane>,
     marks: Marks,
     /// How many CPUs those guests use that do not use all they have.
     used_cpus: Mutex<BTreeMap<VmId, u32>>,
@@ -155,6 +159,7 @@ impl Libvirt {
             marks,
             disks: OnceCell::new(),
             foreign: OnceCell::new(),
+            moves: OnceCell::new(),
             used_cpus,
             config,
             events,

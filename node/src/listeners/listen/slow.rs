@@ -100,6 +100,7 @@ async fn https_with(dir: &Path, limits: Limits) -> (SocketAddr, RootCertStore) {
         fingerprint: waifud_model::digest::Fingerprint([1; 32]),
         labels: Default::default(),
         cordoned: false,
+        evacuation: None,
         capacity: Capacity {
             cpus: 1,
             threads: 1,

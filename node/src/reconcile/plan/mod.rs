@@ -16,6 +16,7 @@
 //! A domain is redefined before every start, which undoes changes by other tools before they take effect.
 
 mod differences;
+mod migration;
 mod obstacle;
 mod prepare;
 mod remove;
@@ -24,6 +25,7 @@ mod step;
 mod stop;
 
 pub use differences::{Difference, Pending, Way, differences};
+pub use migration::{MoveAttempt, MoveStep, TargetGuest, plan_move};
 pub use obstacle::Obstacle;
 pub(in crate::reconcile) use step::missing_disk;
 pub use step::{Adjust, Hold, Step};
@@ -197,11 +199,11 @@ pub fn plan(desired: Option<&Vm>, seen: &Observed, recent: &Recent, timeouts: &G
         // A stale record never overwrites a newer decision.
         return Plan::hold(word(state), Hold::Behind { domain });
     }
-    let plan = match vm.desired {
+    let plan = match vm.power() {
         Desired::Running | Desired::Paused => keep_running(vm, seen, recent, timeouts),
         Desired::Stopped => keep_stopped(vm, seen, recent, &timeouts.with(vm)),
     };
-    obstacle::restrict(plan, seen, vm.desired == Desired::Stopped)
+    migration::restrict(obstacle::restrict(plan, seen, vm.power() == Desired::Stopped), vm, seen)
 }
 
 /// True if the guest has to be stopped and started again, for a reboot or for a new root disk. A paused guest is rebooted only

@@ -5,7 +5,12 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use waifud_model::{ids::Generation, name::DiskName, size::ByteSize, vm::Mac};
+use waifud_model::{
+    ids::Generation,
+    name::{DiskName, NodeName},
+    size::ByteSize,
+    vm::Mac,
+};
 use waifud_storage::volumes::DataVolume;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,6 +115,10 @@ pub enum Hold {
     Storage(String),
     /// The domain that the VM takes over is still there, as this text explains.
     Import(String),
+    /// The guest is off, and its disks are on their way to this node.
+    Moving(NodeName),
+    /// The guest is paused on this node, which is not its owner yet.
+    Switching(NodeName),
 }
 
 /// How often to look at a domain that is being taken over: its events name no VM.
@@ -129,7 +138,12 @@ impl Hold {
             | Self::DiskError(after) => Some(*after),
             Self::RootMissing(_) | Self::DiskMissing(..) | Self::Storage(_) => Some(MOUNTED_AGAIN),
             Self::Import(_) => Some(IMPORTED_AGAIN),
-            Self::Busy | Self::Reported | Self::Behind { .. } | Self::MovedAway => None,
+            Self::Busy
+            | Self::Reported
+            | Self::Behind { .. }
+            | Self::MovedAway
+            | Self::Moving(_)
+            | Self::Switching(_) => None,
         }
     }
 
@@ -222,6 +236,11 @@ impl fmt::Display for Hold {
             }
             Self::MovedAway => f.write_str(
                 "the guest was moved to another host by another tool and may run there; move it back, or delete the VM",
+            ),
+            Self::Moving(node) => write!(f, "it starts when its move to {node} has ended"),
+            Self::Switching(node) => write!(
+                f,
+                "the guest has arrived on {node}, and stays paused until the cluster has recorded that, which needs a quorum and {node}"
             ),
             Self::Storage(why) | Self::Import(why) => f.write_str(why),
             Self::RootMissing(path) => f.write_str(&missing_disk(None, path.as_deref())),

@@ -25,7 +25,7 @@ mod import;
 mod inspect;
 mod integrity;
 mod layout;
-mod pace;
+pub(crate) mod pace;
 mod partial;
 mod peers;
 pub(crate) mod qcow2;

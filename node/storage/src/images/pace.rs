@@ -1,4 +1,4 @@
-//! Limits the rate at which this node copies images from other nodes, over all copies together.
+//! Limits the rate of copies between nodes, over all that share a [`Pace`].
 
 use std::{sync::Mutex, time::Duration};
 use tokio::time::{Instant, sleep_until};
@@ -6,7 +6,7 @@ use waifud_common::mutex::lock;
 use waifud_model::size::ByteSize;
 
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     per_second: Option<ByteSize>,
     /// When the next part may be asked for.
     next: Mutex<Instant>,
@@ -14,12 +14,12 @@ pub(super) struct Pace {
 
 impl Pace {
     /// No rate, or zero, means no limit.
-    pub(super) fn new(per_second: Option<ByteSize>) -> Self {
+    pub(crate) fn new(per_second: Option<ByteSize>) -> Self {
         Self { per_second: per_second.filter(|rate| *rate > ByteSize::ZERO), next: Mutex::new(Instant::now()) }
     }
 
     /// Waits until the earlier parts have had their time, and books the time for `bytes` more.
-    pub(super) async fn wait(&self, bytes: u64) {
+    pub(crate) async fn wait(&self, bytes: u64) {
         let Some(rate) = self.per_second else { return };
         let start = {
             let mut next = lock(&self.next);

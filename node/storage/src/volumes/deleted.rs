@@ -23,6 +23,9 @@ use waifud_model::{ids::VmId, time::Timestamp, vm::Vm};
 
 /// The directory in a pool for deleted VMs.
 pub(super) const DELETED: &str = "deleted";
+/// The one for what moves to other nodes have left behind.
+pub(super) const MOVED: &str = "moved";
+
 const RECORD: &str = "vm.json";
 const RUN_TIME: &str = "seconds";
 

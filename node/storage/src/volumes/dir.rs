@@ -3,16 +3,20 @@
 
 mod features;
 mod layers;
+mod packing;
 mod tables;
 mod tree;
 mod vm_files;
 
+pub(super) use packing::{FilePiece, PackedFiles};
+
 use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::{Base, header},
-    deleted::{DELETED, remove_if_empty},
+    deleted::{DELETED, MOVED, remove_if_empty},
     error::at,
     pool::{Area, Contents, Examined, Item, Origin, Pool},
+    shipment::{Packed, Piece, Receiver},
     tool::Tool,
     work::{Result, Source, names_in, on_thread, unlink},
 };
@@ -73,7 +77,11 @@ impl DirPool {
     }
 
     fn files_in(&self, area: Area, vm: VmId) -> VmFiles {
-        let dir = if area == Area::Live { self.dir.clone() } else { self.dir.join(DELETED).join(vm.to_string()) };
+        let dir = match area {
+            Area::Live => self.dir.clone(),
+            Area::Deleted => self.dir.join(DELETED).join(vm.to_string()),
+            Area::Moved(id) => self.dir.join(MOVED).join(id.to_string()),
+        };
         let mut turns = lock(&self.turns);
         turns.retain(|_, turn| Arc::strong_count(turn) > 1);
         VmFiles { dir, vm, turn: Arc::clone(turns.entry(vm).or_default()) }
@@ -152,7 +160,7 @@ impl Pool for DirPool {
         on_thread(self, move |pool| {
             let deleted = pool.dir.join(DELETED);
             let dirs = match area {
-                Area::Live => vec![pool.dir.clone()],
+                Area::Live | Area::Moved(_) => vec![pool.files_in(area, VmId::default()).dir],
                 Area::Deleted => {
                     names_in(&deleted)?.iter().map(|name| deleted.join(name)).filter(|dir| dir.is_dir()).collect()
                 }
@@ -269,7 +277,7 @@ impl Pool for DirPool {
     async fn remove_all(&self, area: Area, vm: VmId) -> Result<()> {
         on_thread(self, move |pool| {
             pool.files_in(area, vm).remove_all()?;
-            remove_if_empty(&pool.files_in(Area::Deleted, vm).dir)
+            remove_if_empty(&pool.files_in(if area == Area::Live { Area::Deleted } else { area }, vm).dir)
         })
         .await
     }
@@ -278,7 +286,7 @@ impl Pool for DirPool {
         on_thread(self, move |pool| {
             let deleted = pool.files_in(Area::Deleted, vm);
             match area {
-                Area::Deleted => pool.files(vm).move_to(&deleted.dir),
+                Area::Deleted | Area::Moved(_) => pool.files(vm).move_to(&pool.files_in(area, vm).dir),
                 Area::Live => deleted.move_to(&pool.dir).and_then(|()| remove_if_empty(&deleted.dir)),
             }
         })
@@ -334,5 +342,14 @@ impl Pool for DirPool {
 
     async fn settle(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<()> {
         self.finish_merges(vm, open).await
+    }
+
+    async fn pack(&self, vm: VmId, disks: &[Which], snapshots: &[Snapshot]) -> Result<Packed> {
+        self.pack_files(vm, disks, snapshots).await.map(Packed::Files)
+    }
+
+    async fn unpack(&self, vm: VmId, piece: Piece, receiver: &mut Receiver<'_>) -> Result<()> {
+        let Piece::File(piece) = piece else { return Err(VolumeError::Target("its pool is no directory".to_owned())) };
+        self.unpack_file(vm, piece, receiver).await
     }
 }

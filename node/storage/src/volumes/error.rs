@@ -93,6 +93,11 @@ pub enum VolumeError {
         /// The space that they may use.
         free: ByteSize,
     },
+    #[error("the connection to the other node broke")]
+    Link(#[source] io::Error),
+    /// The error of the node that gets the disks.
+    #[error("{0}")]
+    Target(String),
     #[error("zfs {command} failed: {message}")]
     Zfs { command: String, message: String },
     #[error("the device {} did not appear; check that udev runs, and that it has the rules of ZFS", .0.display())]

@@ -22,10 +22,13 @@ mod outside;
 mod pool;
 mod pools;
 mod records;
+mod shipment;
 mod snapshot;
+mod sync;
 #[cfg(test)]
 mod tests;
 mod tool;
+pub mod wire;
 mod work;
 mod zfs;
 
@@ -34,9 +37,10 @@ pub use error::VolumeError;
 pub use names::Which;
 pub use outside::backing_files;
 pub use pools::{
-    DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Move, PoolSettings, PoolStatus, Pools,
-    PreparedSnapshot,
+    Cargo, Departure, DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Move, PoolSettings,
+    PoolStatus, Pools, PreparedSnapshot,
 };
+pub use shipment::{Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 
 use async_trait::async_trait;
@@ -57,7 +61,7 @@ use waifud_model::{
 };
 
 /// What a hypervisor needs to open a disk.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Volume {
     /// The absolute path of its file, or of its device below `/dev`.
     pub path: PathBuf,

@@ -1,8 +1,9 @@
 //! What every kind of pool provides. A pool knows only its own disks, and is used only while it has the right id.
 
 use super::{
-    Merge, Snapshot, Volume, Which,
+    Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
+    shipment::{Packed, Piece, Receiver},
     work::{Result, Source},
 };
 use crate::room::Room;
@@ -14,7 +15,7 @@ use std::{
     time::Duration,
 };
 use waifud_model::{
-    ids::{SnapshotId, VmId},
+    ids::{SnapshotId, TaskId, VmId},
     size::ByteSize,
     time::Timestamp,
 };
@@ -64,6 +65,8 @@ pub(super) enum Area {
     Live,
     /// For VMs whose deletion can still be undone.
     Deleted,
+    /// For what this move to another node has left behind. Nothing comes back from there.
+    Moved(TaskId),
 }
 
 /// See the module. The methods with a default matter only for some kinds.
@@ -156,6 +159,21 @@ pub(super) trait Pool: Send + Sync + Debug {
     /// Completes the steps that have begun, given the files that now make up the disks.
     async fn settle(&self, _vm: VmId, _open: &BTreeSet<PathBuf>) -> Result<()> {
         Ok(())
+    }
+
+    /// What another pool of this kind needs to have these disks and snapshots.
+    async fn pack(&self, _vm: VmId, _disks: &[Which], _snapshots: &[Snapshot]) -> Result<Packed> {
+        Err(VolumeError::Outside)
+    }
+
+    /// Takes a piece of that.
+    async fn unpack(&self, _vm: VmId, _piece: Piece, _receiver: &mut Receiver<'_>) -> Result<()> {
+        Err(VolumeError::Outside)
+    }
+
+    /// Deletes what a move has brought of a VM that never ran here.
+    async fn abandon(&self, vm: VmId) -> Result<()> {
+        self.remove_all(Area::Live, vm).await
     }
 
     /// Frees what no VM needs any more. Returns what had to stay because of other programs.

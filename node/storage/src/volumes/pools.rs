@@ -1,18 +1,22 @@
 //! All pools of a node, and which of them has which disk.
 
 mod contents;
+mod departure;
 mod disks;
 mod handover;
 mod import;
 mod inventory;
 mod moves;
+mod shipping;
 mod snapshots;
 mod status;
 
+pub use departure::Departure;
 pub use handover::DomainNote;
 pub use import::{DiskImportError, IncomingBlock, IncomingDisk};
 pub use inventory::DiskFile;
 pub use moves::Move;
+pub use shipping::Cargo;
 pub use snapshots::PreparedSnapshot;
 pub use status::{PoolSettings, PoolStatus};
 

@@ -1,17 +1,21 @@
 //! A pool of thin ZFS volumes. A restored disk is a clone of its snapshot, because a rollback would destroy newer snapshots.
 
 mod datasets;
+mod streams;
 mod tool;
+
+pub(super) use streams::Part;
 
 use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
     pool::{Area, Contents, Examined, Item, Origin, Pool},
+    shipment::{Packed, Piece, Receiver},
     work::{Result, Source, names_in, on_thread, unique},
 };
 use crate::room::Room;
 use async_trait::async_trait;
-use datasets::{DELETED, IMAGES, Start, TRASH, VMS, change};
+use datasets::{DELETED, IMAGES, MOVED, Start, TRASH, VMS, change};
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use tokio::sync::{Mutex, OnceCell};
 use tool::{SNAPSHOT, device, unexpected, wait_for_device, zfs};
@@ -134,7 +138,7 @@ impl Pool for ZfsPool {
         if compression.trim_end().split_once('\t').is_some_and(|(value, source)| value == "off" && source != "local") {
             zfs(&["set", "compression=zle", &self.root]).await?;
         }
-        for part in [IMAGES, VMS, DELETED, TRASH] {
+        for part in [IMAGES, VMS, DELETED, MOVED, TRASH] {
             zfs(&["create", "-p", "-u", &format!("{}/{part}", self.root)]).await?;
         }
         Ok(())
@@ -276,6 +280,20 @@ impl Pool for ZfsPool {
 
     async fn tidy(&self, vm: VmId, _: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>> {
         self.destroy_old(Area::Live, vm, |_| true).await.map(|()| None)
+    }
+
+    async fn pack(&self, vm: VmId, disks: &[Which], snapshots: &[Snapshot]) -> Result<Packed> {
+        self.parts(vm, disks, snapshots).await.map(Packed::Parts)
+    }
+
+    async fn unpack(&self, vm: VmId, piece: Piece, receiver: &mut Receiver<'_>) -> Result<()> {
+        let Piece::Part(part) = piece else { return Err(VolumeError::Target("its pool is on ZFS".to_owned())) };
+        self.receive(vm, &part, receiver).await
+    }
+
+    /// Volumes that arrived in part lack our properties, so this is the one recursive deletion.
+    async fn abandon(&self, vm: VmId) -> Result<()> {
+        tool::if_exists(change(vm, &["destroy", "-r", &self.home(Area::Live, vm)]).await).map(drop)
     }
 
     /// The volume of an image is only a copy, which goes when the node has deleted the image.

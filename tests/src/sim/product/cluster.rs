@@ -51,6 +51,9 @@ impl Cluster {
         let (trace, mut rng) = (Trace::new(run.echo), SimRng::new(run.seed));
         let network = Network::new(Fabric::new(rng.fork(), trace.clone()));
         let hosts = (1..=3).map(|number| Host::new(number, &run.dir)).collect::<Result<Vec<_>>>()?;
+        if run.planted.is_some() {
+            hosts.iter().for_each(|host| host.hypervisor.resume_arrivals());
+        }
         let daemons = hosts.iter().map(|host| Daemon::start(host, &network).map(Some)).collect::<Result<_>>()?;
         let tally = Tally::default();
         let mut cluster =

@@ -1,6 +1,6 @@
 //! A machine, and the daemon that runs on it.
 
-use super::process::Process;
+use super::{line::Line, process::Process};
 use crate::sim::{fabric::Fabric, gossip, gossip::Gossip, host::join_data, lock, node::STORAGE};
 use anyhow::{Context as _, Result};
 use async_trait::async_trait;
@@ -34,8 +34,8 @@ use waifud_model::{
 };
 use waifud_node::{
     config::Config,
-    daemon::{Machine, OtherPorts, Started, VmService},
-    hypervisor::{Accel, fake::FakeHypervisor},
+    daemon::{Arrivals, Machine, OtherPorts, Started, VmService},
+    hypervisor::{self, Accel, fake::FakeHypervisor},
     net::fake::FakeNetwork,
     reconcile::{Clock as _, DomainDefaults, SystemClock},
 };
@@ -43,10 +43,7 @@ use waifud_storage::{
     images::{ImageError, ImageStore},
     volumes::{PoolSettings, fake_files::FakeFiles},
 };
-use waifud_web::{
-    Caller,
-    ports::{Doctor, Downloads, ForwardError, Forwarder, Images, ImportError, Imported, Upload},
-};
+use waifud_web::ports::{Doctor, Downloads, Images, ImportError, Imported, Upload};
 
 pub(super) const CLUSTER: [u8; 16] = [7; 16];
 /// The pools of each machine, and their directories.
@@ -94,17 +91,26 @@ pub(super) struct Network {
     pub(super) fabric: Fabric,
     pub(super) gossip: Gossip,
     pub(super) target: FakeTarget,
-    routers: Arc<Mutex<BTreeMap<NodeId, (tokio::runtime::Handle, Router)>>>,
+    routers: Arc<Mutex<BTreeMap<NodeId, Listeners>>>,
 }
+
+type Listeners = (tokio::runtime::Handle, Router, Arrivals);
 
 impl Network {
     pub(super) fn new(fabric: Fabric) -> Self {
         Self { fabric, gossip: Gossip::default(), target: FakeTarget::default(), routers: Arc::default() }
     }
 
+    /// Lets a node serve a stream of a move. None if its daemon does not run.
+    pub(super) fn arrive(&self, from: NodeId, at: NodeId, line: Box<dyn hypervisor::Line>) -> Option<()> {
+        let (runtime, _, arrivals) = lock(&self.routers).get(&at).cloned()?;
+        runtime.spawn(async move { arrivals.serve(from, line).await });
+        Some(())
+    }
+
     /// Lets a node serve a request, until the result is dropped. None if its daemon does not run.
     pub(super) fn serve(&self, at: NodeId, request: Request<Body>) -> Option<AbortOnDropHandle<Response<Vec<u8>>>> {
-        let (runtime, router) = lock(&self.routers).get(&at).cloned()?;
+        let (runtime, router, _) = lock(&self.routers).get(&at).cloned()?;
         Some(AbortOnDropHandle::new(runtime.spawn(async move {
             let Ok(response) = router.oneshot(request).await;
             let (head, body) = response.into_parts();
@@ -166,8 +172,10 @@ async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, 
     let second = PoolSettings { name: name.parse()?, kind: PoolKind::Dir, place, reserve: Some(RESERVE) };
     let pools =
         host.files.pools(&host.dir.join(default.1), Some(RESERVE))?.with(&[second], cluster, &NodePools::new())?;
+    let forwarder = Arc::new(Line { from: me, network: network.clone() });
     let machine = Machine {
         cluster,
+        links: forwarder.clone(),
         hypervisor: Arc::new(host.hypervisor.clone()),
         domains: DomainDefaults {
             accel: Accel::Tcg,
@@ -184,47 +192,14 @@ async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, 
         gossip: None,
     };
     let started = vms.start(&config, machine, &TaskTracker::new(), &CancellationToken::new())?;
-    let forwarder = Arc::new(Line { from: me, network: network.clone() });
+
     let absent = Arc::new(Absent);
     let ports =
         OtherPorts { observer: reports, forwarder, images: absent.clone(), downloads: absent.clone(), doctor: absent };
-    let router = waifud_web::router(vms.app(&config, ports));
-    lock(&network.routers).insert(me, (tokio::runtime::Handle::current(), router));
+    let app = vms.app(&config, ports);
+    tokio::spawn(waifud_web::maintain_evacuation(app.clone()));
+    lock(&network.routers).insert(me, (tokio::runtime::Handle::current(), waifud_web::router(app), vms.arrivals()));
     Ok((consensus, vms, started))
-}
-
-#[derive(Debug)]
-struct Line {
-    from: NodeId,
-    network: Network,
-}
-
-impl Line {
-    async fn until_cut(&self, to: NodeId) {
-        let fabric = &self.network.fabric;
-        while fabric.reaches(self.from, to) && fabric.reaches(to, self.from) {
-            sleep(Duration::from_secs(1)).await;
-        }
-    }
-}
-
-#[async_trait]
-impl Forwarder for Line {
-    async fn forward(
-        &self,
-        to: NodeId,
-        caller: &Caller,
-        mut request: Request<Body>,
-    ) -> Result<Response<Body>, ForwardError> {
-        request.extensions_mut().insert(caller.clone());
-        request.headers_mut().insert("waifu-hops", 1.into());
-        let answer = tokio::select! {
-            biased;
-            () = self.until_cut(to) => None,
-            answer = async { self.network.serve(to, request)?.await.ok() } => answer,
-        };
-        Ok(answer.ok_or_else(|| ForwardError { to, source: "the connection is lost".into() })?.map(Body::from))
-    }
 }
 
 /// The directory of images. Each is one sector, which begins with the image's digest.

@@ -2,6 +2,7 @@
 
 use super::{
     daemon::{Daemon, POOLS, RESERVE},
+    ledger::host_of,
     stored::{list, unmounted},
     user::User,
 };
@@ -109,7 +110,7 @@ impl User {
                 }
                 // The manual says that a full pool keeps no deleted VMs.
                 self.ledger.full.insert(at);
-                self.ledger.vms.retain(|_, vm| vm.host != at || vm.deleted.is_none());
+                self.ledger.vms.retain(|_, vm| !vm.may_be_on(at) || vm.deleted.is_none());
             }
             TargetAway => network.target.set_away(true),
             TargetFull => network.target.set_full(true),
@@ -224,6 +225,8 @@ impl User {
         }
         // VMs that were deleted since are listed again.
         for vm in self.list::<Vec<Vm>>("vms")? {
+            // The manual says to delete those again that had moved before their deletion.
+            self.ledger.vms.retain(|id, known| *id != vm.id || known.deleted.is_none() || known.host == host_of(&vm));
             match self.ledger.vms.get_mut(&vm.id) {
                 Some(known) => (known.deleted, known.is_settled) = (None, false),
                 None => {

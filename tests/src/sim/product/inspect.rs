@@ -2,7 +2,7 @@
 
 use super::{
     daemon::KEEP_DELETED,
-    ledger::{Disks, TEMPLATE, content},
+    ledger::{Content, Disks, Promised, TEMPLATE, content, host_of},
     stored::{self, Stored},
     user::{InDoubt, User},
 };
@@ -16,6 +16,7 @@ use waifud_api::{
     vm::Vm,
 };
 use waifud_model::{ids::VmId, observed::VmState, vm::Phase};
+use waifud_node::hypervisor::DomainState;
 use waifud_storage::volumes::{SnapshotKind, fake_files::SECTOR};
 
 /// The rest of that time is for the command.
@@ -31,7 +32,8 @@ impl User {
             let (disk, sector, mark) =
                 (self.rng.pick(&names).cloned().flatten(), self.rng.within(1..5), self.rng.number());
             let data = mark.to_be_bytes().repeat(SECTOR / 8);
-            if self.cluster.hosts[vm.host].hypervisor.write_disk(*id, disk.as_ref(), sector, data) {
+            let mut hosts = self.cluster.hosts.iter();
+            if hosts.any(|host| host.hypervisor.write_disk(*id, disk.as_ref(), sector, data.clone())) {
                 vm.change(|disks| disks.entry(disk).or_default().extend([(sector, mark)]));
             }
         }
@@ -44,27 +46,16 @@ impl User {
         }
         let now = self.cluster.uptime;
         self.ledger.vms.retain(|_, vm| vm.deleted.as_ref().is_none_or(|deletion| now - deletion.at < UNDONE_WITHIN));
-        for (at, host) in self.cluster.hosts.iter().enumerate() {
-            let stored = Stored::read(&host.dir)?;
-            let is_stored =
-                |disk: &super::ledger::Content| disk.keys().all(|at| *at == TEMPLATE) || stored.files.contains(disk);
-            for (id, vm) in self.ledger.vms.iter().filter(|(id, vm)| vm.host == at && self.at_risk != Some(**id)) {
-                let lost = vm.disks().iter().chain(vm.replaced.iter().flatten()).find(|(_, disk)| !is_stored(disk));
-                ensure!(lost.is_none(), "no file has this disk of VM {id}: {lost:x?}");
-                for (name, disks) in &vm.snapshots {
-                    let found = stored.snapshots.get(&(*id, name.clone())).map(|(_, disks)| disks);
-                    ensure!(found == Some(disks), "snapshot {name} of VM {id} has {found:x?}, not {disks:x?}");
-                }
-                let scheduled =
-                    stored.snapshots.iter().filter(|((of, _), (kind, _))| of == id && *kind == SnapshotKind::Scheduled);
-                ensure!(scheduled.count() >= vm.scheduled[0], "scheduled snapshots of VM {id} have expired early");
-                let read = self.guest_disks(*id)?;
-                let is_right = !vm.is_settled || read.is_empty() || read == *vm.disks();
-                ensure!(is_right, "the guest of VM {id} reads {read:x?}, not {:x?}", vm.disks());
+        let stored = self.cluster.hosts.iter().map(|host| Stored::read(&host.dir)).collect::<Result<Vec<_>>>()?;
+        for (id, vm) in self.ledger.vms.iter().filter(|(id, _)| self.at_risk != Some(**id)) {
+            let here = has_all(&stored[vm.host], vm, *id);
+            if !vm.is_moving || stored.iter().all(|stored| has_all(stored, vm, *id).is_err()) {
+                here?;
             }
-            let lost = self.ledger.detached.iter().find(|(on, disk)| *on == at && !is_stored(disk));
-            ensure!(lost.is_none(), "no file has this detached disk: {lost:x?}");
+            self.check_guest(vm, *id)?;
         }
+        let lost = self.ledger.detached.iter().find(|(at, disk)| !has(&stored[*at], disk));
+        ensure!(lost.is_none(), "no file has this detached disk: {lost:x?}");
         for (id, disks) in &self.ledger.backups {
             let found = stored::backup(&self.cluster.network.target, id);
             ensure!(found.as_ref() == Some(disks), "backup {id} has {found:x?}, not {disks:x?}");
@@ -72,9 +63,19 @@ impl User {
         Ok(())
     }
 
-    fn guest_disks(&self, id: VmId) -> Result<Disks> {
-        let disks = self.cluster.hosts[self.ledger.vms[&id].host].hypervisor.read_disks(id)?.into_iter();
-        Ok(disks.map(|(name, disk)| (name, content(disk.sectors.iter().map(|(at, data)| (*at, data))))).collect())
+    fn check_guest(&self, vm: &Promised, id: VmId) -> Result<()> {
+        let hypervisors = self.cluster.hosts.iter().map(|host| &host.hypervisor).enumerate();
+        let runners: Vec<_> = hypervisors.filter(|(_, on)| on.state(id) == Some(DomainState::Running)).collect();
+        ensure!(runners.len() < 2, "VM {id} runs twice");
+        for (at, hypervisor) in runners {
+            ensure!(vm.may_be_on(at), "VM {id} runs on n{}, which does not own it", at + 1);
+            let disks = hypervisor.read_disks(id)?.into_iter();
+            let read: Disks =
+                disks.map(|(name, disk)| (name, content(disk.sectors.iter().map(|(at, data)| (*at, data))))).collect();
+            let is_right = !vm.is_settled || read.is_empty() || read == *vm.disks();
+            ensure!(is_right, "the guest of VM {id} reads {read:x?}, not {:x?}", vm.disks());
+        }
+        Ok(())
     }
 
     /// Waits until `condition` holds. Without a fault it must, in time; with one, returns false after a short while.
@@ -98,8 +99,10 @@ impl User {
         let is_settled = self.until(&format!("VM {id} to settle"), |user| {
             let Some(vm) = user.get::<Vm>(&format!("vms/{id}"))? else { return Ok(false) };
             user.refusal = serde_json::to_value(&vm.status)?;
-            let is_settled =
-                !vm.status.pending && vm.status.state == VmState::of(vm.desired) && vm.status.silent.is_none();
+            let is_settled = !vm.status.pending
+                && vm.status.state == VmState::of(vm.desired)
+                && vm.status.silent.is_none()
+                && vm.status.migration.is_none();
             // The guest has refused a change.
             let must_reboot = is_settled && !vm.status.waits.is_empty();
             user.vm(id)?.shown = vm;
@@ -113,6 +116,9 @@ impl User {
         }
         let vm = self.vm(id)?;
         (vm.is_settled, vm.had_disks, vm.is_restoring) = (true, true, false);
+        if std::mem::take(&mut vm.is_moving) {
+            vm.host = host_of(&vm.shown);
+        }
         let vm = &self.ledger.vms[&id];
         for (name, disk) in self.cluster.hosts[vm.host].hypervisor.read_disks(id)? {
             let size = name.as_ref().map_or(Some(vm.shown.disk), |name| vm.shown.hardware.disks.get(name).copied());
@@ -252,4 +258,22 @@ impl User {
 fn scheduled_backups<'a>(all: &'a [Backup], vm: &'a Vm) -> impl Iterator<Item = &'a Backup> {
     all.iter()
         .filter(|backup| backup.scheduled && !backup.deleting && !backup.former && backup.vm.as_ref() == Some(&vm.name))
+}
+
+fn has(stored: &Stored, disk: &Content) -> bool {
+    disk.keys().all(|at| *at == TEMPLATE) || stored.files.contains(disk)
+}
+
+/// Checks that a host has all disks and snapshots of a VM.
+fn has_all(stored: &Stored, vm: &Promised, id: VmId) -> Result<()> {
+    let lost = vm.disks().iter().chain(vm.replaced.iter().flatten()).find(|(_, disk)| !has(stored, disk));
+    ensure!(lost.is_none(), "no file has this disk of VM {id}: {lost:x?}");
+    for (name, disks) in &vm.snapshots {
+        let found = stored.snapshots.get(&(id, name.clone())).map(|(_, disks)| disks);
+        ensure!(found == Some(disks), "snapshot {name} of VM {id} has {found:x?}, not {disks:x?}");
+    }
+    let scheduled =
+        stored.snapshots.iter().filter(|((of, _), (kind, _))| *of == id && *kind == SnapshotKind::Scheduled);
+    ensure!(scheduled.count() >= vm.scheduled[0], "scheduled snapshots of VM {id} have expired early");
+    Ok(())
 }

@@ -18,6 +18,10 @@ pub(super) fn content<'a>(sectors: impl IntoIterator<Item = (u64, &'a Vec<u8>)>)
     marks.filter(|(_, mark)| *mark != 0).collect()
 }
 
+pub(super) fn host_of(vm: &Vm) -> usize {
+    vm.node.as_str().bytes().last().map_or(0, |digit| usize::from(digit - b'1'))
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     pub(super) vms: BTreeMap<VmId, Promised>,
@@ -39,6 +43,8 @@ pub(super) struct Promised {
     /// As the API showed it last.
     pub(super) shown: Vm,
     pub(super) host: usize,
+    /// True from the command that moves it until it is settled. Meanwhile, any host may have it.
+    pub(super) is_moving: bool,
     /// All states of its disks. Its guest must read the last one, and each snapshot and backup must have one of them.
     pub(super) states: Vec<Disks>,
     /// False from a command that changes its disks until the API says that this is done. Its guest writes nothing meanwhile.
@@ -67,6 +73,10 @@ pub(super) struct Deletion {
 }
 
 impl Promised {
+    pub(super) const fn may_be_on(&self, host: usize) -> bool {
+        self.is_moving || self.host == host
+    }
+
     pub(super) fn disks(&self) -> &Disks {
         &self.states[self.states.len() - 1]
     }
@@ -88,11 +98,12 @@ impl Ledger {
     }
 
     pub(super) fn add(&mut self, shown: Vm, disks: Disks) -> VmId {
-        let (id, host) = (shown.id, shown.node.as_str().bytes().last().map_or(0, |digit| usize::from(digit - b'1')));
+        let (id, host) = (shown.id, host_of(&shown));
         let (is_settled, had_disks, is_restoring, snapshots, replaced, scheduled, deleted) = Default::default();
         let vm = Promised {
             shown,
             host,
+            is_moving: false,
             states: vec![disks],
             is_settled,
             had_disks,

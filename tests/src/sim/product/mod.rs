@@ -14,6 +14,8 @@ mod daemon;
 mod faults;
 mod inspect;
 mod ledger;
+mod line;
+mod moves;
 mod process;
 mod stored;
 mod user;

@@ -46,6 +46,8 @@ impl Stored {
         for dir in POOLS.iter().map(|(_, dir)| host.join(dir)).flat_map(|dir| [unmounted(&dir), dir]) {
             let mut paths = Vec::new();
             list(&dir, &mut paths)?;
+            // Nothing is promised about what moves have left.
+            paths.retain(|path| !path.starts_with(dir.join("moved")));
             stored.add_pool(&paths)?;
         }
         Ok(stored)

@@ -29,7 +29,7 @@ const VMS_MAX: usize = 5;
 type Verb = fn(&mut User, VmId) -> Result<()>;
 
 /// The commands about a VM, and how often each is given.
-const VERBS: [(u64, Verb); 22] = [
+const VERBS: [(u64, Verb); 24] = [
     (3, |user, _| user.create()),
     (5, User::switch_power),
     (10, User::take_snapshot),
@@ -41,6 +41,8 @@ const VERBS: [(u64, Verb); 22] = [
     (4, User::take_disk_away),
     (3, User::attach_any),
     (8, User::move_disk),
+    (12, User::migrate),
+    (2, User::evacuate),
     (3, User::copy_any),
     (3, User::rename),
     (5, User::delete),
@@ -65,6 +67,7 @@ impl User {
         let Some(id) = self.rng.pick(&live).copied().filter(|_| live.len() > 1) else { return self.create() };
         let weighted: Vec<_> = VERBS.iter().flat_map(|(weight, verb)| (0..*weight).map(|_| *verb)).collect();
         let verb = self.rng.pick(&weighted).copied().filter(|_| live.len() < VMS_MAX).unwrap_or(Self::delete);
+        let verb = if self.ledger.vms[&id].is_moving { Self::disturb_move } else { verb };
         if self.rng.permille(330) {
             self.arm(self.ledger.vms[&id].host);
         }
@@ -81,7 +84,7 @@ impl User {
         Ok(())
     }
 
-    fn any<T: Clone>(&mut self, from: &[T]) -> Result<T> {
+    pub(super) fn any<T: Clone>(&mut self, from: &[T]) -> Result<T> {
         self.rng.pick(from).cloned().context("there is nothing to choose from")
     }
 
@@ -136,7 +139,7 @@ impl User {
         }
     }
 
-    fn switch_power(&mut self, id: VmId) -> Result<()> {
+    pub(super) fn switch_power(&mut self, id: VmId) -> Result<()> {
         let verb = self.any(&["start", "start", "stop", "stop", "reboot"])?;
         self.command(&format!("POST vms/{id}/{verb}"), &Null, Repeat).map(drop)
     }

@@ -31,6 +31,7 @@ mod events;
 mod history;
 mod import;
 mod known_vms;
+mod migration;
 mod net;
 mod newer;
 mod page;

@@ -1,9 +1,10 @@
 //! The observed state of a VM.
 
-use crate::{agent::GuestAgent, schema, time::Time};
+use crate::{agent::GuestAgent, migration::Migration, schema, time::Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use waifud_model::{
+    name::NodeName,
     observed::{Sighting, VmState, Waiting},
     size::ByteSize,
 };
@@ -38,6 +39,16 @@ pub struct VmStatus {
     /// Lists omit this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ahead: Option<String>,
+    /// Its move to another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<Migration>,
+    /// The emptied node that it has left. It returns when that node is restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub home: Option<NodeName>,
+    /// Why it neither leaves a node that is being emptied, nor returns home.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stays: Option<String>,
     /// How often the guest has crashed and was restarted since it last ran well. Lists omit this.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u32,

@@ -17,6 +17,15 @@ export function cordon({ name, cordoned }) {
   };
 }
 
+/** @param {ClusterNode} node @returns {Action} */
+export function evacuation({ name, evacuated }) {
+  const reason = whyNoChange("admin");
+  const empty = async () => (await import("./moves.js")).askToEvacuate(name);
+  return evacuated
+    ? { label: "Restore", name: `Restore ${name}`, reason, run: () => send("POST", `/nodes/${name}/restore`) }
+    : { label: "Empty…", name: `Empty ${name}…`, reason, run: empty };
+}
+
 /** @param {ClusterNode} node */
 function askToRemove({ name }) {
   const vms = store.vms.filter((vm) => vm.node === name);

@@ -37,3 +37,11 @@ export function disksText(vm) {
     ", ",
   );
 }
+
+/** @param {readonly Vm[]} vms @param {string} reason @returns {Action} */
+export function moveVms(vms, reason) {
+  const load = () => import("./moves.js");
+  return vms.length === 1 && vms[0].status.migration
+    ? { label: "Cancel the move", reason: whyNoChange("vm"), run: async () => (await load()).cancel(vms[0]) }
+    : { label: "Move…", reason, run: async () => (await load()).askToMove(vms) };
+}

@@ -57,11 +57,13 @@ declare namespace Api {
   type MailSettings = { "from": string; "server": string; "to": string };
   type Member = { "alive": boolean; "applied"?: number; "name": string; "role": NodeRole; "since"?: Time; "version"?: string };
   type MeshEnd = { "endpoint": string; "key": string };
+  type Migration = { "done"?: number; "id": string; "mode": string; "phase": string; "to": string; "total"?: number };
+  type MigrationPlan = { "bytes": number; "from": string; "left_behind": string[]; "mode": string; "obstacles": Obstacle[]; "reason": string; "seconds"?: number; "snapshots": number; "task"?: string; "to"?: string; "vm": string };
   type NamedDiskFile = { "file": DiskFile; "name": string };
   type Net = { "cidr": string; "domain": string; "nodes": NodeNet[]; "peers_subnet"?: string };
   type NetPeer = { "created_at": Time; "ip": string; "key": string; "name": string };
   type NetPeerCreate = { "key": string; "name": string };
-  type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_model"?: string; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "used"?: NodeUsage; "version"?: string; "vms": number };
+  type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_model"?: string; "evacuated"?: boolean; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "used"?: NodeUsage; "version"?: string; "vms": number };
   type NodeEvidence = { "node": string; "reason": string };
   type NodeFind = { "address": string };
   type NodeFound = { "address": string; "name": string };
@@ -72,6 +74,7 @@ declare namespace Api {
   type NodeUsage = { "cpu": number; "memory": number };
   type NotifySettings = { "mail"?: MailSettings; "webhook"?: string };
   type ObjectHistory = { "created_at"?: Time; "deleted_at"?: Time; "events": Event[]; "subject": Subject };
+  type Obstacle = { "remedy": string; "why": string };
   type OutsideDisk = { "name"?: string; "path": string; "undeletable"?: string };
   type PendingChange = { "field": string; "now": string; "wanted": string; "why": string };
   type Phase = ("live" | "deleting");
@@ -119,7 +122,7 @@ declare namespace Api {
   type VmImport = { "arch"?: Arch; "bridges"?: string[]; "card_model"?: string; "cpu_model"?: string; "cpus": number; "disk_bus"?: string; "disks"?: NamedDiskFile[]; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory": number; "name": string; "node"?: string; "pool"?: string; "root": DiskFile; "stopped"?: boolean };
   type VmRename = { "name": string };
   type VmState = ("pending" | "fetching" | "preparing" | "running" | "paused" | "stopping" | "stopped" | "crashed" | "failed" | "deleting" | "unknown");
-  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "doing"?: string; "fetching"?: Fetching; "held"?: string; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "pending": boolean; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "unseen"?: boolean; "waits"?: Waiting[] };
+  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "pending": boolean; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
   type VmUpdate = { "autostart"?: boolean; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "disk"?: number; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "node_labels"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "spread"?: string };
   type VmUpdateAnswer = (VmUpdatePreview | Vm);
   type VmUpdatePreview = { "changes": Change[]; "vm": Vm };

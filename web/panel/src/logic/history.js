@@ -15,6 +15,7 @@ const PHRASES = {
   reboots: () => "was asked to reboot",
   desired: (value) => `was set to be ${value}`,
   cordoned: (value) => (value === "true" ? "was cordoned" : "was uncordoned"),
+  evacuated: (value) => (value === "true" ? "is being emptied" : "was restored"),
   console: (value) => `had its ${value === "serial" ? "serial console" : value} opened`,
 };
 

@@ -31,6 +31,7 @@ export const stateShape = (state) => SHAPES[state] ?? "silent";
 export function vmState({ status, desired, phase }) {
   if (status.silent) return { shape: "silent", text: "Unknown" };
   if (phase === "deleting") return { shape: "busy", text: "Deleting" };
+  if (status.migration) return { shape: "busy", text: "Moving" };
   const transition = status.pending && TRANSITIONS[`${status.state} ${desired}`];
   if (transition) return { shape: "busy", text: transition };
   return { shape: stateShape(status.state), text: word(status.state) };
@@ -39,6 +40,13 @@ export function vmState({ status, desired, phase }) {
 /** @param {Vm} vm */
 export const hasFailed = (vm) => vmState(vm).shape === "failed";
 
+/** @param {Api.Migration} migration */
+export function moveText({ to, phase, done, total }) {
+  if (phase === "switching") return `The guest is paused until a majority of the nodes has recorded its move to ${to}.`;
+  if (phase === "cancelling") return `Its move to ${to} is being cancelled.`;
+  return `It moves to ${to}${total ? `: ${sizeOf(done ?? 0, total)}` : ""}.`;
+}
+
 /** Why the VM is in its state, or an empty text if that needs no explanation. @param {Vm} vm */
 export function vmReason(vm) {
   const { status } = vm;
@@ -46,8 +54,10 @@ export function vmReason(vm) {
     const deletion = vm.phase === "deleting" ? " It will be deleted when the node is back." : "";
     return `Its node ${vm.node} is silent. The last reported state was “${status.state}”.${deletion}`;
   }
+  if (status.migration) return moveText(status.migration);
   if (status.last_error) return sentence(status.last_error.message);
   if (status.held) return sentence(status.held);
+  if (status.stays) return sentence(`it stays on ${vm.node}: ${status.stays}`);
   if (status.fetching) return `Fetching its image: ${sizeOf(status.fetching.done, status.fetching.total)}.`;
   if (status.state === "crashed") return "The guest has crashed. Its log may show why.";
   if (status.state === "unknown") return `The hypervisor on ${vm.node} does not answer.`;
@@ -59,6 +69,7 @@ export function vmReason(vm) {
 export function nodeState(node, now) {
   if (!node.alive) return { shape: "silent", text: node.since ? `Silent for ${age(node.since, now)}` : "Silent" };
   if (node.needs_version) return { shape: "failed", text: "Needs an upgrade" };
+  if (node.evacuated) return { shape: "paused", text: "Evacuated" };
   return node.cordoned ? { shape: "paused", text: "Cordoned" } : { shape: "running", text: "Online" };
 }
 

@@ -1,6 +1,6 @@
 // One node: its checks, pools and facts.
 import { restoreLost } from "../actions/backups/lost.js";
-import { cordon, removeNode } from "../actions/nodes.js";
+import { cordon, evacuation, removeNode } from "../actions/nodes.js";
 import { send } from "../api/client.js";
 import { onNode, vmsWith } from "../logic/addresses.js";
 import { count, moment, sentence, sizeOf, word } from "../logic/format.js";
@@ -88,6 +88,7 @@ export default view(html, (life) => {
       ...(shown.alive ? [] : [restoreLost(shown.name)]),
       editLabels(shown),
       cordon(shown),
+      evacuation(shown),
       removeNode(shown),
     ],
     facts: factList(() => facts(node())),

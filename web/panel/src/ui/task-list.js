@@ -20,6 +20,7 @@ const VERBS = {
   snapshot: "Taking a snapshot of",
   merge: "Merging disks of",
   move: "Moving a disk of",
+  migration: "Moving",
   copy: "Copying",
   backup: "Backing up",
   restore: "Restoring",

@@ -11,7 +11,7 @@ use waifud_model::ids::SnapshotId;
 pub(super) type DiskFiles = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Tree {
+pub(in crate::volumes) struct Tree {
     pub(super) files: BTreeMap<String, Layer>,
     /// The files that guests write to. No file is based on them.
     pub(super) disks: DiskFiles,

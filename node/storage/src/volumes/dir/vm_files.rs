@@ -60,7 +60,11 @@ impl VmFiles {
     }
 
     pub(super) fn new_layer(&self) -> String {
-        format!("{}{LAYER}{}{SUFFIX}", self.vm, unique())
+        Self::layer(self.vm, &unique())
+    }
+
+    pub(super) fn layer(vm: VmId, hex: &str) -> String {
+        format!("{vm}{LAYER}{hex}{SUFFIX}")
     }
 
     fn tree_name(&self) -> String {

@@ -20,7 +20,7 @@ use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, template::ImageFor
 /// Disks are whole sectors.
 const SECTOR: u64 = 512;
 
-fn seed(vm: VmId) -> String {
+pub(super) fn seed(vm: VmId) -> String {
     format!("{vm}.seed")
 }
 

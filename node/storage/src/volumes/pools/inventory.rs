@@ -54,7 +54,7 @@ impl Pools {
         self.items(Area::Deleted).await
     }
 
-    async fn items(&self, area: Area) -> Result<Vec<DiskFile>> {
+    pub(super) async fn items(&self, area: Area) -> Result<Vec<DiskFile>> {
         let mut items = Vec::new();
         for (name, pool) in self.available().await {
             items.extend(pool.inventory(area).await?.into_iter().map(|item| (name.clone(), item)));

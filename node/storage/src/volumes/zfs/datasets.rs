@@ -6,6 +6,7 @@
 //!   waifud/vms/<vm>/data-<name>.<born>    a data disk
 //!   waifud/vms/<vm>/old.<hex>             a deleted disk that snapshots or clones still need
 //!   waifud/deleted/<vm>                   a VM whose deletion can be undone
+//!   waifud/moved/<id>                     what a move to another node has left behind
 //!   waifud/trash/<hex>                    a deleted VM or image, destroyed after its last clone
 //! ```
 //!
@@ -30,8 +31,9 @@ use waifud_model::{
 pub(super) const IMAGES: &str = "images";
 pub(super) const VMS: &str = "vms";
 pub(super) const DELETED: &str = "deleted";
+pub(super) const MOVED: &str = "moved";
 pub(super) const TRASH: &str = "trash";
-const OLD: &str = "old.";
+pub(super) const OLD: &str = "old.";
 
 /// What a new volume contains.
 #[derive(Debug, Clone, Copy)]
@@ -67,11 +69,15 @@ fn leaf(which: &Which) -> String {
 
 impl ZfsPool {
     pub(super) fn area(&self, area: Area) -> String {
-        format!("{}/{}", self.root, if area == Area::Live { VMS } else { DELETED })
+        match area {
+            Area::Live => format!("{}/{VMS}", self.root),
+            Area::Deleted => format!("{}/{DELETED}", self.root),
+            Area::Moved(id) => format!("{}/{MOVED}/{id}", self.root),
+        }
     }
 
     pub(super) fn home(&self, area: Area, vm: VmId) -> String {
-        format!("{}/{vm}", self.area(area))
+        if matches!(area, Area::Moved(_)) { self.area(area) } else { format!("{}/{vm}", self.area(area)) }
     }
 
     pub(super) fn name(&self, vm: VmId, which: &Which) -> String {

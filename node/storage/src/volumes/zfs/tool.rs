@@ -114,7 +114,7 @@ pub(super) fn unexpected(output: &str) -> VolumeError {
     failed("list", format!("unexpected output: {output}"))
 }
 
-fn failed(command: &str, message: String) -> VolumeError {
+pub(super) fn failed(command: &str, message: String) -> VolumeError {
     VolumeError::Zfs { command: command.to_owned(), message }
 }
 

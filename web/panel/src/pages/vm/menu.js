@@ -1,6 +1,6 @@
 // The menu of the rarer actions of a VM.
 import { askToDelete } from "../../actions/delete-vms.js";
-import { power, whyNoPower, whyNotAtOwner } from "../../actions/vms.js";
+import { moveVms, power, whyNoPower, whyNotAtOwner } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { go } from "../../store/route.js";
@@ -84,6 +84,7 @@ function entries(vm) {
     { label: "Force off…", reason: whyNoPower([vm]) || whyOff, run: () => askToForceOff(vm) },
     { label: "Rename…", reason: whyNot, run: () => askToRename(vm) },
     { label: "Copy…", reason: whyNot || whyNotAtOwner(vm), run: () => askToCopy(vm) },
+    moveVms([vm], whyNot || whyNotAtOwner(vm)),
     { label: "Recreate…", risk: true, reason: whyKept, run: () => askToRecreate(vm) },
     { label: "Delete…", risk: true, reason: whyKept, run: () => askToDelete([vm], () => go("/vms")) },
   ];

@@ -1,6 +1,6 @@
 // The actions for the selected VMs. Each VM becomes one job in the queue, with a result of its own.
 import { askToDelete } from "../../actions/delete-vms.js";
-import { changeVm, forEach, power, whyNoPower } from "../../actions/vms.js";
+import { changeVm, forEach, moveVms, power, whyNoPower } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { count } from "../../logic/format.js";
 import { lines, parseLabels } from "../../logic/labels.js";
@@ -45,6 +45,7 @@ export function bulkActions(vms, selectNone, selectAll) {
   const further = [
     { label: "Snapshot", reason: whyNotAllowed("vm"), run: () => forEach(vms, "Snapshot", snapshot) },
     { label: "Label…", reason: whyNoChange("vm"), run: () => askForLabels(vms) },
+    moveVms(vms, whyNoChange("vm")),
     { label: "Delete…", risk: true, reason: whyNoChange("vm"), run: () => askToDelete(vms, selectNone) },
   ];
   return {

@@ -1,7 +1,8 @@
 // Downloads of templates, and the rarer actions on a VM that never runs.
+import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { createServer } from "node:http";
-import { button, closed, dialog, field, inspect, link, row, sees, submit, visit } from "../support.mjs";
+import { button, closeDialog, closed, dialog, field, inspect, link, row, sees, submit, visit } from "../support.mjs";
 import { isInState, tab, vmMenu } from "./guest.mjs";
 
 /** The least that is recognised as an ISO image: a volume descriptor in sector 16. */
@@ -104,6 +105,35 @@ export const upkeepSteps = {
     await confirm(page, "Copy", { "Name of the new VM": "old-2", "Leave it stopped": true });
     await page.getByRole("heading", { name: "old-2" }).waitFor();
     await isInState(page, "Stopped");
+  },
+
+  async "VMs move, and a node is emptied and restored"(page) {
+    const nodeOf = (name) => page.evaluate(async (vm) => (await (await fetch(`/api/v1/vms/${vm}`)).json()).node, name);
+    const first = await nodeOf("old-1");
+    await visit(page, "/vms?q=old-", "old-2");
+    await field(page, "Select all listed VMs").check();
+    await button(page, "Move…").click();
+    await submit(page, "Show the plan", { Pool: "none" });
+    await sees(dialog(page), "Nothing can move");
+    await closeDialog(page);
+    const to = first === "n3" ? "n1" : "n3";
+    await button(page, "Move…").click();
+    await field(dialog(page), "To").selectOption(to);
+    await submit(page, "Show the plan");
+    await sees(dialog(page), `To ${to}, stopped`);
+    await inspect(page);
+    await confirm(page, "Move 2 VMs");
+    await sees(row(page, "Move old-2"), `It is on ${to}.`);
+    await button(page, "Clear finished").click();
+    await visit(page, `/nodes/${to}`);
+    await button(page, `Empty ${to}…`).click();
+    await confirm(page, `Empty ${to}`);
+    while ((await nodeOf("old-2")) === to) await page.waitForTimeout(200);
+    await button(page, `Restore ${to}`).click();
+    while (await page.evaluate(async () => /"(home|migration)":/.test(await (await fetch("/api/v1/vms")).text()))) {
+      await page.waitForTimeout(200);
+    }
+    assert.equal(await nodeOf("old-2"), to);
   },
 
   async "deleting several VMs asks for their number"(page) {

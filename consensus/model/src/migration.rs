@@ -1,0 +1,198 @@
+//! The move of a VM to another node, and the emptying of a node. All of it needs feature level 3.
+//!
+//! ```text
+//!   Copying ──► Stopping (only for a restart) ──► Switched    the target owns the VM
+//!      └───────────┴──► Cancelling ─────────────► Undone      the source still does
+//! ```
+//!
+//! The source ends a move, because only it knows whether its guest has left. The last two phases are only in events.
+
+use crate::{
+    command::Actor,
+    ids::{Generation, NodeId, TaskId, VmId},
+    level,
+    name::{NodeName, PoolName},
+    size::ByteSize,
+    vm::{Allocation, Desired, Vm, VmSpec},
+};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// What a VM's record says about moves.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Moves {
+    pub current: Option<Box<Migration>>,
+    pub home: Option<Home>,
+    /// Why it neither leaves a node that is being emptied, nor returns home.
+    pub stays: Option<Stay>,
+}
+
+impl Moves {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Migration {
+    /// Also the id of its task.
+    pub id: TaskId,
+    pub to: NodeId,
+    pub to_name: NodeName,
+    pub phase: MigrationPhase,
+    pub mode: Mode,
+    /// The pool for all disks and snapshots. Without it, they go to the pools of the same names.
+    pub pool: Option<PoolName>,
+    pub without_snapshots: bool,
+    /// The most bytes per second.
+    pub rate: Option<ByteSize>,
+    /// None if a node began it by itself.
+    pub by: Option<Actor>,
+}
+
+impl Migration {
+    /// The target's pool for what the source has in this one.
+    pub fn pool_for(&self, pool: &PoolName) -> PoolName {
+        self.pool.clone().unwrap_or_else(|| if pool.is_outside() { PoolName::default() } else { pool.clone() })
+    }
+
+    /// A VM's specification on the target.
+    pub fn applied(&self, spec: &VmSpec) -> VmSpec {
+        let mut moved = spec.clone();
+        let hardware = &spec.hardware;
+        let pools = hardware.disks.iter().map(|disk| (disk.name.clone(), self.pool_for(hardware.pool_of(&disk.name))));
+        moved.hardware.pool = self.pool_for(&hardware.pool);
+        moved.hardware.disk_pools = pools.filter(|(_, pool)| !pool.is_default()).collect();
+        moved
+    }
+
+    /// What the target holds for the VM meanwhile. No command may change this during the move.
+    pub fn allocation(&self, spec: &VmSpec) -> Allocation {
+        let desired = if self.mode == Mode::Stopped { Desired::Stopped } else { Desired::Running };
+        self.applied(spec).allocation(desired, level::THIRD)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MigrationPhase {
+    Copying,
+    /// The guest is shut down, and what it wrote since the first copy follows.
+    Stopping,
+    Cancelling,
+    Switched,
+    Undone,
+}
+
+impl fmt::Display for MigrationPhase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Copying => "copying",
+            Self::Stopping => "stopping",
+            Self::Cancelling => "cancelling",
+            Self::Switched => "switched",
+            Self::Undone => "undone",
+        })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// The guest moves with its memory.
+    Live,
+    /// The guest is off, and is not started before the move has ended.
+    Stopped,
+    /// The guest is shut down, and started on the target.
+    Restart,
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Live => "live",
+            Self::Stopped => "stopped",
+            Self::Restart => "restart",
+        })
+    }
+}
+
+/// The emptied node that a VM has left. It returns when that node is restored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Home {
+    pub node: NodeId,
+    pub name: NodeName,
+    /// It left by a restart, and so may return by one.
+    pub restart: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stay {
+    pub why: String,
+    /// Its node tries no more until a user asks again.
+    pub is_final: bool,
+}
+
+/// The state of a node that moves its VMs away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Evacuation {
+    /// Whether guests that cannot move live are restarted.
+    pub restart: bool,
+    /// Its host asked for it while it shut down, so it ends at the next boot.
+    pub at_shutdown: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MigrationCommand {
+    Begin {
+        vm: VmId,
+        migration: Box<Migration>,
+        /// Refuse unless the VM has this generation.
+        expect: Option<Generation>,
+    },
+    /// The source replaces one phase with another.
+    Advance {
+        vm: VmId,
+        id: TaskId,
+        from: MigrationPhase,
+        to: MigrationPhase,
+        /// Why it is undone.
+        why: Option<String>,
+    },
+    /// A user asks the source to undo a move.
+    Cancel(VmId, TaskId),
+    /// A VM's node reports why it does not move it.
+    Stay(VmId, Stay),
+    /// Cordons a node, and has it move its VMs away.
+    Evacuate(NodeId, Evacuation),
+    /// Uncordons it, and has them return.
+    Restore(NodeId),
+}
+
+impl MigrationCommand {
+    /// The VM that the command is about, if a token with a scope may send it.
+    pub const fn vm(&self) -> Option<VmId> {
+        match self {
+            Self::Begin { vm, .. } | Self::Cancel(vm, _) => Some(*vm),
+            Self::Advance { .. } | Self::Stay(..) | Self::Evacuate(..) | Self::Restore(_) => None,
+        }
+    }
+
+    pub const fn verb(&self) -> &'static str {
+        match self {
+            Self::Begin { .. } => "migrate_vm",
+            Self::Advance { .. } | Self::Stay(..) => "report_migration",
+            Self::Cancel(..) => "cancel_migration",
+            Self::Evacuate(..) => "evacuate_node",
+            Self::Restore(_) => "restore_node",
+        }
+    }
+}
+
+impl Vm {
+    /// Its desired power state, but stopped while a move needs the guest off.
+    pub fn power(&self) -> Desired {
+        let is_stopping = self.moves.current.as_ref().is_some_and(|current| current.phase == MigrationPhase::Stopping);
+        if is_stopping { Desired::Stopped } else { self.desired }
+    }
+}

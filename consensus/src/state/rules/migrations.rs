@@ -1,0 +1,67 @@
+//! Rules for moving VMs to other nodes.
+
+use super::{super::view::View, RuleError, bad, nodes, specification, vms};
+use waifud_model::{
+    ids::{Generation, TaskId, VmId},
+    level,
+    migration::{Migration, MigrationPhase, Mode},
+    reject::Reject,
+    vm::Vm,
+};
+
+pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
+    if current < level::THIRD { bad("migration", "this needs feature level 3") } else { Ok(()) }
+}
+
+/// Whether a VM may begin this move.
+pub(in crate::state) fn may_begin(
+    view: View<'_>,
+    id: VmId,
+    migration: &Migration,
+    expect: Option<Generation>,
+) -> Result<Vm, RuleError> {
+    let vm = vms::find_changeable(view, id, expect)?;
+    if vm.moves.current.is_some() {
+        return Err(Reject::Migrating(id).into());
+    }
+    let target = nodes::find(view, migration.to)?;
+    if target.id == vm.node {
+        bad("to", format!("{} is on {} already", vm.name, target.name))?;
+    }
+    if target.cordoned {
+        return Err(Reject::Cordoned(target.id).into());
+    }
+    if migration.phase != MigrationPhase::Copying || migration.pool.as_ref().is_some_and(|pool| pool.is_outside()) {
+        bad("migration", "it begins with copying, into a pool")?;
+    }
+    if view.ahead(id)?.is_some() {
+        bad("vm", format!("an older state was put back; first run: waifuctl adopt {}", vm.name))?;
+    }
+    specification::fits(view, &target, id, &migration.applied(&vm.spec), vm.desired, None)?;
+    Ok(vm)
+}
+
+/// A VM and its move, if that has this id.
+pub(in crate::state) fn find(view: View<'_>, vm: VmId, id: TaskId) -> Result<(Vm, Migration), RuleError> {
+    let vm = vms::find(view, vm)?;
+    let current = vm.moves.current.as_deref().filter(|current| current.id == id).cloned();
+    let current = current.ok_or(Reject::MigrationChanged(vm.id))?;
+    Ok((vm, current))
+}
+
+/// Whether one phase may replace another. A guest that has left its source moves on even if a user has cancelled.
+pub(in crate::state) fn may_advance(
+    view: View<'_>,
+    (vm, current): (&Vm, &Migration),
+    from: MigrationPhase,
+    to: MigrationPhase,
+) -> Result<(), RuleError> {
+    let follows = match (current.mode, from, to) {
+        (.., MigrationPhase::Undone) | (Mode::Restart, MigrationPhase::Copying, MigrationPhase::Stopping) => true,
+        (Mode::Live, _, MigrationPhase::Switched)
+        | (Mode::Stopped, MigrationPhase::Copying, MigrationPhase::Switched)
+        | (Mode::Restart, MigrationPhase::Stopping, MigrationPhase::Switched) => view.has_node(current.to)?,
+        _ => false,
+    };
+    if follows && current.phase == from { Ok(()) } else { Err(Reject::MigrationChanged(vm.id).into()) }
+}

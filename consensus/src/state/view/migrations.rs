@@ -1,0 +1,37 @@
+//! Finds out from events how moves to other nodes have ended.
+
+use super::{
+    super::{
+        events::{BySubject, EventQuery, SubjectKey},
+        read::ReadError,
+    },
+    View,
+};
+use waifud_model::{
+    event::Event,
+    ids::{TaskId, VmId},
+    migration::MigrationPhase,
+};
+
+fn has(event: &Event, field: &str, value: impl ToString) -> bool {
+    let value = Some(value.to_string());
+    event.changes.iter().any(|change| change.field == field && change.new == value)
+}
+
+impl View<'_> {
+    /// The last phase of a move. None while it runs, and if the state has forgotten it.
+    pub fn migration_end(&self, vm: VmId, id: TaskId) -> Result<Option<MigrationPhase>, ReadError> {
+        let events = self.events_of(vm)?;
+        let was_reached = |end: &_| events.iter().any(|event| has(event, "task", id) && has(event, "migration", end));
+        Ok([MigrationPhase::Switched, MigrationPhase::Undone].into_iter().find(was_reached))
+    }
+
+    pub(in crate::state) fn has_moved(&self, vm: VmId) -> Result<bool, ReadError> {
+        Ok(self.events_of(vm)?.iter().any(|event| has(event, "migration", MigrationPhase::Switched)))
+    }
+
+    fn events_of(&self, vm: VmId) -> Result<Vec<Event>, ReadError> {
+        let subject = Some(BySubject::Keys(vec![SubjectKey::Vm(vm)]));
+        self.events(&EventQuery { subject, ..EventQuery::first(u32::MAX) })
+    }
+}

@@ -1,0 +1,115 @@
+//! `node evacuate` and `node restore`. The nodes do the work, so it goes on if this command is interrupted.
+
+use crate::{
+    confirm,
+    context::Context,
+    exit::{self, Failure},
+    views::migration::{notes, progress},
+    wait,
+};
+use std::time::Duration;
+use waifud_api::{
+    client::Answer,
+    exit::Exit,
+    filter::Filter,
+    migration::{EvacuateQuery, MigrateQuery},
+    vm::Vm,
+};
+use waifud_model::{name::NodeName, vm::Phase};
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+pub(super) async fn evacuate(context: &Context, node: &NodeName, restart: bool, dry_run: bool) -> Result<(), Failure> {
+    let is_due = |vm: &Vm| vm.node == *node;
+    let query = MigrateQuery { restart_if_needed: restart, dry_run: true, ..MigrateQuery::default() };
+    let (count, can_all) = plan(context, node, is_due, &query).await?;
+    if dry_run {
+        return wait::ended(&[if can_all { Exit::Done } else { Exit::Failed }]);
+    }
+    if count > 0 {
+        confirm::agree(context, &format!("Cordon {node}, and move its VMs away?")).await?;
+    }
+    context.value(
+        wait::accepted(context.client.evacuate_node(node, EvacuateQuery { restart, at_shutdown: false })).await?,
+    );
+    follow(context, is_due, &format!("{node} is empty"), &format!("waifuctl node evacuate {node}")).await
+}
+
+pub(super) async fn restore(context: &Context, node: &NodeName) -> Result<(), Failure> {
+    context.value(wait::accepted(context.client.restore_node(node)).await?);
+    let is_due = |vm: &Vm| vm.status.home.as_ref() == Some(node);
+    follow(context, is_due, &format!("{node} is restored"), &format!("waifuctl node restore {node}")).await
+}
+
+/// Shows where each VM would go now. Returns their number, and whether all can move.
+async fn plan(
+    context: &Context,
+    node: &NodeName,
+    is_due: impl Fn(&Vm) -> bool,
+    query: &MigrateQuery,
+) -> Result<(usize, bool), Failure> {
+    context.value(context.client.node(node).await?);
+    let mut vms = context.value(context.client.vms(&Filter::default()).await?);
+    vms.retain(|vm| vm.phase == Phase::Live && is_due(vm));
+    let (mut plans, mut can_all) = (Vec::new(), true);
+    for vm in vms.iter().filter(|vm| vm.status.migration.is_none()) {
+        match wait::job(context, context.client.migrate_vm(&vm.name, query)).await {
+            Ok(plan) => plans.push(plan),
+            Err(failure) if failure.exit() == Exit::Failed => {
+                exit::report(&failure, context.terminal);
+                can_all = false;
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    if !vms.is_empty() {
+        context.out.list(&plans)?;
+    }
+    plans.iter().flat_map(notes).for_each(|note| context.hint(&note));
+    Ok((vms.len(), can_all && plans.iter().all(|plan| plan.to.is_some())))
+}
+
+/// Waits until each VM that `is_due` has moved, or cannot.
+async fn follow(context: &Context, is_due: impl Fn(&Vm) -> bool, done: &str, again: &str) -> Result<(), Failure> {
+    if !context.wait {
+        context.hint("to follow it:  waifuctl list");
+        return Ok(());
+    }
+    let mut clock = context.progress.phase("moving VMs");
+    let settled = async {
+        let mut due: Vec<Vm> = Vec::new();
+        loop {
+            let Answer { value: all, freshness } = context.client.vms(&Filter::default()).await?;
+            for vm in all.iter().filter(|vm| due.iter().any(|before| before.id == vm.id && before.node != vm.node)) {
+                clock.step(&format!("{} is on {}", vm.name, vm.node), "");
+            }
+            due = all.into_iter().filter(|vm| vm.phase == Phase::Live && is_due(vm)).collect();
+            let waits =
+                |vm: &&Vm| vm.status.silent.is_none() && (vm.status.stays.is_none() || vm.status.migration.is_some());
+            let Some(next) = due.iter().filter(waits).max_by_key(|vm| vm.status.migration.is_some()) else {
+                return Ok(Answer { value: due, freshness });
+            };
+            if context.terminal.err
+                && let Some(migration) = context.client.vm(&next.name).await?.value.status.migration
+            {
+                clock.doing(&format!("moving {} {}", next.name, progress(&migration)));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    let left = wait::job(context, settled).await?;
+    if left.is_empty() {
+        clock.done(done, "");
+        return Ok(());
+    }
+    let line = |vm: &Vm| {
+        format!(
+            "{} stays on {}: {}",
+            vm.name,
+            vm.node,
+            vm.status.stays.as_deref().unwrap_or("its node is silent, and goes on when it is back")
+        )
+    };
+    let lines: Vec<_> = left.iter().map(line).collect();
+    Err(Failure::ended(Exit::Failed, lines.join("; "), format!("remove the cause, then: {again}")))
+}

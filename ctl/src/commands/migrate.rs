@@ -1,0 +1,159 @@
+//! `migrate`: moves VMs to other nodes, one after the other.
+
+use super::selection::Selection;
+use crate::{
+    complete, confirm,
+    context::Context,
+    exit::Failure,
+    progress::Phase,
+    views::migration::{notes, progress},
+    wait::{self, Goal},
+};
+use std::time::Duration;
+use waifud_api::{
+    client::{Answer, ClientError},
+    exit::Exit,
+    migration::{MigrateQuery, MigrationPlan},
+    task::{Task, TasksQuery},
+    vm::Vm,
+};
+use waifud_model::{
+    ids::TaskId,
+    name::{NodeName, PoolName, VmName},
+    size::ByteSize,
+};
+
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// How often to look for the result of a task whose move has just ended.
+const RESULT_LOOKS: u32 = 10;
+
+#[derive(Debug, clap::Args)]
+#[command(before_help = "Examples:
+  waifuctl migrate web-1 --to n2
+  waifuctl migrate 'web-*' --dry-run
+  waifuctl migrate db-1 --to n3 --pool fast --rate 50M
+  waifuctl migrate db-1 --cancel")]
+pub(crate) struct Args {
+    #[command(flatten)]
+    selection: Selection,
+    /// The target [default: placement chooses]
+    #[arg(long, value_name = "NODE", add = complete::nodes())]
+    to: Option<NodeName>,
+    /// The target's pool for all disks and snapshots [default: the pools of the same names]
+    #[arg(long)]
+    pool: Option<PoolName>,
+    /// Shut the guest down and start it on the target, where a live move is impossible; most data is copied before
+    #[arg(long)]
+    restart: bool,
+    /// Leave the snapshots on the old node, where they cannot be restored
+    #[arg(long)]
+    without_snapshots: bool,
+    /// Send at most this much per second, 1M or more: 50M
+    #[arg(long, value_name = "SIZE")]
+    rate: Option<ByteSize>,
+    /// Only show what would move, and every reason why it cannot
+    #[arg(long)]
+    dry_run: bool,
+    /// Cancel the move instead
+    #[arg(long, conflicts_with_all = ["to", "pool", "restart", "without_snapshots", "rate", "dry_run"])]
+    cancel: bool,
+}
+
+pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
+    let Args { selection, to, pool, restart, without_snapshots, rate, dry_run, cancel } = args;
+    let rate = rate.map(ByteSize::as_bytes);
+    let query = MigrateQuery { to, pool, restart, without_snapshots, rate, dry_run, restart_if_needed: false };
+    if without_snapshots && !dry_run {
+        confirm::agree(context, "Move without the snapshots? They cannot be restored afterwards.").await?;
+    }
+    let work =
+        async |name: &VmName| if cancel { undo(context, name).await } else { migrate(context, name, &query).await };
+    let (plans, mut ends) = selection.each(context, work).await?;
+    if dry_run || context.out.has_format() {
+        context.out.list(&plans)?;
+    }
+    if dry_run {
+        plans.iter().flat_map(notes).for_each(|note| context.hint(&note));
+        let impossible = plans.iter().filter(|plan| plan.to.is_none()).count();
+        ends.iter_mut().filter(|end| **end == Exit::Done).take(impossible).for_each(|end| *end = Exit::Failed);
+    }
+    wait::ended(&ends)
+}
+
+async fn migrate(context: &Context, name: &VmName, query: &MigrateQuery) -> Result<Vec<MigrationPlan>, Failure> {
+    let vm = context.value(context.client.vm(name).await?);
+    context.client.follow(&vm);
+    if query.to.as_ref() == Some(&vm.node) && query.pool.is_none() && vm.status.migration.is_none() {
+        context.hint(&format!("{name} is on {} already", vm.node));
+        return Ok(Vec::new());
+    }
+    let plan = wait::job(context, context.client.migrate_vm(name, query)).await?;
+    let (Some(id), Some(to)) = (plan.task, &plan.to) else { return Ok(vec![plan]) };
+    if query.to.is_none() {
+        context.hint(&format!("{name} goes to {to}: {}", plan.reason));
+    }
+    notes(&plan).for_each(|note| context.hint(&note));
+    if !context.wait {
+        context.hint(&format!("to follow it:  waifuctl task wait {id}"));
+        return Ok(vec![plan]);
+    }
+    let clock = context.progress.phase(&format!("moving {name} to {to}"));
+    let vm = wait::job(context, follow(context, name, id, &clock)).await?;
+    let task = result(context, id).await?;
+    if vm.node == plan.from {
+        let why = task.and_then(|task| task.error).unwrap_or_else(|| "it was cancelled".to_owned());
+        return Err(Failure::ended(
+            Exit::Failed,
+            format!("{name} stays on {}: {why}", vm.node),
+            format!("waifuctl history {name}"),
+        ));
+    }
+    wait::until(context, vm, Goal::Settled, |_| ()).await?;
+    let pause =
+        task.into_iter().flat_map(|task| task.log).map(|line| line.text).rfind(|line| line.contains("was paused"));
+    clock.done(&format!("{name} is on {to}"), &pause.unwrap_or_default());
+    Ok(vec![plan])
+}
+
+async fn undo(context: &Context, name: &VmName) -> Result<Vec<MigrationPlan>, Failure> {
+    let before = context.value(wait::accepted(context.client.cancel_migration(name)).await?);
+    let Some(migration) = before.status.migration.filter(|_| context.wait) else { return Ok(Vec::new()) };
+    let clock = context.progress.phase(&format!("cancelling the move of {name}"));
+    let vm = wait::job(context, follow(context, name, migration.id, &clock)).await?;
+    if vm.node != before.node {
+        let why = format!("the guest of {name} had left {}, so it is on {} now", before.node, vm.node);
+        return Err(Failure::ended(Exit::Failed, why, format!("waifuctl migrate {name} --to {}", before.node)));
+    }
+    clock.done(&format!("{name} stays on {}", vm.node), "");
+    Ok(Vec::new())
+}
+
+/// Waits until the move has ended.
+async fn follow(context: &Context, name: &VmName, id: TaskId, clock: &Phase) -> Result<Answer<Vm>, ClientError> {
+    let mut was_silent = false;
+    loop {
+        let now = context.client.vm(name).await?;
+        let Some(migration) = now.value.status.migration.as_ref().filter(|migration| migration.id == id) else {
+            return Ok(now);
+        };
+        clock.doing(&format!("moving {name} {}", progress(migration)));
+        if now.value.status.silent.is_some() && !std::mem::replace(&mut was_silent, true) {
+            context
+                .hint(&format!("{} does not answer; it completes or undoes the move when it is back", now.value.node));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn result(context: &Context, id: TaskId) -> Result<Option<Task>, Failure> {
+    for _ in 0..RESULT_LOOKS {
+        let task =
+            context.client.find_tasks(TasksQuery { all: true, running: false, id: Some(id) }).await?.value.tasks.pop();
+        if task.as_ref().is_none_or(|task| task.result.is_some()) {
+            return Ok(task);
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(None)
+}

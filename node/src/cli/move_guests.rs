@@ -1,0 +1,67 @@
+//! `waifud move-guests`: empties this node while its host shuts down.
+
+use super::output;
+use std::{error::Error, time::Duration};
+use tokio::time::{sleep, timeout};
+use waifud_api::{
+    client::{Client, ClientError, Config as ClientConfig, Endpoint},
+    filter::Filter,
+    migration::EvacuateQuery,
+    vm::Vm,
+};
+use waifud_model::{name::NodeName, vm::Phase};
+use waifud_node::config::Config;
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// How long the moves that are under way at the time limit have to be undone.
+const CANCEL_WITHIN: Duration = Duration::from_secs(20);
+
+pub(super) async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
+    let limit = config.node.evacuate_at_shutdown;
+    if limit.is_zero() {
+        return Ok(());
+    }
+    let client = Client::new(ClientConfig::new(vec![Endpoint::Unix(config.api.socket.clone())]))?;
+    let cluster = client.cluster().await?.value;
+    if !cluster.quorum {
+        output::result("no VM is moved, because the cluster has no quorum");
+        return Ok(());
+    }
+    let me = cluster.answered_by;
+    let empty = async {
+        client.evacuate_node(&me, EvacuateQuery { restart: false, at_shutdown: true }).await?;
+        until(&client, &me, |vm| vm.status.stays.is_some() && vm.status.migration.is_none()).await
+    };
+    match timeout(limit, empty).await {
+        Ok(ended) => ended?,
+        Err(_) => timeout(CANCEL_WITHIN, cancel(&client, &me)).await??,
+    }
+    let left = vms(&client, &me).await?;
+    for vm in &left {
+        output::hint(&format!("{} stays: {}", vm.name, vm.status.stays.as_deref().unwrap_or("the time is up")));
+    }
+    output::result(&format!("{} VMs stay on {me}", left.len()));
+    Ok(())
+}
+
+async fn vms(client: &Client, node: &NodeName) -> Result<Vec<Vm>, ClientError> {
+    let all = client.vms(&Filter::default()).await?.value;
+    Ok(all.into_iter().filter(|vm| vm.node == *node && vm.phase == Phase::Live).collect())
+}
+
+async fn until(client: &Client, node: &NodeName, is_done: impl Fn(&Vm) -> bool) -> Result<(), ClientError> {
+    while !vms(client, node).await?.iter().all(&is_done) {
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+/// A guest that has just left would otherwise wait, paused, until this node is back.
+async fn cancel(client: &Client, node: &NodeName) -> Result<(), ClientError> {
+    let moving: Vec<_> = vms(client, node).await?.into_iter().filter(|vm| vm.status.migration.is_some()).collect();
+    for vm in &moving {
+        client.cancel_migration(&vm.name).await?;
+    }
+    until(client, node, |vm| vm.status.migration.is_none() || moving.iter().all(|other| other.id != vm.id)).await
+}

@@ -1,0 +1,106 @@
+//! The connection between the two nodes of a move, and what the source asks on its streams.
+
+use super::passages::Passage;
+use crate::{
+    hypervisor::{Channel, HostFacts, Line},
+    jobs::Result,
+};
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+use std::{collections::BTreeMap, fmt::Debug, io, path::PathBuf, time::Duration};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, split},
+    time::timeout,
+};
+use waifud_model::{
+    ids::{NodeId, TaskId, VmId},
+    name::PoolName,
+    size::ByteSize,
+};
+use waifud_storage::volumes::{
+    VolumeError,
+    wire::{Wire, read_frame, write_frame},
+};
+
+/// The most bytes of a guest in one frame.
+const PIECE: usize = 256 << 10;
+
+/// A guest freezes if its writes to the target hang for half a minute, and goes on when the connection is closed.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// Connects to other nodes.
+#[async_trait]
+pub trait Links: Send + Sync + Debug {
+    async fn connect(&self, to: NodeId) -> io::Result<Box<dyn Link>>;
+}
+
+/// Its streams end when it is dropped, or when the other node is silent for a few seconds.
+#[async_trait]
+pub trait Link: Send + Sync + Debug {
+    async fn open(&self) -> io::Result<Box<dyn Line>>;
+}
+
+/// The first message of a stream.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// Could the target take so many bytes of a VM? The answer is a [`Verdict`].
+    Survey(VmId, BTreeMap<PoolName, ByteSize>),
+    /// Bytes follow, to measure the speed.
+    Probe,
+    /// With the names and sizes of the images that it needs. The answer is a [`Welcome`], and each [`Delivery`] follows.
+    Offer(VmId, Box<Passage>, BTreeMap<String, u64>),
+    /// After the answer, the stream is [joined](join) with the hypervisor.
+    Channel(VmId, TaskId, Channel),
+    HasGuest(VmId, TaskId),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Verdict {
+    pub(super) host: HostFacts,
+    pub(super) problems: Vec<String>,
+}
+
+/// The target's paths.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Welcome {
+    pub(super) images: BTreeMap<String, PathBuf>,
+    pub(super) log: PathBuf,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Delivery {
+    Disks,
+    /// The guest's output follows.
+    Log {
+        is_new_boot: bool,
+    },
+}
+
+pub(super) async fn open(link: &dyn Link) -> Result<Wire> {
+    Ok(Wire(link.open().await.map_err(VolumeError::Link)?))
+}
+
+/// Carries bytes both ways, until both sides have ended or one fails.
+pub(super) async fn join(local: Box<dyn Line>, Wire(remote): Wire) -> Result<()> {
+    let ((mut local_in, mut local_out), (mut remote_in, mut remote_out)) = (split(local), split(remote));
+    let outward = async {
+        let mut piece = vec![0; PIECE];
+        loop {
+            // An empty frame is the end.
+            let length = local_in.read(&mut piece).await?;
+            timeout(STALLED_AFTER, write_frame(&mut remote_out, &piece[..length])).await??;
+            if length == 0 {
+                return Ok::<_, io::Error>(());
+            }
+        }
+    };
+    let inward = async {
+        loop {
+            match read_frame(&mut remote_in).await?.as_slice() {
+                [] => return local_out.shutdown().await,
+                bytes => local_out.write_all(bytes).await?,
+            }
+        }
+    };
+    Ok(tokio::try_join!(outward, inward).map(drop).map_err(VolumeError::Link)?)
+}

@@ -1,0 +1,289 @@
+//! Sends the disks, the output and the running guest of a VM to the target of its move.
+
+use super::{
+    Migrator,
+    link::{self, Delivery, Link, Request, Welcome},
+    passages::Passage,
+    source::Run,
+    survey::LEAVES_SNAPSHOTS,
+};
+use crate::{
+    hypervisor::Outbound,
+    jobs::{
+        JobError, Result, on_file,
+        queue::{Job, Work},
+        snapshots::Wanted,
+    },
+    reconcile::TargetGuest,
+};
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use waifud_common::causes::chain;
+use waifud_model::{
+    ids::{SnapshotId, TaskId, VmId},
+    migration::{Migration, MigrationPhase, Mode},
+    size::ByteSize,
+    storage::{DiskSet, PoolKind},
+    vm::Vm,
+};
+use waifud_storage::volumes::{Route, Sender, SnapshotKind, Stage, Volume, VolumeError};
+
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
+/// How long libvirt may take to report its own reason after a channel has failed.
+const REASON_WITHIN: Duration = Duration::from_secs(3);
+
+/// An offer that the target has taken.
+pub(super) struct Outgoing {
+    link: Box<dyn Link>,
+    sender: Sender,
+    /// The target's paths for the images and the log.
+    files: BTreeMap<PathBuf, PathBuf>,
+    done: watch::Receiver<u64>,
+    /// How much the target has of the guest's output since its boot.
+    output: usize,
+    /// How long the guest stood still before it had arrived.
+    pub(super) paused: Option<Duration>,
+}
+
+fn stopped(why: &str) -> JobError {
+    JobError::Migration(why.to_owned())
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+impl Migrator {
+    /// Sends what the mode and the phase ask for, unless the phase ends first.
+    pub(super) async fn send(&self, run: &mut Run, vm: &Vm, migration: &Migration) -> Result<()> {
+        let (id, jobs) = (vm.id, &self.jobs);
+        if jobs.consensus.read(move |view| view.ahead(id)).await?.is_some() {
+            return Err(stopped("an older state was put back"));
+        }
+        let is_first = jobs.passages.of(id).is_none();
+        if is_first {
+            // After a power cut, this node must still know of the move, or it could start the guest.
+            jobs.consensus.sync().await.map_err(|error| JobError::Migration(error.to_string()))?;
+            if let Err(error) = jobs.expire_and_merge(id).await {
+                tracing::warn!(vm = %id, error = chain(&error), "could not merge before a move");
+            }
+        }
+        let disks = run.job.queue.start(Work::Change).await;
+        jobs.settle(id).await?;
+        drop(disks);
+        let load = self.load(vm, migration).await?;
+        if load.leaves_snapshots && !migration.without_snapshots {
+            return Err(stopped(LEAVES_SNAPSHOTS));
+        }
+        let passage = Passage {
+            id: migration.id,
+            is_incoming: false,
+            name: vm.name.clone(),
+            ip: vm.ip,
+            disks: DiskSet::of(vm),
+            pools: load.needed.keys().cloned().collect(),
+            leaves_snapshots: load.leaves_snapshots,
+            has_left: false,
+        };
+        if is_first {
+            jobs.passages.set(id, passage.clone()).await?;
+        }
+        let stage = match (migration.mode, migration.phase) {
+            (Mode::Live, _) => Stage::Open,
+            (Mode::Restart, MigrationPhase::Copying) => match self.snapshot(&run.job, migration, 1).await {
+                Ok(snapshot) => Stage::Early(snapshot),
+                Err(error) => {
+                    run.job.task.log(format!("nothing is copied before the guest stops: {}", chain(&error)));
+                    run.attempt.copied = Some(migration.phase);
+                    return Ok(());
+                }
+            },
+            _ if load.route.is_whole && load.cargo.kinds.values().any(|kind| *kind == Some(PoolKind::Zfs)) => {
+                self.snapshot(&run.job, migration, 2).await.map(|_| Stage::Closed)?
+            }
+            _ => Stage::Closed,
+        };
+        let Run { job, attempt, outgoing, away_since } = run;
+        let work = async {
+            let outgoing = match outgoing {
+                Some(outgoing) => outgoing,
+                None => outgoing
+                    .insert(self.offer(id, migration, passage, load.cargo.images.iter().cloned().collect()).await?),
+            };
+            *away_since = None;
+            let volumes = self.send_disks(job, vm, (&load.route, load.bytes()), stage, outgoing).await?;
+            if !matches!(stage, Stage::Early(_)) {
+                self.send_output(id, outgoing).await?;
+            }
+            if stage == Stage::Open {
+                let outbound = Outbound {
+                    volumes,
+                    files: outgoing.files.clone(),
+                    only_tops: load.route.is_whole,
+                    rate: migration.rate,
+                };
+                outgoing.paused = Some(self.send_guest(job, migration.id, outbound, outgoing).await?);
+                attempt.has_left = true;
+                attempt.target = TargetGuest::Waits;
+            }
+            attempt.copied = Some(migration.phase);
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            sent = work => sent,
+            ended = self.phase_ends(id, migration) => ended.and(Err(stopped("it was cancelled"))),
+        }
+    }
+
+    /// Takes the temporary snapshot with this number, unless the move has it already.
+    async fn snapshot(&self, job: &Job, migration: &Migration, number: u64) -> Result<SnapshotId> {
+        let id = SnapshotId::from_random(migration.id.get() ^ number);
+        Ok(self.jobs.take(job, Wanted { id, name: None, kind: SnapshotKind::Temporary }, 0).await?.id)
+    }
+
+    async fn offer(
+        &self,
+        vm: VmId,
+        migration: &Migration,
+        passage: Passage,
+        mut images: Vec<PathBuf>,
+    ) -> Result<Outgoing> {
+        images.extend(self.jobs.hypervisor.find(vm).await?.and_then(|domain| domain.live?.cd));
+        let mut sizes = BTreeMap::new();
+        for image in &images {
+            sizes.insert(file_name(image), on_file(image.clone(), |image| image.metadata()).await?.len());
+        }
+        let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
+        let mut wire = link::open(&*link).await?;
+        let Welcome { images: there, log } = wire.ask(&Request::Offer(vm, Box::new(passage), sizes)).await?;
+        let files =
+            images.into_iter().filter_map(|image| there.get(&file_name(&image)).cloned().map(|there| (image, there)));
+        let (count, done) = watch::channel(0);
+        let files = files.chain([(self.logs.path(vm), log)]).collect();
+        Ok(Outgoing { link, sender: Sender::new(wire, migration.rate, count), files, done, output: 0, paused: None })
+    }
+
+    async fn send_disks(
+        &self,
+        job: &Job,
+        vm: &Vm,
+        (route, total): (&Route, ByteSize),
+        stage: Stage,
+        Outgoing { sender, done, .. }: &mut Outgoing,
+    ) -> Result<BTreeMap<PathBuf, Volume>> {
+        let (disks, variables) = (DiskSet::of(vm), self.jobs.variables(vm.id, vm.disk_life).await?);
+        sender.wire.send(&Delivery::Disks).await?;
+        let show = async {
+            while done.changed().await.is_ok() {
+                let done = ByteSize::bytes(*done.borrow());
+                job.task.progress(done, Some(total.max(done)));
+            }
+            std::future::pending::<Infallible>().await
+        };
+        tokio::select! {
+            biased;
+            sent = self.jobs.pools.send(vm.id, (&disks, variables), route, stage, sender) => Ok(sent?),
+            never = show => match never {},
+        }
+    }
+
+    async fn output(&self, vm: VmId) -> Result<[Vec<u8>; 2]> {
+        let logs = self.logs.clone();
+        on_file(logs.path(vm), move |_| logs.last_boots(vm)).await
+    }
+
+    async fn send_output(&self, vm: VmId, outgoing: &mut Outgoing) -> Result<()> {
+        for boot in self.output(vm).await? {
+            outgoing.output = boot.len();
+            outgoing.send_log(&boot, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends what a guest wrote to its console while it was moved. The move does not depend on that.
+    pub(super) async fn send_last_output(&self, vm: VmId, outgoing: Option<Outgoing>) {
+        let Some(mut outgoing) = outgoing.filter(|outgoing| outgoing.paused.is_some()) else { return };
+        let send = async {
+            let [_, output] = self.output(vm).await?;
+            outgoing.send_log(output.get(outgoing.output..).unwrap_or_default(), false).await
+        };
+        if let Err(error) = send.await {
+            tracing::warn!(%vm, error = chain(&error), "the end of a guest's console log did not move with it");
+        }
+    }
+
+    /// All channels are closed when this ends, so the guest never waits for a dead target.
+    async fn send_guest(&self, job: &Job, id: TaskId, outbound: Outbound, outgoing: &Outgoing) -> Result<Duration> {
+        let (vm, hypervisor, link) = (job.vm, &self.jobs.hypervisor, &*outgoing.link);
+        let interrupt = CancellationToken::new();
+        job.queue.state().interrupt = interrupt.clone();
+        let _running = job.queue.start(Work::Transfer).await;
+        let live = hypervisor.find(vm).await?.and_then(|domain| domain.live);
+        if live.iter().flat_map(|live| &live.disks).any(|disk| !outbound.volumes.contains_key(&disk.path)) {
+            return Err(stopped("the guest has other disks than its record; reboot it, or move it with --restart"));
+        }
+        let (channels, mut opened) = mpsc::unbounded_channel();
+        let carry = async move {
+            let mut joined = FuturesUnordered::new();
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(Err(error)) = joined.next() => return error,
+                    Some((channel, line)) = opened.recv() => joined.push(async move {
+                        let mut wire = link::open(link).await?;
+                        wire.ask::<()>(&Request::Channel(vm, id, channel)).await?;
+                        link::join(line, wire).await
+                    }),
+                    () = sleep(PROGRESS_EVERY) => {}
+                }
+            }
+        };
+        let before = ByteSize::bytes(*outgoing.done.borrow());
+        let show = async {
+            loop {
+                sleep(PROGRESS_EVERY).await;
+                if let Ok(Some((done, total))) = hypervisor.sending(vm).await
+                    && total > ByteSize::ZERO
+                {
+                    job.task.progress(before + done, Some(before + total));
+                }
+            }
+        };
+        let mut send = hypervisor.send_guest(vm, outbound, channels);
+        let failure: JobError = tokio::select! {
+            biased;
+            sent = &mut send => return Ok(sent?),
+            () = interrupt.cancelled() => stopped("the guest had to be stopped, paused or resumed"),
+            error = carry => error,
+            never = show => never,
+        };
+        match timeout(REASON_WITHIN, send).await {
+            Ok(Ok(paused)) => Ok(paused),
+            Ok(Err(error)) if matches!(failure, JobError::Volume(VolumeError::Link(_))) => {
+                Err(JobError::Migration(format!("{}; {}", chain(&failure), chain(&error))))
+            }
+            _ => Err(failure),
+        }
+    }
+}
+
+impl Outgoing {
+    async fn send_log(&mut self, output: &[u8], is_new_boot: bool) -> Result<()> {
+        let wire = &mut self.sender.wire;
+        wire.send(&Delivery::Log { is_new_boot }).await?;
+        wire.send_bytes(output).await?;
+        Ok(wire.reply().await?)
+    }
+}

@@ -1,0 +1,95 @@
+//! A node's notes of the moves that it takes part in. One is written before a move changes anything here, and removed when
+//! the VM has arrived or nothing is left of it. Reconcile keeps away from the VM in between, except on the source of a
+//! move that still runs.
+
+use crate::jobs::{Result, on_file};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    net::Ipv4Addr,
+    path::PathBuf,
+    sync::Mutex,
+};
+use tokio::sync::Notify;
+use waifud_common::{files, mutex::lock};
+use waifud_model::{
+    ids::{TaskId, VmId},
+    name::{PoolName, VmName},
+    storage::DiskSet,
+};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Passage {
+    pub(crate) id: TaskId,
+    pub(crate) is_incoming: bool,
+    pub(super) name: VmName,
+    pub(super) ip: Ipv4Addr,
+    pub(super) disks: DiskSet,
+    /// The target's pools.
+    pub(super) pools: BTreeSet<PoolName>,
+    pub(super) leaves_snapshots: bool,
+    /// The guest was sent, and the cluster did not record that at once.
+    pub(super) has_left: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Passages {
+    dir: PathBuf,
+    all: Mutex<BTreeMap<VmId, Passage>>,
+    /// The VMs that have to be looked at.
+    due: (Mutex<BTreeSet<VmId>>, Notify),
+}
+
+impl Passages {
+    pub(crate) fn open(dir: PathBuf) -> io::Result<Self> {
+        let mut all = BTreeMap::new();
+        for entry in files::if_exists(fs::read_dir(&dir))?.into_iter().flatten() {
+            let path = entry?.path();
+            if let Some(vm) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".json")?.parse().ok()) {
+                all.insert(vm, serde_json::from_slice(&fs::read(&path)?)?);
+            }
+        }
+        let due = (Mutex::new(all.keys().copied().collect()), Notify::new());
+        Ok(Self { dir, all: Mutex::new(all), due })
+    }
+
+    pub(crate) fn of(&self, vm: VmId) -> Option<Passage> {
+        lock(&self.all).get(&vm).cloned()
+    }
+
+    pub(in crate::jobs) fn attend(&self, vm: VmId) {
+        lock(&self.due.0).insert(vm);
+        self.due.1.notify_one();
+    }
+
+    /// Waits for a VM that has to be looked at, and `is_free` for that.
+    pub(super) async fn due(&self, is_free: impl Fn(&VmId) -> bool) -> VmId {
+        loop {
+            if let Some(vm) = lock(&self.due.0).extract_if(.., &is_free).next() {
+                return vm;
+            }
+            self.due.1.notified().await;
+        }
+    }
+
+    pub(super) async fn set(&self, vm: VmId, passage: Passage) -> Result<()> {
+        let (dir, text) = (self.dir.clone(), serde_json::to_vec_pretty(&passage));
+        on_file(self.path(vm), move |path| files::private_dir(&dir).and_then(|()| files::replace(path, &text?)))
+            .await?;
+        lock(&self.all).insert(vm, passage);
+        self.attend(vm);
+        Ok(())
+    }
+
+    pub(super) async fn remove(&self, vm: VmId) -> Result<()> {
+        let dir = self.dir.clone();
+        on_file(self.path(vm), move |path| files::remove(path).and_then(|_| files::sync(&dir))).await?;
+        lock(&self.all).remove(&vm);
+        Ok(())
+    }
+
+    fn path(&self, vm: VmId) -> PathBuf {
+        self.dir.join(format!("{vm}.json"))
+    }
+}

@@ -1,0 +1,167 @@
+//! Finds out what a move would send, and what only the two nodes know against it. Changes nothing.
+
+use super::{
+    Migrator,
+    link::{self, Request, Verdict},
+};
+use crate::{
+    hypervisor::HostFacts,
+    jobs::{JobError, Result},
+};
+
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, timeout};
+use waifud_common::causes::chain;
+use waifud_model::{
+    migration::Migration,
+    name::PoolName,
+    node::Node,
+    size::ByteSize,
+    storage::{DiskSet, PoolKind},
+    vm::Vm,
+};
+use waifud_storage::volumes::{Cargo, Route, VolumeError};
+use waifud_web::ports::Survey;
+
+pub(super) const LEAVES_SNAPSHOTS: &str = "its snapshots cannot move between a directory and ZFS";
+
+/// Enough to fill a connection's window twice.
+const PROBE: usize = 8 << 20;
+
+const ANSWERS_WITHIN: Duration = Duration::from_secs(40);
+
+/// What goes where.
+#[derive(Debug)]
+pub(super) struct Load {
+    pub(super) cargo: Cargo,
+    pub(super) route: Route,
+    pub(super) leaves_snapshots: bool,
+    /// About how many bytes each pool of the target gets.
+    pub(super) needed: BTreeMap<PoolName, ByteSize>,
+    nodes: [Node; 2],
+}
+
+impl Load {
+    pub(super) fn bytes(&self) -> ByteSize {
+        self.needed.values().copied().sum()
+    }
+}
+
+impl Migrator {
+    pub(super) async fn load(&self, vm: &Vm, migration: &Migration) -> Result<Load> {
+        let cargo = self.jobs.pools.cargo(vm.id, &DiskSet::of(vm)).await?;
+        let (me, to, image) = (self.me, migration.to, vm.spec.image.clone());
+        let read = self.jobs.consensus.read(move |view| {
+            Ok((view.node(me)?.zip(view.node(to)?), view.template_version(&image.template, image.version)?))
+        });
+        let (nodes, image) = read.await?;
+        let (source, target) = nodes.ok_or_else(|| JobError::Migration("one of its nodes was removed".to_owned()))?;
+        let pools: BTreeMap<_, _> = cargo.kinds.keys().map(|pool| (pool.clone(), migration.pool_for(pool))).collect();
+        // A pool that the target lacks is another obstacle.
+        let keeps_kind = |(pool, kind): (_, &Option<PoolKind>)| {
+            kind.is_some_and(|kind| target.pools.get(&pools[pool]).is_none_or(|there| there.kind == kind))
+        };
+        let is_whole = cargo.kinds.iter().all(keeps_kind) && !(migration.without_snapshots && cargo.snapshots > 0);
+        // Only a directory's files stand on the target's own copy of the image.
+        let root = &vm.spec.hardware.pool;
+        let image = image.filter(|image| {
+            image.least_disk() > ByteSize::ZERO && !(is_whole && cargo.kinds.get(root) == Some(&Some(PoolKind::Dir)))
+        });
+        let snapshots = cargo.snapshot_bytes.iter().filter(|_| is_whole);
+        let mut needed = BTreeMap::<_, ByteSize>::new();
+        for (pool, bytes) in
+            cargo.disk_bytes.iter().chain(snapshots).chain(image.as_ref().map(|image| (root, &image.size)))
+        {
+            let sum = needed.entry(migration.pool_for(pool)).or_default();
+            *sum = *sum + *bytes;
+        }
+        let leaves_snapshots = !is_whole && cargo.snapshots > 0;
+        Ok(Load { cargo, route: Route { pools, is_whole }, leaves_snapshots, needed, nodes: [source, target] })
+    }
+
+    /// With `measure`, it also sends a few MiB to find the speed.
+    pub(crate) async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey> {
+        let load = self.load(vm, migration).await?;
+        let is_on = self.jobs.hypervisor.find(vm.id).await?.is_some_and(|domain| domain.state.is_active());
+        let here = self.jobs.hypervisor.host_facts(vm.id).await?;
+        let snapshots = u32::try_from(load.cargo.snapshots).unwrap_or(u32::MAX);
+        let mut survey = Survey {
+            is_on,
+            bytes: load.bytes(),
+            snapshots,
+            leaves_snapshots: load.leaves_snapshots,
+            ..Survey::default()
+        };
+        let (name, to) = (&vm.name, &migration.to_name);
+        if load.leaves_snapshots && !migration.without_snapshots {
+            let remedy = format!(
+                "choose a pool of the same kind with --pool, or leave them behind: waifuctl migrate {name} --to {to} --without-snapshots"
+            );
+            survey.obstacles.push((LEAVES_SNAPSHOTS.to_owned(), remedy));
+        }
+        let ask = async {
+            let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
+            let verdict: Verdict = link::open(&*link).await?.ask(&Request::Survey(vm.id, load.needed.clone())).await?;
+            if measure {
+                let (mut wire, bytes) = (link::open(&*link).await?, vec![1; PROBE]);
+                let began = Instant::now();
+                wire.send(&Request::Probe).await?;
+                wire.send_bytes(&bytes).await?;
+                wire.reply::<()>().await?;
+                survey.per_second = Some(ByteSize::bytes((PROBE as f64 / began.elapsed().as_secs_f64()) as u64));
+            }
+            Ok::<_, JobError>(verdict)
+        };
+        match timeout(ANSWERS_WITHIN, ask)
+            .await
+            .map_err(|error| chain(&error))
+            .and_then(|answer| answer.map_err(|error| chain(&error)))
+        {
+            Ok(Verdict { host, problems }) => {
+                let remedy = format!("choose another node, or another pool: waifuctl migrate {name} --pool POOL");
+                survey.obstacles.extend(problems.into_iter().map(|why| (format!("{to} {why}"), remedy.clone())));
+                survey.live_obstacles = live_obstacles(vm, &load.nodes, [&here, &host]);
+            }
+            Err(why) => {
+                survey.obstacles.push((format!("{to} could not be asked: {why}"), "waifuctl doctor".to_owned()))
+            }
+        }
+        Ok(survey)
+    }
+}
+
+/// Why a running guest cannot go from the first host to the second, each with a remedy other than a restart.
+fn live_obstacles(vm: &Vm, [source, target]: &[Node; 2], [here, there]: [&HostFacts; 2]) -> Vec<(String, String)> {
+    let (name, to, kvm) = (&vm.name, &target.name, source.capacity.kvm);
+    let has_host_cpu = vm.spec.hardware.cpu_model.named().is_none();
+    let baseline = format!("waifuctl set {name} --cpu-model x86-64-v2, and reboot it");
+    let ((major, minor), other_node) = (there.qemu, "choose another node".to_owned());
+    let machine = here.guest_machine.as_ref().filter(|machine| !there.machines.contains(*machine));
+    let has_cpu = here.cpu.0 == there.cpu.0 && here.cpu.1.is_subset(&there.cpu.1);
+    let all = [
+        (here.uuid == there.uuid).then(|| {
+            let remedy = format!(
+                "on {to}, put a new one from uuidgen into /etc/libvirt/libvirtd.conf as host_uuid, and restart libvirtd"
+            );
+            (format!("{to} has the same host UUID as {}, as cloned machines do", source.name), remedy)
+        }),
+        (kvm != target.capacity.kvm)
+            .then(|| (format!("only one of {} and {to} has KVM", source.name), other_node.clone())),
+        (kvm && here.cpu_vendor != there.cpu_vendor).then(|| (format!("{to} has a CPU of another vendor"), other_node)),
+        (kvm && has_host_cpu && !has_cpu)
+            .then(|| (format!("the guest has its host's CPU model, and {to} has another one"), baseline.clone())),
+        (has_host_cpu && there.qemu < here.qemu).then(|| {
+            (
+                format!("the guest has its host's CPU model, and {to} has the older QEMU {major}.{minor}"),
+                format!("upgrade QEMU on {to}; or {baseline}"),
+            )
+        }),
+        machine.map(|machine| {
+            (
+                format!("QEMU {major}.{minor} on {to} lacks the guest's machine type {machine}"),
+                format!("upgrade QEMU on {to}"),
+            )
+        }),
+    ];
+    all.into_iter().flatten().collect()
+}

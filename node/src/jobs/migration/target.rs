@@ -1,0 +1,204 @@
+//! The target of a move: it answers the source's requests, as long as its own replica has the move.
+
+use super::{
+    AGAIN, Migrator,
+    link::{self, Delivery, Request, Verdict, Welcome},
+    passages::Passage,
+};
+use crate::{
+    hypervisor::Line,
+    jobs::{JobError, Result, on_file, queue::Work},
+};
+use std::{collections::BTreeMap, iter, path::PathBuf, time::Duration};
+use tokio::time::{sleep, timeout};
+use waifud_common::causes::chain;
+use waifud_model::{
+    digest::Sha256,
+    ids::{NodeId, TaskId, VmId},
+    name::{PoolName, TemplateName},
+    size::ByteSize,
+    template::{ImageFormat, Source, TemplateVersion},
+    vm::Vm,
+};
+use waifud_storage::volumes::{VolumeError, wire::Wire};
+
+/// How long this node may be behind the source, with its replica or with an earlier move of the VM.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
+
+fn refusal(why: &str) -> JobError {
+    JobError::Migration(why.to_owned())
+}
+
+impl Migrator {
+    /// Serves one stream of the node `from`.
+    pub(crate) async fn serve(&self, from: NodeId, line: Box<dyn Line>) {
+        let mut wire = Wire(line);
+        let served = match self.answer(from, &mut wire).await {
+            Ok(Some(local)) => link::join(local, wire).await,
+            Ok(None) => Ok(()),
+            Err(error @ JobError::Volume(VolumeError::Link(_))) => Err(error),
+            Err(error) => wire.refuse(chain(&error)).await.map_err(JobError::from),
+        };
+        if let Err(error) = served {
+            tracing::debug!(%from, error = chain(&error), "a stream of a move has ended early");
+        }
+    }
+
+    /// Returns the hypervisor's end if the stream is a channel.
+    async fn answer(&self, from: NodeId, wire: &mut Wire) -> Result<Option<Box<dyn Line>>> {
+        let hypervisor = &self.jobs.hypervisor;
+        match wire.receive().await? {
+            Request::Survey(vm, needed) => {
+                let verdict =
+                    Verdict { host: hypervisor.host_facts(vm).await?, problems: self.problems(vm, needed).await? };
+                wire.answer(verdict).await?;
+            }
+            Request::Probe => {
+                wire.bytes().await?;
+                wire.answer(()).await?;
+            }
+            Request::Offer(vm, passage, images) => self.take(from, vm, *passage, images, wire).await?,
+            Request::Channel(vm, id, channel) => {
+                self.incoming(from, vm, id).await?;
+                let local = hypervisor.accept_channel(vm, channel).await?;
+                wire.answer(()).await?;
+                return Ok(Some(local));
+            }
+            Request::HasGuest(vm, id) => {
+                let is_on = hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active());
+                // Without a passage, the VM has arrived in a history that the source does not know.
+                let has_it = match self.jobs.passages.of(vm) {
+                    Some(passage) => passage.id == id && is_on,
+                    None => !self.jobs.pools.places(vm).await?.is_empty(),
+                };
+                wire.answer(has_it).await?;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Why this node cannot take so many bytes of a VM.
+    async fn problems(&self, vm: VmId, needed: BTreeMap<PoolName, ByteSize>) -> Result<Vec<String>> {
+        let mut problems = Vec::new();
+        for (pool, bytes) in needed {
+            let checked = self.jobs.pools.status(&pool).await.and_then(|status| status.check_room(bytes));
+            problems.extend(checked.err().map(|error| match error {
+                VolumeError::Reserve { .. } => format!("needs {bytes}, but {error}"),
+                _ => format!("cannot take it: {}", chain(&error)),
+            }));
+        }
+        if self.jobs.passages.of(vm).is_none() {
+            problems.extend(self.in_the_way(vm).await?);
+        }
+        Ok(problems)
+    }
+
+    async fn in_the_way(&self, vm: VmId) -> Result<Option<String>> {
+        let has_disks = self.jobs.pools.inventory().await?.iter().any(|disk| disk.vm == vm);
+        let has_domain = self.jobs.hypervisor.find(vm).await?.is_some();
+        let why =
+            "has other disks or a domain of this VM, which no record mentions; see waifuctl disk list --unclaimed";
+        Ok((has_disks || has_domain).then(|| why.to_owned()))
+    }
+
+    /// The VM that `from` moves to this node.
+    async fn incoming(&self, from: NodeId, vm: VmId, id: TaskId) -> Result<Vm> {
+        let mut applied = self.jobs.consensus.applied();
+        let is_it = |record: &Vm| {
+            record.node == from && record.moves.current.iter().any(|current| (current.id, current.to) == (id, self.me))
+        };
+        let find = async {
+            loop {
+                if let Some(record) = self.jobs.consensus.read(move |view| view.vm(vm)).await?.filter(is_it) {
+                    return Ok(record);
+                }
+                drop(timeout(AGAIN, applied.changed()).await);
+            }
+        };
+        timeout(CATCH_UP_WITHIN, find)
+            .await
+            .unwrap_or_else(|_| Err(refusal("its copy of the cluster's state lacks this move")))
+    }
+
+    async fn take(
+        &self,
+        from: NodeId,
+        vm: VmId,
+        passage: Passage,
+        images: BTreeMap<String, u64>,
+        wire: &mut Wire,
+    ) -> Result<()> {
+        let (id, passages) = (passage.id, &self.jobs.passages);
+        let record = self.incoming(from, vm, id).await?;
+        let settled = async {
+            while passages.of(vm).is_some_and(|earlier| earlier.id != id) {
+                sleep(AGAIN / 10).await;
+            }
+        };
+        timeout(CATCH_UP_WITHIN, settled)
+            .await
+            .map_err(|_| refusal("it has not cleared up after an earlier move of this VM"))?;
+        let _turn = self.jobs.queue(vm).start(Work::Job).await;
+        if passages.of(vm).is_none() {
+            self.in_the_way(vm).await?.map_or(Ok(()), |why| Err(refusal(&format!("it {why}"))))?;
+            passages.set(vm, Passage { is_incoming: true, ..passage }).await?;
+        }
+        let logs = self.logs.clone();
+        on_file(logs.path(vm), move |_| logs.remove(vm)).await?;
+        wire.answer(Welcome { images: self.fetch(record, images).await?, log: self.logs.path(vm) }).await?;
+        loop {
+            match wire.receive().await? {
+                Delivery::Disks => self.jobs.pools.take(vm, wire).await?,
+                Delivery::Log { is_new_boot } => {
+                    let (logs, output) = (self.logs.clone(), wire.bytes().await?);
+                    let append = move |_: &_| {
+                        if is_new_boot { logs.begin(vm) } else { Ok(()) }.and_then(|()| logs.append(vm, &output))
+                    };
+                    on_file(self.logs.path(vm), append).await?;
+                    wire.answer(()).await?;
+                }
+            }
+        }
+    }
+
+    /// Gets the images of the record, and those with these names and sizes. Each is verified by the digest in its name.
+    async fn fetch(&self, vm: Vm, named: BTreeMap<String, u64>) -> Result<BTreeMap<String, PathBuf>> {
+        let recorded = self.jobs.consensus.read(move |view| {
+            let images = iter::once(&vm.spec.image).chain(&vm.spec.hardware.cd);
+            images
+                .filter_map(|image| view.template_version(&image.template, image.version).transpose())
+                .collect::<std::result::Result<Vec<_>, _>>()
+        });
+        for version in recorded.await? {
+            self.images.ensure(&version).await?;
+        }
+        let mut paths = BTreeMap::new();
+        for (name, size) in named {
+            let version = self.version_of(&name, ByteSize::bytes(size));
+            let version =
+                version.ok_or_else(|| refusal(&format!("the guest uses {name}, which is no image of this cluster")))?;
+            paths.insert(name, self.images.ensure(&version).await?);
+        }
+        Ok(paths)
+    }
+
+    /// What the store needs to know of an image. A snapshot may stand on one whose template version was deleted.
+    fn version_of(&self, file: &str, size: ByteSize) -> Option<TemplateVersion> {
+        let (digest, format) = file.split_once('.')?;
+        Some(TemplateVersion {
+            template: TemplateName::none(),
+            version: digest.parse().ok()?,
+            sha256: Sha256([0; 32]),
+            size,
+            virtual_size: size,
+            format: serde_json::from_value::<ImageFormat>(format.into()).ok()?,
+            source: Source::Upload,
+            origin: self.me,
+            added_at: Default::default(),
+            sha512: None,
+            system: Default::default(),
+            converted: None,
+            reserved_until: None,
+        })
+    }
+}

@@ -1,0 +1,112 @@
+//! What the source of a move keeps of a VM: its disks and snapshots as they were, under the id of the move.
+//!
+//! ```text
+//!   volumes/moved/<id>.json   the record
+//!   <pool>/moved/<id>/        the files, or on ZFS the volumes
+//! ```
+
+use super::{DiskFile, Pools, disks::seed};
+use crate::volumes::{
+    Which,
+    deleted::MOVED,
+    error::at,
+    pool::Area,
+    work::{Result, names_in, on_thread, unlink},
+};
+use serde::{Deserialize, Serialize};
+use std::io;
+use waifud_common::{
+    clock::{Clock as _, SystemClock},
+    files,
+};
+use waifud_model::{
+    ids::{TaskId, VmId},
+    name::VmName,
+    storage::DiskSet,
+    time::Timestamp,
+};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departure {
+    pub id: TaskId,
+    pub vm: VmId,
+    pub name: VmName,
+    pub at: Timestamp,
+    /// See [`Deleted::run_time`](crate::volumes::Deleted::run_time).
+    pub run_time: u64,
+    /// Snapshots were left behind, so only a user may delete it.
+    pub has_snapshots: bool,
+}
+
+impl Departure {
+    /// The name by which users refer to it.
+    #[must_use]
+    pub fn file(&self) -> String {
+        format!("{}.moved-{}", self.name, self.id)
+    }
+}
+
+impl Pools {
+    /// Sets aside all that is here of a VM that has left with the disks `moved`. Other disks, and those outside the pools,
+    /// get the id of no VM, so that they stay.
+    pub async fn depart(
+        &self,
+        id: TaskId,
+        (vm, name): (VmId, VmName),
+        moved: &DiskSet,
+        has_snapshots: bool,
+    ) -> Result<()> {
+        self.check(vm, &self.places(vm).await?.into_values().collect()).await?;
+        self.drop_copies(vm).await?;
+        let moved: Vec<_> = Which::all(moved).into_iter().map(|(which, ..)| which).collect();
+        for disk in self.inventory().await?.iter().filter(|disk| disk.vm == vm) {
+            if let Some(which) = disk.which.as_ref().filter(|which| disk.pool.is_outside() || !moved.contains(which)) {
+                self.rename(disk, &which.file(VmId::from_random(rand::random()))).await?;
+            }
+        }
+        let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
+        let record = Departure { id, vm, name, at: SystemClock.now(), run_time, has_snapshots };
+        on_thread(&self.dir.join(MOVED), move |dir| {
+            let write = |text: Vec<u8>| {
+                files::private_dir(dir).and_then(|()| files::replace(&dir.join(format!("{id}.json")), &text))
+            };
+            serde_json::to_vec_pretty(&record).map_err(io::Error::from).and_then(write).map_err(at("write", dir))
+        })
+        .await?;
+        for (_, pool) in self.available().await.into_iter().filter(|(name, _)| !name.is_outside()) {
+            pool.move_to(Area::Moved(id), vm).await?;
+        }
+        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
+        on_thread(&self.records, move |records| records.forget_all(vm)).await
+    }
+
+    pub async fn departures(&self) -> Result<Vec<Departure>> {
+        on_thread(&self.dir.join(MOVED), |dir| {
+            let read =
+                |name: &String| std::fs::read(dir.join(name)).and_then(|text| Ok(serde_json::from_slice(&text)?));
+            let names = names_in(dir)?;
+            let records =
+                names.iter().filter(|name| name.strip_suffix(".json").is_some_and(|id| id.parse::<TaskId>().is_ok()));
+            records.filter_map(|name| files::if_exists(read(name)).map_err(at("read", dir)).transpose()).collect()
+        })
+        .await
+    }
+
+    pub async fn departed_disks(&self, departure: &Departure) -> Result<Vec<DiskFile>> {
+        let mut items = self.items(Area::Moved(departure.id)).await?;
+        items.retain(|item| !item.pool.is_outside());
+        Ok(items)
+    }
+
+    /// Deletes what a move has left behind. Its record stays while a pool is unavailable.
+    pub async fn purge_departed(&self, &Departure { id, vm, .. }: &Departure) -> Result<()> {
+        let pools = self.available().await;
+        for (_, pool) in pools.iter().filter(|(name, _)| !name.is_outside()) {
+            pool.remove_all(Area::Moved(id), vm).await?;
+        }
+        if !self.are_all(&pools) {
+            return Ok(());
+        }
+        on_thread(&self.dir.join(MOVED), move |dir| unlink(dir, &format!("{id}.json"))).await
+    }
+}

@@ -1,0 +1,116 @@
+//! Measures live moves between two hosts, compared with `virsh migrate --copy-storage-inc --suspend` and `resume`.
+//!
+//! The comparison favours libvirt: it uses TCP without encryption, and the target's disk is created before the measurement. The
+//! downtime of both is the time between libvirt's events on the two hosts.
+
+use super::{
+    load::Measured,
+    records::add_tiny,
+    scale::Scale,
+    table::{Figure, Table},
+};
+use crate::{
+    cluster::{Cluster, SOON, WITH_GUESTS, wait},
+    lab::{Host, Lab, Process, promptly, tiny_image},
+};
+use anyhow::{Context as _, Result};
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+use waifud_api::{client::IdempotencyKey, migration::MigrateQuery, vm::VmCreate};
+use waifud_model::size::ByteSize;
+
+/// The events of one host's libvirt.
+struct Events(Process);
+
+impl Events {
+    /// By the time of day.
+    fn times(&self, kind: &str) -> Vec<Duration> {
+        let time = |line: &str| {
+            let parts = line.split([' ', '+']).nth(1)?.split(':');
+            parts.map(str::parse::<f64>).try_fold(0.0, |sum, part| Some(sum * 60.0 + part.ok()?))
+        };
+        self.0.log().lines().filter(|line| line.contains(kind)).filter_map(time).map(Duration::from_secs_f64).collect()
+    }
+}
+
+/// Runs a move, and returns its total time and its downtime.
+async fn timed([from, to]: [&Events; 2], work: impl Future<Output = Result<()>>) -> Result<[Duration; 2]> {
+    let (before, begun) = (to.times("Resumed").len(), Instant::now());
+    work.await?;
+    let resumed = promptly("the guest to resume", SOON, || to.times("Resumed").get(before).copied())?;
+    let paused = from.times("Suspended").pop().context("the guest was never paused")?;
+    Ok([begun.elapsed(), resumed.saturating_sub(paused)])
+}
+
+fn uri(host: &Host) -> String {
+    format!("qemu+unix:///system?socket={}", host.path("/run/libvirt/libvirt-sock").display())
+}
+
+pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
+    tiny_image()?;
+    let mut cluster = Cluster::start(Lab::new(3)?, WITH_GUESTS).await?;
+    add_tiny(&cluster).await?;
+    let (client, mut create) = (cluster.client(3), VmCreate::from_template("tiny".parse()?));
+    (create.node, create.memory, create.disk) = (Some("n1".parse()?), ByteSize::mib(192), Some(ByteSize::gib(8)));
+    let vm = client.create_vm(&create, &IdempotencyKey::random()).await?.value.vm;
+    let id = vm.id.to_string();
+    let log = cluster.host(1).path(&format!("/var/lib/waifud/serial/{id}.log"));
+    wait("the guest", async || fs::read_to_string(&log).ok()?.contains("READY").then_some(())).await?;
+    let blocks = cluster.host(1).exec("virsh", ["qemu-monitor-command", "--hmp", &id, "info block"])?;
+    let device = blocks.split_whitespace().find(|word| word.ends_with("virtio-backend")).context("no disk")?;
+    let fill = format!("qemu-io -d {device} \"write -f -P 7 1G {}M\"", scale.image_mib);
+    cluster.host(1).exec("virsh", ["qemu-monitor-command", "--hmp", &id, &fill])?;
+    let watch = |at| cluster.host(at).spawn("virsh", ["event", "--event=lifecycle", "--loop", "--timestamp"]);
+    let events = [Events(watch(1)?), Events(watch(2)?)];
+
+    progress("waifud: a guest that moves");
+    let (mut ours, mut changes) = (Vec::new(), Vec::new());
+    for round in 0..scale.boots {
+        let (from, to) = (round % 2, (round + 1) % 2);
+        let query = MigrateQuery { to: Some(format!("n{}", to + 1).parse()?), ..MigrateQuery::default() };
+        let work = async {
+            client.migrate_vm(&vm.name, &query).await?;
+            while client.vm(&vm.name).await?.value.status.migration.is_some() {
+                let begun = Instant::now();
+                client.cordon_node(&"n3".parse()?, changes.len() % 2 == 0).await?;
+                changes.push(begun.elapsed());
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            Ok(())
+        };
+        ours.push(timed([&events[from], &events[to]], work).await?);
+        let note = cluster.host(from + 1).path(&format!("/var/lib/waifud/migrations/{id}.json"));
+        wait("the source to clear up", async || (!note.exists()).then_some(())).await?;
+    }
+    let status = fs::read_to_string(format!("/proc/{}/status", cluster.daemon(1).pid()))?;
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
+    let peak: f64 = peak.context("the daemon's peak memory is unknown")?;
+
+    progress("libvirt alone: the same guest");
+    (1..=3).try_for_each(|at| cluster.daemon(at).terminate(SOON).map(drop))?;
+    let (disk, mut plain) = (format!("/var/lib/waifud/volumes/{id}.qcow2"), Vec::new());
+    for round in scale.boots..2 * scale.boots {
+        let (from, to) = (round % 2, (round + 1) % 2);
+        let (source, target) = (cluster.host(from + 1), cluster.host(to + 1));
+        let info = source.exec("qemu-img", ["info", "--force-share", "--output=json", &disk])?;
+        let info: serde_json::Value = serde_json::from_str(&info)?;
+        let base = info["full-backing-filename"].as_str().context("the disk has no backing file")?;
+        target.exec("qemu-img", ["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b", base, &disk, "8G"])?;
+        let flags = "--live --persistent --undefinesource --copy-storage-inc --suspend";
+        let (there, address) = (uri(target), target.address());
+        let commands = format!("migrate {flags} {id} {there} tcp://{address}; connect {there}; resume {id}");
+        let work = async { source.exec("virsh", [&commands]).map(drop) };
+        plain.push(timed([&events[from], &events[to]], work).await?);
+    }
+
+    let median =
+        |moves: &[[Duration; 2]], at: usize| Measured::of(moves.iter().map(|one| one[at]).collect()).quantile(0.5);
+    table.part(format!("A live move with {} MiB of data, median of {}", scale.image_mib, scale.boots), "virsh");
+    table.row("total time", Figure::seconds(median(&ours, 0)), Figure::seconds(median(&plain, 0)), "<= 1.1");
+    table.row("downtime", Figure::ms(median(&ours, 1)), Figure::ms(median(&plain, 1)), "<= 1.2");
+    table.row("a change through the API meanwhile, p99", Figure::ms(Measured::of(changes).quantile(0.99)), None, "");
+    table.row("peak memory of a daemon", Figure::MiB(peak / 1024.0), None, "");
+    Ok(())
+}

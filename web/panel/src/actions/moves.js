@@ -1,0 +1,115 @@
+// Moves of VMs to other nodes, and the emptying of a node: a form, the plan from dry runs, and then the work.
+import { problemOf, read, send } from "../api/client.js";
+import { query } from "../logic/addresses.js";
+import { count, sentence, size } from "../logic/format.js";
+import { moveText } from "../logic/states.js";
+import { enqueue, newLane, reportFailure } from "../store/queue.js";
+import { putVm, store } from "../store/store.js";
+import { ask, optionsOf } from "../ui/dialog.js";
+
+/** @typedef {Record<string, string | undefined>} Options */
+/** @typedef {{vm: Vm, to?: string, text: string}} Planned */
+
+const LOOK_EVERY = 500;
+/** One move at a time has the whole network. */
+const LANE = newLane(1);
+
+/** @param {Vm} vm @param {Options} options @returns {Promise<Api.MigrationPlan>} */
+const post = (vm, options) => send("POST", `/vms/${vm.id}/migrate${query(options)}`);
+
+/** @param {Vm} vm */
+export const cancel = async (vm) => putVm(await send("DELETE", `/vms/${vm.id}/migration`));
+
+/** @param {Api.MigrationPlan} plan */
+function planText({ to, mode, bytes, seconds, left_behind, obstacles }) {
+  if (!to) return obstacles.map(({ why, remedy }) => sentence(`${why} (${remedy})`)).join(" ");
+  const left = left_behind.length ? ` It leaves behind: ${left_behind.join(", ")}.` : "";
+  const how = mode === "restart" ? "by a restart" : mode;
+  return `To ${to}, ${how}: ${size(bytes)}${seconds ? `, about ${seconds} s` : ""}.${left}`;
+}
+
+/** @param {readonly Vm[]} vms @param {Options} options */
+async function planAll(vms, options) {
+  /** @type {Planned[]} */
+  const plans = [];
+  for (const vm of vms) {
+    const planned = await post(vm, { ...options, dry_run: "true" }).then(
+      (plan) => ({ to: plan.to ?? undefined, text: planText(plan) }),
+      (error) => ({ text: sentence(problemOf(error).detail) }),
+    );
+    plans.push({ vm, ...planned });
+  }
+  return plans;
+}
+
+/** @param {Planned[]} plans @returns {[Cell, Cell][]} */
+const linesOf = (plans) => plans.map(({ vm, to, text }) => [{ text: vm.name, shape: to ? "running" : "failed" }, text]);
+
+/** @param {Vm} vm @param {Options} options @param {import("../store/queue.js").Job} job */
+async function move(vm, options, job) {
+  const { task, from } = await post(vm, options);
+  job.cancel = () => cancel(vm).catch((error) => reportFailure(`Cancel the move of ${vm.name}`, error));
+  for (;;) {
+    /** @type {Vm} */
+    const now = await read(`/vms/${vm.id}`);
+    const { migration } = now.status;
+    if (!migration || migration.id !== task) {
+      if (now.node === from) throw new Error(`it stays on ${from}; its history says why`);
+      return `It is on ${now.node}.`;
+    }
+    job.detail = moveText(migration);
+    job.progress = migration.total ? (migration.done ?? 0) / migration.total : undefined;
+    await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
+  }
+}
+
+/** @param {Planned[]} plans @param {Options} options */
+function askToConfirm(plans, options) {
+  const able = plans.filter(({ to }) => to).map(({ vm }) => vm);
+  const what = able.length === 1 ? able[0].name : count(able.length, "VM");
+  const loss = options.without_snapshots ? " Snapshots that are left behind cannot be restored." : "";
+  ask({
+    title: able.length ? `Move ${what}?` : "Nothing can move",
+    text:
+      (able.length > 1 ? "They move one after the other. Keep this page open until the last has begun." : "") + loss,
+    lines: linesOf(plans),
+    submit: able.length ? `Move ${what}` : undefined,
+    risk: Boolean(loss),
+    run() {
+      for (const vm of able) enqueue(`Move ${vm.name}`, (job) => move(vm, options, job), LANE);
+    },
+  });
+}
+
+/** @param {readonly Vm[]} vms */
+export function askToMove(vms) {
+  const others = store.nodes.map(({ name }) => name).filter((name) => vms.some((vm) => vm.node !== name));
+  ask({
+    title: `Move ${vms.length === 1 ? vms[0].name : count(vms.length, "VM")}`,
+    text: "A guest keeps running, with its address. The next step shows what will happen.",
+    fields: [
+      { name: "to", label: "To", kind: "select", options: [{ value: "", label: "Any node" }, ...optionsOf(others)] },
+      { name: "pool", label: "Pool", hint: "Optional. By default each disk goes to the pool of the same name." },
+      { name: "restart", kind: "check", label: "Shut the guest down, and start it there" },
+      { name: "flat", kind: "check", label: "Leave the snapshots behind" },
+    ],
+    submit: "Show the plan",
+    async run({ to, pool, restart, flat }) {
+      const options = { to, pool, restart: restart && "true", without_snapshots: flat && "true" };
+      askToConfirm(await planAll(vms, options), options);
+    },
+  });
+}
+
+/** @param {string} name */
+export async function askToEvacuate(name) {
+  const vms = store.vms.filter((vm) => vm.node === name && vm.phase !== "deleting");
+  ask({
+    title: `Empty ${name}?`,
+    text: "It gets no new VMs, and moves its own away. They return when you restore it. You can close this page meanwhile.",
+    lines: vms.length ? linesOf(await planAll(vms, {})) : undefined,
+    fields: [{ name: "restart", kind: "check", label: "Restart the guests that cannot move live" }],
+    submit: `Empty ${name}`,
+    run: ({ restart }) => send("POST", `/nodes/${name}/evacuate${query({ restart: restart && "true" })}`),
+  });
+}

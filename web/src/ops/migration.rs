@@ -1,0 +1,250 @@
+//! Plans, begins and cancels the move of a VM. Planning runs on the VM's node, which asks the possible targets.
+
+use super::{
+    place::{self, ClusterNodes},
+    propose::{self, Author, Done},
+    snapshots::failure_of,
+    vm_change::{about, find, shown, vm_of},
+};
+use crate::{
+    app::App,
+    ports::{Survey, draw},
+    problem::{Failure, refusal::for_migration},
+    request::{conditional::IfMatch, vm_ref::VmRef},
+    view,
+};
+use waifud_api::{
+    migration::{MigrateQuery, MigrationPlan, Obstacle},
+    problem::ProblemCode,
+    vm as wire,
+};
+use waifud_model::{
+    command::Command,
+    ids::TaskId,
+    level,
+    migration::{Migration, MigrationCommand, MigrationPhase, Mode},
+    placement::{self, Candidate, Request},
+    reject::Reject,
+    size::ByteSize,
+    vm::{Desired, Vm},
+};
+
+/// libvirt counts the rate in whole MiB per second.
+const RATE_MIN: ByteSize = ByteSize::mib(1);
+
+/// What a move takes besides its bytes: mostly the start of QEMU on the target.
+const OVERHEAD_S: u64 = 3;
+
+/// A plan, and the move that it describes unless it has obstacles.
+pub(super) type Planned = (MigrationPlan, Option<Migration>);
+
+pub(crate) async fn run(
+    app: &App,
+    author: &Author,
+    vm: &Vm,
+    query: &MigrateQuery,
+    IfMatch(expect): IfMatch,
+) -> Result<Done<MigrationPlan>, Failure> {
+    if let Some(committed) = author.replay(&app.consensus).await? {
+        let Done { index, replayed, value: was } = propose::expect(committed, vm_of)?;
+        let migration =
+            was.moves.current.as_deref().ok_or(Failure::Internal("the reply does not match the command"))?;
+        let plan = described(app, &was, migration, "an earlier request".to_owned(), &Survey::default());
+        return Ok(Done { index, replayed, value: MigrationPlan { task: Some(migration.id), ..plan } });
+    }
+
+    let id = vm.id;
+    propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
+    let (plan, migration) = plan(app, author, vm, query).await?;
+    match migration {
+        _ if query.dry_run => Ok(Done::unchanged(&app.consensus, plan)),
+        Some(migration) => begin(app, author, vm, migration)
+            .await
+            .map(|done| done.map(|task| MigrationPlan { task: Some(task), ..plan })),
+        None => {
+            let (detail, remedy) = summary(&plan);
+            Err(Failure::Conflict {
+                code: ProblemCode::NoNodeFits,
+                detail: format!("{} cannot move: {detail}", vm.name),
+                remedy,
+            })
+        }
+    }
+}
+
+/// The obstacles of a plan and their remedies, each as one text.
+pub(super) fn summary(plan: &MigrationPlan) -> (String, String) {
+    let joined = |part: fn(&Obstacle) -> &str| {
+        let mut all: Vec<&str> = Vec::new();
+        plan.obstacles.iter().map(part).for_each(|text| all.extend((!all.contains(&text)).then_some(text)));
+        all.join("; ")
+    };
+    (joined(|obstacle| &obstacle.why), joined(|obstacle| &obstacle.remedy))
+}
+
+/// The plan holds only for the generation that it was made for.
+pub(super) async fn begin(app: &App, author: &Author, vm: &Vm, migration: Migration) -> Result<Done<TaskId>, Failure> {
+    let id = migration.id;
+    let command = MigrationCommand::Begin { vm: vm.id, migration: Box::new(migration), expect: Some(vm.generation) };
+    Ok(propose::expect(author.propose(&app.consensus, Command::Migration(command)).await?, vm_of)?.map(|_| id))
+}
+
+/// Tries the nodes in the order that placement prefers, until one has no obstacles.
+pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQuery) -> Result<Planned, Failure> {
+    let mut migration = wanted(app, author, vm, query).await?;
+    let spec = migration.applied(&vm.spec);
+    let nodes = app.consensus.read(ClusterNodes::read).await?;
+    let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
+    nodes.fit_to(app, &mut candidates, &spec, Some(vm.id)).await?;
+    place::count_at_level(&mut candidates, level::THIRD, vm.desired != Desired::Stopped);
+    let arch = candidates.iter().find(|candidate| candidate.id == vm.node).map(|here| here.capacity.arch);
+    let request = Request { arch, pin: query.to.clone(), ..Request::of(&spec) };
+    candidates.retain(|candidate| candidate.id != vm.node && query.to.as_ref().is_none_or(|to| *to == candidate.name));
+    let (mut obstacles, mut by_restart) = (Vec::new(), None);
+    let mut failed = MigrationPlan { to: None, ..described(app, vm, &migration, String::new(), &Survey::default()) };
+    while let Some((candidate, reason)) = next_candidate(&request, &mut candidates) {
+        let (name, id) = (&candidate.name, vm.id);
+        let rejections = placement::obstacles(&request, &candidate);
+        let mut found: Vec<_> =
+            rejections.iter().map(|why| (format!("{name} {why}"), for_migration(&vm.name, name, why))).collect();
+        (migration.to, migration.to_name) = (candidate.id, name.clone());
+        if candidate.alive && candidate.pool_misfit.is_none() && (found.is_empty() || query.to.is_some()) {
+            let survey = app.storage.survey(vm, &migration, query.dry_run).await.map_err(failure_of(vm))?;
+            let live = if survey.is_on && !query.restart { live_obstacles(app, vm, &survey) } else { Vec::new() };
+            migration.mode = match (survey.is_on, query.restart || (query.restart_if_needed && !live.is_empty())) {
+                (false, _) => Mode::Stopped,
+                (true, false) => Mode::Live,
+                (true, true) => Mode::Restart,
+            };
+            found.extend(survey.obstacles.iter().cloned());
+            let plan = described(app, vm, &migration, reason, &survey);
+            if found.is_empty() {
+                let tried = migration.clone();
+                propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_migrate(id, &tried))
+                    .await?;
+                if live.is_empty() {
+                    return Ok((plan, Some(migration)));
+                }
+                by_restart = by_restart.or(query.restart_if_needed.then(|| (plan.clone(), Some(migration.clone()))));
+            }
+            found.extend(live.into_iter().filter(|_| migration.mode == Mode::Live));
+            failed = MigrationPlan { to: None, reason: String::new(), ..plan };
+        }
+        obstacles.extend(
+            found
+                .into_iter()
+                .map(|(why, remedy)| Obstacle { why, remedy })
+                .filter(|new| !obstacles.contains(new))
+                .collect::<Vec<_>>(),
+        );
+    }
+    if obstacles.is_empty() {
+        let remedy = "let another machine join: waifuctl cluster token create".to_owned();
+        obstacles.push(Obstacle { why: "the cluster has no other node".to_owned(), remedy });
+    }
+    Ok(by_restart.unwrap_or((MigrationPlan { obstacles, ..failed }, None)))
+}
+
+/// The move without its target, or why the request makes no sense.
+async fn wanted(app: &App, author: &Author, vm: &Vm, query: &MigrateQuery) -> Result<Migration, Failure> {
+    let refuse = |field, why: String| Err(Failure::Field { field, why });
+    if vm.moves.current.is_some() {
+        return Err(about(vm, Reject::Migrating(vm.id)));
+    }
+    if let Some(to) = query.to.clone()
+        && app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(Failure::Missing)?.id == vm.node
+    {
+        return refuse("to", format!("{} is on {} already; waifuctl disk move changes its pool", vm.name, app.name));
+    }
+    let rate = query.rate.map(ByteSize::bytes);
+    if rate.is_some_and(|rate| rate < RATE_MIN) {
+        return refuse("rate", format!("at least {RATE_MIN} per second are needed"));
+    }
+    Ok(Migration {
+        id: TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref()))),
+        to: vm.node,
+        to_name: app.name.clone(),
+        phase: MigrationPhase::Copying,
+        mode: if vm.desired == Desired::Stopped { Mode::Stopped } else { Mode::Live },
+        pool: query.pool.clone(),
+        without_snapshots: query.without_snapshots,
+        rate,
+        by: author.person(),
+    })
+}
+
+/// Takes the best node from the list, with the reason for it. Those that placement rejects come last.
+fn next_candidate(request: &Request, candidates: &mut Vec<Candidate>) -> Option<(Candidate, String)> {
+    let best = placement::place(request, candidates).ok();
+    let at = candidates.iter().position(|candidate| best.as_ref().is_none_or(|best| best.node == candidate.id))?;
+    let reason = best.map(|best| best.reason.replace("the only node", "the only other node"));
+    Some((candidates.remove(at), reason.unwrap_or_default()))
+}
+
+fn live_obstacles(app: &App, vm: &Vm, survey: &Survey) -> Vec<(String, String)> {
+    let pending: Vec<_> = app
+        .reconciler
+        .details(vm.id)
+        .into_iter()
+        .flat_map(|details| details.changes)
+        .map(|change| change.field)
+        .collect();
+    let pending = (!pending.is_empty()).then(|| {
+        (
+            format!("changes are pending until its next start: {}", pending.join(", ")),
+            format!("waifuctl reboot {}", vm.name),
+        )
+    });
+    let all = survey.live_obstacles.iter().cloned().chain(pending);
+    all.map(|(why, remedy)| (why, format!("{remedy}, or move it with --restart"))).collect()
+}
+
+fn described(app: &App, vm: &Vm, migration: &Migration, reason: String, survey: &Survey) -> MigrationPlan {
+    let bytes = survey.bytes + if migration.mode == Mode::Live { vm.spec.memory } else { ByteSize::ZERO };
+    let speed = survey.per_second.map(|speed| migration.rate.map_or(speed, |rate| speed.min(rate)));
+    let mut left_behind: Vec<_> = vm
+        .history
+        .detached
+        .iter()
+        .map(|disk| format!("the detached disk {} (with a new file name)", disk.name))
+        .collect();
+    left_behind.extend(survey.leaves_snapshots.then(|| "its snapshots".to_owned()));
+    left_behind
+        .extend(vm.spec.hardware.has_user_disks().then(|| "the originals of its disks outside the pools".to_owned()));
+    MigrationPlan {
+        vm: vm.name.clone(),
+        from: app.name.clone(),
+        to: Some(migration.to_name.clone()),
+        reason,
+        mode: migration.mode.to_string(),
+        bytes,
+        seconds: speed.map(|speed| OVERHEAD_S + bytes.as_bytes() / speed.as_bytes().max(1)),
+        snapshots: if survey.leaves_snapshots { 0 } else { survey.snapshots },
+        left_behind,
+        obstacles: Vec::new(),
+        task: None,
+    }
+}
+
+/// Any node takes this, because the VM's own may be off.
+pub(crate) async fn cancel(app: &App, author: &Author, name: VmRef) -> Result<Done<wire::Vm>, Failure> {
+    let (vm, _) = find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
+    let committed = match &vm.moves.current {
+        Some(current) => {
+            author.propose(&app.consensus, Command::Migration(MigrationCommand::Cancel(vm.id, current.id))).await?
+        }
+        None => author.replay_or(&app.consensus, about(&vm, Reject::MigrationChanged(vm.id))).await?,
+    };
+    shown(app, propose::expect(committed, vm_of)?).await
+}
+
+/// Cancels the move with this id. None if there is no such move in the author's scope.
+pub(crate) async fn cancel_task(app: &App, author: &Author, id: TaskId) -> Result<Option<Done<()>>, Failure> {
+    let all = app.consensus.read(|view| view.vms_brief()).await?.into_iter().map(|brief| brief.vm);
+    let mut visible = all.filter(|vm| author.scope.has(&vm.spec.labels));
+    let Some(vm) = visible.find(|vm| vm.moves.current.as_ref().is_some_and(|current| current.id == id)) else {
+        return Ok(None);
+    };
+    let committed = author.propose(&app.consensus, Command::Migration(MigrationCommand::Cancel(vm.id, id))).await?;
+    Ok(Some(propose::expect(committed, vm_of)?.map(drop)))
+}
