@@ -86,6 +86,8 @@ pub(super) struct State {
     pub(super) interrupt: CancellationToken,
     /// Whether a [`Work::Change`] has started since the last pass.
     pub(super) job_ran: bool,
+    /// Its guest has come from another node since the last pass.
+    pub(super) has_arrived: bool,
     /// The generation that reconcile has seen last; none if it has not seen the VM as a live one of this node.
     pub(super) generation: Option<Generation>,
     /// The move to another node that reconcile has seen last. It starts no guest during that.

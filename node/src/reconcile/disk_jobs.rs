@@ -21,6 +21,8 @@ pub struct DiskAccess {
     pub user_disks: BTreeSet<PathBuf>,
     /// A move between nodes has left something here, and must complete or remove that first.
     pub is_in_passage: bool,
+    /// The guest has come from another node since the last pass.
+    pub has_arrived: bool,
 }
 
 #[async_trait]

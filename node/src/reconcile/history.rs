@@ -178,6 +178,11 @@ impl VmHistory {
         }
     }
 
+    /// A guest moves only without pending changes, so its old node has requested the memory of its record.
+    pub(super) const fn arrived(&mut self, vm: &Vm) {
+        self.boot_memory = Some(vm.spec.memory);
+    }
+
     /// Records that the running guest refused a live change.
     pub(super) fn refused(&mut self, adjust: Adjust, why: String) {
         self.record_adjustment(adjust, Outcome::Refused(why));

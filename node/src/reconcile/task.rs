@@ -126,8 +126,11 @@ impl Task {
             // This shows the other nodes that the owner knows the VM.
             self.shared.statuses.record_state(self.id, VmState::Pending, Some(desired.vm.generation));
         }
-        let DiskAccess { guard: _guard, obstacle, job_ran, user_disks, is_in_passage } =
+        let DiskAccess { guard: _guard, obstacle, job_ran, user_disks, is_in_passage, has_arrived } =
             self.shared.executor.jobs.access(self.id, desired.map(|desired| &desired.vm)).await;
+        if let Some(desired) = desired.filter(|_| has_arrived) {
+            self.history.arrived(&desired.vm);
+        }
         if is_in_passage {
             return self.rest();
         }

@@ -147,6 +147,7 @@ impl Migrator {
             pools.set_waiting_variables(vm.id, passage.disks.disk_life, None).await?;
         }
         hypervisor.end_migration(vm.id).await?;
+        self.jobs.queue(vm.id).state().has_arrived = true;
         self.jobs.queue(vm.id).need_upkeep();
         passages.remove(vm.id).await
     }

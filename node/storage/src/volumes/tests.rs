@@ -4,6 +4,7 @@ mod bench;
 pub(super) mod crashes;
 mod fixture;
 mod import;
+mod moves;
 mod suite;
 mod trees;
 mod zfs;
