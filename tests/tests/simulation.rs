@@ -43,9 +43,11 @@ fn invariants_hold_under_random_faults() {
 
 #[test]
 fn ledger_of_the_whole_product_holds() {
-    let output = simulate(&["--ledger", "--seeds", "8"]);
-    println!("{}", output_text(&output));
-    assert!(output.status.success(), "{}", output_text(&output));
+    for (scenario, seeds) in [("--ledger", "8"), ("--moves", "16")] {
+        let output = simulate(&[scenario, "--seeds", seeds]);
+        println!("{}", output_text(&output));
+        assert!(output.status.success(), "{}", output_text(&output));
+    }
 }
 
 #[test]

@@ -64,6 +64,8 @@ pub struct Run {
     pub seed: u64,
     /// Whether to simulate the whole product, with a ledger of its promises.
     pub ledger: bool,
+    /// The same with nothing but moves.
+    pub moves: bool,
     /// A bug that the invariants must find.
     pub planted: Option<Planted>,
     /// The directory for the nodes' files, which are not removed.
@@ -93,7 +95,7 @@ pub struct Outcome {
 pub fn run(run: Run) -> anyhow::Result<Outcome> {
     panics::watch();
     waifud_consensus::seed_this_thread(run.seed);
-    if run.ledger || run.planted == Some(Planted::EarlyResume) {
+    if run.ledger || run.moves || run.planted == Some(Planted::EarlyResume) {
         return product::play(run);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;

@@ -227,14 +227,23 @@ fn described(app: &App, vm: &Vm, migration: &Migration, reason: String, survey: 
 }
 
 /// Any node takes this, because the VM's own may be off.
-pub(crate) async fn cancel(app: &App, author: &Author, name: VmRef) -> Result<Done<wire::Vm>, Failure> {
+pub(crate) async fn cancel(
+    app: &App,
+    author: &Author,
+    name: VmRef,
+    IfMatch(expect): IfMatch,
+) -> Result<Done<wire::Vm>, Failure> {
+    if let Some(committed) = author.replay(&app.consensus).await? {
+        return shown(app, propose::expect(committed, vm_of)?).await;
+    }
     let (vm, _) = find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
-    let committed = match &vm.moves.current {
-        Some(current) => {
-            author.propose(&app.consensus, Command::Migration(MigrationCommand::Cancel(vm.id, current.id))).await?
-        }
-        None => author.replay_or(&app.consensus, about(&vm, Reject::MigrationChanged(vm.id))).await?,
-    };
+    let id = vm.id;
+    propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
+
+    let current = vm.moves.current.as_ref().ok_or_else(|| about(&vm, Reject::MigrationChanged(id)))?;
+    let committed =
+        author.propose(&app.consensus, Command::Migration(MigrationCommand::Cancel(id, current.id))).await?;
+
     shown(app, propose::expect(committed, vm_of)?).await
 }
 

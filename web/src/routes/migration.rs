@@ -60,9 +60,10 @@ pub(super) async fn cancel(
     VmOperator(caller): VmOperator,
     State(app): State<App>,
     name: VmRef,
+    expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(vm_changed(StatusCode::ACCEPTED, migration::cancel(&app, &Author::new(caller, key), name).await?))
+    Ok(vm_changed(StatusCode::ACCEPTED, migration::cancel(&app, &Author::new(caller, key), name, expect).await?))
 }
 
 /// Empty a node: it is cordoned, and moves its VMs away one after the other.

@@ -52,6 +52,9 @@ struct Scenario {
     /// Simulate the whole product, with a ledger of what the manual promises
     #[arg(long)]
     ledger: bool,
+    /// The same with short runs, in which one VM moves between nodes
+    #[arg(long)]
+    moves: bool,
     /// Plant this bug; fail if the invariants do not find it
     #[arg(long)]
     planted: Option<Planted>,
@@ -59,7 +62,8 @@ struct Scenario {
 
 impl Scenario {
     fn option(self) -> Option<String> {
-        self.planted.map(|planted| format!("--planted={planted}")).or(self.ledger.then(|| "--ledger".to_owned()))
+        let whole = self.ledger.then_some("--ledger").or(self.moves.then_some("--moves"));
+        self.planted.map(|planted| format!("--planted={planted}")).or(whole.map(str::to_owned))
     }
 }
 
@@ -83,7 +87,7 @@ fn main() -> Result<ExitCode> {
 }
 
 /// Runs one seed, and prints its outcome as JSON.
-fn one(seed: u64, Scenario { ledger, planted }: Scenario, trace: bool) -> Result<bool> {
+fn one(seed: u64, Scenario { ledger, moves, planted }: Scenario, trace: bool) -> Result<bool> {
     let files = Files::new()?;
     let dir = files.0.clone();
     if trace && let Ok(filter) = tracing_subscriber::EnvFilter::try_from_env("WAIFUD_LOG") {
@@ -95,6 +99,7 @@ fn one(seed: u64, Scenario { ledger, planted }: Scenario, trace: bool) -> Result
         run(Run {
             seed,
             ledger,
+            moves,
             planted,
             dir,
             echo: trace.then(|| Box::new(io::stdout()) as Box<dyn io::Write + Send>),

@@ -30,13 +30,14 @@ use user::User;
 const STEPS: u32 = 60;
 
 pub(super) fn play(run: Run) -> Result<Outcome> {
-    let seed = run.seed;
+    let (seed, steps) = (run.seed, if run.ledger { all_steps } else { moves::steps });
+
     let mut user = User::new(Cluster::create(run)?)?;
     let violation = steps(&mut user).and_then(|()| user.redeem_all()).err().map(|error| format!("{error:#}"));
     Ok(Outcome { seed, trace: user.cluster.trace.digest(), violation, tally: user.cluster.count() })
 }
 
-fn steps(user: &mut User) -> Result<()> {
+fn all_steps(user: &mut User) -> Result<()> {
     for step in 0..STEPS {
         user.cluster.trace.line(format_args!("step {step}"));
         user.cluster.tally.steps += 1;

@@ -10,8 +10,34 @@ use std::time::Duration;
 use waifud_api::vm::Vm;
 use waifud_model::ids::VmId;
 
+const MOVES: u32 = 2;
+
 /// Shorter than each step of the fake's move.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// A short run with one VM, so that many seeds can try moves.
+pub(super) fn steps(user: &mut User) -> Result<()> {
+    user.create()?;
+    let id = user.any(&user.ledger.live())?;
+    for prepare in [User::add_disk, User::take_snapshot, User::switch_power] {
+        user.let_guests_write();
+        if user.rng.permille(500) {
+            prepare(user, id)?;
+            user.settle(id)?;
+        }
+    }
+    for _ in 0..MOVES {
+        if user.ledger.live().contains(&id) {
+            user.cluster.tally.steps += 1;
+            if user.rng.permille(600) {
+                user.arm(user.ledger.vms[&id].host);
+            }
+            user.migrate(id)?;
+            user.repair()?;
+        }
+    }
+    Ok(())
+}
 
 impl User {
     pub(super) fn migrate(&mut self, id: VmId) -> Result<()> {

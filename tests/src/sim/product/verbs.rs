@@ -116,7 +116,7 @@ impl User {
         self.settle(id).map(|()| id)
     }
 
-    fn create(&mut self) -> Result<()> {
+    pub(super) fn create(&mut self) -> Result<()> {
         let (name, template, (pool, _)) = (self.any_name()?, self.any(&TEMPLATES)?, self.any(&POOLS)?);
         let mut vm = json!({ "name": name, "template": template, "disk": "64M", "pool": pool });
         // Most VMs share a node, so that they can exchange disks.
@@ -144,7 +144,7 @@ impl User {
         self.command(&format!("POST vms/{id}/{verb}"), &Null, Repeat).map(drop)
     }
 
-    fn take_snapshot(&mut self, id: VmId) -> Result<()> {
+    pub(super) fn take_snapshot(&mut self, id: VmId) -> Result<()> {
         let (name, since) = (self.any(&SNAPSHOTS)?, self.vm(id)?.states.len() - 1);
         if self.command(&format!("POST vms/{id}/snapshots?snapshot={name}"), &Null, Leave)?.is_some() {
             let stored = Stored::read(&self.cluster.hosts[self.ledger.vms[&id].host].dir)?;
@@ -203,7 +203,7 @@ impl User {
         self.patch(id, &change).map(drop)
     }
 
-    fn add_disk(&mut self, id: VmId) -> Result<()> {
+    pub(super) fn add_disk(&mut self, id: VmId) -> Result<()> {
         let (name, (pool, _)) = (self.any(&DISKS)?, self.any(&POOLS)?);
         let disk = Some(name.parse()?);
         if !self.vm(id)?.disks().contains_key(&disk) {
