@@ -16,9 +16,13 @@
 //! ```
 //!
 //! A guest may have an address of any subnet. Its DNS and DHCP requests to the gateway of another node are answered here.
-//! Outside it always has the host's address, because answers to its own would go to another node. Laptops, the LAN and the
+//! Outside it always has the host's address, because answers to its own would go to another node. The LAN and the
 //! tailnet send to the node of its subnet, which passes their packets on from its gateway: WireGuard accepts no other
 //! source, and the answers must return the same way.
+//!
+//! A laptop's packets are passed on from its [alias] at that node, and the guest's node restores the laptop's address. So
+//! a connection looks the same to both ends before and after a move. Either end may send first then, and each node has a
+//! rule for both cases. What is passed on is tracked in a zone of its own, apart from the time when the guest was here.
 //!
 //! The chain `between_guests` belongs to the [`router`](super::router). Not all kernels can match a bridge's name, so it
 //! recognises our guests by their addresses: libvirt's own MAC addresses begin with `52:54:00`.
@@ -33,6 +37,7 @@
 use super::{
     NetworkError,
     layout::{Access, MESH, METADATA, NetworkLayout},
+    mesh::alias,
     routes::TAILSCALE,
 };
 use askama::Template;
@@ -48,6 +53,9 @@ pub(super) const TABLE: &str = "waifud";
 
 /// The deadline for nft. It takes milliseconds, or seconds if another program holds its lock.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A zone of the kernel's connection tracking. The number only has to be unused.
+const ZONE: u16 = 7744;
 
 /// Link-local addresses, which no router forwards (RFC 3927, 2.7). Clouds use them for more than metadata.
 const LINK_LOCAL: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16);
@@ -93,6 +101,23 @@ table inet waifud {
 		type filter hook prerouting priority dstnat - 5; policy accept;
 		iifname "{{ bridge }}" fib daddr type local jump guest_to_host
 	}
+{%- if let Some(laptops) = laptops %}
+	chain passed_on {
+		type filter hook prerouting priority raw; policy accept;
+		iifname "{{ mesh }}" ip saddr {{ laptops }} ip daddr {{ cluster }} ip daddr != {{ laptops }} fib daddr oifname "{{ mesh }}" ct zone set {{ self::ZONE }}
+		iifname "{{ mesh }}" ip daddr {{ own_aliases }} ct zone set {{ self::ZONE }}
+	}
+	chain to_laptop {
+		type nat hook prerouting priority dstnat; policy accept;
+		iifname "{{ mesh }}" ip daddr {{ own_aliases }} dnat ip to ip daddr & {{ subnet.hostmask() }} | {{ laptops.network() }}
+		iifname "{{ bridge }}" ip daddr {{ laptops }} tcp flags & syn == 0 goto after_a_move
+	}
+	chain after_a_move {
+{%- for (other, aliases) in other_aliases %}
+		ip saddr {{ other }} dnat ip to ip daddr & {{ subnet.hostmask() }} | {{ aliases.network() }}
+{%- endfor %}
+	}
+{%- endif %}
 	chain any_gateway {
 		type nat hook prerouting priority dstnat; policy accept;
 		iifname "{{ bridge }}" ip daddr {{ cluster }} ip daddr & {{ subnet.hostmask() }} == 0.0.0.1 meta l4proto { tcp, udp } th dport { 53, 67 } dnat ip to {{ gateway }}
@@ -155,7 +180,7 @@ table inet waifud {
 	}
 	chain world_to_guest {
 		ct state established,related accept
-		iifname "{{ mesh }}" ip saddr {{ cluster }} accept
+		iifname "{{ mesh }}" ip saddr { {{ cluster }}, {{ aliases }} } accept
 		goto from_outside
 	}
 	chain from_outside {
@@ -183,6 +208,8 @@ table inet waifud {
 		iifname "{{ bridge }}" ip saddr != {{ subnet }} oifname != { "{{ bridge }}", "{{ mesh }}" } masquerade
 		oifname "{{ mesh }}" ip saddr != {{ cluster }} snat ip to {{ gateway }}
 {%- if let Some(laptops) = laptops %}
+		ct zone {{ self::ZONE }} ip saddr {{ laptops }} snat ip to ip saddr & {{ subnet.hostmask() }} | {{ own_aliases.network() }}
+		oifname "{{ bridge }}" ip saddr {{ aliases }} snat ip to ip saddr & {{ subnet.hostmask() }} | {{ laptops.network() }}
 		oifname "{{ mesh }}" ip saddr {{ laptops }} snat ip to {{ gateway }}
 {%- endif %}
 	}
@@ -217,6 +244,10 @@ struct Ruleset<'a> {
     subnet: Ipv4Net,
     cluster: Ipv4Net,
     laptops: Option<Ipv4Net>,
+    aliases: Ipv4Net,
+    own_aliases: Ipv4Net,
+    /// The subnets of the other nodes, and the laptops' aliases there.
+    other_aliases: Vec<(Ipv4Net, Ipv4Net)>,
     gateway: Ipv4Addr,
     metadata: Ipv4Addr,
     link_local: Ipv4Net,
@@ -238,7 +269,7 @@ struct Ruleset<'a> {
 pub(super) struct Firewall {
     pub(super) layout: NetworkLayout,
     pub(super) access: Access,
-    /// The addresses of all nodes, which change while the node runs.
+    /// The addresses of all nodes, with their gateways. They change while the node runs.
     pub(super) nodes: watch::Receiver<BTreeSet<Ipv4Addr>>,
 }
 
@@ -263,12 +294,17 @@ fn ruleset(layout: &NetworkLayout, access: &Access, nodes: &BTreeSet<Ipv4Addr>) 
     // Masquerading does not help for multicast and broadcast.
     let groups = [Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4), Ipv4Net::from(Ipv4Addr::BROADCAST)];
     let direct = [layout.cluster].into_iter().chain(layout.no_masquerade.iter().copied()).chain(groups);
+    let gateways = nodes.iter().filter(|ip| layout.cluster.contains(*ip) && **ip != layout.gateway());
+    let others = gateways.map(|ip| network::subnet_of(*ip, layout.subnet.prefix_len()));
     let ruleset = Ruleset {
         bridge: &layout.bridge,
         mesh: MESH,
         subnet: layout.subnet.trunc(),
         cluster: layout.cluster.trunc(),
         laptops: network::peer_subnet(layout.cluster, layout.subnet.prefix_len()),
+        aliases: alias(layout.cluster),
+        own_aliases: alias(layout.subnet),
+        other_aliases: others.map(|subnet| (subnet, alias(subnet))).collect(),
         gateway: layout.gateway(),
         metadata: METADATA,
         link_local: LINK_LOCAL,

@@ -15,6 +15,13 @@ use waifud_model::{ids::NodeId, mesh::NetPeer, network, node::Node};
 /// earliest, and the packets let others find a node that moved before its guests send anything.
 const KEEPALIVE: u16 = 25;
 
+/// The addresses from which the node of this subnet passes on the packets of laptops. WireGuard accepts each laptop's own
+/// address only from the laptop. They are of the reserved block 240.0.0.0/8, and appear only in the mesh.
+pub(super) fn alias(subnet: Ipv4Net) -> Ipv4Net {
+    let [_, b, c, d] = subnet.network().octets();
+    Ipv4Net::new_assert(Ipv4Addr::new(240, b, c, d), subnet.prefix_len())
+}
+
 /// The replica's records about the mesh.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Members {
@@ -44,7 +51,7 @@ impl Members {
         let nodes = others.filter_map(|node| {
             let end = node.mesh?;
             let mut allowed_ips = vec![node.subnet];
-            allowed_ips.extend(self.foreign_on(node.id));
+            allowed_ips.extend(self.besides_subnet(node));
             // Keep the whole socket address, because a link-local address includes its interface.
             let mut endpoint = moved.get(&node.id).copied().unwrap_or(node.advertise);
             endpoint.set_port(end.port);
@@ -78,10 +85,15 @@ impl Members {
             mtu: own.mtu,
             bridge: own.bridge.clone(),
             cluster: own.cluster,
+            aliases: alias(own.cluster),
             gateway: network::gateway(own.subnet),
-            remote: subnets.chain(laptops).chain(others().flat_map(|node| self.foreign_on(node.id))).collect(),
+            remote: subnets.chain(laptops).chain(others().flat_map(|node| self.besides_subnet(node))).collect(),
             local: self.foreign_on(own.node).collect(),
         }
+    }
+
+    fn besides_subnet(&self, node: &Node) -> impl Iterator<Item = Ipv4Net> {
+        self.foreign_on(node.id).chain((!self.peers.is_empty()).then(|| alias(node.subnet)))
     }
 
     fn foreign_on(&self, node: NodeId) -> impl Iterator<Item = Ipv4Net> {
@@ -165,7 +177,7 @@ mod tests {
             .collect();
         expect![[r#"
             [
-                "AgIC Some(198.51.100.7:7444) [10.77.2.0/24, 10.77.1.3/32]",
+                "AgIC Some(198.51.100.7:7444) [10.77.2.0/24, 10.77.1.3/32, 240.77.2.0/24]",
                 "CQkJ None [10.77.255.2/32]",
             ]
         "#]]
@@ -177,8 +189,8 @@ mod tests {
         let routing = members().routing(&own());
         let shown = |nets: &[Ipv4Net]| nets.iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(
-            shown(&routing.remote),
-            ["10.77.2.0/24", "10.77.3.0/24", "10.77.9.0/24", "10.77.255.2/32", "10.77.1.3/32", "10.77.9.9/32"]
+            shown(&routing.remote).join(" "),
+            "10.77.2.0/24 10.77.3.0/24 10.77.9.0/24 10.77.255.2/32 10.77.1.3/32 240.77.2.0/24 10.77.9.9/32 240.77.3.0/24"
         );
         assert_eq!(shown(&routing.local), ["10.77.2.7/32"]);
         assert_eq!(routing.gateway, Ipv4Addr::new(10, 77, 1, 1));

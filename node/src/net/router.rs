@@ -15,8 +15,8 @@ use waifud_model::vm::Mac;
 const MAC: Mac = Mac::of(Ipv4Addr::new(0, 0, 0, 1));
 
 /// The kernel's settings and their values.
-fn settings(bridge: &str) -> [(PathBuf, &'static str); 4] {
-    [
+fn settings(bridge: &str) -> [(PathBuf, &'static str); 5] {
+    let [a, b, c, d] = [
         ("conf", "proxy_arp", "1"),
         // Also for addresses on the same bridge.
         ("conf", "proxy_arp_pvlan", "1"),
@@ -25,14 +25,16 @@ fn settings(bridge: &str) -> [(PathBuf, &'static str); 4] {
         // Running guests learn a new MAC address at once.
         ("conf", "arp_notify", "1"),
     ]
-    .map(|(kind, name, value)| (format!("/proc/sys/net/ipv4/{kind}/{bridge}/{name}").into(), value))
+    .map(|(kind, name, value)| (format!("/proc/sys/net/ipv4/{kind}/{bridge}/{name}").into(), value));
+    // A guest that returns has used its connections elsewhere. The kernel would call their packets invalid, and not translate them.
+    [a, b, c, d, ("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal".into(), "1")]
 }
 
 /// True if the bridge exists, and is no router.
 pub(super) fn is_missing(bridge: &str) -> bool {
     let differs = |path: PathBuf, value: &str| fs::read_to_string(path).is_ok_and(|now| now.trim() != value);
-    differs(format!("/sys/class/net/{bridge}/address").into(), &MAC.to_string())
-        || settings(bridge).into_iter().any(|(path, value)| differs(path, value))
+    let Ok(mac) = fs::read_to_string(format!("/sys/class/net/{bridge}/address")) else { return false };
+    mac.trim() != MAC.to_string() || settings(bridge).into_iter().any(|(path, value)| differs(path, value))
 }
 
 /// Does nothing if there is no such bridge.

@@ -127,6 +127,11 @@ impl Host {
         self.stop_libvirtd(Signal::SIGKILL)
     }
 
+    /// Sends libvirtd a signal, such as `STOP`.
+    pub fn libvirtd_signal(&self, signal: &str) -> Result<()> {
+        self.exec("sh", ["-c", &format!("kill -{signal} $(cat {LIBVIRTD_PID})")]).map(drop)
+    }
+
     /// Starts libvirtd and waits until it answers. Gives up after 20 s.
     pub fn libvirtd_start(&self) -> Result<()> {
         self.exec("libvirtd", ["--daemon", "--pid-file", LIBVIRTD_PID])?;

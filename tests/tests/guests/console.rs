@@ -40,9 +40,8 @@ async fn any_node_opens_console_vnc_and_logs() -> Result<()> {
     logs_are_bounded(&cluster, &guest)?;
     console_of_a_dead_node_is_refused(&mut cluster, &guest).await?;
     ctl(&cluster, 1, &["delete", "web-1", "--yes"])?;
-    let left = fs::read_dir(cluster.host(2).path("/var/lib/waifud/serial"))?.count();
-    assert_eq!(left, 0, "the log is deleted with its VM");
-    Ok(())
+    let left = || fs::read_dir(cluster.host(2).path("/var/lib/waifud/serial")).ok().map(Iterator::count);
+    eventually("the log to be deleted with its VM", SOON, || left().filter(|left| *left == 0)).map(drop)
 }
 
 struct Viewer {
@@ -203,9 +202,9 @@ fn console_in_a_terminal(cluster: &Cluster) -> Result<()> {
     terminal.shows("[This is the console of web-1, on n2. Leave it with Ctrl-].]")?;
     let screen = terminal.shows("IJKL")?;
     assert!(screen.contains("console of web-1"), "the greeting is above the guest's screen: {screen}");
-    // Ctrl-C goes to the guest. It only becomes a signal once the program runs, and the guest then discards input that is typed
-    // right after it.
-    terminal.line("echo ru''ns; sleep 1000")?;
+    // Ctrl-C goes to the guest, which then discards input that is typed right after it. A shell can miss the signal between two
+    // commands, so one program both writes and waits.
+    terminal.line(r#"awk 'BEGIN { print "ru" "ns"; fflush(); getline }'"#)?;
     terminal.shows("\nruns")?;
     terminal.key("C-c")?;
     terminal.shows("^C\n/ #")?;
@@ -240,9 +239,10 @@ fn console_in_a_terminal(cluster: &Cluster) -> Result<()> {
     terminal.shows("again 0").map(drop)
 }
 
-/// Pipes a script into `waifuctl console` and returns its stdout and stderr.
-fn scripted(cluster: &Cluster, script: &str) -> Result<(String, String)> {
-    let mut child = Command::new(program("waifuctl")?)
+/// Pipes a script into `waifuctl console` and returns its stdout and stderr. The pipe stays open until the guest has
+/// written `last`, because on a busy machine it may be silent for longer than the command lingers.
+fn scripted(cluster: &Cluster, script: &str, last: &str) -> Result<(String, String)> {
+    let child = Command::new(program("waifuctl")?)
         .env_clear()
         .env("WAIFU_HOST", cluster.endpoint(1).to_string())
         .args(["console", "web-1", "--force", "--linger", "3s"])
@@ -250,7 +250,9 @@ fn scripted(cluster: &Cluster, script: &str) -> Result<(String, String)> {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()?;
-    child.stdin.take().context("no input")?.write_all(script.as_bytes())?;
+    child.stdin.as_ref().context("no input")?.write_all(script.as_bytes())?;
+    let log = || ctl(cluster, 3, &["logs", "web-1", "-n", "9"]).ok();
+    eventually(last, SOON, || log().filter(|log| log.contains(last)))?;
     let output = child.wait_with_output()?;
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     assert!(output.status.success(), "{:?} {}", output.status, text(&output.stderr));
@@ -259,7 +261,7 @@ fn scripted(cluster: &Cluster, script: &str) -> Result<(String, String)> {
 
 fn console_in_a_pipe(cluster: &Cluster) -> Result<()> {
     // At each prompt the guest's shell queries the cursor's position. Such escape sequences must not reach a pipe.
-    let (out, err) = scripted(cluster, "\necho one''two\necho three''four\n")?;
+    let (out, err) = scripted(cluster, "\necho one''two\necho three''four\n", "threefour")?;
     assert!(out.contains("\nonetwo\n") && out.contains("\nthreefour\n"), "{out:?}");
     assert!(!out.contains('\x1b') && !out.contains('\r'), "{out:?}");
     assert!(err.contains("This is the console of web-1"), "{err:?}");
@@ -313,16 +315,14 @@ fn logs_are_bounded(cluster: &Cluster, guest: &Guest) -> Result<()> {
     // Appended as QEMU does it, but much faster than through an emulated serial port.
     host.exec("sh", ["-c", &format!("yes 'a line that a guest has written' | head -c 9000000 >> {log}")])?;
     let blocks = || host.exec("stat", ["--format", "%b", &log]).ok()?.trim().parse::<u64>().ok();
-    eventually("the log to be truncated", SOON, || blocks().filter(|blocks| blocks * 512 < 5_000_000))?;
+    eventually("the log to be truncated", SOON, || blocks().filter(|blocks| blocks * 512 <= 4 << 20))?;
     let kept = ctl(cluster, 1, &["logs", "web-1"])?;
     assert!((1_000_000..5_000_000).contains(&kept.len()), "{} bytes", kept.len());
     let (whole, last) = kept.rsplit_once('\n').context("no line")?;
     assert!(whole.lines().all(|line| line == "a line that a guest has written"), "all lines are whole");
     assert!("a line that a guest has written".starts_with(last), "{last:?}");
     // New output of the guest is appended after the kept lines.
-    scripted(cluster, "\necho behind''it\n")?;
-    assert!(ctl(cluster, 3, &["logs", "web-1", "-n", "9"])?.contains("behindit"));
-    Ok(())
+    scripted(cluster, "\necho behind''it\n", "behindit").map(drop)
 }
 
 async fn console_of_a_dead_node_is_refused(cluster: &mut Cluster, guest: &Guest) -> Result<()> {

@@ -4,6 +4,7 @@
 //! A boot takes minutes on an emulated CPU, so two guests boot at a time, one on each of two nodes.
 
 mod backups;
+mod moves;
 
 use super::{
     agent,

@@ -1,12 +1,12 @@
 //! A machine that is not a node joins the mesh with standard tools only: `wg-quick` and the configuration that `waifuctl` prints, with
 //! WireGuard in the kernel or `wireguard-go`.
 
-use super::{guest::Guest, support::ctl};
+use super::{guest::Guest, moves::run, support::ctl};
 use anyhow::{Context, Result};
 use std::fs;
 use waifud_tests::{
     cluster::{Cluster, SOON},
-    lab::{Host, eventually},
+    lab::{Host, Process, eventually},
 };
 
 /// The host that is not a node.
@@ -38,6 +38,37 @@ pub(crate) fn mesh_peer_reaches_all_guests_but_no_node_api(cluster: &Cluster, gu
     // The nodes themselves still reach the guests.
     assert!(reaches(cluster.host(3), &guests[0].ip, guests[0]), "a node still reaches guests");
     Ok(())
+}
+
+/// Two connections of the laptop to a guest. On one, only the guest has something to say, and on the other only the laptop.
+pub(crate) struct Connections([Process; 2]);
+
+impl Connections {
+    /// Lets the laptop join, and the guest listen.
+    pub(crate) fn prepare(cluster: &Cluster, guest: &Guest) -> Result<()> {
+        join_mesh(cluster, cluster.host(LAPTOP))?;
+        // More than a TCP window passes between two moves.
+        run(cluster, guest, "echo 'while sleep 0.5; do printf %30000s\\\\n x; done' > /talker")?;
+        run(cluster, guest, "(setsid nc -ll -p 8 -e sh /talker &); (setsid nc -ll -p 9 -e cat &)")?;
+        eventually("the guest", SOON, || reaches(cluster.host(LAPTOP), &guest.ip, guest).then_some(()))
+    }
+
+    pub(crate) fn open(cluster: &Cluster, guest: &Guest) -> Result<Self> {
+        let connect = |input: &str, port: u16| {
+            let script = format!("{input} | busybox nc {} {port} | stdbuf -o0 tr -d ' '", guest.ip);
+            cluster.host(LAPTOP).spawn("sh", ["-c", &script])
+        };
+        let both = Self([connect("sleep 3600", 8)?, connect("while sleep 3; do echo x; done", 9)?]);
+        both.go_on().map(|()| both)
+    }
+
+    pub(crate) fn go_on(&self) -> Result<()> {
+        let lines = || self.0.each_ref().map(|connection| connection.log().matches("x\n").count());
+        let before = lines();
+        (0..2).try_for_each(|at| {
+            eventually(&format!("connection {at} of the laptop"), SOON, || (lines()[at] > before[at]).then_some(()))
+        })
+    }
 }
 
 /// Whether `from` gets the guest's page from this address.

@@ -7,6 +7,8 @@ use super::{
     support::{ctl, print_measurement, tiny, until, with_tiny},
 };
 use anyhow::{Context as _, Result};
+use nix::sys::signal::Signal;
+use std::time::Duration;
 use waifud_model::{observed::VmState, size::ByteSize};
 use waifud_tests::{
     cluster::{Cluster, WITH_GUESTS, wait},
@@ -14,9 +16,10 @@ use waifud_tests::{
 };
 
 /// Begins a slow move of `web` between n3 and n4, and waits until bytes flow. Returns its source and its target.
-async fn begin(cluster: &Cluster, rate: &str) -> Result<(usize, usize)> {
+async fn begin(cluster: &Cluster, options: &str) -> Result<(usize, usize)> {
     let from = Guest::named(cluster, "web")?.owner;
-    ctl(cluster, 1, &["migrate", "web", "--to", &format!("n{}", 7 - from), "--rate", rate, "--no-wait"])?;
+    ctl(cluster, 1, &Vec::from_iter(format!("migrate web --to n{} --no-wait {options}", 7 - from).split(' ')))?;
+
     let (client, name) = (cluster.client(1), "web".parse()?);
     let flows =
         async || client.vm(&name).await.ok()?.value.status.migration?.done.filter(|done| *done > ByteSize::ZERO);
@@ -43,14 +46,20 @@ async fn disturbed_move_ends_or_is_undone() -> Result<()> {
     write(&cluster, &web, 0, 'a')?;
     let talk = Talk::begin(&cluster, &tiny(&cluster, "client", "n1", &[]).await?, &web)?;
     guest_waits_for_the_quorum(&mut cluster, &talk).await?;
-    for fault in ["cancel", "source", "target", "source's libvirt", "target's libvirt", "link", "target's power"] {
-        let (from, to) = begin(&cluster, "2M").await?;
+    last_answer_is_lost(&mut cluster, &talk).await?;
+    let daemons = ["source", "target", "source, after a cancel", "target, after a cancel"];
+    for fault in daemons.into_iter().chain(["cancel", "source's libvirt", "target's libvirt", "link", "target's power"])
+    {
+        let (from, to) = begin(&cluster, "--rate 2M").await?;
         match fault {
             "cancel" => drop(ctl(&cluster, 1, &["migrate", "web", "--cancel"])?),
-            "source" | "target" => {
-                let node = if fault == "source" { from } else { to };
-                cluster.daemon(node).kill9()?;
-                cluster.start_daemon(node)?;
+            "source" => kill(&mut cluster, from)?,
+            "target" => kill(&mut cluster, to)?,
+            "source, after a cancel" | "target, after a cancel" => {
+                let node = if fault.starts_with("source") { from } else { to };
+                cluster.daemon(node).signal(Signal::SIGSTOP)?;
+                ctl(&cluster, 1, &["migrate", "web", "--cancel", "--no-wait"])?;
+                kill(&mut cluster, node)?;
             }
             "source's libvirt" => cluster.host(from).libvirtd_restart()?,
             "target's libvirt" => cluster.host(to).libvirtd_restart()?,
@@ -69,13 +78,78 @@ async fn disturbed_move_ends_or_is_undone() -> Result<()> {
         talk.goes_on(&cluster, "web").await.context(fault)?;
     }
     print_measurement(&ctl(&cluster, 1, &["history", "web"])?);
-    stopped_copy_goes_on(&mut cluster).await
+    target_is_full(&cluster, &talk).await?;
+    stopped_copy_goes_on(&mut cluster).await?;
+    restart_is_interrupted(&mut cluster).await
+}
+
+/// Kills a daemon, and starts it again.
+fn kill(cluster: &mut Cluster, node: usize) -> Result<()> {
+    cluster.daemon(node).kill9()?;
+    cluster.start_daemon(node)
+}
+
+/// The target's libvirt takes the guest, and its answer never reaches the source. Both then have the guest.
+async fn last_answer_is_lost(cluster: &mut Cluster, talk: &Talk) -> Result<()> {
+    let web = Guest::named(cluster, "web")?;
+    let (from, to) = begin(cluster, "--rate 30M").await?;
+    let arrived = Guest { owner: to, ..web.clone() };
+    let says = async |cluster: &Cluster, guest: &Guest, command: &str, words: &str| {
+        let command = Vec::from_iter(command.split(' ').chain([guest.id.as_str()]));
+        wait(words, async || guest.virsh(cluster, &command).ok()?.contains(words).then_some(())).await
+    };
+    says(cluster, &web, "domjobinfo", "Memory processed").await?;
+    cluster.host(to).libvirtd_signal("STOP")?;
+    says(cluster, &web, "domstate", "paused").await?;
+    // The source's last request needs a moment to reach the target's socket.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.daemon(to).signal(Signal::SIGSTOP)?;
+    cluster.host(to).libvirtd_signal("CONT")?;
+    says(cluster, &arrived, "dominfo", "Persistent:     yes").await?;
+    kill(cluster, to)?;
+    assert_eq!(end(cluster, VmState::Running).await?, from);
+    talk.goes_on(cluster, "web").await.map(drop)
+}
+
+async fn target_is_full(cluster: &Cluster, talk: &Talk) -> Result<()> {
+    let web = Guest::named(cluster, "web")?;
+    run(cluster, &web, "dd if=/dev/urandom of=/dev/vdb bs=1M seek=500 count=12 conv=fsync")?;
+    let on_target = |script| cluster.host(7 - web.owner).exec("sh", ["-ec", &format!("cd /var/lib/waifud; {script}")]);
+    on_target("cp -a volumes copy; mount -t tmpfs -o size=20G small volumes; cp -a copy/. volumes")?;
+    begin(cluster, "--rate 2M").await?;
+    on_target("mount -o remount,size=$(($(df --output=used -k volumes | tail -1) + 4096))k volumes")?;
+    assert_eq!(end(cluster, VmState::Running).await?, web.owner);
+    on_target("mount -o remount,size=20G volumes")?;
+    let dry_run = ["migrate", "web", "--dry-run", "--to", &format!("n{}", 7 - web.owner)];
+    wait("room on the target", async || ctl(cluster, 1, &dry_run).ok()).await?;
+    talk.goes_on(cluster, "web").await.map(drop)
+}
+
+/// Each daemon is killed while the guest still runs, and while it shuts down.
+async fn restart_is_interrupted(cluster: &mut Cluster) -> Result<()> {
+    let (client, name) = (cluster.client(1), "web".parse()?);
+    for (phase, is_source) in [("copying", true), ("copying", false), ("stopping", true), ("stopping", false)] {
+        let web = Guest::named(cluster, "web")?;
+        // The guest now waits for the test before it shuts down.
+        run(cluster, &web, "echo '#!/bin/sh' > /etc/acpi/PWRF/00000080")?;
+        let (from, to) = begin(cluster, if phase == "copying" { "--restart --rate 2M" } else { "--restart" }).await?;
+        let is_there = async || (client.vm(&name).await.ok()?.value.status.migration?.phase == phase).then_some(());
+        wait(phase, is_there).await?;
+        cluster.daemon(if is_source { from } else { to }).kill9()?;
+        if phase == "stopping" {
+            web.virsh(cluster, &["destroy", &web.id])?;
+        }
+        cluster.start_daemon(if is_source { from } else { to })?;
+        end(cluster, VmState::Running).await.context(phase)?;
+        expect(cluster, &Guest::named(cluster, "web")?, "a").await?;
+    }
+    Ok(())
 }
 
 /// Two of the three voters end, so the guest arrives, but nothing can be recorded. Then source and target are killed too.
 async fn guest_waits_for_the_quorum(cluster: &mut Cluster, talk: &Talk) -> Result<()> {
     let web = Guest::named(cluster, "web")?;
-    let (from, to) = begin(cluster, "10M").await?;
+    let (from, to) = begin(cluster, "--rate 10M").await?;
     (1..=2).try_for_each(|node| cluster.daemon(node).kill9())?;
     wait("the guest to leave", async || web.process(cluster).is_none().then_some(())).await?;
     let arrived = Guest { owner: to, ..web };
@@ -83,8 +157,7 @@ async fn guest_waits_for_the_quorum(cluster: &mut Cluster, talk: &Talk) -> Resul
         let says_why = || ctl(cluster, from, &["show", "web"]).is_ok_and(|shown| shown.contains("paused until"));
         wait("the reason", async || says_why().then_some(())).await?;
         assert_eq!(arrived.virsh(cluster, &["domstate", &arrived.id])?.trim(), "paused");
-        cluster.daemon(node).kill9()?;
-        cluster.start_daemon(node)?;
+        kill(cluster, node)?;
     }
     (1..=2).try_for_each(|node| cluster.start_daemon(node))?;
     assert_eq!(end(cluster, VmState::Running).await?, to, "{}", ctl(cluster, 1, &["history", "web"])?);
@@ -92,14 +165,10 @@ async fn guest_waits_for_the_quorum(cluster: &mut Cluster, talk: &Talk) -> Resul
 }
 
 async fn stopped_copy_goes_on(cluster: &mut Cluster) -> Result<()> {
-    let fill = "dd if=/dev/urandom of=/dev/vdb bs=1M seek=500 count=12 conv=fsync";
-    run(cluster, &Guest::named(cluster, "web")?, fill)?;
     ctl(cluster, 1, &["stop", "web"])?;
-    let (from, to) = begin(cluster, "2M").await?;
-    for node in [to, from] {
-        cluster.daemon(node).kill9()?;
-        cluster.start_daemon(node)?;
-    }
+    let (from, to) = begin(cluster, "--rate 2M").await?;
+    [to, from].into_iter().try_for_each(|node| kill(cluster, node))?;
+
     assert_eq!(end(cluster, VmState::Stopped).await?, to);
     ctl(cluster, 1, &["start", "web"])?;
     expect(cluster, &Guest::named(cluster, "web")?, "a").await

@@ -4,15 +4,16 @@ use super::{
     cells::{expect, snapshots, write},
     guest::Guest,
     hardware::iso,
+    laptop::Connections,
     shell::Shell,
-    support::{ctl, print_measurement, refused, says, three_with_tiny, tiny, until},
+    support::{ctl, print_measurement, refused, says, three_of, three_with_tiny, tiny, until},
 };
 use anyhow::{Result, ensure};
 use std::fs;
 use waifud_model::observed::VmState;
 use waifud_tests::{
     cluster::{Cluster, wait},
-    lab::program,
+    lab::{Lab, program},
 };
 
 /// One connection from a guest to another. The server writes each number that it gets to both its disks, and sends it back.
@@ -53,7 +54,7 @@ impl Talk {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn guest_moves_with_all_that_it_has() -> Result<()> {
-    let cluster = three_with_tiny().await?;
+    let cluster = three_of(Lab::new(4)?, "").await?;
     let cd = cluster.host(1).path("/var/lib/libvirt/tools.iso");
     fs::write(&cd, iso("on the CD\n"))?;
     ctl(&cluster, 1, &["template", "add", "tools", "--file", &cd.to_string_lossy()])?;
@@ -65,12 +66,19 @@ async fn guest_moves_with_all_that_it_has() -> Result<()> {
     }
     let talk = Talk::begin(&cluster, &tiny(&cluster, "client", "n2", &[]).await?, &web)?;
     print_measurement(&ctl(&cluster, 3, &["migrate", "web", "--dry-run"])?);
+    Connections::prepare(&cluster, &web)?;
+    let mut from_laptop = Vec::new();
     for node in [2, 3, 1, 3] {
+        from_laptop.push(Connections::open(&cluster, &web)?);
+
         print_measurement(&says(&cluster, &["migrate", "web", "--to", &format!("n{node}")])?);
         let left = std::mem::replace(&mut web, talk.goes_on(&cluster, "web").await?);
         assert_eq!((web.owner, web.boots(&cluster), left.process(&cluster)), (node, 1, None));
         assert_eq!(snapshots(&cluster, &web)?, ["one", "two", "three"]);
+        from_laptop.iter().try_for_each(Connections::go_on)?;
     }
+    drop(from_laptop);
+
     assert!(run(&cluster, &web, "mkdir /cd; mount -t iso9660 -o ro /dev/sr0 /cd && cat /cd/*")?.ends_with("on the CD"));
     let kept = ctl(&cluster, 1, &["disk", "list", "--unclaimed", "-o", "name"])?;
     assert_eq!(kept.matches(".moved-").count(), 4, "{kept}");

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  5199  iif <bridge> to 169.254.169.254/32   lookup 7744     only guests are sent there: the host's own stays the host's
-//!  5200  to <cluster>                         lookup 7744     before Tailscale's 5270 and main's 32766
+//!  5200  to <cluster>, <aliases>              lookup 7744     before Tailscale's 5270 and main's 32766
 //!
 //!  table 7744   169.254.169.254/32   dev <mesh>
 //!               <peer's subnet>      dev <mesh> src <gateway>
@@ -39,6 +39,8 @@ pub struct Routing {
     pub mtu: u16,
     pub bridge: String,
     pub cluster: Ipv4Net,
+    /// The addresses under which nodes pass on the packets of laptops.
+    pub aliases: Ipv4Net,
     /// The bridge's own address, from which the host contacts guests of other nodes. The bridge must already exist.
     pub gateway: Ipv4Addr,
     /// The networks behind the mesh: the peers' subnets, laptops, and guests with an address of our subnet that run
@@ -122,6 +124,7 @@ pub fn rules(routing: &Routing) -> Vec<Rule> {
     vec![
         Rule { preference: METADATA_PREFERENCE, from_interface: Some(routing.bridge.clone()), to: metadata_network() },
         Rule { preference: CLUSTER_PREFERENCE, from_interface: None, to: routing.cluster.trunc() },
+        Rule { preference: CLUSTER_PREFERENCE, from_interface: None, to: routing.aliases },
     ]
 }
 
@@ -166,6 +169,7 @@ mod tests {
             mtu: 1420,
             bridge: "waifubr0".into(),
             cluster: "10.77.0.0/16".parse().unwrap(),
+            aliases: "240.77.0.0/16".parse().unwrap(),
             gateway: "10.77.1.1".parse().unwrap(),
             remote: vec!["10.77.2.0/24".parse().unwrap(), "10.77.1.7/32".parse().unwrap()],
             local: vec!["10.77.2.9/32".parse().unwrap()],
@@ -185,13 +189,14 @@ mod tests {
             &[],
             &[],
             expect![[r#"
-            set route 169.254.169.254/32 by the mesh
-            set route 10.77.2.9/32 by the bridge, from 10.77.1.1
-            set route 10.77.2.0/24 by the mesh, from 10.77.1.1
-            set route 10.77.1.7/32 by the mesh, from 10.77.1.1
-            add rule 5199: iif waifubr0 to 169.254.169.254/32
-            add rule 5200: to 10.77.0.0/16
-        "#]],
+                set route 169.254.169.254/32 by the mesh
+                set route 10.77.2.9/32 by the bridge, from 10.77.1.1
+                set route 10.77.2.0/24 by the mesh, from 10.77.1.1
+                set route 10.77.1.7/32 by the mesh, from 10.77.1.1
+                add rule 5199: iif waifubr0 to 169.254.169.254/32
+                add rule 5200: to 10.77.0.0/16
+                add rule 5200: to 240.77.0.0/16
+            "#]],
         );
     }
 
@@ -257,7 +262,7 @@ mod tests {
     fn leaving_removes_all_rules_and_routes() {
         let routing = routing();
         let steps = plan(&[], &[], &rules(&routing), &routes(&routing));
-        assert_eq!(steps.len(), 6);
+        assert_eq!(steps.len(), 7);
         assert!(steps.iter().all(|step| matches!(step, Step::RemoveRule(_) | Step::RemoveRoute(_))));
     }
 

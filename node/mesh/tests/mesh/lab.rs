@@ -192,6 +192,7 @@ impl Host {
             mtu: 1420,
             bridge: "waifubr0".into(),
             cluster: "10.77.0.0/16".parse().unwrap(),
+            aliases: "240.77.0.0/16".parse().unwrap(),
             gateway: self.gateway(),
             remote: peers.iter().map(|peer| peer.subnet()).collect(),
             local: vec![],

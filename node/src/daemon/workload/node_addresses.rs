@@ -11,7 +11,7 @@ use std::{
 use tokio::{sync::watch, task::JoinHandle};
 use waifud_consensus::Handle;
 use waifud_gossip::addresses::ObservedAddresses;
-use waifud_model::ids::NodeId;
+use waifud_model::{ids::NodeId, network};
 
 /// Minimum time between two reads of the replica.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -42,16 +42,14 @@ pub(super) async fn follow(
 }
 
 async fn read(consensus: &Handle, observed: &watch::Receiver<Arc<ObservedAddresses>>) -> Option<BTreeSet<Ipv4Addr>> {
-    let recorded = consensus.read(|view| {
-        let nodes = view.nodes()?;
-        Ok(nodes.iter().map(|node| (node.id, node.advertise)).collect::<Vec<_>>())
-    });
-    let recorded = recorded.await.inspect_err(|error| {
+    let nodes = consensus.read(|view| view.nodes()).await.inspect_err(|error| {
         tracing::warn!(error = error as &dyn Error, "could not read the nodes' addresses, which are closed to guests");
     });
-    let recorded = recorded.ok()?;
-    let observed = observed.borrow().clone();
-    Some(addresses(&recorded, &observed))
+    let nodes = nodes.ok()?;
+    let recorded: Vec<_> = nodes.iter().map(|node| (node.id, node.advertise)).collect();
+    let mut all = addresses(&recorded, &observed.borrow());
+    all.extend(nodes.iter().map(|node| network::gateway(node.subnet)));
+    Some(all)
 }
 
 /// The recorded addresses, those from which nodes connect, and those at which they were found after a move. IPv6 is left

@@ -8,7 +8,7 @@
 
 use super::{
     Libvirt, opener,
-    session::{Result, Session, failed, refused},
+    session::{Marks, Result, Session, failed, refused},
 };
 use crate::hypervisor::{
     Cause, Channel, Channels, Element, HostFacts, HypervisorError, Line, Migrations, Outbound, xml::mirror_xml,
@@ -23,6 +23,7 @@ use std::{
 use tokio::{
     net::{UnixListener, UnixStream},
     sync::oneshot,
+    task::spawn_blocking,
     time::{Instant, sleep},
 };
 use virt::{domain::MigrateParameters, sys};
@@ -39,6 +40,9 @@ const DAEMONS: [&str; 2] = ["/run/libvirt/virtqemud-sock", "/run/libvirt/libvirt
 
 const ENDED_AGAIN: Duration = Duration::from_millis(200);
 
+/// How often to look whether the source's QEMU has ended. The guest waits for that.
+const GONE_AGAIN: Duration = Duration::from_millis(10);
+
 /// The path of a socket has at most 107 bytes, so the id is shortened.
 fn sockets(vm: VmId) -> PathBuf {
     Path::new("/run/libvirt/waifud").join(&vm.to_string()[24..])
@@ -50,6 +54,10 @@ fn socket(vm: VmId, channel: Channel) -> PathBuf {
         Channel::Memory => format!("memory.tunnelmigrate.dest.{vm}"),
         Channel::Disks => format!("disks.tunnelmigrate.dest.{vm}"),
     })
+}
+
+fn target_uri(vm: VmId) -> String {
+    format!("qemu+unix:///system?socket={}", socket(vm, Channel::Control).display())
 }
 
 fn new_directory(vm: VmId) -> io::Result<PathBuf> {
@@ -137,8 +145,7 @@ impl Session {
             | sys::VIR_MIGRATE_AUTO_CONVERGE
             | sys::VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES
             | if outbound.only_tops { sys::VIR_MIGRATE_NON_SHARED_INC } else { sys::VIR_MIGRATE_NON_SHARED_DISK };
-        let target = format!("qemu+unix:///system?socket={}", socket(vm, Channel::Control).display());
-        handle.migrate_to_uri3(Some(&target), parameters, flags).map_err(|error| refused(WHAT, vm, &error))?;
+        handle.migrate_to_uri3(Some(&target_uri(vm)), parameters, flags).map_err(|error| refused(WHAT, vm, &error))?;
         // The guest has left, so a missing figure is no failure.
         Ok(Duration::from_millis(handle.downtime().ok().flatten().unwrap_or(0)))
     }
@@ -157,6 +164,24 @@ impl Session {
 }
 
 impl Libvirt {
+    /// Returns the downtime once the guest's QEMU has ended here, if the target says that the migration is complete.
+    ///
+    /// libvirt answers only after it has removed the guest's network filters, which takes longer than all the rest of the
+    /// pause. A guest that ran on here after a lost answer cannot pass for sent: libvirt has then reported its failure.
+    async fn has_arrived(&self, vm: VmId) -> Option<Duration> {
+        let process = Path::new("/proc").join(fs::read_to_string(format!("/run/libvirt/qemu/{vm}.pid")).ok()?.trim());
+        process.exists().then_some(())?;
+        while process.exists() {
+            sleep(GONE_AGAIN).await;
+        }
+        let cluster = self.config.cluster;
+        let ask = move || {
+            let target = Session::open(&target_uri(vm), cluster, Marks::default(), None).ok()?;
+            target.active(WHAT, vm).ok()??.downtime().ok()?
+        };
+        spawn_blocking(ask).await.ok()?.map(Duration::from_millis)
+    }
+
     async fn on_move_lane<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Session) -> Result<T> + Send + 'static,
@@ -196,7 +221,9 @@ impl Migrations for Libvirt {
         };
         std::thread::Builder::new().name("libvirt-send".to_owned()).spawn(send).map_err(|error| cannot(vm, error))?;
         tokio::select! {
+            biased;
             result = result => result.map_err(|error| cannot(vm, error))?,
+            Some(downtime) = self.has_arrived(vm) => Ok(downtime),
             (error, ..) = futures::future::select_all(listeners) => Err(error),
         }
     }

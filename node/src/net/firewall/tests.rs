@@ -19,9 +19,9 @@ fn access() -> Access {
     Access { closed: closed.to_vec(), tailscale: true, ..Access::default() }
 }
 
-/// One of these is the external machine's address as another node.
+/// One of these is the external machine's address as another node, and one is a gateway.
 fn nodes() -> BTreeSet<Ipv4Addr> {
-    BTreeSet::from([[198, 51, 100, 7], [203, 0, 113, 3]].map(Ipv4Addr::from))
+    BTreeSet::from([[198, 51, 100, 7], [203, 0, 113, 3], [10, 77, 9, 1]].map(Ipv4Addr::from))
 }
 
 #[test]

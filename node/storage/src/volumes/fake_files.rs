@@ -22,7 +22,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io,
-    ops::Range,
+    ops::{Deref, Range},
     os::unix::{ffi::OsStrExt as _, fs::FileExt as _},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
@@ -124,7 +124,7 @@ impl FakeFiles {
         Ok(chain)
     }
 
-    fn change(&self, (path, file): &(PathBuf, File), change: impl FnOnce(&mut Layer)) -> io::Result<()> {
+    fn change(&self, (path, file): &(PathBuf, Locked), change: impl FnOnce(&mut Layer)) -> io::Result<()> {
         let mut layer = Layer::read(file)?;
         change(&mut layer);
         let bytes = layer.bytes();
@@ -158,14 +158,38 @@ fn used(dir: &Path) -> io::Result<u64> {
 }
 
 /// A file is open for one writer, or for any number of readers.
-fn open(path: &Path, writable: bool) -> io::Result<File> {
+fn open(path: &Path, writable: bool) -> io::Result<Locked> {
     let file = File::options().read(true).write(true).open(path)?;
     set_lock(&file, writable)?;
-    Ok(file)
+    Ok(Locked(file))
+}
+
+/// Closing does not release the lock while a child process, which another thread is just starting, shares the file.
+#[derive(Debug)]
+struct Locked(File);
+
+impl Deref for Locked {
+    type Target = File;
+
+    fn deref(&self) -> &File {
+        &self.0
+    }
+}
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        // If this fails, closing the file releases the lock.
+        drop(lock_as(self, libc::F_UNLCK));
+    }
 }
 
 fn set_lock(file: &File, writable: bool) -> io::Result<()> {
-    let l_type = if writable { libc::F_WRLCK } else { libc::F_RDLCK } as libc::c_short;
+    lock_as(file, if writable { libc::F_WRLCK } else { libc::F_RDLCK })
+}
+
+fn lock_as(file: &File, kind: libc::c_int) -> io::Result<()> {
+    let l_type = kind as libc::c_short;
+
     Ok(fcntl(file, FcntlArg::F_OFD_SETLK(&libc::flock { l_type, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 }))
         .map(drop)?)
 }
@@ -181,7 +205,7 @@ fn failed(vm: VmId, path: &Path) -> impl FnOnce(io::Error) -> VolumeError {
 /// An open disk: a file, and those below it.
 #[derive(Debug)]
 pub struct Chain {
-    files: Vec<(PathBuf, File)>,
+    files: Vec<(PathBuf, Locked)>,
     host: FakeFiles,
 }
 

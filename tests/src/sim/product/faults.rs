@@ -127,7 +127,7 @@ impl User {
                 let kinds = [Kind::Snapshot, Kind::Merge, Kind::Move, Kind::Backup];
                 kinds
                     .iter()
-                    .position(|kind| *kind == task.kind)
+                    .position(|kind| *kind == task.kind || (*kind, task.kind) == (Kind::Move, Kind::Migration))
                     .into_iter()
                     .for_each(|at| cluster.tally.interrupted[at] += 1);
             }
