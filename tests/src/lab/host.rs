@@ -127,9 +127,18 @@ impl Host {
         self.stop_libvirtd(Signal::SIGKILL)
     }
 
-    /// Sends libvirtd a signal, such as `STOP`.
-    pub fn libvirtd_signal(&self, signal: &str) -> Result<()> {
-        self.exec("sh", ["-c", &format!("kill -{signal} $(cat {LIBVIRTD_PID})")]).map(drop)
+    pub fn libvirtd_signal(&self, signal: Signal) -> Result<()> {
+        self.signal(&self.libvirtd_pid()?, signal)
+    }
+
+    fn libvirtd_pid(&self) -> Result<String> {
+        Ok(fs::read_to_string(self.path(LIBVIRTD_PID)).context("libvirtd does not run")?.trim().to_owned())
+    }
+
+    /// With the shell's builtin `kill`, because a small machine may have no other.
+    fn signal(&self, pid: &str, signal: Signal) -> Result<()> {
+        let name = signal.as_str().trim_start_matches("SIG");
+        self.exec("sh", ["-c", &format!("kill -s {name} {pid}")]).map(drop)
     }
 
     /// Starts libvirtd and waits until it answers. Gives up after 20 s.
@@ -149,13 +158,8 @@ impl Host {
     }
 
     fn stop_libvirtd(&self, signal: Signal) -> Result<()> {
-        let pid = fs::read_to_string(self.path(LIBVIRTD_PID)).context("libvirtd does not run")?;
-        let pid = pid.trim();
-        // The shell's builtin `kill`, because a small machine may have no other.
-        let send = |signal: Signal| {
-            let name = signal.as_str().trim_start_matches("SIG");
-            self.exec("sh", ["-c", &format!("kill -s {name} {pid}")])
-        };
+        let pid = self.libvirtd_pid()?;
+        let send = |signal| self.signal(&pid, signal);
         let ends_within = |limit| {
             eventually(&format!("the end of libvirtd of {}", self.name), limit, || {
                 self.exec("test", ["!", "-d", &format!("/proc/{pid}")]).ok()
@@ -163,7 +167,7 @@ impl Host {
         };
         send(signal)?;
         if signal != Signal::SIGKILL && ends_within(LIBVIRTD_GRACE).is_err() {
-            let threads = self.exec("sh", ["-c", WHEREABOUTS, pid]).unwrap_or_else(|error| format!("{error:#}"));
+            let threads = self.exec("sh", ["-c", WHEREABOUTS, &pid]).unwrap_or_else(|error| format!("{error:#}"));
             let log = tail(&self.path(LIBVIRTD_LOG));
             // Written directly to stderr, because the test runner shows captured output only for failed tests.
             writeln!(

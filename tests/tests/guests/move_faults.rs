@@ -99,12 +99,12 @@ async fn last_answer_is_lost(cluster: &mut Cluster, talk: &Talk) -> Result<()> {
         wait(words, async || guest.virsh(cluster, &command).ok()?.contains(words).then_some(())).await
     };
     says(cluster, &web, "domjobinfo", "Memory processed").await?;
-    cluster.host(to).libvirtd_signal("STOP")?;
+    cluster.host(to).libvirtd_signal(Signal::SIGSTOP)?;
     says(cluster, &web, "domstate", "paused").await?;
     // The source's last request needs a moment to reach the target's socket.
     tokio::time::sleep(Duration::from_secs(2)).await;
     cluster.daemon(to).signal(Signal::SIGSTOP)?;
-    cluster.host(to).libvirtd_signal("CONT")?;
+    cluster.host(to).libvirtd_signal(Signal::SIGCONT)?;
     says(cluster, &arrived, "dominfo", "Persistent:     yes").await?;
     kill(cluster, to)?;
     assert_eq!(end(cluster, VmState::Running).await?, from);
