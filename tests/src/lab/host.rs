@@ -52,6 +52,11 @@ impl Host {
         &self.name
     }
 
+    /// The id of the host's first process. No host of any other lab has it.
+    pub fn pid(&self) -> &str {
+        &self.holder
+    }
+
     /// The address on the lab's network.
     pub fn address(&self) -> Ipv4Addr {
         self.address

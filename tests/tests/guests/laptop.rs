@@ -90,21 +90,21 @@ fn join_mesh(cluster: &Cluster, laptop: &Host) -> Result<Vec<String>> {
     // This host has no systemd-resolved. The interface must come up anyway.
     let servers: String = gateways.iter().map(|gateway| format!("nameserver {gateway}\n")).collect();
     fs::write(laptop.path("/etc/resolv.conf"), servers)?;
-    let file = file();
+    let file = file(laptop);
     fs::write(laptop.path(&file), config)?;
     laptop.exec("chmod", ["600", &file])?;
     laptop.exec("wg-quick", ["up", &file])?;
     Ok(gateways)
 }
 
-/// All hosts have their control sockets in one directory, so the interface needs a name of its own.
-fn file() -> String {
-    format!("{DIRECTORY}/wg{}.conf", std::process::id())
+/// The hosts of all labs have their control sockets in one directory, so the interface needs a name of its own.
+fn file(laptop: &Host) -> String {
+    format!("{DIRECTORY}/wg{}.conf", laptop.pid())
 }
 
 /// A file from before the guest had this address sends to the node of the address's subnet.
 fn older_file_reaches_a_foreign_address(laptop: &Host, guest: &Guest) -> Result<()> {
-    let (file, own) = (file(), format!(", {}/32", guest.ip));
+    let (file, own) = (file(laptop), format!(", {}/32", guest.ip));
     let config = fs::read_to_string(laptop.path(&file))?;
     assert!(config.contains(&own), "{config}");
     laptop.exec("wg-quick", ["down", &file])?;
