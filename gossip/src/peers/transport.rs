@@ -6,8 +6,10 @@ use std::{sync::Arc, time::Duration};
 /// Closes silent connections. Gossip detects failures, so this only frees the resources of dead peers and limits how
 /// long a stream to a vanished peer can hang.
 const IDLE_TIMEOUT_MS: u32 = 6_000;
-/// Short enough to repeat a lost ping within the idle timeout. Only the connecting side sends pings.
+/// Short enough to repeat a lost ping within the idle timeout. The connecting side sends these.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
+/// The accepting side asks only when such a ping is overdue, as it is from an emulated machine whose clock falls behind.
+const PING_OVERDUE: Duration = Duration::from_secs(3);
 /// Most consensus calls, API requests and image transfers that a peer may have open at once.
 const BIDI_STREAMS: u32 = 1_024;
 /// Most gossip messages in transit from one peer; each takes one round trip.
@@ -36,6 +38,7 @@ pub(crate) fn client_transport() -> Arc<TransportConfig> {
 pub(super) fn server_transport() -> Arc<TransportConfig> {
     let mut config = common();
     config
+        .keep_alive_interval(Some(PING_OVERDUE))
         .max_concurrent_bidi_streams(VarInt::from_u32(STRANGER_STREAMS))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .receive_window(VarInt::from_u32(STRANGER_WINDOW));
