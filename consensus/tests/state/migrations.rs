@@ -113,6 +113,17 @@ fn node_that_shuts_down_takes_no_vm() {
 }
 
 #[test]
+fn restored_vm_returns_home_instead_of_the_replaced_one() {
+    let mut bench = with_vm();
+    bench.done(evacuate(0, false));
+    bench.done(begin(1, Mode::Stopped));
+    assert!(by(&mut bench, 0, advance(Copying, Switched)));
+    bench.done(Command::Backup(crate::backups::restore(&record(&bench), 1, 1, Some(0))));
+    let homes = [0, 1].map(|n| bench.view().vm(vm_id(n)).unwrap().unwrap().moves.home.map(|home| home.node));
+    assert_eq!(homes, [None, Some(node_id(0))]);
+}
+
+#[test]
 fn removed_target_never_becomes_the_owner() {
     let mut bench = with_vm();
     bench.done(begin(1, Mode::Live));

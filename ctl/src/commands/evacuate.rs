@@ -52,7 +52,11 @@ async fn plan(
     let mut vms = context.value(context.client.vms(&Filter::default()).await?);
     vms.retain(|vm| vm.phase == Phase::Live && is_due(vm));
     let (mut plans, mut can_all) = (Vec::new(), true);
-    for vm in vms.iter().filter(|vm| vm.status.migration.is_none()) {
+    for vm in &vms {
+        if let Some(migration) = &vm.status.migration {
+            context.hint(&format!("{} is already moving {}", vm.name, progress(migration)));
+            continue;
+        }
         match wait::job(context, context.client.migrate_vm(&vm.name, query)).await {
             Ok(plan) => plans.push(plan),
             Err(failure) if failure.exit() == Exit::Failed => {
@@ -98,10 +102,10 @@ async fn follow(context: &Context, is_due: impl Fn(&Vm) -> bool, done: &str, aga
         }
     };
     let left = wait::job(context, settled).await?;
-    if left.is_empty() {
+    let Some((last, others)) = left.split_last() else {
         clock.done(done, "");
         return Ok(());
-    }
+    };
     let line = |vm: &Vm| {
         format!(
             "{} stays on {}: {}",
@@ -110,6 +114,8 @@ async fn follow(context: &Context, is_due: impl Fn(&Vm) -> bool, done: &str, aga
             vm.status.stays.as_deref().unwrap_or("its node is silent, and goes on when it is back")
         )
     };
-    let lines: Vec<_> = left.iter().map(line).collect();
-    Err(Failure::ended(Exit::Failed, lines.join("; "), format!("remove the cause, then: {again}")))
+    for vm in others {
+        exit::report(&Failure::Ended { exit: Exit::Failed, message: line(vm), hint: None }, context.terminal);
+    }
+    Err(Failure::ended(Exit::Failed, line(last), format!("remove the cause, then: {again}")))
 }

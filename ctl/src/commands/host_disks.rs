@@ -12,7 +12,7 @@ use waifud_api::{
     exit::Exit,
     vm::Vm,
 };
-use waifud_model::name::{DiskName, VmName};
+use waifud_model::name::{DiskName, NodeName, VmName};
 
 pub(crate) async fn list(context: &Context, unclaimed: bool, select: &Select) -> Result<(), Failure> {
     context.out.check::<HostDisk>()?;
@@ -23,6 +23,18 @@ pub(crate) async fn list(context: &Context, unclaimed: bool, select: &Select) ->
         context.hint(&format!("{node} does not answer, so its disks are missing here"));
     }
     Ok(())
+}
+
+/// Before a node is removed: names its unclaimed disks that would otherwise be kept for good.
+pub(super) async fn warn_of_unclaimed(context: &Context, node: &NodeName) {
+    // An older node has no such list, and a removal must not depend on it.
+    let Ok(answer) = context.client.disks().await else { return };
+    for disk in &answer.value.disks {
+        if disk.node == *node && disk.standing == HostDisk::UNCLAIMED && disk.kept_seconds.is_none() {
+            let why = disk.why.as_deref().unwrap_or_default();
+            context.hint(&format!("{} stays on {node}, out of the cluster's reach: {why}", disk.file));
+        }
+    }
 }
 
 pub(crate) async fn attach(context: &Context, vm: VmName, disk: DiskName, file: &str) -> Result<(), Failure> {

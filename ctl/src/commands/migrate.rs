@@ -43,7 +43,7 @@ pub(crate) struct Args {
     /// The target's pool for all disks and snapshots [default: the pools of the same names]
     #[arg(long)]
     pool: Option<PoolName>,
-    /// Shut the guest down and start it on the target, where a live move is impossible; most data is copied before
+    /// Shut the guest down and start it on the target, even if it could move live; most data is copied before
     #[arg(long)]
     restart: bool,
     /// Leave the snapshots on the old node, where they cannot be restored
@@ -62,13 +62,17 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     let Args { selection, to, pool, restart, without_snapshots, rate, dry_run, cancel } = args;
+    if let Some(last) = selection.last_of_several().filter(|_| to.is_none() && !cancel) {
+        refuse_node(context, last).await?;
+    }
     let rate = rate.map(ByteSize::as_bytes);
     let query = MigrateQuery { to, pool, restart, without_snapshots, rate, dry_run, restart_if_needed: false };
     if without_snapshots && !dry_run {
         confirm::agree(context, "Move without the snapshots? They cannot be restored afterwards.").await?;
     }
-    let work =
-        async |name: &VmName| if cancel { undo(context, name).await } else { migrate(context, name, &query).await };
+    let work = async |name: &VmName| {
+        if cancel { undo(context, name, selection.is_query()).await } else { migrate(context, name, &query).await }
+    };
     let (plans, mut ends) = selection.each(context, work).await?;
     if dry_run || context.out.has_format() {
         context.out.list(&plans)?;
@@ -79,6 +83,16 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
         ends.iter_mut().filter(|end| **end == Exit::Done).take(impossible).for_each(|end| *end = Exit::Failed);
     }
     wait::ended(&ends)
+}
+
+/// Other tools take the target as the last word. Here, that would move the VMs to a node that placement chooses.
+async fn refuse_node(context: &Context, word: &VmName) -> Result<(), Failure> {
+    let Ok(node) = word.as_str().parse::<NodeName>() else { return Ok(()) };
+    let is_no_vm = context.client.vm(word).await.is_err_and(|error| error.exit() == Exit::NotFound);
+    if is_no_vm && context.client.node(&node).await.is_ok() {
+        return Err(Failure::Usage(format!("{node} is a node, not a VM; to move VMs there, write --to {node}")));
+    }
+    Ok(())
 }
 
 async fn migrate(context: &Context, name: &VmName, query: &MigrateQuery) -> Result<Vec<MigrationPlan>, Failure> {
@@ -99,8 +113,8 @@ async fn migrate(context: &Context, name: &VmName, query: &MigrateQuery) -> Resu
         return Ok(vec![plan]);
     }
     let clock = context.progress.phase(&format!("moving {name} to {to}"));
-    let vm = wait::job(context, follow(context, name, id, &clock)).await?;
-    let task = result(context, id).await?;
+    let vm = wait::job(context, follow(context, &vm, id, &clock)).await?;
+    let (name, task) = (&vm.name.clone(), result(context, id).await?);
     if vm.node == plan.from {
         let why = task.and_then(|task| task.error).unwrap_or_else(|| "it was cancelled".to_owned());
         return Err(Failure::ended(
@@ -116,11 +130,14 @@ async fn migrate(context: &Context, name: &VmName, query: &MigrateQuery) -> Resu
     Ok(vec![plan])
 }
 
-async fn undo(context: &Context, name: &VmName) -> Result<Vec<MigrationPlan>, Failure> {
+async fn undo(context: &Context, name: &VmName, is_one_of_many: bool) -> Result<Vec<MigrationPlan>, Failure> {
+    if is_one_of_many && context.client.vm(name).await?.value.status.migration.is_none() {
+        return Ok(Vec::new());
+    }
     let before = context.value(wait::accepted(context.client.cancel_migration(name)).await?);
-    let Some(migration) = before.status.migration.filter(|_| context.wait) else { return Ok(Vec::new()) };
+    let Some(migration) = before.status.migration.as_ref().filter(|_| context.wait) else { return Ok(Vec::new()) };
     let clock = context.progress.phase(&format!("cancelling the move of {name}"));
-    let vm = wait::job(context, follow(context, name, migration.id, &clock)).await?;
+    let vm = wait::job(context, follow(context, &before, migration.id, &clock)).await?;
     if vm.node != before.node {
         let why = format!("the guest of {name} had left {}, so it is on {} now", before.node, vm.node);
         return Err(Failure::ended(Exit::Failed, why, format!("waifuctl migrate {name} --to {}", before.node)));
@@ -130,14 +147,14 @@ async fn undo(context: &Context, name: &VmName) -> Result<Vec<MigrationPlan>, Fa
 }
 
 /// Waits until the move has ended.
-async fn follow(context: &Context, name: &VmName, id: TaskId, clock: &Phase) -> Result<Answer<Vm>, ClientError> {
+async fn follow(context: &Context, vm: &Vm, id: TaskId, clock: &Phase) -> Result<Answer<Vm>, ClientError> {
     let mut was_silent = false;
     loop {
-        let now = context.client.vm(name).await?;
+        let now = wait::read_again(context, vm).await?;
         let Some(migration) = now.value.status.migration.as_ref().filter(|migration| migration.id == id) else {
             return Ok(now);
         };
-        clock.doing(&format!("moving {name} {}", progress(migration)));
+        clock.doing(&format!("moving {} {}", now.value.name, progress(migration)));
         if now.value.status.silent.is_some() && !std::mem::replace(&mut was_silent, true) {
             context
                 .hint(&format!("{} does not answer; it completes or undoes the move when it is back", now.value.node));

@@ -1,7 +1,7 @@
 //! `node`: manages the nodes of the cluster.
 
 use super::{
-    evacuate,
+    evacuate, host_disks,
     shared_args::{LabelChange, patch},
 };
 use crate::{complete, confirm, context::Context, exit::Failure, output::Select, views::node::details, wait};
@@ -181,6 +181,9 @@ async fn remove(context: &Context, name: &NodeName, force: bool, dry_run: bool) 
     }
     // Reports a refusal before asking for confirmation.
     context.value(context.client.preview_remove_node(name, force).await?);
+    if node.alive {
+        host_disks::warn_of_unclaimed(context, name).await;
+    }
     if dry_run {
         context.hint(&format!("would remove {name} from the cluster: {lost}"));
         return Ok(());

@@ -104,8 +104,7 @@ impl Selection {
     /// Finds the VMs. Names alone are not checked here, because the answer to the command itself suggests similar
     /// names.
     pub(super) async fn find(&self, context: &Context) -> Result<Selected, Failure> {
-        let is_name = |word: &VmWord| matches!(word, VmWord::Name(_));
-        if self.label.is_empty() && self.names.iter().all(is_name) {
+        if !self.is_query() {
             let names = self.names.iter().filter_map(|word| match word {
                 VmWord::Name(name) => Some(name.clone()),
                 VmWord::Pattern(_) => None,
@@ -153,6 +152,16 @@ impl Selection {
             });
         }
         Ok((rows, ends))
+    }
+
+    /// Whether it has a label or a pattern.
+    pub(super) fn is_query(&self) -> bool {
+        !self.label.is_empty() || self.names.iter().any(|word| matches!(word, VmWord::Pattern(_)))
+    }
+
+    /// The last of several words, if it is a name.
+    pub(super) fn last_of_several(&self) -> Option<&VmName> {
+        if let [_, .., VmWord::Name(last)] = &self.names[..] { Some(last) } else { None }
     }
 
     /// Whether nothing is selected: no name, and no label.

@@ -59,7 +59,10 @@ pub(crate) fn short(Migration { to, phase, .. }: &Migration) -> String {
 
 pub(crate) fn progress(migration: &Migration) -> String {
     if migration.phase == "switching" {
-        return format!("to {}: the guest is paused until a majority of the nodes has recorded that", migration.to);
+        return format!(
+            "to {}: the guest is paused until its old node and a majority have recorded that",
+            migration.to
+        );
     }
     let bytes = migration.done.zip(migration.total).map(|(done, total)| format!(", {done} of {total}"));
     format!("to {} ({}): {}{}", migration.to, migration.mode, migration.phase, bytes.unwrap_or_default())

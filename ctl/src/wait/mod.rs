@@ -203,6 +203,8 @@ async fn watch(
                     format!("({} is silent; it was {}); {} will continue later", vm.node, vm.status.state, vm.node)
                 } else if is_settled(&vm) && matches!(goal, Goal::Running | Goal::Stopped | Goal::Paused | Goal::Gone) {
                     format!("(it is {}, which is its desired state)", vm.status.state)
+                } else if let Some(migration) = &vm.status.migration {
+                    format!("(it is {}, and moving to {}); the operation continues", vm.status.state, migration.to)
                 } else {
                     format!("(it is {}); the operation continues", vm.status.state)
                 };
@@ -234,7 +236,7 @@ async fn watch(
 }
 
 /// Reads a VM even if it was renamed. Nodes before version 0.3 know no ids, and then report it as missing.
-async fn read_again(context: &Context, vm: &Vm) -> Result<Answer<Vm>, ClientError> {
+pub(crate) async fn read_again(context: &Context, vm: &Vm) -> Result<Answer<Vm>, ClientError> {
     match context.client.vm(&vm.name).await {
         Ok(answer) if answer.value.id == vm.id => Ok(answer),
         Err(error) if !is_missing(&error) => Err(error),

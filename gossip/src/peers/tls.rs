@@ -118,7 +118,11 @@ fn for_members(
     tls.alpn_protocols = vec![alpn.to_vec()];
     tls.resumption = Resumption::disabled();
     let mut config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls)?));
-    config.transport_config(transport::client_transport());
+    config.transport_config(if alpn == BULK_ALPN {
+        transport::bulk_transport()
+    } else {
+        transport::client_transport()
+    });
     Ok(config)
 }
 

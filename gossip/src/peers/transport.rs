@@ -1,6 +1,6 @@
 //! The transport parameters of QUIC, with the reason for each.
 
-use quinn::{TransportConfig, VarInt};
+use quinn::{AckFrequencyConfig, TransportConfig, VarInt};
 use std::{sync::Arc, time::Duration};
 
 /// Closes silent connections. Gossip detects failures, so this only frees the resources of dead peers and limits how
@@ -24,14 +24,29 @@ const STRANGER_STREAMS: u32 = 1;
 /// The request to join is a few hundred bytes.
 const STRANGER_WINDOW: u32 = 16 << 10;
 
+/// On a connection for much data, the receiver acknowledges after this many packets, or after this time. Each
+/// acknowledgement wakes both sides.
+const BULK_ACKS: (u32, Duration) = (64, Duration::from_millis(1));
+
 pub(crate) fn client_transport() -> Arc<TransportConfig> {
+    Arc::new(client())
+}
+
+pub(super) fn bulk_transport() -> Arc<TransportConfig> {
+    let (mut config, mut acks) = (client(), AckFrequencyConfig::default());
+    acks.ack_eliciting_threshold(VarInt::from_u32(BULK_ACKS.0)).max_ack_delay(Some(BULK_ACKS.1));
+    config.ack_frequency_config(Some(acks));
+    Arc::new(config)
+}
+
+fn client() -> TransportConfig {
     let mut config = common();
     config
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_concurrent_bidi_streams(VarInt::from_u32(BIDI_STREAMS))
         .max_concurrent_uni_streams(VarInt::from_u32(UNI_STREAMS))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW));
-    Arc::new(config)
+    config
 }
 
 /// The parameters for incoming connections. They allow little until [`trust`] is called for a known peer.

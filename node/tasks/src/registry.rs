@@ -93,6 +93,10 @@ impl Tasks {
         self.changes.subscribe()
     }
 
+    pub fn is_running(&self, matches: impl Fn(&Record) -> bool) -> bool {
+        lock(&self.lists).running.values().any(|task| matches(&task.record))
+    }
+
     /// Asks the matching tasks to end at their next safe point.
     pub fn cancel(&self, matches: impl Fn(&Record) -> bool) {
         for task in lock(&self.lists).running.values().filter(|task| matches(&task.record)) {

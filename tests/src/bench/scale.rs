@@ -50,7 +50,7 @@ pub struct Scale {
     /// How often a guest boots, and how often it moves.
     pub(super) boots: usize,
     /// The size of the image that is copied, and of the data of a guest that moves.
-    pub(super) image_mib: u32,
+    pub image_mib: u32,
     /// Guests that request metadata.
     pub(super) askers: usize,
     /// The number of measured names.

@@ -24,6 +24,9 @@ struct Args {
     /// Use tiny counts, to check that all measurements work
     #[arg(long)]
     smoke: bool,
+    /// The size of the image and of the moved data
+    #[arg(long)]
+    mib: Option<u32>,
     /// Run only these parts
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
@@ -55,7 +58,8 @@ async fn main() -> Result<()> {
         }
         None => {}
     }
-    let scale = if args.smoke { Scale::smoke() } else { Scale::full() };
+    let mut scale = if args.smoke { Scale::smoke() } else { Scale::full() };
+    scale.image_mib = args.mib.unwrap_or(scale.image_mib);
     let parts = match args.only.is_empty() {
         true => Part::value_variants().iter().copied().collect(),
         false => args.only.into_iter().collect(),

@@ -70,7 +70,6 @@ async fn guest_moves_with_all_that_it_has() -> Result<()> {
     let mut from_laptop = Vec::new();
     for node in [2, 3, 1, 3] {
         from_laptop.push(Connections::open(&cluster, &web)?);
-
         print_measurement(&says(&cluster, &["migrate", "web", "--to", &format!("n{node}")])?);
         let left = std::mem::replace(&mut web, talk.goes_on(&cluster, "web").await?);
         assert_eq!((web.owner, web.boots(&cluster), left.process(&cluster)), (node, 1, None));
@@ -109,7 +108,12 @@ async fn moves_while_stopped(cluster: &Cluster) -> Result<()> {
     ctl(cluster, 1, &["resume", "web"])?;
     ctl(cluster, 1, &["snapshot", "create", "web", "last"])?;
     ctl(cluster, 1, &["stop", "web"])?;
+    ctl(cluster, 1, &["disk", "add", "web", "logs", "16M"])?;
+    ctl(cluster, 1, &["disk", "detach", "web", "logs"])?;
+    refused(cluster, 1, &["migrate", "web", "n1"], "write --to n1")?;
     ctl(cluster, 1, &["migrate", "web", "--to", "n1"])?;
+    let unclaimed = || ctl(cluster, 1, &["disk", "list", "--unclaimed", "-o", "json"]).ok();
+    wait("the detached disk", async || unclaimed()?.contains("VM web left it here").then_some(())).await?;
     ctl(cluster, 1, &["start", "web"])?;
     expect(cluster, &Guest::named(cluster, "web")?, "ar").await?;
 
@@ -155,5 +159,7 @@ async fn hosts_reboot_in_turn_while_all_guests_run() -> Result<()> {
     }
     ctl(&cluster, 1, &["node", "cordon", "n3"])?;
     ctl(&cluster, 1, &["node", "cordon", "n2"])?;
-    refused(&cluster, 1, &["node", "evacuate", "n1", "--yes"], "web stays on n1")
+    refused(&cluster, 1, &["node", "evacuate", "n1", "--yes"], "web stays on n1")?;
+    assert!(ctl(&cluster, 1, &["node", "list"])?.contains("evacuating"));
+    Ok(())
 }

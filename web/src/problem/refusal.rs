@@ -69,7 +69,7 @@ pub(crate) fn for_migration(vm: &VmName, node: &NodeName, why: &NodeRejection) -
             format!("upgrade QEMU on {node}, or give the VM an older machine type with waifuctl set")
         }
         NodeRejection::Cpu { .. } => "give the VM a lower CPU model with waifuctl set, and reboot it".to_owned(),
-        NodeRejection::Pool(_) => format!("waifuctl migrate {vm} --to {node} --pool default"),
+        NodeRejection::Pool(_) => format!("repeat the command for {vm} with --pool default"),
         NodeRejection::Short(_) | NodeRejection::Threads { .. } => {
             format!("make room on {node}, or make the VM smaller")
         }

@@ -214,6 +214,7 @@ impl Disks for NodeDisks {
                         size,
                         changed_at,
                         is_kept: false,
+                        left_by: None,
                         is_deleted: true,
                     });
                 }

@@ -34,6 +34,8 @@ pub(crate) struct UnusedDisks {
 pub(crate) enum Owner {
     Here(String),
     Elsewhere(String),
+    /// It moved to another node without this disk.
+    Left(String),
     /// The cluster has no record of it. Its last name, if an event still contains it.
     Unknown(Option<String>),
     /// The cluster has no record of it, but this node has one that a user can adopt.
@@ -58,11 +60,18 @@ impl Owner {
         })
     }
 
+    fn of_disk(view: &View<'_>, notes: &Notes, me: NodeId, disk: &DiskFile) -> Result<Self, ReadError> {
+        let owner = Self::of(view, notes, me, disk.vm)?;
+        let (Self::Unknown(None), Some(vm)) = (&owner, disk.left_by) else { return Ok(owner) };
+        Ok(Self::of(view, notes, me, vm)?.name().map_or(owner, |name| Self::Left(name.to_owned())))
+    }
+
     /// Its present or last known name.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
-            Self::Here(name) | Self::Elsewhere(name) | Self::Adoptable(name) | Self::Unknown(Some(name)) => Some(name),
-            Self::Unknown(None) | Self::Deleted => None,
+            Self::Here(name) | Self::Elsewhere(name) | Self::Left(name) | Self::Adoptable(name) => Some(name),
+            Self::Unknown(name) => name.as_deref(),
+            Self::Deleted => None,
         }
     }
 
@@ -73,6 +82,7 @@ impl Owner {
             Self::Here(_) if !is_kept => return None,
             Self::Here(name) => format!("VM {name} no longer uses it"),
             Self::Elsewhere(name) => format!("VM {name} is on another node"),
+            Self::Left(name) => format!("VM {name} left it here when it moved"),
             Self::Unknown(Some(name)) => format!("last known as VM {name}"),
             Self::Adoptable(name) => format!("last known as VM {name}, which {ADOPT} brings back"),
             Self::Unknown(None) => "of an unknown VM".to_owned(),
@@ -97,7 +107,7 @@ impl UnusedDisks {
         let disks = jobs.pools.inventory().await?;
         let (me, notes) = (self.me, jobs.notes.clone());
         let owned = self.consensus.read(move |view| {
-            disks.into_iter().map(|disk| Owner::of(view, &notes, me, disk.vm).map(|owner| (disk, owner))).collect()
+            disks.into_iter().map(|disk| Owner::of_disk(view, &notes, me, &disk).map(|owner| (disk, owner))).collect()
         });
         let mut owned: Vec<(DiskFile, Owner)> = owned.await?;
         // What a move still has to complete or remove is not for users to attach or delete.
@@ -151,6 +161,7 @@ mod tests {
     fn disks_without_a_vm_are_listed_with_their_last_owner() {
         let vm = |n: u8| VmId::from_random([n; 16]);
         let disk = |n: u8, is_kept| DiskFile {
+            left_by: None,
             is_deleted: false,
             pool: Default::default(),
             which: Some(waifud_storage::volumes::Which::Root(1)),

@@ -72,12 +72,22 @@ impl Migrator {
         let detail = format!("to {} ({})", first.to_name, first.mode);
         let task = self.jobs.tasks.begin_with_id(id, Kind::Migration, Object::Vm(vm), detail, first.by.clone());
         let job = self.jobs.job(vm, &task);
-        if job.queue.state().has(Work::Backup) {
-            task.log("waiting for a backup");
-        }
+        // A backup is not in the queue while it waits for its target, and would be cancelled when the VM has left.
+        let is_backed_up = || {
+            passage.is_none()
+                && self.jobs.tasks.is_running(|task| task.kind == Kind::Backup && task.object == Object::Vm(vm))
+        };
+        let places = async {
+            let mut changes = self.jobs.tasks.changes();
+            if is_backed_up() {
+                task.log("waiting for a backup");
+            }
+            while is_backed_up() && changes.changed().await.is_ok() {}
+            (job.queue.start(Work::Backup).await, job.queue.start(Work::Job).await)
+        };
         let _places = tokio::select! {
             biased;
-            places = async { (job.queue.start(Work::Backup).await, job.queue.start(Work::Job).await) } => Some(places),
+            places = places => Some(places),
             _ = self.phase_ends(vm, &first), if first.phase != MigrationPhase::Cancelling => None,
             () = sleep(AGAIN), if first.phase == MigrationPhase::Cancelling => None,
         };
@@ -110,12 +120,18 @@ impl Migrator {
             MoveStep::AskTarget => run.attempt.target = self.ask_target(vm.id, migration, run).await,
             MoveStep::Wait => sleep(if answer == TargetGuest::Silent { AGAIN } else { STOPPED_AGAIN }).await,
             MoveStep::Advance(phase) => return self.switch(run, vm.id, migration, phase).await,
-            MoveStep::Undo(why) => {
-                tracing::info!(vm = %vm.id, why, "a move is being undone");
+            MoveStep::Undo(mut why) => {
                 run.outgoing = None;
                 if migration.phase == MigrationPhase::Cancelling {
                     run.job.task.cancel();
+                    let to = migration.to;
+                    match self.jobs.consensus.read(move |view| view.node(to)).await? {
+                        Some(target) if target.evacuation.is_none() => {}
+                        Some(_) => why = format!("{why}; {} is being emptied", migration.to_name),
+                        None => why = format!("{why}; {} was removed", migration.to_name),
+                    }
                 }
+                tracing::info!(vm = %vm.id, why, "a move is being undone");
                 run.attempt.failure = Some(why.clone());
                 self.advance(vm.id, migration, MigrationPhase::Undone, Some(why)).await?;
             }

@@ -80,7 +80,7 @@ pub fn plan_move(migration: &Migration, state: Option<DomainState>, attempt: &Mo
     }
     let is_copied = attempt.copied == Some(migration.phase);
     match (migration.mode, migration.phase, &attempt.failure) {
-        _ if is_cancelled => undo("it was cancelled by a user, or because its target is emptied or removed"),
+        _ if is_cancelled => undo("it was cancelled"),
         (.., Some(why)) => undo(why),
         (Mode::Live | Mode::Restart, ..) if attempt.is_interrupted => undo("waifud was restarted on its source"),
         (Mode::Live, ..) if is_on => MoveStep::Copy,

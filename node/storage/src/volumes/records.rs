@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   <disk>                 the disk was created and not deleted; contains its pool, or nothing for the default one
-//!   <disk>.kept            the disk was detached without a request to delete it
+//!   <disk>.kept            the disk was detached without a request to delete it; may contain the VM that moved away from it
 //!   <disk>.moving          two pools; the copy in the one that <disk> does not name is incomplete or outdated
 //!   <pool>.pool            the id of a pool
 //!   <vm>.<snapshot>.uefi   the UEFI variables of a snapshot
@@ -72,6 +72,15 @@ impl Records {
 
     pub(super) fn is_kept(&self, vm: VmId, which: &Which) -> bool {
         self.0.join(which.file(vm) + KEPT).exists()
+    }
+
+    /// The VM that had a kept disk until it moved to another node. It only describes the disk, so it may be unreadable.
+    pub(super) fn left_by(&self, vm: VmId, which: &Which) -> Option<VmId> {
+        std::fs::read_to_string(self.0.join(which.file(vm) + KEPT)).ok()?.parse().ok()
+    }
+
+    pub(super) fn set_left_by(&self, vm: VmId, which: &Which, by: VmId) -> Result<()> {
+        self.write(&(which.file(vm) + KEPT), by.to_string().as_bytes())
     }
 
     /// Notes that a disk is in use, in this pool.

@@ -38,15 +38,16 @@ pub async fn write_frame(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io
         return Err(io::ErrorKind::InvalidInput.into());
     }
     let number = |length: usize| (length as u32).to_be_bytes();
-    let (mut frame, mut at) = (number(bytes.len()).to_vec(), 0);
+    let (mut numbers, mut at) = (number(bytes.len()).to_vec(), 0);
     for run in differences(bytes, None).into_iter().chain(std::iter::once(bytes.len()..bytes.len())) {
         if at < bytes.len() {
-            frame.extend([number(run.start - at), number(run.len())].as_flattened());
+            numbers.extend([number(run.start - at), number(run.len())].as_flattened());
             at = run.end;
-            frame.extend_from_slice(&bytes[run]);
+            to.write_all(&std::mem::take(&mut numbers)).await?;
+            to.write_all(&bytes[run]).await?;
         }
     }
-    to.write_all(&frame).await
+    to.write_all(&numbers).await
 }
 
 pub async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {

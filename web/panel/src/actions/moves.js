@@ -1,7 +1,7 @@
 // Moves of VMs to other nodes, and the emptying of a node: a form, the plan from dry runs, and then the work.
 import { problemOf, read, send } from "../api/client.js";
 import { query } from "../logic/addresses.js";
-import { count, sentence, size } from "../logic/format.js";
+import { count, duration, sentence, size } from "../logic/format.js";
 import { moveText } from "../logic/states.js";
 import { enqueue, newLane, reportFailure } from "../store/queue.js";
 import { putVm, store } from "../store/store.js";
@@ -25,7 +25,7 @@ function planText({ to, mode, bytes, seconds, left_behind, obstacles }) {
   if (!to) return obstacles.map(({ why, remedy }) => sentence(`${why} (${remedy})`)).join(" ");
   const left = left_behind.length ? ` It leaves behind: ${left_behind.join(", ")}.` : "";
   const how = mode === "restart" ? "by a restart" : mode;
-  return `To ${to}, ${how}: ${size(bytes)}${seconds ? `, about ${seconds} s` : ""}.${left}`;
+  return `To ${to}, ${how}: ${size(bytes)}${seconds ? `, about ${duration(seconds * 1000)}` : ""}.${left}`;
 }
 
 /** @param {readonly Vm[]} vms @param {Options} options */

@@ -42,7 +42,7 @@ export const hasFailed = (vm) => vmState(vm).shape === "failed";
 
 /** @param {Api.Migration} migration */
 export function moveText({ to, phase, done, total }) {
-  if (phase === "switching") return `The guest is paused until a majority of the nodes has recorded its move to ${to}.`;
+  if (phase === "switching") return `The guest is paused until its node and a majority record its move to ${to}.`;
   if (phase === "cancelling") return `Its move to ${to} is being cancelled.`;
   return `It moves to ${to}${total ? `: ${sizeOf(done ?? 0, total)}` : ""}.`;
 }
@@ -69,7 +69,7 @@ export function vmReason(vm) {
 export function nodeState(node, now) {
   if (!node.alive) return { shape: "silent", text: node.since ? `Silent for ${age(node.since, now)}` : "Silent" };
   if (node.needs_version) return { shape: "failed", text: "Needs an upgrade" };
-  if (node.evacuated) return { shape: "paused", text: "Evacuated" };
+  if (node.evacuated) return { shape: "paused", text: node.vms ? "Evacuating" : "Evacuated" };
   return node.cordoned ? { shape: "paused", text: "Cordoned" } : { shape: "running", text: "Online" };
 }
 

@@ -26,6 +26,8 @@ pub struct DiskFile {
     pub changed_at: Timestamp,
     /// True if the disk was detached from its VM without a request to delete it.
     pub is_kept: bool,
+    /// The VM that had it until it moved to another node.
+    pub left_by: Option<VmId>,
     /// True if its VM was deleted, which can still be undone.
     pub is_deleted: bool,
 }
@@ -62,7 +64,9 @@ impl Pools {
         on_thread(&self.records, move |records| {
             let file = |(pool, Item { vm, which, path, used, changed_at })| {
                 let is_kept = which.as_ref().is_some_and(|which| records.is_kept(vm, which));
-                DiskFile { vm, which, pool, path, size: used, changed_at, is_kept, is_deleted: area == Area::Deleted }
+                let left_by = which.as_ref().filter(|_| is_kept).and_then(|which| records.left_by(vm, which));
+                let is_deleted = area == Area::Deleted;
+                DiskFile { vm, which, pool, path, size: used, changed_at, is_kept, left_by, is_deleted }
             };
             Ok(items.into_iter().map(file).collect())
         })

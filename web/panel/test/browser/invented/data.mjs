@@ -258,6 +258,7 @@ export function inventCluster() {
     "/snapshot-schedules": [{ vm: shown.name, every: "1d", keep: "7d" }],
     "/vms/*/usage": inventUsage(),
     "/vms/*/disks": { disks: [] },
+    "POST /vms/*/migrate": { to: "ume", mode: "live", bytes: 42e9, seconds: 380, left_behind: [], obstacles: [] },
     "/vms/*/snapshots": [snapshot("auto-1", 2 * DAY, "scheduled"), snapshot("before-upgrade", 130, "manual")],
     "/vms/*/cloud-init": {
       user_data: "#cloud-config\npackages:\n  - nginx\nruncmd:\n  - systemctl enable --now nginx\n",

@@ -24,7 +24,7 @@ export const PAGES = [
   ["access", "/access", "was changed"],
 ];
 
-/** The dialogs for backups: a name, a path, and the buttons that lead there. */
+/** The dialogs for backups and moves: a name, a path, and the buttons that lead there. */
 export const DIALOGS = [
   ["backups-add", "/backups", "Add a target…"],
   ["backups-add-s3", "/backups", "Add a target…", "An S3 bucket…"],
@@ -38,4 +38,6 @@ export const DIALOGS = [
   ["backups-verify", `${VM}/backups`, "Verify c3c3c3c3"],
   ["backups-files", `${VM}/backups`, "Files in c3c3c3c3", "Open"],
   ["backups-delete", `${VM}/backups`, "Delete c3c3c3c3"],
+  ["move-plan", VM, "More actions", "Move…", "Show the plan"],
+  ["move-empty", "/nodes/yuzu", "Empty yuzu…"],
 ];
