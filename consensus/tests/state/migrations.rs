@@ -7,6 +7,7 @@ use waifud_model::{
     invariant,
     migration::{Evacuation, Migration, MigrationCommand, MigrationPhase, MigrationPhase::*, Mode, Stay},
     size::ByteSize,
+    storage::Lead,
     vm::{Desired, Vm},
 };
 
@@ -121,6 +122,17 @@ fn restored_vm_returns_home_instead_of_the_replaced_one() {
     bench.done(Command::Backup(crate::backups::restore(&record(&bench), 1, 1, Some(0))));
     let homes = [0, 1].map(|n| bench.view().vm(vm_id(n)).unwrap().unwrap().moves.home.map(|home| home.node));
     assert_eq!(homes, [None, Some(node_id(0))]);
+}
+
+#[test]
+fn vm_that_moved_after_an_older_state_is_neither_deleted_nor_replaced() {
+    let mut bench = with_vm();
+    let report = crate::ahead::report(Vm { node: node_id(1), ..record(&bench) }, Lead::Disks);
+    assert!(by(&mut bench, 1, report));
+    let restore = Command::Backup(crate::backups::restore(&record(&bench), 1, 0, Some(0)));
+    for command in [restore, Command::DeleteVm { vm: vm_id(0), expect: None, now: false }] {
+        assert!(bench.refused(command).contains("first run: waifuctl adopt"));
+    }
 }
 
 #[test]

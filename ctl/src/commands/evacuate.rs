@@ -59,7 +59,7 @@ async fn plan(
         }
         match wait::job(context, context.client.migrate_vm(&vm.name, query)).await {
             Ok(plan) => plans.push(plan),
-            Err(failure) if failure.exit() == Exit::Failed => {
+            Err(failure) if matches!(failure.exit(), Exit::Failed | Exit::Usage | Exit::NotFound | Exit::Conflict) => {
                 exit::report(&failure, context.terminal);
                 can_all = false;
             }

@@ -151,6 +151,11 @@ async fn wanted(app: &App, author: &Author, vm: &Vm, query: &MigrateQuery) -> Re
     if vm.moves.current.is_some() {
         return Err(about(vm, Reject::Migrating(vm.id)));
     }
+    let id = vm.id;
+    // The survey would otherwise report a missing disk.
+    if app.consensus.read(move |view| view.ahead(id)).await?.is_some() {
+        return refuse("vm", format!("an older state was put back; first run: waifuctl adopt {}", vm.name));
+    }
     if let Some(to) = query.to.clone()
         && app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(Failure::Missing)?.id == vm.node
     {

@@ -37,6 +37,18 @@ pub(super) fn unless_ahead(view: View<'_>, edit: Edit) -> Result<Edit, RuleError
     Ok(edit)
 }
 
+/// Refuses to delete or replace a VM that is on another node than its record says. The wrong node would act.
+pub(super) fn unless_elsewhere(view: View<'_>, vm: Vm) -> Result<Vm, RuleError> {
+    if vm.phase == Phase::Live && view.ahead(vm.id)?.is_some_and(|ahead| ahead.vm.node != vm.node) {
+        let name = &vm.name;
+        bad(
+            "vm",
+            format!("an older state was put back, and {name} has moved since; first run: waifuctl adopt {name}"),
+        )?;
+    }
+    Ok(vm)
+}
+
 /// Whether a node may report this. Returns the VM's record, if there is one.
 pub(in crate::state) fn may_report(view: View<'_>, Ahead { vm, lead }: &Ahead) -> Result<Option<Vm>, RuleError> {
     // The VM may have moved to the node. If it has been on several, the last one counts.

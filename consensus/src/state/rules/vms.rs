@@ -1,6 +1,11 @@
 //! Rules for creating, changing and deleting VMs.
 
-use super::{super::view::View, RuleError, ahead::unless_ahead, bad, imports, next, specification};
+use super::{
+    super::view::View,
+    RuleError,
+    ahead::{unless_ahead, unless_elsewhere},
+    bad, imports, next, specification,
+};
 use std::{collections::BTreeSet, net::Ipv4Addr};
 use waifud_model::{
     change::{self, VmChange},
@@ -186,7 +191,7 @@ pub(in crate::state) fn may_delete(view: View<'_>, id: VmId, expect: Option<Gene
     if vm.spec.protected {
         return Err(Reject::Protected(id).into());
     }
-    Ok(vm)
+    unless_elsewhere(view, vm)
 }
 
 pub(in crate::state) fn may_confirm_deletion(view: View<'_>, id: VmId, node: NodeId) -> Result<Vm, RuleError> {

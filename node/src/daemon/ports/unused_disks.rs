@@ -48,6 +48,10 @@ impl Owner {
     fn of(view: &View<'_>, notes: &Notes, me: NodeId, vm: VmId) -> Result<Self, ReadError> {
         Ok(match view.vm(vm)? {
             Some(record) if record.node == me => Self::Here(record.name.to_string()),
+            // It has moved here, which an older state does not know.
+            Some(record) if view.ahead(vm)?.is_some_and(|ahead| ahead.vm.node == me) => {
+                Self::Here(record.name.to_string())
+            }
             Some(record) => Self::Elsewhere(record.name.to_string()),
             None if let Some(Ahead { vm, lead: Lead::Disks }) = view.ahead(vm)? => Self::Adoptable(vm.name.to_string()),
             None if let Some(vm) = notes.unrecorded(view, vm)? => Self::Unknown(Some(vm.name.to_string())),

@@ -159,6 +159,31 @@ async fn change_of_disks_is_not_done_if_the_owner_returns_with_newer_ones() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn vm_that_has_moved_since_keeps_its_disk_until_it_is_adopted() -> Result<()> {
+    let targets = BackupTargets::new()?;
+    let mut cluster = Cluster::start(Lab::plain(2)?, WITHOUT_GUESTS).await?;
+    prepare(&cluster, &targets)?;
+    for line in [&format!("{CREATE} db -N n1"), "backup create db", "backup create --cluster", "migrate db --to n2"] {
+        ctl(&cluster, line)?;
+    }
+    shows(&cluster, "disk list", "db.moved-").await?;
+    let file = format!("{}.qcow2", cluster.client(1).vm(&"db".parse()?).await?.value.id);
+    for (node, command) in [(1, ["restore", &targets.text("nas.sheet")]), (2, ["rejoin", "--yes"])] {
+        cluster.daemon(node).terminate(SOON)?;
+        cluster.host(node).exec(program("waifud")?, command)?;
+        cluster.start_daemon(node)?;
+    }
+    shows(&cluster, "adopt --dry-run", "db on n2").await?;
+    for line in ["delete db --yes", "backup restore db --yes", "migrate db --to n2"] {
+        refused(&cluster, line, "first run: waifuctl adopt db")?;
+    }
+    shows(&cluster, "disk list", &file).await?;
+    refused(&cluster, &format!("disk delete {file} --yes"), &file)?;
+    ctl(&cluster, "adopt db")?;
+    ctl(&cluster, "snapshot create db whole").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn earlier_vms_of_one_name_are_told_apart_by_id() -> Result<()> {
     let targets = BackupTargets::new()?;
     let cluster = Cluster::start(Lab::plain(1)?, WITHOUT_GUESTS).await?;
