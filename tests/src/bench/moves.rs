@@ -13,7 +13,7 @@ use crate::{
     cluster::{Cluster, SOON, WITH_GUESTS, wait},
     lab::{Host, Lab, Process, promptly, tiny_image},
 };
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use std::{
     fs,
     time::{Duration, Instant},
@@ -60,8 +60,14 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     wait("the guest", async || fs::read_to_string(&log).ok()?.contains("READY").then_some(())).await?;
     let blocks = cluster.host(1).exec("virsh", ["qemu-monitor-command", "--hmp", &id, "info block"])?;
     let device = blocks.split_whitespace().find(|word| word.ends_with("virtio-backend")).context("no disk")?;
-    let fill = format!("qemu-io -d {device} \"write -f -P 7 1G {}M\"", scale.image_mib);
-    cluster.host(1).exec("virsh", ["qemu-monitor-command", "--hmp", &id, &fill])?;
+    // qemu-io writes less than 2 GiB at once, and the monitor does not report its errors.
+    for at in (0..scale.image_mib).step_by(100) {
+        let fill = format!("qemu-io -d {device} \"write -f -P 7 {}M {}M\"", 1024 + at, 100.min(scale.image_mib - at));
+        cluster.host(1).exec("virsh", ["qemu-monitor-command", "--hmp", &id, &fill])?;
+    }
+    let disk = format!("/var/lib/waifud/volumes/{id}.qcow2");
+    let filled = fs::metadata(cluster.host(1).path(&disk))?.len() >> 20;
+    ensure!(filled >= scale.image_mib.into(), "the guest's disk has only {filled} MiB");
     let watch = |at| cluster.host(at).spawn("virsh", ["event", "--event=lifecycle", "--loop", "--timestamp"]);
     let events = [Events(watch(1)?), Events(watch(2)?)];
 
@@ -90,7 +96,7 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
 
     progress("libvirt alone: the same guest");
     (1..=3).try_for_each(|at| cluster.daemon(at).terminate(SOON).map(drop))?;
-    let (disk, mut plain) = (format!("/var/lib/waifud/volumes/{id}.qcow2"), Vec::new());
+    let mut plain = Vec::new();
     for round in scale.boots..2 * scale.boots {
         let (from, to) = (round % 2, (round + 1) % 2);
         let (source, target) = (cluster.host(from + 1), cluster.host(to + 1));
