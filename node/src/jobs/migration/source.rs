@@ -73,16 +73,16 @@ impl Migrator {
         let task = self.jobs.tasks.begin_with_id(id, Kind::Migration, Object::Vm(vm), detail, first.by.clone());
         let job = self.jobs.job(vm, &task);
         // A backup is not in the queue while it waits for its target, and would be cancelled when the VM has left.
-        let is_backed_up = || {
+        let backup_is_running = || {
             passage.is_none()
                 && self.jobs.tasks.is_running(|task| task.kind == Kind::Backup && task.object == Object::Vm(vm))
         };
         let places = async {
             let mut changes = self.jobs.tasks.changes();
-            if is_backed_up() {
+            if backup_is_running() {
                 task.log("waiting for a backup");
             }
-            while is_backed_up() && changes.changed().await.is_ok() {}
+            while backup_is_running() && changes.changed().await.is_ok() {}
             (job.queue.start(Work::Backup).await, job.queue.start(Work::Job).await)
         };
         let _places = tokio::select! {

@@ -61,9 +61,9 @@ impl Pools {
         let moved: Vec<_> = Which::all(moved).into_iter().map(|(which, ..)| which).collect();
         for disk in self.inventory().await?.iter().filter(|disk| disk.vm == vm) {
             if let Some(which) = disk.which.as_ref().filter(|which| disk.pool.is_outside() || !moved.contains(which)) {
-                let nobody = VmId::from_random(rand::random());
-                self.rename(disk, &which.file(nobody)).await?;
-                self.note(which, move |records, which| records.set_left_by(nobody, which, vm)).await?;
+                let new_id = VmId::from_random(rand::random());
+                self.rename(disk, &which.file(new_id)).await?;
+                self.note(which, move |records, which| records.set_left_by(new_id, which, vm)).await?;
             }
         }
         let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
