@@ -98,6 +98,15 @@ impl View<'_> {
         answer(rules::storage::may_restore(*self, id, Default::default(), disks, expect).map(|edit| edit.after))
     }
 
+    /// Whether the node in a VM's record can answer for it.
+    pub fn try_owner(&self, vm: Vm) -> Result<Result<Vm, Reject>, ReadError> {
+        answer(rules::ahead::unless_elsewhere(*self, vm))
+    }
+
+    pub fn try_leave(&self, id: VmId) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::migrations::may_leave(*self, id, None).map(drop))
+    }
+
     pub fn try_migrate(&self, id: VmId, migration: &Migration) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::migrations::may_begin(*self, id, migration, None).map(drop))
     }

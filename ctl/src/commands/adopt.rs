@@ -6,7 +6,7 @@ use crate::{
     wait,
 };
 use waifud_api::{disk::Unrecorded, exit::Exit};
-use waifud_model::name::VmName;
+use waifud_model::{name::VmName, vm::Desired};
 
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
@@ -47,8 +47,9 @@ pub(crate) async fn run(context: &Context, Args { names, dry_run }: &Args) -> Re
                     .progress
                     .done(&format!("{name} is adopted{renamed}"), &format!("{} on {node}, which had {has}", vm.ip));
                 if vm.ip != ip {
+                    let verb = if vm.desired == Desired::Stopped { "start" } else { "reboot" };
                     context.hint(&format!(
-                        "another VM has its address {ip}; it gets the new one with: waifuctl reboot {}",
+                        "another VM has its address {ip}; it gets the new one with: waifuctl {verb} {}",
                         vm.name
                     ));
                 }

@@ -148,14 +148,8 @@ pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQue
 /// The move without its target, or why the request makes no sense.
 async fn wanted(app: &App, author: &Author, vm: &Vm, query: &MigrateQuery) -> Result<Migration, Failure> {
     let refuse = |field, why: String| Err(Failure::Field { field, why });
-    if vm.moves.current.is_some() {
-        return Err(about(vm, Reject::Migrating(vm.id)));
-    }
     let id = vm.id;
-    // The survey would otherwise report a missing disk.
-    if app.consensus.read(move |view| view.ahead(id)).await?.is_some() {
-        return refuse("vm", format!("an older state was put back; first run: waifuctl adopt {}", vm.name));
-    }
+    propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_leave(id)).await?;
     if let Some(to) = query.to.clone()
         && app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(Failure::Missing)?.id == vm.node
     {

@@ -5,7 +5,7 @@
 //! at most half a second. If the owner is silent, the answer has only what this node knows. Requests are forwarded
 //! only once: the header [`HOPS`] prevents two nodes with different replicas from asking each other forever.
 
-use super::vm_change::about;
+use super::{propose::dry_run, vm_change::about};
 use crate::{
     app::{App, request_id},
     caller::Caller,
@@ -109,7 +109,7 @@ impl OwnerRequest {
         let scope = caller.scope.clone();
         let (vm, owner) =
             app.consensus.read(move |view| view::find_vm(view, &scope, &name)).await?.map_err(Failure::Missing)?;
-        app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+        let vm = dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_owner(vm)).await?;
         self.path = vm_ref::for_owner(&app, &vm, &self.path, &mut self.headers);
         self.answer_on(caller, Some(owner), |app| work(app, vm)).await
     }

@@ -61,7 +61,9 @@ pub(crate) fn for_migration(vm: &VmName, node: &NodeName, why: &NodeRejection) -
         // This also ends a plain cordon.
         NodeRejection::Cordoned => format!("waifuctl node restore {node}"),
         NodeRejection::Dead => format!("bring {node} back; waifuctl node list shows its state"),
-        NodeRejection::Label { key, value } => label_node(node, key, value),
+        NodeRejection::Label { key, value } => {
+            format!("{}, or let it run anywhere: waifuctl set {vm} --node-label ''", label_node(node, key, value))
+        }
         NodeRejection::Bridge { wanted, .. } => {
             format!("add {wanted} to bridges below [network] in the waifud.toml of {node}")
         }

@@ -32,7 +32,7 @@ impl Ahead {
         let (here, known) = (DiskSet::of(&self.vm), DiskSet::of(record));
         let mut parts = Vec::new();
         if self.vm.node != record.node {
-            return "the whole VM, which has moved there".to_owned();
+            return "the whole VM after a move".to_owned();
         }
         if here.disk_life != known.disk_life {
             parts.push("a newer root disk".to_owned());

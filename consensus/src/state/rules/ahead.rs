@@ -37,8 +37,8 @@ pub(super) fn unless_ahead(view: View<'_>, edit: Edit) -> Result<Edit, RuleError
     Ok(edit)
 }
 
-/// Refuses to delete or replace a VM that is on another node than its record says. The wrong node would act.
-pub(super) fn unless_elsewhere(view: View<'_>, vm: Vm) -> Result<Vm, RuleError> {
+/// Refuses a VM that is on another node than its record says. The wrong node would act.
+pub(in crate::state) fn unless_elsewhere(view: View<'_>, vm: Vm) -> Result<Vm, RuleError> {
     if vm.phase == Phase::Live && view.ahead(vm.id)?.is_some_and(|ahead| ahead.vm.node != vm.node) {
         let name = &vm.name;
         bad(

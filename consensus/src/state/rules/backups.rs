@@ -1,6 +1,6 @@
 //! Rules for backups, their targets, and restored VMs.
 
-use super::{super::view::View, RuleError, ahead::unless_elsewhere, bad, imports, nodes, vms};
+use super::{super::view::View, RuleError, bad, imports, nodes, vms};
 use std::net::Ipv4Addr;
 use waifud_model::{
     backup::{self, Backup, RestoreVm, Target},
@@ -96,7 +96,7 @@ pub(in crate::state) fn may_restore(
     now: Timestamp,
 ) -> Result<Takeover, RuleError> {
     let Some(replaces) = replaces else { return Ok(Takeover { new: vms::may_create(view, create, now)?, old: None }) };
-    let before = unless_elsewhere(view, vms::find_changeable(view, replaces.vm, None)?)?;
+    let before = vms::find_changeable(view, replaces.vm, None)?;
     if before.name != create.name {
         return Ok(bad("name", format!("the VM to replace is now called {}", before.name))?);
     }

@@ -13,6 +13,18 @@ pub(in crate::state) fn check_level(current: u32) -> Result<(), Reject> {
     if current < level::THIRD { bad("migration", "this needs feature level 3") } else { Ok(()) }
 }
 
+/// Whether a VM may begin any move.
+pub(in crate::state) fn may_leave(view: View<'_>, id: VmId, expect: Option<Generation>) -> Result<Vm, RuleError> {
+    let vm = vms::find_changeable(view, id, expect)?;
+    if vm.moves.current.is_some() {
+        return Err(Reject::Migrating(id).into());
+    }
+    if view.ahead(id)?.is_some() {
+        bad("vm", format!("an older state was put back; first run: waifuctl adopt {}", vm.name))?;
+    }
+    Ok(vm)
+}
+
 /// Whether a VM may begin this move.
 pub(in crate::state) fn may_begin(
     view: View<'_>,
@@ -20,10 +32,7 @@ pub(in crate::state) fn may_begin(
     migration: &Migration,
     expect: Option<Generation>,
 ) -> Result<Vm, RuleError> {
-    let vm = vms::find_changeable(view, id, expect)?;
-    if vm.moves.current.is_some() {
-        return Err(Reject::Migrating(id).into());
-    }
+    let vm = may_leave(view, id, expect)?;
     let target = nodes::find(view, migration.to)?;
     if target.id == vm.node {
         bad("to", format!("{} is on {} already", vm.name, target.name))?;
@@ -33,9 +42,6 @@ pub(in crate::state) fn may_begin(
     }
     if migration.phase != MigrationPhase::Copying || migration.pool.as_ref().is_some_and(|pool| pool.is_outside()) {
         bad("migration", "it begins with copying, into a pool")?;
-    }
-    if view.ahead(id)?.is_some() {
-        bad("vm", format!("an older state was put back; first run: waifuctl adopt {}", vm.name))?;
     }
     specification::fits(view, &target, id, &migration.applied(&vm.spec), vm.desired, None)?;
     Ok(vm)

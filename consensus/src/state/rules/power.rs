@@ -1,7 +1,7 @@
 //! Rules for power commands. `node` is the node that issued a command on its own; none if a person did. A node may have
 //! carried out a power command while there was no quorum, so it may issue them for its own VMs.
 
-use super::{super::view::View, RuleError, next, vms};
+use super::{super::view::View, RuleError, ahead::unless_elsewhere, next, vms};
 use waifud_model::{
     ids::{Generation, NodeId, VmId},
     reject::Reject,
@@ -49,5 +49,5 @@ fn find(view: View<'_>, id: VmId, node: Option<NodeId>, expect: Option<Generatio
         return Err(Reject::NotYours(node).into());
     }
     vms::is_changeable(&vm, expect)?;
-    Ok(vm)
+    unless_elsewhere(view, vm)
 }

@@ -209,7 +209,7 @@ pub(in crate::state) fn may_confirm_deletion(view: View<'_>, id: VmId, node: Nod
 pub(in crate::state) fn find_changeable(view: View<'_>, id: VmId, expect: Option<Generation>) -> Result<Vm, RuleError> {
     let vm = find(view, id)?;
     is_changeable(&vm, expect)?;
-    Ok(vm)
+    unless_elsewhere(view, vm)
 }
 
 /// Refuses to change a VM that is being deleted, or that is not at the expected generation.

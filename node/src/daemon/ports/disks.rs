@@ -255,10 +255,17 @@ impl Disks for NodeDisks {
     }
 
     async fn room(&self, file: &str) -> Result<ByteSize, DisksError> {
-        if self.pools().await?.departures().await?.iter().any(|departure| departure.file() == file) {
-            return Err(DiskRefused("a copy that a move has left behind cannot be attached".to_owned()).into());
+        let pools = self.pools().await?;
+        if let Some(departure) = pools.departures().await?.iter().find(|departure| departure.file() == file) {
+            let disks = pools.departed_disks(departure).await?.into_iter().filter(|disk| disk.which.is_some());
+            let paths = Vec::from_iter(disks.map(|disk| format!("{} for {}", disk.path.display(), disk.name())));
+            let why = format!(
+                "a copy that a move has left behind cannot be attached; on its node, qemu-img convert can read {}",
+                paths.join(", and ")
+            );
+            return Err(DiskRefused(why).into());
         }
-        self.pools().await?.unused_size(&self.unused(file).await?).await.map_err(refused)
+        pools.unused_size(&self.unused(file).await?).await.map_err(refused)
     }
 
     async fn rename(&self, file: &str, vm: VmId, disk: &DataDisk) -> Result<String, DisksError> {

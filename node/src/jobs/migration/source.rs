@@ -150,9 +150,10 @@ impl Migrator {
         {
             return Err(error);
         }
-        let is_theirs = matches!(error, JobError::Volume(VolumeError::Target(_)));
-        run.attempt.failure =
-            Some(if is_theirs { format!("on {}: {error}", migration.to_name) } else { chain(&error) });
+        run.attempt.failure = Some(match error {
+            JobError::Volume(VolumeError::Target(_)) => format!("on {}: {error}", migration.to_name),
+            _ => chain(&error).replacen("the other node", migration.to_name.as_str(), 1),
+        });
         Ok(())
     }
 

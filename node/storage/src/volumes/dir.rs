@@ -290,7 +290,17 @@ impl Pool for DirPool {
                 Area::Live => deleted.move_to(&pool.dir).and_then(|()| remove_if_empty(&deleted.dir)),
             }
         })
-        .await
+        .await?;
+        // These files never return, so they are made readable where they are.
+        if let Area::Moved(_) = area {
+            let files = self.files_in(area, vm);
+            for (name, layer) in on_thread(&files, VmFiles::tree).await?.files {
+                if let Some(parent) = layer.parent.filter(|_| files.path(&name).exists()) {
+                    self.tool.rebase(vm, &files.path(&name), &files.path(&parent)).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn prepare_snapshot(&self, vm: VmId, disks: &[Which]) -> Result<Vec<(PathBuf, PathBuf)>> {

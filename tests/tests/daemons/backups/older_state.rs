@@ -174,7 +174,9 @@ async fn vm_that_has_moved_since_keeps_its_disk_until_it_is_adopted() -> Result<
         cluster.start_daemon(node)?;
     }
     shows(&cluster, "adopt --dry-run", "db on n2").await?;
-    for line in ["delete db --yes", "backup restore db --yes", "migrate db --to n2"] {
+    let lines =
+        "delete db --yes, backup restore db --yes, migrate db --to n2, stop db, backup create db, snapshot list db";
+    for line in lines.split(", ") {
         refused(&cluster, line, "first run: waifuctl adopt db")?;
     }
     shows(&cluster, "disk list", &file).await?;

@@ -1,12 +1,12 @@
 //! What every kind of pool must do when a VM moves to another node.
 
-use super::fixture::{IMAGE, Node, id, tested};
+use super::fixture::{IMAGE, Node, cells, id, tested};
 use crate::volumes::{Route, Sender, Stage, Volumes as _, wire::Wire, work::Result};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, copy, duplex, split},
     sync::watch,
 };
-use waifud_model::{ids::TaskId, name::PoolName, storage::DiskSet, vm::Vm};
+use waifud_model::{ids::TaskId, name::PoolName, storage::DiskSet, template::ImageFormat, vm::Vm};
 
 /// Sends one stage over a line that breaks after so many bytes.
 async fn send(from: &Node, to: &Node, vm: &Vm, (route, stage): (&Route, Stage), most: u64) -> Result<()> {
@@ -55,8 +55,12 @@ async fn branches_of_snapshots_move_there_and_back() {
         assert!(from.pools.places(vm.id).await.unwrap().is_empty());
         assert_eq!(to.read(&vm).await, [IMAGE, 1, number, 3]);
     }
-    for node in [&first, &second] {
+    for (number, node) in [(4, &first), (5, &second)] {
         let [kept] = &node.pools.departures().await.unwrap()[..] else { panic!("one copy is kept") };
+        let disks = node.pools.departed_disks(kept).await.unwrap();
+        let root = disks.iter().find(|disk| disk.which.is_some()).unwrap();
+        let format = if root.path.starts_with("/dev/zvol") { ImageFormat::Raw } else { ImageFormat::Qcow2 };
+        assert_eq!(cells(&root.path, format), [IMAGE, 1, number, 3]);
         node.pools.purge_departed(kept).await.unwrap();
     }
     first.delete(&vm, 1).await.unwrap();
