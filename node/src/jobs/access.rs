@@ -106,7 +106,8 @@ impl DiskJobs for Jobs {
             std::mem::take(&mut state.job_ran)
         };
         let mut access = DiskAccess { guard: Some(Box::new(guard)), job_ran, ..DiskAccess::default() };
-        access.has_arrived = std::mem::take(&mut queue.state().has_arrived);
+        // A pass may still have the record from before the move.
+        access.has_arrived = vm.is_some() && std::mem::take(&mut queue.state().has_arrived);
         access.is_in_passage =
             self.passages.of(id).is_some_and(|passage| passage.is_incoming || Some(passage.id) != migration);
         let looked = match vm {
