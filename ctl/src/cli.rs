@@ -3,8 +3,8 @@
 use crate::{
     commands::{
         self, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit,
-        events, exec, export, file, history, import, list, login, logs, migrate, net, node, notify, panel, power,
-        release, shell, show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
+        events, exec, export, failover, file, history, import, list, login, logs, migrate, net, node, notify, panel,
+        power, release, replicate, shell, show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
     },
     complete,
     options::Global,
@@ -69,6 +69,10 @@ pub(crate) enum Command {
     Copy(copy::Args),
     /// Move VMs to other nodes, with their disks; running ones keep running
     Migrate(migrate::Args),
+    /// Keep a fresh copy of VMs' disks on another node
+    Replicate(replicate::Args),
+    /// Start VMs from their replicas, when their node is lost or as a drill
+    Failover(failover::Args),
     /// Bring existing virtual machines into the cluster
     Import(Box<import::Args>),
     /// Give a VM back to plain libvirt on its node

@@ -22,7 +22,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Change a VM", &["edit", "resize", "set", "label", "rename", "protect", "unprotect", "disk", "cd"]),
     ("Access a VM", &["ssh", "shell", "exec", "file", "console", "vnc", "logs"]),
-    ("Backups", &["backup", "notify"]),
+    ("Backups and replicas", &["backup", "notify", "replicate", "failover"]),
     ("Configuration as files", &["apply", "export"]),
     ("Cluster", &["template", "task", "node", "net", "cluster", "token", "panel"]),
     ("Events and diagnosis", &["top", "events", "history", "audit", "doctor"]),

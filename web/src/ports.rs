@@ -130,6 +130,8 @@ pub struct NodeSeen {
     pub vms: BTreeMap<VmId, VmObservation>,
     /// The last measured resource usage of its running VMs. A change of usage alone is not published immediately.
     pub usage: BTreeMap<VmId, VmUsage>,
+    /// The moment that each replica on it has.
+    pub replicas: BTreeMap<VmId, Timestamp>,
     pub images: BTreeSet<Blake3>,
 }
 

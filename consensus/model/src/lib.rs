@@ -43,6 +43,7 @@ pub mod node;
 pub mod observed;
 pub mod placement;
 pub mod reject;
+pub mod replica;
 pub mod scope;
 pub mod settings;
 pub mod size;

@@ -12,19 +12,26 @@ use crate::{
     ids::{Generation, NodeId, TaskId, VmId},
     level,
     name::{NodeName, PoolName},
+    replica::{Point, Replica},
     size::ByteSize,
     vm::{Allocation, Desired, Vm, VmSpec},
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What a VM's record says about moves.
+/// What a VM's record says about other nodes than its own.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Moves {
     pub current: Option<Box<Migration>>,
     pub home: Option<Home>,
     /// Why it neither leaves a node that is being emptied, nor returns home.
     pub stays: Option<Stay>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<Replica>,
+    /// How often another node has taken the VM over without its owner. Of two nodes that both claim it, the one with the
+    /// higher number is right.
+    #[serde(default)]
+    pub epoch: u32,
 }
 
 impl Moves {
@@ -167,13 +174,19 @@ pub enum MigrationCommand {
     Evacuate(NodeId, Evacuation),
     /// Uncordons it, and has them return.
     Restore(NodeId),
+    /// Gives a VM a replica, changes it, or deletes it.
+    Replicate { vm: VmId, replica: Option<Replica>, expect: Option<Generation> },
+    /// Makes the replica's node the owner. Only the record that the user has seen may be overruled.
+    FailOver { vm: VmId, point: Box<Point>, expect: Generation },
 }
 
 impl MigrationCommand {
     /// The VM that the command is about, if a token with a scope may send it.
     pub const fn vm(&self) -> Option<VmId> {
         match self {
-            Self::Begin { vm, .. } | Self::Cancel(vm, _) => Some(*vm),
+            Self::Begin { vm, .. } | Self::Cancel(vm, _) | Self::Replicate { vm, .. } | Self::FailOver { vm, .. } => {
+                Some(*vm)
+            }
             Self::Advance { .. } | Self::Stay(..) | Self::Evacuate(..) | Self::Restore(_) => None,
         }
     }
@@ -185,11 +198,17 @@ impl MigrationCommand {
             Self::Cancel(..) => "cancel_migration",
             Self::Evacuate(..) => "evacuate_node",
             Self::Restore(_) => "restore_node",
+            Self::Replicate { .. } => "replicate_vm",
+            Self::FailOver { .. } => "fail_over_vm",
         }
     }
 }
 
 impl Vm {
+    pub fn has_replica_on(&self, node: NodeId) -> bool {
+        self.moves.replica.as_ref().is_some_and(|replica| replica.node == node)
+    }
+
     /// Its desired power state, but stopped while a move needs the guest off.
     pub fn power(&self) -> Desired {
         let is_stopping = self.moves.current.as_ref().is_some_and(|current| current.phase == MigrationPhase::Stopping);

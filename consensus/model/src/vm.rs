@@ -94,7 +94,8 @@ impl Vm {
     pub fn allocation(&self) -> Allocation {
         // From feature level 2 on, every record has the time of the last power command.
         let level = if self.power_at.is_some() { level::SECOND } else { level::FIRST };
-        self.spec.allocation(self.desired, level)
+        let replica = self.moves.replica.as_ref().map(|replica| replica.node);
+        Allocation { replica, ..self.spec.allocation(self.desired, level) }
     }
 }
 
@@ -106,6 +107,8 @@ pub struct Allocation {
     pub memory: ByteSize,
     /// Space in the default pool.
     pub disk: ByteSize,
+    /// The node that holds the same memory and space for its replica.
+    pub replica: Option<NodeId>,
 }
 
 crate::vm_struct! {
@@ -149,6 +152,7 @@ impl VmSpec {
             cpus: if takes_cpus { self.cpus } else { 0 },
             memory: self.memory_promised(),
             disk: self.allocated_in(&PoolName::default()),
+            replica: None,
         }
     }
 
@@ -363,7 +367,7 @@ mod tests {
         vm.desired = Desired::Stopped;
         assert_eq!(vm.allocation().cpus, 1);
         vm.power_at = Some(Timestamp(1));
-        let Allocation { cpus, memory, disk } = vm.allocation();
+        let Allocation { cpus, memory, disk, .. } = vm.allocation();
         assert_eq!((cpus, memory, disk), (0, ByteSize::mib(512), ByteSize::gib(10)));
         vm.desired = Desired::Paused;
         assert_eq!(vm.allocation().cpus, 1);

@@ -17,6 +17,7 @@ use waifud_model::{
     migration::Migration,
     name::TemplateName,
     reject::Reject,
+    replica::Replica,
     storage::DiskSet,
     token::ApiToken,
     vm::{ImageRef, Vm, VmSpec},
@@ -109,6 +110,10 @@ impl View<'_> {
 
     pub fn try_migrate(&self, id: VmId, migration: &Migration) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::migrations::may_begin(*self, id, migration, None).map(drop))
+    }
+
+    pub fn try_replicate(&self, id: VmId, replica: Option<&Replica>) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::replicas::may_set(*self, id, replica, None).map(drop))
     }
 
     pub fn try_delete(&self, id: VmId, expect: Option<Generation>) -> Result<Result<(), Reject>, ReadError> {

@@ -18,6 +18,7 @@ mod limits;
 mod migrations;
 mod property;
 mod reference;
+mod replicas;
 mod rules;
 mod scenario;
 mod scope;

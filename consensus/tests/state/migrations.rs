@@ -11,7 +11,7 @@ use waifud_model::{
     vm::{Desired, Vm},
 };
 
-fn begin(to: u8, mode: Mode) -> Command {
+pub(crate) fn begin(to: u8, mode: Mode) -> Command {
     let migration = Migration {
         id: TaskId::from_random(1),
         to: node_id(to),
@@ -26,7 +26,7 @@ fn begin(to: u8, mode: Mode) -> Command {
     Command::Migration(MigrationCommand::Begin { vm: vm_id(0), migration: Box::new(migration), expect: None })
 }
 
-fn advance(from: MigrationPhase, to: MigrationPhase) -> Command {
+pub(crate) fn advance(from: MigrationPhase, to: MigrationPhase) -> Command {
     Command::Migration(MigrationCommand::Advance { vm: vm_id(0), id: TaskId::from_random(1), from, to, why: None })
 }
 
@@ -44,11 +44,11 @@ pub(crate) fn one_of_each() -> Vec<Command> {
     [begin(1, Mode::Live), advance(Copying, Switched), cancel(), evacuate(0, true)].into_iter().chain(more).collect()
 }
 
-fn by(bench: &mut Bench, node: u8, command: Command) -> bool {
+pub(crate) fn by(bench: &mut Bench, node: u8, command: Command) -> bool {
     bench.by(Actor::Node(node_id(node)), command).is_ok()
 }
 
-fn with_vm() -> Bench {
+pub(crate) fn with_vm() -> Bench {
     let mut bench = Bench::cluster(3);
     bench.done(create(0, 0));
     for level in [2, 3] {
@@ -58,7 +58,7 @@ fn with_vm() -> Bench {
     bench
 }
 
-fn record(bench: &Bench) -> Vm {
+pub(crate) fn record(bench: &Bench) -> Vm {
     assert_eq!(invariant::check(&bench.view().whole().unwrap()), []);
     bench.view().vm(vm_id(0)).unwrap().unwrap()
 }

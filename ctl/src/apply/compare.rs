@@ -3,11 +3,13 @@
 //! Fields that the document leaves out are ignored. user-data and network-config are compared by digest, and only their digest and
 //! size are shown, because they often contain secrets.
 
+use crate::{commands::replicate::seconds, views::replica::interval};
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Display};
 use waifud_api::{
     cloud_init::CloudInit,
     document::{Size, VmDocument},
+    replica::ReplicateQuery,
     template::TemplateSelector,
     user_data::{UserDataIn, UserDataInfo},
     vm::{TemplateRef, Vm, VmCreate},
@@ -52,6 +54,8 @@ pub(crate) struct Difference {
     pub(crate) update: VmUpdate,
     /// Whether the cloud-init data, or the way it is served, differs.
     pub(crate) cloud_init: bool,
+    /// Whether to set or delete the replica.
+    pub(crate) replica: Option<Option<ReplicateQuery>>,
     /// Whether to start or stop the VM.
     pub(crate) running: Option<bool>,
     /// Disks that would be deleted.
@@ -74,8 +78,19 @@ pub(crate) fn compare(document: &VmDocument, vm: &Vm) -> Difference {
     found.devices(document, vm);
     found.upkeep(document, vm);
     found.cloud_init(document, vm);
+    found.replica(document, vm);
     found.power(document, vm);
     found.difference
+}
+
+/// The request for the replica that a document asks for, or why that is invalid.
+pub(crate) fn replica(document: &VmDocument) -> Result<Option<ReplicateQuery>, String> {
+    let Some(Some(every)) = &document.replica_every else {
+        let alone = document.replica_node.is_some() && document.replica_every.is_none();
+        return if alone { Err("replica_node: it needs replica_every, such as 1m".to_owned()) } else { Ok(None) };
+    };
+    let every = Some(seconds(every).map_err(|why| format!("replica_every: {why}"))?);
+    Ok(Some(ReplicateQuery { to: document.replica_node.clone(), every, ..ReplicateQuery::default() }))
 }
 
 /// Records the plain settings that differ.
@@ -127,6 +142,21 @@ impl Finder {
         }
         if let Some(address) = document.address.filter(|address| *address != vm.ip) {
             self.difference.notes.push(format!("address: it has {}; {address} would only apply to a new VM", vm.ip));
+        }
+    }
+
+    fn replica(&mut self, document: &VmDocument, vm: &Vm) {
+        let have = vm.status.replica.as_ref();
+        let mut wanted = match replica(document) {
+            Ok(wanted) => wanted,
+            Err(why) => return self.difference.cannot.push(why),
+        };
+        let (old, new) = (have.map(|have| have.every), wanted.as_ref().and_then(|wanted| wanted.every));
+        // A move or a failover turns the direction round, and the file must still apply.
+        wanted.iter_mut().for_each(|wanted| drop(wanted.to.take_if(|to| have.is_some() || *to == vm.node)));
+        if document.replica_every.is_some() && old != new {
+            self.field("replica_every", old.map(interval), new.map(interval));
+            self.difference.replica = Some(wanted);
         }
     }
 

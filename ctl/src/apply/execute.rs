@@ -5,7 +5,7 @@
 //! generation that it expects.
 
 use super::{
-    compare::{Difference, Field},
+    compare::{Difference, Field, compare},
     plan::{Action, Object, Plan, Step},
     read::{WantedTemplate, WantedVm},
 };
@@ -169,6 +169,9 @@ async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Res
         }
     };
     context.progress.done(&format!("vm {} is on {}", vm.name, vm.node), &reasons(&created.placement));
+    if let Some(Some(query)) = compare(&wanted.document, &vm).replica {
+        context.value(wait::accepted(context.client.replicate_vm(&vm.name, &query)).await?);
+    }
     Ok((vm.desired == Desired::Running).then_some((vm, Goal::Running)))
 }
 
@@ -191,6 +194,11 @@ async fn change(
         let saved = context.client.set_cloud_init(&name, cloud_init, CloudInitQuery::default(), vm.generation, &key);
         let saved = wait::accepted(saved).await.map_err(|failure| wanted.sources.name_files(failure))?;
         vm.generation = context.value(saved).generation;
+    }
+    match &difference.replica {
+        Some(Some(query)) => drop(wait::accepted(context.client.replicate_vm(&name, query)).await?),
+        Some(None) => drop(wait::accepted(context.client.delete_replica(&name)).await?),
+        None => {}
     }
     if let Some(running) = difference.running {
         let asked = if running {

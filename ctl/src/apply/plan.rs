@@ -122,8 +122,9 @@ impl Action {
     pub(crate) fn loses(&self, object: &Object) -> Option<String> {
         match self {
             Self::Delete { vm } => Some(format!("{object} on {} with its disks", vm.node)),
-            Self::Change { difference, .. } if !difference.lost.is_empty() => {
-                let disks: Vec<_> = difference.lost.iter().map(|(name, size)| format!("{name} ({size})")).collect();
+            Self::Change { difference, .. } if !difference.lost.is_empty() || difference.replica == Some(None) => {
+                let mut disks: Vec<_> = difference.lost.iter().map(|(name, size)| format!("{name} ({size})")).collect();
+                disks.extend((difference.replica == Some(None)).then(|| "the replica".to_owned()));
                 Some(format!("{} of {object}", disks.join(", ")))
             }
             _ => None,

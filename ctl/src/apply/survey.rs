@@ -23,6 +23,7 @@ use waifud_api::{
     filter::{Filter, Term},
     node::NodeUpdate,
     problem::Problem,
+    replica::ReplicateQuery,
     template::{Template, TemplateVersion, VersionUpdate},
     vm::Vm,
     vm_change::VmUpdate,
@@ -143,6 +144,10 @@ async fn create_or_change(context: &Context, wanted: WantedVm, coming: &Coming) 
 
 async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Step, Failure> {
     let object = Object::vm(&wanted.document.name);
+    if let Err(why) = compare::replica(&wanted.document) {
+        let action = Action::Cannot { fields: Vec::new(), why: vec![why], exit: Exit::Usage };
+        return Ok(Step { object, action, notes: Vec::new() });
+    }
     let request = Box::new(compare::create(&wanted.document));
     let waits = [Some(&request.template), request.cd.as_ref()]
         .into_iter()
@@ -193,6 +198,11 @@ async fn change(context: &Context, mut wanted: WantedVm, vm: Vm) -> Result<Step,
     }
     if difference.update != VmUpdate::default()
         && let Err(error) = context.client.preview_update(&vm.name, &difference.update).await
+    {
+        return refused(object, &wanted, difference, error);
+    }
+    if let Some(Some(query)) = difference.replica.clone()
+        && let Err(error) = context.client.replicate_vm(&vm.name, &ReplicateQuery { dry_run: true, ..query }).await
     {
         return refused(object, &wanted, difference, error);
     }

@@ -86,16 +86,20 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
 }
 
 /// Other tools take the target as the last word. Here, that would move the VMs to a node that placement chooses.
-async fn refuse_node(context: &Context, word: &VmName) -> Result<(), Failure> {
+pub(super) async fn refuse_node(context: &Context, word: &VmName) -> Result<(), Failure> {
     let Ok(node) = word.as_str().parse::<NodeName>() else { return Ok(()) };
     let is_no_vm = context.client.vm(word).await.is_err_and(|error| error.exit() == Exit::NotFound);
     if is_no_vm && context.client.node(&node).await.is_ok() {
-        return Err(Failure::Usage(format!("{node} is a node, not a VM; to move VMs there, write --to {node}")));
+        return Err(Failure::Usage(format!("{node} is a node, not a VM; to name the target, write --to {node}")));
     }
     Ok(())
 }
 
-async fn migrate(context: &Context, name: &VmName, query: &MigrateQuery) -> Result<Vec<MigrationPlan>, Failure> {
+pub(super) async fn migrate(
+    context: &Context,
+    name: &VmName,
+    query: &MigrateQuery,
+) -> Result<Vec<MigrationPlan>, Failure> {
     let vm = context.value(context.client.vm(name).await?);
     context.client.follow(&vm);
     if query.to.as_ref() == Some(&vm.node) && query.pool.is_none() && vm.status.migration.is_none() {

@@ -1,6 +1,6 @@
 //! VMs as table rows and details.
 
-use super::migration;
+use super::{migration, replica};
 use crate::output::{Cell, Column, Details, Row, Style, Tone, short_span};
 use waifud_api::{
     agent::GuestAgent,
@@ -115,7 +115,12 @@ fn status(vm: &Vm, style: &Style) -> Cell {
     match moving.as_deref().or(on_its_way) {
         Some("deleting") if !style.human => Cell { text: VmState::Deleting.to_string(), tone: Tone::Warn },
         Some(what) if style.human => Cell { text: format!("{state} ({what})"), tone: Tone::Warn },
-        _ => Cell { text: state.to_string(), tone: tone(state) },
+        _ => match vm.status.replica.as_ref().filter(|_| style.human).map(|of| replica::short(of, style)) {
+            Some((age, is_fresh)) => {
+                Cell { text: format!("{state} ({age})"), tone: if is_fresh { tone(state) } else { Tone::Warn } }
+            }
+            None => Cell { text: state.to_string(), tone: tone(state) },
+        },
     }
 }
 
@@ -176,6 +181,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with_some("description", Some(&vm.description).filter(|text| !text.is_empty()))
         .with_some("protected", vm.protected.then_some("yes: it cannot be deleted or recreated"))
         .with("node", &vm.node)
+        .with_some("replica", vm.status.replica.as_ref().map(|of| replica::details(of, style)))
         .with("ip", address(vm))
         .with_some("cloud-init", vm.status.cloud_init_done.then_some("done, as reported by its guest"))
         .with_some("agent", vm.status.agent.as_ref().map(agent))

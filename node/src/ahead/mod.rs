@@ -115,6 +115,24 @@ impl Notes {
         Ok(self.judge(view, &note, None)?.lead().map(|_| note.vm.clone()))
     }
 
+    /// Whether a failover has taken a VM from this node, or made this node its replica. A record that only lacks how the VM
+    /// came here does not count.
+    pub(crate) async fn has_lost(self: &Arc<Self>, vm: &Vm) -> Result<bool, waifud_consensus::ReadError> {
+        let (this, id, is_current) = (Arc::clone(self), vm.id, self.is_current());
+        let read = self.consensus.read(move |view| {
+            let Some(record) = view.vm(id)?.filter(|record| is_current && record.node != this.me) else {
+                return Ok(false);
+            };
+            let standing = this.of(id).map(|note| this.judge(view, &note, Some(&record))).transpose()?;
+            let is_coming = record.moves.current.as_ref().is_some_and(|current| current.to == this.me);
+            let is_replaced = record.moves.epoch > this.of(id).map_or(u32::MAX, |note| note.vm.moves.epoch);
+            Ok(standing.and_then(Standing::lead).is_none()
+                && !is_coming
+                && (is_replaced || record.has_replica_on(this.me)))
+        });
+        read.await
+    }
+
     /// The note to [store](Self::store) for a record, if any. `is_current` must be from before the view was opened.
     pub(crate) fn due(&self, view: &View<'_>, record: &Vm, is_current: bool) -> Result<Option<Note>, ReadError> {
         let is_due = match self.of(record.id) {

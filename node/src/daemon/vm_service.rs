@@ -222,7 +222,7 @@ impl VmService {
             network: machine.network,
             intent: Arc::new(intent.with_copy_check(machine.gossip).with_notes(notes.clone())),
             proposer: proposer.clone(),
-            observations: machine.observations,
+            observations: machine.observations.clone(),
             clock: Arc::new(SystemClock),
         };
         let mut settings = Settings::new(u64::from_be_bytes(random::bytes()));
@@ -251,6 +251,7 @@ impl VmService {
             images,
             logs: logs.clone(),
             reconciler: reconciler.clone(),
+            observations: machine.observations,
         });
         self.storage.attach(migrator.clone());
         self.reconciler.attach(reconciler.clone(), overrides);
@@ -263,7 +264,7 @@ impl VmService {
             Box::pin(self.backups.attach(node, periodic.clone())),
             Box::pin(notes.clone().maintain(jobs, periodic.clone())),
             Box::pin(self.disks.clone().maintain(periodic.clone())),
-            Box::pin(migrator.maintain()),
+            Box::pin(migrator.maintain(periodic.clone())),
         ];
         upkeep.into_iter().for_each(|work| drop(tracker.spawn(stop.clone().run_until_cancelled_owned(work))));
         let probes: Vec<Arc<dyn Probe>> = vec![

@@ -4,7 +4,7 @@ use super::{
     JobError, Jobs, Result,
     queue::{Queue, Work},
 };
-use crate::reconcile::{DiskAccess, DiskJobError, DiskJobs, Obstacle};
+use crate::reconcile::{DesiredVm, DiskAccess, DiskJobError, DiskJobs, Obstacle};
 use async_trait::async_trait;
 use std::{collections::BTreeSet, time::Duration};
 use waifud_common::{causes::chain, files, mutex::lock};
@@ -58,11 +58,15 @@ impl Jobs {
         Ok(None)
     }
 
-    async fn obstacle(&self, vm: &Vm, queue: &Queue) -> Option<Obstacle> {
-        // A VM that is moving has its disks, and the note that shows this may already be gone.
-        match if vm.moves.current.is_some() { Ok(None) } else { self.take_over(vm, queue).await } {
+    async fn obstacle(&self, desired @ DesiredVm { vm, .. }: &DesiredVm, queue: &Queue) -> Option<Obstacle> {
+        let waits = match self.doubt(desired).await {
+            // A VM that is moving has its disks, and the note that shows this may already be gone.
+            Ok(None) if vm.moves.current.is_none() => self.take_over(vm, queue).await,
+            other => other,
+        };
+        match waits {
             Ok(None) => {}
-            Ok(Some(why)) => return Some(Obstacle::Import(why)),
+            Ok(Some(why)) => return Some(Obstacle::Waiting(why)),
             Err(error) => return Some(Obstacle::Unavailable(chain(&error))),
         }
         let full = match tokio::time::timeout(CHECK_WITHIN, self.check(vm, queue)).await {
@@ -80,7 +84,11 @@ impl Jobs {
 
 #[async_trait]
 impl DiskJobs for Jobs {
-    async fn access(&self, id: VmId, vm: Option<&Vm>) -> DiskAccess {
+    async fn access(&self, id: VmId, desired: Option<&DesiredVm>) -> DiskAccess {
+        let vm = desired.map(|desired| &desired.vm);
+        if vm.is_none_or(|vm| vm.moves.replica.is_some()) {
+            self.replicas.attend(id);
+        }
         let is_released = vm.is_some_and(Vm::is_released);
         let vm = vm.filter(|vm| vm.phase == Phase::Live);
         let queue = self.queue(id);
@@ -110,10 +118,10 @@ impl DiskJobs for Jobs {
         access.has_arrived = vm.is_some() && std::mem::take(&mut queue.state().has_arrived);
         access.is_in_passage =
             self.passages.of(id).is_some_and(|passage| passage.is_incoming || Some(passage.id) != migration);
-        let looked = match vm {
+        let looked = match desired.filter(|_| vm.is_some()) {
             _ if access.is_in_passage => return access,
-            Some(vm) => {
-                access.obstacle = self.obstacle(vm, &queue).await;
+            Some(desired) => {
+                access.obstacle = self.obstacle(desired, &queue).await;
                 self.pools.user_disks(id).await.map_err(JobError::from)
             }
             // Only the running guest shows which files an interrupted move has left it with.

@@ -14,8 +14,10 @@
 //! ```
 
 mod access;
+mod attention;
 mod freeze;
 mod migration;
+mod ownership;
 mod queue;
 mod reading;
 mod release;
@@ -23,6 +25,7 @@ mod removal;
 mod requests;
 mod retention;
 mod snapshots;
+mod stranding;
 mod takeover;
 mod transfers;
 mod upkeep;
@@ -39,6 +42,8 @@ use crate::{
     hypervisor::{FullHypervisor, HypervisorError},
     reconcile::Proposer,
 };
+use attention::Attention;
+use ownership::Ownership;
 use queue::{Job, Queue};
 use rand::random;
 use std::{
@@ -92,6 +97,8 @@ pub(crate) enum JobError {
     BeingRestored,
     #[error("a VM can have {CHAINED_SNAPSHOTS_MAX} snapshots in a pool without ZFS or reflinks")]
     TooMany,
+    #[error("a VM with a replica can have {CHAINED_SNAPSHOTS_MAX} snapshots, unless it is on ZFS")]
+    TooManyForReplica,
     #[error("the guest stopped copying its disk: it was switched off, or a write failed")]
     BrokenOff,
     #[error("could not merge two files of a disk")]
@@ -110,7 +117,7 @@ pub(crate) enum JobError {
     Network(#[from] crate::net::NetworkError),
     #[error(transparent)]
     Propose(#[from] crate::reconcile::ProposeFailure),
-    /// Why a move to another node cannot go on.
+    /// Why a move to another node or a round for a replica cannot go on.
     #[error("{0}")]
     Migration(String),
 }
@@ -142,6 +149,9 @@ pub(crate) struct Jobs {
     /// A directory with an empty file for each guest that may be frozen.
     frozen: PathBuf,
     pub(crate) passages: Passages,
+    /// The VMs for whose replicas this node may have a part.
+    replicas: Attention,
+    ownership: Ownership,
     queues: Mutex<BTreeMap<VmId, Arc<Queue>>>,
     scheduled: Semaphore,
     /// Changes when a VM may need upkeep.
@@ -171,6 +181,8 @@ impl Jobs {
             tasks,
             frozen,
             passages,
+            replicas: Attention::default(),
+            ownership: Ownership::default(),
             queues: Mutex::default(),
             scheduled: Semaphore::new(upkeep::SCHEDULED_AT_ONCE),
             due: watch::Sender::default(),
@@ -183,6 +195,16 @@ impl Jobs {
         let queue = self.queue(vm.id);
         let state = queue.state();
         state.problem.clone().filter(|problem| problem.is_merge || state.generation == Some(vm.generation))
+    }
+
+    /// Why the last round for the replica of a VM has failed.
+    pub(crate) fn replica_problem(&self, vm: VmId) -> Option<String> {
+        self.queue(vm).state().replica_problem.clone()
+    }
+
+    /// Makes this node's state survive a power cut, before something is done that only that state justifies.
+    async fn sync_state(&self) -> Result<()> {
+        self.consensus.sync().await.map_err(|error| JobError::Migration(error.to_string()))
     }
 
     /// Lets reconcile look at all VMs, because a pool has changed.

@@ -3,7 +3,7 @@
 //! Code that holds a [`Place`] may only wait for one that comes later in this order:
 //!
 //! ```text
-//!   Upkeep, Backup ─► Job ─► Pass, Change, Pin ─► Transfer
+//!   Upkeep, Backup ─► Round ─► Job ─► Pass, Change, Pin ─► Transfer
 //! ```
 //!
 //! The one exception is a transfer, which waits for a `Change` at its end. It gives that up when it is interrupted, so
@@ -33,6 +33,8 @@ pub(super) enum Work {
     Upkeep,
     /// A backup reads a snapshot, whose files must stay as they are. Upkeep does not merge or move meanwhile.
     Backup,
+    /// Snapshots are sent to the replica, and the same holds.
+    Round,
     /// A request or upkeep works with the snapshots.
     Job,
     /// Reconcile looks at the VM, and acts.
@@ -97,6 +99,8 @@ pub(super) struct State {
     /// There is no upkeep before this time, unless the VM is changed.
     pub(super) rests_until: Option<Instant>,
     pub(super) problem: Option<Problem>,
+    /// Why the last work on its replica has failed.
+    pub(super) replica_problem: Option<String>,
     /// When the domain that the VM takes over was last asked to shut down.
     pub(super) asked_domain: Option<Instant>,
 }
@@ -179,11 +183,11 @@ impl Drop for Place {
         let mut state = self.queue.state();
         state.line.retain(|entry| entry.ticket != ticket);
         // Its snapshot has expired, and merges may have waited for it.
-        if work == Work::Backup {
+        if matches!(work, Work::Backup | Work::Round) {
             state.needs_upkeep = true;
             state.rests_until = None;
         }
-        if matches!(work, Work::Backup | Work::Upkeep) {
+        if matches!(work, Work::Backup | Work::Round | Work::Upkeep) {
             self.queue.due.send_replace(());
         }
         self.queue.shortened.notify_waiters();
@@ -219,7 +223,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_work_runs_once_at_a_time() {
-        for work in [Upkeep, Backup, Job, Pass, Change, Pin, Transfer] {
+        for work in [Upkeep, Backup, Round, Job, Pass, Change, Pin, Transfer] {
             assert!(starts(work, &[], &[]) && !starts(work, &[work], &[]), "{work:?}");
         }
     }

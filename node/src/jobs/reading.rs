@@ -49,7 +49,8 @@ impl Jobs {
         let lease = job.start(Work::Backup).await?;
         let _turn = job.start(Work::Job).await?;
         // Backups that follow each other would otherwise leave no time for this.
-        if let Err(error) = self.expire_and_merge(job.vm).await {
+        let is_read = job.queue.state().has(Work::Round);
+        if !is_read && let Err(error) = self.expire_and_merge(job.vm).await {
             tracing::warn!(vm = %job.vm, error = chain(&error), "could not merge before a backup");
         }
         self.check_recorded(job.vm).await?;

@@ -16,7 +16,6 @@ use waifud_model::{
     storage::DiskSet,
     vm::{Desired, Vm},
 };
-use waifud_storage::volumes::SnapshotKind;
 use waifud_storage::volumes::{DataVolume, DomainNote, Which};
 
 /// Where libvirt's users keep disks. Those from pools go there.
@@ -72,8 +71,7 @@ impl Jobs {
         for (which, Place { path, .. }) in moved {
             plan.changes.push(format!("its disk {} becomes {path}", which.name().map_or("root", |name| name.as_str())));
         }
-        let snapshots =
-            self.pools.snapshots(vm.id).await?.iter().filter(|one| one.kind != SnapshotKind::Temporary).count();
+        let snapshots = self.pools.snapshots(vm.id).await?.iter().filter(|one| one.is_lasting()).count();
         plan.changes.extend((snapshots > 0).then(|| format!("its snapshots are deleted: it has {snapshots}")));
         Ok(plan)
     }

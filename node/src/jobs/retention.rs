@@ -38,7 +38,7 @@ pub(super) fn expired(all: &[Snapshot], now: Timestamp, run_time: u64) -> Vec<Sn
         SnapshotKind::Safety { run_time: then } => {
             now.since(snapshot.at).min(Duration::from_secs(run_time.saturating_sub(then))) >= SAFETY_KEPT_FOR
         }
-        SnapshotKind::Manual | SnapshotKind::Scheduled => false,
+        SnapshotKind::Manual | SnapshotKind::Scheduled | SnapshotKind::Point { .. } | SnapshotKind::Stranded => false,
     };
     all.iter().filter(is_over).map(|snapshot| snapshot.id).collect()
 }

@@ -37,7 +37,7 @@ impl Wanted {
     }
 
     /// The snapshot after `others`. Without a name, it is called by its kind and the time in UTC.
-    fn after(self, others: &[Snapshot], disks: DiskSet) -> Result<Snapshot> {
+    pub(super) fn after(self, others: &[Snapshot], disks: DiskSet) -> Result<Snapshot> {
         let Self { id, name, kind } = self;
         let at = SystemClock.now();
         let is_free = |name: &SnapshotName| others.iter().all(|other| other.name != *name);
@@ -46,6 +46,8 @@ impl Wanted {
             SnapshotKind::Scheduled => "auto",
             SnapshotKind::Safety { .. } => "before",
             SnapshotKind::Temporary => "copy",
+            SnapshotKind::Point { .. } => "replica",
+            SnapshotKind::Stranded => "lost",
         };
         let time = jiff::Timestamp::from_millisecond(at.0.cast_signed()).unwrap_or_default().strftime("%Y%m%d-%H%M%S");
         let suffixes = [String::new()].into_iter().chain((2..others.len() + 2).map(|number| format!(".{number}")));
@@ -100,6 +102,11 @@ impl Jobs {
         }
     }
 
+    /// The record of a VM, once it has its disks.
+    pub(super) async fn ready_record(&self, job: &Job) -> Result<Vm> {
+        Ok(job.task.cancellable(self.ready(job)).await??.1)
+    }
+
     /// Waits until the VM has the disks of its record, and no earlier root disk.
     async fn ready(&self, job: &Job) -> Result<(Place, Vm)> {
         let until = Instant::now() + READY_WITHIN;
@@ -119,7 +126,7 @@ impl Jobs {
     }
 
     /// Takes a snapshot completely or not at all. The caller has locked the disks.
-    async fn capture(&self, vm: VmId, mut snapshot: Snapshot) -> Result<Snapshot> {
+    pub(super) async fn capture(&self, vm: VmId, mut snapshot: Snapshot) -> Result<Snapshot> {
         self.settle(vm).await?;
         let open = self.hypervisor.open_files(vm).await?;
         self.pools.check_closed(vm, &open).await?;
@@ -147,7 +154,8 @@ impl Jobs {
         let prepared = self.pools.prepare_snapshot(vm, snapshot.disks.clone()).await?;
         snapshot.disks = prepared.disks.clone();
         let began = Instant::now();
-        let until = if snapshot.live { self.freeze(vm).await? } else { None };
+        // A point is taken too often to freeze the guest. It has what a power cut would have left.
+        let until = if snapshot.live && !snapshot.is_point() { self.freeze(vm).await? } else { None };
         snapshot.frozen = until.is_some();
         let moment = async {
             if let Some(step) = prepared.step().filter(|_| snapshot.live) {
@@ -158,7 +166,9 @@ impl Jobs {
         let moment = async { if prepared.needs_pause() { self.paused(vm, moment).await } else { moment.await } };
         let (taken, frozen) = self.then_thaw(vm, until, moment).await;
         taken?;
-        tracing::info!(%vm, name = %snapshot.name, frozen, pause_ms = began.elapsed().as_millis(), "took a snapshot");
+        if !snapshot.is_point() {
+            tracing::info!(%vm, name = %snapshot.name, frozen, pause_ms = began.elapsed().as_millis(), "took a snapshot");
+        }
         if std::mem::replace(&mut snapshot.frozen, frozen) != frozen {
             self.pools.correct(&prepared, snapshot).await?;
         }
@@ -232,6 +242,23 @@ impl Jobs {
             let count = others.iter().filter(|other| counts(other.kind)).filter(is_here).count();
             if count >= CHAINED_SNAPSHOTS_MAX + expiring && self.pools.status(pool).await?.chains_snapshots {
                 return Err(JobError::TooMany);
+            }
+        }
+        // With a replica, snapshots make chains even with reflinks. The image, the top file and a point are in each.
+        if others.iter().any(Snapshot::is_point)
+            && self.pools.longest_chain(vm).await? >= CHAINED_SNAPSHOTS_MAX + 3 + expiring
+        {
+            return Err(JobError::TooManyForReplica);
+        }
+        Ok(())
+    }
+
+    /// Deletes the points of a VM, except this one and any that its new disks still need.
+    pub(super) async fn remove_points(&self, job: &Job, but: Option<SnapshotId>) -> Result<()> {
+        for point in self.pools.snapshots(job.vm).await?.iter().filter(|one| one.is_point() && Some(one.id) != but) {
+            match self.remove(job, point.id).await {
+                Err(JobError::BeingRestored) => {}
+                other => other?,
             }
         }
         Ok(())

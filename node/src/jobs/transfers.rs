@@ -25,6 +25,13 @@ pub(super) enum Transferred {
     Interrupted,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Merging {
+    Usual,
+    /// After each round for a replica. It leaves no task in the list, and does not wait for a backup.
+    Routine,
+}
+
 /// Data that goes from one file or device to another, which then takes its place.
 struct Transfer<'a, F> {
     from: &'a Path,
@@ -47,15 +54,21 @@ impl Jobs {
     }
 
     /// Frees what deleted snapshots have left. After a merge has failed it does the others, and then returns that error.
-    pub(super) async fn merge_all(&self, vm: VmId) -> Result<Transferred> {
+    pub(super) async fn merge_all(&self, vm: VmId, how: Merging) -> Result<Transferred> {
         let mut failed = Vec::new();
         let mut result = Ok(Transferred::Nothing);
         loop {
             let disks = self.queue(vm).start(Work::Change).await;
             self.record(vm).await?;
             self.settle(vm).await?;
-            let Some(merge) = self.pools.tidy(vm, &failed).await? else { return result };
-            match self.merge(vm, disks, &merge).await {
+            let is_read = how == Merging::Routine && self.queue(vm).state().has(Work::Backup);
+            let next = if is_read {
+                self.pools.tidy_beside_reader(vm, &failed).await
+            } else {
+                self.pools.tidy(vm, &failed).await
+            };
+            let Some(merge) = next? else { return result };
+            match self.merge(vm, disks, &merge, how).await {
                 Ok(Transferred::One | Transferred::Nothing) => {}
                 end @ (Ok(Transferred::Interrupted) | Err(JobError::Cancelled)) => return end,
                 Err(error) => {
@@ -66,12 +79,16 @@ impl Jobs {
         }
     }
 
-    async fn merge(&self, vm: VmId, disks: Place, merge: &Merge) -> Result<Transferred> {
+    async fn merge(&self, vm: VmId, disks: Place, merge: &Merge, how: Merging) -> Result<Transferred> {
         self.pools.check_room_to_merge(merge).await?;
         let job = self.begin(vm, Kind::Merge, format!("two files in pool {}", merge.pool), None);
         let closed = self.pools.merge_closed(vm, merge);
         let transfer = Transfer { from: &merge.top, to: &merge.base, step: GuestStep::Commit(merge.clone()), closed };
-        finish(&job, self.transfer(&job, disks, transfer).await)
+        let merged = self.transfer(&job, disks, transfer).await;
+        if how == Merging::Routine {
+            job.task.forget();
+        }
+        finish(&job, merged)
     }
 
     /// Moves one disk that is not in the pool that the record names.

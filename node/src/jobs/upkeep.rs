@@ -6,7 +6,7 @@ use super::{
     queue::{Place, Problem, Work},
     retention,
     snapshots::Wanted,
-    transfers::Transferred,
+    transfers::{Merging, Transferred},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::Instant};
@@ -22,7 +22,7 @@ use waifud_model::{
     level,
     storage::{DiskSet, Keep, Retention, RuleChange, Schedule, Series, StorageCommand},
 };
-use waifud_storage::volumes::SnapshotKind;
+use waifud_storage::volumes::{Snapshot, SnapshotKind};
 use waifud_tasks::{Kind, Next, Periodic};
 
 /// The shortest time between two looks at the schedules, and between two runs of a VM's upkeep.
@@ -90,8 +90,8 @@ impl Jobs {
         self.thaw(vm).await;
         let is_moving = queue.state().migration.is_some();
         let scheduled = if is_moving { Ok(()) } else { self.follow_schedule(vm).await };
-        // Merges and moves wait for a backup, whose end asks for upkeep again.
-        let must_wait = is_moving || queue.state().has(Work::Backup);
+        // Merges and moves wait for a backup or a round, whose end asks for upkeep again.
+        let must_wait = is_moving || [Work::Backup, Work::Round].into_iter().any(|work| queue.state().has(work));
         let transferred = if must_wait { Ok(Transferred::Nothing) } else { self.merge_and_move(vm).await };
         // The failure of a merge comes first, because it may be the cause of the other one.
         let (rest, problem) = match transferred.and_then(|end| scheduled.map(|()| end)) {
@@ -197,9 +197,13 @@ impl Jobs {
 
     pub(super) async fn expire_and_merge(&self, vm: VmId) -> Result<Transferred> {
         let all = self.pools.snapshots(vm).await?;
-        self.expire(vm, retention::expired(&all, SystemClock.now(), self.pools.deleted().run_time())).await?;
+        let mut expired = retention::expired(&all, SystemClock.now(), self.pools.deleted().run_time());
+        if all.iter().any(Snapshot::is_point) && self.record(vm).await?.moves.replica.is_none() {
+            expired.extend(all.iter().filter(|snapshot| snapshot.is_point()).map(|point| point.id));
+        }
+        self.expire(vm, expired).await?;
         loop {
-            if self.merge_all(vm).await? == Transferred::Interrupted {
+            if self.merge_all(vm, Merging::Usual).await? == Transferred::Interrupted {
                 return Ok(Transferred::Interrupted);
             }
             let all = self.pools.snapshots(vm).await?;

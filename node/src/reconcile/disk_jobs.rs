@@ -1,7 +1,7 @@
 //! How reconcile shares the disks of a VM with its jobs: snapshots, merges and moves. The defaults are those for a node
 //! without jobs, as in simulations.
 
-use super::plan::Obstacle;
+use super::{DesiredVm, plan::Obstacle};
 use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, fmt::Debug, path::PathBuf};
 use waifud_model::{ids::VmId, vm::Vm};
@@ -28,7 +28,7 @@ pub struct DiskAccess {
 #[async_trait]
 pub trait DiskJobs: Send + Sync + Debug {
     /// Called before each pass, with the VM's record. It never waits for a copy of data.
-    async fn access(&self, _id: VmId, _vm: Option<&Vm>) -> DiskAccess {
+    async fn access(&self, _id: VmId, _vm: Option<&DesiredVm>) -> DiskAccess {
         DiskAccess::default()
     }
 

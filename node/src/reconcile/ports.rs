@@ -102,4 +102,7 @@ pub trait Observations: Send + Sync + Debug {
     fn publish(&self, vm: VmId, seen: VmObservation);
 
     fn withdraw(&self, vm: VmId);
+
+    /// Replaces the moment of the replica that this node has of a VM.
+    fn publish_replica(&self, _vm: VmId, _at: Option<Timestamp>) {}
 }

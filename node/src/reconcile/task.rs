@@ -127,7 +127,7 @@ impl Task {
             self.shared.statuses.record_state(self.id, VmState::Pending, Some(desired.vm.generation));
         }
         let DiskAccess { guard: _guard, obstacle, job_ran, user_disks, is_in_passage, has_arrived } =
-            self.shared.executor.jobs.access(self.id, desired.map(|desired| &desired.vm)).await;
+            self.shared.executor.jobs.access(self.id, desired).await;
         if let Some(desired) = desired.filter(|_| has_arrived) {
             self.history.arrived(&desired.vm);
         }

@@ -38,6 +38,7 @@ pub enum Kind {
     Download,
     Import,
     Migration,
+    Replication,
 }
 
 impl Kind {
@@ -54,6 +55,7 @@ impl Kind {
             Self::Download => "download",
             Self::Import => "import",
             Self::Migration => "migration",
+            Self::Replication => "replication",
         }
     }
 }

@@ -181,6 +181,12 @@ impl Task {
         self.0.tasks.end(self.0.id, outcome);
     }
 
+    /// Ends it without a record, for work that repeats too often for the list and reports its failures otherwise.
+    pub fn forget(&self) {
+        lock(&self.0.tasks.lists).running.remove(&self.0.id);
+        self.0.tasks.changes.send_replace(());
+    }
+
     /// [`Self::end`] with the result of the work, which it returns.
     pub fn finish<T, E: Error>(&self, result: Result<T, E>) -> Result<T, E> {
         self.end(result.as_ref().err().map(|error| chain(error)));

@@ -1,7 +1,7 @@
 //! Measures live moves between two hosts, compared with `virsh migrate --copy-storage-inc --suspend` and `resume`.
 //!
 //! The comparison favours libvirt: it uses TCP without encryption, and the target's disk is created before the measurement. The
-//! downtime of both is the time between libvirt's events on the two hosts.
+//! downtime of both is the time between libvirt's events on the two hosts, and both end when the guest has resumed.
 
 use super::{
     load::Measured,
@@ -73,12 +73,13 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
 
     progress("waifud: a guest that moves");
     let (mut ours, mut changes) = (Vec::new(), Vec::new());
-    for round in 0..scale.boots {
+    // Two more moves run beside a stream of changes. They are not timed, because libvirt's have no such load.
+    for round in 0..scale.boots + 2 {
         let (from, to) = (round % 2, (round + 1) % 2);
         let query = MigrateQuery { to: Some(format!("n{}", to + 1).parse()?), ..MigrateQuery::default() };
         let work = async {
             client.migrate_vm(&vm.name, &query).await?;
-            while client.vm(&vm.name).await?.value.status.migration.is_some() {
+            while round >= scale.boots && client.vm(&vm.name).await?.value.status.migration.is_some() {
                 let begun = Instant::now();
                 client.cordon_node(&"n3".parse()?, changes.len() % 2 == 0).await?;
                 changes.push(begun.elapsed());
@@ -90,6 +91,7 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
         let note = cluster.host(from + 1).path(&format!("/var/lib/waifud/migrations/{id}.json"));
         wait("the source to clear up", async || (!note.exists()).then_some(())).await?;
     }
+    ours.truncate(scale.boots);
     let status = fs::read_to_string(format!("/proc/{}/status", cluster.daemon(1).pid()))?;
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok());
     let peak: f64 = peak.context("the daemon's peak memory is unknown")?;

@@ -14,6 +14,7 @@ use waifud_model::{
     ids::{NodeId, VmId},
     level,
     observed::VmObservation,
+    time::Timestamp,
 };
 use waifud_node::{daemon::PublishPools, reconcile::Observations};
 use waifud_tasks::RoundError;
@@ -29,6 +30,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Default)]
 struct Report {
     vms: BTreeMap<VmId, VmObservation>,
+    replicas: BTreeMap<VmId, Timestamp>,
     pools: PoolReadings,
 }
 
@@ -81,8 +83,15 @@ impl Gossip {
             }
             let (level, images) =
                 (KnownLevel { level: level::NEWEST, ..KnownLevel::default() }, lock(&self.images).clone());
-            let seen =
-                NodeSeen { alive, level, images, history: Some(0), vms: report.vms.clone(), ..NodeSeen::default() };
+            let seen = NodeSeen {
+                alive,
+                level,
+                images,
+                history: Some(0),
+                vms: report.vms.clone(),
+                replicas: report.replicas.clone(),
+                ..NodeSeen::default()
+            };
             observed.nodes.insert(*other, Arc::new(seen));
         }
         update(&member.liveness, liveness);
@@ -148,6 +157,13 @@ impl Observations for Publisher {
 
     fn withdraw(&self, vm: VmId) {
         self.change(|report| report.vms.retain(|other, _| *other != vm));
+    }
+
+    fn publish_replica(&self, vm: VmId, at: Option<Timestamp>) {
+        self.change(|report| {
+            report.replicas.remove(&vm);
+            report.replicas.extend(at.map(|at| (vm, at)));
+        });
     }
 }
 

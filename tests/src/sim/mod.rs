@@ -66,6 +66,8 @@ pub struct Run {
     pub ledger: bool,
     /// The same with nothing but moves.
     pub moves: bool,
+    /// The same with one VM that has a replica.
+    pub replicas: bool,
     /// A bug that the invariants must find.
     pub planted: Option<Planted>,
     /// The directory for the nodes' files, which are not removed.
@@ -95,7 +97,8 @@ pub struct Outcome {
 pub fn run(run: Run) -> anyhow::Result<Outcome> {
     panics::watch();
     waifud_consensus::seed_this_thread(run.seed);
-    if run.ledger || run.moves || run.planted == Some(Planted::EarlyResume) {
+    if run.ledger || run.moves || run.replicas || matches!(run.planted, Some(Planted::EarlyResume | Planted::SilentGap))
+    {
         return product::play(run);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;

@@ -23,10 +23,12 @@ pub enum Planted {
     MissedReboots,
     /// A guest that has moved runs before the command that gives it to its new node. Only the ledger has moves.
     EarlyResume,
+    /// A round for a replica misses a write.
+    SilentGap,
 }
 
 impl Planted {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::EarlyAck,
         Self::Divergence,
         Self::ForeignOwner,
@@ -36,6 +38,7 @@ impl Planted {
         Self::LostDisk,
         Self::MissedReboots,
         Self::EarlyResume,
+        Self::SilentGap,
     ];
 
     /// Its name on the command line.
@@ -51,6 +54,7 @@ impl Planted {
             Self::LostDisk => "lost-disk",
             Self::MissedReboots => "missed-reboots",
             Self::EarlyResume => "early-resume",
+            Self::SilentGap => "silent-gap",
         }
     }
 }

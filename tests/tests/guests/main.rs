@@ -32,6 +32,7 @@ mod panel;
 mod pools;
 mod refresh;
 mod releases;
+mod replicas;
 mod shell;
 mod snapshots;
 mod support;

@@ -62,6 +62,14 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>, format = Ipv4)]
             pub address: Option<Ipv4Addr>,
+            /// The time between two rounds of its replica, such as `1m`. With `null`, its replica is deleted.
+            #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+            #[schema(value_type = Option<String>)]
+            pub replica_every: Option<Option<String>>,
+            /// The node for that replica. Without this, the cluster chooses one. Only used when the replica is created.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[schema(value_type = Option<String>)]
+            pub replica_node: Option<NodeName>,
             /// Whether it should run. Without this, a new VM is started.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub running: Option<bool>,
@@ -146,6 +154,8 @@ impl VmDocument {
                 template,
                 node: None,
                 address: None,
+                replica_every: None,
+                replica_node: None,
                 running: None,
                 cpus: None,
                 memory: None,

@@ -34,6 +34,7 @@ pub mod node;
 pub mod page;
 pub mod paths;
 pub mod problem;
+pub mod replica;
 pub mod schema;
 pub mod select;
 pub mod session;

@@ -155,6 +155,10 @@ pub const VM_RELEASE: &str = "/api/v1/vms/{name}/release";
 pub const VM_MIGRATE: &str = "/api/v1/vms/{name}/migrate";
 /// `DELETE` cancels the move of a VM and gives the [`Vm`](crate::vm::Vm).
 pub const VM_MIGRATION: &str = "/api/v1/vms/{name}/migration";
+/// `PUT` (query [`ReplicateQuery`](crate::replica::ReplicateQuery)) and `DELETE` give the [`Vm`](crate::vm::Vm).
+pub const VM_REPLICA: &str = "/api/v1/vms/{name}/replica";
+/// `POST` (query [`FailoverQuery`](crate::replica::FailoverQuery)) gives a [`FailoverPlan`](crate::replica::FailoverPlan).
+pub const VM_FAILOVER: &str = "/api/v1/vms/{name}/failover";
 /// `POST` (query [`EvacuateQuery`](crate::migration::EvacuateQuery)) gives a [`Node`](crate::node::Node).
 pub const NODE_EVACUATE: &str = "/api/v1/nodes/{name}/evacuate";
 /// `POST` gives a [`Node`](crate::node::Node).

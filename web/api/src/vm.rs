@@ -224,6 +224,7 @@ pub(crate) mod tests {
                 held: None,
                 ahead: None,
                 migration: None,
+                replica: None,
                 home: None,
                 stays: None,
                 fetching: None,

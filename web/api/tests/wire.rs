@@ -346,6 +346,7 @@ fn event_json_is_stable() {
         migration: None,
         home: None,
         stays: None,
+        replica: None,
         since: Some(at(5)),
         pending: true,
         waits: Vec::new(),

@@ -19,7 +19,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use std::{collections::BTreeMap, fmt, time::Duration};
-use waifud_api::{backup::BackupStatus, time::Time};
+use waifud_api::{backup::BackupStatus, replica::Replica, time::Time};
 use waifud_tasks::LastRound;
 
 /// Upper bounds in seconds: a read of the local replica, a write on a good disk, one on a slow disk, the deadline.
@@ -118,6 +118,8 @@ pub(crate) struct Gauges {
     pub(crate) upkeep_failed: Vec<String>,
     /// The backups of the cluster's state and of this node's VMs.
     pub(crate) backups: Vec<BackupStatus>,
+    /// The replicas of this node's VMs, and those on this node, by the names of their VMs.
+    pub(crate) replicas: Vec<(String, Replica)>,
     /// The last round of each kind of periodic work.
     pub(crate) periodic: BTreeMap<&'static str, LastRound>,
     pub(crate) host: HostReadings,
@@ -200,6 +202,17 @@ fn register_backups(now: &mut Registry, all: &[BackupStatus]) {
     }
 }
 
+fn register_replicas(now: &mut Registry, all: &[(String, Replica)]) {
+    let [moment, stale] = std::array::from_fn(|_| Family::<OfVm, Gauge>::default());
+    for (vm, replica) in all {
+        for (family, at) in [(&moment, replica.at), (&stale, replica.stale_at)] {
+            family.get_or_create(&OfVm { vm: vm.clone() }).set(at.map_or(0, |at| gauge_value(at.0.0 / 1000)));
+        }
+    }
+    now.register("vm_replica_timestamp_seconds", "The moment that the replica of each VM has, or 0", moment);
+    now.register("vm_replica_stale_timestamp_seconds", "From when the replica of each VM is too old, or 0", stale);
+}
+
 fn register_periodic(now: &mut Registry, all: &BTreeMap<&'static str, LastRound>) {
     let [ended, failures] = std::array::from_fn(|_| Family::<Vec<(&str, &str)>, Gauge>::default());
     let rounds = Family::<Vec<(&str, &str)>, Counter>::default();
@@ -233,6 +246,9 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     now.register("vm_disk_upkeep_failed", help, by_vm(&gauges.upkeep_failed));
     register_host(&mut now, &gauges.host);
     register_periodic(&mut now, &gauges.periodic);
+    if !gauges.replicas.is_empty() {
+        register_replicas(&mut now, &gauges.replicas);
+    }
     if !gauges.backups.is_empty() {
         register_backups(&mut now, &gauges.backups);
     }

@@ -100,9 +100,19 @@ pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQue
     let arch = candidates.iter().find(|candidate| candidate.id == vm.node).map(|here| here.capacity.arch);
     let request = Request { arch, pin: query.to.clone(), ..Request::of(&spec) };
     candidates.retain(|candidate| candidate.id != vm.node && query.to.as_ref().is_none_or(|to| *to == candidate.name));
+    let replica = candidates.iter_mut().find(|candidate| vm.has_replica_on(candidate.id));
+    let mut first = replica.map(|candidate| {
+        // What it holds for the replica is for this VM.
+        let (reserved, held) = (&mut candidate.reserved, vm.allocation());
+        reserved.memory = reserved.memory.saturating_sub(held.memory + placement::QEMU_MEMORY);
+        reserved.disk = reserved.disk.saturating_sub(held.disk);
+        (candidate.clone(), "it has the replica".to_owned())
+    });
+    first.take_if(|_| query.to.is_none() && (query.pool.is_some() || query.without_snapshots));
+    candidates.retain(|candidate| !vm.has_replica_on(candidate.id));
     let (mut obstacles, mut by_restart) = (Vec::new(), None);
     let mut failed = MigrationPlan { to: None, ..described(app, vm, &migration, String::new(), &Survey::default()) };
-    while let Some((candidate, reason)) = next_candidate(&request, &mut candidates) {
+    while let Some((candidate, reason)) = first.take().or_else(|| next_candidate(&request, &mut candidates)) {
         let (name, id) = (&candidate.name, vm.id);
         let rejections = placement::obstacles(&request, &candidate);
         let mut found: Vec<_> =

@@ -25,7 +25,8 @@ pub(crate) async fn findings(app: &App, here: &Node, scope: &Scope) -> Vec<Findi
         return Vec::new();
     }
     let found = examine(app, here).await.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, chain(&error))]);
-    found.into_iter().map(|finding| finding.about("placement")).collect()
+    let about = |finding: Finding| if finding.topic.is_some() { finding } else { finding.about("placement") };
+    found.into_iter().map(about).collect()
 }
 
 async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
@@ -39,6 +40,7 @@ async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
                 lacks_node_label(vm, here),
                 lacks_own_label(vm),
                 super::evacuation::finding(vm, &here.name, here.evacuation.is_some()),
+                super::replica::finding(app, vm),
             ]
         })
         .flatten()

@@ -93,7 +93,7 @@ impl OwnerRequest {
     }
 
     pub(crate) async fn answer_while_moving<F>(
-        mut self,
+        self,
         caller: &Caller,
         name: VmRef,
         work: impl FnOnce(App, Vm) -> F,
@@ -110,8 +110,13 @@ impl OwnerRequest {
         let (vm, owner) =
             app.consensus.read(move |view| view::find_vm(view, &scope, &name)).await?.map_err(Failure::Missing)?;
         let vm = dry_run(&app.consensus, &caller.scope, level::SECOND, move |view| view.try_owner(vm)).await?;
-        self.path = vm_ref::for_owner(&app, &vm, &self.path, &mut self.headers);
-        self.answer_on(caller, Some(owner), |app| work(app, vm)).await
+        self.about(&vm).answer_on(caller, Some(owner), |app| work(app, vm)).await
+    }
+
+    /// Makes another node act on this VM, whichever has its name by then.
+    pub(crate) fn about(mut self, vm: &Vm) -> Self {
+        self.path = vm_ref::for_owner(&self.app, vm, &self.path, &mut self.headers);
+        self
     }
 
     /// The same for work that a certain node has to do, or without one this node.
@@ -150,6 +155,9 @@ async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, s
             (status.last_error, status.changes, status.doing) = (last_error, changes, doing);
             (status.held, status.restarts) = (held, restarts);
         }
+        if let Some(replica) = &mut shown.status.replica {
+            replica.problem = app.storage.replica_problem(vm.id);
+        }
         if let Some(migration) = &mut shown.status.migration {
             let progress =
                 app.tasks.records().into_iter().rfind(|task| task.id == migration.id).and_then(|task| task.progress);
@@ -174,14 +182,18 @@ async fn add_details(app: &App, caller: &Caller, headers: &HeaderMap, vm: &Vm, s
         // Only the status is taken over, and only for the same generation: this answer is not about a newer one.
         Ok(Ok(owners)) if owners.id == shown.id && owners.generation == shown.generation => {
             // The move is part of the record, of which the owner may have an older or a newer one.
-            let wire::VmStatus { migration, home, stays, .. } = std::mem::replace(&mut shown.status, owners.status);
+            let wire::VmStatus { migration, home, stays, mut replica, .. } =
+                std::mem::replace(&mut shown.status, owners.status);
             let progress = shown
                 .status
                 .migration
                 .take()
                 .filter(|theirs| migration.as_ref().is_some_and(|ours| ours.id == theirs.id));
             shown.status.migration = progress.or(migration);
-            (shown.status.home, shown.status.stays) = (home, stays);
+            if let Some((ours, theirs)) = replica.as_mut().zip(shown.status.replica.take()) {
+                ours.problem = theirs.problem;
+            }
+            (shown.status.home, shown.status.stays, shown.status.replica) = (home, stays, replica);
         }
         Ok(Ok(_)) => {}
         Ok(Err(error)) => {
@@ -200,6 +212,7 @@ fn worth_asking(shown: &wire::Vm) -> bool {
     status.silent.is_none()
         && (status.pending
             || status.migration.is_some()
+            || status.replica.is_some()
             || !settled
             || status.state == VmState::Running
             || !status.waits.is_empty())

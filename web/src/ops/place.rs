@@ -172,7 +172,7 @@ pub(crate) async fn on_answering_node(
     }
 }
 
-async fn answers(app: &App, node: NodeId) -> bool {
+pub(super) async fn answers(app: &App, node: NodeId) -> bool {
     let caller = Caller { actor: Actor::Node(app.node), role: Role::Viewer, scope: Scope::default() };
     let Ok(request) = Request::get("/healthz").body(Body::empty()) else { return false };
     matches!(tokio::time::timeout(ANSWERS_WITHIN, app.forward(node, &caller, request)).await, Ok(Ok(_)))

@@ -13,6 +13,7 @@ use waifud_model::{
     ids::{SnapshotId, VmId},
     migration::Migration,
     name::{PoolName, SnapshotName},
+    replica::Point,
     size::ByteSize,
     storage::{DiskSet, PoolReading},
     vm::Vm,
@@ -72,6 +73,16 @@ pub trait Storage: Send + Sync + fmt::Debug {
 
     /// What this move would send, and what the two nodes know against it. With `measure`, also the speed.
     async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey, StorageError>;
+
+    /// The newest moment that this node has of another node's VM. With `claim`, it stays until a failover has used it.
+    async fn replica_point(&self, _vm: &Vm, _claim: bool) -> Result<Option<Point>, StorageError> {
+        Ok(None)
+    }
+
+    /// Why the last round for the replica of a VM of this node has failed.
+    fn replica_problem(&self, _vm: VmId) -> Option<String> {
+        None
+    }
 
     /// Whether the last scheduled snapshot, merge or move of a VM has failed.
     fn upkeep_has_failed(&self, vm: &Vm) -> bool;

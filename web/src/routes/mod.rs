@@ -24,6 +24,7 @@ mod net;
 mod nodes;
 mod openapi;
 pub(crate) mod panel;
+mod replica;
 mod schema;
 mod session;
 mod snapshots;
@@ -84,6 +85,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(migration::evacuate))
         .routes(routes!(migration::restore))
         .routes(routes!(migration::cancel))
+        .routes(routes!(replica::set, replica::delete))
         .routes(routes!(cluster::status))
         .routes(routes!(cluster::find))
         .routes(routes!(cluster::upgrade))
@@ -141,6 +143,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(domains::import))
         .routes(routes!(domains::release))
         .routes(routes!(migration::migrate))
+        .routes(routes!(replica::fail_over))
         .routes(routes!(snapshots::disks))
         .routes(routes!(snapshots::list, snapshots::create))
         .routes(routes!(snapshots::delete))

@@ -234,6 +234,9 @@ fn difference(before: &Observed, now: &Observed) -> Difference {
         let reports = is.into_iter().flat_map(|seen| &seen.vms);
         let news = reports.filter(|(vm, report)| was.and_then(|seen| seen.vms.get(vm)) != Some(report));
         found.vms.extend(news.map(|(vm, _)| (id, *vm)));
+        let replicas = is.into_iter().flat_map(|seen| &seen.replicas);
+        let news = replicas.filter(|(vm, at)| was.and_then(|seen| seen.replicas.get(vm)) != Some(at));
+        found.vms.extend(news.map(|(vm, _)| (id, *vm)));
     }
     found
 }
@@ -255,9 +258,11 @@ fn name(
         seen.push(Seen::Skipped);
         return Ok(seen);
     }
-    for (owner, id) in &difference.vms {
-        if let Some(vm) = view.vm(*id)?.filter(|vm| vm.node == *owner && scope.has(&vm.spec.labels)) {
-            let status = view::vm_status(&vm, now.seen(*owner));
+    for (node, id) in &difference.vms {
+        if let Some(vm) =
+            view.vm(*id)?.filter(|vm| (vm.node == *node || vm.has_replica_on(*node)) && scope.has(&vm.spec.labels))
+        {
+            let status = view::vm_status(&vm, now);
             seen.push(Seen::Vm { id: *id, name: vm.name, status: status.into() });
         }
     }

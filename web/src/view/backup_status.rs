@@ -110,7 +110,7 @@ fn read_all(
 
 /// Why a VM cannot run where it is.
 fn lost(vm: &Vm, observed: &Observed, pools: &PoolReadings, me: NodeId) -> Option<String> {
-    let status = super::vm_status(vm, observed.seen(vm.node));
+    let status = super::vm_status(vm, observed);
     let is_unavailable = |pool: &PoolName| pools.get(pool).is_some_and(|pool| pool.health == PoolHealth::Unavailable);
     if status.silent.is_some() && vm.node != me {
         Some("its node is silent".to_owned())

@@ -45,9 +45,13 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
         ..Gauges::default()
     };
     for vm in records.vms() {
-        let seen = view::vm_status(vm, observed.seen(vm.node));
+        let seen = view::vm_status(vm, &observed);
         let state = if seen.silent.is_some() { VmState::Unknown } else { seen.state };
         *gauges.vms.entry(state.to_string()).or_default() += 1;
+        // Both nodes report it, because either may be the one that is off.
+        if (vm.node == app.node || vm.has_replica_on(app.node)) && scope.has(&vm.spec.labels) {
+            gauges.replicas.extend(seen.replica.map(|replica| (vm.name.to_string(), replica)));
+        }
         if vm.node == app.node {
             *gauges.own_vms.entry(state.to_string()).or_default() += 1;
             if is_down(vm, state) && scope.has(&vm.spec.labels) {

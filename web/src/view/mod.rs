@@ -39,4 +39,4 @@ pub(crate) use template::{
     version as template_version,
 };
 pub(crate) use token::{api_token, api_tokens, join_token, join_tokens};
-pub(crate) use vm::{find as find_vm, merge as vm, status as vm_status};
+pub(crate) use vm::{find as find_vm, merge as vm, replica, status as vm_status};

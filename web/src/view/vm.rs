@@ -8,6 +8,7 @@ use crate::{
 use std::collections::BTreeMap;
 use waifud_api::{
     migration::Migration as WireMigration,
+    replica::Replica as WireReplica,
     user_data::UserDataInfo,
     vm::{Hardware as WireHardware, Silent, TemplateRef, Vm as WireVm, VmStatus},
 };
@@ -96,7 +97,7 @@ fn merge_with(
             id: vm.id,
             name: vm.name.clone(),
             node,
-            status: status(vm, observed.seen(vm.node)),
+            status: status(vm, observed),
             desired: vm.desired,
             phase: vm.phase,
             cpus: spec.cpus,
@@ -155,8 +156,20 @@ fn migration(vm: &Vm, current: &Migration, state: Option<VmState>) -> WireMigrat
     }
 }
 
+/// The replica of a VM, from what its node last reported.
+pub(crate) fn replica(vm: &Vm, observed: &Observed) -> Option<WireReplica> {
+    let replica = vm.moves.replica.as_ref()?;
+    let at = observed.seen(replica.node).and_then(|seen| seen.replicas.get(&vm.id)).copied();
+    let (at, stale_at) = (at.map(Into::into), at.map(|at| replica.stale_at(at).into()));
+    Some(WireReplica { node: replica.name.clone(), every: replica.every, at, stale_at, problem: None })
+}
+
+pub(crate) fn status(vm: &Vm, observed: &Observed) -> VmStatus {
+    VmStatus { replica: replica(vm, observed), ..owners_status(vm, observed.seen(vm.node)) }
+}
+
 /// The observed state of a VM, from what its owner last reported.
-pub(crate) fn status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
+fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
     let report = owner.and_then(|owner| owner.vms.get(&vm.id));
     let silent = match owner {
         Some(owner) if owner.alive => None,
@@ -177,6 +190,7 @@ pub(crate) fn status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         migration: vm.moves.current.as_deref().map(|current| migration(vm, current, report.map(|report| report.state))),
         home: vm.moves.home.as_ref().map(|home| home.name.clone()),
         stays: vm.moves.stays.as_ref().map(|stay| stay.why.clone()),
+        replica: None,
         restarts: 0,
         agent: None,
         cpu_percent: usage.cpu,
@@ -229,6 +243,7 @@ mod tests {
             alive,
             since: Timestamp(9),
             vms: reports.into_iter().collect(),
+            replicas: BTreeMap::new(),
             usage: [(record().id, VmUsage { cpu: Some(12), memory: Some(ByteSize::mib(300)) })].into(),
             ..NodeSeen::default()
         }
@@ -236,7 +251,7 @@ mod tests {
 
     #[test]
     fn status_is_the_owners_last_report() {
-        let status = |owner: Option<&NodeSeen>| super::status(&record(), owner);
+        let status = |owner: Option<&NodeSeen>| owners_status(&record(), owner);
         let fresh = status(Some(&owner(true, Some((VmState::Running, 2)))));
         assert_eq!((fresh.state, fresh.pending, &fresh.silent), (VmState::Running, false, &None));
         let used = |status: &VmStatus| (status.cpu_percent, status.memory_used);

@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 126] = [
+const OPERATIONS: [(&str, &str, Rule); 129] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -62,6 +62,9 @@ const OPERATIONS: [(&str, &str, Rule); 126] = [
     ("post", "/api/v1/vms/{name}/snapshots/{snapshot}/restore", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/migrate", Rule::Vm("")),
     ("delete", "/api/v1/vms/{name}/migration", Rule::Vm("")),
+    ("put", "/api/v1/vms/{name}/replica", Rule::Vm("")),
+    ("delete", "/api/v1/vms/{name}/replica", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/failover", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/snapshots/{snapshot}/keep", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/copy", Rule::Vm("")),
     ("get", "/api/v1/history/{kind}/{name}", Rule::Vm("")),

@@ -15,6 +15,7 @@ use waifud_model::{
     command::Reply,
     event::{EventKind, Subject},
     ids::{NodeId, VmId},
+    migration::Moves,
     storage::{Ahead, Lead},
     token::Role,
     vm::Vm,
@@ -58,10 +59,12 @@ pub(super) fn adopt(work: &mut Work<'_>, vm: VmId) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Operator)?;
     let ahead = rules::find(work.view, vm)?;
     named::delete(work.db, &ahead)?;
-    if let Some(mut record) = work.view.vm(vm)?.filter(|record| record.node != ahead.vm.node) {
+    if let Some(record) = work.view.vm(vm)?.filter(|record| record.node != ahead.vm.node) {
         super::migrations::release(work, &record)?;
-        record.moves = Default::default();
-        super::migrations::change_owner(work, &record, &Vm { node: ahead.vm.node, ..record.clone() })?;
+        let Moves { replica, epoch, .. } = ahead.vm.moves.clone();
+        let is_member = replica.as_ref().map_or(Ok(false), |replica| work.view.has_node(replica.node))?;
+        let moves = Moves { replica: replica.filter(|_| is_member), epoch, ..Moves::default() };
+        super::migrations::change_owner(work, &record, &Vm { node: ahead.vm.node, moves, ..record.clone() })?;
     } else if let Some(mut record) = work.view.vm(vm)? {
         super::migrations::undo(work, &mut record, "an older state was put back")?;
     }

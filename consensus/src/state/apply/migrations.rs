@@ -7,7 +7,7 @@ use super::{
         rules::{self, migrations as rule},
         stop::Stop,
     },
-    Work, nodes,
+    Work, nodes, replicas,
     vms::subject,
 };
 use waifud_model::{
@@ -17,6 +17,7 @@ use waifud_model::{
     ids::{NodeId, VmId},
     migration::{Evacuation, Home, Migration, MigrationCommand, MigrationPhase, Mode, Moves, Stay},
     node::Node,
+    replica::Replica,
     storage::Orphans,
     token::Role,
     vm::Vm,
@@ -62,6 +63,8 @@ pub(super) fn apply(work: &mut Work<'_>, command: &MigrationCommand) -> Result<R
             write(work, &vm, Changes::none().text("stays", cut(why)))?;
             vm
         }
+        MigrationCommand::Replicate { vm, replica, expect } => replicas::set(work, *vm, replica.as_ref(), *expect)?,
+        MigrationCommand::FailOver { vm, point, expect } => replicas::fail_over(work, *vm, point, *expect)?,
         MigrationCommand::Evacuate(node, evacuation) => return set_evacuation(work, *node, Some(*evacuation)),
         MigrationCommand::Restore(node) => return set_evacuation(work, *node, None),
     };
@@ -122,24 +125,35 @@ fn switch(work: &mut Work<'_>, before: &Vm, current: &Migration) -> Result<Vm, S
     let source = rules::nodes::find(work.view, before.node)?;
     let left = Home { node: source.id, name: source.name.clone(), restart: current.mode == Mode::Restart };
     let home = source.evacuation.map(|_| before.moves.home.clone().unwrap_or(left));
+    let replica = before.moves.replica.clone().map(|replica| match replica.node == current.to {
+        true => Replica { node: source.id, name: source.name.clone(), ..replica },
+        false => replica,
+    });
+    let home = home.filter(|home| home.node != current.to);
     let mut after = Vm {
         node: current.to,
         spec: current.applied(&before.spec),
         generation: before.generation.next(),
-        moves: Moves { home: home.filter(|home| home.node != current.to), ..Moves::default() },
+        moves: Moves { home, replica, epoch: before.moves.epoch, ..Moves::default() },
         ..before.clone()
     };
-    let disks = std::mem::take(&mut after.history.detached);
-    if !disks.is_empty() {
-        let Blake3(digest) = Blake3::of(current.id.to_string().as_bytes());
-        let vm = VmId::from_random(std::array::from_fn(|at| digest[at]));
-        named::put(work.db, &Orphans { vm, node: source.id, labels: before.spec.labels.clone(), disks })?;
-    }
+    leave_detached(work, &mut after, source.id, &current.id.to_string())?;
     release(work, before)?;
     change_owner(work, before, &after)?;
     let changes = reached(current, MigrationPhase::Switched).diff("node", &source.name, &current.to_name);
     work.events.add(subject(&after), EventKind::Changed, changes)?;
     Ok(after)
+}
+
+/// Records that the detached disks of a VM stay on this node. Their record gets an id that is made from `unique`.
+pub(super) fn leave_detached(work: &Work<'_>, vm: &mut Vm, node: NodeId, unique: &str) -> Result<(), Stop> {
+    let disks = std::mem::take(&mut vm.history.detached);
+    if disks.is_empty() {
+        return Ok(());
+    }
+    let Blake3(digest) = Blake3::of(unique.as_bytes());
+    let id = VmId::from_random(std::array::from_fn(|at| digest[at]));
+    named::put(work.db, &Orphans { vm: id, node, labels: vm.spec.labels.clone(), disks })
 }
 
 fn set_evacuation(work: &mut Work<'_>, id: NodeId, wanted: Option<Evacuation>) -> Result<Reply, Stop> {

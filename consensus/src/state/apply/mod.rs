@@ -16,6 +16,7 @@ mod migrations;
 mod net_peers;
 mod nodes;
 mod power;
+mod replicas;
 mod reports;
 mod sessions;
 mod storage;

@@ -169,6 +169,7 @@ pub(super) fn remove(work: &mut Work<'_>, id: NodeId, force: bool) -> Result<Rep
     work.caller.at_least_or_owner(Role::Admin, id)?;
     let (node, removed) = rules::nodes::may_remove(work.view, id, force)?;
     migrations::forget_node(work, id)?;
+    super::replicas::forget_node(work, id)?;
     for vm in &removed {
         // This does not count as undone, because the target may have the only copy.
         migrations::release(work, vm)?;

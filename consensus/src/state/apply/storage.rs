@@ -113,9 +113,15 @@ fn set_pools(work: &mut Work<'_>, id: NodeId, pools: &NodePools) -> Result<Reply
 }
 
 /// The changes in the event of a restore. No disk appears as removed, because the owner would then delete it.
-fn restored(name: &SnapshotName, vms::Edit { before, after }: &vms::Edit) -> Changes {
+fn restored(name: &SnapshotName, edit @ vms::Edit { before, after }: &vms::Edit) -> Changes {
+    let changes = Changes::none().set("restored", name).and(new_disks(edit));
+    let detached = before.spec.hardware.disks.iter().filter(|disk| after.spec.hardware.disk(&disk.name).is_none());
+    detached.fold(changes, |changes, disk| changes.set("detached", &disk.name))
+}
+
+/// The changes of a VM whose disks all start from a snapshot.
+pub(super) fn new_disks(vms::Edit { before, after }: &vms::Edit) -> Changes {
     let mut changes = Changes::none()
-        .set("restored", name)
         .diff("instance", &before.instance, &after.instance)
         .diff("disk_life", &before.disk_life, &after.disk_life)
         .diff("disk", &before.spec.disk, &after.spec.disk)
@@ -124,8 +130,7 @@ fn restored(name: &SnapshotName, vms::Edit { before, after }: &vms::Edit) -> Cha
     for disk in &after.spec.hardware.disks {
         changes = changes.set(&format!("disks.{}", disk.name), disk.size);
     }
-    let detached = before.spec.hardware.disks.iter().filter(|disk| after.spec.hardware.disk(&disk.name).is_none());
-    detached.fold(changes, |changes, disk| changes.set("detached", &disk.name))
+    changes
 }
 
 fn set_schedule(work: &mut Work<'_>, target: &ScheduleTarget, new: Option<&Schedule>) -> Result<Reply, Stop> {

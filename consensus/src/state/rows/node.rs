@@ -12,7 +12,8 @@ use waifud_model::{
     migration::Evacuation,
     name::BridgeName,
     node::{Arch, Capacity, Node, Platform},
-    placement::Reserved,
+    placement::{QEMU_MEMORY, Reserved},
+    size::ByteSize,
     storage::NodePools,
     vm::Allocation,
 };
@@ -137,6 +138,15 @@ pub(in super::super) fn recount(
     [before, after]: [Option<Allocation>; 2],
     given: Option<Ipv4Addr>,
 ) -> Result<(), Stop> {
+    // A replica is no VM of its node, so it takes no CPUs, and its QEMU's memory is not counted by the number of VMs.
+    let nothing = Allocation { cpus: 0, memory: ByteSize::ZERO, disk: ByteSize::ZERO, replica: None };
+    let held = |of: Allocation| Allocation { memory: of.memory + QEMU_MEMORY, disk: of.disk, ..nothing };
+    if let Some((node, old)) = before.and_then(|old| Some((old.replica?, held(old)))) {
+        recount(db, node, [Some(old), Some(nothing)], None)?;
+    }
+    if let Some((node, new)) = after.and_then(|new| Some((new.replica?, held(new)))) {
+        recount(db, node, [Some(nothing), Some(new)], None)?;
+    }
     let difference = |what: &str, of: fn(Allocation) -> u64| {
         let of = |allocation: Option<Allocation>| number(what, allocation.map_or(0, of));
         Ok::<_, Stop>(of(after)? - of(before)?)

@@ -43,6 +43,13 @@ pub(in crate::state) fn may_begin(
     if migration.phase != MigrationPhase::Copying || migration.pool.as_ref().is_some_and(|pool| pool.is_outside()) {
         bad("migration", "it begins with copying, into a pool")?;
     }
+    if vm.has_replica_on(target.id) && (migration.without_snapshots || migration.applied(&vm.spec) != vm.spec) {
+        let why = format!(
+            "{} has its replica, with the same pools and snapshots; move it without these options",
+            target.name
+        );
+        bad("to", why)?;
+    }
     specification::fits(view, &target, id, &migration.applied(&vm.spec), vm.desired, None)?;
     Ok(vm)
 }

@@ -18,6 +18,7 @@ pub(super) mod net_peers;
 pub(super) mod nodes;
 pub(super) mod permissions;
 pub(super) mod power;
+pub(super) mod replicas;
 pub(super) mod reports;
 pub(super) mod scope;
 pub(super) mod sessions;

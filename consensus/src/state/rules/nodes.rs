@@ -172,5 +172,6 @@ pub(in crate::state) fn vms_removed_with(view: View<'_>, id: NodeId, force: bool
         let count = u32::try_from(vms.len()).unwrap_or(u32::MAX);
         return Err(Reject::NodeHasVms { node: id, count }.into());
     }
+    super::replicas::none_among(view, &vms)?;
     Ok(vms)
 }

@@ -1,7 +1,7 @@
 //! Rules for a VM's specification: whether its node can run it. New and changed VMs are checked by the same function.
 //! `change::check` in the model has the rules that hold on every node.
 
-use super::{super::view::View, RuleError, SECTOR, bad};
+use super::{super::view::View, RuleError, SECTOR, bad, nodes, replicas};
 use waifud_model::{
     cloud_init::{CloudInit, Contradiction},
     ids::VmId,
@@ -26,8 +26,27 @@ const SSH_KEY_MAX: usize = 8 << 10;
 const SSH_KEYS_BYTES: usize = 64 << 10;
 
 /// Whether `node` can run the VM `id` with this specification and desired state. `before` is the VM's current
-/// specification; none for a new VM.
+/// specification; none for a new VM. The node of its replica must be able to run it too.
 pub(super) fn fits(
+    view: View<'_>,
+    node: &Node,
+    id: VmId,
+    spec: &VmSpec,
+    desired: Desired,
+    before: Option<&VmSpec>,
+) -> Result<(), RuleError> {
+    let Some(vm) = view.vm(id)?.filter(|vm| vm.moves.replica.is_some()) else {
+        return fits_on(view, node, id, spec, desired, before);
+    };
+    // The replica's node has room for it already. If the VM moves there, its present node gets the replica.
+    let is_turn = vm.has_replica_on(node.id);
+    fits_on(view, node, id, spec, desired, if is_turn { Some(&vm.spec) } else { before })?;
+    let other = vm.moves.replica.as_ref().filter(|_| !is_turn).map_or(vm.node, |replica| replica.node);
+    replicas::fits(view, [node, &nodes::find(view, other)?], id, spec, Some(&vm.spec))
+}
+
+/// The same for one node.
+pub(super) fn fits_on(
     view: View<'_>,
     node: &Node,
     id: VmId,

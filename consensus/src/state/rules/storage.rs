@@ -35,6 +35,24 @@ pub(in crate::state) fn may_restore(
         return Err(Reject::Protected(id).into());
     }
     imports::all_in_pools(&before.spec)?;
+    let mut after = with_disks_from(view, &before, snapshot, disks)?;
+    let node = view.node(before.node)?.ok_or(Reject::NoSuchNode(before.node))?;
+    specification::fits(view, &node, id, &after.spec, before.desired, Some(&before.spec))?;
+    let present = DiskSet::of(&before);
+    if view.level()? >= level::THIRD {
+        let left = present.data.iter().filter(|disk| !disks.replaces(disk, &present));
+        left.for_each(|disk| after.history.detach(disk.clone()));
+    }
+    unless_ahead(view, Edit { before, after })
+}
+
+/// A VM in its next generation, whose disks start from a snapshot of `disks`.
+pub(super) fn with_disks_from(
+    view: View<'_>,
+    before: &Vm,
+    snapshot: SnapshotId,
+    disks: &DiskSet,
+) -> Result<Vm, RuleError> {
     let born = before.generation.next();
     let mut spec = disks.applied(before.spec.clone(), born);
     // The owner keeps the image for the snapshot, even if its version was deleted.
@@ -42,20 +60,12 @@ pub(in crate::state) fn may_restore(
         spec.image = ImageRef::none();
     }
     change::check(&spec)?;
-    let node = view.node(before.node)?.ok_or(Reject::NoSuchNode(before.node))?;
-    specification::fits(view, &node, id, &spec, before.desired, Some(&before.spec))?;
-
     let disk_life = next(before.disk_life, "snapshot", "this VM has been restored too often")?;
     let mut after = Vm { spec, disk_life, instance: disks.instance, ..before.clone() };
     after.history.highest_instance = before.highest_instance();
     after.history.restore = Some(Restore { snapshot, disk_life, born });
-    let present = DiskSet::of(&before);
-    if view.level()? >= level::THIRD {
-        let left = present.data.iter().filter(|disk| !disks.replaces(disk, &present));
-        left.for_each(|disk| after.history.detach(disk.clone()));
-    }
-    after.history.remember(present);
-    unless_ahead(view, Edit { before, after })
+    after.history.remember(DiskSet::of(before));
+    Ok(after)
 }
 
 /// Whether the event may be recorded. The snapshots of a protected VM must not be deleted.

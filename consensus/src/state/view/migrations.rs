@@ -1,4 +1,4 @@
-//! Finds out from events how moves to other nodes have ended.
+//! Finds out from events how moves to other nodes and replicas have ended.
 
 use super::{
     super::{
@@ -26,8 +26,16 @@ impl View<'_> {
         Ok([MigrationPhase::Switched, MigrationPhase::Undone].into_iter().find(was_reached))
     }
 
+    /// Whether a user has deleted this replica, or its VM.
+    pub fn has_replica_ended(&self, vm: VmId, id: TaskId) -> Result<bool, ReadError> {
+        let is_deleted = self.vm(vm)?.is_none() && self.was_deleted(vm)?;
+        Ok(is_deleted || self.events_of(vm)?.iter().any(|event| has(event, "ended", id)))
+    }
+
     pub(in crate::state) fn has_moved(&self, vm: VmId) -> Result<bool, ReadError> {
-        Ok(self.events_of(vm)?.iter().any(|event| has(event, "migration", MigrationPhase::Switched)))
+        let is_move =
+            |event: &Event| has(event, "migration", MigrationPhase::Switched) || event.command == "fail_over_vm";
+        Ok(self.events_of(vm)?.iter().any(is_move))
     }
 
     fn events_of(&self, vm: VmId) -> Result<Vec<Event>, ReadError> {

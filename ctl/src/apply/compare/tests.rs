@@ -25,7 +25,7 @@ pub(crate) fn laden() -> Vm {
 }
 
 fn check(vm: &Vm, lines: &str, expected: Expect) {
-    let Difference { fields, update, cloud_init, running, lost, cannot, notes } = compare(&document(lines), vm);
+    let Difference { fields, update, cloud_init, running, lost, cannot, notes, .. } = compare(&document(lines), vm);
     let mut text = String::new();
     for Field { field, old, new, takes } in fields {
         let value = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
@@ -173,4 +173,23 @@ fn cloud_init_data_left_out_is_kept() {
     };
     let cloud_init = cloud_init(&document("template: t\nuser_data: \"#!/bin/sh\\n\"\nimds: v2\n"), now.clone());
     assert_eq!(cloud_init, CloudInit { user_data: Some(data("#!/bin/sh\n")), imds: Imds::V2, ..now });
+}
+
+#[test]
+fn replica_is_managed_only_if_the_document_names_it() {
+    let mut vm = crate::views::vm::tests::vm();
+    let replica = |vm: &Vm, lines| {
+        compare(&document(&format!("template: debian-12\n{lines}")), vm)
+            .replica
+            .map(|wanted| wanted.map(|query| (query.every, query.to)))
+    };
+    assert_eq!(replica(&vm, "replica_every: 5m\nreplica_node: n7"), Some(Some((Some(300), "n7".parse().ok()))));
+    assert_eq!([replica(&vm, ""), replica(&vm, "replica_every: null")], [None, None]);
+    for lines in ["replica_every: 1s", "replica_every: often", "replica_node: n7"] {
+        assert_eq!(super::replica(&document(&format!("template: debian-12\n{lines}"))).ok(), None, "{lines}");
+    }
+    vm.status.replica = serde_json::from_str(r#"{"node": "n8", "every": 300}"#).unwrap();
+    assert_eq!([replica(&vm, ""), replica(&vm, "replica_every: 300s\nreplica_node: n7")], [None, None]);
+    assert_eq!(replica(&vm, "replica_every: 1m\nreplica_node: n7"), Some(Some((Some(60), None))));
+    assert_eq!(replica(&vm, "replica_every: null"), Some(None));
 }

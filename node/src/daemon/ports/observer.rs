@@ -32,6 +32,7 @@ use waifud_model::{
     digest::Blake3,
     ids::{NodeId, VmId},
     observed::{VmObservation, VmUsage, image_key},
+    replica::Replica,
     size::ByteSize,
     time::Timestamp,
 };
@@ -204,6 +205,9 @@ fn seen(
     let vms = published.into_iter().flat_map(|p| p.with_prefix("vm/"));
     let uses = published.into_iter().flat_map(|p| p.with_prefix(VmUsage::PREFIX));
     let images = published.into_iter().flat_map(|p| p.with_prefix("image/"));
+    let replicas = published.into_iter().flat_map(|p| p.with_prefix(Replica::KEYS));
+    let replica =
+        |(key, at): (&str, &str)| Some((key[Replica::KEYS.len()..].parse().ok()?, Timestamp(at.parse().ok()?)));
     NodeSeen {
         alive: member.alive,
         since: started.filter(|_| member.alive).unwrap_or_else(|| anchor.wall(member.since)),
@@ -219,6 +223,7 @@ fn seen(
         copy: get(COPY).and_then(copies::read),
         vms: vms.filter_map(|(key, value)| Some((VmObservation::vm_of_key(key)?, value.parse().ok()?))).collect(),
         usage: uses.flat_map(|(_, value)| VmUsage::unpack(value)).collect(),
+        replicas: replicas.filter_map(replica).collect(),
         images: images.filter_map(|(key, _)| version_of(key)).collect::<BTreeSet<_>>(),
     }
 }

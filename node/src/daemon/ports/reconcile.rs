@@ -33,6 +33,8 @@ use waifud_gossip::membership::Gossip;
 use waifud_model::{
     ids::{NodeId, VmId},
     observed::VmObservation,
+    replica::Replica,
+    time::Timestamp,
     vm::{Desired, ImageRef, Vm},
 };
 use waifud_storage::volumes::DataVolume;
@@ -238,6 +240,13 @@ impl Observations for GossipObservations {
 
     fn withdraw(&self, vm: VmId) {
         self.0.withdraw(&VmObservation::key(vm));
+    }
+
+    fn publish_replica(&self, vm: VmId, at: Option<Timestamp>) {
+        let Some(Timestamp(at)) = at else { return self.0.withdraw(&Replica::key(vm)) };
+        if let Err(error) = self.0.publish(Replica::key(vm), at.to_string()) {
+            tracing::warn!(%vm, %error, "could not publish a replica's age to other nodes");
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use waifud_model::{
     ids::{SnapshotId, VmId},
     migration::Migration,
     name::SnapshotName,
+    replica::Point,
     storage::DiskSet,
     vm::Vm,
 };
@@ -56,9 +57,10 @@ pub(crate) fn failed(error: impl Into<JobError>) -> StorageError {
     let error = error.into();
     let kind = match error {
         JobError::NameTaken(_) => StorageError::NameTaken,
-        JobError::TooMany | JobError::Unmerged(_) | JobError::Volume(VolumeError::LongChain(_)) => {
-            StorageError::TooMany
-        }
+        JobError::TooMany
+        | JobError::TooManyForReplica
+        | JobError::Unmerged(_)
+        | JobError::Volume(VolumeError::LongChain(_)) => StorageError::TooMany,
         JobError::Volume(
             VolumeError::Reserve { .. } | VolumeError::NoSpace { .. } | VolumeError::NoRoomToHandOver { .. },
         ) => StorageError::Full,
@@ -79,10 +81,10 @@ pub(crate) fn failed(error: impl Into<JobError>) -> StorageError {
 
 fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, incomplete, .. }: Snapshot) -> OwnSnapshot {
     let (kind, expires_at) = match kind {
-        SnapshotKind::Manual => ("manual", None),
+        SnapshotKind::Manual | SnapshotKind::Stranded => ("manual", None),
         SnapshotKind::Scheduled => ("scheduled", None),
         SnapshotKind::Safety { .. } => ("safety", Some(at.plus(SAFETY_KEPT_FOR).into())),
-        SnapshotKind::Temporary => ("temporary", None),
+        SnapshotKind::Temporary | SnapshotKind::Point { .. } => ("temporary", None),
     };
     let parts = Which::all(&disks).into_iter().map(|(which, pool, size)| wire::Disk {
         name: which.name().cloned(),
@@ -129,7 +131,7 @@ impl Storage for NodeStorage {
         if found.is_empty() {
             pools.check(vm, &pools.places(vm).await.map_err(failed)?.into_values().collect()).await.map_err(failed)?;
         }
-        Ok(found.into_iter().map(snapshot).collect())
+        Ok(found.into_iter().filter(|found| !found.is_point()).map(snapshot).collect())
     }
 
     async fn check_all_listed(&self, vm: VmId) -> Result<(), StorageError> {
@@ -200,6 +202,14 @@ impl Storage for NodeStorage {
 
     async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey, StorageError> {
         self.migrator().await?.survey(vm, migration, measure).await.map_err(failed)
+    }
+
+    async fn replica_point(&self, vm: &Vm, claim: bool) -> Result<Option<Point>, StorageError> {
+        self.migrator().await?.point(vm, claim).await.map_err(|error| StorageError::NotNow(chain(&error)))
+    }
+
+    fn replica_problem(&self, vm: VmId) -> Option<String> {
+        self.0.get()?.jobs.replica_problem(vm)
     }
 
     fn upkeep_has_failed(&self, vm: &Vm) -> bool {

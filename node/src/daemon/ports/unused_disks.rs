@@ -47,7 +47,7 @@ pub(crate) enum Owner {
 impl Owner {
     fn of(view: &View<'_>, notes: &Notes, me: NodeId, vm: VmId) -> Result<Self, ReadError> {
         Ok(match view.vm(vm)? {
-            Some(record) if record.node == me => Self::Here(record.name.to_string()),
+            Some(record) if record.node == me || record.has_replica_on(me) => Self::Here(record.name.to_string()),
             // It has moved here, which an older state does not know.
             Some(record) if view.ahead(vm)?.is_some_and(|ahead| ahead.vm.node == me) => {
                 Self::Here(record.name.to_string())

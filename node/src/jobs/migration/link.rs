@@ -1,9 +1,9 @@
-//! The connection between the two nodes of a move, and what the source asks on its streams.
+//! The connection between the two nodes of a move or a replica, and what the source asks on its streams.
 
 use super::passages::Passage;
 use crate::{
     hypervisor::{Channel, HostFacts, Line},
-    jobs::Result,
+    jobs::{JobError, Result},
 };
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -12,9 +12,10 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, split},
     time::timeout,
 };
+use waifud_common::causes::chain;
 use waifud_model::{
     ids::{NodeId, TaskId, VmId},
-    name::PoolName,
+    name::{NodeName, PoolName},
     size::ByteSize,
 };
 use waifud_storage::volumes::{
@@ -52,6 +53,12 @@ pub(super) enum Request {
     /// After the answer, the stream is [joined](join) with the hypervisor.
     Channel(VmId, TaskId, Channel),
     HasGuest(VmId, TaskId),
+    /// Is the asking node still the owner, as it was in this epoch? The answer is a [`Standing`](crate::jobs::ownership::Standing).
+    Standing(VmId, u32),
+    /// Has this replica snapshots from before a failover? If so, they follow the answer.
+    HandIn(VmId, TaskId),
+    /// A round for this replica, which needs these images, follows the answer.
+    Round(VmId, TaskId, BTreeMap<String, u64>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,6 +81,14 @@ pub(super) enum Delivery {
     Log {
         is_new_boot: bool,
     },
+}
+
+/// An error as text that names the other node.
+pub(super) fn explain(error: &JobError, other: &NodeName) -> String {
+    match error {
+        JobError::Volume(VolumeError::Target(_)) => format!("on {other}: {error}"),
+        _ => chain(error).replacen("the other node", other.as_str(), 1),
+    }
 }
 
 pub(super) async fn open(link: &dyn Link) -> Result<Wire> {

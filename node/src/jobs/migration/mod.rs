@@ -1,4 +1,4 @@
-//! Moves VMs to other nodes, and takes them from there.
+//! Moves VMs to other nodes, and takes them from there. A [replica](replicas) is a move that is prepared and kept fresh.
 //!
 //! ```text
 //!   source:  survey ─► Begin is recorded ─► source (steps) ─► outgoing (disks, guest) ─► Switched or Undone ─► settle
@@ -8,9 +8,12 @@
 //! Each node settles by itself, when its replica shows how the move has ended. The target never resumes or starts the
 //! guest before that, so undoing a move never loses a write.
 
+mod keeper;
 mod link;
 mod outgoing;
 mod passages;
+mod replicas;
+mod rounds;
 mod source;
 mod survey;
 mod target;
@@ -18,24 +21,23 @@ mod target;
 pub use link::{Link, Links};
 pub(crate) use passages::Passages;
 
-use super::{Jobs, Result, on_file, queue::Work};
+use super::{Jobs, Result, on_file, ownership::Standing, queue::Work};
 use crate::{
     console::SerialLogs,
     hypervisor::{DomainState, OffReason, PauseReason},
-    reconcile::Reconciler,
+    reconcile::{Observations, Reconciler},
 };
-use futures::{StreamExt as _, stream::FuturesUnordered};
 use passages::Passage;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
 use waifud_common::causes::chain;
 use waifud_model::{
     ids::{NodeId, VmId},
     migration::MigrationPhase,
     vm::{Desired, Vm},
 };
-use waifud_storage::images::ImageStore;
+use waifud_storage::{images::ImageStore, volumes::Which};
+use waifud_tasks::Periodic;
 
 /// The pause after a step has failed, and between two looks at something that sends no event.
 const AGAIN: Duration = Duration::from_secs(2);
@@ -48,28 +50,13 @@ pub(crate) struct Migrator {
     pub(crate) images: Arc<dyn ImageStore>,
     pub(crate) logs: SerialLogs,
     pub(crate) reconciler: Arc<Reconciler>,
+    pub(crate) observations: Arc<dyn Observations>,
 }
 
 impl Migrator {
-    /// Runs one task for each VM that is moving. Never returns.
-    pub(crate) async fn maintain(self: Arc<Self>) {
-        let (mut busy, mut running) = (BTreeSet::new(), FuturesUnordered::new());
-        loop {
-            tokio::select! {
-                biased;
-                Some(vm) = running.next() => drop(busy.remove(&vm)),
-                vm = self.jobs.passages.due(|vm| !busy.contains(vm)) => {
-                    busy.insert(vm);
-                    let task = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&self).follow(vm)));
-                    running.push(async move {
-                        if let Err(error) = task.await {
-                            tracing::error!(%vm, %error, "the task of a move has failed");
-                        }
-                        vm
-                    });
-                }
-            }
-        }
+    /// Runs one task for each VM that is moving, and one for each with a replica. Never returns.
+    pub(crate) async fn maintain(self: Arc<Self>, periodic: Periodic) {
+        tokio::join!(self.jobs.passages.due.serve(|vm| Arc::clone(&self).follow(vm)), self.maintain_replicas(periodic));
     }
 
     async fn follow(self: Arc<Self>, vm: VmId) {
@@ -82,7 +69,10 @@ impl Migrator {
             }
             .await
             {
-                Ok(true) => return self.jobs.wake(vm),
+                Ok(true) => {
+                    self.jobs.replicas.attend(vm);
+                    return self.jobs.wake(vm);
+                }
                 Ok(false) => drop(timeout(AGAIN, applied.changed()).await),
                 Err(error) => {
                     let error = chain(&error);
@@ -130,7 +120,9 @@ impl Migrator {
             // No record says what these disks are, so they are kept, and listed as unclaimed.
             (true, None) => self.remove_guest(vm).await?,
             (false, Some(MigrationPhase::Switched)) => self.depart(vm, passage).await?,
-            (false, Some(_)) => self.stay(vm, &passage).await?,
+            (false, Some(_)) if here.is_some() => self.stay(vm, &passage).await?,
+            // A failover or a deletion has ended it, so the guest must not go on.
+            (false, Some(_)) => self.jobs.hypervisor.end_migration(vm).await?,
             (false, None) => {}
         }
         self.jobs.passages.remove(vm).await.map(|()| true)
@@ -147,6 +139,7 @@ impl Migrator {
             pools.set_waiting_variables(vm.id, passage.disks.disk_life, None).await?;
         }
         hypervisor.end_migration(vm.id).await?;
+        self.jobs.ownership.set(vm.id, Standing::Owner);
         self.jobs.queue(vm.id).state().has_arrived = true;
         self.jobs.queue(vm.id).need_upkeep();
         passages.remove(vm.id).await
@@ -164,14 +157,23 @@ impl Migrator {
     /// Deletes the target's copy of a VM that never ran there.
     async fn discard(&self, vm: VmId, passage: &Passage) -> Result<()> {
         self.remove_guest(vm).await?;
-        Ok(self.jobs.pools.abandon(vm, &passage.pools).await?)
+        match passage.replica {
+            Some(replica) => Ok(self.jobs.pools.step_back(vm, &Which::of(&passage.disks), replica).await?),
+            None => Ok(self.jobs.pools.abandon(vm, &passage.pools).await?),
+        }
     }
 
-    async fn depart(&self, vm: VmId, Passage { id, name, ip, disks, leaves_snapshots, .. }: Passage) -> Result<()> {
+    async fn depart(&self, vm: VmId, passage: Passage) -> Result<()> {
+        let Passage { id, name, ip, disks, leaves_snapshots, replica, .. } = passage;
+        self.jobs.ownership.forget(vm);
         self.jobs.notes.note_departure(vm).await?;
         self.remove_guest(vm).await?;
         self.reconciler.release_address(vm, ip).await?;
-        Ok(self.jobs.pools.depart(id, (vm, name), &disks, leaves_snapshots).await?)
+        let Some(replica) = replica else {
+            return Ok(self.jobs.pools.depart(id, (vm, name), &disks, leaves_snapshots).await?);
+        };
+        self.jobs.pools.step_back(vm, &Which::of(&disks), replica).await?;
+        self.publish_point(vm).await
     }
 
     /// Lets the source's guest go on. If it had left, reconcile starts it in a new domain.

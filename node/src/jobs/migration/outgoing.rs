@@ -18,7 +18,7 @@ use crate::{
 };
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     path::{Path, PathBuf},
     time::Duration,
@@ -64,6 +64,36 @@ fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
+/// The names and sizes of images.
+pub(super) async fn sizes_of(images: impl Iterator<Item = &PathBuf>) -> Result<BTreeMap<String, u64>> {
+    let mut sizes = BTreeMap::new();
+    for image in images {
+        sizes.insert(file_name(image), on_file(image.clone(), |image| image.metadata()).await?.len());
+    }
+    Ok(sizes)
+}
+
+/// Shows the bytes that are `done` as the job's progress meanwhile.
+pub(super) async fn with_progress<T>(
+    job: &Job,
+    mut done: watch::Receiver<u64>,
+    total: Option<ByteSize>,
+    work: impl Future<Output = T>,
+) -> T {
+    let show = async {
+        while done.changed().await.is_ok() {
+            let done = ByteSize::bytes(*done.borrow());
+            job.task.progress(done, total.map(|total| total.max(done)));
+        }
+        std::future::pending::<Infallible>().await
+    };
+    tokio::select! {
+        biased;
+        result = work => result,
+        never = show => match never {},
+    }
+}
+
 impl Migrator {
     /// Sends what the mode and the phase ask for, unless the phase ends first.
     pub(super) async fn send(&self, run: &mut Run, vm: &Vm, migration: &Migration) -> Result<()> {
@@ -74,7 +104,7 @@ impl Migrator {
         let is_first = jobs.passages.of(id).is_none();
         if is_first {
             // After a power cut, this node must still know of the move, or it could start the guest.
-            jobs.consensus.sync().await.map_err(|error| JobError::Migration(error.to_string()))?;
+            jobs.sync_state().await?;
             if let Err(error) = jobs.expire_and_merge(id).await {
                 tracing::warn!(vm = %id, error = chain(&error), "could not merge before a move");
             }
@@ -82,10 +112,11 @@ impl Migrator {
         let disks = run.job.queue.start(Work::Change).await;
         jobs.settle(id).await?;
         drop(disks);
-        let load = self.load(vm, migration).await?;
+        let mut load = self.load(vm, migration).await?;
         if load.leaves_snapshots && !migration.without_snapshots {
             return Err(stopped(LEAVES_SNAPSHOTS));
         }
+        let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == migration.to);
         let passage = Passage {
             id: migration.id,
             is_incoming: false,
@@ -95,12 +126,14 @@ impl Migrator {
             pools: load.needed.keys().cloned().collect(),
             leaves_snapshots: load.leaves_snapshots,
             has_left: false,
+            replica: replica.map(|replica| replica.id),
         };
         if is_first {
             jobs.passages.set(id, passage.clone()).await?;
         }
         let stage = match (migration.mode, migration.phase) {
             (Mode::Live, _) => Stage::Open,
+            _ if replica.is_some() => Stage::Closed,
             (Mode::Restart, MigrationPhase::Copying) => match self.snapshot(&run.job, migration, 1).await {
                 Ok(snapshot) => Stage::Early(snapshot),
                 Err(error) => {
@@ -122,6 +155,18 @@ impl Migrator {
                     .insert(self.offer(id, migration, passage, load.cargo.images.iter().cloned().collect()).await?),
             };
             *away_since = None;
+            if let Some(replica) = replica {
+                let Outgoing { sender, done, .. } = outgoing;
+                sender.wire.send(&Delivery::Disks).await?;
+                let (theirs, point) = (sender.holdings().await?, self.take_point(job, vm, replica).await?);
+                let send = jobs.pools.replicate(id, (&point, BTreeSet::new()), theirs, sender);
+                with_progress(job, done.clone(), None, send).await?;
+                if (migration.mode, migration.phase) == (Mode::Restart, MigrationPhase::Copying) {
+                    attempt.copied = Some(migration.phase);
+                    return Ok(());
+                }
+                load.route.point = Some(point.id);
+            }
             let volumes = self.send_disks(job, vm, (&load.route, load.bytes()), stage, outgoing).await?;
             if !matches!(stage, Stage::Early(_)) {
                 self.send_output(id, outgoing).await?;
@@ -161,10 +206,7 @@ impl Migrator {
         mut images: Vec<PathBuf>,
     ) -> Result<Outgoing> {
         images.extend(self.jobs.hypervisor.find(vm).await?.and_then(|domain| domain.live?.cd));
-        let mut sizes = BTreeMap::new();
-        for image in &images {
-            sizes.insert(file_name(image), on_file(image.clone(), |image| image.metadata()).await?.len());
-        }
+        let sizes = sizes_of(images.iter()).await?;
         let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
         let mut wire = link::open(&*link).await?;
         let Welcome { images: there, log } = wire.ask(&Request::Offer(vm, Box::new(passage), sizes)).await?;
@@ -185,18 +227,8 @@ impl Migrator {
     ) -> Result<BTreeMap<PathBuf, Volume>> {
         let (disks, variables) = (DiskSet::of(vm), self.jobs.variables(vm.id, vm.disk_life).await?);
         sender.wire.send(&Delivery::Disks).await?;
-        let show = async {
-            while done.changed().await.is_ok() {
-                let done = ByteSize::bytes(*done.borrow());
-                job.task.progress(done, Some(total.max(done)));
-            }
-            std::future::pending::<Infallible>().await
-        };
-        tokio::select! {
-            biased;
-            sent = self.jobs.pools.send(vm.id, (&disks, variables), route, stage, sender) => Ok(sent?),
-            never = show => match never {},
-        }
+        let send = self.jobs.pools.send(vm.id, (&disks, variables), route, stage, sender);
+        Ok(with_progress(job, done.clone(), Some(total), send).await?)
     }
 
     async fn output(&self, vm: VmId) -> Result<[Vec<u8>; 2]> {

@@ -2,7 +2,7 @@
 //! the VM has arrived or nothing is left of it. Reconcile keeps away from the VM in between, except on the source of a
 //! move that still runs.
 
-use crate::jobs::{Result, on_file};
+use crate::jobs::{Result, attention::Attention, on_file};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,6 @@ use std::{
     path::PathBuf,
     sync::Mutex,
 };
-use tokio::sync::Notify;
 use waifud_common::{files, mutex::lock};
 use waifud_model::{
     ids::{TaskId, VmId},
@@ -31,14 +30,16 @@ pub(crate) struct Passage {
     pub(super) leaves_snapshots: bool,
     /// The guest was sent, and the cluster did not record that at once.
     pub(super) has_left: bool,
+    /// The target has this replica. Whichever node the VM is not on afterwards keeps the snapshots, and has it then.
+    #[serde(default)]
+    pub(super) replica: Option<TaskId>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Passages {
     dir: PathBuf,
     all: Mutex<BTreeMap<VmId, Passage>>,
-    /// The VMs that have to be looked at.
-    due: (Mutex<BTreeSet<VmId>>, Notify),
+    pub(super) due: Attention,
 }
 
 impl Passages {
@@ -50,7 +51,8 @@ impl Passages {
                 all.insert(vm, serde_json::from_slice(&fs::read(&path)?)?);
             }
         }
-        let due = (Mutex::new(all.keys().copied().collect()), Notify::new());
+        let due = Attention::default();
+        all.keys().for_each(|vm| due.attend(*vm));
         Ok(Self { dir, all: Mutex::new(all), due })
     }
 
@@ -59,18 +61,7 @@ impl Passages {
     }
 
     pub(in crate::jobs) fn attend(&self, vm: VmId) {
-        lock(&self.due.0).insert(vm);
-        self.due.1.notify_one();
-    }
-
-    /// Waits for a VM that has to be looked at, and `is_free` for that.
-    pub(super) async fn due(&self, is_free: impl Fn(&VmId) -> bool) -> VmId {
-        loop {
-            if let Some(vm) = lock(&self.due.0).extract_if(.., &is_free).next() {
-                return vm;
-            }
-            self.due.1.notified().await;
-        }
+        self.due.attend(vm);
     }
 
     pub(super) async fn set(&self, vm: VmId, passage: Passage) -> Result<()> {

@@ -83,7 +83,7 @@ impl Migrator {
                 task.log("waiting for a backup");
             }
             while backup_is_running() && changes.changed().await.is_ok() {}
-            (job.queue.start(Work::Backup).await, job.queue.start(Work::Job).await)
+            (job.queue.start(Work::Backup).await, job.queue.start(Work::Round).await, job.queue.start(Work::Job).await)
         };
         let _places = tokio::select! {
             biased;
@@ -150,10 +150,7 @@ impl Migrator {
         {
             return Err(error);
         }
-        run.attempt.failure = Some(match error {
-            JobError::Volume(VolumeError::Target(_)) => format!("on {}: {error}", migration.to_name),
-            _ => chain(&error).replacen("the other node", migration.to_name.as_str(), 1),
-        });
+        run.attempt.failure = Some(link::explain(&error, &migration.to_name));
         Ok(())
     }
 

@@ -75,8 +75,17 @@ impl Migrator {
             let sum = needed.entry(migration.pool_for(pool)).or_default();
             *sum = *sum + *bytes;
         }
+        if vm.has_replica_on(to) && cargo.has_points {
+            needed.values_mut().for_each(|bytes| *bytes = ByteSize::ZERO);
+        }
         let leaves_snapshots = !is_whole && cargo.snapshots > 0;
-        Ok(Load { cargo, route: Route { pools, is_whole }, leaves_snapshots, needed, nodes: [source, target] })
+        Ok(Load {
+            cargo,
+            route: Route { pools, is_whole, point: None },
+            leaves_snapshots,
+            needed,
+            nodes: [source, target],
+        })
     }
 
     /// With `measure`, it also sends a few MiB to find the speed.

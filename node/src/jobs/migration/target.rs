@@ -25,7 +25,7 @@ use waifud_storage::volumes::{VolumeError, wire::Wire};
 /// How long this node may be behind the source, with its replica or with an earlier move of the VM.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
 
-fn refusal(why: &str) -> JobError {
+pub(super) fn refusal(why: &str) -> JobError {
     JobError::Migration(why.to_owned())
 }
 
@@ -64,6 +64,9 @@ impl Migrator {
                 wire.answer(()).await?;
                 return Ok(Some(local));
             }
+            Request::Standing(vm, epoch) => wire.answer(self.standing(from, vm, epoch).await?).await?,
+            Request::HandIn(vm, replica) => self.hand_in(from, (vm, replica), wire).await?,
+            Request::Round(vm, replica, images) => self.take_round(from, (vm, replica), images, wire).await?,
             Request::HasGuest(vm, id) => {
                 let is_on = hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active());
                 // Without a passage, the VM has arrived in a history that the source does not know.
@@ -94,7 +97,9 @@ impl Migrator {
     }
 
     async fn in_the_way(&self, vm: VmId) -> Result<Option<String>> {
-        let has_disks = self.jobs.pools.inventory().await?.iter().any(|disk| disk.vm == vm);
+        let is_replica = self.read(vm).await?.is_some_and(|record| record.has_replica_on(self.me));
+        let all = self.jobs.pools.inventory().await?;
+        let has_disks = all.iter().any(|disk| disk.vm == vm && (disk.which.is_some() || !is_replica));
         let has_domain = self.jobs.hypervisor.find(vm).await?.is_some();
         let why =
             "has other disks or a domain of this VM, which no record mentions; see waifuctl disk list --unclaimed";
@@ -103,21 +108,36 @@ impl Migrator {
 
     /// The VM that `from` moves to this node.
     async fn incoming(&self, from: NodeId, vm: VmId, id: TaskId) -> Result<Vm> {
-        let mut applied = self.jobs.consensus.applied();
         let is_it = |record: &Vm| {
             record.node == from && record.moves.current.iter().any(|current| (current.id, current.to) == (id, self.me))
         };
+        self.caught_up(vm, is_it).await?.ok_or_else(|| refusal("its copy of the cluster's state lacks this move"))
+    }
+
+    /// Waits a while for this node's state to have such a record.
+    pub(super) async fn caught_up(&self, vm: VmId, is_it: impl Fn(&Vm) -> bool) -> Result<Option<Vm>> {
+        let mut applied = self.jobs.consensus.applied();
         let find = async {
             loop {
-                if let Some(record) = self.jobs.consensus.read(move |view| view.vm(vm)).await?.filter(is_it) {
-                    return Ok(record);
+                if let Some(record) = self.read(vm).await?.filter(&is_it) {
+                    return Ok(Some(record));
                 }
                 drop(timeout(AGAIN, applied.changed()).await);
             }
         };
-        timeout(CATCH_UP_WITHIN, find)
+        timeout(CATCH_UP_WITHIN, find).await.unwrap_or(Ok(None))
+    }
+
+    /// Waits a while until nothing is left here of the VM's moves, except of this one.
+    pub(super) async fn cleared_up(&self, vm: VmId, except: Option<TaskId>) -> Result<()> {
+        let settled = async {
+            while self.jobs.passages.of(vm).is_some_and(|earlier| Some(earlier.id) != except) {
+                sleep(AGAIN / 10).await;
+            }
+        };
+        timeout(CATCH_UP_WITHIN, settled)
             .await
-            .unwrap_or_else(|_| Err(refusal("its copy of the cluster's state lacks this move")))
+            .map_err(|_| refusal("it has not cleared up after an earlier move of this VM"))
     }
 
     async fn take(
@@ -130,14 +150,7 @@ impl Migrator {
     ) -> Result<()> {
         let (id, passages) = (passage.id, &self.jobs.passages);
         let record = self.incoming(from, vm, id).await?;
-        let settled = async {
-            while passages.of(vm).is_some_and(|earlier| earlier.id != id) {
-                sleep(AGAIN / 10).await;
-            }
-        };
-        timeout(CATCH_UP_WITHIN, settled)
-            .await
-            .map_err(|_| refusal("it has not cleared up after an earlier move of this VM"))?;
+        self.cleared_up(vm, Some(id)).await?;
         let _turn = self.jobs.queue(vm).start(Work::Job).await;
         if passages.of(vm).is_none() {
             self.in_the_way(vm).await?.map_or(Ok(()), |why| Err(refusal(&format!("it {why}"))))?;
@@ -162,7 +175,7 @@ impl Migrator {
     }
 
     /// Gets the images of the record, and those with these names and sizes. Each is verified by the digest in its name.
-    async fn fetch(&self, vm: Vm, named: BTreeMap<String, u64>) -> Result<BTreeMap<String, PathBuf>> {
+    pub(super) async fn fetch(&self, vm: Vm, named: BTreeMap<String, u64>) -> Result<BTreeMap<String, PathBuf>> {
         let recorded = self.jobs.consensus.read(move |view| {
             let images = iter::once(&vm.spec.image).chain(&vm.spec.hardware.cd);
             images

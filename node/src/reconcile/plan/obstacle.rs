@@ -11,15 +11,15 @@ pub enum Obstacle {
     Unavailable(String),
     /// A pool is nearly full, so a running guest is paused.
     Full(String),
-    /// The domain that it takes over still has its disks.
-    Import(String),
+    /// The domain that it takes over still has its disks, or another node may have taken the VM over.
+    Waiting(String),
 }
 
 pub(super) fn restrict(mut plan: Plan, seen: &Observed, must_be_off: bool) -> Plan {
     let state = seen.domain.as_ref().map(|domain| domain.state).filter(|state| state.is_active());
     let why = match (&seen.obstacle, state) {
         (None, _) => return plan,
-        (Some(Obstacle::Import(why)), _) => return Plan::hold(VmState::Preparing, Hold::Import(why.clone())),
+        (Some(Obstacle::Waiting(why)), _) => return Plan::hold(VmState::Preparing, Hold::Waiting(why.clone())),
         // Only a guest that is off can lose its disks to make room.
         (Some(Obstacle::Full(_)), _) if must_be_off || plan.state == VmState::Stopping => return plan,
         (Some(Obstacle::Full(_)), Some(DomainState::Running)) => {

@@ -113,8 +113,8 @@ pub enum Hold {
     DiskMissing(DiskName, PathBuf),
     /// A pool is unavailable or full, as this text explains.
     Storage(String),
-    /// The domain that the VM takes over is still there, as this text explains.
-    Import(String),
+    /// The guest may still run in another domain or on another node, as this text explains.
+    Waiting(String),
     /// The guest is off, and its disks are on their way to this node.
     Moving(NodeName),
     /// The guest is paused on this node, which is not its owner yet.
@@ -137,7 +137,7 @@ impl Hold {
             | Self::Adjusting(after)
             | Self::DiskError(after) => Some(*after),
             Self::RootMissing(_) | Self::DiskMissing(..) | Self::Storage(_) => Some(MOUNTED_AGAIN),
-            Self::Import(_) => Some(IMPORTED_AGAIN),
+            Self::Waiting(_) => Some(IMPORTED_AGAIN),
             Self::Busy
             | Self::Reported
             | Self::Behind { .. }
@@ -242,7 +242,7 @@ impl fmt::Display for Hold {
                 f,
                 "the guest has arrived on {node}, and stays paused until the cluster has recorded that, which needs a quorum and {node}"
             ),
-            Self::Storage(why) | Self::Import(why) => f.write_str(why),
+            Self::Storage(why) | Self::Waiting(why) => f.write_str(why),
             Self::RootMissing(path) => f.write_str(&missing_disk(None, path.as_deref())),
             Self::DiskMissing(name, path) => f.write_str(&missing_disk(Some(name), Some(path))),
         }

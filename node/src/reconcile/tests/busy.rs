@@ -16,7 +16,7 @@ use waifud_model::{
     ids::{Generation, VmId},
     observed::VmState,
     size::ByteSize,
-    vm::{Desired, Phase, Vm},
+    vm::{Desired, Phase},
 };
 
 #[tokio::test(start_paused = true)]
@@ -90,7 +90,7 @@ struct FailsBetweenPasses(Arc<FakeHypervisor>);
 
 #[async_trait]
 impl DiskJobs for FailsBetweenPasses {
-    async fn access(&self, id: VmId, _: Option<&Vm>) -> DiskAccess {
+    async fn access(&self, id: VmId, _: Option<&crate::reconcile::DesiredVm>) -> DiskAccess {
         let started = self.0.find(id).await.unwrap().and_then(|domain| domain.started);
         let obstacle = (started == Some(Generation(2))).then(|| Obstacle::Unavailable("no answer".to_owned()));
         DiskAccess { obstacle, ..DiskAccess::default() }

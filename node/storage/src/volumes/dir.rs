@@ -2,21 +2,23 @@
 //! snapshot is a file that no guest writes to any more.
 
 mod features;
+mod increments;
 mod layers;
 mod packing;
 mod tables;
 mod tree;
 mod vm_files;
 
+pub(super) use increments::Increment;
 pub(super) use packing::{FilePiece, PackedFiles};
 
 use super::{
-    Merge, Snapshot, Volume, VolumeError, Which,
+    Merge, Snapshot, SnapshotKind, Volume, VolumeError, Which,
     base::{Base, header},
     deleted::{DELETED, MOVED, remove_if_empty},
     error::at,
     pool::{Area, Contents, Examined, Item, Origin, Pool},
-    shipment::{Packed, Piece, Receiver},
+    shipment::{Holdings, Packed, Piece, Receiver, Sender},
     tool::Tool,
     work::{Result, Source, names_in, on_thread, unlink},
 };
@@ -39,6 +41,7 @@ use waifud_common::{
 };
 use waifud_model::{
     ids::{SnapshotId, VmId},
+    name::PoolName,
     size::ByteSize,
     template::ImageFormat,
 };
@@ -216,7 +219,7 @@ impl Pool for DirPool {
             Origin::Snapshot(of, id, part) => {
                 let (tree, name) = self.find(of, part, Some(id)).await?;
                 let parent = tree.parent(&name).map(str::to_owned);
-                if self.features().reflinks && (of == vm || parent.is_none()) {
+                if self.features().reflinks && if of == vm { !tree.has_points() } else { parent.is_none() } {
                     (on_thread(&self.files(vm), move |files| files.reflink(&name)).await?, parent)
                 } else if of == vm {
                     (self.overlay(vm, Some((&self.dir.join(&name), ImageFormat::Qcow2)), size).await?, Some(name))
@@ -337,13 +340,14 @@ impl Pool for DirPool {
     }
 
     async fn tidy(&self, vm: VmId, failed: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>> {
-        let avoided: BTreeSet<_> = failed.iter().flat_map(|merge| [merge.top.clone(), merge.base.clone()]).collect();
-        on_thread(&self.files(vm), move |files| {
-            files.collect_garbage()?;
-            let next = files.change(|tree| Ok(tree.begin_merge(|name| avoided.contains(&files.path(name)))))?;
-            Ok(next.map(|(top, base)| (files.path(&top), files.path(&base))))
-        })
-        .await
+        self.next_merge(vm, failed, BTreeSet::new()).await
+    }
+
+    async fn tidy_beside_reader(&self, vm: VmId, failed: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>> {
+        let tree = on_thread(&self.files(vm), VmFiles::tree).await?;
+        let read = tree.snapshots.iter().filter(|(snapshot, _)| snapshot.kind == SnapshotKind::Temporary);
+        let read = read.flat_map(|(_, parts)| parts.values()).flat_map(|top| tree.chain(top));
+        self.next_merge(vm, failed, read.map(|name| self.dir.join(name)).collect()).await
     }
 
     async fn commit(&self, vm: VmId, top: &Path) -> Result<()> {
@@ -359,7 +363,26 @@ impl Pool for DirPool {
     }
 
     async fn unpack(&self, vm: VmId, piece: Piece, receiver: &mut Receiver<'_>) -> Result<()> {
-        let Piece::File(piece) = piece else { return Err(VolumeError::Target("its pool is no directory".to_owned())) };
-        self.unpack_file(vm, piece, receiver).await
+        match piece {
+            Piece::File(piece) => self.unpack_file(vm, piece, receiver).await,
+            Piece::Increment(increment) => self.take_increment(vm, increment, receiver).await,
+            Piece::Part(_) => Err(VolumeError::Target("its pool is a directory, and not on ZFS".to_owned())),
+        }
+    }
+
+    async fn send_snapshot(
+        &self,
+        vm: VmId,
+        of: &Snapshot,
+        to: (&Holdings, &PoolName),
+        sender: &mut Sender,
+    ) -> Result<()> {
+        self.send_increment(vm, of, to, sender).await
+    }
+
+    async fn continue_from(&self, vm: VmId, which: &Which, snapshot: SnapshotId) -> Result<Volume> {
+        let path = self.dir.join(self.find(vm, which, Some(snapshot)).await?.1);
+        let size = on_thread(&path, |path| header(path)).await?.virtual_size;
+        self.create(vm, which, Origin::Snapshot(vm, snapshot, which), size).await
     }
 }

@@ -63,6 +63,10 @@ impl Layer {
         Ok(Self { size: header.virtual_size, below: header.backing.map(PathBuf::from), sectors })
     }
 
+    fn ranges(&self) -> Vec<Range<u64>> {
+        self.sectors.keys().map(|at| at * SECTOR as u64..(at + 1) * SECTOR as u64).collect()
+    }
+
     fn bytes(&self) -> Vec<u8> {
         let name = self.below.as_ref().map_or(&[][..], |below| below.as_os_str().as_bytes());
         let name_at = if name.is_empty() { 0 } else { NAME_AT as u64 };
@@ -88,6 +92,8 @@ pub struct FakeFiles {
     limits: Arc<Mutex<BTreeMap<PathBuf, u64>>>,
     /// How long a copy or a merge takes for each sector, by tokio's clock.
     pub pace: Duration,
+    /// A planted bug: the first range that was written to a file is not reported.
+    pub misses_a_write: bool,
 }
 
 impl FakeFiles {
@@ -272,7 +278,7 @@ impl OpenDisk for Chain {
     }
 
     fn data_ranges(&mut self) -> io::Result<Vec<Range<u64>>> {
-        Ok(self.content()?.sectors.into_keys().map(|at| at * SECTOR as u64..(at + 1) * SECTOR as u64).collect())
+        Ok(self.content()?.ranges())
     }
 
     fn read_exact_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
@@ -332,6 +338,11 @@ impl Tool for FakeFiles {
 
     async fn open(&self, source: &Source, writable: bool) -> Result<Box<dyn OpenDisk>> {
         Ok(Box::new(self.open_chain(&source.chain[0], writable).map_err(at("open", &source.chain[0]))?))
+    }
+
+    async fn written(&self, file: &Path) -> Result<Vec<Range<u64>>> {
+        let layer = open(file, false).and_then(|file| Layer::read(&file)).map_err(at("open", file))?;
+        Ok(layer.ranges().into_iter().skip(self.misses_a_write.into()).collect())
     }
 
     fn room(&self, dir: &Path) -> io::Result<Room> {

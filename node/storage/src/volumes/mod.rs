@@ -40,8 +40,9 @@ pub use pools::{
     Cargo, Departure, DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Move, PoolSettings,
     PoolStatus, Pools, PreparedSnapshot,
 };
-pub use shipment::{Route, Sender, Stage};
+pub use shipment::{Holdings, Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
+pub use sync::SLICES;
 
 use async_trait::async_trait;
 use std::{

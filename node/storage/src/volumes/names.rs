@@ -35,6 +35,11 @@ impl Which {
         std::iter::once((Self::Root(set.disk_life), set.pool.clone(), set.root)).chain(data).collect()
     }
 
+    /// The same without their pools and sizes.
+    pub fn of(set: &DiskSet) -> Vec<Self> {
+        Self::all(set).into_iter().map(|(which, ..)| which).collect()
+    }
+
     pub const fn name(&self) -> Option<&DiskName> {
         match self {
             Self::Root(_) => None,

@@ -32,6 +32,8 @@ const REP_ACK: u32 = 1;
 const REP_ERROR: u32 = 1 << 31;
 const ALLOCATION: &[u8] = b"base:allocation";
 const STATE_ZERO: u32 = 2;
+/// QEMU's own context (`docs/interop/nbd.rst`): the number of the file that has a range, or 0.
+const DEPTH: &[u8] = b"qemu:allocation-depth";
 
 const REQUEST_MAGIC: u32 = 0x2560_9513;
 const CMD_READ: u16 = 0;
@@ -57,19 +59,31 @@ pub(super) struct NbdDisk {
     stream: UnixStream,
     size: u64,
     server: Option<Child>,
+    /// Its data is what was written to it, even zeros.
+    is_layer: bool,
 }
 
 impl NbdDisk {
     pub(super) async fn open(source: &Source, writable: bool) -> Result<Self> {
         let top = &source.chain[0];
         let chain: Vec<_> = source.chain.iter().map(PathBuf::as_path).collect();
-        let files = if writable { Files { read: &[], write: &chain } } else { Files { read: &chain, write: &[] } };
+        let files = Files { read: &chain, write: &chain[..usize::from(writable)] };
         let mode = if writable { "--cache=writeback" } else { "--read-only" };
+        Self::serve(top, &[mode, "--format", format_name(source.format), utf8(top)?], files, false).await
+    }
+
+    /// Opens one qcow2 file without those below it.
+    pub(super) async fn open_layer(file: &PathBuf) -> Result<Self> {
+        let image = serde_json::json!({ "backing": null, "file": { "driver": "file", "filename": utf8(file)? } });
+        let arguments = ["--read-only", "--allocation-depth", "--format", "qcow2", &format!("json:{image}")];
+        Self::serve(file, &arguments, Files { read: &[file], write: &[] }, true).await
+    }
+
+    async fn serve(top: &PathBuf, arguments: &[&str], files: Files<'_>, is_layer: bool) -> Result<Self> {
         let (listener, stream) = connected().map_err(at("open", top))?;
-        let arguments = [mode, "--format", format_name(source.format), utf8(top)?];
-        let mut server = serve_nbd(&arguments, files, listener.into()).await.map_err(at("run qemu-nbd for", top))?;
+        let mut server = serve_nbd(arguments, files, listener.into()).await.map_err(at("run qemu-nbd for", top))?;
         let output = tokio::spawn(drain(server.stderr.take()));
-        let opened = on_thread(top, move |top| Self::negotiate(stream).map_err(at("open", top))).await;
+        let opened = on_thread(top, move |top| Self::negotiate(stream, is_layer).map_err(at("open", top))).await;
         if let Ok(disk) = opened {
             return Ok(Self { server: Some(server), ..disk });
         }
@@ -78,16 +92,17 @@ impl NbdDisk {
         output.map_or(opened, |output| Err(at("open", top)(io::Error::other(String::from_utf8_lossy(&output).trim()))))
     }
 
-    fn negotiate(stream: UnixStream) -> io::Result<Self> {
+    fn negotiate(stream: UnixStream, is_layer: bool) -> io::Result<Self> {
         stream.set_read_timeout(Some(ANSWER_WITHIN))?;
         stream.set_write_timeout(Some(ANSWER_WITHIN))?;
-        let mut disk = Self { stream, size: 0, server: None };
+        let mut disk = Self { stream, size: 0, server: None, is_layer };
         if disk.take::<18>()?[8..16] != *OPTION_MAGIC {
             return Err(invalid());
         }
         disk.stream.write_all(&CLIENT_FLAGS.to_be_bytes())?;
         // An export without a name, and one query.
-        let context = [&[0, 0, 0, 0, 0, 0, 0, 1], &length(ALLOCATION.len())?.to_be_bytes()[..], ALLOCATION].concat();
+        let query = if is_layer { DEPTH } else { ALLOCATION };
+        let context = [&[0, 0, 0, 0, 0, 0, 0, 1], &length(query.len())?.to_be_bytes()[..], query].concat();
         for (option, data) in [(OPT_STRUCTURED_REPLY, &[][..]), (OPT_SET_META_CONTEXT, &context)] {
             disk.send_option(option, data)?;
             loop {
@@ -182,8 +197,9 @@ impl OpenDisk for NbdDisk {
                     words.get(1..).filter(|_| kind == REPLY_STATUS).ok_or_else(invalid)?.as_chunks::<2>();
                 for [bytes, flags] in extents.iter().map(|extent| extent.map(u32::from_be_bytes)) {
                     let end = disk.size.min(offset + u64::from(bytes));
+                    let is_data = if disk.is_layer { flags > 0 } else { flags & STATE_ZERO == 0 };
                     match ranges.last_mut() {
-                        _ if flags & STATE_ZERO != 0 => {}
+                        _ if !is_data => {}
                         Some(last) if last.end == offset => last.end = end,
                         _ => ranges.push(offset..end),
                     }

@@ -3,7 +3,7 @@
 use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
-    shipment::{Packed, Piece, Receiver},
+    shipment::{Holdings, Packed, Piece, Receiver, Sender},
     work::{Result, Source},
 };
 use crate::room::Room;
@@ -16,6 +16,7 @@ use std::{
 };
 use waifud_model::{
     ids::{SnapshotId, TaskId, VmId},
+    name::PoolName,
     size::ByteSize,
     time::Timestamp,
 };
@@ -151,6 +152,11 @@ pub(super) trait Pool: Send + Sync + Debug {
     /// That merge has no file in common with those that have `failed`.
     async fn tidy(&self, vm: VmId, failed: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>>;
 
+    /// The same while a backup reads a temporary snapshot. Nothing that it has open changes.
+    async fn tidy_beside_reader(&self, _vm: VmId, _failed: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>> {
+        Ok(None)
+    }
+
     /// Copies the data of a closed file into the one below it. [`Self::settle`] completes the merge.
     async fn commit(&self, _vm: VmId, _top: &Path) -> Result<()> {
         Ok(())
@@ -166,7 +172,22 @@ pub(super) trait Pool: Send + Sync + Debug {
         Err(VolumeError::Outside)
     }
 
-    /// Takes a piece of that.
+    /// Sends its parts of a snapshot to the pool with this name on a node that has these snapshots.
+    async fn send_snapshot(&self, _vm: VmId, _: &Snapshot, _to: (&Holdings, &PoolName), _: &mut Sender) -> Result<()> {
+        Err(VolumeError::Outside)
+    }
+
+    /// Creates the disk that a snapshot was taken of, from that snapshot. It is the newest one that has arrived.
+    async fn continue_from(&self, _vm: VmId, _which: &Which, _snapshot: SnapshotId) -> Result<Volume> {
+        Err(VolumeError::Outside)
+    }
+
+    /// Deletes what has arrived only in part, unless [`Self::remove_all`] would.
+    async fn drop_partial(&self, _vm: VmId) -> Result<()> {
+        Ok(())
+    }
+
+    /// Takes a piece of what [`Self::pack`] or [`Self::send_snapshot`] give.
     async fn unpack(&self, _vm: VmId, _piece: Piece, _receiver: &mut Receiver<'_>) -> Result<()> {
         Err(VolumeError::Outside)
     }

@@ -7,6 +7,7 @@ mod handover;
 mod import;
 mod inventory;
 mod moves;
+mod replica;
 mod shipping;
 mod snapshots;
 mod status;

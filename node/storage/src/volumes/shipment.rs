@@ -1,6 +1,6 @@
-//! What the source of a move and its target say to each other about disks.
+//! What the source of a move or a replica and its target say to each other about disks.
 
-use super::{Pools, dir, wire::Wire, work::Result, zfs};
+use super::{Pools, Snapshot, Which, dir, wire::Wire, work::Result, zfs};
 use crate::images::pace::Pace;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -17,6 +17,28 @@ pub struct Route {
     pub pools: BTreeMap<PoolName, PoolName>,
     /// Whether snapshots come along, which needs pools of the same kinds. Otherwise each disk is copied as its guest sees it.
     pub is_whole: bool,
+    /// The target has the VM's replica, and this point in it. The disks have not changed since, except in their top files.
+    pub point: Option<SnapshotId>,
+}
+
+/// The snapshots that a node has of a VM.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Holdings {
+    /// See [`Deleted::run_time`](super::Deleted::run_time).
+    pub(super) run_time: u64,
+    /// Oldest first.
+    pub complete: Vec<Snapshot>,
+    pub(super) partial: Vec<SnapshotId>,
+}
+
+impl Holdings {
+    /// Whether it has this disk of a snapshot in this pool.
+    pub(super) fn has(&self, snapshot: &Snapshot, disk: &str, pool: &PoolName) -> bool {
+        let disk = Which::of_file(disk).map(|(_, which)| which);
+        let mut parts =
+            self.complete.iter().filter(|other| other.is(snapshot)).flat_map(|other| Which::all(&other.disks));
+        parts.any(|(which, there, _)| Some(which) == disk && there == *pool)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +68,12 @@ impl Sender {
 
     pub(super) fn count(&self, bytes: usize) {
         self.done.send_modify(|done| *done += bytes as u64);
+    }
+
+    pub(super) async fn send_note(&mut self, name: String, bytes: &[u8]) -> Result<()> {
+        self.wire.send(&Order::Note(name)).await?;
+        self.wire.send_bytes(bytes).await?;
+        self.wire.reply().await
     }
 
     pub(super) async fn send_data(&mut self, bytes: &[u8]) -> Result<()> {
@@ -84,6 +112,18 @@ pub(super) enum Order {
         size: u64,
         content: bool,
     },
+    /// Have the disk that this point was taken of. The answer is its volume.
+    Continue(SnapshotId, String),
+    /// The answer is the target's [`Holdings`].
+    List,
+    Delete(SnapshotId),
+    Describe(Box<Snapshot>),
+    /// The answer is the digest of these slices.
+    Digest {
+        snapshot: SnapshotId,
+        disk: String,
+        slices: BTreeSet<u64>,
+    },
     /// A file among the records. Its bytes follow.
     Note(String),
     /// Its bytes follow. The answer is its path.
@@ -94,6 +134,7 @@ pub(super) enum Order {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Piece {
     File(dir::FilePiece),
+    Increment(dir::Increment),
     Part(Box<zfs::Part>),
 }
 

@@ -4,7 +4,7 @@ use super::Volume;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use waifud_model::{
-    ids::SnapshotId,
+    ids::{Generation, SnapshotId},
     name::{PoolName, SnapshotName},
     storage::DiskSet,
     time::Timestamp,
@@ -48,6 +48,42 @@ pub enum SnapshotKind {
     },
     /// For one job, such as a copy.
     Temporary,
+    /// A moment that the VM's replica has, or is getting. Users do not see it.
+    Point {
+        /// See [`Moves::epoch`](waifud_model::migration::Moves::epoch).
+        epoch: u32,
+        /// See [`Replica::comparisons`](waifud_model::replica::Replica::comparisons).
+        comparisons: u32,
+        /// A failover to it was proposed for this generation of the VM, and may still be recorded.
+        claimed: Option<Generation>,
+    },
+    /// This node had the VM until a failover, and has not handed this snapshot in yet.
+    Stranded,
+}
+
+impl Snapshot {
+    /// Whether it is the same snapshot. Its kind and its pools may differ between nodes.
+    pub fn is(&self, other: &Self) -> bool {
+        (self.id, self.at) == (other.id, other.at)
+    }
+
+    pub const fn is_point(&self) -> bool {
+        matches!(self.kind, SnapshotKind::Point { .. })
+    }
+
+    /// Whether it belongs to a user, and not to a job or a replica.
+    pub fn is_lasting(&self) -> bool {
+        self.kind != SnapshotKind::Temporary && !self.is_point()
+    }
+
+    /// The newest complete point. After a failover, both nodes may have counted on from the same number.
+    pub fn newest_point(all: &[Self]) -> Option<&Self> {
+        let order = |snapshot: &Self| match snapshot.kind {
+            SnapshotKind::Point { epoch, .. } if !snapshot.incomplete => Some((epoch, snapshot.number)),
+            _ => None,
+        };
+        all.iter().filter(|snapshot| order(snapshot).is_some()).max_by_key(|snapshot| order(snapshot))
+    }
 }
 
 /// Two files that can become one, because no snapshot needs the lower one as it is.

@@ -1,8 +1,8 @@
-//! Makes a file or disk on another node equal to one here. Only chunks that differ are sent, so an interrupted copy
-//! continues where it was. The target reads back each chunk that it has written, and compares its digest.
+//! Makes a file or disk on another node equal to one here. Only pieces that differ are sent, so an interrupted copy
+//! continues where it was. The target reads back each piece that it has written, and compares its digest.
 //!
 //! ```text
-//!   target: where it has data ─► source: some chunks' numbers ─► target: their digests ─► source: those that differ ─► …
+//!   target: where it has data ─► source: some pieces ─► target: their digests ─► source: those that differ ─► …
 //! ```
 
 use super::{
@@ -17,12 +17,16 @@ use rustix::{
     fs::{SeekFrom, seek},
     io::Errno,
 };
-use std::{fs::File, io, ops::Range, os::unix::fs::FileExt as _, path::Path};
+use std::{collections::BTreeSet, fs::File, io, ops::Range, os::unix::fs::FileExt as _, path::Path};
 use waifud_model::digest::Blake3;
 
+/// No piece crosses a multiple of this.
 const CHUNK: u64 = 1 << 20;
 
-/// How many chunks are compared at once. The pool's reserve is checked that often.
+/// A disk is compared with its replica in so many parts: one for each hour of a week.
+pub const SLICES: u64 = 7 * 24;
+
+/// How many pieces are compared at once. The pool's reserve is checked that often.
 const WINDOW: usize = 64;
 
 /// An open disk whose calls run on a thread that may block.
@@ -67,29 +71,94 @@ fn contains(ranges: &[Range<u64>], number: u64) -> bool {
     ranges.get(ranges.partition_point(|range| range.end <= number)).is_some_and(|range| range.contains(&number))
 }
 
-fn read(disk: &mut dyn OpenDisk, number: u64) -> io::Result<(Vec<u8>, Blake3)> {
-    let mut bytes = vec![0; disk.size().saturating_sub(number * CHUNK).min(CHUNK) as usize];
-    disk.read_exact_at(&mut bytes, number * CHUNK)?;
-    let digest = Blake3::of(&bytes);
-    Ok((bytes, digest))
+/// Reads where a disk has data, and closes it.
+pub(super) async fn data_ranges(disk: Box<dyn OpenDisk>, path: &Path) -> Result<Vec<Range<u64>>> {
+    let mut disk = Blocking(Some(disk), path);
+    let ranges = disk.run("read", |disk| disk.data_ranges()).await?;
+    disk.close().await.map(|()| ranges)
 }
 
-pub(super) async fn send(disk: Box<dyn OpenDisk>, path: &Path, sender: &mut Sender) -> Result<()> {
+/// Cuts ranges at the ends of chunks.
+fn pieces(ranges: Vec<Range<u64>>) -> impl Iterator<Item = Range<u64>> {
+    joined(ranges).into_iter().flat_map(|Range { start, end }| {
+        (start / CHUNK..end.div_ceil(CHUNK)).map(move |number| start.max(number * CHUNK)..end.min((number + 1) * CHUNK))
+    })
+}
+
+/// Reads as much of a piece as the disk has.
+fn read(disk: &mut dyn OpenDisk, piece: &Range<u64>) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; disk.size().min(piece.end).saturating_sub(piece.start).min(CHUNK) as usize];
+    if !bytes.is_empty() {
+        disk.read_exact_at(&mut bytes, piece.start)?;
+    }
+    Ok(bytes)
+}
+
+/// Where within `ranges` the first disk differs from the second, which may be smaller.
+pub(super) async fn changed(
+    disks: [Box<dyn OpenDisk>; 2],
+    path: &Path,
+    ranges: Vec<Range<u64>>,
+) -> Result<Vec<Range<u64>>> {
+    let ([mut new, mut old], mut found) = (disks.map(|disk| Blocking(Some(disk), path)), Vec::new());
+    for piece in pieces(ranges) {
+        let [first, second] = [piece.clone(), piece.clone()];
+        let (new, mut old) = tokio::try_join!(
+            new.run("read", move |disk| read(disk, &first)),
+            old.run("read", move |disk| read(disk, &second))
+        )?;
+        old.resize(new.len(), 0);
+        let at = |offset: usize| piece.start + offset as u64;
+        found.extend(differences(&new, Some(&old)).into_iter().map(|run| at(run.start)..at(run.end)));
+    }
+    tokio::try_join!(new.close(), old.close()).map(|_| found)
+}
+
+/// A digest of some [slices](SLICES) of a disk. It does not depend on which zeros are holes.
+pub(super) async fn digest(disk: Box<dyn OpenDisk>, path: &Path, slices: &BTreeSet<u64>) -> Result<Blake3> {
+    let (size, mut disk) = (disk.size(), Blocking(Some(disk), path));
+    let mut sum = Blake3::of(&size.to_be_bytes());
+    let is_meant = |number: &u64| slices.contains(&(number * SLICES / size.div_ceil(CHUNK)));
+    for number in disk.chunks().await?.into_iter().flatten().filter(is_meant) {
+        let add = move |disk: &mut dyn OpenDisk| {
+            let bytes = read(disk, &(number * CHUNK..(number + 1) * CHUNK))?;
+            let next = [&sum.0[..], &number.to_be_bytes(), &Blake3::of(&bytes).0].concat();
+            Ok(if differences(&bytes, None).is_empty() { sum } else { Blake3::of(&next) })
+        };
+        sum = disk.run("read", add).await?;
+    }
+    disk.close().await.map(|()| sum)
+}
+
+/// With `only`, the target differs nowhere else.
+pub(super) async fn send(
+    disk: Box<dyn OpenDisk>,
+    path: &Path,
+    only: Option<Vec<Range<u64>>>,
+    sender: &mut Sender,
+) -> Result<()> {
     let mut disk = Blocking(Some(disk), path);
     let theirs: Vec<Range<u64>> = sender.wire.reply().await?;
-    let mut numbers = joined([disk.chunks().await?, theirs].concat()).into_iter().flatten();
+    let bytes_of = |chunks: &Range<u64>| chunks.start * CHUNK..chunks.end * CHUNK;
+    let mut pieces = pieces(match only {
+        Some(ranges) => ranges,
+        None => disk.chunks().await?.iter().chain(&theirs).map(bytes_of).collect(),
+    });
     loop {
-        let window: Vec<u64> = numbers.by_ref().take(WINDOW).collect();
+        let window: Vec<_> = pieces.by_ref().take(WINDOW).collect();
         let digests: Vec<Option<Blake3>> = sender.wire.ask(&window).await?;
         if window.is_empty() {
             return disk.close().await;
         }
-        for (number, theirs) in window.into_iter().zip(digests) {
-            let (bytes, digest) = disk.run("read", move |disk| read(disk, number)).await?;
+        for (piece, theirs) in window.into_iter().zip(digests) {
+            let start = piece.start;
+            let with_digest =
+                move |disk: &mut dyn OpenDisk| read(disk, &piece).map(|bytes| (Blake3::of(&bytes), bytes));
+            let (digest, bytes) = disk.run("read", with_digest).await?;
             if theirs == Some(digest) {
                 sender.count(bytes.len());
             } else {
-                sender.wire.send(&Some((number, digest))).await?;
+                sender.wire.send(&Some((start, digest))).await?;
                 sender.send_data(&bytes).await?;
             }
         }
@@ -97,38 +166,46 @@ pub(super) async fn send(disk: Box<dyn OpenDisk>, path: &Path, sender: &mut Send
     }
 }
 
-pub(super) async fn receive(disk: Box<dyn OpenDisk>, path: &Path, receiver: &mut Receiver<'_>) -> Result<()> {
+/// `is_whole` if the source does not know where the two differ.
+pub(super) async fn receive(
+    disk: Box<dyn OpenDisk>,
+    path: &Path,
+    is_whole: bool,
+    receiver: &mut Receiver<'_>,
+) -> Result<()> {
     let mut disk = Blocking(Some(disk), path);
-    let had = disk.chunks().await?;
+    let had = if is_whole { disk.chunks().await? } else { Vec::new() };
+    let may_have_data = |start: u64| !is_whole || contains(&had, start / CHUNK);
     receiver.wire.answer(&had).await?;
     loop {
-        let window: Vec<u64> = receiver.wire.receive().await?;
+        let window: Vec<Range<u64>> = receiver.wire.receive().await?;
         if window.is_empty() {
             disk.run("write", |disk| disk.flush()).await?;
             disk.close().await?;
             return receiver.wire.answer(window).await;
         }
         receiver.check_room().await?;
-        let known: Vec<_> = window.into_iter().map(|number| contains(&had, number).then_some(number)).collect();
+        let known: Vec<_> = window.into_iter().map(|piece| may_have_data(piece.start).then_some(piece)).collect();
         let digests = disk.run("read", move |disk| {
-            let digest = |number: Option<u64>| number.map(|number| Ok(read(disk, number)?.1)).transpose();
+            let digest = |piece: Option<_>| piece.map(|piece| Ok(Blake3::of(&read(disk, &piece)?))).transpose();
             known.into_iter().map(digest).collect::<io::Result<Vec<_>>>()
         });
         receiver.wire.answer(digests.await?).await?;
-        while let Some((number, digest)) = receiver.wire.receive::<Option<(u64, Blake3)>>().await? {
-            let (bytes, has_data) = (receiver.wire.bytes().await?, contains(&had, number));
+        while let Some((start, digest)) = receiver.wire.receive::<Option<(u64, Blake3)>>().await? {
+            let (bytes, has_data) = (receiver.wire.bytes().await?, may_have_data(start));
             let write = move |disk: &mut dyn OpenDisk| {
-                let old = has_data.then(|| read(disk, number)).transpose()?.map(|(old, _)| old);
+                let piece = start..start + bytes.len() as u64;
+                let old = has_data.then(|| read(disk, &piece)).transpose()?;
                 if old.as_ref().is_some_and(|old| old.len() != bytes.len()) {
                     return Ok(false);
                 }
                 for run in differences(&bytes, old.as_deref()) {
-                    disk.write_all_at(&bytes[run.clone()], number * CHUNK + run.start as u64)?;
+                    disk.write_all_at(&bytes[run.clone()], start + run.start as u64)?;
                 }
-                Ok(read(disk, number)?.1 == digest)
+                Ok(Blake3::of(&read(disk, &piece)?) == digest)
             };
             if !disk.run("write", write).await? {
-                let why = format!("the copy differs from the original in its MiB number {number}");
+                let why = format!("the copy differs from the original in its MiB number {}", start / CHUNK);
                 return Err(VolumeError::Unusable { path: path.to_owned(), why });
             }
         }

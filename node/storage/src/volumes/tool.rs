@@ -3,6 +3,7 @@
 use super::{
     OpenDisk, Volume,
     nbd::NbdDisk,
+    sync,
     work::{Result, Source, format_name, qemu_img, utf8},
 };
 use crate::room::Room;
@@ -10,6 +11,7 @@ use async_trait::async_trait;
 use std::{
     fmt::Debug,
     io,
+    ops::Range,
     path::{Path, PathBuf},
 };
 use waifud_model::{ids::VmId, template::ImageFormat};
@@ -32,6 +34,9 @@ pub(super) trait Tool: Send + Sync + Debug {
     async fn copy(&self, vm: VmId, source: &Source, target: &Volume) -> Result<()>;
 
     async fn open(&self, source: &Source, writable: bool) -> Result<Box<dyn OpenDisk>>;
+
+    /// The ranges that a file has itself, and does not take from those below it. They include zeros that were written.
+    async fn written(&self, file: &Path) -> Result<Vec<Range<u64>>>;
 
     /// The space for such files in a directory. Blocks.
     fn room(&self, dir: &Path) -> io::Result<Room>;
@@ -74,6 +79,10 @@ impl Tool for Qemu {
 
     async fn open(&self, source: &Source, writable: bool) -> Result<Box<dyn OpenDisk>> {
         Ok(Box::new(NbdDisk::open(source, writable).await?))
+    }
+
+    async fn written(&self, file: &Path) -> Result<Vec<Range<u64>>> {
+        sync::data_ranges(Box::new(NbdDisk::open_layer(&file.to_owned()).await?), file).await
     }
 
     fn room(&self, dir: &Path) -> io::Result<Room> {

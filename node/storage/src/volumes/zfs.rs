@@ -10,7 +10,7 @@ use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
     pool::{Area, Contents, Examined, Item, Origin, Pool},
-    shipment::{Packed, Piece, Receiver},
+    shipment::{Holdings, Packed, Piece, Receiver, Sender},
     work::{Result, Source, names_in, on_thread, unique},
 };
 use crate::room::Room;
@@ -21,6 +21,7 @@ use tokio::sync::{Mutex, OnceCell};
 use tool::{SNAPSHOT, device, unexpected, wait_for_device, zfs};
 use waifud_model::{
     ids::{ClusterId, SnapshotId, VmId},
+    name::PoolName,
     size::ByteSize,
     storage::ZFS_BLOCK,
     template::ImageFormat,
@@ -57,6 +58,13 @@ async fn grow(vm: VmId, name: &str, have: u64, wanted: u64) -> Result<()> {
     if have < wanted { change(vm, &["set", &format!("volsize={wanted}"), name]).await } else { Ok(()) }
 }
 
+/// Runs a command with the description of a snapshot, and the names of all its parts in this pool.
+async fn on_parts(command: &[&str], vm: VmId, names: Vec<String>, snapshot: &Snapshot) -> Result<()> {
+    let description = format!("{SNAPSHOT}={}", serde_json::json!([snapshot, names.len()]));
+    let words = [&description].into_iter().chain(&names).map(String::as_str);
+    change(vm, &command.iter().copied().chain(words).collect::<Vec<_>>()).await
+}
+
 impl ZfsPool {
     pub(super) fn new(dataset: &str, cluster: ClusterId, images: PathBuf) -> Self {
         Self {
@@ -71,13 +79,6 @@ impl ZfsPool {
 
     fn zpool(&self) -> &str {
         self.root.split('/').next().unwrap_or_default()
-    }
-
-    /// Runs a command with the description of a snapshot, and the names of its parts.
-    async fn on_parts(&self, command: &[&str], vm: VmId, disks: &[Which], snapshot: &Snapshot) -> Result<()> {
-        let mut words = vec![format!("{SNAPSHOT}={}", serde_json::json!([snapshot, disks.len()]))];
-        words.extend(disks.iter().map(|which| format!("{}@{}", self.name(vm, which), snapshot.id)));
-        change(vm, &command.iter().copied().chain(words.iter().map(String::as_str)).collect::<Vec<_>>()).await
     }
 
     /// ZFS reports space as if all blocks had 128 KiB, but on RAIDZ small ones need more parity and padding. The reservation
@@ -244,7 +245,7 @@ impl Pool for ZfsPool {
         self.check_closed(vm, which).await?;
         match self.find(area, vm, which, None).await {
             Err(VolumeError::NoDisk(_)) => {}
-            found => self.discard(vm, &found?.name, &self.old_name(area, vm)).await?,
+            found => self.rename_volume(vm, &found?.name, &self.old_name(area, vm)).await?,
         }
         // A backup may still read its clone, which is then busy.
         self.destroy_old(area, vm, |old| !old.ends_with(READ)).await
@@ -264,11 +265,14 @@ impl Pool for ZfsPool {
 
     async fn snapshot(&self, vm: VmId, disks: &[Which], snapshot: &Snapshot) -> Result<()> {
         // One command takes all snapshots at the same moment (zfs-snapshot(8)).
-        self.on_parts(&["snapshot", "-o"], vm, disks, snapshot).await
+        let names = disks.iter().map(|which| format!("{}@{}", self.name(vm, which), snapshot.id));
+        on_parts(&["snapshot", "-o"], vm, names.collect(), snapshot).await
     }
 
-    async fn describe(&self, vm: VmId, disks: &[Which], snapshot: &Snapshot) -> Result<()> {
-        self.on_parts(&["set"], vm, disks, snapshot).await
+    async fn describe(&self, vm: VmId, _: &[Which], snapshot: &Snapshot) -> Result<()> {
+        let parts = self.ours(&self.home(Area::Live, vm)).await?.into_iter();
+        let names = parts.filter(|found| found.part_of() == Some(snapshot.id)).map(|found| found.name);
+        on_parts(&["set"], vm, names.collect(), snapshot).await
     }
 
     async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()> {
@@ -279,6 +283,7 @@ impl Pool for ZfsPool {
     }
 
     async fn tidy(&self, vm: VmId, _: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>> {
+        self.abort_streams(vm).await?;
         self.destroy_old(Area::Live, vm, |_| true).await.map(|()| None)
     }
 
@@ -288,7 +293,31 @@ impl Pool for ZfsPool {
 
     async fn unpack(&self, vm: VmId, piece: Piece, receiver: &mut Receiver<'_>) -> Result<()> {
         let Piece::Part(part) = piece else { return Err(VolumeError::Target("its pool is on ZFS".to_owned())) };
-        self.receive(vm, &part, receiver).await
+        self.receive(vm, *part, receiver).await
+    }
+
+    async fn send_snapshot(
+        &self,
+        vm: VmId,
+        of: &Snapshot,
+        to: (&Holdings, &PoolName),
+        sender: &mut Sender,
+    ) -> Result<()> {
+        for part in self.increments(vm, of, to).await? {
+            part.send(to.1, sender).await?;
+        }
+        Ok(())
+    }
+
+    /// A clone would keep the old blocks for as long as the VM lives, so the volume itself becomes the disk.
+    async fn continue_from(&self, vm: VmId, which: &Which, snapshot: SnapshotId) -> Result<Volume> {
+        let name = self.name(vm, which);
+        self.rename_volume(vm, self.find(Area::Live, vm, which, Some(snapshot)).await?.volume(), &name).await?;
+        Ok(volume(&name))
+    }
+
+    async fn drop_partial(&self, vm: VmId) -> Result<()> {
+        self.abort_streams(vm).await
     }
 
     /// Volumes that arrived in part lack our properties, so this is the one recursive deletion.

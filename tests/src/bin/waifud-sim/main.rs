@@ -55,6 +55,9 @@ struct Scenario {
     /// The same with short runs, in which one VM moves between nodes
     #[arg(long)]
     moves: bool,
+    /// The same with short runs, in which one VM has a replica and loses its node
+    #[arg(long)]
+    replicas: bool,
     /// Plant this bug; fail if the invariants do not find it
     #[arg(long)]
     planted: Option<Planted>,
@@ -62,7 +65,11 @@ struct Scenario {
 
 impl Scenario {
     fn option(self) -> Option<String> {
-        let whole = self.ledger.then_some("--ledger").or(self.moves.then_some("--moves"));
+        let whole = self
+            .ledger
+            .then_some("--ledger")
+            .or(self.moves.then_some("--moves"))
+            .or(self.replicas.then_some("--replicas"));
         self.planted.map(|planted| format!("--planted={planted}")).or(whole.map(str::to_owned))
     }
 }
@@ -87,7 +94,7 @@ fn main() -> Result<ExitCode> {
 }
 
 /// Runs one seed, and prints its outcome as JSON.
-fn one(seed: u64, Scenario { ledger, moves, planted }: Scenario, trace: bool) -> Result<bool> {
+fn one(seed: u64, Scenario { ledger, moves, replicas, planted }: Scenario, trace: bool) -> Result<bool> {
     let files = Files::new()?;
     let dir = files.0.clone();
     if trace && let Ok(filter) = tracing_subscriber::EnvFilter::try_from_env("WAIFUD_LOG") {
@@ -100,6 +107,7 @@ fn one(seed: u64, Scenario { ledger, moves, planted }: Scenario, trace: bool) ->
             seed,
             ledger,
             moves,
+            replicas,
             planted,
             dir,
             echo: trace.then(|| Box::new(io::stdout()) as Box<dyn io::Write + Send>),

@@ -1,7 +1,7 @@
 //! Three machines whose daemons take turns, and the way to their API.
 
 use super::daemon::{CLUSTER, Daemon, Host, Network};
-use crate::sim::{Run, SimRng, Tally, clock, fabric::Fabric, founding, trace::Trace};
+use crate::sim::{Planted, Run, SimRng, Tally, clock, fabric::Fabric, founding, trace::Trace};
 use anyhow::{Context as _, Result, bail};
 use axum::body::Body;
 use futures::FutureExt as _;
@@ -50,8 +50,9 @@ impl Cluster {
         clock::take_over();
         let (trace, mut rng) = (Trace::new(run.echo), SimRng::new(run.seed));
         let network = Network::new(Fabric::new(rng.fork(), trace.clone()));
-        let hosts = (1..=3).map(|number| Host::new(number, &run.dir)).collect::<Result<Vec<_>>>()?;
-        if run.planted.is_some() {
+        let has_gap = run.planted == Some(Planted::SilentGap);
+        let hosts = (1..=3).map(|number| Host::new(number, &run.dir, has_gap)).collect::<Result<Vec<_>>>()?;
+        if run.planted == Some(Planted::EarlyResume) {
             hosts.iter().for_each(|host| host.hypervisor.resume_arrivals());
         }
         let daemons = hosts.iter().map(|host| Daemon::start(host, &network).map(Some)).collect::<Result<_>>()?;

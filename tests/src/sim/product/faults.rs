@@ -88,6 +88,13 @@ impl User {
         self.cluster.daemons.iter().flatten().for_each(|daemon| daemon.process.set_alarm(None));
     }
 
+    /// Inflicts a fault after which the node stays away until all faults end.
+    pub(super) fn keep_away(&mut self, fault: Fault, at: usize) -> Result<()> {
+        self.inflict(fault, at)?;
+        self.cluster.daemons[at] = self.cluster.daemons[at].take().filter(|_| fault == Isolation);
+        Ok(())
+    }
+
     fn inflict(&mut self, fault: Fault, at: usize) -> Result<()> {
         self.is_broken = true;
         self.cluster.trace.line(format_args!("{fault:?} on n{}", at + 1));

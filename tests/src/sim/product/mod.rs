@@ -17,11 +17,12 @@ mod ledger;
 mod line;
 mod moves;
 mod process;
+mod replicas;
 mod stored;
 mod user;
 mod verbs;
 
-use super::{Outcome, Run};
+use super::{Outcome, Planted, Run};
 use anyhow::Result;
 use cluster::Cluster;
 use std::time::Duration;
@@ -30,7 +31,14 @@ use user::User;
 const STEPS: u32 = 60;
 
 pub(super) fn play(run: Run) -> Result<Outcome> {
-    let (seed, steps) = (run.seed, if run.ledger { all_steps } else { moves::steps });
+    let (seed, has_replica) = (run.seed, run.replicas || run.planted == Some(Planted::SilentGap));
+    let steps = if run.ledger {
+        all_steps
+    } else if has_replica {
+        replicas::steps
+    } else {
+        moves::steps
+    };
 
     let mut user = User::new(Cluster::create(run)?)?;
     let violation = steps(&mut user).and_then(|()| user.redeem_all()).err().map(|error| format!("{error:#}"));

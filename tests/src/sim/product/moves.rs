@@ -68,7 +68,7 @@ impl User {
         Ok(())
     }
 
-    fn watch(&mut self) -> Result<()> {
+    pub(super) fn watch(&mut self) -> Result<()> {
         self.let_guests_write();
         self.cluster.run_for(LOOK_EVERY);
         self.strike()?;

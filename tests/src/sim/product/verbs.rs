@@ -26,7 +26,7 @@ const SNAPSHOTS: [&str; 3] = ["s1", "s2", "s3"];
 /// With this many VMs, the user deletes one.
 const VMS_MAX: usize = 5;
 
-type Verb = fn(&mut User, VmId) -> Result<()>;
+pub(super) type Verb = fn(&mut User, VmId) -> Result<()>;
 
 /// The commands about a VM, and how often each is given.
 const VERBS: [(u64, Verb); 24] = [
@@ -160,7 +160,7 @@ impl User {
         self.rng.pick(&Vec::from_iter(self.ledger.vms[&id].snapshots.clone())).cloned()
     }
 
-    fn delete_snapshot(&mut self, id: VmId) -> Result<()> {
+    pub(super) fn delete_snapshot(&mut self, id: VmId) -> Result<()> {
         let Some((name, _)) = self.any_snapshot(id) else { return self.take_snapshot(id) };
         self.at_risk = Some(id);
         if self.command(&format!("DELETE vms/{id}/snapshots/{name}"), &Null, RepeatDeletion)?.is_some() {
@@ -185,18 +185,18 @@ impl User {
         Ok(())
     }
 
-    fn restore_snapshot(&mut self, id: VmId) -> Result<()> {
+    pub(super) fn restore_snapshot(&mut self, id: VmId) -> Result<()> {
         let Some((name, disks)) = self.any_snapshot(id) else { return self.take_snapshot(id) };
         self.replace(id, &format!("POST vms/{id}/snapshots/{name}/restore"), disks)
     }
 
-    fn reinit(&mut self, id: VmId) -> Result<()> {
+    pub(super) fn reinit(&mut self, id: VmId) -> Result<()> {
         let (template, mut disks) = (self.any(&TEMPLATES)?, self.vm(id)?.disks().clone());
         disks.insert(None, from_template(template));
         self.replace(id, &format!("POST vms/{id}/reinit?template={template}"), disks)
     }
 
-    fn resize(&mut self, id: VmId) -> Result<()> {
+    pub(super) fn resize(&mut self, id: VmId) -> Result<()> {
         let size = ByteSize::mib(64 + self.cluster.tally.steps);
         let change =
             self.any_disk(id)?.map_or(json!({ "disk": size }), |name| json!({ "disks": { name.as_str(): size } }));
@@ -265,7 +265,7 @@ impl User {
         Ok(is_done)
     }
 
-    fn move_disk(&mut self, id: VmId) -> Result<()> {
+    pub(super) fn move_disk(&mut self, id: VmId) -> Result<()> {
         let (pool, _) = self.any(&POOLS)?;
         let change =
             self.any_disk(id)?.map_or(json!({ "pool": pool }), |name| json!({ "disk_pools": { name.as_str(): pool } }));
@@ -337,7 +337,7 @@ impl User {
         self.settle(id).map(|()| true)
     }
 
-    fn back_up(&mut self, id: VmId) -> Result<()> {
+    pub(super) fn back_up(&mut self, id: VmId) -> Result<()> {
         let since = self.vm(id)?.states.len() - 1;
         let Some(answer) = self.command(&format!("POST vms/{id}/backups"), &Null, Leave)? else { return Ok(()) };
         let backup: Backup = serde_json::from_value(answer)?;

@@ -37,6 +37,7 @@ mod newer;
 mod page;
 mod pin;
 mod relay;
+mod replica;
 mod request;
 mod session;
 mod snapshots;

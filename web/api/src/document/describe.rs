@@ -33,6 +33,7 @@ pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template
         // Documents cannot describe a paused VM. Without the field, `apply` leaves it paused.
         Desired::Paused => None,
     };
+    document.replica_every = vm.status.replica.as_ref().map(|replica| Some(format!("{}s", replica.every)));
     document.cpus = Some(vm.cpus);
     document.memory = Some(Size(vm.memory));
     document.memory_max = hardware.memory_max.map(|most| Some(Size(most)));

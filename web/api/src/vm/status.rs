@@ -1,6 +1,6 @@
 //! The observed state of a VM.
 
-use crate::{agent::GuestAgent, migration::Migration, schema, time::Time};
+use crate::{agent::GuestAgent, migration::Migration, replica::Replica, schema, time::Time};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use waifud_model::{
@@ -49,6 +49,9 @@ pub struct VmStatus {
     /// Why it neither leaves a node that is being emptied, nor returns home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stays: Option<String>,
+    /// The copy of its disks on another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<Replica>,
     /// How often the guest has crashed and was restarted since it last ran well. Lists omit this.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u32,

@@ -37,6 +37,7 @@ declare namespace Api {
   type ExecOutput = ({ "data": string; "type": "stdout" } | { "data": string; "type": "stderr" } | { "code": number; "type": "exited" } | { "detail": string; "type": "lost" } | { "type": "other" });
   type ExecRequest = { "command": string[]; "stdin"?: string };
   type Expiring = { "count": number };
+  type FailoverPlan = { "at"?: Time; "from": string; "owner_answers": boolean; "silent_since"?: Time; "to": string; "undone": string[]; "vm": string };
   type Fetching = { "done": number; "total": number };
   type FieldError = { "field": string; "message": string };
   type Finding = { "check": Check; "means"?: string; "remedy"?: string; "seen": string; "topic"?: string; "verdict": Verdict };
@@ -87,6 +88,7 @@ declare namespace Api {
   type Refreshed = { "changed": boolean; "newest": TemplateVersion };
   type Release = { "changes": string[]; "domain": string; "vm": Vm };
   type Replay = ("screen" | "text" | "none");
+  type Replica = { "at"?: Time; "every": number; "node": string; "problem"?: string; "stale_at"?: Time };
   type Resources = { "cpus": number; "disk": number; "memory": number };
   type RestartPolicy = ("on_failure" | "always" | "never");
   type Restored = { "notes": string[]; "replaced"?: string; "vm": Vm };
@@ -122,7 +124,7 @@ declare namespace Api {
   type VmImport = { "arch"?: Arch; "bridges"?: string[]; "card_model"?: string; "cpu_model"?: string; "cpus": number; "disk_bus"?: string; "disks"?: NamedDiskFile[]; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory": number; "name": string; "node"?: string; "pool"?: string; "root": DiskFile; "stopped"?: boolean };
   type VmRename = { "name": string };
   type VmState = ("pending" | "fetching" | "preparing" | "running" | "paused" | "stopping" | "stopped" | "crashed" | "failed" | "deleting" | "unknown");
-  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "pending": boolean; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
+  type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "pending": boolean; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
   type VmUpdate = { "autostart"?: boolean; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "disk"?: number; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "node_labels"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "spread"?: string };
   type VmUpdateAnswer = (VmUpdatePreview | Vm);
   type VmUpdatePreview = { "changes": Change[]; "vm": Vm };

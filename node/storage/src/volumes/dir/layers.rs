@@ -2,7 +2,7 @@
 
 use super::{DirPool, tables, tree::Layer, vm_files::VmFiles};
 use crate::volumes::{
-    Snapshot, VolumeError, Which,
+    Merge, Snapshot, VolumeError, Which,
     base::{Base, header},
     snapshot::CHAIN_MAX,
     work::{Result, on_thread},
@@ -95,6 +95,7 @@ impl DirPool {
         let reflinks = self.features().reflinks;
         on_thread(&self.files(vm), move |files| {
             let before = files.tree()?;
+            let reflinks = reflinks && !snapshot.is_point() && !before.has_points();
             let mut parts = Vec::new();
             for disk in disks {
                 let pair = before.file(&disk, None).and_then(|top| Some((top, before.parent(top)?)));
@@ -111,6 +112,22 @@ impl DirPool {
                 tree.snapshots.push((snapshot, parts.into_iter().map(|(disk, .., part)| (disk, part)).collect()));
                 Ok(())
             })
+        })
+        .await
+    }
+
+    /// Deletes the garbage, and begins a merge that uses neither the files `avoided` nor those of one that has `failed`.
+    pub(super) async fn next_merge(
+        &self,
+        vm: VmId,
+        failed: &[Merge],
+        mut avoided: BTreeSet<PathBuf>,
+    ) -> Result<Option<(PathBuf, PathBuf)>> {
+        avoided.extend(failed.iter().flat_map(|merge| [merge.top.clone(), merge.base.clone()]));
+        on_thread(&self.files(vm), move |files| {
+            files.collect_garbage()?;
+            let next = files.change(|tree| Ok(tree.begin_merge(|name| avoided.contains(&files.path(name)))))?;
+            Ok(next.map(|(top, base)| (files.path(&top), files.path(&base))))
         })
         .await
     }

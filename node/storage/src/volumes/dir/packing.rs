@@ -52,7 +52,11 @@ pub(in crate::volumes) struct PackedFiles {
     has_reflinks: bool,
 }
 
-fn file_name(path: &Path) -> String {
+pub(super) fn format_of(below: &Path) -> ImageFormat {
+    if below.extension().is_some_and(|extension| extension == "raw") { ImageFormat::Raw } else { ImageFormat::Qcow2 }
+}
+
+pub(super) fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
@@ -103,7 +107,7 @@ impl PackedFiles {
                     let (length, file) = on_thread(path, move |path| open(path).map_err(at("open", path))).await?;
                     let piece = FilePiece::File { name: name.to_owned(), length, like: like.map(str::to_owned) };
                     sender.wire.send(&order(piece)).await?;
-                    sync::send(Box::new(PlainFile(file, length)), path, sender).await?;
+                    sync::send(Box::new(PlainFile(file, length)), path, None, sender).await?;
                     sender.wire.reply::<()>().await?;
                     sender.sent.insert(path.clone());
                 }
@@ -174,14 +178,12 @@ impl DirPool {
                         file.and_then(|file| file.set_len(length).and_then(|()| files::sync(&own.dir)).map(|()| file));
                     sized.map_err(at("create", &path))
                 });
-                sync::receive(Box::new(PlainFile(file.await?, length)), &path, receiver).await
+                sync::receive(Box::new(PlainFile(file.await?, length)), &path, true, receiver).await
             }
             FilePiece::Top { name, size, image } => {
                 checked(&name)?;
                 let below = self.below(&on_thread(&own, VmFiles::tree).await?, &name, image.as_deref());
-                let is_raw = |path: &Path| path.extension().is_some_and(|extension| extension == "raw");
-                let format = |path| (path, if is_raw(path) { ImageFormat::Raw } else { ImageFormat::Qcow2 });
-                let file = self.overlay(vm, below.as_deref().map(format), size).await?;
+                let file = self.overlay(vm, below.as_deref().map(|path| (path, format_of(path))), size).await?;
                 on_thread(&own, move |own| own.finish(file, &name)).await
             }
             FilePiece::Rebase => {

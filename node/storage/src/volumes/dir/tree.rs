@@ -65,6 +65,12 @@ impl Tree {
         files.get(disk).map(String::as_str)
     }
 
+    /// Whether the VM has a replica. Its snapshots are then files on top of each other even with reflinks, because only so
+    /// does each file have just what has changed.
+    pub(super) fn has_points(&self) -> bool {
+        self.snapshots.iter().any(|(snapshot, _)| snapshot.is_point())
+    }
+
     /// How many disks and snapshots have this file on top.
     fn names(&self, file: &str) -> usize {
         let all = self.snapshots.iter().map(|(_, files)| files).chain([&self.disks]);

@@ -47,8 +47,7 @@ impl Departure {
 }
 
 impl Pools {
-    /// Sets aside all that is here of a VM that has left with the disks `moved`. Other disks, and those outside the pools,
-    /// get the id of no VM, so that they stay.
+    /// Sets aside all that is here of a VM that has left with the disks `moved`. Its other disks stay.
     pub async fn depart(
         &self,
         id: TaskId,
@@ -56,16 +55,7 @@ impl Pools {
         moved: &DiskSet,
         has_snapshots: bool,
     ) -> Result<()> {
-        self.check(vm, &self.places(vm).await?.into_values().collect()).await?;
-        self.drop_copies(vm).await?;
-        let moved: Vec<_> = Which::all(moved).into_iter().map(|(which, ..)| which).collect();
-        for disk in self.inventory().await?.iter().filter(|disk| disk.vm == vm) {
-            if let Some(which) = disk.which.as_ref().filter(|which| disk.pool.is_outside() || !moved.contains(which)) {
-                let new_id = VmId::from_random(rand::random());
-                self.rename(disk, &which.file(new_id)).await?;
-                self.note(which, move |records, which| records.set_left_by(new_id, which, vm)).await?;
-            }
-        }
+        self.leave_others(vm, &Which::of(moved)).await?;
         let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
         let record = Departure { id, vm, name, at: SystemClock.now(), run_time, has_snapshots };
         on_thread(&self.dir.join(MOVED), move |dir| {
@@ -80,6 +70,20 @@ impl Pools {
         }
         on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
         on_thread(&self.records, move |records| records.forget_all(vm)).await
+    }
+
+    /// Gives the id of no VM to the disks outside the pools, and to all others but `moved`.
+    pub(super) async fn leave_others(&self, vm: VmId, moved: &[Which]) -> Result<()> {
+        self.check(vm, &self.places(vm).await?.into_values().collect()).await?;
+        self.drop_copies(vm).await?;
+        for disk in self.inventory().await?.iter().filter(|disk| disk.vm == vm) {
+            if let Some(which) = disk.which.as_ref().filter(|which| disk.pool.is_outside() || !moved.contains(which)) {
+                let new_id = VmId::from_random(rand::random());
+                self.rename(disk, &which.file(new_id)).await?;
+                self.note(which, move |records, which| records.set_left_by(new_id, which, vm)).await?;
+            }
+        }
+        Ok(())
     }
 
     pub async fn departures(&self) -> Result<Vec<Departure>> {

@@ -33,6 +33,8 @@ pub struct Cargo {
     pub snapshot_bytes: BTreeMap<PoolName, ByteSize>,
     /// Without those that only a job needs.
     pub snapshots: usize,
+    /// Whether a replica has most of it.
+    pub has_points: bool,
     /// The images that its files stand on.
     pub images: BTreeSet<PathBuf>,
 }
@@ -57,10 +59,15 @@ impl Pools {
         self.pool(pool).await?.pack(vm, &here, snapshots).await
     }
 
-    pub async fn cargo(&self, vm: VmId, disks: &DiskSet) -> Result<Cargo> {
+    /// [`Self::cargo`] without the sizes, which need a look at all VMs.
+    pub async fn outline(&self, vm: VmId, disks: &DiskSet) -> Result<Cargo> {
         let (disks, snapshots) = self.belongings(vm, disks).await?;
-        let lasting = snapshots.iter().filter(|snapshot| snapshot.kind != SnapshotKind::Temporary);
-        let mut cargo = Cargo { snapshots: lasting.count(), ..Cargo::default() };
+        let lasting = snapshots.iter().filter(|snapshot| snapshot.is_lasting());
+        let mut cargo = Cargo {
+            snapshots: lasting.count(),
+            has_points: snapshots.iter().any(Snapshot::is_point),
+            ..Cargo::default()
+        };
         let parts = snapshots.iter().flat_map(|snapshot| Which::all(&snapshot.disks)).map(|(_, pool, _)| pool);
         for pool in parts.chain(disks.iter().map(|(_, pool, _)| pool.clone())).collect::<BTreeSet<_>>() {
             let kind = self.all.get(&pool).map(|known| known.settings.kind);
@@ -71,10 +78,15 @@ impl Pools {
             }
             cargo.kinds.insert(pool, kind);
         }
+        Ok(cargo)
+    }
+
+    pub async fn cargo(&self, vm: VmId, disks: &DiskSet) -> Result<Cargo> {
+        let (mut cargo, disks) = (self.outline(vm, disks).await?, Which::of(disks));
         for item in self.inventory().await?.into_iter().filter(|item| item.vm == vm) {
             let sums = match &item.which {
                 None => &mut cargo.snapshot_bytes,
-                Some(which) if disks.iter().any(|(used, ..)| used == which) => &mut cargo.disk_bytes,
+                Some(which) if disks.contains(which) => &mut cargo.disk_bytes,
                 Some(_) => continue,
             };
             let sum = sums.entry(item.pool).or_default();
@@ -99,7 +111,8 @@ impl Pools {
         if stage == Stage::Closed {
             self.check_closed(vm, &BTreeSet::new()).await?;
         }
-        snapshots.retain(|_| route.is_whole);
+        let packs = route.is_whole && route.point.is_none();
+        snapshots.retain(|_| packs);
         for Snapshot { disks, kind, .. } in &mut snapshots {
             let pools = Which::all(disks)
                 .into_iter()
@@ -111,7 +124,7 @@ impl Pools {
             }
         }
         let mut directories = BTreeMap::<_, PackedFiles>::new();
-        for (from, to) in route.pools.iter().filter(|_| route.is_whole) {
+        for (from, to) in route.pools.iter().filter(|_| packs) {
             match self.pack(vm, from, &placed, &snapshots).await? {
                 Packed::Files(files) => directories.entry(to).or_default().absorb(vm, files),
                 Packed::Parts(parts) => {
@@ -129,28 +142,21 @@ impl Pools {
         for (which, from, volume) in placed.into_iter().filter(|_| !route.is_whole || snapshot.is_none()) {
             let (pool, content) = (self.pool(&from).await?, !route.is_whole && stage != Stage::Open);
             let size = pool.size(vm, &which).await?;
-            sender.wire.send(&Order::Disk { pool: there(&from), disk: which.file(vm), size, content }).await?;
+            let order = match route.point {
+                Some(point) => Order::Continue(point, which.file(vm)),
+                None => Order::Disk { pool: there(&from), disk: which.file(vm), size, content },
+            };
+            sender.wire.send(&order).await?;
             if content {
                 let disk = self.default.tool.open(&pool.read(vm, &which, snapshot).await?, false).await?;
-                sync::send(disk, &volume.path, sender).await?;
+                sync::send(disk, &volume.path, None, sender).await?;
             }
             volumes.insert(volume.path, sender.wire.reply().await?);
         }
-        let mut notes = vec![(
-            format!("{}.uefi", Which::Root(disks.disk_life).file(vm)),
-            Some(variables).filter(|bytes| !bytes.is_empty()),
-        )];
-        let of_snapshots = snapshots.iter().map(|snapshot| format!("{}.uefi", variables_of(vm, snapshot.id)));
-        for name in of_snapshots
-            .chain([DomainNote::Original, DomainNote::TakenOver].map(|note| format!("{vm}{}", note.ending())))
-        {
-            notes.push((name.clone(), on_thread(&self.records, move |records| records.read(&name)).await?));
+        if !variables.is_empty() {
+            sender.send_note(format!("{}.uefi", Which::Root(disks.disk_life).file(vm)), &variables).await?;
         }
-        for (name, bytes) in notes.into_iter().filter_map(|(name, bytes)| Some((name, bytes?))) {
-            sender.wire.send(&Order::Note(name)).await?;
-            sender.wire.send_bytes(&bytes).await?;
-            sender.wire.reply::<()>().await?;
-        }
+        self.send_notes(vm, snapshots.iter().map(|snapshot| variables_of(vm, snapshot.id)).collect(), sender).await?;
         let own_seed = self.dir.join(seed(vm));
         if let Some(bytes) = on_thread(&own_seed, |path| files::read(path).map_err(at("read", path))).await? {
             sender.wire.send(&Order::Seed).await?;
@@ -162,10 +168,23 @@ impl Pools {
         Ok(volumes)
     }
 
-    /// Takes one stage of a VM that has nothing else here.
+    /// Sends the UEFI variables of these owners, and the notes of an imported VM's domain.
+    pub(super) async fn send_notes(&self, vm: VmId, owners: Vec<String>, sender: &mut Sender) -> Result<()> {
+        let of_domain = [DomainNote::Original, DomainNote::TakenOver].map(|note| format!("{vm}{}", note.ending()));
+        for name in owners.into_iter().map(|owner| format!("{owner}.uefi")).chain(of_domain) {
+            let file = name.clone();
+            if let Some(bytes) = on_thread(&self.records, move |records| records.read(&file)).await? {
+                sender.send_note(name, &bytes).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes one stage of a move, or one round for a replica.
     pub async fn take(&self, vm: VmId, wire: &mut Wire) -> Result<()> {
         let foreign =
             |name: &str| VolumeError::Foreign { path: name.into(), why: "it is no file of this VM".to_owned() };
+        let own = |disk: &str| Which::of_file(disk).filter(|(of, _)| *of == vm).ok_or_else(|| foreign(disk));
         loop {
             match wire.receive().await? {
                 Order::Begin => {
@@ -176,7 +195,7 @@ impl Pools {
                     wire.answer(()).await?;
                 }
                 Order::Disk { pool, disk, size, content } => {
-                    let (_, which) = Which::of_file(&disk).filter(|(of, _)| *of == vm).ok_or_else(|| foreign(&disk))?;
+                    let (_, which) = own(&disk)?;
                     let target = self.pool(&pool).await?;
                     let volume = match target.contents(vm).await?.disks.remove(&which) {
                         Some(volume) => target.adapt(vm, &which, None, size).await.map(|()| volume)?,
@@ -186,9 +205,19 @@ impl Pools {
                     if content {
                         let source = Source { format: volume.format, chain: vec![volume.path.clone()] };
                         let disk = self.default.tool.open(&source, true).await?;
-                        sync::receive(disk, &volume.path, &mut Receiver { wire, pools: self, pool: &pool }).await?;
+                        sync::receive(disk, &volume.path, true, &mut Receiver { wire, pools: self, pool: &pool })
+                            .await?;
                     }
                     wire.answer(volume).await?;
+                }
+                Order::Continue(point, disk) => {
+                    wire.answer(self.continue_disk(vm, point, &own(&disk)?.1).await?).await?
+                }
+                Order::List => wire.answer(self.holdings(vm).await?).await?,
+                Order::Delete(id) => wire.answer(self.delete_unneeded(vm, id).await?).await?,
+                Order::Describe(snapshot) => wire.answer(self.describe(vm, &snapshot).await?).await?,
+                Order::Digest { snapshot, disk, slices } => {
+                    wire.answer(self.digest(vm, snapshot, &own(&disk)?.1, &slices).await?).await?;
                 }
                 Order::Note(name) if !name.starts_with(&vm.to_string()) || name.contains('/') => {
                     return Err(foreign(&name));

@@ -195,6 +195,16 @@ impl Pools {
         Ok(None)
     }
 
+    /// The next merge that leaves the files of temporary snapshots alone, because a backup reads them.
+    pub async fn tidy_beside_reader(&self, vm: VmId, failed: &[Merge]) -> Result<Option<Merge>> {
+        for (name, pool) in self.available().await {
+            if let Some((top, base)) = pool.tidy_beside_reader(vm, failed).await? {
+                return Ok(Some(Merge { pool: name.clone(), top, base }));
+            }
+        }
+        Ok(None)
+    }
+
     /// Checks that a merge cannot fill its pool. Its base may grow by all data of the top, but not beyond the disk's size.
     pub async fn check_room_to_merge(&self, merge: &Merge) -> Result<()> {
         let growth = on_thread(merge, |Merge { top, base, .. }| {

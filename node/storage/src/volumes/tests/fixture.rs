@@ -159,13 +159,17 @@ impl Node {
     }
 
     pub(super) async fn snapshot(&self, vm: &Vm, number: u64) -> Result<Snapshot> {
+        self.snapshot_of_kind(vm, number, SnapshotKind::Manual).await
+    }
+
+    pub(super) async fn snapshot_of_kind(&self, vm: &Vm, number: u64, kind: SnapshotKind) -> Result<Snapshot> {
         let prepared = self.pools.prepare_snapshot(vm.id, DiskSet::of(vm)).await?;
         let snapshot = Snapshot {
             id: id(number),
             name: format!("s{number}").parse().unwrap(),
             number,
             at: Default::default(),
-            kind: SnapshotKind::Manual,
+            kind,
             live: false,
             frozen: false,
             disks: prepared.disks.clone(),

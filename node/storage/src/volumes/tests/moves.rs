@@ -8,8 +8,18 @@ use tokio::{
 };
 use waifud_model::{ids::TaskId, name::PoolName, storage::DiskSet, template::ImageFormat, vm::Vm};
 
-/// Sends one stage over a line that breaks after so many bytes.
 async fn send(from: &Node, to: &Node, vm: &Vm, (route, stage): (&Route, Stage), most: u64) -> Result<()> {
+    let disks = (&DiskSet::of(vm), Vec::new());
+    over_line(to, vm, most, async |sender| from.pools.send(vm.id, disks, route, stage, sender).await).await.map(drop)
+}
+
+/// Lets a node take what `give` sends over a line that breaks after so many bytes.
+pub(super) async fn over_line<T>(
+    to: &Node,
+    vm: &Vm,
+    most: u64,
+    give: impl AsyncFnOnce(&mut Sender) -> Result<T>,
+) -> Result<T> {
     let ((near, here), (there, far)) = (duplex(1 << 16), duplex(1 << 16));
     let line = async move {
         let ((sent, mut answers_in), (mut answers, mut arriving)) = (split(here), split(there));
@@ -19,17 +29,14 @@ async fn send(from: &Node, to: &Node, vm: &Vm, (route, stage): (&Route, Stage), 
             _ = copy(&mut answers, &mut answers_in) => {}
         }
     };
-    let give = async move {
-        let mut sender = Sender::new(Wire(Box::new(near)), None, watch::channel(0).0);
-        from.pools.send(vm.id, (&DiskSet::of(vm), Vec::new()), route, stage, &mut sender).await
-    };
+    let give = async move { give(&mut Sender::new(Wire(Box::new(near)), None, watch::channel(0).0)).await };
     let take = async move { to.pools.take(vm.id, &mut Wire(Box::new(far))).await };
     let (given, taken, ()) = tokio::join!(give, take, line);
-    taken.and(given).map(drop)
+    taken.and(given)
 }
 
-fn route(from: PoolName, to: PoolName, is_whole: bool) -> Route {
-    Route { pools: [(from, to)].into(), is_whole }
+pub(super) fn route(from: PoolName, to: PoolName, is_whole: bool) -> Route {
+    Route { pools: [(from, to)].into(), is_whole, point: None }
 }
 
 #[tokio::test]

@@ -163,7 +163,7 @@ impl ZfsPool {
         match self.ours(&name).await?.as_slice() {
             found if is_complete(found) => return Ok(()),
             [] => {}
-            _ => self.discard(vm, &name, &self.trash_name()).await?,
+            _ => self.rename_volume(vm, &name, &self.trash_name()).await?,
         }
         check(ByteSize::bytes(base.path.metadata().map_or(base.size, |file| file.len())))?;
         self.add_volume(vm, &name, "image", Start::Zeros(base.size)).await?;
@@ -171,8 +171,8 @@ impl ZfsPool {
         change(vm, &["snapshot", "-o", &format!("{}=base", super::tool::SNAPSHOT), &snapshot]).await
     }
 
-    /// Renames a volume so that it will be destroyed.
-    pub(super) async fn discard(&self, vm: VmId, name: &str, to: &str) -> Result<()> {
+    /// Renames a volume, and waits for its device.
+    pub(super) async fn rename_volume(&self, vm: VmId, name: &str, to: &str) -> Result<()> {
         change(vm, &["rename", name, to]).await?;
         // Until then, a new volume with the old name would seem to have a device, which is the old one.
         wait_for_device(to).await.map(drop)

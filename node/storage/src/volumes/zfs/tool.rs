@@ -76,6 +76,11 @@ impl Dataset {
         self.name.contains('@')
     }
 
+    /// Its name, or that of the volume that it is a snapshot of.
+    pub(super) fn volume(&self) -> &str {
+        self.name.split('@').next().unwrap_or_default()
+    }
+
     /// The last part of its name.
     pub(super) fn leaf(&self) -> &str {
         self.name.rsplit('/').next().unwrap_or_default()

@@ -1,0 +1,105 @@
+//! Rules for replicas, and for the failover to them.
+
+use super::{
+    super::view::View,
+    RuleError, bad, imports, next, nodes, specification,
+    storage::with_disks_from,
+    vms::{self, Edit},
+};
+use waifud_model::{
+    ids::{Generation, VmId},
+    migration::Moves,
+    node::Node,
+    reject::Reject,
+    replica::{EVERY, Point, Replica},
+    vm::{Desired, Phase, Vm, VmSpec},
+};
+
+/// Whether a VM may have this replica, or none.
+pub(in crate::state) fn may_set(
+    view: View<'_>,
+    id: VmId,
+    replica: Option<&Replica>,
+    expect: Option<Generation>,
+) -> Result<Vm, RuleError> {
+    let vm = super::migrations::may_leave(view, id, expect)?;
+    let Some(replica) = replica else {
+        // It may be the only copy of the disks.
+        return if vm.spec.protected && vm.moves.replica.is_some() {
+            Err(Reject::Protected(id).into())
+        } else {
+            Ok(vm)
+        };
+    };
+    if !EVERY.contains(&replica.every) {
+        bad("every", format!("{} s given; from {} s to one day", replica.every, EVERY.start()))?;
+    }
+    if replica.node == vm.node {
+        bad("to", format!("{} runs on {}, so its replica must be on another node", vm.name, replica.name))?;
+    }
+    match &vm.moves.replica {
+        Some(old) if (old.id, old.node) == (replica.id, replica.node) => return Ok(vm),
+        Some(old) => {
+            let (name, node) = (&vm.name, &old.name);
+            bad("to", format!("{name} has its replica on {node}; first delete that: waifuctl replicate {name} --off"))?;
+        }
+        None => {}
+    }
+    imports::all_in_pools(&vm.spec)?;
+    let node = nodes::find(view, replica.node)?;
+    if node.cordoned {
+        return Err(Reject::Cordoned(node.id).into());
+    }
+    fits(view, [&nodes::find(view, vm.node)?, &node], id, &vm.spec, None).map(|()| vm)
+}
+
+/// Whether the second node can keep a replica of this VM of the first, and start it.
+pub(super) fn fits(
+    view: View<'_>,
+    [owner, node]: [&Node; 2],
+    id: VmId,
+    spec: &VmSpec,
+    before: Option<&VmSpec>,
+) -> Result<(), RuleError> {
+    for (pool, _) in spec.disks().filter(|(pool, _)| !pool.is_default()) {
+        let [here, there] = [owner, node].map(|node| node.pools.get(pool).map(|pool| pool.kind));
+        if there.is_none() || there != here {
+            bad(
+                "pool",
+                format!("for its replica, {} needs a pool {pool} of the same kind as {}", node.name, owner.name),
+            )?;
+        }
+    }
+    specification::fits_on(view, node, id, spec, Desired::Stopped, before)
+}
+
+/// Whether the replica's node may become the owner, with new disks from this point. The two nodes change places.
+/// Capacity is not checked, because it was allocated with the replica.
+pub(in crate::state) fn may_fail_over(
+    view: View<'_>,
+    id: VmId,
+    point: &Point,
+    expect: Option<Generation>,
+) -> Result<Edit, RuleError> {
+    let before = vms::find_changeable(view, id, expect)?;
+    let Some(replica) = before.moves.replica.clone() else { return Ok(bad("vm", "it has no replica")?) };
+    let (owner, to) = (nodes::find(view, before.node)?, replica.node);
+    let moves = Moves {
+        replica: Some(Replica { node: owner.id, name: owner.name, ..replica }),
+        epoch: next(before.moves.epoch, "vm", "it has failed over too often")?,
+        ..Moves::default()
+    };
+    let desired = if before.desired == Desired::Paused { Desired::Running } else { before.desired };
+    let after = Vm { node: to, moves, desired, ..with_disks_from(view, &before, point.snapshot, &point.disks)? };
+    Ok(Edit { before, after })
+}
+
+/// Refuses to remove a node with VMs that a replica can still save.
+pub(super) fn none_among(view: View<'_>, vms: &[Vm]) -> Result<(), RuleError> {
+    let Some(vm) = vms.iter().find(|vm| vm.moves.replica.is_some() && vm.phase == Phase::Live) else {
+        return Ok(());
+    };
+    let (name, node) = (&vm.name, nodes::find(view, vm.node)?.name);
+    let remedy = format!("waifuctl failover --from-node {node}; or give it up: waifuctl replicate {name} --off");
+    Ok(bad("force", format!("{name} has a replica, and need not be lost. First run: {remedy}"))?)
+}

@@ -1,0 +1,127 @@
+//! `failover`: starts VMs on the nodes of their replicas.
+
+use super::{
+    migrate::migrate,
+    selection::{Selection, VmWord},
+};
+use crate::{
+    complete, confirm,
+    context::Context,
+    exit::{self, Failure},
+    wait::{self, Goal},
+};
+use waifud_api::{
+    exit::Exit,
+    filter::Filter,
+    migration::MigrateQuery,
+    problem::ProblemCode,
+    replica::{FailoverPlan, FailoverQuery},
+    vm::Vm,
+};
+use waifud_model::{
+    labels::Label,
+    name::{NodeName, VmName},
+    vm::Phase,
+};
+
+#[derive(Debug, clap::Args)]
+#[command(before_help = "Examples:
+  waifuctl failover --from-node n1 --dry-run
+  waifuctl failover --from-node n1
+  waifuctl failover db-1")]
+pub(crate) struct Args {
+    /// Names of VMs, or patterns such as 'web-*'
+    #[arg(required_unless_present_any = ["label", "from_node"], value_name = "NAME", add = complete::vms())]
+    names: Vec<VmWord>,
+    /// The VMs with this label
+    #[arg(short, long, value_name = "KEY=VALUE")]
+    label: Vec<Label>,
+    /// All VMs of this node that have a replica
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["names", "label"], add = complete::nodes())]
+    from_node: Option<NodeName>,
+    /// Do without the VM's node even if it answers, as when its disk has failed
+    #[arg(long)]
+    force: bool,
+    /// Only show what would be lost
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
+    let Args { mut names, label, from_node, force, dry_run } = args;
+    if let Some(node) = &from_node {
+        names = replicated_on(context, node).await?;
+    }
+    let plan = async |name: &VmName| {
+        context.client.follow(&context.value(context.client.vm(name).await?));
+        Ok(vec![wait::job(context, context.client.fail_over(name, FailoverQuery { force, dry_run: true })).await?])
+    };
+    let (mut plans, mut ends) = Selection::new(names, label, false).each(context, plan).await?;
+    plans.iter_mut().for_each(|plan| plan.owner_answers &= !force);
+    if !plans.is_empty() {
+        context.out.list(&plans)?;
+    }
+    let (planned, lossy): (Vec<_>, Vec<_>) = plans.iter().partition(|plan| plan.owner_answers);
+    for FailoverPlan { vm, undone, .. } in &lossy {
+        undone.iter().for_each(|change| context.hint(&format!("{vm}: {change}")));
+    }
+    if dry_run {
+        return wait::ended(&ends);
+    }
+    if !lossy.is_empty() {
+        let question = "What the guests wrote since then is lost until their old node returns, and they may still run \
+                        there. Switch that machine off if you can. Start the replicas?";
+        confirm::agree(context, question).await?;
+    }
+    let mut begun = Vec::new();
+    for plan in lossy {
+        match take_over(context, plan, force).await {
+            Ok(vm) => begun.push(vm),
+            Err(failure) if failure.problem().is_some_and(|problem| problem.code == ProblemCode::NoQuorum) => {
+                return Err(lacks_quorum(&failure, plan));
+            }
+            Err(failure) => ends.push(exit::report(&failure, context.terminal)),
+        }
+    }
+    for plan in planned {
+        let query = MigrateQuery { to: Some(plan.to.clone()), restart: true, ..MigrateQuery::default() };
+        ends.extend(
+            migrate(context, &plan.vm, &query).await.err().map(|failure| exit::report(&failure, context.terminal)),
+        );
+    }
+    for vm in begun.into_iter().filter(|_| context.wait) {
+        match wait::until(context, vm, Goal::Settled, |_| ()).await {
+            Ok(vm) => context.progress.done(&format!("{} is on {}", vm.name, vm.node), &vm.status.state.to_string()),
+            Err(failure) => ends.push(exit::report(&failure, context.terminal)),
+        }
+    }
+    wait::ended(&ends)
+}
+
+async fn replicated_on(context: &Context, node: &NodeName) -> Result<Vec<VmWord>, Failure> {
+    context.value(context.client.node(node).await?);
+    let mut vms = context.value(context.client.vms(&Filter::default()).await?);
+    vms.retain(|vm| vm.node == *node && vm.phase == Phase::Live);
+    let (with, without): (Vec<_>, Vec<_>) = vms.into_iter().partition(|vm| vm.status.replica.is_some());
+    for Vm { name, .. } in without {
+        context.hint(&format!("{name} has no replica; if {node} is lost:  waifuctl backup restore {name}"));
+    }
+    if with.is_empty() {
+        return Err(Failure::ended(Exit::NotFound, format!("no VM on {node} has a replica"), "waifuctl list"));
+    }
+    Ok(with.into_iter().map(|vm| VmWord::Name(vm.name)).collect())
+}
+
+async fn take_over(context: &Context, plan: &FailoverPlan, force: bool) -> Result<Vm, Failure> {
+    wait::job(context, context.client.fail_over(&plan.vm, FailoverQuery { force, dry_run: false })).await?;
+    Ok(context.value(context.client.vm(&plan.vm).await?))
+}
+
+fn lacks_quorum(failure: &Failure, FailoverPlan { vm, from, to, .. }: &FailoverPlan) -> Failure {
+    let message = format!("the failover of {vm} cannot be recorded, because too few of the nodes that vote are up");
+    let remedy = format!(
+        "if {from} stays off, run on {to}: systemctl stop waifud && waifud recover && systemctl start waifud; then repeat \
+         this command"
+    );
+    Failure::ended(failure.exit(), message, remedy)
+}

@@ -1,0 +1,112 @@
+//! `replicate`: keeps copies of VMs' disks on other nodes.
+
+use super::selection::Selection;
+use crate::{complete, confirm, context::Context, exit::Failure, time::parse_span, views::replica::interval, wait};
+use std::time::Duration;
+use waifud_api::{client::Answer, replica::ReplicateQuery, vm::Vm};
+use waifud_model::{
+    name::{NodeName, VmName},
+    replica::EVERY,
+};
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+#[command(before_help = "Examples:
+  waifuctl replicate db-1 --to n2 --every 1m
+  waifuctl replicate -l env=prod
+  waifuctl replicate db-1 --off")]
+pub(crate) struct Args {
+    #[command(flatten)]
+    selection: Selection,
+    /// The node for the replica [default: where it is, or placement chooses]
+    #[arg(long, value_name = "NODE", add = complete::nodes())]
+    to: Option<NodeName>,
+    /// The time between two rounds, from 10s to 1d [default: as it is, or 1m]
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    every: Option<u32>,
+    /// Compare the whole replica with the disks now; waifuctl history gets the result
+    #[arg(long)]
+    compare: bool,
+    /// Only check it, and show which node would get the replica
+    #[arg(long)]
+    dry_run: bool,
+    /// Delete the replica instead
+    #[arg(long, conflicts_with_all = ["to", "every", "compare", "dry_run"])]
+    off: bool,
+}
+
+pub(crate) fn seconds(text: &str) -> Result<u32, String> {
+    let seconds = u32::try_from(parse_span(text)?.as_secs()).ok().filter(|seconds| EVERY.contains(seconds));
+    seconds.ok_or_else(|| format!("{text:?} is not between 10s and 1d"))
+}
+
+pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
+    let Args { selection, to, every, compare, dry_run, off } = args;
+    if let Some(last) = selection.last_of_several().filter(|_| to.is_none() && !off) {
+        super::migrate::refuse_node(context, last).await?;
+    }
+    let query = ReplicateQuery { to, every, compare, dry_run };
+    let work = async |name: &VmName| if off { delete(context, name).await } else { set(context, name, &query).await };
+    let (vms, ends) = selection.each(context, work).await?;
+    for vm in vms.iter().filter(|_| context.wait && !dry_run && !off) {
+        first_copy(context, vm).await?;
+    }
+    if context.out.has_format() {
+        context.out.list(&vms)?;
+    }
+    wait::ended(&ends)
+}
+
+async fn set(context: &Context, name: &VmName, query: &ReplicateQuery) -> Result<Vec<Vm>, Failure> {
+    let vm = context.value(wait::accepted(context.client.replicate_vm(name, query)).await?);
+    if let Some(replica) = &vm.status.replica {
+        let every = interval(replica.every);
+        let verb = if query.dry_run { "would be" } else { "is" };
+        context.progress.done(&format!("{name} {verb} replicated to {}", replica.node), &format!("every {every}"));
+    }
+    if query.compare && !query.dry_run {
+        context.hint(&format!("the result of the comparison will be in:  waifuctl history {name}"));
+    }
+    Ok(vec![vm])
+}
+
+async fn delete(context: &Context, name: &VmName) -> Result<Vec<Vm>, Failure> {
+    let vm = context.value(context.client.vm(name).await?);
+    context.client.follow(&vm);
+    let Some(replica) = &vm.status.replica else {
+        context.hint(&format!("{name} has no replica"));
+        return Ok(vec![vm]);
+    };
+    let last = vm.status.silent.as_ref().map(|_| format!(" {} is silent, so it may be the last copy.", vm.node));
+    confirm::agree(context, &format!("Delete the replica of {name} on {}?{}", replica.node, last.unwrap_or_default()))
+        .await?;
+    let vm = context.value(wait::accepted(context.client.delete_replica(name)).await?);
+    context.progress.done(&format!("{name} has no replica any more"), "");
+    Ok(vec![vm])
+}
+
+/// Waits until a failover is possible. The nodes go on trying after a failure, so that only is a hint.
+async fn first_copy(context: &Context, vm: &Vm) -> Result<(), Failure> {
+    let Some(replica) = vm.status.replica.as_ref().filter(|replica| replica.at.is_none()) else { return Ok(()) };
+    let (name, to) = (&vm.name, &replica.node);
+    let clock = context.progress.phase(&format!("copying {name} to {to}; this goes on after Ctrl-C"));
+    let copied = async {
+        let mut last = None;
+        loop {
+            let Answer { value: now, freshness } = wait::read_again(context, vm).await?;
+            let Some(replica) = now.status.replica.clone().filter(|replica| replica.at.is_none()) else {
+                return Ok(Answer { value: now.status.replica.is_some(), freshness });
+            };
+            let problem = replica.problem.or(now.status.silent.map(|_| format!("{} is silent", now.node)));
+            if let Some(problem) = problem.filter(|problem| last.as_ref() != Some(problem)) {
+                context.hint(&format!("{name} is not copied yet: {}", last.insert(problem)));
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    if wait::job(context, copied).await? {
+        clock.done(&format!("{to} has a complete copy of {name}"), "");
+    }
+    Ok(())
+}

@@ -1,0 +1,57 @@
+//! Replicas of VMs, and the plans of failovers.
+
+use crate::output::{Cell, Column, Row, Style, Tone, short_span};
+use waifud_api::replica::{FailoverPlan, Replica};
+
+impl Row for FailoverPlan {
+    const COLUMNS: &'static [Column] =
+        &[Column::text("NAME"), Column::text("FROM"), Column::text("TO"), Column::text("AGE"), Column::text("LOST")];
+
+    fn cells(&self, style: &Style) -> Vec<Cell> {
+        let until_silent = self.at.zip(self.silent_since).map(|(at, silent)| short_span(at.age(silent)));
+        let lost = match until_silent {
+            _ if self.owner_answers => "nothing: its node answers, and stops the guest first".to_owned(),
+            Some(span) => format!("the writes of the {span} until {} fell silent, and any since", self.from),
+            None => "the writes since then".to_owned(),
+        };
+        vec![
+            self.vm.to_string().into(),
+            self.from.to_string().into(),
+            self.to.to_string().into(),
+            style.since(self.at).into(),
+            Cell { text: lost, tone: if self.owner_answers { Tone::Good } else { Tone::Warn } },
+        ]
+    }
+
+    fn name(&self) -> String {
+        self.vm.to_string()
+    }
+}
+
+/// The time between two rounds, as users write it.
+pub(crate) fn interval(seconds: u32) -> String {
+    let units = [(3600, 'h'), (60, 'm')];
+    let (length, unit) = units.into_iter().find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, 's'));
+    format!("{}{unit}", seconds / length)
+}
+
+/// Its age in a few words, and whether that is as promised.
+pub(crate) fn short(replica: &Replica, style: &Style) -> (String, bool) {
+    match replica.stale_at {
+        None => ("no complete replica".to_owned(), false),
+        Some(stale_at) if stale_at < style.now => (format!("stale replica: {} old", style.since(replica.at)), false),
+        Some(_) => (format!("replica {} old", style.since(replica.at)), true),
+    }
+}
+
+pub(crate) fn details(replica: &Replica, style: &Style) -> String {
+    let every = interval(replica.every);
+    let age = match replica.at {
+        None => "no complete copy is known".to_owned(),
+        Some(at) if !style.human => format!("of {at}"),
+        Some(_) if short(replica, style).1 => format!("{} old", style.since(replica.at)),
+        Some(_) => format!("stale: {} old", style.since(replica.at)),
+    };
+    let problem = replica.problem.as_ref().map(|why| format!("; the last round failed: {why}")).unwrap_or_default();
+    format!("on {}, every {every}; {age}{problem}", replica.node)
+}

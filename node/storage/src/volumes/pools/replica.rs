@@ -1,0 +1,204 @@
+//! Keeps the snapshots of a VM on another node equal to those here. A replica has no disks, only snapshots. Its newest
+//! [point](SnapshotKind::Point) is the moment that a failover starts from, and counts only when all its disks are there.
+
+use super::{Pools, disks::seed, snapshots::variables_of};
+use crate::volumes::{
+    Sender, Snapshot, SnapshotKind, Volume, VolumeError, Which,
+    shipment::{Holdings, Order},
+    sync,
+    work::{Result, on_thread, unlink},
+};
+use std::collections::BTreeSet;
+use waifud_model::{
+    digest::Blake3,
+    ids::{SnapshotId, TaskId, VmId},
+    name::PoolName,
+};
+
+fn note_of(vm: VmId) -> String {
+    format!("{vm}.replica")
+}
+
+impl Sender {
+    /// Begins a round. The other node calls [`Pools::take`].
+    pub async fn holdings(&mut self) -> Result<Holdings> {
+        self.wire.ask(&Order::List).await
+    }
+}
+
+impl Pools {
+    /// Sends a point and the snapshots before it, and has those deleted that are deleted here. Then compares these
+    /// [slices](sync::SLICES) of the point, and returns whether they are equal. If not, the other node deletes all but the
+    /// point, and this one must delete its points, so that the next round trusts nothing.
+    pub async fn replicate(
+        &self,
+        vm: VmId,
+        (point, slices): (&Snapshot, BTreeSet<u64>),
+        mut theirs: Holdings,
+        sender: &mut Sender,
+    ) -> Result<bool> {
+        let mut ours = self.snapshots(vm).await?;
+        self.check_all_listed(vm, &ours).await?;
+        ours.retain(|snapshot| snapshot.kind != SnapshotKind::Temporary);
+        let twin = |other: &Snapshot| ours.iter().find(|own| own.is(other));
+        for other in theirs.complete.iter().filter(|other| !other.is_point()) {
+            match twin(other) {
+                None => sender.wire.ask::<()>(&Order::Delete(other.id)).await?,
+                Some(own) if own.kind == SnapshotKind::Manual && other.kind != own.kind => {
+                    sender
+                        .wire
+                        .ask::<()>(&Order::Describe(Box::new(Snapshot { kind: own.kind, ..other.clone() })))
+                        .await?;
+                }
+                Some(_) => {}
+            }
+        }
+        theirs.complete.retain(|other| other.is_point() || twin(other).is_some());
+        for id in theirs.partial.iter().filter(|id| ours.iter().all(|own| own.id != **id)) {
+            sender.wire.ask::<()>(&Order::Delete(*id)).await?;
+        }
+        let earlier = ours.iter().filter(|own| !own.is_point() && !own.incomplete && own.number <= point.number);
+        self.send_snapshots(vm, earlier.chain([point]).cloned().collect(), &mut theirs, sender).await?;
+        let mut is_equal = true;
+        for (which, ..) in Which::all(&point.disks).into_iter().filter(|_| !slices.is_empty()) {
+            let order = Order::Digest { snapshot: point.id, disk: which.file(vm), slices: slices.clone() };
+            let both = tokio::try_join!(self.digest(vm, point.id, &which, &slices), sender.wire.ask::<Blake3>(&order))?;
+            is_equal &= both.0 == both.1;
+        }
+        for other in theirs.complete.iter().filter(|other| other.id != point.id && (other.is_point() || !is_equal)) {
+            sender.wire.ask::<()>(&Order::Delete(other.id)).await?;
+        }
+        sender.wire.ask::<()>(&Order::End).await?;
+        Ok(is_equal)
+    }
+
+    /// Sends the VM's new owner the snapshots that only this node has. They are manual ones there.
+    pub async fn hand_in(&self, vm: VmId, sender: &mut Sender) -> Result<()> {
+        let (mut theirs, mut lost) = (sender.holdings().await?, self.snapshots(vm).await?);
+        lost.retain(|snapshot| snapshot.kind == SnapshotKind::Stranded && !snapshot.incomplete);
+        for snapshot in &mut lost {
+            snapshot.kind = SnapshotKind::Manual;
+            if theirs.complete.iter().any(|other| other.name == snapshot.name && other.id != snapshot.id) {
+                snapshot.name = format!("lost-{}", snapshot.id).parse().unwrap_or_else(|_| snapshot.name.clone());
+            }
+        }
+        self.send_snapshots(vm, lost.clone(), &mut theirs, sender).await?;
+        for snapshot in &lost {
+            self.describe(vm, snapshot).await?;
+        }
+        sender.wire.ask(&Order::End).await
+    }
+
+    /// Sends those that the other node lacks, in their order.
+    async fn send_snapshots(
+        &self,
+        vm: VmId,
+        snapshots: Vec<Snapshot>,
+        theirs: &mut Holdings,
+        sender: &mut Sender,
+    ) -> Result<()> {
+        for mut snapshot in snapshots {
+            if theirs.complete.iter().any(|other| other.is(&snapshot)) {
+                continue;
+            }
+            if let SnapshotKind::Safety { run_time } = &mut snapshot.kind {
+                *run_time = theirs.run_time;
+            }
+            self.send_notes(vm, vec![variables_of(vm, snapshot.id)], sender).await?;
+            for pool in Which::all(&snapshot.disks).into_iter().map(|(_, pool, _)| pool).collect::<BTreeSet<_>>() {
+                self.pool(&pool).await?.send_snapshot(vm, &snapshot, (theirs, &pool), sender).await?;
+            }
+            theirs.complete.push(snapshot);
+        }
+        Ok(())
+    }
+
+    pub async fn holdings(&self, vm: VmId) -> Result<Holdings> {
+        let all = self.snapshots(vm).await?;
+        self.check_all_listed(vm, &all).await?;
+        let (partial, complete): (Vec<_>, _) = all.into_iter().partition(|snapshot| snapshot.incomplete);
+        let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
+        Ok(Holdings { run_time, complete, partial: partial.iter().map(|snapshot| snapshot.id).collect() })
+    }
+
+    /// Deletes a snapshot of a replica, unless a failover or a user may need it and only this node has it.
+    pub(super) async fn delete_unneeded(&self, vm: VmId, id: SnapshotId) -> Result<()> {
+        let all = self.snapshots(vm).await?;
+        let is_needed = |snapshot: &Snapshot| {
+            matches!(snapshot.kind, SnapshotKind::Stranded | SnapshotKind::Point { claimed: Some(_), .. })
+                || Snapshot::newest_point(&all) == Some(snapshot)
+        };
+        if all.iter().any(|snapshot| snapshot.id == id && is_needed(snapshot)) {
+            return Ok(());
+        }
+        self.delete_snapshot(vm, id).await
+    }
+
+    async fn pool_of(&self, vm: VmId, id: SnapshotId, which: &Which) -> Result<PoolName> {
+        let parts = Which::all(&self.snapshot(vm, id).await?.disks).into_iter();
+        parts.filter(|(part, ..)| part == which).map(|(_, pool, _)| pool).next().ok_or(VolumeError::NoSnapshot(id))
+    }
+
+    pub(super) async fn digest(
+        &self,
+        vm: VmId,
+        id: SnapshotId,
+        which: &Which,
+        slices: &BTreeSet<u64>,
+    ) -> Result<Blake3> {
+        let source = self.pool(&self.pool_of(vm, id, which).await?).await?.read(vm, which, Some(id)).await?;
+        sync::digest(self.default.tool.open(&source, false).await?, &source.chain[0], slices).await
+    }
+
+    /// Gives a replica the disk that its newest point was taken of, for a move. It replaces that of an earlier try.
+    pub(super) async fn continue_disk(&self, vm: VmId, point: SnapshotId, which: &Which) -> Result<Volume> {
+        self.remove_disk(vm, which).await?;
+        let pool = self.pool_of(vm, point, which).await?;
+        let volume = self.pool(&pool).await?.continue_from(vm, which, point).await?;
+        self.note_place(vm, which, &pool).await?;
+        Ok(volume)
+    }
+
+    /// Makes what is here of a VM its replica. Its disks `saved` are deleted, and all others stay under the id of no VM.
+    pub async fn step_back(&self, vm: VmId, saved: &[Which], replica: TaskId) -> Result<()> {
+        self.set_replica(vm, replica).await?;
+        self.leave_others(vm, saved).await?;
+        // The root disk goes last, because it shows that this is not done.
+        for which in saved.iter().rev() {
+            self.remove_disk(vm, which).await?;
+        }
+        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await
+    }
+
+    /// The id of the replica that the snapshots of a VM on this node were last for.
+    pub async fn replica(&self, vm: VmId) -> Result<Option<TaskId>> {
+        let note = on_thread(&self.records, move |records| records.read(&note_of(vm))).await?;
+        Ok(note.and_then(|id| String::from_utf8_lossy(&id).parse().ok()))
+    }
+
+    pub async fn set_replica(&self, vm: VmId, id: TaskId) -> Result<()> {
+        if self.replica(vm).await? == Some(id) {
+            return Ok(());
+        }
+        on_thread(&self.records, move |records| records.write(&note_of(vm), id.to_string().as_bytes())).await
+    }
+
+    /// Merges all that can be merged of a VM that no guest uses, and deletes what has arrived only in part.
+    pub async fn tidy_closed(&self, vm: VmId) -> Result<()> {
+        while let Some(merge) = self.tidy(vm, &[]).await? {
+            self.check_room_to_merge(&merge).await?;
+            self.merge_closed(vm, &merge).await?;
+            self.settle(vm, &[merge.base].into()).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a replica. Fails while a pool is away.
+    pub async fn remove_replica(&self, vm: VmId) -> Result<()> {
+        self.check_available().await?;
+        for (_, pool) in self.available().await.into_iter().filter(|(name, _)| !name.is_outside()) {
+            pool.drop_partial(vm).await?;
+        }
+        crate::volumes::Volumes::remove(self, vm).await
+    }
+}

@@ -1,0 +1,113 @@
+//! Plans and records the failover of a VM. It runs on the replica's node, because only that knows what the replica holds.
+
+use super::{
+    place,
+    propose::{self, Author, Done},
+    snapshots::failure_of,
+    vm_change::{self, vm_of},
+};
+use crate::{
+    app::App,
+    problem::Failure,
+    request::{conditional::IfMatch, vm_ref::VmRef},
+};
+use waifud_api::{
+    problem::ProblemCode,
+    replica::{FailoverPlan, FailoverQuery},
+};
+use waifud_model::{
+    command::Command, level, migration::MigrationCommand, name::NodeName, replica::Point, storage::DiskSet, vm::Vm,
+};
+
+fn conflict(code: ProblemCode, detail: String, remedy: String) -> Failure {
+    Failure::Conflict { code, detail, remedy }
+}
+
+/// The VM, its node, and the node of its replica.
+pub(crate) async fn find(app: &App, author: &Author, name: VmRef) -> Result<(Vm, NodeName, NodeName), Failure> {
+    let (vm, from) = vm_change::find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
+    let name = &vm.name;
+    let Some(to) = vm.moves.replica.as_ref().map(|replica| replica.name.clone()) else {
+        let remedy =
+            format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
+        return Err(conflict(ProblemCode::Invalid, format!("{name} has no replica"), remedy));
+    };
+    Ok((vm, from, to))
+}
+
+/// The answer to a request that was carried out already. The two nodes have changed places since.
+pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<FailoverPlan>>, Failure> {
+    let Some(committed) = author.replay(&app.consensus).await? else { return Ok(None) };
+    let done = propose::expect(committed, vm_of)?;
+    let (owner, from) = (done.value.node, done.value.moves.replica.clone());
+    let nodes = from.zip(app.consensus.read(move |view| view.node(owner)).await?);
+    let (from, to) = nodes.ok_or(Failure::Internal("the reply does not match the command"))?;
+    let (owner_answers, at, silent_since, undone) = Default::default();
+    let plan =
+        |vm: Vm| FailoverPlan { vm: vm.name, from: from.name, to: to.name, owner_answers, at, silent_since, undone };
+    Ok(Some(done.map(plan)))
+}
+
+pub(crate) async fn run(
+    app: &App,
+    author: &Author,
+    (vm, from): (&Vm, NodeName),
+    query: FailoverQuery,
+    IfMatch(expect): IfMatch,
+) -> Result<Done<FailoverPlan>, Failure> {
+    let (id, name, to, observed) = (vm.id, &vm.name, &app.name, app.observed());
+    propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
+    let owner_answers = observed.takes_part(vm.node) && place::answers(app, vm.node).await;
+    let silent_since = observed.seen(vm.node).filter(|seen| !seen.alive).map(|seen| seen.since.into());
+    let plan = |point: Option<&Point>| FailoverPlan {
+        vm: name.clone(),
+        from: from.clone(),
+        to: to.clone(),
+        owner_answers,
+        at: point.map(|point| point.at.into()),
+        silent_since,
+        undone: point.map(|point| undone(vm, point)).unwrap_or_default(),
+    };
+    let point = app.storage.replica_point(vm, false).await.map_err(failure_of(vm))?;
+    if query.dry_run && (owner_answers || point.is_some()) {
+        return Ok(Done::unchanged(&app.consensus, plan(point.as_ref())));
+    }
+    if owner_answers && !query.force {
+        let detail = format!("{from} answers, so {name} can move without losing a write");
+        return Err(conflict(ProblemCode::InUse, detail, format!("waifuctl migrate {name} --to {to} --restart")));
+    }
+    let no_copy = || {
+        let remedy = format!("bring {from} back, or: waifuctl backup restore {name}");
+        conflict(ProblemCode::Invalid, format!("{to} has no complete copy of {name}"), remedy)
+    };
+    point.ok_or_else(no_copy)?;
+    let point = app.storage.replica_point(vm, true).await.map_err(failure_of(vm))?.ok_or_else(no_copy)?;
+    let plan = plan(Some(&point));
+    let command = MigrationCommand::FailOver { vm: id, point: Box::new(point), expect: vm.generation };
+    Ok(propose::expect(author.propose(&app.consensus, Command::Migration(command)).await?, vm_of)?.map(|_| plan))
+}
+
+/// What differs between the disks of a record and those of a point.
+fn undone(vm: &Vm, point: &Point) -> Vec<String> {
+    let (now, then, mut found) = (DiskSet::of(vm), &point.disks, Vec::new());
+    let old = |name| then.data.iter().find(|disk| disk.name == name);
+    if now.root != then.root {
+        found.push(format!("the root disk has {} again", then.root));
+    }
+    for disk in &now.data {
+        match old(disk.name.clone()) {
+            None => found.push(format!("the new disk {} is missing", disk.name)),
+            Some(old) if old.size != disk.size => found.push(format!("disk {} has {} again", old.name, old.size)),
+            Some(_) => {}
+        }
+    }
+    let removed = then.data.iter().filter(|old| now.data.iter().all(|disk| disk.name != old.name));
+    found.extend(removed.map(|disk| format!("disk {} comes back", disk.name)));
+    let is_its_origin = vm
+        .history
+        .restore
+        .is_some_and(|restore| (restore.snapshot, restore.disk_life) == (point.snapshot, now.disk_life));
+    let is_replaced = now.disk_life > then.disk_life && !is_its_origin;
+    found.extend(is_replaced.then(|| "the disks are those from before the VM was recreated or restored".to_owned()));
+    found
+}

@@ -1,0 +1,129 @@
+//! Gives VMs replicas, deletes them, and tells the doctor about them. Any node takes these requests.
+
+use super::{
+    place::{self, ClusterNodes},
+    propose::{self, Author, Done},
+    vm_change::{find, shown, vm_of},
+};
+use crate::{
+    app::App,
+    ports::draw,
+    problem::{Failure, refusal::for_migration},
+    request::{conditional::IfMatch, vm_ref::VmRef},
+    view,
+};
+use waifud_api::{
+    doctor::{Check, Finding},
+    problem::ProblemCode,
+    replica::{DEFAULT_EVERY, ReplicateQuery},
+    vm as wire,
+};
+use waifud_model::{
+    command::Command,
+    ids::{NodeId, TaskId},
+    level,
+    migration::MigrationCommand,
+    name::NodeName,
+    placement::{self, NodeRejection, Request},
+    replica::Replica,
+    vm::Vm,
+};
+
+/// Without a query, the replica is deleted.
+pub(crate) async fn set(
+    app: &App,
+    author: &Author,
+    name: VmRef,
+    query: Option<ReplicateQuery>,
+    IfMatch(expect): IfMatch,
+) -> Result<Done<wire::Vm>, Failure> {
+    if let Some(committed) = author.replay(&app.consensus).await? {
+        return shown(app, propose::expect(committed, vm_of)?).await;
+    }
+    let (mut vm, _) = find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
+    let id = vm.id;
+    propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
+    let replica = match &query {
+        Some(query) => Some(wanted(app, &vm, query).await?),
+        None => None,
+    };
+    if query.is_some_and(|query| query.dry_run) {
+        vm.moves.replica.clone_from(&replica);
+        let rule = move |view: &waifud_consensus::state::View<'_>| view.try_replicate(id, replica.as_ref());
+        propose::dry_run(&app.consensus, &author.scope, level::THIRD, rule).await?;
+        return shown(app, Done::unchanged(&app.consensus, vm)).await;
+    }
+    let command = Command::Migration(MigrationCommand::Replicate { vm: id, replica, expect });
+    shown(app, propose::expect(author.propose(&app.consensus, command).await?, vm_of)?).await
+}
+
+async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery) -> Result<Replica, Failure> {
+    let old = vm.moves.replica.clone().filter(|old| query.to.as_ref().is_none_or(|to| *to == old.name));
+    let old = match old {
+        Some(old) => old,
+        None => {
+            let (node, name) = choose(app, vm, query.to.clone()).await?;
+            let id = TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref())));
+            Replica { id, node, name, every: DEFAULT_EVERY, comparisons: 0 }
+        }
+    };
+    let comparisons = old.comparisons.wrapping_add(query.compare.into());
+    Ok(Replica { every: query.every.unwrap_or(old.every), comparisons, ..old })
+}
+
+/// The node for a new replica, by the rules of placement.
+async fn choose(app: &App, vm: &Vm, to: Option<NodeName>) -> Result<(NodeId, NodeName), Failure> {
+    if let Some(to) = to.clone() {
+        let node = app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(Failure::Missing)?;
+        // The state's rule refuses these with its own words.
+        if node.id == vm.node || vm.moves.replica.is_some() {
+            return Ok((node.id, node.name));
+        }
+    }
+    let nodes = app.consensus.read(ClusterNodes::read).await?;
+    let mut candidates = nodes.candidates(app.node, &app.observed(), vm.spec.image.version);
+    nodes.fit_to(app, &mut candidates, &vm.spec, Some(vm.id)).await?;
+    place::count_at_level(&mut candidates, level::THIRD, false);
+    let arch = candidates.iter().find(|candidate| candidate.id == vm.node).map(|here| here.capacity.arch);
+    candidates.retain(|candidate| candidate.id != vm.node && to.as_ref().is_none_or(|to| *to == candidate.name));
+    let request = Request { arch, pin: to, ..Request::of(&vm.spec) };
+    if let Ok(best) = placement::place(&request, &candidates) {
+        return Ok((best.node, best.name));
+    }
+    let mut found = Vec::new();
+    for candidate in &candidates {
+        let node = &candidate.name;
+        found.extend(placement::obstacles(&request, candidate).iter().map(|why| {
+            let remedy = match why {
+                NodeRejection::Pool(_) => format!("give {node} the same pools, or change them with waifuctl disk move"),
+                _ => for_migration(&vm.name, node, why),
+            };
+            (format!("{node} {why}"), remedy)
+        }));
+    }
+    let alone = ("the cluster has no other node", "let another machine join: waifuctl cluster token create");
+    let remedy = found.first().map_or(alone.1, |(_, remedy)| remedy).to_owned();
+    let reasons: Vec<_> = found.iter().map(|(why, _)| why.as_str()).collect();
+    let why = if reasons.is_empty() { alone.0.to_owned() } else { reasons.join("; ") };
+    let detail = format!("no node can keep a replica of {}: {why}", vm.name);
+    Err(Failure::Conflict { code: ProblemCode::NoNodeFits, detail, remedy })
+}
+
+/// The doctor's finding about a VM of this node whose replica does not protect it as promised.
+pub(super) fn finding(app: &App, vm: &Vm) -> Option<Finding> {
+    let (name, replica, now) = (&vm.name, view::replica(vm, &app.observed())?, app.clock.now());
+    let problem = app.storage.replica_problem(vm.id);
+    let (seen, effect) = match replica.at.zip(replica.stale_at) {
+        None => ("has no complete copy that is known here".to_owned(), "a failover may be impossible"),
+        Some((at, stale_at)) if stale_at.0 < now || problem.is_some() => {
+            (format!("is {} s old", now.since(at.0).as_secs()), "a failover loses what its guest has written since")
+        }
+        Some(_) => return None,
+    };
+    let (why, remedy) = match problem {
+        Some(why) => (format!(": {why}"), "remove the cause; the rounds then go on by themselves".to_owned()),
+        None => (String::new(), "wait for the round or the job that waifuctl task list shows".to_owned()),
+    };
+    let seen = format!("the replica of {name} on {} {seen}{why}", replica.node);
+    Some(Finding::warning(Check::Other, seen, effect, remedy).about("replicas"))
+}

@@ -1,0 +1,75 @@
+//! The routes for replicas, and for the failover to them.
+
+use crate::{
+    app::App,
+    auth::roles::VmOperator,
+    ops::{
+        Author,
+        answer::{changed, vm_changed},
+        failover,
+        owner::OwnerRequest,
+        replica,
+    },
+    problem::Failure,
+    request::{conditional::IfMatch, extract::Query, idempotency::Keyed, vm_ref::VmRef},
+};
+use axum::{extract::State, response::Response};
+use http::StatusCode;
+use waifud_api::{
+    replica::{FailoverPlan, FailoverQuery, ReplicateQuery},
+    vm::Vm,
+};
+
+/// Keep a copy of a VM's disks and snapshots on another node, or change how often it is brought up to date.
+#[utoipa::path(put, path = "/api/v1/vms/{name}/replica", tag = "vms", operation_id = "replicate_vm",
+    params(("name" = String, Path), ReplicateQuery),
+    responses((status = 200, body = Vm)))]
+pub(super) async fn set(
+    VmOperator(caller): VmOperator,
+    State(app): State<App>,
+    name: VmRef,
+    Query(query): Query<ReplicateQuery>,
+    expect: IfMatch,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    Ok(vm_changed(StatusCode::OK, replica::set(&app, &Author::new(caller, key), name, Some(query), expect).await?))
+}
+
+/// Delete the replica of a VM.
+#[utoipa::path(delete, path = "/api/v1/vms/{name}/replica", tag = "vms", operation_id = "delete_replica",
+    params(("name" = String, Path)),
+    responses((status = 200, body = Vm)))]
+pub(super) async fn delete(
+    VmOperator(caller): VmOperator,
+    State(app): State<App>,
+    name: VmRef,
+    expect: IfMatch,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    Ok(vm_changed(StatusCode::OK, replica::set(&app, &Author::new(caller, key), name, None, expect).await?))
+}
+
+/// Start a VM from its replica, without its node. What its guest wrote since the last round is lost.
+///
+/// If its node answers, this needs `force`: a move with `restart` to the replica's node loses nothing.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/failover", tag = "vms", operation_id = "fail_over_vm",
+    params(("name" = String, Path), FailoverQuery),
+    responses((status = 202, body = FailoverPlan), (status = 200, body = FailoverPlan, description = "With `dry_run`")))]
+pub(super) async fn fail_over(
+    VmOperator(caller): VmOperator,
+    request: OwnerRequest,
+    name: VmRef,
+    Query(query): Query<FailoverQuery>,
+    expect: IfMatch,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let (app, author) = (request.app.clone(), Author::new(caller.clone(), key));
+    if let Some(done) = failover::replay(&app, &author).await? {
+        return Ok(changed(StatusCode::ACCEPTED, done));
+    }
+    let (vm, from, to) = failover::find(&app, &author, name).await?;
+    let status = if query.dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
+    let request = request.about(&vm);
+    let work = async move |app| Ok(changed(status, failover::run(&app, &author, (&vm, from), query, expect).await?));
+    request.answer_on(&caller, Some(to), work).await
+}
