@@ -1,5 +1,4 @@
 // The actions for the selected VMs. Each VM becomes one job in the queue, with a result of its own.
-import { askToDelete } from "../../actions/delete-vms.js";
 import { changeVm, forEach, moveVms, power, whyNoPower } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { count } from "../../logic/format.js";
@@ -41,12 +40,13 @@ async function snapshot(vm) {
 
 /** Narrow screens show `more` in place of `further`. @param {readonly Vm[]} vms @param {() => void} selectNone @param {() => void} selectAll */
 export function bulkActions(vms, selectNone, selectAll) {
+  const remove = async () => (await import("../../actions/delete-vms.js")).askToDelete(vms, selectNone);
   /** @type {Action[]} */
   const further = [
     { label: "Snapshot", reason: whyNotAllowed("vm"), run: () => forEach(vms, "Snapshot", snapshot) },
     { label: "Label…", reason: whyNoChange("vm"), run: () => askForLabels(vms) },
     moveVms(vms, whyNoChange("vm")),
-    { label: "Delete…", risk: true, reason: whyNoChange("vm"), run: () => askToDelete(vms, selectNone) },
+    { label: "Delete…", risk: true, reason: whyNoChange("vm"), run: remove },
   ];
   return {
     main: ["Start", "Stop", "Reboot"].map((label) => powerAction(vms, label)),
