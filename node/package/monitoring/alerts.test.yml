@@ -32,6 +32,55 @@ tests:
         exp_samples:
           - { labels: '{alertname="WaifudBackupOverdue",vm="db-1"}', value: 1 }
 
+  - name: a stale replica raises one alert, by the newer report
+    interval: 1m
+    input_series:
+      - { series: 'waifud_vm_replica_stale_timestamp_seconds{instance="n1:7443",vm="stale"}', values: 300x60 }
+      - { series: 'waifud_vm_replica_stale_timestamp_seconds{instance="n2:7443",vm="stale"}', values: 300x60 }
+      - { series: 'waifud_vm_replica_stale_timestamp_seconds{instance="n2:7443",vm="one-report"}', values: 300x60 }
+      - { series: 'waifud_vm_replica_stale_timestamp_seconds{instance="n1:7443",vm="fresh"}', values: 300x60 }
+      - { series: 'waifud_vm_replica_stale_timestamp_seconds{instance="n2:7443",vm="fresh"}', values: 180+60x60 }
+      - { series: 'waifud_vm_replica_stale_timestamp_seconds{instance="n1:7443",vm="recovers"}', values: 300x19 1380+60x40 }
+      - { series: 'waifud_vm_replica_stale_timestamp_seconds{instance="n1:7443",vm="first-copy"}', values: 0x60 }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 15m, exp_samples: [] }
+      - expr: count by (alertname, vm) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples:
+          - { labels: '{alertname="WaifudReplicaStale",vm="stale"}', value: 1 }
+          - { labels: '{alertname="WaifudReplicaStale",vm="one-report"}', value: 1 }
+          - { labels: '{alertname="WaifudReplicaStale",vm="recovers"}', value: 1 }
+      - { expr: 'count(ALERTS{vm="recovers"})', eval_time: 21m, exp_samples: [] }
+
+  - name: a replica is not stale between two scrapes
+    interval: 4m
+    input_series:
+      - { series: 'waifud_vm_replica_stale_timestamp_seconds{instance="n1:7443",vm="db-1"}', values: 70+240x15 }
+    promql_expr_test:
+      - { expr: count(ALERTS), eval_time: 59m, exp_samples: [] }
+
+  - name: six hours without a complete copy raise one alert
+    interval: 1m
+    input_series:
+      - { series: 'waifud_vm_replica_timestamp_seconds{instance="n1:7443",vm="db-1"}', values: 0x400 }
+      - { series: 'waifud_vm_replica_timestamp_seconds{instance="n2:7443",vm="db-1"}', values: 0x400 }
+      - { series: 'waifud_vm_replica_timestamp_seconds{instance="n1:7443",vm="known-to-one"}', values: 0x400 }
+      - { series: 'waifud_vm_replica_timestamp_seconds{instance="n2:7443",vm="known-to-one"}', values: 60+60x400 }
+      - { series: 'waifud_vm_replica_timestamp_seconds{instance="n1:7443",vm="slow"}', values: 0x299 18000+60x100 }
+    alert_rule_test:
+      - alertname: WaifudReplicaIncomplete
+        eval_time: 359m
+        exp_alerts: []
+      - alertname: WaifudReplicaIncomplete
+        eval_time: 361m
+        exp_alerts:
+          - exp_labels: { severity: warning, vm: db-1 }
+            exp_annotations:
+              summary: The replica of VM db-1 has no complete copy
+              description: >-
+                A failover may be impossible. waifuctl task list shows whether the first copy is still running, and
+                waifuctl show db-1 why the last round failed.
+
   - name: each trouble raises its alert
     interval: 1m
     input_series:

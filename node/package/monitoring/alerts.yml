@@ -99,6 +99,32 @@ groups:
           summary: Backups of {{ or $labels.vm "the cluster's state" }} are in the state {{ $labels.state }}
           description: waifuctl backup status shows the last failure.
 
+      # Both nodes of a replica report it, and the newer report counts. The comparison is with the time of the scrape:
+      # time() would make a replica with a short interval look stale between two scrapes.
+      - alert: WaifudReplicaStale
+        expr: >-
+          (max by (vm) (waifud_vm_replica_stale_timestamp_seconds) > 0)
+          < max by (vm) (timestamp(waifud_vm_replica_stale_timestamp_seconds))
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The replica of VM {{ $labels.vm }} is stale
+          description: >-
+            A failover loses what its guest has written since the last round. waifuctl show {{ $labels.vm }} shows the
+            replica's age, and why the last round failed.
+
+      - alert: WaifudReplicaIncomplete
+        expr: max by (vm) (waifud_vm_replica_timestamp_seconds) == 0
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: The replica of VM {{ $labels.vm }} has no complete copy
+          description: >-
+            A failover may be impossible. waifuctl task list shows whether the first copy is still running, and
+            waifuctl show {{ $labels.vm }} why the last round failed.
+
       - alert: WaifudCertificateExpires
         expr: waifud_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h
