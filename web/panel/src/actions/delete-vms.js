@@ -1,11 +1,10 @@
 // The dialog that deletes one VM or several, after a dry run for each.
 import { send } from "../api/client.js";
 import { deletionText } from "../logic/consequences.js";
-import { count } from "../logic/format.js";
 import { hasScope } from "../logic/rights.js";
 import { putVm, store } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
-import { disksText, forEach } from "./vms.js";
+import { disksText, forEach, nameOrCount } from "./vms.js";
 
 /** Leaves connections free for the event stream and for reads. */
 const CHECKS_AT_ONCE = 3;
@@ -14,7 +13,7 @@ const CHECKS_AT_ONCE = 3;
 export async function askToDelete(vms, afterwards) {
   const checks = await checkDeletions(vms);
   const isOne = vms.length === 1;
-  const what = isOne ? vms[0].name : count(vms.length, "VM");
+  const what = nameOrCount(vms);
   /** @param {Vm} vm @param {string} now */
   const remove = async (vm, now) => putVm(await send("DELETE", `/vms/${vm.id}${now ? "?now=true" : ""}`));
   ask({

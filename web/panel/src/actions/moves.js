@@ -1,11 +1,12 @@
 // Moves of VMs to other nodes, and the emptying of a node: a form, the plan from dry runs, and then the work.
 import { problemOf, read, send } from "../api/client.js";
 import { query } from "../logic/addresses.js";
-import { count, duration, sentence, size } from "../logic/format.js";
+import { duration, sentence, size } from "../logic/format.js";
 import { moveText } from "../logic/states.js";
 import { enqueue, newLane, reportFailure } from "../store/queue.js";
 import { putVm, store } from "../store/store.js";
 import { ask, optionsOf } from "../ui/dialog.js";
+import { nameOrCount } from "./vms.js";
 
 /** @typedef {Record<string, string | undefined>} Options */
 /** @typedef {{vm: Vm, to?: string, text: string}} Planned */
@@ -63,10 +64,19 @@ async function move(vm, options, job) {
   }
 }
 
+/** @param {Vm} vm @param {Options} options */
+export const enqueueMove = (vm, options) => enqueue(`Move ${vm.name}`, (job) => move(vm, options, job), LANE);
+
+/** The options of a select for the node that these VMs, or their replicas, go to. @param {readonly Vm[]} vms */
+export function otherNodes(vms) {
+  const others = store.nodes.map(({ name }) => name).filter((name) => vms.some((vm) => vm.node !== name));
+  return [{ value: "", label: "Any node" }, ...optionsOf(others)];
+}
+
 /** @param {Planned[]} plans @param {Options} options */
 function askToConfirm(plans, options) {
   const able = plans.filter(({ to }) => to).map(({ vm }) => vm);
-  const what = able.length === 1 ? able[0].name : count(able.length, "VM");
+  const what = nameOrCount(able);
   const loss = options.without_snapshots ? " Snapshots that are left behind cannot be restored." : "";
   ask({
     title: able.length ? `Move ${what}?` : "Nothing can move",
@@ -76,19 +86,18 @@ function askToConfirm(plans, options) {
     submit: able.length ? `Move ${what}` : undefined,
     risk: Boolean(loss),
     run() {
-      for (const vm of able) enqueue(`Move ${vm.name}`, (job) => move(vm, options, job), LANE);
+      for (const vm of able) enqueueMove(vm, options);
     },
   });
 }
 
 /** @param {readonly Vm[]} vms */
 export function askToMove(vms) {
-  const others = store.nodes.map(({ name }) => name).filter((name) => vms.some((vm) => vm.node !== name));
   ask({
-    title: `Move ${vms.length === 1 ? vms[0].name : count(vms.length, "VM")}`,
+    title: `Move ${nameOrCount(vms)}`,
     text: "A guest keeps running, with its address. The next step shows what will happen.",
     fields: [
-      { name: "to", label: "To", kind: "select", options: [{ value: "", label: "Any node" }, ...optionsOf(others)] },
+      { name: "to", label: "To", kind: "select", options: otherNodes(vms) },
       { name: "pool", label: "Pool", hint: "Optional. By default each disk goes to the pool of the same name." },
       { name: "restart", kind: "check", label: "Shut the guest down, and start it there" },
       { name: "flat", kind: "check", label: "Leave the snapshots behind" },

@@ -1,6 +1,6 @@
 // What can be done to one VM or to several, for the list and for the page of a VM.
 import { send } from "../api/client.js";
-import { size } from "../logic/format.js";
+import { count, size } from "../logic/format.js";
 import { enqueue } from "../store/queue.js";
 import { putVm, store, whyNoChange, whyNotAllowed } from "../store/store.js";
 
@@ -30,6 +30,9 @@ export function whyNotAtOwner(vm) {
 export function forEach(vms, verb, run) {
   for (const vm of vms) enqueue(`${verb} ${vm.name}`, () => run(vm));
 }
+
+/** The name of one VM, or "3 VMs". @param {readonly Vm[]} vms */
+export const nameOrCount = (vms) => (vms.length === 1 ? vms[0].name : count(vms.length, "VM"));
 
 /** The disks of a VM with their sizes: "root 10 GiB, data 1 TiB". @param {Vm} vm */
 export function disksText(vm) {

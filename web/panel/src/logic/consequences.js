@@ -1,5 +1,5 @@
-// What deleting VMs or restoring a snapshot does to disks, as the texts of the dialogs that ask first.
-import { count, sentence } from "./format.js";
+// What deleting VMs, restoring a snapshot or a failover does to disks, as the texts of the dialogs that ask first.
+import { age, count, sentence } from "./format.js";
 
 /** The result of a deletion's dry run. @typedef {{name: string, warning?: string, hasFailed?: boolean}} DeletionCheck */
 
@@ -31,4 +31,15 @@ export function snapshotRestoreText(vm, { disks }) {
   if (!lacking.length) return text;
   const [noun, subject] = lacking.length > 1 ? ["disks", "They are"] : ["disk", "It is"];
   return `The snapshot lacks the ${noun} ${lacking.join(", ")}. ${subject} detached and kept; see “Unused disks” below the list of VMs. ${text}`;
+}
+
+/** @param {Api.FailoverPlan} plan @param {number} now */
+export function failoverText({ from, to, owner_answers, at, silent_since, undone }, now) {
+  if (owner_answers)
+    return `Moves to ${to} with a restart. Nothing is lost: ${from} answers, and stops the guest first.`;
+  const lost = silent_since
+    ? `the writes of the ${age(at, Date.parse(silent_since))} until ${from} fell silent, and any since`
+    : "the writes since then";
+  const changes = undone.length ? ` Undone: ${undone.join("; ")}.` : "";
+  return `Goes to ${to}, with its disks of ${age(at, now)} ago. Lost: ${lost}.${changes}`;
 }

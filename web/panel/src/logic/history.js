@@ -17,7 +17,15 @@ const PHRASES = {
   cordoned: (value) => (value === "true" ? "was cordoned" : "was uncordoned"),
   evacuated: (value) => (value === "true" ? "is being emptied" : "was restored"),
   console: (value) => `had its ${value === "serial" ? "serial console" : value} opened`,
+  replica: (value) => `was set to be replicated ${value}`,
 };
+
+/** A failover and the end of a replica change several fields. @param {Api.Change[]} changes */
+function replicaPhrase(changes) {
+  const { node, failover, replica } = Object.fromEntries(changes.map((change) => [change.field, change]));
+  if (failover && node) return `failed over from ${node.old} to ${node.new}, ${failover.new}`;
+  return replica && replica.new == null && "no longer has a replica";
+}
 
 /** @param {string} text */
 const shortened = (text) => (text.length > 120 ? `${text.slice(0, 120)}…` : text);
@@ -41,7 +49,10 @@ export function effectText({ subject, kind, changes = [] }) {
   const href = kind === "deleted" ? undefined : objectPage(subject.kind, subject.name);
   const [{ field = "", new: value = "" } = {}] = changes;
   const phrase = details.length === 1 && Object.hasOwn(PHRASES, field) && PHRASES[field](value);
-  const text = phrase || `${VERBS[kind] ?? kind}${details.length ? `: ${details.join(", ")}` : ""}`;
+  const text =
+    (kind === "changed" && replicaPhrase(changes)) ||
+    phrase ||
+    `${VERBS[kind] ?? kind}${details.length ? `: ${details.join(", ")}` : ""}`;
   return [prefix, { text: name, href }, ` ${text}`];
 }
 

@@ -40,6 +40,9 @@ export function vmState({ status, desired, phase }) {
 /** @param {Vm} vm */
 export const hasFailed = (vm) => vmState(vm).shape === "failed";
 
+/** Whether a replica is stale or has no complete copy. @param {Api.Replica} replica @param {number} now */
+export const isBehind = ({ at, stale_at = "" }, now) => !at || now > Date.parse(stale_at);
+
 /** @param {Api.Migration} migration */
 export function moveText({ to, phase, done, total }) {
   if (phase === "switching") return `The guest is paused until its node and a majority record its move to ${to}.`;

@@ -1,5 +1,6 @@
 // One node: its checks, pools and facts.
 import { restoreLost } from "../actions/backups/lost.js";
+import { failOver, hasReplica } from "../actions/failover.js";
 import { cordon, evacuation, removeNode } from "../actions/nodes.js";
 import { send } from "../api/client.js";
 import { onNode, vmsWith } from "../logic/addresses.js";
@@ -52,6 +53,12 @@ function editLabels({ name, labels }) {
   return { label: "Edit labels…", reason: whyNoChange("admin"), run: () => ask(dialog) };
 }
 
+/** @param {ClusterNode} node @returns {Action[]} */
+function failOverAll({ name }) {
+  const vms = store.vms.filter((vm) => vm.node === name);
+  return vms.some(hasReplica) ? [failOver(vms)] : [];
+}
+
 /** @param {ClusterNode | undefined} node @returns {[string, Cell][]} */
 function facts(node) {
   if (!node) return [];
@@ -85,6 +92,7 @@ export default view(html, (life) => {
     report,
     state: (/** @type {ClusterNode} */ shown) => nodeState(shown, store.now),
     actions: (/** @type {ClusterNode} */ shown) => [
+      ...failOverAll(shown),
       ...(shown.alive ? [] : [restoreLost(shown.name)]),
       editLabels(shown),
       cordon(shown),

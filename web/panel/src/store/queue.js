@@ -27,7 +27,7 @@ let lastId = 0;
 export const isUnfinished = (job) => job.state === "waiting" || job.state === "running";
 
 /** @param {unknown} error */
-function failureText(error) {
+export function failureText(error) {
   const { detail, remedy } = problemOf(error);
   return remedy ? `${detail}. Remedy: ${remedy}` : detail;
 }
@@ -64,7 +64,7 @@ export function enqueue(title, run, lane = MAIN_LANE) {
 }
 
 /** Lists the result of a request that did not go through the queue. @param {Omit<Job, "id">} result */
-function report(result) {
+export function report(result) {
   queue.jobs.push({ id: ++lastId, ...result });
   queue.isOpen = true;
 }

@@ -2,12 +2,12 @@
 // tasks and the quorum have no events, so they are read at intervals. A failed read keeps the last data.
 import { hooks, problemOf, read, readWithHeaders } from "../api/client.js";
 import { completeNode, completeVm } from "../logic/defaults.js";
-import { hasFailed } from "../logic/states.js";
+import { hasFailed, isBehind } from "../logic/states.js";
 import { coalesce } from "./coalesce.js";
 import { followEvents } from "./events.js";
 import { store } from "./store.js";
 
-/** Lists omit the error of a failed VM. It is read for this many of them. */
+/** Lists omit the error of a failed VM and the problem of a replica. They are read for this many VMs. */
 const REASONS_MAX = 20;
 const PAUSE = 300;
 
@@ -18,7 +18,8 @@ async function readVms() {
   const { body, headers } = await readWithHeaders("/vms");
   /** @type {Vm[]} */
   const vms = body.map(completeVm);
-  const failed = vms.filter(hasFailed).slice(0, REASONS_MAX);
+  const behind = vms.filter(({ status }) => status.replica && !status.silent && isBehind(status.replica, store.now));
+  const failed = [...new Set([...vms.filter(hasFailed), ...behind])].slice(0, REASONS_MAX);
   // Without its details, a VM is still listed as failed, and its own page reports the problem.
   const details = await Promise.all(failed.map((vm) => read(`/vms/${vm.id}`).then(completeVm, () => vm)));
   store.vms = Object.freeze(vms.map((vm) => details.find(({ id }) => id === vm.id) ?? vm));

@@ -21,6 +21,7 @@ const VERBS = {
   merge: "Merging disks of",
   move: "Moving a disk of",
   migration: "Moving",
+  replication: "Updating the replica of",
   copy: "Copying",
   backup: "Backing up",
   restore: "Restoring",

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { backupSteps } from "./invented/backup-steps.mjs";
 import { inventCluster, inventVm } from "./invented/data.mjs";
 import { PAGES } from "./invented/pages.mjs";
+import { replicaSteps } from "./invented/replica-steps.mjs";
 import { serve } from "./invented/server.mjs";
 import {
   assertFitsPhone,
@@ -172,6 +173,7 @@ const steps = {
   },
 
   ...backupSteps,
+  ...replicaSteps,
 
   async "the chosen theme outlives the page"(page) {
     await page.getByRole("button", { name: "Account and settings" }).click();

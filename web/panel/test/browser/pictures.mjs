@@ -3,7 +3,7 @@
 import { inventCluster } from "./invented/data.mjs";
 import { DIALOGS, PAGES } from "./invented/pages.mjs";
 import { serve } from "./invented/server.mjs";
-import { button, closeDialog, dialog, field, launch, newPage, sees, visit } from "./support.mjs";
+import { button, closeDialog, dialog, field, launch, newPage, sees, submit, visit } from "./support.mjs";
 
 const SIZES = [
   { width: 1440, height: 900 },
@@ -66,6 +66,12 @@ try {
   await page.locator(".tasks summary").click();
   await sees(page, "Started by");
   await take("no-quorum");
+  await page.route("**/failover", (route) => route.fulfill({ status: 503, json: { code: "no_quorum", detail: "" } }));
+  await visit(page, "/vms/nextcloud");
+  await button(page, "Fail over…").click();
+  await submit(page, "Fail over nextcloud", { confirm: "nextcloud" });
+  await sees(dialog(page), "waifud recover");
+  await take("failover-no-quorum");
 
   cluster.answers["/session"] = undefined;
   await page.goto(cluster.origin);

@@ -1,5 +1,6 @@
 // The menu of the rarer actions of a VM.
 import { askToDelete } from "../../actions/delete-vms.js";
+import { replicaActions } from "../../actions/replicas.js";
 import { moveVms, power, whyNoPower, whyNotAtOwner } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
@@ -85,6 +86,7 @@ function entries(vm) {
     { label: "Rename…", reason: whyNot, run: () => askToRename(vm) },
     { label: "Copy…", reason: whyNot || whyNotAtOwner(vm), run: () => askToCopy(vm) },
     moveVms([vm], whyNot || whyNotAtOwner(vm)),
+    ...replicaActions([vm], whyNot),
     { label: "Recreate…", risk: true, reason: whyKept, run: () => askToRecreate(vm) },
     { label: "Delete…", risk: true, reason: whyKept, run: () => askToDelete([vm], () => go("/vms")) },
   ];

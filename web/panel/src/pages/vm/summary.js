@@ -3,6 +3,7 @@ import { labelLinks } from "../../logic/addresses.js";
 import { moment, size } from "../../logic/format.js";
 import { newestFirst } from "../../logic/history.js";
 import { diskTotal } from "../../logic/order.js";
+import { replicaText } from "../../logic/replicas.js";
 import { resource } from "../../store/resource.js";
 import { store } from "../../store/store.js";
 import { eventList, factList } from "../../ui/lists.js";
@@ -19,6 +20,7 @@ function facts(vm) {
     ["CPUs", vm.cpus],
     ["Memory", size(vm.memory)],
     ["Disks", size(diskTotal(vm) || undefined)],
+    ["Replica", vm.status.replica ? replicaText(vm.status.replica, store.now) : ""],
     ["Template", name ? [{ text: name, href: `/templates/${name}` }, ` ${version.slice(0, 8)}`] : undefined],
     ["cloud-init", vm.status.cloud_init_done ? "Finished" : ""],
     ["Restarts", RESTART_POLICIES.find(({ value }) => value === vm.restart)?.label ?? vm.restart],

@@ -46,6 +46,7 @@ export function bulkActions(vms, selectNone, selectAll) {
     { label: "Snapshot", reason: whyNotAllowed("vm"), run: () => forEach(vms, "Snapshot", snapshot) },
     { label: "Label…", reason: whyNoChange("vm"), run: () => askForLabels(vms) },
     moveVms(vms, whyNoChange("vm")),
+    { label: "Replicas…", run: async () => (await import("../../actions/replicas.js")).showReplicaMenu(vms) },
     { label: "Delete…", risk: true, reason: whyNoChange("vm"), run: remove },
   ];
   return {

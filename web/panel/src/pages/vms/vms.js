@@ -5,6 +5,7 @@ import { filterState, filterVms, withStatus } from "../../logic/filter.js";
 import { age, count, fraction, percent, size, sizeOf, UNKNOWN, word } from "../../logic/format.js";
 import { memo } from "../../logic/memo.js";
 import { diskTotal, keepOrder, sortVms } from "../../logic/order.js";
+import { replicaText } from "../../logic/replicas.js";
 import { vmReason, vmState } from "../../logic/states.js";
 import { route, setQuery } from "../../store/route.js";
 import { store } from "../../store/store.js";
@@ -59,6 +60,13 @@ function memory({ status: { memory_used }, memory }) {
     class: memory_used == null ? "soft" : "",
     bar: { used: fraction(memory_used, memory) },
   };
+}
+
+/** The line below a row: the reason for the VM's state, and its replica. @param {Vm} vm @returns {Cell} */
+function note(vm) {
+  const { replica } = vm.status;
+  const reason = vmReason(vm);
+  return replica ? [reason && `${reason} `, "Replica ", replicaText(replica, store.now)] : reason;
 }
 
 export default view(html, (life) => {
@@ -126,7 +134,7 @@ export default view(html, (life) => {
     cpu,
     memory,
     vmState,
-    vmReason,
+    note,
     labelLinks,
   };
 });

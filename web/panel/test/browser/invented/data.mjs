@@ -1,6 +1,7 @@
 // An invented cluster, as the answers of the API by path. It shows what three small real nodes cannot: many VMs, a
 // silent node, a failed VM, running tasks and an hour of usage.
 import { inventBackups } from "./backups.mjs";
+import { inventReplicas } from "./replicas.mjs";
 
 const GIB = 2 ** 30;
 const ago = (minutes) => new Date(Date.now() - minutes * 60_000).toISOString();
@@ -193,6 +194,7 @@ export function inventCluster() {
         done: 0.62 * GIB,
         total: GIB,
       },
+      { id: "k2", kind: "replication", object: "vm/git", detail: "to kaki", node: "momo", started_at: ago(3) },
     ],
     "/tasks?all=true": [
       {
@@ -242,6 +244,7 @@ export function inventCluster() {
     },
     "/net/peers": [{ name: "laptop", ip: "10.77.255.1", created_at: ago(30 * DAY) }],
     ...inventBackups(vms, ago),
+    ...inventReplicas(vms, ago),
     "/disks": {
       disks: [
         {

@@ -7,6 +7,8 @@ export const PAGES = [
   ["vms", "/vms", "shop-web-1"],
   ["create", "/create", "It would run on"],
   ["vm", VM, /up to \d MiB/],
+  ["replica-stale", "/vms/dns-1", "The last round failed"],
+  ["replica-silent", "/vms/nextcloud", "Fail over…"],
   ["vm-hardware", `${VM}/hardware`, "uploads"],
   ["vm-snapshots", `${VM}/snapshots`, "before-upgrade"],
   ["vm-backups", `${VM}/backups`, "Damaged"],
@@ -24,7 +26,7 @@ export const PAGES = [
   ["access", "/access", "was changed"],
 ];
 
-/** The dialogs for backups and moves: a name, a path, and the buttons that lead there. */
+/** The dialogs for backups, moves and replicas: a name, a path, and the buttons that lead there. */
 export const DIALOGS = [
   ["backups-add", "/backups", "Add a target…"],
   ["backups-add-s3", "/backups", "Add a target…", "An S3 bucket…"],
@@ -40,4 +42,10 @@ export const DIALOGS = [
   ["backups-delete", `${VM}/backups`, "Delete c3c3c3c3"],
   ["move-plan", VM, "More actions", "Move…", "Show the plan"],
   ["move-empty", "/nodes/yuzu", "Empty yuzu…"],
+  ["replica-menu", VM, "More actions"],
+  ["replica-new", "/vms/wiki", "More actions", "Replicate…"],
+  ["replica-interval", VM, "More actions", "Change replica interval…"],
+  ["replica-delete", "/vms/nextcloud", "More actions", "Delete replica…"],
+  ["failover-move", VM, "More actions", "Fail over…"],
+  ["failover-node", "/nodes/ume", "Fail over…"],
 ];

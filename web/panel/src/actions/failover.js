@@ -1,0 +1,12 @@
+// The button that starts VMs from their replicas. Its dialog is loaded when it is first needed.
+import { whyNotAllowed } from "../store/store.js";
+
+/** @param {Vm} vm */
+export const hasReplica = (vm) => Boolean(vm.status.replica) && vm.phase !== "deleting";
+
+/** The plan needs neither the VM's node nor a quorum. @param {readonly Vm[]} vms @returns {Action} */
+export const failOver = (vms) => ({
+  label: "Fail over…",
+  reason: whyNotAllowed("vm"),
+  run: async () => (await import("./failover-dialog.js")).askToFailOver(vms),
+});

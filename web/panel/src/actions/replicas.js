@@ -1,0 +1,101 @@
+// The dialogs that give VMs replicas, change their interval, and delete them.
+import { send } from "../api/client.js";
+import { query } from "../logic/addresses.js";
+import { interval, replicaText } from "../logic/replicas.js";
+import { putVm, store, whyNoChange } from "../store/store.js";
+import { ask } from "../ui/dialog.js";
+import { failOver, hasReplica } from "./failover.js";
+import { otherNodes } from "./moves.js";
+import { forEach, nameOrCount } from "./vms.js";
+
+const DEFAULT_EVERY = 60;
+const INTERVALS = [10, 30, DEFAULT_EVERY, 300, 900, 3600, 6 * 3600, 24 * 3600];
+
+/**
+ * The refusal for one VM stays in the dialog. Several VMs become jobs, each with its own result.
+ * @param {readonly Vm[]} vms @param {string} verb @param {string} method @param {string} [search]
+ */
+async function change(vms, verb, method, search = "") {
+  /** @param {Vm} vm */
+  async function run(vm) {
+    /** @type {Vm} */
+    const changed = await send(method, `/vms/${vm.id}/replica${search}`);
+    putVm(changed);
+    const { replica } = changed.status;
+    return replica ? `It is replicated to ${replica.node}, every ${interval(replica.every)}.` : "It has no replica.";
+  }
+  if (vms.length === 1) await run(vms[0]);
+  else forEach(vms, verb, run);
+}
+
+/** @param {readonly Vm[]} vms @returns {Field} */
+function intervalField(vms) {
+  const present = [...new Set(vms.map((vm) => vm.status.replica?.every ?? DEFAULT_EVERY))];
+  const seconds = [...new Set([...INTERVALS, ...present])].sort((a, b) => a - b);
+  const unchanged = present.length > 1 ? [{ value: "", label: "As it is, or 1 min for a new replica" }] : [];
+  return {
+    name: "every",
+    label: "Interval",
+    kind: "select",
+    options: [...unchanged, ...seconds.map((every) => ({ value: String(every), label: interval(every) }))],
+    value: unchanged.length ? "" : String(present[0]),
+    hint: "The time between two rounds. A failover loses the writes since the last round.",
+  };
+}
+
+/** @param {readonly Vm[]} vms */
+function askToReplicate(vms) {
+  ask({
+    title: `Replicate ${nameOrCount(vms)}`,
+    text: "Another node keeps a copy of the disks, and allocates memory for a failover. A replica is no backup: what you delete is gone from it after the next round.",
+    fields: [{ name: "to", label: "To", kind: "select", options: otherNodes(vms) }, intervalField(vms)],
+    submit: "Replicate",
+    run: (values) => change(vms, "Replicate", "PUT", query(values)),
+  });
+}
+
+/** @param {readonly Vm[]} vms */
+function askForInterval(vms) {
+  ask({
+    title: `Replica interval of ${nameOrCount(vms)}`,
+    text: "To put a replica on another node, delete it first.",
+    fields: [intervalField(vms)],
+    submit: "Save",
+    run: (values) => change(vms, "Replicate", "PUT", query(values)),
+  });
+}
+
+/** @param {readonly Vm[]} vms */
+function askToDeleteReplicas(vms) {
+  const isOne = vms.length === 1;
+  const silent = [...new Set(vms.filter((vm) => vm.status.silent).map(({ node }) => node))];
+  const warnings = silent.map((node) => ` The node ${node} is silent, so a replica of its VM may be the last copy.`);
+  const what = isOne ? "the replica" : "the replicas";
+  const confirm = isOne ? vms[0].name : String(vms.length);
+  ask({
+    title: `Delete ${what} of ${nameOrCount(vms)}?`,
+    text: `A VM without a replica cannot fail over. A new replica needs a full copy.${warnings.join("")}`,
+    lines: vms.map(({ name, status: { replica } }) => [name, replica && replicaText(replica, store.now)]),
+    confirm: silent.length ? confirm : undefined,
+    submit: `Delete ${what}`,
+    cancel: isOne ? "Keep it" : "Keep them",
+    risk: true,
+    run: () => change(vms, "Delete the replica of", "DELETE"),
+  });
+}
+
+/** @param {readonly Vm[]} vms @param {string} [obstacle] why the VMs cannot be changed @returns {Action[]} */
+export function replicaActions(vms, obstacle = "") {
+  const reason = whyNoChange("vm") || obstacle;
+  const replicated = vms.filter(hasReplica);
+  const set =
+    replicated.length === vms.length
+      ? { label: "Change replica interval…", reason, run: () => askForInterval(vms) }
+      : { label: "Replicate…", reason, run: () => askToReplicate(vms) };
+  const remove = { label: "Delete replica…", risk: true, reason, run: () => askToDeleteReplicas(replicated) };
+  return replicated.length ? [set, failOver(vms), remove] : [set];
+}
+
+/** @param {readonly Vm[]} vms */
+export const showReplicaMenu = (vms) =>
+  ask({ title: `Replicas of ${nameOrCount(vms)}`, menu: () => replicaActions(vms) });
