@@ -115,6 +115,12 @@ impl Notes {
         Ok(self.judge(view, &note, None)?.lead().map(|_| note.vm.clone()))
     }
 
+    /// The newest epoch of a VM that this node knows, and its owner then. An older state lacks the last failovers.
+    pub(crate) fn last_owner(&self, record: &Vm) -> (u32, NodeId) {
+        let noted = self.of(record.id).map(|note| (note.vm.moves.epoch, note.vm.node));
+        noted.filter(|(epoch, _)| *epoch > record.moves.epoch).unwrap_or((record.moves.epoch, record.node))
+    }
+
     /// Whether a failover has taken a VM from this node, or made this node its replica. A record that only lacks how the VM
     /// came here does not count.
     pub(crate) async fn has_lost(self: &Arc<Self>, vm: &Vm) -> Result<bool, waifud_consensus::ReadError> {

@@ -16,6 +16,7 @@
 //!   many     ten times as many VMs, on nodes that are simulated by one process (crowd)
 //!   guests   a real guest, started by waifud and by virsh
 //!   moves    a running guest to another node, by waifud and by virsh
+//!   replicas the same guest with a replica: a round, a move and a failover
 //!   images   one image to four nodes, by waifud and by BitTorrent
 //!   names    from a VM's creation to its name on another node
 //!   mesh     throughput between guests, with waifud's mesh and with other programs (stock)
@@ -41,6 +42,7 @@ mod names;
 mod raft;
 mod raft_node;
 mod records;
+mod replicas;
 mod scale;
 mod stand_in;
 mod stock;
@@ -64,6 +66,7 @@ pub async fn run(scale: &Scale, parts: &BTreeSet<Part>, table: &mut Table, progr
             Part::Crowd => many::measure(scale, table, progress).await?,
             Part::Guests => guests::measure(scale, table, progress).await?,
             Part::Moves => moves::measure(scale, table, progress).await?,
+            Part::Replicas => replicas::measure(scale, table, progress).await?,
             Part::Images => images::measure(scale, table, progress).await?,
             Part::Metadata => metadata::measure(scale, table, progress).await?,
             Part::Names => names::measure(scale, table, progress).await?,

@@ -18,15 +18,19 @@ use std::{
     fs,
     time::{Duration, Instant},
 };
-use waifud_api::{client::IdempotencyKey, migration::MigrateQuery, vm::VmCreate};
+use waifud_api::{
+    client::IdempotencyKey,
+    migration::MigrateQuery,
+    vm::{Vm, VmCreate},
+};
 use waifud_model::size::ByteSize;
 
 /// The events of one host's libvirt.
-struct Events(Process);
+pub(super) struct Events(Process);
 
 impl Events {
     /// By the time of day.
-    fn times(&self, kind: &str) -> Vec<Duration> {
+    pub(super) fn times(&self, kind: &str) -> Vec<Duration> {
         let time = |line: &str| {
             let parts = line.split([' ', '+']).nth(1)?.split(':');
             parts.map(str::parse::<f64>).try_fold(0.0, |sum, part| Some(sum * 60.0 + part.ok()?))
@@ -36,7 +40,7 @@ impl Events {
 }
 
 /// Runs a move, and returns its total time and its downtime.
-async fn timed([from, to]: [&Events; 2], work: impl Future<Output = Result<()>>) -> Result<[Duration; 2]> {
+pub(super) async fn timed([from, to]: [&Events; 2], work: impl Future<Output = Result<()>>) -> Result<[Duration; 2]> {
     let (before, begun) = (to.times("Resumed").len(), Instant::now());
     work.await?;
     let resumed = promptly("the guest to resume", SOON, || to.times("Resumed").get(before).copied())?;
@@ -48,9 +52,23 @@ fn uri(host: &Host) -> String {
     format!("qemu+unix:///system?socket={}", host.path("/run/libvirt/libvirt-sock").display())
 }
 
-pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
+/// Three hosts, and a guest with data on the first.
+pub(super) struct Stage {
+    pub(super) cluster: Cluster,
+    pub(super) vm: Vm,
+    /// QEMU's name for its disk.
+    pub(super) device: String,
+    /// Those of the first two hosts.
+    pub(super) events: [Events; 2],
+}
+
+fn disk_of(vm: &Vm) -> String {
+    format!("/var/lib/waifud/volumes/{}.qcow2", vm.id)
+}
+
+pub(super) async fn stage(scale: &Scale) -> Result<Stage> {
     tiny_image()?;
-    let mut cluster = Cluster::start(Lab::new(3)?, WITH_GUESTS).await?;
+    let cluster = Cluster::start(Lab::new(3)?, WITH_GUESTS).await?;
     add_tiny(&cluster).await?;
     let (client, mut create) = (cluster.client(3), VmCreate::from_template("tiny".parse()?));
     (create.node, create.memory, create.disk) = (Some("n1".parse()?), ByteSize::mib(192), Some(ByteSize::gib(8)));
@@ -65,11 +83,27 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
         let fill = format!("qemu-io -d {device} \"write -f -P 7 {}M {}M\"", 1024 + at, 100.min(scale.image_mib - at));
         cluster.host(1).exec("virsh", ["qemu-monitor-command", "--hmp", &id, &fill])?;
     }
-    let disk = format!("/var/lib/waifud/volumes/{id}.qcow2");
-    let filled = fs::metadata(cluster.host(1).path(&disk))?.len() >> 20;
+    let filled = fs::metadata(cluster.host(1).path(&disk_of(&vm)))?.len() >> 20;
     ensure!(filled >= scale.image_mib.into(), "the guest's disk has only {filled} MiB");
     let watch = |at| cluster.host(at).spawn("virsh", ["event", "--event=lifecycle", "--loop", "--timestamp"]);
-    let events = [Events(watch(1)?), Events(watch(2)?)];
+    let (events, device) = ([Events(watch(1)?), Events(watch(2)?)], device.to_owned());
+    Ok(Stage { cluster, vm, device, events })
+}
+
+/// Waits until the host that a guest has left has cleared up.
+pub(super) async fn left(host: &Host, vm: &Vm) -> Result<()> {
+    let note = host.path(&format!("/var/lib/waifud/migrations/{}.json", vm.id));
+    wait("the source to clear up", async || (!note.exists()).then_some(())).await
+}
+
+/// Of the total times (0) or the downtimes (1).
+pub(super) fn median(moves: &[[Duration; 2]], at: usize) -> Duration {
+    Measured::of(moves.iter().map(|one| one[at]).collect()).quantile(0.5)
+}
+
+pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
+    let Stage { mut cluster, vm, events, .. } = stage(scale).await?;
+    let (client, id, disk) = (cluster.client(3), vm.id.to_string(), disk_of(&vm));
 
     progress("waifud: a guest that moves");
     let (mut ours, mut changes) = (Vec::new(), Vec::new());
@@ -88,8 +122,7 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
             Ok(())
         };
         ours.push(timed([&events[from], &events[to]], work).await?);
-        let note = cluster.host(from + 1).path(&format!("/var/lib/waifud/migrations/{id}.json"));
-        wait("the source to clear up", async || (!note.exists()).then_some(())).await?;
+        left(cluster.host(from + 1), &vm).await?;
     }
     ours.truncate(scale.boots);
     let status = fs::read_to_string(format!("/proc/{}/status", cluster.daemon(1).pid()))?;
@@ -113,8 +146,6 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
         plain.push(timed([&events[from], &events[to]], work).await?);
     }
 
-    let median =
-        |moves: &[[Duration; 2]], at: usize| Measured::of(moves.iter().map(|one| one[at]).collect()).quantile(0.5);
     table.part(format!("A live move with {} MiB of data, median of {}", scale.image_mib, scale.boots), "virsh");
     table.row("total time", Figure::seconds(median(&ours, 0)), Figure::seconds(median(&plain, 0)), "<= 1.1");
     table.row("downtime", Figure::ms(median(&ours, 1)), Figure::ms(median(&plain, 1)), "<= 1.2");

@@ -16,6 +16,8 @@ pub enum Part {
     Guests,
     /// Moving a running guest to another node
     Moves,
+    /// A round for a replica, a move to it, and a failover
+    Replicas,
     /// Copying an image to four nodes
     Images,
     /// The metadata service on 169.254.169.254

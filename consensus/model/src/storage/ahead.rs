@@ -51,10 +51,11 @@ impl Ahead {
 }
 
 impl Vm {
-    /// With the reboots of `other`, and with its power if that was set later.
+    /// With the reboots and the epoch of `other`, and with its power if that was set later.
     #[must_use]
     pub fn with_counters_of(mut self, other: &Self) -> Self {
         self.reboots = self.reboots.max(other.reboots);
+        self.moves.epoch = self.moves.epoch.max(other.moves.epoch);
         if self.power_at < other.power_at {
             self.desired = other.desired;
             self.power_at = other.power_at;

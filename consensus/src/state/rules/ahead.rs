@@ -37,6 +37,14 @@ pub(super) fn unless_ahead(view: View<'_>, edit: Edit) -> Result<Edit, RuleError
     Ok(edit)
 }
 
+/// Refuses a VM of which a node has more than the state.
+pub(super) fn none(view: View<'_>, vm: &Vm) -> Result<(), RuleError> {
+    if view.ahead(vm.id)?.is_some() {
+        bad("vm", format!("an older state was put back; first run: waifuctl adopt {}", vm.name))?;
+    }
+    Ok(())
+}
+
 /// Refuses a VM that is on another node than its record says. The wrong node would act.
 pub(in crate::state) fn unless_elsewhere(view: View<'_>, vm: Vm) -> Result<Vm, RuleError> {
     if vm.phase == Phase::Live && view.ahead(vm.id)?.is_some_and(|ahead| ahead.vm.node != vm.node) {

@@ -19,10 +19,7 @@ pub(in crate::state) fn may_leave(view: View<'_>, id: VmId, expect: Option<Gener
     if vm.moves.current.is_some() {
         return Err(Reject::Migrating(id).into());
     }
-    if view.ahead(id)?.is_some() {
-        bad("vm", format!("an older state was put back; first run: waifuctl adopt {}", vm.name))?;
-    }
-    Ok(vm)
+    super::ahead::none(view, &vm).map(|()| vm)
 }
 
 /// Whether a VM may begin this move.

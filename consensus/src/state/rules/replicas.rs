@@ -82,6 +82,7 @@ pub(in crate::state) fn may_fail_over(
     expect: Option<Generation>,
 ) -> Result<Edit, RuleError> {
     let before = vms::find_changeable(view, id, expect)?;
+    super::ahead::none(view, &before)?;
     let Some(replica) = before.moves.replica.clone() else { return Ok(bad("vm", "it has no replica")?) };
     let (owner, to) = (nodes::find(view, before.node)?, replica.node);
     let moves = Moves {

@@ -24,10 +24,11 @@ impl Migrator {
     /// Answers a node that takes itself for the owner in this epoch.
     pub(super) async fn standing(&self, from: NodeId, id: VmId, epoch: u32) -> Result<Standing> {
         let vm = self.read(id).await?.ok_or_else(|| refusal("its state lacks this VM"))?;
-        if vm.moves.epoch > epoch {
-            return Ok(Standing::Replaced(vm.moves.epoch));
+        let (last, owner) = self.jobs.notes.last_owner(&vm);
+        if last > epoch && owner != from {
+            return Ok(Standing::Replaced(last));
         }
-        if vm.moves.epoch < epoch && vm.node == self.me {
+        if last < epoch && vm.node == self.me {
             self.learn(&vm, Standing::Replaced(epoch)).await?;
         }
         // An older state may have forgotten that this node took over.

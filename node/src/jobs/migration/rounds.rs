@@ -40,7 +40,9 @@ impl Migrator {
     /// Asks the replica's node whether this one is still the owner, and returns the link to it.
     pub(super) async fn confirm(&self, vm: &Vm, replica: &Replica) -> Result<Box<dyn Link>> {
         let link = self.links.connect(replica.node).await.map_err(VolumeError::Link)?;
-        let standing = link::open(&*link).await?.ask(&Request::Standing(vm.id, vm.moves.epoch)).await?;
+        let (last, owner) = self.jobs.notes.last_owner(vm);
+        let epoch = if owner == self.me { last } else { vm.moves.epoch };
+        let standing = link::open(&*link).await?.ask(&Request::Standing(vm.id, epoch)).await?;
         self.learn(vm, standing).await?;
         match standing {
             Standing::Owner => Ok(link),
@@ -84,9 +86,9 @@ impl Migrator {
         };
         let (handed_in, theirs) = job.task.cancellable(begin).await??;
         let turn = job.start(Work::Job).await?;
-        let point = match self.unsent_point(vm, &theirs).await? {
+        let point = match self.unsent_point(&here, &theirs).await? {
             Some(point) => point,
-            None => self.take_point(job, vm, replica).await?,
+            None => self.take_point(job, &here, replica).await?,
         };
         drop(turn);
         let slices = slices(&theirs.complete, &point);
