@@ -4,7 +4,8 @@ use crate::{
     fixture::{Cluster, DEADLINE, get, node_id},
     vms::web_1,
 };
-use http::HeaderValue;
+use axum::body::Body;
+use http::{HeaderValue, Request};
 use waifud_model::{
     backup::{Access, BackupCommand},
     command::{Actor, Command},
@@ -55,7 +56,7 @@ async fn sums_over_the_cluster_count_each_vm_once() {
 
 #[tokio::test]
 async fn alerts_and_dashboard_use_existing_metrics() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start(2).await;
     let node = &cluster.nodes[0];
     web_1(node, "n1", node).await;
     // Without a target there are no metrics of backups.
@@ -70,7 +71,11 @@ async fn alerts_and_dashboard_use_existing_metrics() {
     };
     node.propose_as(Actor::Node(node_id(1)), "level", Command::RaiseFeatureLevel(level::SECOND)).await;
     node.propose_as(Actor::Local { node: node_id(1), uid: 0 }, "target", Command::Backup(target)).await;
-    node.post("/api/v1/vms", r#"{"name":"stuck","template":"tiny","labels":{"upkeep":"fails"}}"#).await;
+    // The same holds for replicas.
+    node.propose_as(Actor::Node(node_id(1)), "third", Command::RaiseFeatureLevel(level::THIRD)).await;
+    let replicated = node.call(Request::put("/api/v1/vms/web-1/replica").body(Body::empty()).unwrap()).await;
+    assert_eq!(replicated.status, 200, "{}", replicated.text());
+    node.post("/api/v1/vms", r#"{"name":"stuck","template":"tiny","node":"n1","labels":{"upkeep":"fails"}}"#).await;
     let answer = node.get("/metrics?cluster=true").await;
     let metrics = answer.text();
     let words = USERS.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_lowercase() && c != '_'));
