@@ -39,6 +39,14 @@ pub(crate) fn parse_span(text: &str) -> Result<Duration, String> {
     Duration::try_from(span).map_err(|_| refuse())
 }
 
+/// Parses the time between two rounds of a replica, as seconds.
+pub(crate) fn parse_every(text: &str) -> Result<u32, String> {
+    let seconds = u32::try_from(parse_span(text)?.as_secs())
+        .ok()
+        .filter(|seconds| waifud_model::replica::EVERY.contains(seconds));
+    seconds.ok_or_else(|| format!("{text:?} is not between 10s and 1d"))
+}
+
 /// A number up to the days of a year is probably meant in days, or in minutes.
 const DAYS: u64 = 366;
 

@@ -27,7 +27,8 @@ impl Command {
             )
             | Self::Migration(_)
             | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..)) => THIRD,
-            // Vm.moves and
+            // Vm.moves,
+            // Moves.replica and
             // Node.evacuation are only set by a MigrationCommand.
             // BackupCommand.read_only
             // Target.read_only is only set by it.

@@ -3,7 +3,7 @@
 //! Fields that the document leaves out are ignored. user-data and network-config are compared by digest, and only their digest and
 //! size are shown, because they often contain secrets.
 
-use crate::{commands::replicate::seconds, views::replica::interval};
+use crate::{time::parse_every, views::replica::interval};
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Display};
 use waifud_api::{
@@ -89,7 +89,7 @@ pub(crate) fn replica(document: &VmDocument) -> Result<Option<ReplicateQuery>, S
         let alone = document.replica_node.is_some() && document.replica_every.is_none();
         return if alone { Err("replica_node: it needs replica_every, such as 1m".to_owned()) } else { Ok(None) };
     };
-    let every = Some(seconds(every).map_err(|why| format!("replica_every: {why}"))?);
+    let every = Some(parse_every(every).map_err(|why| format!("replica_every: {why}"))?);
     Ok(Some(ReplicateQuery { to: document.replica_node.clone(), every, ..ReplicateQuery::default() }))
 }
 

@@ -1,7 +1,7 @@
 //! `failover`: starts VMs on the nodes of their replicas.
 
 use super::{
-    migrate::migrate,
+    moving::migrate,
     selection::{Selection, VmWord},
 };
 use crate::{

@@ -38,6 +38,7 @@ pub(crate) mod local;
 pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod migrate;
+mod moving;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod notify;

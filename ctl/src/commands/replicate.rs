@@ -1,13 +1,10 @@
 //! `replicate`: keeps copies of VMs' disks on other nodes.
 
 use super::selection::Selection;
-use crate::{complete, confirm, context::Context, exit::Failure, time::parse_span, views::replica::interval, wait};
+use crate::{complete, confirm, context::Context, exit::Failure, time::parse_every, views::replica::interval, wait};
 use std::time::Duration;
 use waifud_api::{client::Answer, replica::ReplicateQuery, vm::Vm};
-use waifud_model::{
-    name::{NodeName, VmName},
-    replica::EVERY,
-};
+use waifud_model::name::{NodeName, VmName};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
@@ -23,7 +20,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NODE", add = complete::nodes())]
     to: Option<NodeName>,
     /// The time between two rounds, from 10s to 1d [default: as it is, or 1m]
-    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, value_name = "TIME", value_parser = parse_every)]
     every: Option<u32>,
     /// Compare the whole replica with the disks now; waifuctl history gets the result
     #[arg(long)]
@@ -36,15 +33,10 @@ pub(crate) struct Args {
     off: bool,
 }
 
-pub(crate) fn seconds(text: &str) -> Result<u32, String> {
-    let seconds = u32::try_from(parse_span(text)?.as_secs()).ok().filter(|seconds| EVERY.contains(seconds));
-    seconds.ok_or_else(|| format!("{text:?} is not between 10s and 1d"))
-}
-
 pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     let Args { selection, to, every, compare, dry_run, off } = args;
     if let Some(last) = selection.last_of_several().filter(|_| to.is_none() && !off) {
-        super::migrate::refuse_node(context, last).await?;
+        super::moving::refuse_node(context, last).await?;
     }
     let query = ReplicateQuery { to, every, compare, dry_run };
     let work = async |name: &VmName| if off { delete(context, name).await } else { set(context, name, &query).await };

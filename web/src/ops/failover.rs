@@ -24,10 +24,17 @@ fn conflict(code: ProblemCode, detail: String, remedy: String) -> Failure {
 }
 
 /// The VM, its node, and the node of its replica.
-pub(crate) async fn find(app: &App, author: &Author, name: VmRef) -> Result<(Vm, NodeName, NodeName), Failure> {
+pub(crate) async fn find(
+    app: &App,
+    author: &Author,
+    name: VmRef,
+    IfMatch(expect): IfMatch,
+) -> Result<(Vm, NodeName, NodeName), Failure> {
     let (vm, from) = vm_change::find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
     let name = &vm.name;
     let Some(to) = vm.moves.replica.as_ref().map(|replica| replica.name.clone()) else {
+        let id = vm.id;
+        propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
         let remedy =
             format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
         return Err(conflict(ProblemCode::Invalid, format!("{name} has no replica"), remedy));

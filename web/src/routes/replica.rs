@@ -67,7 +67,7 @@ pub(super) async fn fail_over(
     if let Some(done) = failover::replay(&app, &author).await? {
         return Ok(changed(StatusCode::ACCEPTED, done));
     }
-    let (vm, from, to) = failover::find(&app, &author, name).await?;
+    let (vm, from, to) = failover::find(&app, &author, name, IfMatch(expect.0)).await?;
     let status = if query.dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
     let request = request.about(&vm);
     let work = async move |app| Ok(changed(status, failover::run(&app, &author, (&vm, from), query, expect).await?));
