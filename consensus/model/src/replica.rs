@@ -9,7 +9,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{ops::RangeInclusive, time::Duration};
 
-/// The possible times between two rounds, in seconds. A round takes about one second even if nothing has changed.
+/// The possible times between two rounds, in seconds.
 pub const EVERY: RangeInclusive<u32> = 10..=86_400;
 
 /// What a VM's record says about its replica. Only the replica's node knows what it holds.

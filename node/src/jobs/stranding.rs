@@ -7,7 +7,7 @@ use waifud_storage::volumes::{Snapshot, SnapshotKind, VolumeError, Volumes as _,
 impl Jobs {
     /// Returns the disks that are in a snapshot now. The guest is off, and the caller has locked the disks.
     pub(super) async fn strand(&self, vm: &Vm) -> Result<Vec<Which>> {
-        let all = self.pools.holdings(vm.id).await?.complete;
+        let all = self.pools.complete_snapshots(vm.id).await?;
         // A point is sent after all that is older.
         let sent = all.iter().find(|snapshot| snapshot.is_point()).map_or(0, |oldest| oldest.number);
         for later in all.iter().filter(|snapshot| snapshot.is_lasting() && snapshot.number > sent) {

@@ -23,10 +23,11 @@ use waifud_model::{
     ids::TaskId,
     level,
     migration::{Migration, MigrationCommand, MigrationPhase, Mode},
+    name::NodeName,
     placement::{self, Candidate, Request},
     reject::Reject,
     size::ByteSize,
-    vm::{Desired, Vm},
+    vm::{Desired, Vm, VmSpec},
 };
 
 /// libvirt counts the rate in whole MiB per second.
@@ -89,17 +90,29 @@ pub(super) async fn begin(app: &App, author: &Author, vm: &Vm, migration: Migrat
     Ok(propose::expect(author.propose(&app.consensus, Command::Migration(command)).await?, vm_of)?.map(|_| id))
 }
 
+/// What a VM with this specification asks of another node, and the nodes to choose from: all but its own, or only `to`.
+pub(super) async fn other_nodes(
+    app: &App,
+    vm: &Vm,
+    spec: &VmSpec,
+    to: Option<NodeName>,
+    is_to_run: bool,
+) -> Result<(Request, Vec<Candidate>), Failure> {
+    let nodes = app.consensus.read(ClusterNodes::read).await?;
+    let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
+    nodes.fit_to(app, &mut candidates, spec, Some(vm.id)).await?;
+    place::count_at_level(&mut candidates, level::THIRD, is_to_run);
+    let arch = candidates.iter().find(|candidate| candidate.id == vm.node).map(|here| here.capacity.arch);
+    candidates.retain(|candidate| candidate.id != vm.node && to.as_ref().is_none_or(|to| *to == candidate.name));
+    Ok((Request { arch, pin: to, ..Request::of(spec) }, candidates))
+}
+
 /// Tries the nodes in the order that placement prefers, until one has no obstacles.
 pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQuery) -> Result<Planned, Failure> {
     let mut migration = wanted(app, author, vm, query).await?;
     let spec = migration.applied(&vm.spec);
-    let nodes = app.consensus.read(ClusterNodes::read).await?;
-    let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
-    nodes.fit_to(app, &mut candidates, &spec, Some(vm.id)).await?;
-    place::count_at_level(&mut candidates, level::THIRD, vm.desired != Desired::Stopped);
-    let arch = candidates.iter().find(|candidate| candidate.id == vm.node).map(|here| here.capacity.arch);
-    let request = Request { arch, pin: query.to.clone(), ..Request::of(&spec) };
-    candidates.retain(|candidate| candidate.id != vm.node && query.to.as_ref().is_none_or(|to| *to == candidate.name));
+    let (request, mut candidates) =
+        other_nodes(app, vm, &spec, query.to.clone(), vm.desired != Desired::Stopped).await?;
     let replica = candidates.iter_mut().find(|candidate| vm.has_replica_on(candidate.id));
     let mut first = replica.map(|candidate| {
         // What it holds for the replica is for this VM.

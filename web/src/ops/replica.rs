@@ -1,7 +1,7 @@
 //! Gives VMs replicas, deletes them, and tells the doctor about them. Any node takes these requests.
 
 use super::{
-    place::{self, ClusterNodes},
+    migration::other_nodes,
     propose::{self, Author, Done},
     vm_change::{find, shown, vm_of},
 };
@@ -24,7 +24,7 @@ use waifud_model::{
     level,
     migration::MigrationCommand,
     name::NodeName,
-    placement::{self, NodeRejection, Request},
+    placement::{self, NodeRejection},
     replica::Replica,
     vm::Vm,
 };
@@ -80,13 +80,7 @@ async fn choose(app: &App, vm: &Vm, to: Option<NodeName>) -> Result<(NodeId, Nod
             return Ok((node.id, node.name));
         }
     }
-    let nodes = app.consensus.read(ClusterNodes::read).await?;
-    let mut candidates = nodes.candidates(app.node, &app.observed(), vm.spec.image.version);
-    nodes.fit_to(app, &mut candidates, &vm.spec, Some(vm.id)).await?;
-    place::count_at_level(&mut candidates, level::THIRD, false);
-    let arch = candidates.iter().find(|candidate| candidate.id == vm.node).map(|here| here.capacity.arch);
-    candidates.retain(|candidate| candidate.id != vm.node && to.as_ref().is_none_or(|to| *to == candidate.name));
-    let request = Request { arch, pin: to, ..Request::of(&vm.spec) };
+    let (request, candidates) = other_nodes(app, vm, &vm.spec, to, false).await?;
     if let Ok(best) = placement::place(&request, &candidates) {
         return Ok((best.node, best.name));
     }

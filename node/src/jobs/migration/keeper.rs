@@ -1,6 +1,6 @@
 //! The part of the node that has a replica. After a failover that is the old owner, which first gives up its guest and disks.
 
-use super::{Migrator, target::refusal};
+use super::{Migrator, refusal};
 use crate::jobs::{
     Result,
     ownership::Standing,
@@ -43,6 +43,11 @@ impl Migrator {
         Ok(self.jobs.passages.of(vm).is_none() && !self.jobs.pools.places(vm).await?.is_empty())
     }
 
+    /// Whether this node has disks of the VM, or a move of it to complete.
+    async fn has_disks_or_move(&self, vm: VmId) -> Result<bool> {
+        Ok(self.jobs.passages.of(vm).is_some() || self.has_disks(vm).await?)
+    }
+
     /// Looks after what is here of another node's VM. Returns whether there is more to come.
     pub(super) async fn keep(&self, id: VmId, record: Option<&Vm>) -> Result<bool> {
         let jobs = &self.jobs;
@@ -52,16 +57,14 @@ impl Migrator {
         if let Some(vm) = record {
             self.step_down(vm).await?;
         }
-        let is_replica = record.is_some_and(|vm| vm.has_replica_on(self.me));
-        if is_replica {
+        if record.is_some_and(|vm| vm.has_replica_on(self.me)) {
             return self.publish_point(id).await.map(|()| true);
         }
         self.observations.publish_replica(id, None);
         let Some(replica) = jobs.pools.replica(id).await? else { return Ok(false) };
         let _turn = self.turn(id).await;
         let has_more = jobs.pools.snapshots(id).await?.iter().any(|snapshot| snapshot.kind == SnapshotKind::Stranded)
-            || jobs.passages.of(id).is_some()
-            || self.has_disks(id).await?;
+            || self.has_disks_or_move(id).await?;
         let me = self.me;
         let has_ended = jobs.consensus.read(move |view| {
             let is_needed = view.vm(id)?.is_some_and(|vm| vm.node == me || vm.has_replica_on(me));
@@ -125,7 +128,7 @@ impl Migrator {
         self.cleared_up(id, None).await?;
         self.step_down(&vm).await?;
         let _turn = self.turn(id).await;
-        if self.jobs.passages.of(id).is_some() || !self.jobs.pools.places(id).await?.is_empty() {
+        if self.has_disks_or_move(id).await? {
             return Err(refusal("it still has disks of this VM; if that lasts, see waifuctl doctor"));
         }
         let interrupt = CancellationToken::new();
@@ -202,7 +205,7 @@ impl Migrator {
         if self.has_disks(vm.id).await? || jobs.passages.of(vm.id).is_some_and(|passage| !passage.is_incoming) {
             return Err(refusal("this node has not become its replica yet; if that lasts, see waifuctl doctor"));
         }
-        let all = jobs.pools.holdings(vm.id).await?.complete;
+        let all = jobs.pools.complete_snapshots(vm.id).await?;
         let Some(point) = Snapshot::newest_point(&all) else { return Ok(None) };
         if let (true, SnapshotKind::Point { epoch, comparisons, .. }) = (claim, point.kind) {
             let kind = SnapshotKind::Point { epoch, comparisons, claimed: Some(vm.generation) };

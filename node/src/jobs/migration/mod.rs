@@ -21,7 +21,7 @@ mod target;
 pub use link::{Link, Links};
 pub(crate) use passages::Passages;
 
-use super::{Jobs, Result, on_file, ownership::Standing, queue::Work};
+use super::{JobError, Jobs, Result, on_file, ownership::Standing, queue::Work};
 use crate::{
     console::SerialLogs,
     hypervisor::{DomainState, OffReason, PauseReason},
@@ -53,10 +53,18 @@ pub(crate) struct Migrator {
     pub(crate) observations: Arc<dyn Observations>,
 }
 
+fn refusal(why: &str) -> JobError {
+    JobError::Migration(why.to_owned())
+}
+
 impl Migrator {
     /// Runs one task for each VM that is moving, and one for each with a replica. Never returns.
     pub(crate) async fn maintain(self: Arc<Self>, periodic: Periodic) {
         tokio::join!(self.jobs.passages.due.serve(|vm| Arc::clone(&self).follow(vm)), self.maintain_replicas(periodic));
+    }
+
+    async fn read(&self, vm: VmId) -> Result<Option<Vm>> {
+        Ok(self.jobs.consensus.read(move |view| view.vm(vm)).await?)
     }
 
     async fn follow(self: Arc<Self>, vm: VmId) {

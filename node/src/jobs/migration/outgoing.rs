@@ -4,6 +4,7 @@ use super::{
     Migrator,
     link::{self, Delivery, Link, Request, Welcome},
     passages::Passage,
+    refusal,
     source::Run,
     survey::LEAVES_SNAPSHOTS,
 };
@@ -56,10 +57,6 @@ pub(super) struct Outgoing {
     pub(super) paused: Option<Duration>,
 }
 
-fn stopped(why: &str) -> JobError {
-    JobError::Migration(why.to_owned())
-}
-
 fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
@@ -99,7 +96,7 @@ impl Migrator {
     pub(super) async fn send(&self, run: &mut Run, vm: &Vm, migration: &Migration) -> Result<()> {
         let (id, jobs) = (vm.id, &self.jobs);
         if jobs.consensus.read(move |view| view.ahead(id)).await?.is_some() {
-            return Err(stopped("an older state was put back"));
+            return Err(refusal("an older state was put back"));
         }
         let is_first = jobs.passages.of(id).is_none();
         if is_first {
@@ -114,7 +111,7 @@ impl Migrator {
         drop(disks);
         let mut load = self.load(vm, migration).await?;
         if load.leaves_snapshots && !migration.without_snapshots {
-            return Err(stopped(LEAVES_SNAPSHOTS));
+            return Err(refusal(LEAVES_SNAPSHOTS));
         }
         let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == migration.to);
         let passage = Passage {
@@ -188,7 +185,7 @@ impl Migrator {
         tokio::select! {
             biased;
             sent = work => sent,
-            ended = self.phase_ends(id, migration) => ended.and(Err(stopped("it was cancelled"))),
+            ended = self.phase_ends(id, migration) => ended.and(Err(refusal("it was cancelled"))),
         }
     }
 
@@ -264,7 +261,7 @@ impl Migrator {
         let _running = job.queue.start(Work::Transfer).await;
         let live = hypervisor.find(vm).await?.and_then(|domain| domain.live);
         if live.iter().flat_map(|live| &live.disks).any(|disk| !outbound.volumes.contains_key(&disk.path)) {
-            return Err(stopped("the guest has other disks than its record; reboot it, or move it with --restart"));
+            return Err(refusal("the guest has other disks than its record; reboot it, or move it with --restart"));
         }
         let (channels, mut opened) = mpsc::unbounded_channel();
         let carry = async move {
@@ -297,7 +294,7 @@ impl Migrator {
         let failure: JobError = tokio::select! {
             biased;
             sent = &mut send => return Ok(sent?),
-            () = interrupt.cancelled() => stopped("the guest had to be stopped, paused or resumed"),
+            () = interrupt.cancelled() => refusal("the guest had to be stopped, paused or resumed"),
             error = carry => error,
             never = show => never,
         };

@@ -43,10 +43,6 @@ impl Migrator {
         tokio::join!(search, self.jobs.replicas.serve(|vm| Arc::clone(self).follow_replica(vm)));
     }
 
-    pub(super) async fn read(&self, vm: VmId) -> Result<Option<Vm>> {
-        Ok(self.jobs.consensus.read(move |view| view.vm(vm)).await?)
-    }
-
     /// Waits until the nodes have other parts than in this record.
     pub(super) async fn parts_change(&self, vm: VmId, record: Option<&Vm>) {
         let mut applied = self.jobs.consensus.applied();

@@ -45,7 +45,7 @@ pub(super) struct Run {
 impl Migrator {
     /// The VM and its move, while this node is the source.
     pub(super) async fn current(&self, vm: VmId, id: TaskId) -> Result<Option<(Vm, Migration)>> {
-        let record = self.jobs.consensus.read(move |view| view.vm(vm)).await?.filter(|record| record.node == self.me);
+        let record = self.read(vm).await?.filter(|record| record.node == self.me);
         Ok(record.and_then(|record| {
             let current = record.moves.current.as_deref().filter(|current| current.id == id)?.clone();
             Some((record, current))

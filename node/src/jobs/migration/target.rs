@@ -4,6 +4,7 @@ use super::{
     AGAIN, Migrator,
     link::{self, Delivery, Request, Verdict, Welcome},
     passages::Passage,
+    refusal,
 };
 use crate::{
     hypervisor::Line,
@@ -24,10 +25,6 @@ use waifud_storage::volumes::{VolumeError, wire::Wire};
 
 /// How long this node may be behind the source, with its replica or with an earlier move of the VM.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
-
-pub(super) fn refusal(why: &str) -> JobError {
-    JobError::Migration(why.to_owned())
-}
 
 impl Migrator {
     /// Serves one stream of the node `from`.

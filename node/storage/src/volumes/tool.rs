@@ -4,7 +4,7 @@ use super::{
     OpenDisk, Volume,
     nbd::NbdDisk,
     sync,
-    work::{Result, Source, format_name, qemu_img, utf8},
+    work::{Result, Source, format_name, format_of, qemu_img, utf8},
 };
 use crate::room::Room;
 use async_trait::async_trait;
@@ -67,7 +67,7 @@ impl Tool for Qemu {
     }
 
     async fn rebase(&self, vm: VmId, file: &Path, below: &Path) -> Result<()> {
-        let format = if below.extension().is_some_and(|extension| extension == "raw") { "raw" } else { "qcow2" };
+        let format = format_name(format_of(below));
         let arguments =
             ["-q", "-u", "-t", "writethrough", "-f", "qcow2", "-F", format, "-b", utf8(below)?, utf8(file)?];
         qemu_img(vm, "rebase", &arguments, &[], &[file]).await

@@ -75,6 +75,11 @@ pub(super) const fn format_name(format: ImageFormat) -> &'static str {
     }
 }
 
+/// The format of an image or a layer, by the name that waifud gave its file.
+pub(super) fn format_of(below: &Path) -> ImageFormat {
+    if below.extension().is_some_and(|extension| extension == "raw") { ImageFormat::Raw } else { ImageFormat::Qcow2 }
+}
+
 pub(super) fn utf8(path: &Path) -> Result<&str> {
     path.to_str().ok_or_else(|| VolumeError::Foreign { path: path.to_owned(), why: "its path is not UTF-8".to_owned() })
 }

@@ -3,7 +3,7 @@
 
 use super::{
     DirPool,
-    packing::{file_name, format_of},
+    packing::file_name,
     tree::{Layer, Tree},
     vm_files::VmFiles,
 };
@@ -13,7 +13,7 @@ use crate::volumes::{
     pool::Pool as _,
     shipment::{Holdings, Order, Piece, Receiver, Sender},
     sync,
-    work::{Result, Source, on_thread},
+    work::{Result, Source, format_of, on_thread},
 };
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};

@@ -12,7 +12,7 @@ use crate::volumes::{
     error::at,
     shipment::{Order, Piece, Receiver, Sender},
     sync::{self, PlainFile},
-    work::{Result, on_thread},
+    work::{Result, format_of, on_thread},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -22,7 +22,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_common::files;
-use waifud_model::{digest::Blake3, ids::VmId, name::PoolName, template::ImageFormat};
+use waifud_model::{digest::Blake3, ids::VmId, name::PoolName};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::volumes) enum FilePiece {
@@ -50,10 +50,6 @@ pub(in crate::volumes) struct PackedFiles {
     /// The images that files stand on, by the names of those files.
     images: BTreeMap<String, PathBuf>,
     has_reflinks: bool,
-}
-
-pub(super) fn format_of(below: &Path) -> ImageFormat {
-    if below.extension().is_some_and(|extension| extension == "raw") { ImageFormat::Raw } else { ImageFormat::Qcow2 }
 }
 
 pub(super) fn file_name(path: &Path) -> String {

@@ -37,8 +37,7 @@ impl Pools {
         mut theirs: Holdings,
         sender: &mut Sender,
     ) -> Result<bool> {
-        let mut ours = self.snapshots(vm).await?;
-        self.check_all_listed(vm, &ours).await?;
+        let mut ours = self.all_snapshots(vm).await?;
         ours.retain(|snapshot| snapshot.kind != SnapshotKind::Temporary);
         let twin = |other: &Snapshot| ours.iter().find(|own| own.is(other));
         for other in theirs.complete.iter().filter(|other| !other.is_point()) {
@@ -114,11 +113,20 @@ impl Pools {
     }
 
     pub async fn holdings(&self, vm: VmId) -> Result<Holdings> {
-        let all = self.snapshots(vm).await?;
-        self.check_all_listed(vm, &all).await?;
-        let (partial, complete): (Vec<_>, _) = all.into_iter().partition(|snapshot| snapshot.incomplete);
+        let (partial, complete): (Vec<_>, _) =
+            self.all_snapshots(vm).await?.into_iter().partition(|snapshot| snapshot.incomplete);
         let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
         Ok(Holdings { run_time, complete, partial: partial.iter().map(|snapshot| snapshot.id).collect() })
+    }
+
+    pub async fn complete_snapshots(&self, vm: VmId) -> Result<Vec<Snapshot>> {
+        Ok(self.all_snapshots(vm).await?.into_iter().filter(|snapshot| !snapshot.incomplete).collect())
+    }
+
+    /// Fails if an unavailable pool may have more.
+    async fn all_snapshots(&self, vm: VmId) -> Result<Vec<Snapshot>> {
+        let all = self.snapshots(vm).await?;
+        self.check_all_listed(vm, &all).await.map(|()| all)
     }
 
     /// Deletes a snapshot of a replica, unless a failover or a user may need it and only this node has it.
@@ -135,8 +143,8 @@ impl Pools {
     }
 
     async fn pool_of(&self, vm: VmId, id: SnapshotId, which: &Which) -> Result<PoolName> {
-        let parts = Which::all(&self.snapshot(vm, id).await?.disks).into_iter();
-        parts.filter(|(part, ..)| part == which).map(|(_, pool, _)| pool).next().ok_or(VolumeError::NoSnapshot(id))
+        let mut parts = Which::all(&self.snapshot(vm, id).await?.disks).into_iter();
+        parts.find_map(|(part, pool, _)| (part == *which).then_some(pool)).ok_or(VolumeError::NoSnapshot(id))
     }
 
     pub(super) async fn digest(
