@@ -52,7 +52,9 @@ pub(super) async fn change(vm: VmId, arguments: &[&str]) -> Result<()> {
 
 impl Dataset {
     pub(super) fn as_disk(&self) -> Option<(VmId, Which)> {
-        Which::of_file(self.disk.as_ref()?).filter(|(vm, which)| self.name.ends_with(&format!("/{vm}/{}", leaf(which))))
+        let (vm, which) = Which::of_file(self.disk.as_ref()?)?;
+        let mut above = self.name.strip_suffix(&format!("/{}", leaf(&which)))?.rsplit('/');
+        (above.next()? == vm.to_string() || above.next()? == MOVED).then_some((vm, which))
     }
 
     pub(super) fn part_of(&self) -> Option<SnapshotId> {
