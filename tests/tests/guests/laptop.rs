@@ -49,7 +49,13 @@ impl Connections {
         join_mesh(cluster, cluster.host(LAPTOP))?;
         // More than a TCP window passes between two moves.
         run(cluster, guest, "echo 'while sleep 0.5; do printf %30000s\\\\n x; done' > /talker")?;
-        run(cluster, guest, "(setsid nc -ll -p 8 -e sh /talker &); (setsid nc -ll -p 9 -e cat &)")?;
+        let listening =
+            "for port in 8 9; do until cat /proc/net/tcp* | grep -q \":000$port \"; do sleep 0.1; done; done";
+        run(
+            cluster,
+            guest,
+            &format!("(setsid nc -ll -p 8 -e sh /talker &); (setsid nc -ll -p 9 -e cat &); {listening}"),
+        )?;
         eventually("the guest", SOON, || reaches(cluster.host(LAPTOP), &guest.ip, guest).then_some(()))
     }
 
