@@ -24,13 +24,14 @@ use waifud_storage::volumes::{Holdings, SLICES, Sender, Snapshot, SnapshotKind, 
 
 const HOUR_MS: u64 = 3_600_000;
 
+/// How many comparisons had been requested when a point was taken.
+fn comparisons(point: &Snapshot) -> u32 {
+    if let SnapshotKind::Point { comparisons, .. } = point.kind { comparisons } else { 0 }
+}
+
 /// The slices to compare in a round: one for each hour that has begun since the replica's oldest point, or all on request.
 fn slices(theirs: &[Snapshot], point: &Snapshot) -> BTreeSet<u64> {
     let Some(last) = theirs.iter().find(|snapshot| snapshot.is_point()) else { return BTreeSet::new() };
-    let comparisons = |of: &Snapshot| match of.kind {
-        SnapshotKind::Point { comparisons, .. } => comparisons,
-        _ => 0,
-    };
     let hour = |Timestamp(at)| at / HOUR_MS;
     let hours = if comparisons(last) == comparisons(point) { hour(last.at)..hour(point.at) } else { 0..SLICES };
     hours.take(SLICES as usize).map(|hour| hour % SLICES).collect()
@@ -59,7 +60,7 @@ impl Migrator {
         Ok(())
     }
 
-    /// Returns the age of the point that the replica has now.
+    /// Returns the age of the point that the replica has now, or the longest time if the next round is due at once.
     pub(super) async fn round(&self, job: &Job, vm: &Vm, replica: &Replica, link: &dyn Link) -> Result<Duration> {
         let (jobs, id) = (&self.jobs, vm.id);
         let _place = job.start(Work::Round).await?;
@@ -74,10 +75,15 @@ impl Migrator {
             // The replica protects the VM even while that fails.
             let handed_in = async {
                 if wire.ask(&Request::HandIn(id, replica.id)).await? {
-                    jobs.pools.take(id, &mut wire).await
-                } else {
-                    Ok(())
+                    let before = jobs.pools.complete_snapshots(id).await?;
+                    jobs.pools.take(id, &mut wire).await?;
+                    let mut new = jobs.pools.complete_snapshots(id).await?;
+                    new.retain(|snapshot| snapshot.kind == SnapshotKind::Manual && !before.contains(snapshot));
+                    for Snapshot { name, .. } in new {
+                        jobs.report(id, format!("snapshot {name} has what {} had before the failover", replica.name));
+                    }
                 }
+                Ok::<_, VolumeError>(())
             };
             let handed_in = handed_in.await;
             drop(wire);
@@ -109,7 +115,9 @@ impl Migrator {
         handed_in.map_err(|error| {
             JobError::Migration(format!("what it had before the failover did not arrive: {}", chain(&error)))
         })?;
-        Ok(if is_equal { SystemClock.now().since(point.at) } else { Duration::MAX })
+        // The point of an interrupted round may be older than a request to compare.
+        let is_done = is_equal && comparisons(&point) == replica.comparisons;
+        Ok(if is_done { SystemClock.now().since(point.at) } else { Duration::MAX })
     }
 
     /// The point of a round that was interrupted. The replica has kept what had arrived of it.
