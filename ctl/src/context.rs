@@ -133,7 +133,9 @@ impl Context {
     pub(crate) fn value<T>(&self, answer: Answer<T>) -> T {
         self.follow_cas();
         self.show_warnings(&answer.freshness);
-        if let Some(note) = self.staleness(&answer.freshness) {
+        if let Some(note) = self.staleness(&answer.freshness)
+            && lock(&self.warned).insert("stale".to_owned())
+        {
             self.hint(&note);
         }
         answer.value

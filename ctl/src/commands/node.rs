@@ -184,6 +184,12 @@ async fn remove(context: &Context, name: &NodeName, force: bool, dry_run: bool) 
     if node.alive {
         host_disks::warn_of_unclaimed(context, name).await;
     }
+    for vm in context.value(context.client.vms(&Filter::default()).await?) {
+        if vm.status.replica.as_ref().is_some_and(|replica| replica.node == *name) {
+            context.hint(&format!("{} loses its replica", vm.name));
+            crate::views::replica::lost_writes(&vm).iter().for_each(|warning| context.hint(warning));
+        }
+    }
     if dry_run {
         context.hint(&format!("would remove {name} from the cluster: {lost}"));
         return Ok(());

@@ -1,7 +1,14 @@
 //! `replicate`: keeps copies of VMs' disks on other nodes.
 
 use super::selection::Selection;
-use crate::{complete, confirm, context::Context, exit::Failure, time::parse_every, views::replica::interval, wait};
+use crate::{
+    complete, confirm,
+    context::Context,
+    exit::Failure,
+    time::parse_every,
+    views::replica::{interval, lost_writes},
+    wait,
+};
 use std::time::Duration;
 use waifud_api::{client::Answer, replica::ReplicateQuery, vm::Vm};
 use waifud_model::name::{NodeName, VmName};
@@ -40,8 +47,8 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     }
     let query = ReplicateQuery { to, every, compare, dry_run };
     let work = async |name: &VmName| if off { delete(context, name).await } else { set(context, name, &query).await };
-    let (vms, ends) = selection.each(context, work).await?;
-    for vm in vms.iter().filter(|_| context.wait && !dry_run && !off) {
+    let (mut vms, ends) = selection.each(context, work).await?;
+    for vm in vms.iter_mut().filter(|_| context.wait && !dry_run && !off) {
         first_copy(context, vm).await?;
     }
     if context.out.has_format() {
@@ -71,6 +78,7 @@ async fn delete(context: &Context, name: &VmName) -> Result<Vec<Vm>, Failure> {
         return Ok(vec![vm]);
     };
     let last = vm.status.silent.as_ref().map(|_| format!(" {} is silent, so it may be the last copy.", vm.node));
+    lost_writes(&vm).iter().for_each(|warning| context.hint(warning));
     confirm::agree(context, &format!("Delete the replica of {name} on {}?{}", replica.node, last.unwrap_or_default()))
         .await?;
     let vm = context.value(wait::accepted(context.client.delete_replica(name)).await?);
@@ -79,7 +87,7 @@ async fn delete(context: &Context, name: &VmName) -> Result<Vec<Vm>, Failure> {
 }
 
 /// Waits until a failover is possible. The nodes go on trying after a failure, so that only is a hint.
-async fn first_copy(context: &Context, vm: &Vm) -> Result<(), Failure> {
+async fn first_copy(context: &Context, vm: &mut Vm) -> Result<(), Failure> {
     let Some(replica) = vm.status.replica.as_ref().filter(|replica| replica.at.is_none()) else { return Ok(()) };
     let (name, to) = (&vm.name, &replica.node);
     let clock = context.progress.phase(&format!("copying {name} to {to}; this goes on after Ctrl-C"));
@@ -88,7 +96,7 @@ async fn first_copy(context: &Context, vm: &Vm) -> Result<(), Failure> {
         loop {
             let Answer { value: now, freshness } = wait::read_again(context, vm).await?;
             let Some(replica) = now.status.replica.clone().filter(|replica| replica.at.is_none()) else {
-                return Ok(Answer { value: now.status.replica.is_some(), freshness });
+                return Ok(Answer { value: now, freshness });
             };
             let problem = replica.problem.or(now.status.silent.map(|_| format!("{} is silent", now.node)));
             if let Some(problem) = problem.filter(|problem| last.as_ref() != Some(problem)) {
@@ -97,8 +105,10 @@ async fn first_copy(context: &Context, vm: &Vm) -> Result<(), Failure> {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    if wait::job(context, copied).await? {
+    let now = wait::job(context, copied).await?;
+    if now.status.replica.is_some() {
         clock.done(&format!("{to} has a complete copy of {name}"), "");
     }
+    *vm = now;
     Ok(())
 }

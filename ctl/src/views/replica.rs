@@ -1,7 +1,10 @@
 //! Replicas of VMs, and the plans of failovers.
 
 use crate::output::{Cell, Column, Row, Style, Tone, short_span};
-use waifud_api::replica::{FailoverPlan, Replica};
+use waifud_api::{
+    replica::{FailoverPlan, Replica},
+    vm::Vm,
+};
 
 impl Row for FailoverPlan {
     const COLUMNS: &'static [Column] =
@@ -33,6 +36,15 @@ pub(crate) fn interval(seconds: u32) -> String {
     let units = [(3600, 'h'), (60, 'm')];
     let (length, unit) = units.into_iter().find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, 's'));
     format!("{}{unit}", seconds / length)
+}
+
+/// The warning before a replica ends whose node may not have returned since a failover.
+pub(crate) fn lost_writes(Vm { name, status, .. }: &Vm) -> Option<String> {
+    let Replica { node, .. } = status.replica.as_ref().filter(|replica| replica.at.is_none())?;
+    Some(format!(
+        "if {name} has failed over from {node}, only {node} has its last writes from before. They will not come back as a \
+         snapshot, but stay in its disks there"
+    ))
 }
 
 /// Its age in a few words, and whether that is as promised.

@@ -167,6 +167,10 @@ async fn watch(
             was_silent = !was_silent;
             context.hint(&turn);
         }
+        let is_held = vm.status.state == VmState::Preparing && start.elapsed() >= LAST_PAUSE;
+        if let Some(why) = vm.status.held.as_ref().filter(|why| is_held && reported.as_ref() != Some(*why)) {
+            context.hint(&format!("{} waits: {}", vm.name, reported.insert(why.clone())));
+        }
         let verdict = verdict(goal, before, &vm);
         match &verdict {
             Verdict::Reached => return Ok(vm),

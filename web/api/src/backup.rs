@@ -114,7 +114,7 @@ pub struct BackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
     /// Why the VM may need a restore: its node is silent, a pool of it is unavailable, it has failed, or the cluster does
-    /// not have it.
+    /// not have it. Absent if it has a replica that is newer than its backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<String>,
 }

@@ -11,6 +11,7 @@ use crate::{
     problem::Failure,
     request::{conditional::IfMatch, vm_ref::VmRef},
 };
+use std::time::Duration;
 use waifud_api::{
     problem::ProblemCode,
     replica::{FailoverPlan, FailoverQuery},
@@ -18,6 +19,8 @@ use waifud_api::{
 use waifud_model::{
     command::Command, level, migration::MigrationCommand, name::NodeName, replica::Point, storage::DiskSet, vm::Vm,
 };
+
+const STARTS_WITHIN: Duration = Duration::from_secs(3);
 
 fn conflict(code: ProblemCode, detail: String, remedy: String) -> Failure {
     Failure::Conflict { code, detail, remedy }
@@ -31,13 +34,10 @@ pub(crate) async fn find(
     IfMatch(expect): IfMatch,
 ) -> Result<(Vm, NodeName, NodeName), Failure> {
     let (vm, from) = vm_change::find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
-    let name = &vm.name;
     let Some(to) = vm.moves.replica.as_ref().map(|replica| replica.name.clone()) else {
         let id = vm.id;
         propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
-        let remedy =
-            format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
-        return Err(conflict(ProblemCode::Invalid, format!("{name} has no replica"), remedy));
+        return Err(super::replica::lacks_replica(&vm));
     };
     Ok((vm, from, to))
 }
@@ -65,7 +65,10 @@ pub(crate) async fn run(
     let (id, name, to, observed) = (vm.id, &vm.name, &app.name, app.observed());
     propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
     let owner_answers = observed.takes_part(vm.node) && place::answers(app, vm.node).await;
-    let silent_since = observed.seen(vm.node).filter(|seen| !seen.alive).map(|seen| seen.since.into());
+    // A node that this run of the daemon has never heard counts as silent since the start.
+    let started = observed.seen(app.node).map(|own| own.since.plus(STARTS_WITHIN));
+    let silent = observed.seen(vm.node).filter(|seen| !seen.alive && Some(seen.since) > started);
+    let silent_since = silent.map(|seen| seen.since.into());
     let plan = |point: Option<&Point>| FailoverPlan {
         vm: name.clone(),
         from: from.clone(),

@@ -61,6 +61,7 @@ async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery) -> Result<Replica, F
     let old = vm.moves.replica.clone().filter(|old| query.to.as_ref().is_none_or(|to| *to == old.name));
     let old = match old {
         Some(old) => old,
+        None if query.compare && vm.moves.replica.is_none() => return Err(lacks_replica(vm)),
         None => {
             let (node, name) = choose(app, vm, query.to.clone()).await?;
             let id = TaskId::from_random(u64::from_be_bytes(draw(app.random.as_ref())));
@@ -69,6 +70,11 @@ async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery) -> Result<Replica, F
     };
     let comparisons = old.comparisons.wrapping_add(query.compare.into());
     Ok(Replica { every: query.every.unwrap_or(old.every), comparisons, ..old })
+}
+
+pub(super) fn lacks_replica(Vm { name, .. }: &Vm) -> Failure {
+    let remedy = format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
+    Failure::Conflict { code: ProblemCode::Invalid, detail: format!("{name} has no replica"), remedy }
 }
 
 /// The node for a new replica, by the rules of placement.

@@ -8,7 +8,7 @@ use crate::{
     ports::{NodeSeen, Observed},
     problem::{self, AFTER_REMOVAL, REJOIN},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use waifud_api::{cluster::Advice, time::Time};
 use waifud_consensus::Status;
 use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved, scope::Scope};
@@ -17,9 +17,10 @@ use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved,
 const MAKE_ROOM: &str =
     "if its disk is full, make room: it then takes part again by itself. Otherwise fix the cause, then";
 
+/// `replicated` are the silent nodes with a VM that has a replica.
 pub(super) fn advice(
     nodes: &[Node],
-    reserved: &BTreeMap<NodeId, Reserved>,
+    (reserved, replicated): (&BTreeMap<NodeId, Reserved>, &BTreeSet<NodeId>),
     status: &Status,
     quorum_status: &QuorumStatus,
     observed: &Observed,
@@ -77,7 +78,7 @@ pub(super) fn advice(
     found.extend(copies_differ(nodes, observed));
     found.extend(silent.into_iter().map(|node| {
         let vms = reserved.get(&node.id).map_or(0, |reserved| reserved.vms);
-        node_silent(node, observed.seen(node.id), vms, quorum_status.quorum)
+        node_silent(node, observed.seen(node.id), (vms, replicated.contains(&node.id)), quorum_status.quorum)
     }));
     found.extend(two_nodes(nodes, status));
     found
@@ -147,7 +148,7 @@ fn must_stay_on(nodes: &[Node], silent: &[&Node], status: &Status) -> Option<Adv
 }
 
 /// Lists the likely causes before removal, because removal gives up the data on the node's disks.
-fn node_silent(node: &Node, seen: Option<&NodeSeen>, vms: u32, quorum: bool) -> Advice {
+fn node_silent(node: &Node, seen: Option<&NodeSeen>, (vms, has_replicas): (u32, bool), quorum: bool) -> Advice {
     let Node { name, advertise, .. } = node;
     let since =
         seen.map_or_else(|| "was never heard".to_owned(), |seen| format!("is silent since {}", Time(seen.since)));
@@ -161,13 +162,17 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, vms: u32, quorum: bool) -> 
             (format!("it has {vms}, and what they do is not known"), removal)
         }
     };
+    let failover = match has_replicas {
+        true => format!(" If it stays off, start its VMs from their replicas: waifuctl failover --from-node {name}."),
+        false => String::new(),
+    };
     let when = if quorum { "" } else { ", once there is a quorum again" };
     Advice {
         code: "node_silent".to_owned(),
         message: format!("node {name} {since}; {has}{error}"),
         remedy: Some(format!(
             "see that the machine is on and its network cable is plugged in, that waifud runs there, that no firewall blocks \
-             UDP {} between the nodes, and that its address is still {} (a new one: waifuctl node find ADDRESS). Only if it will never come back{when}: {removal}",
+             UDP {} between the nodes, and that its address is still {} (a new one: waifuctl node find ADDRESS).{failover} Only if it will never come back{when}: {removal}",
             advertise.port(),
             advertise.ip()
         )),

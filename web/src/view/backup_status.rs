@@ -61,14 +61,16 @@ impl Context {
 pub(crate) async fn all(app: &App, scope: &Scope) -> Result<Vec<BackupStatus>, Failure> {
     let (scope, observed, me, now) = (scope.clone(), app.observed(), app.node, app.clock.now());
     let observer = Arc::clone(&app.observer);
-    let lost = move |vm: &Vm| lost(vm, &observed, &observer.pools(vm.node), me);
+    let lost = move |vm: &Vm, newest: Option<&Backup>| {
+        lost(vm, &observed, &observer.pools(vm.node), me).filter(|_| !has_newer_replica(vm, newest, &observed))
+    };
     Ok(app.consensus.read(move |view| read_all(view, &scope, lost, now)).await?)
 }
 
 fn read_all(
     view: &View<'_>,
     scope: &Scope,
-    lost: impl Fn(&Vm) -> Option<String>,
+    lost: impl Fn(&Vm, Option<&Backup>) -> Option<String>,
     now: Timestamp,
 ) -> Result<Vec<BackupStatus>, ReadError> {
     let context = Context::read(view, now)?;
@@ -78,7 +80,7 @@ fn read_all(
     for (guest, vm) in guests(view)? {
         let own = backups.remove(&Some(guest)).unwrap_or_default();
         if vm.phase == Phase::Live && scope.has(&vm.spec.labels) {
-            let status = BackupStatus { lost: lost(&vm), ..context.status(Some(&vm), &own) };
+            let status = BackupStatus { lost: lost(&vm, backup::newest(&own)), ..context.status(Some(&vm), &own) };
             found.insert(status.vm.clone(), status);
         }
     }
@@ -106,6 +108,12 @@ fn read_all(
         }
     }
     Ok(found.into_values().collect())
+}
+
+/// Whether a failover would lose less than a restore.
+fn has_newer_replica(vm: &Vm, backup: Option<&Backup>, observed: &Observed) -> bool {
+    let at = vm.moves.replica.as_ref().and_then(|replica| observed.alive(replica.node)?.replicas.get(&vm.id));
+    at.is_some_and(|at| backup.is_none_or(|backup| backup.at <= *at))
 }
 
 /// Why a VM cannot run where it is.

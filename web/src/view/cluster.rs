@@ -26,7 +26,14 @@ pub(crate) async fn status(
     let status = consensus.status().borrow().clone();
     let quorum_status = quorum_status::of(&status, observed, now);
     let https = fingerprints(&cas)?;
-    let mut advice = advice(&nodes, &reserved, &status, &quorum_status, observed, cluster.feature_level, scope);
+    let silent: Vec<_> = nodes.iter().map(|node| node.id).filter(|node| observed.alive(*node).is_none()).collect();
+    let replicated = consensus.read(move |view| {
+        let vms = silent.into_iter().map(|node| view.vms_on(node)).collect::<Result<Vec<_>, _>>()?;
+        Ok(vms.iter().flatten().filter(|vm| vm.moves.replica.is_some()).map(|vm| vm.node).collect())
+    });
+    let replicated = replicated.await?;
+    let mut advice =
+        advice(&nodes, (&reserved, &replicated), &status, &quorum_status, observed, cluster.feature_level, scope);
     advice.extend(https.next.is_some().then(unused_https_ca));
     let name = |id: NodeId| nodes.iter().find(|node| node.id == id).map(|node| node.name.clone());
     Ok(ClusterStatus {

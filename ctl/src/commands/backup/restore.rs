@@ -12,6 +12,7 @@ use crate::{
 use waifud_api::{
     backup::{Backup, RestoreQuery, Restored},
     exit::Exit,
+    filter::Filter,
     vm::Vm,
 };
 use waifud_model::name::{NodeName, PoolName, VmName};
@@ -103,7 +104,7 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
         all.retain(|status| status.lost.is_some() && (from.is_none() || status.node == from));
         Ok::<_, Failure>(all)
     };
-    let mut chosen = Vec::new();
+    let mut chosen: Vec<Backup> = Vec::new();
     for status in find().await? {
         let (Some(name), Some(why)) = (status.vm, status.lost) else { continue };
         let has = status.newest.as_ref().map_or_else(
@@ -115,6 +116,15 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
         );
         context.hint(&format!("{name}: {why}; {has}"));
         chosen.extend(status.newest);
+    }
+    for Vm { name, node, status, .. } in context.value(context.client.vms(&Filter::default()).await?) {
+        if status.silent.is_some()
+            && status.replica.is_some_and(|replica| replica.at.is_some())
+            && from.as_ref().is_none_or(|from| *from == node)
+            && !chosen.iter().any(|backup| backup.vm.as_ref() == Some(&name))
+        {
+            context.hint(&format!("{name} is left out, because its replica loses less:  waifuctl failover {name}"));
+        }
     }
     if chosen.is_empty() {
         context.hint("no lost VM has a backup");

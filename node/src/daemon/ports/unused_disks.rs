@@ -34,6 +34,8 @@ pub(crate) struct UnusedDisks {
 pub(crate) enum Owner {
     Here(String),
     Elsewhere(String),
+    /// A failover has given it to another node.
+    Replaced(String),
     /// It moved to another node without this disk.
     Left(String),
     /// The cluster has no record of it. Its last name, if an event still contains it.
@@ -52,6 +54,7 @@ impl Owner {
             Some(record) if view.ahead(vm)?.is_some_and(|ahead| ahead.vm.node == me) => {
                 Self::Here(record.name.to_string())
             }
+            Some(record) if record.moves.epoch > 0 => Self::Replaced(record.name.to_string()),
             Some(record) => Self::Elsewhere(record.name.to_string()),
             None if let Some(Ahead { vm, lead: Lead::Disks }) = view.ahead(vm)? => Self::Adoptable(vm.name.to_string()),
             None if let Some(vm) = notes.unrecorded(view, vm)? => Self::Unknown(Some(vm.name.to_string())),
@@ -73,7 +76,11 @@ impl Owner {
     /// Its present or last known name.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
-            Self::Here(name) | Self::Elsewhere(name) | Self::Left(name) | Self::Adoptable(name) => Some(name),
+            Self::Here(name)
+            | Self::Elsewhere(name)
+            | Self::Replaced(name)
+            | Self::Left(name)
+            | Self::Adoptable(name) => Some(name),
             Self::Unknown(name) => name.as_deref(),
             Self::Deleted => None,
         }
@@ -86,6 +93,7 @@ impl Owner {
             Self::Here(_) if !is_kept => return None,
             Self::Here(name) => format!("VM {name} no longer uses it"),
             Self::Elsewhere(name) => format!("VM {name} is on another node"),
+            Self::Replaced(name) => format!("VM {name} has failed over, and this may have its lost writes"),
             Self::Left(name) => format!("VM {name} left it here when it moved"),
             Self::Unknown(Some(name)) => format!("last known as VM {name}"),
             Self::Adoptable(name) => format!("last known as VM {name}, which {ADOPT} brings back"),

@@ -54,10 +54,16 @@ impl Migrator {
     }
 
     async fn follow_replica(self: Arc<Self>, vm: VmId) {
-        let (queue, mut failures) = (self.jobs.queue(vm), 0);
+        let (queue, mut failures, mut before) = (self.jobs.queue(vm), 0, None);
         loop {
             let (record, done) = match self.read(vm).await {
-                Ok(record) => (record.clone(), self.do_part(vm, record.as_ref()).await),
+                Ok(record) => {
+                    let replica = record.as_ref().and_then(|vm| vm.moves.replica.as_ref()).map(|of| (of.id, of.node));
+                    if std::mem::replace(&mut before, replica) != replica {
+                        queue.state().replica_problem = None;
+                    }
+                    (record.clone(), self.do_part(vm, record.as_ref()).await)
+                }
                 Err(error) => (None, Err(error)),
             };
             let problem = done.as_ref().err().map(|error| chain(error));

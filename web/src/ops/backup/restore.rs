@@ -26,6 +26,7 @@ use waifud_model::{
     level,
     name::{NodeName, VmName},
     reject::Reject,
+    replica::Replica,
     scope::Scope,
     settings,
     storage::{DiskHistory, Identity},
@@ -181,6 +182,12 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
             let node = owner_name(app, &old).await?;
             notes.push(format!(
                 "{node} is silent; if it is only cut off, the old guest still runs there until {node} is back, so switch it off"
+            ));
+        }
+        if let Some(Replica { name: node, .. }) = &old.moves.replica {
+            notes.push(format!(
+                "the replica on {node} stays with {renamed}; it may be newer: waifuctl failover {} --dry-run",
+                old.name
             ));
         }
         let power = if old.desired == Desired::Stopped { "" } else { "its power is cut, and " };

@@ -78,7 +78,10 @@ impl Pools {
         for snapshot in &mut lost {
             snapshot.kind = SnapshotKind::Manual;
             if theirs.complete.iter().any(|other| other.name == snapshot.name && other.id != snapshot.id) {
-                snapshot.name = format!("lost-{}", snapshot.id).parse().unwrap_or_else(|_| snapshot.name.clone());
+                let names = [format!("lost-{}", snapshot.name), format!("lost-{}", snapshot.id)];
+                let is_free = |name: &_| theirs.complete.iter().all(|other| other.name != *name || other.is(snapshot));
+                let name = names.iter().filter_map(|name| name.parse().ok()).find(is_free);
+                snapshot.name = name.unwrap_or_else(|| snapshot.name.clone());
             }
         }
         self.send_snapshots(vm, lost.clone(), &mut theirs, sender).await?;
@@ -173,6 +176,7 @@ impl Pools {
         self.leave_others(vm, saved).await?;
         // The root disk goes last, because it shows that this is not done.
         for which in saved.iter().rev() {
+            self.remove_cover(vm, which).await?;
             self.remove_disk(vm, which).await?;
         }
         on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await
