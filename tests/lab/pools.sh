@@ -29,8 +29,8 @@ program=$(cargo test --quiet --locked --workspace --lib --no-run --message-forma
 	jq --raw-output 'select(.target.name? == "waifud_storage" and .executable != null) | .executable')
 cp "$program" "$work/payload/storage"
 
-files='tests::suite tests::moves tests::crashes tests::trees'
-zfs='--include-ignored tests::suite tests::moves tests::crashes tests::zfs tests::import::all_formats'
+files='tests::suite tests::moves tests::replicas tests::crashes tests::trees'
+zfs='--include-ignored tests::suite tests::moves tests::replicas tests::crashes tests::zfs tests::import::all_formats'
 slow=(merge_below_two_branches move_leaves_one_whole_disk restore_is_continued snapshots_are_deleted_in_any_order
 	two_hundred_clones)
 case "$*" in

@@ -151,7 +151,11 @@ impl Jobs {
     }
 
     async fn switch(&self, vm: VmId, snapshot: &mut Snapshot, variables: Vec<u8>) -> Result<()> {
-        let prepared = self.pools.prepare_snapshot(vm, snapshot.disks.clone()).await?;
+        let mut prepared = self.pools.prepare_snapshot(vm, snapshot.disks.clone()).await?;
+        // This is the last point before the guest itself is sent.
+        if snapshot.live && snapshot.is_point() && self.passages.of(vm).is_some_and(|passage| passage.is_live) {
+            self.pools.add_covers(&mut prepared).await?;
+        }
         snapshot.disks = prepared.disks.clone();
         let began = Instant::now();
         // A point is taken too often to freeze the guest. It has what a power cut would have left.

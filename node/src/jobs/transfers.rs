@@ -79,6 +79,19 @@ impl Jobs {
         }
     }
 
+    /// Takes the covers off the disks of a VM that has not moved after all. The VM may be deleted or replaced by now.
+    pub(super) async fn uncover(&self, vm: VmId) -> Result<()> {
+        while !self.pools.covers(vm).await?.is_empty() {
+            self.hypervisor.end_migration(vm).await?;
+            let disks = self.queue(vm).start(Work::Change).await;
+            self.settle(vm).await?;
+            if let Some(merge) = self.pools.covers(vm).await?.pop() {
+                self.merge(vm, disks, &merge, Merging::Usual).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn merge(&self, vm: VmId, disks: Place, merge: &Merge, how: Merging) -> Result<Transferred> {
         self.pools.check_room_to_merge(merge).await?;
         let job = self.begin(vm, Kind::Merge, format!("two files in pool {}", merge.pool), None);

@@ -120,6 +120,9 @@ impl Migrator {
         if self.jobs.passages.of(vm).is_none_or(|now| now.id != id) {
             return Ok(false);
         }
+        if !passage.is_incoming && end != Some(MigrationPhase::Switched) {
+            self.jobs.uncover(vm).await?;
+        }
         let _disks = self.jobs.exclusive(vm).await;
         match (passage.is_incoming, end) {
             (true, Some(MigrationPhase::Undone)) => self.discard(vm, &passage).await?,

@@ -117,6 +117,7 @@ impl Migrator {
         let passage = Passage {
             id: migration.id,
             is_incoming: false,
+            is_live: migration.mode == Mode::Live,
             name: vm.name.clone(),
             ip: vm.ip,
             disks: DiskSet::of(vm),

@@ -22,6 +22,8 @@ use waifud_model::{
 pub(crate) struct Passage {
     pub(crate) id: TaskId,
     pub(crate) is_incoming: bool,
+    #[serde(default)]
+    pub(in crate::jobs) is_live: bool,
     pub(super) name: VmName,
     pub(super) ip: Ipv4Addr,
     pub(super) disks: DiskSet,

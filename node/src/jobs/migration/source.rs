@@ -103,7 +103,8 @@ impl Migrator {
         let end = self.jobs.consensus.read(move |view| view.migration_end(vm, id)).await?;
         let why = run.attempt.failure.unwrap_or_else(|| "the VM was deleted or replaced".to_owned());
         task.end((end != Some(MigrationPhase::Switched)).then_some(why));
-        Ok(())
+        // Before the work that waits in the queue, which would fail.
+        if end == Some(MigrationPhase::Undone) { self.jobs.uncover(vm).await } else { Ok(()) }
     }
 
     async fn step(&self, run: &mut Run, vm: &Vm, migration: &Migration) -> Result<()> {

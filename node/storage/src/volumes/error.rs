@@ -40,6 +40,8 @@ pub enum VolumeError {
     /// The disk is open elsewhere on this machine, most likely by its running guest.
     #[error("the disk of VM {vm} is in use; see whether a guest or a restore uses it: virsh list; waifuctl task list")]
     InUse { vm: VmId },
+    #[error("the disks of VM {0} are not back in place after a move; try again when waifuctl task list shows no merge")]
+    Covered(VmId),
     /// The file is there but is not a disk of ours.
     #[error("{path} is not a disk of this node: {why}", path = path.display())]
     Foreign { path: PathBuf, why: String },

@@ -1,6 +1,7 @@
 //! All pools of a node, and which of them has which disk.
 
 mod contents;
+mod covers;
 mod departure;
 mod disks;
 mod handover;
@@ -22,7 +23,7 @@ pub use snapshots::PreparedSnapshot;
 pub use status::{PoolSettings, PoolStatus};
 
 use super::{
-    Deleted, Volume, VolumeError, Which,
+    Deleted, Merge, Volume, VolumeError, Which,
     dir::{DirPool, create_dir},
     error::at,
     outside::Outside,
@@ -63,6 +64,7 @@ struct Located {
     records: VmRecords,
     /// Why pools could not be read.
     errors: BTreeMap<PoolName, VolumeError>,
+    covers: Vec<Merge>,
     chain: usize,
     unsettled: bool,
 }
@@ -227,6 +229,8 @@ impl Pools {
                 found.disks.insert(which.clone(), place);
             }
         }
+        self.find_covers(vm, &mut found).await?;
+        found.unsettled |= !found.covers.is_empty();
         Ok(found)
     }
 

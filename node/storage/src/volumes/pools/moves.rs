@@ -31,7 +31,7 @@ impl Pools {
     /// Creates the empty target of a move.
     pub async fn begin_move(&self, vm: VmId, which: &Which, to: &PoolName) -> Result<Move> {
         self.drop_copies(vm).await?;
-        let (pool, volume) = self.locate(vm).await?.take(vm, which)?;
+        let (pool, volume) = self.locate(vm).await?.uncovered(vm)?.take(vm, which)?;
         let source = self.pool(&pool).await?;
         let status = self.status(to).await?;
         let target = self.pool(to).await?;
@@ -102,7 +102,7 @@ impl Pools {
         for (_, pool) in self.available().await {
             pool.settle(vm, open).await?;
         }
-        Ok(())
+        self.settle_covers(vm, open).await
     }
 
     /// Deletes the sources of finished moves, and the targets of interrupted ones.

@@ -28,13 +28,15 @@ use waifud_model::{
 /// A snapshot that can be taken now. If it is dropped, [`Pools::settle`] and [`Pools::tidy`] undo the preparation.
 #[derive(Debug)]
 pub struct PreparedSnapshot {
-    vm: VmId,
+    pub(super) vm: VmId,
     /// The disks, with the pools and sizes that they really have.
     pub disks: DiskSet,
-    switch: Vec<(PathBuf, PathBuf)>,
+    pub(super) switch: Vec<(PathBuf, PathBuf)>,
     /// The pools whose disks get new files, and those that take snapshots themselves.
     switched: Vec<(PoolName, Vec<Which>)>,
-    native: Vec<(PoolName, Vec<Which>)>,
+    pub(super) native: Vec<(PoolName, Vec<Which>)>,
+    /// Whether the disks of the latter get new files too.
+    pub(super) has_covers: bool,
 }
 
 impl PreparedSnapshot {
@@ -45,7 +47,7 @@ impl PreparedSnapshot {
 
     /// Whether the guest must be paused, so that all disks have the content of the same moment.
     pub fn needs_pause(&self) -> bool {
-        self.native.len() + usize::from(!self.switch.is_empty()) > 1
+        !self.has_covers && self.native.len() + usize::from(!self.switch.is_empty()) > 1
     }
 }
 
@@ -120,7 +122,7 @@ impl Pools {
 
     /// Does everything for a snapshot of `disks` that need not happen at its moment.
     pub async fn prepare_snapshot(&self, vm: VmId, mut disks: DiskSet) -> Result<PreparedSnapshot> {
-        let mut located = self.locate(vm).await?;
+        let mut located = self.locate(vm).await?.uncovered(vm)?;
         let mut by_pool = BTreeMap::<_, Vec<_>>::new();
         for (which, ..) in Which::all(&disks) {
             let (pool, _) = located.take(vm, &which)?;
@@ -135,7 +137,14 @@ impl Pools {
             by_pool.entry(pool).or_default().push(which);
         }
         disks.data_pools.retain(|name, pool| !pool.is_default() && disks.data.iter().any(|data| data.name == *name));
-        let mut prepared = PreparedSnapshot { vm, disks, switch: Vec::new(), switched: Vec::new(), native: Vec::new() };
+        let mut prepared = PreparedSnapshot {
+            vm,
+            disks,
+            switch: Vec::new(),
+            switched: Vec::new(),
+            native: Vec::new(),
+            has_covers: false,
+        };
         for (pool, disks) in by_pool {
             let switch = self.pool(&pool).await?.prepare_snapshot(vm, &disks).await?;
             if switch.is_empty() { &mut prepared.native } else { &mut prepared.switched }.push((pool, disks));
@@ -218,7 +227,11 @@ impl Pools {
 
     /// Copies the data of a merge whose files no guest has open. [`Self::settle`] with its base completes it.
     pub async fn merge_closed(&self, vm: VmId, merge: &Merge) -> Result<()> {
-        self.pool(&merge.pool).await?.commit(vm, &merge.top).await
+        let pool = self.pool(&merge.pool).await?;
+        if self.is_cover(merge) {
+            return self.default.tool.commit(vm, &[merge.top.clone(), merge.base.clone()]).await;
+        }
+        pool.commit(vm, &merge.top).await
     }
 
     /// Creates a disk from the one with the same name in a snapshot of the VM `of`.

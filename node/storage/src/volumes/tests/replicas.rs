@@ -4,7 +4,7 @@ use super::{
     fixture::{IMAGE, Node, cells, id, run, tested},
     moves::{over_line, route},
 };
-use crate::volumes::{Route, SLICES, Snapshot, SnapshotKind, Stage, Volumes as _, Which, work::Result};
+use crate::volumes::{Route, SLICES, Snapshot, SnapshotKind, Stage, VolumeError, Volumes as _, Which, work::Result};
 use std::collections::BTreeSet;
 use waifud_model::{ids::TaskId, name::PoolName, size::ByteSize, storage::DiskSet, vm::Vm};
 
@@ -115,6 +115,27 @@ async fn move_to_the_replica_turns_the_direction_round() {
     }
     assert_eq!(second.read(&vm).await, [IMAGE, 1, 2, 3]);
     assert!(first.pools.places(vm.id).await.unwrap().is_empty());
+}
+
+#[tokio::test]
+#[ignore = "needs ZFS"]
+async fn cover_of_a_guest_that_stays_is_merged() {
+    let node = Node::new();
+    let mut vm = node.vm().await;
+    node.add_disk(&mut vm, tested()).await;
+    node.write(&vm, 1, 1).await;
+    let mut prepared = node.pools.prepare_snapshot(vm.id, DiskSet::of(&vm)).await.unwrap();
+    node.pools.add_covers(&mut prepared).await.unwrap();
+    node.write(&vm, 2, 2).await;
+    assert!(matches!(node.snapshot(&vm, 1).await, Err(VolumeError::Covered(_))));
+    for left in [2, 1] {
+        let covers = node.pools.covers(vm.id).await.unwrap();
+        assert_eq!(covers.len(), left);
+        node.pools.merge_closed(vm.id, &covers[0]).await.unwrap();
+        node.pools.settle(vm.id, &[covers[0].base.clone()].into()).await.unwrap();
+    }
+    node.snapshot(&vm, 1).await.unwrap();
+    assert_eq!(node.restore(&mut vm, 1).await, [IMAGE, 1, 2, 0]);
 }
 
 #[tokio::test]
