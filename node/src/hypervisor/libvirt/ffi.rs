@@ -283,10 +283,17 @@ impl Handle {
         // SAFETY: the handle and the out-pointers are valid. libvirt returns `count` parameters, which are freed after use.
         unsafe {
             checked(sys::virDomainGetJobStats(self.0.as_ptr(), &mut kind, &mut params, &mut count, flags))?;
-            let mut values = (0..usize::try_from(count).unwrap_or(0)).filter_map(|at| read_value(&*params.add(at)));
-            let found = values.find(|(name, _)| name == "downtime");
+            let values = (0..usize::try_from(count).unwrap_or(0)).filter_map(|at| read_value(&*params.add(at)));
+            let values: Vec<_> = values.collect();
             sys::virTypedParamsFree(params, count);
-            Ok(if let Some((_, Value::Number(downtime))) = found { Some(downtime) } else { None })
+            let [whole, net] = ["downtime", "downtime_net"].map(|wanted| {
+                values.iter().find_map(|value| match value {
+                    (name, Value::Number(number)) if name == wanted => Some(*number),
+                    _ => None,
+                })
+            });
+            // libvirt measures the hand-over between the hosts with both their clocks. Seconds of it are a wrong clock.
+            Ok(whole.filter(|whole| net.is_none_or(|net| whole.saturating_sub(net) < 5000)).or(net))
         }
     }
 }
