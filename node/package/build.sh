@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # build.sh [--dev|--check] [--arch amd64|arm64] [--repository DIR [--key FILE] [--url URL]] [OUT]: builds the Debian packages
-# waifud and waifuctl and a static waifuctl into OUT (default target/package). Prints the paths of the results.
+# waifud, waifud-witness and waifuctl, and a static waifuctl, into OUT (default target/package). Prints the paths of the results.
 #
 #   --dev    packages the unoptimised programs that the tests run, to test the packages themselves; for another architecture,
 #            builds them first
@@ -121,16 +121,24 @@ stripped() { # FROM TO
 	"$tool" --strip-debug -o "$2" "$1" && chmod 755 "$2"
 }
 
-deb() { # DIRECTORY
+deb() { # DIRECTORY PROGRAM [VARIANT]
 	local options=(--no-build --no-strip --deb-revision "" --output "$out") made
 	[ -z "$dev" ] || options+=(--fast --compress-type gz --compress-system)
 	[ "$arch" = "$own" ] || options+=(--target "${triple[$arch]}")
 	# The dependencies of a foreign program cannot be detected here, so the other architecture has its own list.
-	[ "$arch" = amd64 ] || options+=(--variant "$arch")
+	[ "$arch${3:-}" = amd64 ] || options+=(--variant "$arch${3:-}")
 	made=$(cd "$root/$1" && CARGO_TARGET_DIR=$stage "$cargo_deb" deb "${options[@]}")
-	[ "$arch" = amd64 ] || holds "$laid/$(dpkg-deb --field "$made" Package)" "$(dpkg-deb --field "$made" Depends)"
+	[ "$arch" = amd64 ] || holds "$laid/$2" "$(dpkg-deb --field "$made" Depends)"
 	debs+=("$made")
 	echo "$made"
+}
+
+witness() {
+	# Without optimisation, only amd64's linker leaves out a library that dead code uses.
+	[ -z "$dev" ] || [ "$arch" = amd64 ] || return 0
+	stripped "$programs/waifud-witness" "$laid/waifud"
+	[[ $(readelf --dynamic "$laid/waifud") != *libvirt* ]] || die "waifud-witness needs libvirt; see daemon::Hosting"
+	deb node waifud -witness
 }
 
 # Checks that the listed packages provide the library versions that the program needs.
@@ -172,7 +180,8 @@ fi
 tool
 build
 lay_out
-deb node
-deb ctl
+deb node waifud
+deb ctl waifuctl
+witness
 [ -n "$dev" ] || static
 [ -z "$repository" ] || "$here/repository.sh" "${signing[@]}" "$repository" "${debs[@]}"

@@ -37,6 +37,14 @@ pub struct Facts {
     pub platform: Option<Platform>,
 }
 
+impl Facts {
+    /// The same machine as a witness, which offers nothing.
+    #[must_use]
+    pub fn of_witness(self) -> Self {
+        Self { capacity: Capacity::of_witness(self.capacity.arch), platform: None, ..self }
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum FactsError {
     #[error("{path} cannot be read")]

@@ -3,7 +3,8 @@
 mod cli;
 
 use std::process::ExitCode;
+use waifud_node::daemon::Hosting;
 
 fn main() -> ExitCode {
-    cli::main()
+    cli::main(Some(Hosting::LIBVIRT))
 }

@@ -67,7 +67,8 @@ up() {
 	"$here/tiny-image.sh" > /dev/null &
 	helper=$!
 	"$here/build.sh" --panel
-	cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --profile demo --package waifud-node --package waifuctl
+	cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --profile demo --package waifud-node --package waifuctl \
+		--bin waifud --bin waifuctl
 	wait $helper
 	image=$("$here/tiny-image.sh")
 	step "${#nodes[@]} hosts"

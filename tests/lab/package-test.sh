@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # package-test.sh [--arch amd64|arm64] [DEBS]: installs the Debian packages on a clean Debian 12 from a repository as
-# repository.sh makes it, and tests them. Root. DEBS is a directory with the two packages; the default is packages of the
+# repository.sh makes it, and tests them. Root. DEBS is a directory with the packages; the default is packages of the
 # programs that the tests run.
 #
 # mmdebstrap creates the Debian in a directory, and systemd-nspawn starts it as a container with its own systemd, so that
 # units, libvirt and the host's shutdown are real. Its only network is the loopback interface. The tests that run inside are in
-# package/: first.sh and guests.sh after the installation, second.sh after a reboot.
+# package/: first.sh and guests.sh after the installation, second.sh and witness.sh after a reboot.
 # For another architecture than this machine's, QEMU runs the packages' scripts and then emulates a whole machine with Debian's
 # kernel for that architecture. Only first.sh runs there, because the tests' guest has no image for it. This takes about 20
 # minutes.
@@ -49,7 +49,7 @@ rm -rf "$work" && mkdir -p "$work/debs"
 chmod 755 "$work"
 
 if [ -n "${1:-}" ]; then
-	cp "$1"/waifud_*_"$arch".deb "$1"/waifuctl_*_"$arch".deb "$work/debs"
+	cp "$1"/waifu*_"$arch".deb "$work/debs"
 else
 	"$here/../../node/package/build.sh" --dev --arch "$arch" "$work/debs" > /dev/null
 fi
@@ -167,4 +167,4 @@ boot() { # SCRIPTS
 }
 
 boot "${scripts[@]}"
-[ "$arch" != "$own" ] || boot second
+[ "$arch" != "$own" ] || boot second witness

@@ -39,6 +39,7 @@ pub struct Cluster {
     environment: Vec<OsString>,
     /// The directory with the programs of a released version, and the hosts that have been upgraded to this one.
     released: Option<(PathBuf, BTreeSet<usize>)>,
+    witness: Option<usize>,
     /// Dropped last: it takes the hosts down.
     lab: Lab,
 }
@@ -86,6 +87,7 @@ impl Cluster {
     fn waifud(&self, index: usize) -> Result<PathBuf> {
         match &self.released {
             Some((programs, upgraded)) if !upgraded.contains(&index) => Ok(programs.join("waifud")),
+            _ if self.witness == Some(index) => program("waifud-witness"),
             _ => program("waifud"),
         }
     }
@@ -117,7 +119,8 @@ impl Cluster {
         environment: Vec<OsString>,
         released: Option<(PathBuf, BTreeSet<usize>)>,
     ) -> Result<Self> {
-        let mut cluster = Self { daemons: (0..count).map(|_| None).collect(), environment, released, lab };
+        let mut cluster =
+            Self { daemons: (0..count).map(|_| None).collect(), environment, released, witness: None, lab };
         for index in 1..=count {
             cluster.add(index, settings)?;
         }
@@ -126,7 +129,8 @@ impl Cluster {
 
     /// Starts daemons on hosts whose data directories belong to an existing cluster. They all read this clock.
     pub async fn resume(lab: Lab, settings: &str, clock: &ShiftedClock) -> Result<Self> {
-        let mut cluster = Self { daemons: Vec::new(), environment: clock.environment(), released: None, lab };
+        let mut cluster =
+            Self { daemons: Vec::new(), environment: clock.environment(), released: None, witness: None, lab };
         for index in 1..=cluster.lab.hosts().len() {
             cluster.configure(index, settings)?;
             cluster.start_daemon(index)?;
@@ -171,6 +175,12 @@ impl Cluster {
         self.join(index, member)
     }
 
+    /// The same for a witness, whose daemon finds no other program.
+    pub fn join_as_witness(&mut self, index: usize, member: usize) -> Result<()> {
+        self.witness = Some(index);
+        self.join_through(index, member, "")
+    }
+
     /// Writes the configuration of a host, which need not be a node yet.
     pub fn configure(&mut self, index: usize, settings: &str) -> Result<()> {
         if self.daemons.len() < index {
@@ -201,7 +211,8 @@ impl Cluster {
         let file = host.path("/run/waifud/token");
         fs::create_dir_all(file.parent().context("a file without a directory")?)?;
         fs::write(&file, &token.stdout)?;
-        host.exec(self.waifud(index)?, ["join", "--token-file", "/run/waifud/token"])?;
+        let witness = (self.witness == Some(index)).then_some("--witness");
+        host.exec(self.waifud(index)?, ["join", "--token-file", "/run/waifud/token"].into_iter().chain(witness))?;
         Ok(())
     }
 
@@ -212,7 +223,8 @@ impl Cluster {
         }
         let host = self.lab.host(index);
         // `env` replaces itself with the daemon, so the process id is the daemon's.
-        let command = [self.waifud(index)?.into_os_string(), "run".into()];
+        let path = (self.witness == Some(index)).then(|| "PATH=/nowhere".into());
+        let command = Vec::from_iter(path.into_iter().chain([self.waifud(index)?.into_os_string(), "run".into()]));
         let daemon = host.spawn("env", self.environment.iter().chain(&command))?;
         self.daemons[index - 1] = Some(daemon);
         let socket = host.path(SOCKET);

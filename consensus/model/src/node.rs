@@ -48,6 +48,12 @@ pub struct Node {
     pub evacuation: Option<Evacuation>,
 }
 
+impl Node {
+    pub const fn is_witness(&self) -> bool {
+        self.capacity.is_witness()
+    }
+}
+
 /// The CPU model and machine type that a node can give to guests. VMs get what all nodes have, so that they can move.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Platform {
@@ -87,6 +93,25 @@ pub struct Capacity {
     pub kvm: bool,
     /// Host bridges that VMs may use, as configured on the node.
     pub bridges: Vec<BridgeName>,
+}
+
+impl Capacity {
+    pub const fn of_witness(arch: Arch) -> Self {
+        Self {
+            cpus: 0,
+            threads: 0,
+            memory: ByteSize::ZERO,
+            disk: ByteSize::ZERO,
+            arch,
+            kvm: false,
+            bridges: Vec::new(),
+        }
+    }
+
+    /// A *witness* only votes, and is always cordoned. All other nodes are *hosts*. Since feature level 3.
+    pub const fn is_witness(&self) -> bool {
+        self.threads == 0
+    }
 }
 
 /// An instruction set, in QEMU's and libvirt's spelling.

@@ -164,6 +164,7 @@ pub enum NodeRejection {
     /// It is not reachable by its peers.
     Dead,
     Cordoned,
+    Witness,
     /// The VM has a CPU model or a machine type of x86, and the node is of another architecture.
     NotX86,
     /// It cannot run the image.
@@ -232,6 +233,7 @@ impl fmt::Display for NodeRejection {
             Self::Pool(why) => f.write_str(why),
             Self::Dead => f.write_str("is not reachable"),
             Self::Cordoned => f.write_str("is cordoned"),
+            Self::Witness => f.write_str("is a witness, which runs no VMs"),
             Self::NotX86 => f.write_str("is not x86_64, which the VM's CPU model or machine type needs"),
             Self::Arch { has, wanted } => write!(f, "is {has}, the image is for {wanted}"),
             Self::Machine(wanted) => write!(f, "has a QEMU that is too old for the machine type {wanted}"),
@@ -311,10 +313,14 @@ pub fn place(request: &Request, candidates: &[Candidate]) -> Result<Decision, Pl
 /// All reasons why a node cannot take a VM, the most general first.
 pub fn obstacles(request: &Request, candidate: &Candidate) -> Vec<NodeRejection> {
     let capacity = &candidate.capacity;
+    let not_asked = request.pin.as_ref().filter(|pin| **pin != candidate.name).map(|_| NodeRejection::NotAsked);
+    if capacity.is_witness() {
+        return vec![not_asked.unwrap_or(NodeRejection::Witness)];
+    }
     let bridge = request.bridges.iter().find(|wanted| !capacity.bridges.contains(wanted));
     let short = shortages(capacity, &candidate.reserved, request.cpus, request.memory, request.disk);
     let all = [
-        request.pin.as_ref().filter(|pin| **pin != candidate.name).map(|_| NodeRejection::NotAsked),
+        not_asked,
         (!candidate.alive).then_some(NodeRejection::Dead),
         candidate.cordoned.then_some(NodeRejection::Cordoned),
         request

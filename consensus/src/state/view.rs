@@ -94,6 +94,15 @@ impl<'a> View<'a> {
         self.many(&format!("SELECT {} FROM nodes ORDER BY name", node::COLUMNS), [], node::read)
     }
 
+    /// The nodes that are no witnesses, sorted by name.
+    pub fn hosts(&self) -> Result<Vec<Node>, ReadError> {
+        Ok(self.nodes()?.into_iter().filter(|node| !node.is_witness()).collect())
+    }
+
+    pub fn is_witness(&self, node: NodeId) -> Result<bool, ReadError> {
+        Ok(self.node(node)?.is_some_and(|node| node.is_witness()))
+    }
+
     /// All machines outside the cluster that may reach the guests, sorted by name.
     pub fn net_peers(&self) -> Result<Vec<NetPeer>, ReadError> {
         self.many(&format!("SELECT {} FROM net_peers ORDER BY name", net_peer::COLUMNS), [], net_peer::read)

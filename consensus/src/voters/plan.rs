@@ -10,6 +10,7 @@ pub struct Situation {
     pub me: NodeId,
     /// The members of the cluster according to the node table.
     pub members: BTreeSet<NodeId>,
+    pub witnesses: BTreeSet<NodeId>,
     /// Members that will be removed. They hand over their votes first.
     pub leaving: BTreeSet<NodeId>,
     /// The voters. If a change was interrupted, these are the new ones.
@@ -23,16 +24,18 @@ pub struct Situation {
     pub dead: BTreeSet<NodeId>,
     /// The nodes that have been dead for so long that they must be replaced.
     pub long_dead: BTreeSet<NodeId>,
-    /// Learners that have nearly all of the log.
+    /// Followers that have nearly all of the log.
     pub caught_up: BTreeSet<NodeId>,
     /// Removed nodes that still follow for a moment, so that they learn of their removal.
     pub lingering: BTreeSet<NodeId>,
 }
 
 impl Situation {
-    /// The nodes that will still be members after all current removals.
+    /// The nodes that may vote after all current removals. A single host votes alone, so that it needs no other machine.
     fn staying(&self) -> BTreeSet<NodeId> {
-        &self.members - &self.leaving
+        let staying = &self.members - &self.leaving;
+        let hosts = &staying - &self.witnesses;
+        if hosts.len() == 1 { hosts } else { staying }
     }
 }
 
@@ -42,7 +45,7 @@ pub enum Step {
     AddLearners(BTreeSet<NodeId>),
     /// Make these nodes the voters; former voters become learners.
     SetVoters(BTreeSet<NodeId>),
-    /// Hand leadership over to this node, because the current leader is leaving.
+    /// Hand leadership over to this node, because the current leader is leaving or is a witness.
     HandOver(NodeId),
     /// Remove these learners, which have left the cluster.
     Remove(BTreeSet<NodeId>),
@@ -93,7 +96,12 @@ pub fn plan(now: &Situation) -> Option<Step> {
         .filter(|node| !now.members.contains(node) && !now.lingering.contains(node))
         .copied()
         .collect();
-    (!gone.is_empty()).then_some(Step::Remove(gone))
+    if !gone.is_empty() {
+        return Some(Step::Remove(gone));
+    }
+    // The leader refreshes templates and backs the cluster up, which a witness cannot do.
+    let mut hosts = now.voters.difference(&now.witnesses).filter(|_| now.witnesses.contains(&now.me));
+    hosts.find(|node| now.alive.contains(node) && now.caught_up.contains(node)).copied().map(Step::HandOver)
 }
 
 /// How many more voters can be lost before the cluster can no longer make changes.

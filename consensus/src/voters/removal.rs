@@ -93,7 +93,7 @@ impl Voters {
     ) -> Result<Handover, ObserveError> {
         let RemovalRequest { node, dry_run, .. } = request;
         let _one_at_a_time = self.gate.lock().await;
-        let now = self.observe(metrics, task::members(&self.state).await?);
+        let now = self.observe(metrics, &task::members(&self.state).await?);
         if !now.members.contains(&node) {
             return Ok(Handover::Done);
         }
@@ -117,7 +117,7 @@ impl Voters {
     /// The situation as this node knows it, even if it does not lead.
     pub(crate) async fn situation(&self) -> Result<Situation, ObserveError> {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        Ok(self.observe(&metrics, task::members(&self.state).await?))
+        Ok(self.observe(&metrics, &task::members(&self.state).await?))
     }
 }
 

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 use tokio::time::{Instant, sleep, timeout};
-use waifud_model::ids::NodeId;
+use waifud_model::{ids::NodeId, node::Node};
 
 /// A follower that is at most this many entries behind is ready to vote: it gets the rest before its first election.
 const CAUGHT_UP: u64 = 100;
@@ -53,7 +53,7 @@ pub(crate) async fn run(voters: Voters) {
                 // Entries from before this node led may not be applied yet. Then a removed node could get a vote.
                 Ok(_) if !voters.knows_its_term(&metrics) => {}
                 Ok(members) => {
-                    let mut situation = voters.observe(&metrics, members.clone());
+                    let mut situation = voters.observe(&metrics, members);
                     situation.lingering = removed.lingering(&situation);
                     let step = wrong_clock(&situation, &liveness.borrow()).or_else(|| plan(&situation));
                     if let Some(step) = step {
@@ -106,11 +106,11 @@ pub(crate) enum ObserveError {
 /// The members of the cluster at an index. They are read again only when the state has changed, which is rare.
 #[derive(Debug, Default)]
 struct Members {
-    known: Option<(u64, BTreeSet<NodeId>)>,
+    known: Option<(u64, Vec<Node>)>,
 }
 
 impl Members {
-    async fn at(&mut self, index: u64, state: &AppliedState) -> Result<&BTreeSet<NodeId>, ObserveError> {
+    async fn at(&mut self, index: u64, state: &AppliedState) -> Result<&[Node], ObserveError> {
         let known = match self.known.take().filter(|(at, _)| *at == index) {
             Some(known) => known,
             None => (index, members(state).await?),
@@ -120,9 +120,8 @@ impl Members {
 }
 
 /// The members of the cluster, according to the local replica.
-pub(super) async fn members(state: &AppliedState) -> Result<BTreeSet<NodeId>, ObserveError> {
-    let nodes = state.readers().run(|db| Ok::<_, ObserveError>(View::new(db).nodes()?)).await?;
-    Ok(nodes.into_iter().map(|node| node.id).collect())
+pub(super) async fn members(state: &AppliedState) -> Result<Vec<Node>, ObserveError> {
+    state.readers().run(|db| Ok::<_, ObserveError>(View::new(db).nodes()?)).await
 }
 
 impl Voters {
@@ -132,7 +131,8 @@ impl Voters {
     }
 
     /// Collects the inputs of `plan`.
-    pub(super) fn observe(&self, metrics: &RaftMetrics<Types>, members: BTreeSet<NodeId>) -> Situation {
+    pub(super) fn observe(&self, metrics: &RaftMetrics<Types>, nodes: &[Node]) -> Situation {
+        let members = nodes.iter().map(|node| node.id).collect();
         let membership = metrics.membership_config.membership();
         let joint = membership.get_joint_config();
         let now = Instant::now();
@@ -146,6 +146,7 @@ impl Voters {
             me: self.me,
             leaving: self.leaving().intersection(&members).copied().collect(),
             members,
+            witnesses: nodes.iter().filter(|node| node.is_witness()).map(|node| node.id).collect(),
             voters: joint.last().cloned().unwrap_or_default(),
             unfinished: joint.len() > 1,
             learners: membership.learner_ids().collect(),
@@ -165,7 +166,8 @@ impl Voters {
 
 /// A leader that may not stamp commands must hand over its leadership.
 fn wrong_clock(now: &Situation, liveness: &Liveness) -> Option<Step> {
-    let successor = now.voters.iter().find(|node| **node != now.me && now.alive.contains(node))?;
+    let others = now.voters.iter().filter(|node| **node != now.me && now.alive.contains(node));
+    let successor = others.min_by_key(|node| now.witnesses.contains(node))?;
     liveness.clock_is_wrong().then_some(Step::HandOver(*successor))
 }
 

@@ -51,8 +51,9 @@ impl Row for Node {
 }
 
 fn status_cell(node: &Node, style: &Style) -> Cell {
-    let known = status(node.alive, node.since, node.cordoned, style);
+    let known = status(node.alive, node.since, node.cordoned && !node.witness, style);
     match &node.needs_version {
+        None if node.witness => Cell { text: format!("{},witness", known.text), ..known },
         None if node.evacuated && node.vms > 0 => Cell { text: format!("{},evacuating", known.text), ..known },
         None if node.evacuated => Cell { text: format!("{},evacuated", known.text), ..known },
         Some(version) => Cell { text: format!("{},needs waifud {version}", known.text), tone: Tone::Bad },
@@ -98,7 +99,7 @@ pub(crate) fn details(node: &Node, style: &Style) -> Details {
         )
         .with("disk", format!("{} of {} allocated", style.size(node.reserved.disk), style.size(node.capacity.disk)))
         .with_each("pools", node.pools.iter().map(|one| pool(one, style)))
-        .with("guests", if node.kvm { "on the CPU (KVM)" } else { "emulated (TCG)" })
+        .with_some("guests", (!node.witness).then_some(if node.kvm { "on the CPU (KVM)" } else { "emulated (TCG)" }))
         .with("arch", node.arch)
         .with("subnet", node.subnet)
         .with("address", node.address)

@@ -60,6 +60,9 @@ pub(super) fn command() -> Command {
             Command::new("join")
                 .about("Add this machine to an existing cluster")
                 .args(token())
+                .arg(Arg::new("witness").long("witness").action(ArgAction::SetTrue).help(
+                    "only vote, and run no VMs: two hosts and a witness keep their quorum when any one of them is off",
+                ))
                 .after_help("Example:\n  waifud join --name n2 --token-file token"),
         )
         .subcommand(Command::new("run").about("Run the daemon until it is stopped; guests keep running"))

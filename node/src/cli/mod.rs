@@ -24,10 +24,11 @@ use std::{
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use waifud_gossip::join::JoiningNode;
-use waifud_model::{command::NewNode, name::NodeName};
+use waifud_model::{command::NewNode, name::NodeName, node::Capacity};
 use waifud_node::{
     config::{Advertise, Config, LoadError},
-    daemon, facts,
+    daemon::{self, Hosting},
+    facts,
 };
 
 /// The command was refused or failed.
@@ -36,7 +37,8 @@ const FAILED: u8 = 1;
 /// relies on this number.
 const USAGE: u8 = 2;
 
-pub(crate) fn main() -> ExitCode {
+/// Without `hosting`, this machine can only be a witness.
+pub(crate) fn main(hosting: Option<Hosting>) -> ExitCode {
     let matches = args::command().get_matches();
     // Needs no configuration, and must work on machines without one.
     if let Some(written) = documents::write(&matches) {
@@ -50,7 +52,7 @@ pub(crate) fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(FAILED, &error),
     };
-    let result = runtime.block_on(dispatch(&invocation));
+    let result = runtime.block_on(dispatch(&invocation, hosting));
     // Threads that hang in libvirt must not keep the process from ending.
     runtime.shutdown_background();
     match result {
@@ -69,21 +71,27 @@ fn fail(code: u8, error: &dyn Error) -> ExitCode {
     ExitCode::from(code)
 }
 
-async fn dispatch(invocation: &Invocation<'_>) -> Result<(), Box<dyn Error>> {
+async fn dispatch(invocation: &Invocation<'_>, hosting: Option<Hosting>) -> Result<(), Box<dyn Error>> {
     let Invocation { name, matches, config } = invocation;
     if matches!(*name, "init" | "join" | "run" | "recover" | "rejoin" | "restore") {
         daemon::check_mounted(&config.node.data_dir)?;
     }
+    let becomes_host = *name == "init" || (*name == "join" && !matches.get_flag("witness"));
+    if becomes_host && hosting.is_none() {
+        return Err(
+            "this waifud is only for witnesses: waifud join --witness. To run VMs here: apt install waifud".into()
+        );
+    }
     match *name {
         "init" => init(config).await,
         "join" => join(config, matches).await,
-        "run" => run(config).await,
+        "run" => run(config, hosting).await,
         "status" => status::status(config).await,
         "recover" => recover::recover(config, matches).await,
         "rejoin" => recover::rejoin(config, matches).await,
         "restore" => recover::restore(config, matches).await,
         "move-guests" => move_guests::run(config).await,
-        "stop-guests" => stop_guests(config).await,
+        "stop-guests" => stop_guests(config, hosting).await,
         other => Err(format!("there is no command {other:?}").into()),
     }
 }
@@ -105,7 +113,11 @@ async fn init(config: &Config) -> Result<(), Box<dyn Error>> {
 
 async fn join(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
     let token = token(matches)?;
-    let joined = daemon::join(config, &token, joining_node(config).await?).await?;
+    let mut node = joining_node(config).await?;
+    if matches.get_flag("witness") {
+        node.capacity = Capacity::of_witness(node.capacity.arch);
+    }
+    let joined = daemon::join(config, &token, node).await?;
     output::result(&format!("node {} of cluster {}, {} members", joined.node, joined.cluster, joined.members));
     output::hint("start it with `waifud run` (or `systemctl enable --now waifud`)");
     Ok(())
@@ -124,9 +136,10 @@ async fn joining_node(config: &Config) -> Result<JoiningNode, Box<dyn Error>> {
     })
 }
 
-async fn stop_guests(config: &Config) -> Result<(), Box<dyn Error>> {
+async fn stop_guests(config: &Config, hosting: Option<Hosting>) -> Result<(), Box<dyn Error>> {
+    let Some(Hosting { stop_guests, .. }) = hosting else { return Ok(()) };
     output::log_to_stderr();
-    let stopped = daemon::stop_guests(config).await?;
+    let stopped = stop_guests(config).await?;
     output::result(&format!(
         "{} guests shut down, {} switched off",
         stopped.shut_down.len(),
@@ -135,7 +148,7 @@ async fn stop_guests(config: &Config) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
+async fn run(config: &Config, hosting: Option<Hosting>) -> Result<(), Box<dyn Error>> {
     output::log_to_stderr();
     let stop = CancellationToken::new();
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
@@ -155,7 +168,7 @@ async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
         tracing::warn!("second stop signal: exiting immediately");
         std::process::exit(i32::from(FAILED));
     });
-    daemon::run(config.clone(), stop).await?;
+    daemon::run(config.clone(), hosting, stop).await?;
     Ok(())
 }
 

@@ -15,7 +15,9 @@ use waifud_model::{
     command::{Actor, AddNode, Command, NewNode, Origin, Reply, RequestKey},
     digest::{Blake3, Fingerprint},
     ids::{NodeId, TokenId},
+    level,
     reject::Reject,
+    size::ByteSize,
     state::ClusterInfo,
     time::Timestamp,
 };
@@ -92,12 +94,17 @@ impl JoinHandler for ReplicaJoinHandler {
         if let Some(member) = self.member_with(applicant.fingerprint).await? {
             return self.admission(member).await;
         }
+        let mut capacity = applicant.capacity.clone();
+        // See `join`: before this level, the size that a witness claims is refused.
+        if capacity.is_witness() && self.consensus.applied().borrow().level >= level::THIRD {
+            capacity.disk = ByteSize::ZERO;
+        }
         let new = NewNode {
             id: node,
             name: applicant.name.clone(),
             advertise: applicant.advertise,
             fingerprint: applicant.fingerprint,
-            capacity: applicant.capacity.clone(),
+            capacity,
         };
         let command = Command::AddNode(Box::new(AddNode { node: new, token }));
         let request = RequestKey {

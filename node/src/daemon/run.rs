@@ -2,16 +2,16 @@
 
 mod end;
 mod error;
+mod hosting;
 mod image_settings;
 mod kept_bridge;
 
 pub use error::RunError;
+pub use hosting::Hosting;
 
 use super::{
-    guest_services,
     ports::observer::GossipObserver,
-    vm_service::{OtherPorts, Started, VmService},
-    workload::Workload,
+    vm_service::{OtherPorts, VmService},
 };
 use crate::{
     cluster::{
@@ -41,6 +41,7 @@ use crate::{
 };
 use axum::{Extension, middleware::from_fn_with_state};
 use futures::future::BoxFuture;
+use hosting::Member;
 use std::{path::Path, sync::Arc};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -59,8 +60,8 @@ use waifud_web::{Finder, bearer};
 
 pub(super) const BUILD: &str = env!("CARGO_PKG_VERSION");
 
-/// Serves until `stop`. Guests keep running, whatever happens to the daemon.
-pub async fn run(mut config: Config, stop: CancellationToken) -> Result<(), RunError> {
+/// Serves until `stop`. Guests keep running, whatever happens to the daemon. Only a witness can do without `hosting`.
+pub async fn run(mut config: Config, hosting: Option<Hosting>, stop: CancellationToken) -> Result<(), RunError> {
     let layout = Layout::new(&config.node.data_dir);
     if !layout.is_member() {
         return Err(RunError::NoMember(layout.data().to_owned()));
@@ -70,7 +71,7 @@ pub async fn run(mut config: Config, stop: CancellationToken) -> Result<(), RunE
     }
     let kept_bridge = kept_bridge::keep(&mut config.network.bridge);
     let facts = facts::detect(&config)?;
-    let node = LocalNode::open(&config, &layout).await?;
+    let node = LocalNode::open(&config, &layout, hosting).await?;
     let tracker = TaskTracker::new();
     let ballast = Ballast::new(layout.cluster().root().to_owned());
     tracker.spawn(stop.clone().run_until_cancelled_owned(ballast.clone().maintain(node.vms.periodic.clone())));
@@ -112,10 +113,11 @@ struct LocalNode {
     consensus: Handle,
     usage: usage::History,
     vms: VmService,
+    hosting: Option<Hosting>,
 }
 
 impl LocalNode {
-    async fn open(config: &Config, layout: &Layout) -> Result<Self, RunError> {
+    async fn open(config: &Config, layout: &Layout, hosting: Option<Hosting>) -> Result<Self, RunError> {
         let cluster = layout.cluster();
         recover::finish(&cluster).map_err(|source| RunError::Read { path: cluster.raft(), source })?;
         let identity_dir = IdentityDir::open(cluster.identity())?;
@@ -176,6 +178,7 @@ impl LocalNode {
             consensus,
             usage: usage::History::default(),
             vms,
+            hosting,
         })
     }
 
@@ -248,7 +251,6 @@ impl LocalNode {
         };
         let app = self.vms.app(config, ports);
         until_stop(Box::pin(waifud_web::maintain_feature_level(app.clone())));
-        until_stop(Box::pin(waifud_web::maintain_templates(app.clone())));
         until_stop(Box::pin(waifud_web::maintain_evacuation(app.clone())));
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
         let router = waifud_web::router(app.clone()).layer(Extension(finder.clone()));
@@ -270,6 +272,7 @@ impl LocalNode {
         // The configuration may already have a new address that the record does not have yet.
         let configured = Configured::new(config.node.advertise.clone());
         let record = Node { advertise: configured.address().await.unwrap_or(record.advertise), ..record };
+        let facts = if record.is_witness() { facts.of_witness() } else { facts };
         // Bind only now: clients could connect to a bound port, and would then wait for a service that is not ready.
         let listener = Https::bind(config.api.listen).await?;
         let cas = https_ca::follow(consensus, tracker, stop).await?;
@@ -278,9 +281,9 @@ impl LocalNode {
         let announce =
             https::announce_panel(config, self.me, self.table.subscribe(), tailscale, gossip.clone(), periodic.clone());
         until_stop(Box::pin(announce));
-        let observer = app.observer.clone();
-        let public =
-            waifud_web::router(app.clone()).layer(Extension(finder)).layer(from_fn_with_state(app, bearer::identify));
+        let public = waifud_web::router(app.clone())
+            .layer(Extension(finder))
+            .layer(from_fn_with_state(app.clone(), bearer::identify));
         let public = https_ca::announce(public, config, cas);
         let confirmed = membership::confirmed_by_peers(known.clone(), self.peers.clone(), stop.clone());
         let open = stop.child_token();
@@ -301,42 +304,30 @@ impl LocalNode {
             periodic.clone(),
         )));
 
-        let (workload, machine) =
-            Workload::start(config, layout, &cluster, &record, &facts, store, gossip, consensus, observer, periodic)
-                .await?;
-        let Started { reconciler, notes, probes } = self.vms.start(config, machine, tracker, stop)?;
-        until_stop(Box::pin(usage::publish(
-            workload.hypervisor(),
-            gossip.clone(),
-            self.usage.clone(),
-            periodic.clone(),
-        )));
-        probes.into_iter().for_each(|probe| doctor.add_probe(probe));
-        let dependencies = guest_services::Dependencies {
+        if record.is_witness() {
+            let ended = end::wait_for_end(&mut known, stop).await;
+            systemd::stopping();
+            return ended;
+        }
+        let Hosting { serve, .. } = self.hosting.ok_or(RunError::NoWitness)?;
+        until_stop(Box::pin(waifud_web::maintain_templates(app.clone())));
+        let (node, observer) = (self, app.observer);
+        serve(Member {
+            node,
             config,
-            layout,
-            cluster: &cluster,
-            record: &record,
-            consensus,
-            liveness: self.liveness.subscribe(),
-            peers: &self.peers,
-            doctor: &doctor,
-            hypervisor: workload.hypervisor(),
-            reconciler: reconciler.clone(),
-            notes,
-            member_state: confirmed,
-            periodic,
-        };
-        let cache = guest_services::start(dependencies, tracker, stop)?;
-        doctor.attach(workload.hypervisor(), cache);
-        doctor.add_probe(workload.network_probe());
-        kept_bridge.into_iter().for_each(|probe| doctor.add_probe(probe));
-        doctor.add_probe(workload.images_probe());
-        let ended = end::wait_for_end(&mut known, stop).await;
-        systemd::stopping();
-        workload.stop();
-        reconciler.stop().await;
-        ended
+            cluster,
+            record,
+            facts,
+            observer,
+            store,
+            doctor,
+            kept_bridge,
+            known,
+            confirmed,
+            tracker,
+            stop,
+        })
+        .await
     }
 
     /// Waits until the replica contains this node: a machine that has just joined does not know its subnet yet. None if stopped.

@@ -198,6 +198,13 @@ impl NodeDoctor {
 #[async_trait]
 impl Doctor for NodeDoctor {
     async fn examine(&self) -> Vec<Finding> {
+        let me = self.me;
+        if self.consensus.read(move |view| view.is_witness(me)).await.is_ok_and(|is_witness| is_witness) {
+            return [self.clock(), self.disk(), self.certificates()]
+                .into_iter()
+                .chain(self.probes.findings().await)
+                .collect();
+        }
         let (libvirt, routes, names, cache, probed) =
             tokio::join!(self.libvirt(), self.routes(), self.names(), self.cache(), self.probes.findings());
         let kvm = judge::kvm(self.accel);

@@ -164,7 +164,7 @@ impl MeshTask {
     async fn read(&self) -> Result<Members, ReadError> {
         self.consensus
             .read(|view| {
-                Ok(Members { nodes: view.nodes()?, peers: view.net_peers()?, foreign: view.foreign_addresses()? })
+                Ok(Members { nodes: view.hosts()?, peers: view.net_peers()?, foreign: view.foreign_addresses()? })
             })
             .await
     }

@@ -61,7 +61,7 @@ pub struct StoppedGuests {
 }
 
 /// Stops the guests of this node's cluster. A machine that is no member has none. Fails while the daemon is running.
-pub async fn stop_guests(config: &Config) -> Result<StoppedGuests, StopGuestsError> {
+pub(crate) async fn stop_guests(config: &Config) -> Result<StoppedGuests, StopGuestsError> {
     let layout = Layout::new(&config.node.data_dir);
     if !layout.is_member() {
         return Ok(StoppedGuests::default());

@@ -172,7 +172,7 @@ impl BaseImageMonitor {
         let me = self.me;
         let read = self
             .consensus
-            .read(move |view| Ok((view.templates()?, view.vms_on(me)?, view.nodes()?.len(), view.deleted_versions()?)));
+            .read(move |view| Ok((view.templates()?, view.vms_on(me)?, view.hosts()?.len(), view.deleted_versions()?)));
         let (templates, vms, nodes, mut known) = read.await.map_err(|e| chain(&e))?;
         let dependents = self.dependents().await?;
         known.extend(templates.iter().map(|template| template.image()));

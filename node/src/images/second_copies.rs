@@ -61,7 +61,7 @@ impl ImageCopier {
                     missing.failed(&wanted, &error);
                 }
             }
-            let can_lose = self.consensus.read(|view| Ok(view.nodes()?.len() > 1 && !view.templates()?.is_empty()));
+            let can_lose = self.consensus.read(|view| Ok(view.hosts()?.len() > 1 && !view.templates()?.is_empty()));
             Ok(match (missing.is_empty(), can_lose.await?) {
                 (false, _) => Next::After(MISSING_AGAIN),
                 (true, true) => Next::Interval,
@@ -73,7 +73,7 @@ impl ImageCopier {
 
     /// The next image that this node should copy. Updates the images of which a copy is missing.
     async fn next(&self, missing: &mut BTreeMap<Blake3, Missing>) -> Result<Option<TemplateVersion>, ReadError> {
-        let (templates, nodes) = self.consensus.read(|view| Ok((view.templates()?, view.nodes()?))).await?;
+        let (templates, nodes) = self.consensus.read(|view| Ok((view.templates()?, view.hosts()?))).await?;
         let nodes = Nodes::observe(&nodes, &self.gossip);
         let (now, time) = (Instant::now(), clock::now());
         missing.retain(|version, _| templates.iter().any(|template| template.image() == *version));
@@ -145,7 +145,7 @@ pub(super) async fn wait_for_copy(
     let end = Instant::now() + limit;
     let (mut members, mut observations) = (gossip.members(), gossip.observations());
     loop {
-        let Ok(nodes) = consensus.read(|view| view.nodes()).await else { return ImageCopies::default() };
+        let Ok(nodes) = consensus.read(|view| view.hosts()).await else { return ImageCopies::default() };
         let mut nodes = Nodes::observe(&nodes, gossip).views_for(version);
         // Gossip may not have reported this node's new image yet.
         nodes.iter_mut().filter(|node| is_here && node.id == me).for_each(|node| node.has_image = Some(true));

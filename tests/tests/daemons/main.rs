@@ -32,3 +32,4 @@ mod support;
 mod template_versions;
 mod templates;
 mod unchecked;
+mod witness;

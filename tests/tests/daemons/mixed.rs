@@ -8,7 +8,7 @@ use waifud_api::node::{NodeRole, NodeUpdate};
 use waifud_model::{labels::LabelPatch, level};
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS, wait},
-    lab::Lab,
+    lab::{Lab, program},
 };
 
 const NODES: usize = 6;
@@ -67,6 +67,19 @@ async fn rolling_upgrade_from_the_released_version() -> Result<()> {
     fill_log(&cluster, online[0]).await?;
     returns_with_old_version(&mut cluster, voter, online[1], &settings).await?;
     same_state(&cluster, &(1..=NODES).collect::<Vec<_>>()).await
+}
+
+/// An old member would take it for a host without capacity.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a build of the released version; tests/lab/upgrade.sh runs it"]
+async fn witness_cannot_join_before_the_upgrade() -> Result<()> {
+    let cluster = Cluster::start_released(Lab::plain(1)?, WITHOUT_GUESTS).await?;
+    let token = String::from_utf8(cluster.waifuctl(1, &["cluster", "token", "create"])?.stdout)?;
+    let join =
+        ["join", "--witness", "--name", "w", "--data-dir", "/var/lib/waifud/w", "--listen", "[::]:7444", token.trim()];
+    let refusal = cluster.host(1).exec(program("waifud-witness")?, join).err().context("it has joined")?;
+    ensure!(format!("{refusal:#}").contains("waifuctl cluster upgrade"), "{refusal:#}");
+    Ok(())
 }
 
 /// A node returns with the old version. It must not apply new entries, and the others report that it needs an upgrade. After the upgrade

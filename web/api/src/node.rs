@@ -40,6 +40,9 @@ pub struct Node {
     /// True from its evacuation until it is restored or uncordoned. It moves its VMs away meanwhile.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub evacuated: bool,
+    /// True if it only votes. It is cordoned, and has no capacity.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
     /// Its role in the consensus.
     pub role: NodeRole,
     /// The total capacity that it can allocate to VMs.

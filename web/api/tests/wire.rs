@@ -66,6 +66,7 @@ fn node_json_is_stable() {
         since: Some(at(0)),
         cordoned: false,
         evacuated: false,
+        witness: false,
         role: NodeRole::Leader,
         capacity: Resources { cpus: 16, memory: ByteSize::gib(31), disk: ByteSize::gib(400) },
         reserved: Resources { cpus: 2, memory: ByteSize::gib(4), disk: ByteSize::gib(10) },

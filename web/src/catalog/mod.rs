@@ -60,7 +60,9 @@ pub(crate) async fn find(
 
 pub(crate) async fn own_arch(app: &App) -> Result<Arch, Failure> {
     let me = app.node;
-    Ok(app.consensus.read(move |view| view.node(me)).await?.ok_or(Failure::NotInitialised)?.capacity.arch)
+    let hosts = app.consensus.read(|view| view.hosts()).await?;
+    // A witness takes that of a host.
+    Ok(hosts.iter().min_by_key(|host| host.id != me).ok_or(Failure::NotInitialised)?.capacity.arch)
 }
 
 pub(crate) fn show(entry: CatalogEntry, origin: &str, nodes: &[Node]) -> wire::CatalogEntry {

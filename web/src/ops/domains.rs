@@ -29,6 +29,9 @@ use waifud_model::{
 
 /// The domains of this node, whose record is `node`.
 pub(crate) async fn list(app: &App, node: &Node, only: Option<&str>) -> Result<Vec<OwnDomain>, Failure> {
+    if node.is_witness() {
+        return Ok(Vec::new());
+    }
     app.domains.list(node, only).await.map_err(|error| Failure::Disks(error.into()))
 }
 

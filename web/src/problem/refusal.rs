@@ -75,7 +75,7 @@ pub(crate) fn for_migration(vm: &VmName, node: &NodeName, why: &NodeRejection) -
         NodeRejection::Short(_) | NodeRejection::Threads { .. } => {
             format!("make room on {node}, or make the VM smaller")
         }
-        NodeRejection::NotAsked | NodeRejection::NotX86 | NodeRejection::Arch { .. } => {
+        NodeRejection::NotAsked | NodeRejection::Witness | NodeRejection::NotX86 | NodeRejection::Arch { .. } => {
             "choose another node".to_owned()
         }
     }

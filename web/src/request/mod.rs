@@ -13,3 +13,4 @@ pub(crate) mod refusal;
 pub(crate) mod unread_body;
 pub(crate) mod upload;
 pub(crate) mod vm_ref;
+pub(crate) mod witness;

@@ -31,7 +31,7 @@ use waifud_model::name::TemplateName;
 #[utoipa::path(get, path = "/api/v1/catalog", tag = "templates", operation_id = "list_catalog",
     responses((status = 200, body = Vec<CatalogEntry>)))]
 pub(super) async fn list(_: Viewer, State(app): State<App>) -> Result<Response, Failure> {
-    let nodes = app.consensus.read(|view| view.nodes()).await?;
+    let nodes = app.consensus.read(|view| view.hosts()).await?;
     let entries = catalog::entries(&app).await?.into_iter().map(|(entry, origin)| catalog::show(entry, origin, &nodes));
     Ok(Json(entries.collect::<Vec<_>>()).into_response())
 }

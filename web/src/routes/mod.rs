@@ -38,7 +38,7 @@ mod vms;
 
 use crate::{
     app::App,
-    request::{conditional, freshness, layers, refusal},
+    request::{conditional, freshness, layers, refusal, witness},
     view::VmList,
 };
 use axum::{Router, extract::DefaultBodyLimit, middleware::from_fn, middleware::from_fn_with_state};
@@ -176,6 +176,7 @@ pub(crate) fn router(app: App) -> Router {
         .layer(axum::Extension(schema::Apply::default()))
         .layer(axum::Extension(Arc::new(VmList::default())))
         .layer(from_fn(conditional::for_first_release))
+        .layer(from_fn_with_state(app.clone(), witness::layer))
         .fallback(panel::serve)
         .layer(from_fn_with_state(app.clone(), layers::observed))
         .with_state(app)

@@ -231,7 +231,10 @@ fn two_nodes(nodes: &[Node], status: &Status) -> Option<Advice> {
     Some(Advice {
         code: "two_nodes".to_owned(),
         message,
-        remedy: Some("add a third node: waifuctl cluster token create".to_owned()),
+        remedy: Some(
+            "add a third node: waifuctl cluster token create. A small machine will do, with waifud join --witness"
+                .to_owned(),
+        ),
     })
 }
 

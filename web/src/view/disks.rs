@@ -15,7 +15,7 @@ pub(crate) async fn own(app: &App) -> Result<Vec<HostDisk>, Failure> {
 
 /// The disks of all nodes, ordered by node and file name.
 pub(crate) async fn all(app: &App, caller: &Caller) -> Result<HostDisks, Failure> {
-    let nodes = app.consensus.read(|view| view.nodes()).await?;
+    let nodes = app.consensus.read(|view| view.hosts()).await?;
 
     let answers = join_all(nodes.iter().map(|node| of_node(app, caller, node))).await;
     let mut found = HostDisks::default();

@@ -16,7 +16,7 @@ use waifud_model::{mesh::NetPeer, name::PeerName, network, node::Node, scope::Sc
 
 pub(crate) async fn net(consensus: &Handle, scope: &Scope) -> Result<wire::Net, Failure> {
     let (cluster, nodes, mut foreign) =
-        consensus.read(|view| Ok((view.cluster()?, view.nodes()?, view.foreign_addresses()?))).await?;
+        consensus.read(|view| Ok((view.cluster()?, view.hosts()?, view.foreign_addresses()?))).await?;
     foreign.retain(|_, _| scope.is_whole());
     let cluster = cluster.ok_or(Failure::NotInitialised)?;
     Ok(wire::Net {

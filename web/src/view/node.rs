@@ -98,6 +98,7 @@ fn show(app: &App, view: &View<'_>, node: &Node) -> Result<wire::Node, ReadError
         since: seen.map(|seen| seen.since.into()),
         cordoned: node.cordoned,
         evacuated: node.evacuation.is_some(),
+        witness: node.is_witness(),
         role: quorum_status::role(status, node.id),
         capacity: Resources { cpus: capacity.cpus, memory: capacity.memory, disk: capacity.disk },
         reserved: Resources {

@@ -159,6 +159,9 @@ pub(super) fn leave_detached(work: &Work<'_>, vm: &mut Vm, node: NodeId, unique:
 fn set_evacuation(work: &mut Work<'_>, id: NodeId, wanted: Option<Evacuation>) -> Result<Reply, Stop> {
     work.caller.at_least_or_owner(Role::Admin, id)?;
     let old = rules::nodes::find(work.view, id)?;
+    if old.is_witness() {
+        return Ok(Reply::Node(Box::new(old)));
+    }
     // A boot must not uncordon a node that a user has cordoned.
     let ends_at_boot = old.evacuation.map_or(!old.cordoned, |old| old.at_shutdown);
     let evacuation = wanted.map(|wanted| Evacuation { at_shutdown: wanted.at_shutdown && ends_at_boot, ..wanted });

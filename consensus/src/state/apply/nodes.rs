@@ -51,7 +51,7 @@ pub(super) fn insert(work: &mut Work<'_>, new: &NewNode, subnet: Ipv4Net) -> Res
         advertise: new.advertise,
         fingerprint: new.fingerprint,
         labels: Labels::default(),
-        cordoned: false,
+        cordoned: new.capacity.is_witness(),
         capacity: new.capacity.clone(),
         subnet,
         mesh: None,
@@ -120,7 +120,7 @@ pub(super) fn set_mesh_end(work: &mut Work<'_>, id: NodeId, end: MeshEnd) -> Res
 
 pub(super) fn set_cordon(work: &mut Work<'_>, id: NodeId, cordoned: bool) -> Result<Reply, Stop> {
     work.caller.at_least_or_owner(Role::Admin, id)?;
-    let old = rules::nodes::find(work.view, id)?;
+    let old = rules::nodes::may_set_cordon(work.view, id, cordoned)?;
     let changes = Changes::none().diff("cordoned", &old.cordoned, &cordoned);
     let evacuation = old.evacuation.filter(|_| cordoned);
     if evacuation != old.evacuation {

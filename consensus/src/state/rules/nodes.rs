@@ -130,6 +130,14 @@ pub(in crate::state) fn may_set_mesh_end(view: View<'_>, id: NodeId, end: MeshEn
     Ok(node)
 }
 
+pub(in crate::state) fn may_set_cordon(view: View<'_>, id: NodeId, cordoned: bool) -> Result<Node, RuleError> {
+    let node = find(view, id)?;
+    if node.is_witness() && !cordoned {
+        bad("node", format!("{} is a witness. To run VMs there, remove it, and join it without --witness", node.name))?;
+    }
+    Ok(node)
+}
+
 /// Whether the labels of a node may be changed. Returns its current record and the new labels.
 pub(in crate::state) fn may_set_labels(
     view: View<'_>,

@@ -48,7 +48,7 @@ pub struct Restore {
 
 impl Restore {
     /// Opens a backup. This machine will be the node that it was, or else replace the one called `name`. With
-    /// `or_any`, it replaces the first node if none has that name.
+    /// `or_any`, it replaces the first host if none has that name.
     pub async fn open(
         config: &Config,
         file: &Path,
@@ -77,7 +77,7 @@ impl Restore {
             return Err(RecoverError::OtherCluster(cluster.root().to_owned()));
         }
         let is_place = |node: &&Node| own.as_ref().map_or(node.name == name, |own| own.node() == node.id);
-        let any = backup.nodes.first().filter(|_| or_any && own.is_none());
+        let any = backup.nodes.iter().find(|node| !node.is_witness()).filter(|_| or_any && own.is_none());
         let Some(node) = backup.nodes.iter().find(is_place).or(any).cloned() else {
             let nodes = backup.nodes.into_iter().map(|node| node.name).collect();
             return Err(RecoverError::NoSuchNode { name, nodes });

@@ -38,6 +38,8 @@ pub enum RunError {
     /// This machine is a member, but has no replica and does not wait for one.
     #[error("this node's copy of the cluster's state is missing in {0}: {MEND}")]
     NoState(PathBuf),
+    #[error("this node is a host, and this waifud is only for witnesses: apt install waifud")]
+    NoWitness,
     #[error("waifud is already running on this machine: waifud status")]
     Running,
     /// This node gave up a replica that contradicted the majority's.
@@ -84,6 +86,6 @@ impl RunError {
     /// True if a restart would not help, because a person has to act first.
     #[must_use]
     pub const fn is_lasting(&self) -> bool {
-        matches!(self, Self::NoMember(_) | Self::Removed(_) | Self::NoIdentity(_) | Self::NoState(_))
+        matches!(self, Self::NoMember(_) | Self::Removed(_) | Self::NoIdentity(_) | Self::NoState(_) | Self::NoWitness)
     }
 }

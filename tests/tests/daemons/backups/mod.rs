@@ -17,7 +17,7 @@ use waifud_tests::{
 };
 
 /// Gives the cluster the VM `db` on n2. Its root disk has 6 MiB of noise, and its data disk a file system.
-async fn with_vm(cluster: Cluster, targets: &BackupTargets) -> Result<Cluster> {
+pub(super) async fn with_vm(cluster: Cluster, targets: &BackupTargets) -> Result<Cluster> {
     let cluster = with_template(cluster).await?;
     ctl(&cluster, "create -t disk -n db -m 64M -d 1G -N n2 --add-disk data=16M --label env=prod --no-start")?;
     wait("its disks", async || files(&cluster, 2, "db").await.ok()).await?;
@@ -42,7 +42,7 @@ async fn files(cluster: &Cluster, node: usize, name: &str) -> Result<[String; 2]
 }
 
 /// Checks that a restored VM has the content of `db`, and that its holes take no space.
-async fn check_content(cluster: &Cluster, targets: &BackupTargets, node: usize, name: &str) -> Result<()> {
+pub(super) async fn check_content(cluster: &Cluster, targets: &BackupTargets, node: usize, name: &str) -> Result<()> {
     let files = wait("the restored disks", async || files(cluster, node, name).await.ok()).await?;
     for (file, wanted) in files.iter().zip(["root.raw", "data.raw"]) {
         cluster.host(node).exec("qemu-img", ["compare", file, &targets.text(wanted)])?;
@@ -53,7 +53,7 @@ async fn check_content(cluster: &Cluster, targets: &BackupTargets, node: usize, 
 }
 
 /// Adds a target, and saves its recovery sheet as `NAME.sheet`.
-fn add_target(cluster: &Cluster, targets: &BackupTargets, name: &str, arguments: &str) -> Result<()> {
+pub(super) fn add_target(cluster: &Cluster, targets: &BackupTargets, name: &str, arguments: &str) -> Result<()> {
     let line = format!("backup target add {name} {arguments}");
     let output = cluster.waifuctl(2, &line.split(' ').collect::<Vec<_>>())?;
     ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));

@@ -67,9 +67,18 @@ function facts(node) {
     ["VMs", { text: count(node.vms ?? 0, "VM"), href: vmsWith("node", node.name) }],
     ["Address", node.address],
     ["Panel", { text: `Open on ${node.name}`, href: onNode(node, "/") }],
-    ["Subnet", node.subnet],
     ["Version", node.version],
     ["Needs version", node.needs_version ?? ""],
+    ...(node.witness ? [] : hostFacts(node)),
+    ["Labels", { text: labelsText(node.labels, ", ") || "None", class: "clamp" }],
+    ["Joined", moment(node.joined_at, store.now)],
+  ];
+}
+
+/** @param {ClusterNode} node @returns {[string, Cell][]} */
+function hostFacts(node) {
+  return [
+    ["Subnet", node.subnet],
     ["CPUs allocated", [node.reserved.cpus, " of ", node.capacity.cpus]],
     ["Memory allocated", sizeOf(node.reserved.memory, node.capacity.memory)],
     ["CPU threads", node.threads],
@@ -78,8 +87,6 @@ function facts(node) {
     ["CPU model", node.cpu_model ?? ""],
     ["Machine type", node.machine],
     ["Bridges", node.bridges.join(", ") || "None"],
-    ["Labels", { text: labelsText(node.labels, ", ") || "None", class: "clamp" }],
-    ["Joined", moment(node.joined_at, store.now)],
   ];
 }
 
@@ -93,10 +100,9 @@ export default view(html, (life) => {
     state: (/** @type {ClusterNode} */ shown) => nodeState(shown, store.now),
     actions: (/** @type {ClusterNode} */ shown) => [
       ...failOverAll(shown),
-      ...(shown.alive ? [] : [restoreLost(shown.name)]),
+      ...(shown.alive || shown.witness ? [] : [restoreLost(shown.name)]),
       editLabels(shown),
-      cordon(shown),
-      evacuation(shown),
+      ...(shown.witness ? [] : [cordon(shown), evacuation(shown)]),
       removeNode(shown),
     ],
     facts: factList(() => facts(node())),

@@ -26,6 +26,6 @@ export default view(html, () => ({
       { title: "Address", class: "wide", cell: (node) => node.address },
       { title: "Version", class: "wide", cell: (node) => node.version },
     ],
-    actions: (node) => [cordon(node)],
+    actions: (node) => (node.witness ? [] : [cordon(node)]),
   }),
 }));

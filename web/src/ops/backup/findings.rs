@@ -24,9 +24,11 @@ pub(crate) async fn collect(app: &App, scope: &Scope) -> Vec<Finding> {
 }
 
 async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
-    let targets = app.consensus.read(|view| view.backup_targets()).await?;
+    let me = app.node;
+    let (targets, is_witness) =
+        app.consensus.read(move |view| Ok((view.backup_targets()?, view.is_witness(me)?))).await?;
     let mut found = Vec::new();
-    if targets.is_empty() || !scope.is_whole() {
+    if targets.is_empty() || is_witness || !scope.is_whole() {
         return Ok(found);
     }
     if app.backups.is_drill() {
@@ -75,7 +77,7 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
         view::backup_status::own(app, scope).await?.into_iter().partition(|status| status.vm.is_none());
     found.extend(coverage(&vms));
     let observed = app.observed();
-    let nodes = app.consensus.read(|view| view.nodes()).await?;
+    let nodes = app.consensus.read(|view| view.hosts()).await?;
     if nodes
         .iter()
         .find(|node| node.id == app.node || observed.alive(node.id).is_some())

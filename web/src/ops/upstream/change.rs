@@ -49,7 +49,7 @@ pub(crate) async fn set_entry(
     let entry =
         CatalogEntry { name, arch, title: request.title.unwrap_or_default(), location, system, least_disk: None };
     let done = run(app, author, TemplateCommand::SetCatalogEntry(Box::new(entry.clone()))).await?;
-    let nodes = app.consensus.read(|view| view.nodes()).await?;
+    let nodes = app.consensus.read(|view| view.hosts()).await?;
     Ok(done.map(|()| catalog::show(entry, catalog::CLUSTER, &nodes)))
 }
 

@@ -25,11 +25,11 @@ pub(super) async fn is_present(app: &App, claim: &Claim) -> Result<bool, Failure
     Ok(claim_for(app, &claim.job.template).await?.is_some_and(|present| present.id == claim.id))
 }
 
-/// True if this node is the next live one after `holder`, in the order of their ids.
-pub(super) fn is_successor(app: &App, holder: NodeId) -> bool {
-    let observed = app.observed();
-    let live = observed.nodes.keys().filter(|node| observed.takes_part(**node));
-    live.min_by_key(|node| (**node <= holder, **node)) == Some(&app.node)
+/// True if this node is the next live host after `holder`, in the order of their ids.
+pub(super) async fn is_successor(app: &App, holder: NodeId) -> Result<bool, Failure> {
+    let (hosts, observed) = (app.consensus.read(|view| view.hosts()).await?, app.observed());
+    let live = hosts.iter().map(|host| host.id).filter(|host| observed.takes_part(*host));
+    Ok(live.min_by_key(|host| (*host <= holder, *host)) == Some(app.node))
 }
 
 /// Waits until this node may replace the claim (true), or until it is no longer the present one (false).
@@ -40,7 +40,7 @@ pub(super) async fn is_abandoned(app: &App, claim: &Claim) -> Result<bool, Failu
             active_at = Instant::now();
         }
         let patience = if app.observed().takes_part(claim.node) { REPORT_WITHIN } else { SILENT_FOR };
-        let delay = if is_successor(app, claim.node) { Duration::ZERO } else { HEAD_START };
+        let delay = if is_successor(app, claim.node).await? { Duration::ZERO } else { HEAD_START };
         if active_at.elapsed() > patience + delay {
             return Ok(true);
         }

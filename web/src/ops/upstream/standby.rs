@@ -47,7 +47,7 @@ async fn follow(app: &App, claim: &Claim) -> Result<(), Failure> {
     let job = &claim.job;
     let is_abandoned = tokio::select! {
         is_abandoned = holder::is_abandoned(app, claim) => is_abandoned?,
-        never = mirror(app, claim) => match never {},
+        never = mirror(app, claim) => match never? {},
     };
     if is_abandoned && job.lacks_secret {
         return claim::release(app, claim.id).await;
@@ -64,10 +64,10 @@ async fn follow(app: &App, claim: &Claim) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn mirror(app: &App, claim: &Claim) -> Infallible {
+async fn mirror(app: &App, claim: &Claim) -> Result<Infallible, Failure> {
     loop {
         sleep(POLL).await;
-        if claim.node != app.node && holder::is_successor(app, claim.node) {
+        if claim.node != app.node && holder::is_successor(app, claim.node).await? {
             app.downloads.mirror(claim.node, &claim.job.file).await;
         }
     }

@@ -1,0 +1,89 @@
+//! The part of `waifud run` that a witness leaves out: libvirt, pools, the guests' network and their services.
+
+use super::{LocalNode, RunError, end};
+use crate::{
+    cluster::membership::MemberState,
+    config::Config,
+    daemon::{guest_services, vm_service::Started, workload::Workload},
+    doctor::{NodeDoctor, Probe},
+    facts::Facts,
+    guests::{
+        stop_guests::{StopGuestsError, StoppedGuests, stop_guests},
+        usage,
+    },
+    host::{layout::Layout, systemd},
+};
+use futures::future::LocalBoxFuture;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use waifud_model::{node::Node, state::ClusterInfo};
+use waifud_storage::images::Store;
+use waifud_web::ports::Observer;
+
+/// All ways to libvirt. A program that does not name [`Self::LIBVIRT`] is linked without that library.
+#[derive(Debug, Clone, Copy)]
+pub struct Hosting {
+    pub(super) serve: fn(Member<'_>) -> LocalBoxFuture<'_, Result<(), RunError>>,
+    pub stop_guests: fn(&Config) -> LocalBoxFuture<'_, Result<StoppedGuests, StopGuestsError>>,
+}
+
+impl Hosting {
+    pub const LIBVIRT: Self =
+        Self { serve: |member| Box::pin(serve(member)), stop_guests: |config| Box::pin(stop_guests(config)) };
+}
+
+/// A node that knows its record, and serves clients.
+pub(super) struct Member<'a> {
+    pub(super) node: &'a LocalNode,
+    pub(super) config: &'a Config,
+    pub(super) cluster: ClusterInfo,
+    pub(super) record: Node,
+    pub(super) facts: Facts,
+    pub(super) observer: Arc<dyn Observer>,
+    pub(super) store: Arc<Store>,
+    pub(super) doctor: Arc<NodeDoctor>,
+    pub(super) kept_bridge: Option<Arc<dyn Probe>>,
+    pub(super) known: watch::Receiver<MemberState>,
+    pub(super) confirmed: watch::Receiver<MemberState>,
+    pub(super) tracker: &'a TaskTracker,
+    pub(super) stop: &'a CancellationToken,
+}
+
+async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
+    let Member { node, config, ref cluster, ref record, ref facts, observer, store, doctor, tracker, stop, .. } =
+        member;
+    let LocalNode { consensus, gossip, vms, .. } = node;
+    let (layout, periodic) = (&Layout::new(&config.node.data_dir), &vms.periodic);
+    let (workload, machine) =
+        Workload::start(config, layout, cluster, record, facts, store, gossip, consensus, observer, periodic).await?;
+    let Started { reconciler, notes, probes } = vms.start(config, machine, tracker, stop)?;
+    let usage = usage::publish(workload.hypervisor(), gossip.clone(), node.usage.clone(), periodic.clone());
+    tracker.spawn(stop.clone().run_until_cancelled_owned(usage));
+    probes.into_iter().for_each(|probe| doctor.add_probe(probe));
+    let dependencies = guest_services::Dependencies {
+        config,
+        layout,
+        cluster,
+        record,
+        consensus,
+        liveness: node.liveness.subscribe(),
+        peers: &node.peers,
+        doctor: &doctor,
+        hypervisor: workload.hypervisor(),
+        reconciler: reconciler.clone(),
+        notes,
+        member_state: member.confirmed,
+        periodic,
+    };
+    let cache = guest_services::start(dependencies, tracker, stop)?;
+    doctor.attach(workload.hypervisor(), cache);
+    doctor.add_probe(workload.network_probe());
+    member.kept_bridge.into_iter().for_each(|probe| doctor.add_probe(probe));
+    doctor.add_probe(workload.images_probe());
+    let ended = end::wait_for_end(&mut member.known, stop).await;
+    systemd::stopping();
+    workload.stop();
+    reconciler.stop().await;
+    ended
+}
