@@ -64,7 +64,7 @@ declare namespace Api {
   type Net = { "cidr": string; "domain": string; "nodes": NodeNet[]; "peers_subnet"?: string };
   type NetPeer = { "created_at": Time; "ip": string; "key": string; "name": string };
   type NetPeerCreate = { "key": string; "name": string };
-  type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_model"?: string; "evacuated"?: boolean; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "used"?: NodeUsage; "version"?: string; "vms": number };
+  type Node = { "address": string; "alive": boolean; "arch": Arch; "bridges"?: string[]; "capacity": Resources; "cordoned": boolean; "cpu_model"?: string; "evacuated"?: boolean; "fingerprint"?: string; "id": string; "joined_at": Time; "kvm": boolean; "labels": Record<string, string>; "machine"?: string; "name": string; "needs_version"?: string; "panel"?: string; "pools"?: Pool[]; "reserved": Resources; "role": NodeRole; "since"?: Time; "subnet": string; "threads": number; "used"?: NodeUsage; "version"?: string; "vms": number; "witness"?: boolean };
   type NodeEvidence = { "node": string; "reason": string };
   type NodeFind = { "address": string };
   type NodeFound = { "address": string; "name": string };
