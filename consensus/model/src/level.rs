@@ -37,6 +37,8 @@ impl Command {
             Self::Backup(BackupCommand::Sync { found, .. }) if found.iter().any(|backup| backup.foreign) => THIRD,
             // DiskHistory.deletion
             Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.history.deletion.is_some()) => THIRD,
+            // PreservedState.epoch
+            Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.epoch.is_some()) => THIRD,
             // Inherited.user
             Self::CreateVm(create) if create.spec.hardware.inherited.user.is_some() => THIRD,
             Self::Backup(BackupCommand::Restore(vm)) if vm.create.spec.hardware.inherited.user.is_some() => THIRD,

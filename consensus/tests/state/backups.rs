@@ -83,8 +83,15 @@ fn schedule() -> BackupCommand {
 pub(crate) fn restore(was: &Vm, n: u8, on: u8, replaces: Option<u8>) -> BackupCommand {
     let history =
         DiskHistory { identity: Some(Identity { id: was.guest_id(), mac: was.mac }), ..DiskHistory::default() };
-    let past =
-        Some(PreservedState { ip: was.ip, generation: Generation(0), instance: 1, disk_life: 1, reboots: 0, history });
+    let past = Some(PreservedState {
+        ip: was.ip,
+        generation: Generation(0),
+        instance: 1,
+        disk_life: 1,
+        reboots: 0,
+        history,
+        epoch: None,
+    });
     let replaces = replaces.map(|old| Replaced { vm: vm_id(old), name: vm_name(100 + old) });
     let create = CreateVm { name: vm_name(0), past, ..vm(n, on) };
     BackupCommand::Restore(Box::new(RestoreVm { backup: id(1), create, replaces }))

@@ -155,6 +155,7 @@ fn generations() -> impl Strategy<Value = Option<Generation>> {
 fn pasts() -> impl Strategy<Value = Option<PreservedState>> {
     let past =
         (0..80_u8, 1..4_u64, 1..3_u32, 1..3_u32).prop_map(|(host, generation, instance, disk_life)| PreservedState {
+            epoch: None,
             history: Default::default(),
             ip: [10, 77, 0, host].into(),
             generation: Generation(generation),

@@ -11,6 +11,7 @@ mod creates;
 mod deleted;
 mod downloads;
 mod events;
+mod failover;
 mod garbage;
 mod https_ca;
 mod incidents;

@@ -2,6 +2,7 @@
 
 use crate::{
     ids::{Generation, NodeId, VmId},
+    migration::Moves,
     name::VmName,
     storage::DiskHistory,
     time::Timestamp,
@@ -45,12 +46,23 @@ pub struct PreservedState {
     /// See [`Vm::history`].
     #[serde(default, skip_serializing_if = "DiskHistory::is_empty")]
     pub history: DiskHistory,
+    /// See [`Moves::epoch`]. Other nodes remember it, and would take a lower one for a replaced owner. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<u32>,
 }
 
 impl From<&Vm> for PreservedState {
     fn from(vm: &Vm) -> Self {
         let Vm { ip, generation, instance, disk_life, reboots, .. } = *vm;
-        Self { ip, generation, instance, disk_life, reboots, history: vm.history.clone() }
+        Self {
+            ip,
+            generation,
+            instance,
+            disk_life,
+            reboots,
+            history: vm.history.clone(),
+            epoch: Some(vm.moves.epoch).filter(|epoch| *epoch > 0),
+        }
     }
 }
 
@@ -76,7 +88,7 @@ impl CreateVm {
             delete_now: false,
             removal: None,
             history: past.map(|past| past.history.clone()).unwrap_or_default(),
-            moves: Default::default(),
+            moves: Moves { epoch: past.and_then(|past| past.epoch).unwrap_or(0), ..Moves::default() },
             created_at,
         }
     }

@@ -85,6 +85,9 @@ impl View<'_> {
     pub fn comeback(&self, was: Vm) -> Result<CreateVm, ReadError> {
         let (mut was, level) = (self.without_lost_images(was)?, self.level()?);
         was.history.deletion.take_if(|_| level < level::THIRD);
+        if level < level::THIRD {
+            was.moves.epoch = 0;
+        }
         let past = Some(PreservedState::from(&was));
         Ok(CreateVm {
             id: was.id,

@@ -15,7 +15,7 @@ use waifud_model::{
     replica::Point,
     vm::Vm,
 };
-use waifud_storage::volumes::{Sender, Snapshot, SnapshotKind, VolumeError, wire::Wire};
+use waifud_storage::volumes::{Sender, Snapshot, SnapshotKind, VolumeError, Volumes as _, wire::Wire};
 
 /// How long a failover waits for the end of a move to this node.
 const FREE_WITHIN: Duration = Duration::from_secs(15);
@@ -126,6 +126,8 @@ impl Migrator {
         let vm = self.caught_up(id, is_it).await?.ok_or_else(|| refusal("its state lacks this replica"))?;
         self.jobs.replicas.attend(id);
         self.cleared_up(id, None).await?;
+        // The VM was deleted after a failover and undeleted: this node has set its lost writes aside meanwhile.
+        self.jobs.pools.take_back(id).await?;
         self.step_down(&vm).await?;
         let _turn = self.turn(id).await;
         if self.has_disks_or_move(id).await? {

@@ -97,6 +97,13 @@ impl Migrator {
         let is_replica = self.read(vm).await?.is_some_and(|record| record.has_replica_on(self.me));
         let all = self.jobs.pools.inventory().await?;
         let has_disks = all.iter().any(|disk| disk.vm == vm && (disk.which.is_some() || !is_replica));
+        if let Some(old) = self.jobs.pools.deleted_disks().await?.iter().find(|disk| disk.vm == vm) {
+            return Ok(Some(format!(
+                "has {} from before a failover. Make it the replica first, which saves that as a snapshot, or delete it with \
+                 waifuctl disk delete",
+                old.name()
+            )));
+        }
         let has_domain = self.jobs.hypervisor.find(vm).await?.is_some();
         let why =
             "has other disks or a domain of this VM, which no record mentions; see waifuctl disk list --unclaimed";

@@ -186,7 +186,8 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         }
         if let Some(Replica { name: node, .. }) = &old.moves.replica {
             notes.push(format!(
-                "the replica on {node} stays with {renamed}; it may be newer: waifuctl failover {} --dry-run",
+                "the replica on {node} stays with {renamed}; it may be newer: waifuctl failover {renamed} --dry-run. \
+                 The restored VM has none until: waifuctl replicate {}",
                 old.name
             ));
         }
@@ -207,7 +208,15 @@ async fn needs_new_laptop_files(app: &App, vm: &Vm) -> Result<bool, Failure> {
 fn identity_of(was: &Vm) -> PreservedState {
     let identity = Some(Identity { id: was.guest_id(), mac: was.mac });
     let history = DiskHistory { identity, highest_instance: was.highest_instance(), ..DiskHistory::default() };
-    PreservedState { ip: was.ip, generation: Generation(0), instance: was.instance, disk_life: 1, reboots: 0, history }
+    PreservedState {
+        ip: was.ip,
+        generation: Generation(0),
+        instance: was.instance,
+        disk_life: 1,
+        reboots: 0,
+        history,
+        epoch: None,
+    }
 }
 
 /// The answer to a repeated request.

@@ -1,0 +1,43 @@
+//! A failover together with a deletion and an undelete, for a VM that is off.
+
+use super::{
+    lines::{ctl, shows},
+    support::three_with_template,
+};
+use anyhow::Result;
+use waifud_model::observed::VmState;
+use waifud_tests::cluster::{Cluster, wait};
+
+/// Lets a VM on n2 fail over to n1 and back, and then to n1 while n2 is off.
+async fn fail_over(cluster: &mut Cluster) -> Result<()> {
+    ctl(cluster, "create -t disk -n db -m 64M -d 1G -N n2 --no-start")?;
+    ctl(cluster, "replicate db --to n1 --every 10s")?;
+    for _ in 0..2 {
+        wait("a failover", async || ctl(cluster, "failover db --force --yes").ok()).await?;
+    }
+    wait("the replica", async || ctl(cluster, "failover db --force --dry-run").ok()).await?;
+    cluster.daemon(2).kill9()?;
+    wait("the failover", async || ctl(cluster, "failover db --force --yes").ok()).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undeleted_vm_fails_over_to_its_former_node() -> Result<()> {
+    let mut cluster = three_with_template().await?;
+    // Now n2 remembers two failovers, which the undeleted VM must not have forgotten.
+    fail_over(&mut cluster).await?;
+    let id = cluster.client(1).vm(&"db".parse()?).await?.value.id;
+    ctl(&cluster, "delete db --yes")?;
+    cluster.start_daemon(2)?;
+    let kept = cluster.host(2).path(&format!("/var/lib/waifud/volumes/deleted/{id}"));
+    wait("n2 to set its disks aside", async || kept.exists().then_some(())).await?;
+    ctl(&cluster, "undelete db")?;
+    shows(&cluster, "migrate db --to n2", "before a failover").await?;
+
+    ctl(&cluster, "replicate db --to n2 --every 10s")?;
+    shows(&cluster, "snapshot list db", "lost-").await?;
+    assert!(!kept.exists());
+    wait("the drill", async || ctl(&cluster, "failover db --yes").ok()).await?;
+    let vm = cluster.client(2).vm(&"db".parse()?).await?.value;
+    assert_eq!((vm.node.as_str(), vm.status.state), ("n2", VmState::Stopped));
+    Ok(())
+}
