@@ -187,7 +187,9 @@ async fn remove(context: &Context, name: &NodeName, force: bool, dry_run: bool) 
     for vm in context.value(context.client.vms(&Filter::default()).await?) {
         if vm.status.replica.as_ref().is_some_and(|replica| replica.node == *name) {
             context.hint(&format!("{} loses its replica", vm.name));
-            crate::views::replica::lost_writes(&vm).iter().for_each(|warning| context.hint(warning));
+            if let Some(warning) = crate::views::replica::lost_writes(&vm) {
+                context.hint(&format!("{warning}. If its old guest still runs there, only you can switch it off"));
+            }
         }
     }
     if dry_run {

@@ -110,7 +110,7 @@ async fn dry_run_of_node_removal_matches_the_real_one() {
             "reserved": { "cpus": 0, "memory": 0, "disk": 0 }, "threads": 4, "vms": 1, "subnet": "10.77.2.0/24",
             "kvm": true, "arch": "x86_64", "labels": {}, "version": null, "joined_at": "2026-03-01T12:00:00Z"
         })),
-        "GET /api/v1/vms?filter=node%3Dn2" => ok(json!([vm("web-1", "running")])),
+        "GET /api/v1/vms" | "GET /api/v1/vms?filter=node%3Dn2" => ok(json!([vm("web-1", "running")])),
         "DELETE /api/v1/nodes/n2?force=true&dry_run=true" => nothing(),
         "DELETE /api/v1/nodes/n2?dry_run=true" => {
             problem(&Problem::new(ProblemCode::InUse, "node n2 has 1 VM, which would be lost with it"))

@@ -116,6 +116,11 @@ async fn join(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error
     let mut node = joining_node(config).await?;
     if matches.get_flag("witness") {
         node.capacity = Capacity::of_witness(node.capacity.arch);
+        if config.node.data_dir.join("volumes").exists() {
+            output::hint(
+                "warning: this machine was a host. A witness neither stops its old guests nor lists their disks",
+            );
+        }
     }
     let joined = daemon::join(config, &token, node).await?;
     output::result(&format!("node {} of cluster {}, {} members", joined.node, joined.cluster, joined.members));

@@ -144,7 +144,8 @@ fn nobody_to_follow(node: &Stopped, why: &NoHistory) -> String {
             "{own} is no member of the cluster that {by} belongs to, and can only join it as a new node. Its disks stay here, \
              but the cluster has no record of its VMs\n\
              on {by}: waifuctl cluster token create\n\
-             then here: mv {dir} {dir}.removed; waifud join TOKEN; systemctl start waifud",
+             then here: mv {dir} {dir}.removed; waifud join{} TOKEN; systemctl start waifud",
+            if node.is_witness() { " --witness" } else { "" },
             dir = node.directory().display()
         ),
         NoHistory::Undecided(nodes) => format!(

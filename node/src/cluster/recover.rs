@@ -158,6 +158,11 @@ impl Stopped {
         self.members.get(&me).map_or_else(|| me.to_string(), |own| own.name.to_string())
     }
 
+    pub fn is_witness(&self) -> bool {
+        let mut nodes = self.replica.copy.iter().flat_map(|copy| &copy.nodes);
+        nodes.any(|node| node.id == self.identity.node() && node.is_witness())
+    }
+
     pub fn directory(&self) -> &Path {
         self.cluster.root()
     }

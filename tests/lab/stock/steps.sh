@@ -53,10 +53,10 @@ has_files() { [ "$(files)" = "$1" ]; }
 merged() { eventually "has_files $1"; } # FILES
 
 # Lets the guest's QEMU write a byte into a block of its own, of all disks. AppArmor checks that as it does the guest's writes.
-write() { # BYTE
+write() { # BYTE ["OFFSET LENGTH"]
 	local device
 	for device in $(domain qemu-monitor-command --hmp 'info block' | grep -A1 -E '\(qcow2\)|/dev/zvol/' | grep -o '/machine/.*/virtio-backend'); do
-		domain qemu-monitor-command --hmp "qemu-io -d $device \"write -f -P $1 $((1024 + $1 * 64))k 512\""
+		domain qemu-monitor-command --hmp "qemu-io -d $device \"write -f -P $1 ${2:-$((1024 + $1 * 64))k 512}\""
 	done > /dev/null
 }
 

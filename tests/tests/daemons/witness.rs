@@ -24,12 +24,19 @@ fn ask(cluster: &Cluster, line: &str, succeeds: bool) -> Result<String> {
 async fn two_hosts_and_a_witness() -> Result<Cluster> {
     let mut cluster = Cluster::start_on(Lab::plain(3)?, 2, WITHOUT_GUESTS).await?;
     cluster.join_as_witness(WITNESS, 1)?;
-    let all_vote = async || {
-        let members = cluster.status(WITNESS).await.ok()?.members;
-        (members.iter().filter(|member| member.alive && member.role != NodeRole::Learner).count() == 3).then_some(())
-    };
-    wait("all three to vote", all_vote).await?;
-    Ok(cluster)
+    all_vote(&cluster).await.map(|()| cluster)
+}
+
+async fn all_vote(cluster: &Cluster) -> Result<()> {
+    for asked in 1..=3 {
+        let has_three = async || {
+            let members = cluster.status(asked).await.ok()?.members;
+            (members.iter().filter(|member| member.alive && member.role != NodeRole::Learner).count() == 3)
+                .then_some(())
+        };
+        wait("all three to vote", has_three).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -43,7 +50,8 @@ async fn either_host_may_be_off() -> Result<()> {
         cluster.start_daemon(off)?;
         wait("it to take part", async || label(&cluster, off, on).ok()).await?;
     }
-    wait("n2 to be removed", async || ask(&cluster, "node remove n2 --yes", true).ok()).await?;
+    all_vote(&cluster).await?;
+    ask(&cluster, "node remove n2 --yes", true)?;
     let is_alone = async || {
         (cluster.client(1).node(&"n3".parse().ok()?).await.ok()?.value.role == NodeRole::Learner).then_some(())
     };

@@ -8,7 +8,7 @@ use axum::{
     response::Response,
 };
 use http::{HeaderValue, Method, header};
-use waifud_api::paths;
+use waifud_api::{paths, problem::ProblemCode};
 
 /// Tells the host to answer as if the client had asked it, so that it may forward the request once more.
 const FROM_WITNESS: &str = "waifu-from-witness";
@@ -29,7 +29,17 @@ pub(crate) async fn layer(State(app): State<App>, mut request: Request, next: Ne
     let read = app.consensus.read(move |view| if view.is_witness(me)? { view.hosts() } else { Ok(Vec::new()) });
     let (hosts, observed) = (read.await?, app.observed());
     let host = hosts.iter().find(|host| observed.takes_part(host.id) && Some(host.name.as_str()) != removed);
-    let Some(host) = host else { return Ok(next.run(request).await) };
+    let host = match host {
+        Some(host) => host,
+        None if hosts.is_empty() || removed.is_some() => return Ok(next.run(request).await),
+        None => {
+            return Err(Failure::Conflict {
+                code: ProblemCode::NodeUnreachable,
+                detail: format!("{} is a witness, and no host answers that could do this", app.name),
+                remedy: "switch a host on; waifuctl node list shows them".to_owned(),
+            });
+        }
+    };
 
     let (parts, body) = request.into_parts();
     let mut request = Request::new(body);

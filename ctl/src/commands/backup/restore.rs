@@ -117,16 +117,18 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
         context.hint(&format!("{name}: {why}; {has}"));
         chosen.extend(status.newest);
     }
+    let mut has_replicas = false;
     for Vm { name, node, status, .. } in context.value(context.client.vms(&Filter::default()).await?) {
         if status.silent.is_some()
             && status.replica.is_some_and(|replica| replica.at.is_some())
             && from.as_ref().is_none_or(|from| *from == node)
             && !chosen.iter().any(|backup| backup.vm.as_ref() == Some(&name))
         {
+            has_replicas = true;
             context.hint(&format!("{name} is left out, because its replica loses less:  waifuctl failover {name}"));
         }
     }
-    if chosen.is_empty() {
+    if chosen.is_empty() && !has_replicas {
         context.hint("no lost VM has a backup");
     }
     if dry_run || chosen.is_empty() {
