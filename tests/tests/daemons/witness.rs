@@ -30,7 +30,7 @@ async fn two_hosts_and_a_witness() -> Result<Cluster> {
 async fn all_vote(cluster: &Cluster) -> Result<()> {
     for asked in 1..=3 {
         let has_three = async || {
-            let members = cluster.status(asked).await.ok()?.members;
+            let members = cluster.status(asked).await.ok().filter(|status| status.quorum)?.members;
             (members.iter().filter(|member| member.alive && member.role != NodeRole::Learner).count() == 3)
                 .then_some(())
         };
