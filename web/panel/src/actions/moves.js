@@ -4,7 +4,7 @@ import { query } from "../logic/addresses.js";
 import { duration, sentence, size } from "../logic/format.js";
 import { moveText } from "../logic/states.js";
 import { enqueue, newLane, reportFailure } from "../store/queue.js";
-import { putVm, store } from "../store/store.js";
+import { hosts, putVm, store } from "../store/store.js";
 import { ask, optionsOf } from "../ui/dialog.js";
 import { nameOrCount } from "./vms.js";
 
@@ -69,7 +69,9 @@ export const enqueueMove = (vm, options) => enqueue(`Move ${vm.name}`, (job) => 
 
 /** The options of a select for the node that these VMs, or their replicas, go to. @param {readonly Vm[]} vms */
 export function otherNodes(vms) {
-  const others = store.nodes.map(({ name }) => name).filter((name) => vms.some((vm) => vm.node !== name));
+  const others = hosts()
+    .map(({ name }) => name)
+    .filter((name) => vms.some((vm) => vm.node !== name));
   return [{ value: "", label: "Any node" }, ...optionsOf(others)];
 }
 

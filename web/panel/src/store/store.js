@@ -47,6 +47,9 @@ export function whyNotAllowed(need) {
   return missingRight(store.session, need) || lost;
 }
 
+/** The nodes that can have VMs. */
+export const hosts = () => store.nodes.filter((node) => !node.witness);
+
 /** Why a change is not possible now, or an empty text. @param {import("../logic/rights.js").Need} need */
 export function whyNoChange(need) {
   const noQuorum = store.cluster?.quorum === false ? "The cluster has no quorum, so it accepts no changes." : "";

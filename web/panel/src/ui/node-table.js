@@ -16,7 +16,7 @@ function cpu({ used, reserved, capacity }) {
 /** @param {ClusterNode} node @returns {Piece} */
 function memory({ used, reserved, capacity }) {
   const bar = { used: fraction(used?.memory, capacity.memory), allocated: fraction(reserved.memory, capacity.memory) };
-  return { text: sizeOf(used?.memory, capacity.memory), bar };
+  return { text: capacity.memory ? sizeOf(used?.memory, capacity.memory) : UNKNOWN, bar };
 }
 
 /** The use of some pools together. @param {Api.Pool[]} pools @returns {Piece} */

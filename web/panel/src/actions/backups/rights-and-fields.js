@@ -1,7 +1,7 @@
 // What the actions for backups share: rights, common fields, and a queue for requests that can take hours.
 import { hasScope } from "../../logic/rights.js";
 import { enqueue, newLane } from "../../store/queue.js";
-import { store, whyNoChange } from "../../store/store.js";
+import { hosts, store, whyNoChange } from "../../store/store.js";
 import { optionsOf } from "../../ui/dialog.js";
 
 /** A lane of their own, so that stopping several VMs never waits for a backup. */
@@ -38,6 +38,10 @@ export const nodeField = () => ({
   kind: "select",
   options: [
     { value: "", label: "Automatic" },
-    ...optionsOf(store.nodes.filter(({ alive }) => alive).map(({ name }) => name)),
+    ...optionsOf(
+      hosts()
+        .filter(({ alive }) => alive)
+        .map(({ name }) => name),
+    ),
   ],
 });

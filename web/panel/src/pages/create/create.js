@@ -7,7 +7,7 @@ import { isAboutUserData, userDataNotes } from "../../logic/notes.js";
 import { asCommand, asFile } from "../../logic/recipe.js";
 import { recall, remember } from "../../store/preferences.js";
 import { go, route } from "../../store/route.js";
-import { putVm, store, whyNoChange } from "../../store/store.js";
+import { hosts, putVm, store, whyNoChange } from "../../store/store.js";
 import { trial } from "../../store/trial.js";
 import { warnBeforeClosing } from "../../store/unsaved.js";
 import { cloudConfigEditor, focusEditor } from "../../ui/editor.js";
@@ -39,7 +39,7 @@ function preview(/** @type {(vm: ReturnType<typeof request>) => string} */ write
 /** @param {Api.Placement | undefined} placement */
 function candidates(placement) {
   if (!placement) return [];
-  const rows = store.nodes.map(({ name, capacity, reserved }) => {
+  const rows = hosts().map(({ name, capacity, reserved }) => {
     const refusal = placement.rejected?.find(({ node }) => node === name)?.reason;
     const unallocated = `${size(Math.max(0, (capacity.memory ?? 0) - (reserved.memory ?? 0)))} unallocated`;
     return { name, icon: refusal ? "no" : "ok", text: refusal ?? unallocated, isTaken: name === placement.node };
@@ -89,6 +89,7 @@ export default view(html, (life) => {
 
   return {
     store,
+    hosts,
     draft,
     check,
     sending,
