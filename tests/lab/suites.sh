@@ -45,7 +45,7 @@ simulation() { cargo_test --test simulation; }
 suite alerts always 1
 alerts() { tests/lab/contract.sh alerts; }
 
-suite zfs slow 30 node/storage/src/volumes tests/lab/{pools.sh,zfs/prepare.sh} "${machine[@]}"
+suite zfs slow 35 node/storage/src/volumes tests/lab/{pools.sh,zfs/prepare.sh} "${machine[@]}"
 zfs() { tests/lab/pools.sh zfs --quick; }
 
 stock_inputs=(node/{Cargo.toml,package,storage/src,templates} node/src/{hypervisor,jobs} tests/lab/{stock,stock.sh} "${machine[@]}")
