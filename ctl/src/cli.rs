@@ -71,7 +71,7 @@ pub(crate) enum Command {
     Migrate(migrate::Args),
     /// Keep a fresh copy of VMs' disks on another node
     Replicate(replicate::Args),
-    /// Start VMs from their replicas, when their node is lost or as a drill
+    /// Start VMs from their replicas or from Ceph, when their node is lost or as a drill
     Failover(failover::Args),
     /// Bring existing virtual machines into the cluster
     Import(Box<import::Args>),

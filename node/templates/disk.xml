@@ -1,6 +1,15 @@
 <disk type="{{ kind.0 }}" device="disk">
-      <driver name="qemu" type="{{ format }}" cache="{{ cache }}" discard="unmap" detect_zeroes="unmap"/>
+      <driver name="qemu" type="{{ format }}" cache="{{ cache }}" discard="unmap" detect_zeroes="unmap"
+      {%- if let Some(remote) = remote %} error_policy="stop" rerror_policy="stop"/>
+      <source protocol="rbd" name="{{ remote.image }}">
+        <config file="{{ remote.access.config.display() }}"/>
+        <auth username="{{ remote.access.user }}">
+          <secret type="ceph" usage="{{ self::ceph_secret(remote.access) }}"/>
+        </auth>
+      </source>
+      {%- else %}/>
       <source {{ kind.1 }}="{{ path }}"/>
+      {%- endif %}
       <target dev="{{ target }}" bus="{{ bus }}"/>
       {%- if let Some(serial) = serial %}
       <serial>{{ serial }}</serial>

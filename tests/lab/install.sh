@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# install.sh [--for demo|test|bench|arm]: installs the Debian packages that the build and the demonstration, the tests, the
-# benchmarks or an arm64 guest need, on a Debian 12 that has only Rust. Prints nothing if nothing is missing.
+# install.sh [--for demo|test|bench|ceph|arm]: installs the Debian packages that the build and the demonstration, the tests, the
+# benchmarks, a Ceph or an arm64 guest need, on a Debian 12 that has only Rust. Prints nothing if nothing is missing.
 #
 # It starts no services, because every host of the lab runs its own libvirtd.
 set -euo pipefail
@@ -24,7 +24,9 @@ test=(chromium mmdebstrap e2fsprogs ovmf python3-venv redis-server shellcheck wi
 containers=(systemd-container gpg gpg-agent)
 # The programs that waifud is compared with, and GNU time to measure them.
 bench=(aria2 etcd-server iperf3 mktorrent nginx-light redis-server restic time wireguard-go wireguard-tools)
+ceph=(ceph-common ceph-mgr ceph-mon ceph-osd)
 # From the same suite as `virtual`.
+ceph_in_qemu=qemu-block-extra
 arm=(qemu-system-arm qemu-efi-aarch64)
 # Downloaded when the guest image is built, so apt must have a source for it.
 guest_kernel=linux-image-cloud-amd64
@@ -39,6 +41,7 @@ wanted() { # PURPOSE
 	[ "$1" != test ] || printf '%s\n' "${test[@]}" "${containers[@]}"
 	[ "$1" != arm ] || printf '%s\n' "${arm[@]}" mmdebstrap
 	[ "$1" != bench ] || printf '%s\n' "${bench[@]}"
+	[[ $1 != @(ceph|bench) ]] || printf '%s\n' "${ceph[@]}" $ceph_in_qemu
 }
 
 missing() { # PURPOSE
@@ -101,7 +104,7 @@ install() { # PACKAGES...
 	if needs_backports "$@"; then
 		add_backports
 		# The other packages come from the release and are installed first; apt then upgrades those that the newer ones need.
-		mapfile -t release < <(printf '%s\n' "$@" | grep -Fxv -f <(printf '%s\n' "${virtual[@]}" "${containers[@]}" "${arm[@]}"))
+		mapfile -t release < <(printf '%s\n' "$@" | grep -Fxv -f <(printf '%s\n' "${virtual[@]}" "${containers[@]}" "${arm[@]}" $ceph_in_qemu))
 		[ ${#release[@]} = 0 ] || apt install --no-install-recommends "${release[@]}"
 		set -- --target-release "$(codename)-backports" "$@"
 	fi
@@ -114,7 +117,7 @@ case "${1:-}" in
 "") ;;
 *) sed -n '2,/^set -/s/^# \{0,1\}//p' "$self" >&2 && exit 2 ;;
 esac
-[[ $purpose =~ ^(demo|test|bench|arm)$ ]] || die "--for demo, test, bench or arm"
+[[ $purpose =~ ^(demo|test|bench|ceph|arm)$ ]] || die "--for demo, test, bench, ceph or arm"
 
 mapfile -t packages < <(missing "$purpose")
 if [ ${#packages[@]} = 0 ] && knows_the_kernel; then exit 0; fi
@@ -130,6 +133,7 @@ if [ ${#packages[@]} -gt 0 ]; then
 	deny_services
 	install "${packages[@]}"
 	[[ " ${packages[*]} " != *" libvirt-daemon-system "* ]] || disable_services '^libvirt'
+	[[ " ${packages[*]} " != *" ceph-mon "* ]] || disable_services '^ceph'
 	[[ " ${packages[*]} " != *" etcd-server "* ]] || disable_services '^etcd'
 	[[ " ${packages[*]} " != *" redis-server "* ]] || disable_services '^redis'
 	[[ " ${packages[*]} " != *" nginx-light "* ]] || disable_services '^nginx'

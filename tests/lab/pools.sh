@@ -3,7 +3,8 @@
 #
 #   files          the contract suite on XFS and btrfs
 #   zfs [--quick]  the same on ZFS, in an emulated machine; --quick leaves out the five tests that take minutes each there
-#   bench          measures the creation of a disk on all three
+#   ceph           the same on a Ceph of its own
+#   bench          measures the creation of a disk on XFS, btrfs and ZFS
 #   guest          waifud and a VM in the machine with ZFS (zfs/walk.sh)
 set -euo pipefail
 
@@ -12,7 +13,7 @@ cd "$here/../.."
 as_root=
 [ "$EUID" = 0 ] || as_root=sudo
 
-[[ ${1:-} = @(files|zfs|bench|guest) ]] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
+[[ ${1:-} = @(files|zfs|ceph|bench|guest) ]] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
 work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT
 mkdir "$work/payload" "$work/mount"
 
@@ -28,6 +29,13 @@ fi
 program=$(cargo test --quiet --locked --workspace --lib --no-run --message-format=json |
 	jq --raw-output 'select(.target.name? == "waifud_storage" and .executable != null) | .executable')
 cp "$program" "$work/payload/storage"
+
+if [ "$1" = ceph ]; then
+	# Ceph ends with the namespaces.
+	$as_root unshare --net --pid --fork --kill-child --mount-proc sh -ec "ip link set lo up && $here/ceph.sh $work/ceph 127.0.0.1
+		CEPH_CONF=$work/ceph/ceph.conf WAIFUD_TEST_POOL=rbd:$work/ceph $work/payload/storage tests::suite tests::crashes tests::import::all_formats"
+	exit
+fi
 
 files='tests::suite tests::moves tests::replicas tests::crashes tests::trees'
 zfs='--include-ignored tests::suite tests::moves tests::replicas tests::crashes tests::zfs tests::import::all_formats'

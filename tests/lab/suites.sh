@@ -34,7 +34,7 @@ sample() {
 }
 
 suite guests always 20
-guests() { cargo_test --test guests -- --skip life:: --skip datasources:: --skip panel::; }
+guests() { cargo_test --test guests -- --skip life:: --skip ceph:: --skip datasources:: --skip panel::; }
 
 suite daemons always 10
 daemons() { cargo_test --test daemons -- --skip creates:: --skip openapi::; }
@@ -45,8 +45,17 @@ simulation() { cargo_test --test simulation; }
 suite alerts always 1
 alerts() { tests/lab/contract.sh alerts; }
 
-suite zfs slow 35 node/storage/src/volumes tests/lab/{pools.sh,zfs/prepare.sh} "${machine[@]}"
+on_ceph=('node/storage/src/volumes/rbd*' node/storage/src/volumes/pools/sharing.rs)
+suite zfs slow 35 node/storage/src/volumes "${on_ceph[@]/#/:!}" tests/lab/{pools.sh,zfs/prepare.sh} "${machine[@]}"
 zfs() { tests/lab/pools.sh zfs --quick; }
+
+suite ceph slow 20 node/storage/src/volumes node/src/{hypervisor,jobs} node/templates web/src/ops/{failover,takeover}.rs \
+	tests/lab/{ceph,pools}.sh 'tests/tests/guests/ceph*'
+ceph() {
+	tests/lab/install.sh --for ceph
+	tests/lab/pools.sh ceph
+	RUST_TEST_THREADS=3 cargo_test --test guests ceph::
+}
 
 stock_inputs=(node/{Cargo.toml,package,storage/src,templates} node/src/{hypervisor,jobs} tests/lab/{stock,stock.sh} "${machine[@]}")
 suite stock_12 slow 20 "${stock_inputs[@]}"
@@ -61,7 +70,7 @@ libvirt() { tests/lab/contract.sh libvirt; }
 suite pools slow 5 node/storage/src/volumes tests/lab/pools.sh
 pools() { tests/lab/pools.sh files; }
 
-suite upgrade slow 30 consensus/{model/src,src} gossip/src node/{backup,storage}/src node/src/backups tests/released \
+suite upgrade slow 30 consensus/{model/src,src} gossip/src node/{backup,storage}/src "${on_ceph[@]/#/:!}" node/src/backups tests/released \
 	tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases}.rs
 upgrade() { tests/lab/upgrade.sh; }
 

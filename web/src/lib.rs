@@ -33,6 +33,7 @@ pub use auth::bearer;
 pub use caller::Caller;
 pub use ops::evacuation::maintain as maintain_evacuation;
 pub use ops::level_raise::maintain as maintain_feature_level;
+pub use ops::takeover::maintain as maintain_failovers;
 pub use ops::upstream::maintain as maintain_templates;
 pub use ports::finder::{FindError, Finder};
 pub use routes::panel::HAS_PANEL;

@@ -33,7 +33,9 @@ use std::{
     str::FromStr,
     sync::Arc,
 };
-pub use storage::{DiskBlock, DiskBlocks, OwnSnapshot, PoolReadings, Requested, Storage, StorageError, Survey};
+pub use storage::{
+    DiskBlock, DiskBlocks, OwnSnapshot, PoolReadings, Requested, Sighting, Storage, StorageError, Survey,
+};
 use tokio::sync::watch;
 use waifud_api::{
     cluster::StateDigest,

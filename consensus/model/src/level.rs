@@ -4,7 +4,13 @@
 //! enter the log before the cluster's feature level shows that all nodes support it. Levels are raised by a command,
 //! one at a time, and never lowered.
 
-use crate::{backup::BackupCommand, command::Command, settings, storage::StorageCommand, vm::Console};
+use crate::{
+    backup::BackupCommand,
+    command::Command,
+    settings,
+    storage::{PoolKind, StorageCommand},
+    vm::Console,
+};
 
 pub const FIRST: u32 = 1;
 
@@ -28,8 +34,15 @@ impl Command {
             | Self::Migration(_)
             | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..)) => THIRD,
             // Vm.moves,
-            // Moves.replica and
+            // Moves.replica,
+            // Moves.failovers,
+            // Evacuation.only_automatic and
             // Node.evacuation are only set by a MigrationCommand.
+            Self::Storage(StorageCommand::SetPools { pools, .. })
+                if pools.values().any(|pool| pool.kind == PoolKind::Rbd) =>
+            {
+                THIRD
+            }
             // BackupCommand.read_only
             // Target.read_only is only set by it.
             Self::Backup(BackupCommand::SetTarget { read_only: true, .. }) => THIRD,

@@ -28,6 +28,7 @@ pub mod cloud_init;
 pub mod command;
 pub mod digest;
 pub mod event;
+pub mod failover;
 pub mod hardware;
 pub mod ids;
 pub mod import;

@@ -9,6 +9,7 @@
 
 use crate::{
     command::Actor,
+    failover::{Failover, FailoverPolicy},
     ids::{Generation, NodeId, TaskId, VmId},
     level,
     name::{NodeName, PoolName},
@@ -32,6 +33,9 @@ pub struct Moves {
     /// higher number is right.
     #[serde(default)]
     pub epoch: u32,
+    /// The last ones, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failovers: Vec<Failover>,
 }
 
 impl Moves {
@@ -147,6 +151,20 @@ pub struct Evacuation {
     pub restart: bool,
     /// Its host asked for it while it shut down, so it ends at the next boot.
     pub at_shutdown: bool,
+    /// Only the VMs with automatic failover leave.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_automatic: bool,
+}
+
+/// Makes another node the owner of a VM whose disks are on Ceph.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeOver {
+    pub vm: VmId,
+    pub to: NodeId,
+    /// The highest one that Ceph knows of the VM. An older state has a lower one.
+    pub epoch: u32,
+    pub by: FailoverPolicy,
+    pub expect: Generation,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,9 +193,18 @@ pub enum MigrationCommand {
     /// Uncordons it, and has them return.
     Restore(NodeId),
     /// Gives a VM a replica, changes it, or deletes it.
-    Replicate { vm: VmId, replica: Option<Replica>, expect: Option<Generation> },
+    Replicate {
+        vm: VmId,
+        replica: Option<Replica>,
+        expect: Option<Generation>,
+    },
     /// Makes the replica's node the owner. Only the record that the user has seen may be overruled.
-    FailOver { vm: VmId, point: Box<Point>, expect: Generation },
+    FailOver {
+        vm: VmId,
+        point: Box<Point>,
+        expect: Generation,
+    },
+    TakeOver(TakeOver),
 }
 
 impl MigrationCommand {
@@ -187,6 +214,7 @@ impl MigrationCommand {
             Self::Begin { vm, .. } | Self::Cancel(vm, _) | Self::Replicate { vm, .. } | Self::FailOver { vm, .. } => {
                 Some(*vm)
             }
+            Self::TakeOver(command) => Some(command.vm),
             Self::Advance { .. } | Self::Stay(..) | Self::Evacuate(..) | Self::Restore(_) => None,
         }
     }
@@ -199,7 +227,7 @@ impl MigrationCommand {
             Self::Evacuate(..) => "evacuate_node",
             Self::Restore(_) => "restore_node",
             Self::Replicate { .. } => "replicate_vm",
-            Self::FailOver { .. } => "fail_over_vm",
+            Self::FailOver { .. } | Self::TakeOver(_) => "fail_over_vm",
         }
     }
 }

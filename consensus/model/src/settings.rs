@@ -70,6 +70,14 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::spread", omitted: "String::is_empty",
                     since: $crate::level::THIRD,
                 }
+                /// `automatic` lets another node start it when its node is lost. All its disks must be on Ceph. The
+                /// default is `manual`.
+                failover {
+                    type: $crate::failover::FailoverPolicy, json: String,
+                    default: $crate::failover::FailoverPolicy::Manual, takes: AtOnce,
+                    missing: "waifud_model::settings::default::failover",
+                    omitted: "waifud_model::failover::FailoverPolicy::is_manual", since: $crate::level::THIRD,
+                }
             }
             // A group of its own, because stored records have it before the others, and events after them.
             restart {

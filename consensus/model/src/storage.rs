@@ -14,6 +14,7 @@ pub use schedule::{Interval, Keep, Schedule, ScheduleError, ScheduleTarget};
 
 use crate::{
     command::CreateVm,
+    failover::is_on_ceph,
     hardware::DataDisk,
     ids::{Generation, NodeId, SnapshotId, VmId},
     name::{DiskName, PoolName, SnapshotName},
@@ -39,6 +40,8 @@ pub enum PoolKind {
     /// As qcow2 files in a directory.
     Dir,
     Zfs,
+    /// As images on Ceph. Nodes whose pools have the same id share them. Since feature level 3.
+    Rbd,
 }
 
 impl fmt::Display for PoolKind {
@@ -46,6 +49,7 @@ impl fmt::Display for PoolKind {
         f.pad(match self {
             Self::Dir => "dir",
             Self::Zfs => "zfs",
+            Self::Rbd => "rbd",
         })
     }
 }
@@ -101,16 +105,25 @@ impl fmt::Display for PoolHealth {
 }
 
 /// Why a node's pools cannot hold the disks of a VM, as the continuation of a sentence that begins with the node's name.
-/// `allocated` is what its VMs have of each pool, including `before`. The default pool is checked with the node's capacity.
+/// `allocated` is what VMs have of each pool, including what this one `holds`. The default pool is checked with the node's
+/// capacity.
 pub fn misfit(
     pools: &NodePools,
     allocated: &BTreeMap<PoolName, ByteSize>,
-    before: Option<&VmSpec>,
+    holds: impl Fn(&PoolName) -> ByteSize,
     spec: &VmSpec,
 ) -> Option<String> {
+    let is_local = |(name, _): &(&PoolName, _)| {
+        !is_on_ceph(pools, name) && (name.is_default() || name.is_outside() || pools.contains_key(*name))
+    };
+    if let Some((name, _)) = spec.disks().find(is_local).filter(|_| !spec.failover.is_manual()) {
+        return Some(format!(
+            "has pool {name} on its own disks, and automatic failover needs all disks of the VM on Ceph (--pool, or waifuctl \
+             disk move)"
+        ));
+    }
     spec.disks().filter(|(name, _)| !name.is_default() && !name.is_outside()).find_map(|(name, size)| {
-        let more =
-            spec.allocated_in(name).saturating_sub(before.map_or(ByteSize::ZERO, |spec| spec.allocated_in(name)));
+        let more = spec.allocated_in(name).saturating_sub(holds(name));
         // A VM keeps what it has, even if the pool has shrunk or is gone.
         if more == ByteSize::ZERO {
             return None;

@@ -19,6 +19,7 @@ use waifud_model::{
     reject::Reject,
     replica::Replica,
     storage::DiskSet,
+    time::Timestamp,
     token::ApiToken,
     vm::{ImageRef, Vm, VmSpec},
 };
@@ -110,6 +111,16 @@ impl View<'_> {
 
     pub fn try_migrate(&self, id: VmId, migration: &Migration) -> Result<Result<(), Reject>, ReadError> {
         answer(rules::migrations::may_begin(*self, id, migration, None).map(drop))
+    }
+
+    /// `unasked` is the time if no person has asked for it.
+    pub fn try_take_over(
+        &self,
+        id: VmId,
+        to: NodeId,
+        unasked: Option<Timestamp>,
+    ) -> Result<Result<(), Reject>, ReadError> {
+        answer(rules::takeovers::may_take_over(*self, id, to, unasked, None).map(drop))
     }
 
     pub fn try_replicate(&self, id: VmId, replica: Option<&Replica>) -> Result<Result<(), Reject>, ReadError> {

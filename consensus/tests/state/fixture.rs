@@ -196,6 +196,7 @@ pub(crate) fn vm_change() -> VmChange {
         autostart: Some(false),
         node_labels: None,
         spread: None,
+        failover: None,
         restart: Some(RestartPolicy::Never),
         firmware: Some(Firmware::Uefi),
         cpu_model: "Skylake-Server".parse().ok(),

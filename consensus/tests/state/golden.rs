@@ -166,6 +166,7 @@ fn envelopes() -> Vec<Envelope> {
         crate::backups::one_of_each().into_iter().map(|(_, command)| command).collect(),
         crate::migrations::one_of_each(),
         crate::replicas::one_of_each(),
+        crate::takeovers::one_of_each(),
     ]
     .concat();
     let later = later.into_iter().map(|command| (local(), command));
@@ -214,7 +215,7 @@ fn token_with_limits_keeps_its_bytes() {
 fn states_keep_their_digest() {
     let mut bench = Bench::empty();
     let outcomes: Vec<bool> = envelopes().iter().map(|envelope| bench.apply(envelope).unwrap().is_ok()).collect();
-    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 46, "{outcomes:?}");
+    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 49, "{outcomes:?}");
     expect!["627769ad60dfd18d173d2f28b28371faa32e9d64033d178db1b0f5810336819f"]
         .assert_eq(&bench.view().digest().unwrap().to_string());
 }

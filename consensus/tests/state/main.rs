@@ -24,4 +24,5 @@ mod scenario;
 mod scope;
 mod sessions;
 mod storage;
+mod takeovers;
 mod upstreams;

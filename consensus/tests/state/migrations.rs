@@ -35,7 +35,10 @@ fn cancel() -> Command {
 }
 
 fn evacuate(node: u8, at_shutdown: bool) -> Command {
-    Command::Migration(MigrationCommand::Evacuate(node_id(node), Evacuation { restart: false, at_shutdown }))
+    Command::Migration(MigrationCommand::Evacuate(
+        node_id(node),
+        Evacuation { restart: false, at_shutdown, only_automatic: false },
+    ))
 }
 
 pub(crate) fn one_of_each() -> Vec<Command> {

@@ -96,6 +96,7 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         autostart: args.autostart,
         node_labels: (!args.node_label.is_empty()).then(|| required_labels(&args.node_label)).transpose()?,
         spread: args.spread,
+        failover: args.failover,
         restart: args.restart.map(Into::into),
         firmware: args.firmware.map(Into::into),
         cpu_model: args.cpu_model,

@@ -11,6 +11,7 @@ use crate::{
 };
 use waifud_api::template::TemplateSelector;
 use waifud_model::{
+    failover::FailoverPolicy,
     hardware::{CardMacs, CardModel, CpuModel, DiskBus},
     labels::Label,
     name::{BridgeName, DiskName, PoolName, VmName},
@@ -74,6 +75,9 @@ pub(crate) struct SetArgs {
     /// Key of the label by which it is kept apart from other VMs, or '' for none. This does not move the VM
     #[arg(long, value_name = "LABEL", group = "what")]
     pub(super) spread: Option<String>,
+    /// With automatic, another node starts it when its node is lost; all its disks must be on Ceph
+    #[arg(long, value_name = "manual|automatic", group = "what")]
+    pub(super) failover: Option<FailoverPolicy>,
     /// Firmware type
     #[arg(long, value_enum, group = "what")]
     pub(super) firmware: Option<FirmwareArg>,

@@ -12,6 +12,7 @@ use crate::{
 use std::{collections::BTreeMap, net::Ipv4Addr, path::PathBuf};
 use waifud_api::{exit::Exit, template::TemplateSelector, vm::VmCreate};
 use waifud_model::{
+    failover::FailoverPolicy,
     hardware::{CardMacs, CardModel, CpuModel, DiskBus},
     labels::{Label, Labels},
     name::{BridgeName, DiskName, NameError, NodeName, PoolName, VmName},
@@ -58,6 +59,9 @@ pub(crate) struct Args {
     /// Key of one of its labels; VMs with the same value go to different nodes where possible
     #[arg(long, value_name = "LABEL")]
     spread: Option<String>,
+    /// With automatic, another node starts it when its node is lost; all its disks must be on Ceph [default: manual]
+    #[arg(long, value_name = "manual|automatic")]
+    failover: Option<FailoverPolicy>,
     /// Its address: any free one of the cluster's range [default: one of its node's subnet]
     #[arg(long, value_name = "IP")]
     address: Option<Ipv4Addr>,
@@ -191,6 +195,7 @@ impl Args {
             node: self.node,
             node_labels: required_labels(&self.node_label)?,
             spread: self.spread.unwrap_or_default(),
+            failover: self.failover.unwrap_or_default(),
             address: self.address,
             user_data: document("user_data", self.user_data)?,
             network_config: document("network_config", self.network_config)?,

@@ -30,7 +30,8 @@ pub(super) async fn evacuate(context: &Context, node: &NodeName, restart: bool, 
         confirm::agree(context, &format!("Cordon {node}, and move its VMs away?")).await?;
     }
     context.value(
-        wait::accepted(context.client.evacuate_node(node, EvacuateQuery { restart, at_shutdown: false })).await?,
+        wait::accepted(context.client.evacuate_node(node, EvacuateQuery { restart, ..EvacuateQuery::default() }))
+            .await?,
     );
     follow(context, is_due, &format!("{node} is empty"), &format!("waifuctl node evacuate {node}")).await
 }

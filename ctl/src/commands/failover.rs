@@ -1,4 +1,4 @@
-//! `failover`: starts VMs on the nodes of their replicas.
+//! `failover`: starts VMs on the nodes of their replicas, or on other nodes of their Ceph.
 
 use super::{
     moving::migrate,
@@ -36,10 +36,13 @@ pub(crate) struct Args {
     /// The VMs with this label
     #[arg(short, long, value_name = "KEY=VALUE")]
     label: Vec<Label>,
-    /// All VMs of this node that have a replica
+    /// All VMs of this node that have a replica or are on Ceph
     #[arg(long, value_name = "NODE", conflicts_with_all = ["names", "label"], add = complete::nodes())]
     from_node: Option<NodeName>,
-    /// Do without the VM's node even if it answers, as when its disk has failed
+    /// The node for VMs on Ceph [default: chosen by placement]
+    #[arg(long, value_name = "NODE", add = complete::nodes())]
+    to: Option<NodeName>,
+    /// Do without the VM's node even if it answers, as when its disk has failed, or if its guest still reaches Ceph
     #[arg(long)]
     force: bool,
     /// Only show what would be lost
@@ -48,13 +51,16 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
-    let Args { mut names, label, from_node, force, dry_run } = args;
+    let Args { mut names, label, from_node, to, force, dry_run } = args;
     if let Some(node) = &from_node {
         names = replicated_on(context, node).await?;
     }
     let plan = async |name: &VmName| {
         context.client.follow(&context.value(context.client.vm(name).await?));
-        Ok(vec![wait::job(context, context.client.fail_over(name, FailoverQuery { force, dry_run: true })).await?])
+        Ok(vec![
+            wait::job(context, context.client.fail_over(name, FailoverQuery { to: to.clone(), force, dry_run: true }))
+                .await?,
+        ])
     };
     let (mut plans, mut ends) = Selection::new(names, label, false).each(context, plan).await?;
     plans.iter_mut().for_each(|plan| plan.owner_answers &= !force);
@@ -68,14 +74,17 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
     if dry_run {
         return wait::ended(&ends);
     }
-    if !lossy.is_empty() {
+    if force && lossy.iter().any(|plan| plan.still_runs) {
+        confirm::agree(context, "A guest that still runs is cut off from its disks, as in a power cut. Go on?").await?;
+    }
+    if lossy.iter().any(|plan| !plan.on_ceph) {
         let question = "What the guests wrote since then is lost until their old node returns, and they may still run \
                         there. Switch that machine off if you can. Start the replicas?";
         confirm::agree(context, question).await?;
     }
     let mut begun = Vec::new();
     for plan in lossy {
-        match take_over(context, plan, force).await {
+        match take_over(context, plan, FailoverQuery { to: to.clone(), force, dry_run }).await {
             Ok(vm) => begun.push(vm),
             Err(failure) if failure.problem().is_some_and(|problem| problem.code == ProblemCode::NoQuorum) => {
                 return Err(lacks_quorum(&failure, plan));
@@ -99,21 +108,26 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
 }
 
 async fn replicated_on(context: &Context, node: &NodeName) -> Result<Vec<VmWord>, Failure> {
-    context.value(context.client.node(node).await?);
+    let owner = context.value(context.client.node(node).await?);
     let mut vms = context.value(context.client.vms(&Filter::default()).await?);
     vms.retain(|vm| vm.node == *node && vm.phase == Phase::Live);
-    let (with, without): (Vec<_>, Vec<_>) = vms.into_iter().partition(|vm| vm.status.replica.is_some());
+    let (with, without): (Vec<_>, Vec<_>) =
+        vms.into_iter().partition(|vm| vm.status.replica.is_some() || vm.hardware.is_on_ceph(&owner));
     for Vm { name, .. } in without {
         context.hint(&format!("{name} has no replica; if {node} is lost:  waifuctl backup restore {name}"));
     }
     if with.is_empty() {
-        return Err(Failure::ended(Exit::NotFound, format!("no VM on {node} has a replica"), "waifuctl list"));
+        return Err(Failure::ended(
+            Exit::NotFound,
+            format!("no VM on {node} has a replica or is on Ceph"),
+            "waifuctl list",
+        ));
     }
     Ok(with.into_iter().map(|vm| VmWord::Name(vm.name)).collect())
 }
 
-async fn take_over(context: &Context, plan: &FailoverPlan, force: bool) -> Result<Vm, Failure> {
-    wait::job(context, context.client.fail_over(&plan.vm, FailoverQuery { force, dry_run: false })).await?;
+async fn take_over(context: &Context, plan: &FailoverPlan, query: FailoverQuery) -> Result<Vm, Failure> {
+    wait::job(context, context.client.fail_over(&plan.vm, query)).await?;
     Ok(context.value(context.client.vm(&plan.vm).await?))
 }
 

@@ -14,6 +14,8 @@ impl Row for FailoverPlan {
         let until_silent = self.at.zip(self.silent_since).map(|(at, silent)| short_span(at.age(silent)));
         let lost = match until_silent {
             _ if self.owner_answers => "nothing: its node answers, and stops the guest first".to_owned(),
+            _ if self.still_runs => "what is in its guest's memory: that still reaches Ceph".to_owned(),
+            _ if self.on_ceph => "nothing: its disks are on Ceph".to_owned(),
             Some(span) => format!("the writes of the {span} until {} fell silent, and any since", self.from),
             None => "the writes since then".to_owned(),
         };
@@ -22,7 +24,10 @@ impl Row for FailoverPlan {
             self.from.to_string().into(),
             self.to.to_string().into(),
             style.since(self.at).into(),
-            Cell { text: lost, tone: if self.owner_answers { Tone::Good } else { Tone::Warn } },
+            Cell {
+                text: lost,
+                tone: if self.owner_answers || (self.on_ceph && !self.still_runs) { Tone::Good } else { Tone::Warn },
+            },
         ]
     }
 
@@ -42,8 +47,8 @@ pub(crate) fn interval(seconds: u32) -> String {
 pub(crate) fn lost_writes(Vm { name, status, .. }: &Vm) -> Option<String> {
     let Replica { node, .. } = status.replica.as_ref().filter(|replica| replica.at.is_none())?;
     Some(format!(
-        "if {name} has failed over from {node}, only {node} has its last writes from before. They will not come back as a \
-         snapshot, but stay in its disks there"
+        "if {name} has failed over from {node}, only {node} has its last writes from before. They stay in its disks there, and \
+         come back as a snapshot only if it gets the replica again"
     ))
 }
 

@@ -240,7 +240,8 @@ pub(crate) fn pending(change: &PendingChange) -> String {
 
 /// The plain settings that have no line of their own in [`details`].
 fn others(vm: &Vm) -> impl Iterator<Item = (String, String)> {
-    let settings = vm.settings().into_iter().filter(|(_, text)| !text.is_empty());
+    let is_set = |(name, text): &(&str, String)| !text.is_empty() && (*name != "failover" || !vm.failover.is_manual());
+    let settings = vm.settings().into_iter().filter(is_set);
     settings.filter(|(name, _)| !matches!(*name, "description" | "protected" | "restart")).map(|(name, text)| {
         let text = match text.as_str() {
             "true" => "yes".to_owned(),

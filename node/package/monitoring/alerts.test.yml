@@ -94,6 +94,8 @@ tests:
       - { series: 'waifud_disk_size_bytes{instance="n1:7443",node="n1",directory="/var/lib/waifud"}', values: 100x120 }
       - { series: 'waifud_pool_health{instance="n1:7443",node="n1",pool="fast",health="full"}', values: 1x120 }
       - { series: 'waifud_vm_disk_upkeep_failed{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
+      - { series: 'waifud_vm_failover_timestamp_seconds{instance="n1:7443",node="n1",vm="db-1"}', values: 6000x120 }
+      - { series: 'waifud_vm_failover_timestamp_seconds{instance="n1:7443",node="n1",vm="db-2"}', values: 60x120 }
       - { series: 'waifud_certificate_expiry_timestamp_seconds{instance="n1:7443",node="n1",certificate="https"}', values: 864000x120 }
       - { series: 'waifud_http_requests_total{instance="n1:7443",node="n1",status="500",route="/a",method="GET"}', values: 0+1x120 }
     promql_expr_test:
@@ -103,6 +105,7 @@ tests:
           - { labels: '{alertname="WaifudCertificateExpires"}', value: 1 }
           - { labels: '{alertname="WaifudDiskAlmostFull"}', value: 1 }
           - { labels: '{alertname="WaifudDiskUpkeepFails"}', value: 1 }
+          - { labels: '{alertname="WaifudFailover"}', value: 1 }
           - { labels: '{alertname="WaifudInternalErrors"}', value: 1 }
           - { labels: '{alertname="WaifudNoQuorum"}', value: 1 }
           - { labels: '{alertname="WaifudNodeDown"}', value: 1 }

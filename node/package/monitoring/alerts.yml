@@ -125,6 +125,14 @@ groups:
             A failover may be impossible. waifuctl task list shows whether the first copy is still running, and
             waifuctl show {{ $labels.vm }} why the last round failed.
 
+      - alert: WaifudFailover
+        expr: time() - max by (vm) (waifud_vm_failover_timestamp_seconds) < 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: VM {{ $labels.vm }} has failed over
+          description: Its guest was started on another node. waifuctl history {{ $labels.vm }} shows which node it has lost.
+
       - alert: WaifudCertificateExpires
         expr: waifud_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h

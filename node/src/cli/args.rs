@@ -78,7 +78,7 @@ pub(super) fn command() -> Command {
         .subcommand(
             Command::new("move-guests").about("Move this node's VMs away before the host shuts down").long_about(
                 "Moves this node's VMs to other nodes, for at most [node] evacuate_at_shutdown. Without that setting, \
-                 it does nothing. Meant for the host's shutdown, while the daemon still runs. The VMs return when the \
+                 it moves only those with automatic failover. Meant for the host's shutdown, while the daemon still runs. The VMs return when the \
                  daemon starts again. To empty a node at another time, use waifuctl node evacuate.",
             ),
         )

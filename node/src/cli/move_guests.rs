@@ -14,14 +14,19 @@ use waifud_node::config::Config;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
+/// The time limit without a setting, when only the VMs with automatic failover leave.
+const AUTOMATIC_WITHIN: Duration = Duration::from_mins(10);
+
 /// How long the moves that are under way at the time limit have to be undone.
 const CANCEL_WITHIN: Duration = Duration::from_secs(20);
 
 pub(super) async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
-    let limit = config.node.evacuate_at_shutdown;
-    if limit.is_zero() {
+    let only_automatic = config.node.evacuate_at_shutdown.is_zero();
+    if only_automatic && config.pools.iter().all(|pool| pool.ceph.is_none()) {
         return Ok(());
     }
+    let limit = if only_automatic { AUTOMATIC_WITHIN } else { config.node.evacuate_at_shutdown };
+    let is_meant = |vm: &Vm| !only_automatic || !vm.failover.is_manual();
     let client = Client::new(ClientConfig::new(vec![Endpoint::Unix(config.api.socket.clone())]))?;
     let cluster = client.cluster().await?.value;
     if !cluster.quorum {
@@ -29,16 +34,19 @@ pub(super) async fn run(config: &Config) -> Result<(), Box<dyn Error>> {
         return Ok(());
     }
     let me = cluster.answered_by;
+    if only_automatic && !vms(&client, &me).await?.iter().any(is_meant) {
+        return Ok(());
+    }
     let empty = async {
-        client.evacuate_node(&me, EvacuateQuery { restart: false, at_shutdown: true }).await?;
-        until(&client, &me, |vm| vm.status.stays.is_some() && vm.status.migration.is_none()).await
+        client.evacuate_node(&me, EvacuateQuery { restart: false, at_shutdown: true, only_automatic }).await?;
+        until(&client, &me, |vm| (vm.status.stays.is_some() || !is_meant(vm)) && vm.status.migration.is_none()).await
     };
     match timeout(limit, empty).await {
         Ok(ended) => ended?,
         Err(_) => timeout(CANCEL_WITHIN, cancel(&client, &me)).await??,
     }
     let left = vms(&client, &me).await?;
-    for vm in &left {
+    for vm in left.iter().filter(|vm| is_meant(vm)) {
         output::hint(&format!("{} stays: {}", vm.name, vm.status.stays.as_deref().unwrap_or("the time is up")));
     }
     output::result(&format!("{} VMs stay on {me}", left.len()));

@@ -17,12 +17,13 @@ use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_model::{
     command::Command,
+    failover::{is_on_ceph, is_shared},
     ids::NodeId,
     level,
     name::VmName,
     node::Node,
     size::ByteSize,
-    storage::{NodePools, PoolHealth, PoolReading, PoolRecord, StorageCommand},
+    storage::{NodePools, PoolHealth, PoolKind, PoolReading, PoolRecord, StorageCommand},
 };
 use waifud_storage::volumes::{CHAIN_MAX, PoolStatus};
 use waifud_tasks::{Next, Periodic, RoundError};
@@ -105,7 +106,9 @@ impl PoolMonitor {
         }
         while statuses.changed().await.is_ok() {
             let lacks = |known: &Node| {
-                let pools = records(&self.statuses.borrow(), &known.pools);
+                let mut pools = records(&self.statuses.borrow(), &known.pools);
+                let knows_ceph = self.consensus.applied().borrow().level >= level::THIRD;
+                pools.retain(|_, pool| knows_ceph || pool.kind != PoolKind::Rbd);
                 (pools != known.pools && !pools.is_empty())
                     .then_some(Command::Storage(StorageCommand::SetPools { node: self.me, pools }))
             };
@@ -177,6 +180,36 @@ fn judge(pool: &PoolStatus) -> Finding {
     }
 }
 
+/// Images on Ceph are listed by the node that they are named for, so those of a removed one would be listed nowhere.
+fn judge_leftovers(mut images: Vec<(String, NodeId)>, nodes: &[Node]) -> Option<Finding> {
+    images.retain(|(_, holder)| nodes.iter().all(|node| node.id != *holder));
+    let (first, holder) = images.first()?;
+    let pool = first.split('/').next()?;
+    Some(Finding::warning(
+        Check::Other,
+        format!("{} images on Ceph are named for nodes that this cluster does not have, such as {first}", images.len()),
+        "they are of a removed node or of another cluster, and waifud keeps them",
+        format!(
+            "list them: rbd ls {pool} | grep _{holder}_; delete one that you do not need: rbd snap purge IMAGE && rbd rm IMAGE"
+        ),
+    ))
+}
+
+/// A name can stand for different pools on different nodes, which then share nothing.
+fn judge_namesakes(me: NodeId, nodes: &[Node]) -> Option<Finding> {
+    let own = &nodes.iter().find(|node| node.id == me)?.pools;
+    let mut pairs = nodes.iter().flat_map(|node| own.keys().map(move |pool| (node, pool)));
+    let (other, pool) = pairs.find(|(node, pool)| {
+        is_on_ceph(own, pool) && is_on_ceph(&node.pools, pool) && !is_shared([own, &node.pools], pool)
+    })?;
+    Some(Finding::warning(
+        Check::Other,
+        format!("pool {pool} is another pool on Ceph than the one that {} calls so", other.name),
+        "VMs cannot fail over between the two nodes",
+        "compare pool and config below [[pool]] in their configurations",
+    ))
+}
+
 fn judge_upkeep(vm: &VmName, Problem { cause, is_merge }: Problem, is_at_limit: bool) -> Finding {
     let seen = format!("VM {vm}: {cause}");
     if !is_merge {
@@ -210,12 +243,17 @@ impl Probe for PoolMonitor {
                 Check::Other,
                 seen,
                 "its space is not freed",
-                format!("if you do not need it: zfs destroy {dataset}"),
+                format!(
+                    "if you do not need it: {} {dataset}",
+                    if dataset.contains("/waifud-trash_") { "rbd snap rm" } else { "zfs destroy" }
+                ),
             )
         }));
         let me = self.me;
-        match self.consensus.read(move |view| view.vms_on(me)).await {
-            Ok(vms) => {
+        match self.consensus.read(move |view| Ok((view.vms_on(me)?, view.nodes()?))).await {
+            Ok((vms, nodes)) => {
+                findings.extend(judge_leftovers(self.jobs.pools.holders(), &nodes));
+                findings.extend(judge_namesakes(me, &nodes));
                 for (vm, problem) in vms.iter().filter_map(|vm| Some((vm, self.jobs.problem_of(vm)?))) {
                     let is_at_limit = self.jobs.pools.longest_chain(vm.id).await.is_ok_and(|files| files >= CHAIN_MAX);
                     findings.push(judge_upkeep(&vm.name, problem, is_at_limit));

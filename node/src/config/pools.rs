@@ -4,7 +4,7 @@ use super::{Config, parse::unknown};
 use std::path::Path;
 use toml::de::{DeTable, DeValue};
 use waifud_model::{name::PoolName, size::TypedSize, storage::PoolKind};
-use waifud_storage::volumes::PoolSettings;
+use waifud_storage::volumes::{CephAccess, PoolSettings};
 
 pub(super) const SECTION: &str = "pool";
 /// The readings of all pools must fit into one value of gossip.
@@ -34,9 +34,11 @@ fn parse_pool(table: &DeTable<'_>) -> Result<PoolSettings, String> {
     let (kind, place_key) = match needed("kind")? {
         "dir" => (PoolKind::Dir, "path"),
         "zfs" => (PoolKind::Zfs, "dataset"),
-        other => return Err(format!("kind: {other:?} is not dir or zfs")),
+        "rbd" => (PoolKind::Rbd, "pool"),
+        other => return Err(format!("kind: {other:?} is not dir, zfs or rbd")),
     };
-    let keys = ["name", "kind", place_key, "reserve"];
+    let mut keys = vec!["name", "kind", place_key, "reserve"];
+    keys.extend(["user", "config", "keyring"].iter().filter(|_| kind == PoolKind::Rbd));
     if let Some(key) = table.keys().map(|key| key.get_ref().as_ref()).find(|key| !keys.contains(key)) {
         return Err(unknown(&format!("of kind {kind} has no key {key:?}"), key, keys.into_iter()));
     }
@@ -54,11 +56,36 @@ fn parse_pool(table: &DeTable<'_>) -> Result<PoolSettings, String> {
         PoolKind::Zfs if !place.starts_with(char::is_alphabetic) || !place.chars().all(is_plain) => {
             return Err(format!("dataset: {place:?} is not a name such as tank or tank/data, without spaces"));
         }
+        PoolKind::Rbd if !is_word(&place) => {
+            return Err(format!("pool: {place:?} is not the name of a pool, such as vms"));
+        }
         _ => {}
     }
+    let ceph =
+        (kind == PoolKind::Rbd).then(|| access(given("user")?, given("config")?, given("keyring")?)).transpose()?;
     let reserve =
         given("reserve")?.map(str::parse::<TypedSize>).transpose().map_err(|error| format!("reserve: {error}"))?;
-    Ok(PoolSettings { name, kind, place, reserve: reserve.map(|size| size.0) })
+    Ok(PoolSettings { name, kind, place, reserve: reserve.map(|size| size.0), ceph })
+}
+
+/// QEMU takes the names and paths for Ceph in one text, in which other characters have meanings.
+fn is_word(text: &str) -> bool {
+    text.starts_with(char::is_alphanumeric) && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
+}
+
+fn access(user: Option<&str>, config: Option<&str>, keyring: Option<&str>) -> Result<CephAccess, String> {
+    let user = user.map_or("waifud", |user| user.trim_start_matches("client.")).to_owned();
+    if !is_word(&user) {
+        return Err(format!("user: {user:?} is not the name of a user of Ceph, such as waifud"));
+    }
+    let path = |key: &str, given: Option<&str>, default: String| match given {
+        Some(path) if !path.starts_with('/') || !is_word(&path.replace('/', "a")) => {
+            Err(format!("{key}: {path:?} is not an absolute path of letters, digits and _-."))
+        }
+        _ => Ok(given.map_or(default, str::to_owned).into()),
+    };
+    let keyring = path("keyring", keyring, format!("/etc/ceph/ceph.client.{user}.keyring"))?;
+    Ok(CephAccess { config: path("config", config, "/etc/ceph/ceph.conf".to_owned())?, keyring, user })
 }
 
 /// The pools that have the name or the place of another one.
@@ -88,13 +115,16 @@ mod tests {
     fn wrong_pools_are_named_with_their_line() {
         let good = "name='fast' kind='zfs' dataset='tank/a' reserve='20G'";
         assert_eq!(errors(&[good, "name='big' kind='dir' path='/srv/vms/'"]), "");
+        assert_eq!(errors(&["name='ceph' kind='rbd' pool='vms' user='client.a' keyring='/etc/a.keyring'"]), "");
         assert!(errors(&[good, good]).contains("of its own"));
         expect![[r#"
-            a.toml:1: [[pool]] kind: "lvm" is not dir or zfs
+            a.toml:1: [[pool]] kind: "lvm" is not dir, zfs or rbd
             a.toml:4: [[pool]] of kind zfs has no key "path"; there are dataset, kind, name, reserve
             a.toml:8: [[pool]] dataset: "/tank" is not a name such as tank or tank/data, without spaces
             a.toml:12: [[pool]] name: default is the pool in [node] data_dir; choose another name
             a.toml:16: [[pool]] needs the key path
+            a.toml:19: [[pool]] pool: "vms/a" is not the name of a pool, such as vms
+            a.toml:23: [[pool]] config: "/a:id=admin" is not an absolute path of letters, digits and _-.
         "#]]
         .assert_eq(&errors(&[
             "name='a' kind='lvm'",
@@ -102,6 +132,8 @@ mod tests {
             "name='a' kind='zfs' dataset='/tank'",
             "name='default' kind='dir' path='/a'",
             "name='a' kind='dir'",
+            "name='a' kind='rbd' pool='vms/a'",
+            "name='a' kind='rbd' pool='vms' config='/a:id=admin'",
         ]));
     }
 }

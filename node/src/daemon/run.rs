@@ -252,6 +252,7 @@ impl LocalNode {
         let app = self.vms.app(config, ports);
         until_stop(Box::pin(waifud_web::maintain_feature_level(app.clone())));
         until_stop(Box::pin(waifud_web::maintain_evacuation(app.clone())));
+        until_stop(Box::pin(waifud_web::maintain_failovers(app.clone())));
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
         let router = waifud_web::router(app.clone()).layer(Extension(finder.clone()));
         self.peers.register(Protocol::Raft, Arc::new(RaftCalls(consensus.clone())));

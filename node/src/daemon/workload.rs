@@ -79,7 +79,7 @@ impl Workload {
     ) -> Result<(Self, Machine), WorkloadError> {
         let pools = Arc::new(Pools::open(&layout.volumes(), config.node.disk_reserve)?.with(
             &config.pools,
-            cluster.id,
+            (cluster.id, record.id),
             &record.pools,
         )?);
         let hypervisor = Arc::new(Libvirt::start(LibvirtConfig {

@@ -17,7 +17,7 @@ use waifud_model::{
     time::Timestamp,
     vm::Mac,
 };
-use waifud_storage::volumes::Volume;
+use waifud_storage::volumes::{Remote, Volume};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DomainSpec {
@@ -105,11 +105,13 @@ pub struct Disk {
     pub format: ImageFormat,
     /// Whether the host's page cache is used.
     pub cache: DiskCache,
+    /// Its image, if it is on Ceph.
+    pub remote: Option<Box<Remote>>,
 }
 
 impl From<Volume> for Disk {
-    fn from(Volume { path, format, cached }: Volume) -> Self {
-        Self { path, format, cache: if cached { DiskCache::Writeback } else { DiskCache::None } }
+    fn from(Volume { path, format, cached, remote }: Volume) -> Self {
+        Self { path, format, cache: if cached { DiskCache::Writeback } else { DiskCache::None }, remote }
     }
 }
 

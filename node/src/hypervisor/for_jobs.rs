@@ -8,7 +8,7 @@ use std::{
 };
 use uuid::Uuid;
 use waifud_model::{ids::VmId, size::ByteSize};
-use waifud_storage::volumes::GuestStep;
+use waifud_storage::volumes::{CephAccess, GuestStep};
 
 type Result<T> = std::result::Result<T, HypervisorError>;
 
@@ -36,6 +36,11 @@ pub trait BlockJobs {
 
     /// The file for the UEFI variables of a domain. It exists from the first start on.
     async fn variables_file(&self, vm: VmId) -> Result<PathBuf>;
+
+    /// Lets guests log in to Ceph with the key in the text of this keyring.
+    async fn add_ceph_key(&self, _access: &CephAccess, _keyring: &str) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// A merge or copy that a guest is running.

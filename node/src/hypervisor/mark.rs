@@ -52,6 +52,8 @@ pub struct Mark {
     /// reports it only once for each.
     pub cloud_init_done: Option<u32>,
     pub ip: Ipv4Addr,
+    /// Whether it has a disk on Ceph. While that hangs, libvirt gives the mark, but not the domain's XML.
+    pub on_ceph: bool,
 }
 
 impl Mark {
@@ -85,6 +87,9 @@ impl Mark {
             put("cloud-init-done", instance);
         }
         put("ip", &self.ip);
+        if self.on_ceph {
+            put("ceph", &true);
+        }
         xml.push_str("/>");
         xml
     }
@@ -132,6 +137,7 @@ impl Mark {
             booted: boot("booted-reboots", "booted-disk-life"),
             cloud_init_done: attribute(tag, "cloud-init-done"),
             ip: attribute(tag, "ip").ok_or_else(|| need("ip"))?,
+            on_ceph: attribute(tag, "ceph").unwrap_or_default(),
         })
     }
 }
@@ -147,6 +153,7 @@ mod tests {
 
     fn mark() -> Mark {
         Mark {
+            on_ceph: false,
             cluster: ClusterId::from_random([1; 16]),
             vm: VmId::from_random([2; 16]),
             generation: Generation(3),

@@ -49,6 +49,8 @@ pub type Channels = mpsc::UnboundedSender<(Channel, Box<dyn Line>)>;
 pub struct Outbound {
     /// Its disks and its seed.
     pub volumes: BTreeMap<PathBuf, Volume>,
+    /// Those of the disks that the two hosts share.
+    pub shared: BTreeSet<PathBuf>,
     /// Its CD and its console's log.
     pub files: BTreeMap<PathBuf, PathBuf>,
     /// Whether that host has all but the files that the guest writes to.

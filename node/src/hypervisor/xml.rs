@@ -4,7 +4,7 @@
 mod devices;
 
 pub(crate) use devices::CARD_TAP;
-pub(super) use devices::{SEED, card_xml, cd_xml, data_disk_xml, disk_place, mirror_xml};
+pub(super) use devices::{SEED, card_xml, cd_xml, ceph_secret, data_disk_xml, disk_place, mirror_xml};
 
 use super::{
     domain::{Accel, DomainSpec, Machine},
@@ -163,6 +163,7 @@ fn template<'a>(
         booted: before.map(|mark| mark.booted).unwrap_or_default(),
         cloud_init_done: before.and_then(|mark| mark.cloud_init_done),
         ip: spec.nic.ip,
+        on_ceph: spec.disks.iter().map(|extra| &extra.disk).chain([&spec.disk]).any(|disk| disk.remote.is_some()),
     };
     let (cpu_model, cpu_features) = if kind == DomainType::Test { (None, Vec::new()) } else { cpu(&spec.cpu_model) };
     let uefi = spec.firmware == Firmware::Uefi || spec.arch == Arch::Aarch64;

@@ -69,6 +69,11 @@ impl Jobs {
             Ok(Some(why)) => return Some(Obstacle::Waiting(why)),
             Err(error) => return Some(Obstacle::Unavailable(chain(&error))),
         }
+        match self.hold_shared(vm).await {
+            Ok(None) => {}
+            Ok(obstacle) => return obstacle,
+            Err(error) => return Some(Obstacle::Unavailable(chain(&error))),
+        }
         let full = match tokio::time::timeout(CHECK_WITHIN, self.check(vm, queue)).await {
             Ok(Ok(full)) => full,
             Ok(Err(error)) => return Some(Obstacle::Unavailable(chain(&error))),
@@ -168,6 +173,18 @@ impl DiskJobs for Jobs {
             tokio::task::spawn_blocking(write).await??;
         }
         Ok(self.pools.set_waiting_variables(vm.id, vm.disk_life, None).await?)
+    }
+
+    async fn fence(&self, vm: &Vm) -> std::result::Result<bool, DiskJobError> {
+        self.queue(vm.id).state().shared = Default::default();
+        let is_on_ceph = self.pools.fence(vm).await?;
+        // Its disks may be new, and it may lose its node before the next pass.
+        self.pools.share_state(vm).await?;
+        Ok(is_on_ceph)
+    }
+
+    async fn admit(&self, vm: VmId) -> std::result::Result<(), DiskJobError> {
+        Ok(self.register_guest(vm).await?)
     }
 
     async fn hand_over(&self, vm: &Vm) -> std::result::Result<(), DiskJobError> {

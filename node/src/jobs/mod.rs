@@ -15,6 +15,7 @@
 
 mod access;
 mod attention;
+mod fencing;
 mod freeze;
 mod migration;
 mod ownership;

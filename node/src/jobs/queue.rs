@@ -103,6 +103,7 @@ pub(super) struct State {
     pub(super) replica_problem: Option<String>,
     /// When the domain that the VM takes over was last asked to shut down.
     pub(super) asked_domain: Option<Instant>,
+    pub(super) shared: super::fencing::Shared,
 }
 
 impl State {

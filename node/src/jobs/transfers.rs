@@ -8,7 +8,7 @@ use std::{path::Path, time::Duration};
 use tokio_util::sync::CancellationToken;
 use waifud_consensus::state::{BySubject, EventQuery, ReadError, SubjectKey, View};
 use waifud_model::{change::VmChange, command::Actor, event::Change, ids::VmId, name::PoolName, storage::DiskSet};
-use waifud_storage::volumes::{GuestStep, Merge, NewDisk, VolumeError, Which};
+use waifud_storage::volumes::{GuestStep, Merge, NewDisk, VolumeError, Which, is_on_ceph};
 use waifud_tasks::Kind;
 
 /// The first and the longest pause between two looks at a guest's job.
@@ -142,6 +142,7 @@ impl Jobs {
         let _disks = job.queue.start(Work::Change).await;
         self.settle(vm).await?;
         self.pools.drop_copies(vm).await?;
+        self.wake(vm);
         if matches!(moved, Ok(Transferred::Interrupted)) && NewDisk::of(&self.record(vm).await?, which).pool != *to {
             job.task.cancel();
         }
@@ -176,6 +177,10 @@ impl Jobs {
         if !is_open {
             self.pools.settle(vm, &[to.to_owned()].into()).await?;
             return Ok(Transferred::One);
+        }
+        // The target is a client of its own.
+        if is_on_ceph(to) {
+            self.pools.register(vm, &[to.to_owned()].into()).await?;
         }
         let finish = async {
             self.hypervisor.end_block_job(vm, true).await?;

@@ -5,10 +5,13 @@ use futures::TryStreamExt;
 use ipnet::Ipv4Net;
 use rtnetlink::{
     LinkUnspec,
-    packet_route::address::{AddressAttribute, AddressFlags, AddressMessage},
+    packet_route::{
+        address::{AddressAttribute, AddressFlags, AddressMessage},
+        link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo},
+    },
 };
 use std::net::{IpAddr, Ipv4Addr};
-use waifud_model::network;
+use waifud_model::{network, vm::Mac};
 
 /// Adds the gateway's address of `subnet` to `interface`, for queries that systemd-resolved sends through it. Does
 /// nothing if it is already there.
@@ -45,6 +48,30 @@ pub(super) async fn set_up(interface: &str, subnet: Ipv4Net) -> Result<(), Netwo
     let netlink = Netlink::open().map_err(failed)?;
     netlink.link().set(LinkUnspec::new_with_index(index).up().build()).execute().await.map_err(failed)?;
     netlink.address().add(index, address.into(), subnet.prefix_len()).replace().execute().await.map_err(failed)
+}
+
+/// Sets the host's ends of the guests' network cards with these addresses up or down. Returns whether one was not so before.
+///
+/// libvirt may not answer about such a guest. It gives a card's end the same address, but for the first byte.
+pub async fn switch_ports(cards: &[Mac], is_up: bool) -> Result<bool, NetworkError> {
+    let netlink = Netlink::open().map_err(NetworkError::Ports)?;
+    let mut links: Vec<_> = netlink.link().get().execute().try_collect().await.map_err(NetworkError::Ports)?;
+    let is_port = |attribute: &LinkAttribute| match attribute {
+        LinkAttribute::Address(address) => {
+            matches!(&address[..], [0xfe | 0xfa, rest @ ..] if cards.iter().any(|Mac(card)| card[1..] == *rest))
+        }
+        _ => false,
+    };
+    // A bridge can have the address of one of its ports.
+    let is_tap = |attribute: &LinkAttribute| matches!(attribute, LinkAttribute::LinkInfo(info) if info.contains(&LinkInfo::Kind(InfoKind::Tun)));
+    links.retain(|link| link.attributes.iter().any(is_port) && link.attributes.iter().any(is_tap));
+    links.retain(|link| link.header.flags.contains(LinkFlags::Up) != is_up);
+    for link in &links {
+        let change = LinkUnspec::new_with_index(link.header.index);
+        let change = if is_up { change.up() } else { change.down() };
+        netlink.link().set(change.build()).execute().await.map_err(NetworkError::Ports)?;
+    }
+    Ok(!links.is_empty())
 }
 
 /// Connects `interfaces` to `bridge`. Interfaces that no longer exist are ignored.

@@ -27,7 +27,7 @@ mod tailscale;
 mod upkeep;
 mod xml;
 
-pub use addresses::reach_by;
+pub use addresses::{reach_by, switch_ports};
 pub use layout::{Access, DOMAIN, FILTER, MESH, METADATA, NETWORK, NetworkLayout};
 pub use libvirt::{LibvirtNetwork, Setup, bridge_with_guests};
 pub use mesh::{Members, OwnNetwork};
@@ -102,6 +102,8 @@ pub trait GuestNetwork: Send + Sync + Debug {
 /// Why the guests' network could not be set up or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
+    #[error("could not switch the network of a guest on or off")]
+    Ports(#[source] rtnetlink::Error),
     #[error("libvirt could not {doing}: {message}")]
     Libvirt { doing: &'static str, message: String },
     /// libvirt did not respond. Whether the change took effect is unknown; it may be retried.

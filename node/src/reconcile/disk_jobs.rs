@@ -47,6 +47,16 @@ pub trait DiskJobs: Send + Sync + Debug {
         Ok(())
     }
 
+    /// Called before the guest starts. If this returns true, it must start paused, and run only after [`Self::admit`].
+    async fn fence(&self, _vm: &Vm) -> Result<bool, DiskJobError> {
+        Ok(false)
+    }
+
+    /// Called before a paused guest is resumed.
+    async fn admit(&self, _vm: VmId) -> Result<(), DiskJobError> {
+        Ok(())
+    }
+
     /// Does what [`Step::HandOver`](super::Step::HandOver) says. The guest is off.
     async fn hand_over(&self, _vm: &Vm) -> Result<(), DiskJobError> {
         Ok(())

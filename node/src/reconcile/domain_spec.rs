@@ -77,7 +77,7 @@ pub(super) fn is_same_source(smbios: &Smbios, vm: &Vm) -> bool {
 }
 
 /// The network cards of a VM on its host's bridges, in order.
-pub(super) fn cards(vm: &Vm) -> Vec<Card> {
+pub(crate) fn cards(vm: &Vm) -> Vec<Card> {
     let bridges = (0..).zip(&vm.spec.hardware.bridges);
     let mac = |number: u8| vm.spec.hardware.macs.of(number.into()).unwrap_or(bridge_mac(vm.mac.last_octets(), number));
     bridges.map(|(number, bridge)| Card { mac: mac(number), bridge: bridge.clone() }).collect()

@@ -21,7 +21,7 @@ use waifud_model::{
 };
 use waifud_storage::{
     images::{ImageError, ImageStore},
-    volumes::{DataVolume, Disks, NewDisk, VolumeError, Volumes, Which},
+    volumes::{DataVolume, Disks, NewDisk, VolumeError, Volumes, Which, is_on_ceph},
 };
 
 /// How often and at which intervals a start looks whether the guest that a restored VM replaces is off.
@@ -95,13 +95,15 @@ impl Executor {
         // For a running guest, the definition's paths take precedence: those are the files that it has open.
         named.roots.extend(defined);
         named.data.extend(data);
+        let has_root_on_ceph =
+            desired.and_then(|desired| roots.get(&desired.vm.disk_life)).is_some_and(|root| is_on_ceph(root));
         let mut seen = Observed { domain, roots: roots.into_keys().collect(), disks, named, ..Observed::default() };
         match (desired, &seen.domain) {
             (Some(DesiredVm { vm, image, cd, .. }), _) => {
                 let stands_on_nothing =
                     vm.spec.image.is_none() || image.as_ref().is_some_and(|image| image.format == ImageFormat::Iso);
                 let stored = image.as_ref().map_or(vm.spec.image.version, |image| image.image());
-                seen.image = stands_on_nothing || self.images.present(stored).await;
+                seen.image = stands_on_nothing || has_root_on_ceph || self.images.present(stored).await;
                 if let Some(cd) = cd
                     && self.images.present(cd.image()).await
                 {
@@ -126,7 +128,7 @@ impl Executor {
     ) -> Result<(), StepError> {
         match (step, desired) {
             (Step::Suspend, _) => self.hypervisor.suspend(id).await?,
-            (Step::Resume, _) => self.hypervisor.resume(id).await?,
+            (Step::Resume, _) => self.resume(id).await?,
             (Step::Shutdown, _) => self.hypervisor.shutdown(id).await?,
             (Step::ForceStop, _) => self.hypervisor.force_stop(id).await?,
             (Step::Undefine, _) => self.hypervisor.undefine(id).await?,
@@ -195,15 +197,20 @@ impl Executor {
                 }
             }
             (Step::Start, Some(DesiredVm { vm, .. })) => {
+                let mut is_fenced = false;
                 if !seen.domain.as_ref().is_some_and(|domain| domain.state.is_active()) {
                     self.refuse_shared_address(vm).await?;
+                    is_fenced = self.jobs.fence(vm).await?;
                     if let Err(error) = self.domain_defaults.logs().begin(id) {
                         // A missing start marker in the log is no reason to leave the guest off.
                         tracing::warn!(vm = %id, %error, "could not mark a guest's start in its console's log");
                     }
                 }
-                let mode = if vm.desired == Desired::Paused { StartMode::Paused } else { StartMode::Run };
+                let mode = if is_fenced || vm.desired == Desired::Paused { StartMode::Paused } else { StartMode::Run };
                 self.hypervisor.start(id, vm.generation, mode).await?;
+                if is_fenced && vm.desired != Desired::Paused {
+                    self.resume(id).await?;
+                }
             }
             (Step::Adjust(Adjust::Detach(slot)), Some(desired))
                 if !may_detach(&desired.vm, *slot, seen, intent).await? =>
@@ -220,6 +227,11 @@ impl Executor {
             _ => {}
         }
         Ok(())
+    }
+
+    async fn resume(&self, vm: VmId) -> Result<(), StepError> {
+        self.jobs.admit(vm).await?;
+        Ok(self.hypervisor.resume(vm).await?)
     }
 
     /// Refuses to start a VM while another guest uses its address. A state restored from a backup lacks the guests created after it;
@@ -266,7 +278,10 @@ impl Executor {
 
     async fn ensure_root(&self, desired: &DesiredVm) -> Result<(), StepError> {
         let vm = &desired.vm;
-        let base = self.base(desired).await?;
+        // A disk on Ceph needs no file of this node, and a failover must not wait for one.
+        let is_on_ceph = !vm.spec.hardware.pool.is_default()
+            && self.volumes.find(vm.id, vm.disk_life).await?.is_some_and(|root| root.remote.is_some());
+        let base = if is_on_ceph { None } else { self.base(desired).await? };
         let base = base.as_ref().map(|(path, format)| (path.as_path(), *format));
         self.volumes
             .ensure(vm.id, vm.disk_life, base, vm.spec.disk, &NewDisk::of(vm, &Which::Root(vm.disk_life)))

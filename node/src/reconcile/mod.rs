@@ -39,6 +39,7 @@ mod tests;
 
 pub use backoff::Backoff;
 pub use disk_jobs::{DiskAccess, DiskJobError, DiskJobs, NoDiskJobs};
+pub(crate) use domain_spec::cards;
 pub use domain_spec::{DomainDefaults, Files};
 pub use plan::{
     Adjust, Attempt, Difference, GuestTimeouts, Hold, MoveAttempt, MoveStep, Observed, Obstacle, Pending, Plan, Recent,

@@ -60,7 +60,7 @@ pub(super) fn spec(stage: &dyn Stage, seed: u8, generation: u64) -> DomainSpec {
         title: format!("web-{seed}").parse().unwrap(),
         cpus: Cpus { current: 1, most: 2 },
         memory: Memory { current: ByteSize::mib(64), most: ByteSize::mib(96) },
-        disk: Disk { path, format: ImageFormat::Raw, cache: DiskCache::Writeback },
+        disk: Disk { path, format: ImageFormat::Raw, cache: DiskCache::Writeback, remote: None },
         nic: Nic { mac: Mac::of(ip), ip, network: stage.network(), filter: "clean-traffic".to_owned(), mtu: 1420 },
         serial_log: stage.dir().join(format!("{seed}.log")),
         accel: Accel::Tcg,

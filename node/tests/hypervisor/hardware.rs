@@ -60,7 +60,7 @@ impl Stage {
         let path = self.dir.path().join(format!("{name}.qcow2"));
         let base = base.map(|base| vec!["-F", "qcow2", "-b", base]).unwrap_or_default();
         run("qemu-img", &[&["create", "-q", "-f", "qcow2"][..], &base, &[path.to_str().unwrap(), size]].concat());
-        Disk { path, format: ImageFormat::Qcow2, cache: DiskCache::Writeback }
+        Disk { path, format: ImageFormat::Qcow2, cache: DiskCache::Writeback, remote: None }
     }
 
     fn spec(&self, seed: u8, disk: Disk) -> DomainSpec {

@@ -66,16 +66,22 @@ fn disk_of(vm: &Vm) -> String {
     format!("/var/lib/waifud/volumes/{}.qcow2", vm.id)
 }
 
-pub(super) async fn stage(scale: &Scale) -> Result<Stage> {
+/// Starts a small guest on the first node.
+pub(super) async fn boot(cluster: &Cluster, change: impl FnOnce(&mut VmCreate)) -> Result<Vm> {
     tiny_image()?;
-    let cluster = Cluster::start(Lab::new(3)?, WITH_GUESTS).await?;
-    add_tiny(&cluster).await?;
+    add_tiny(cluster).await?;
     let (client, mut create) = (cluster.client(3), VmCreate::from_template("tiny".parse()?));
-    (create.node, create.memory, create.disk) = (Some("n1".parse()?), ByteSize::mib(192), Some(ByteSize::gib(8)));
+    (create.node, create.memory) = (Some("n1".parse()?), ByteSize::mib(192));
+    change(&mut create);
     let vm = client.create_vm(&create, &IdempotencyKey::random()).await?.value.vm;
+    let log = cluster.host(1).path(&format!("/var/lib/waifud/serial/{}.log", vm.id));
+    wait("the guest", async || fs::read_to_string(&log).ok()?.contains("READY").then_some(())).await.map(|()| vm)
+}
+
+pub(super) async fn stage(scale: &Scale) -> Result<Stage> {
+    let cluster = Cluster::start(Lab::new(3)?, WITH_GUESTS).await?;
+    let vm = boot(&cluster, |vm| vm.disk = Some(ByteSize::gib(8))).await?;
     let id = vm.id.to_string();
-    let log = cluster.host(1).path(&format!("/var/lib/waifud/serial/{id}.log"));
-    wait("the guest", async || fs::read_to_string(&log).ok()?.contains("READY").then_some(())).await?;
     let blocks = cluster.host(1).exec("virsh", ["qemu-monitor-command", "--hmp", &id, "info block"])?;
     let device = blocks.split_whitespace().find(|word| word.ends_with("virtio-backend")).context("no disk")?;
     // qemu-io writes less than 2 GiB at once, and the monitor does not report its errors.

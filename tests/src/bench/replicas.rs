@@ -1,20 +1,21 @@
-//! Measures what a round for a replica sends, a live move with a replica beside one without, and a failover.
+//! Measures what a round for a replica sends, a live move with a replica beside one without, and both kinds of failover.
 
 use super::{
-    moves::{Stage, left, median, stage, timed},
+    moves::{Stage, boot, left, median, stage, timed},
     scale::Scale,
     table::{Figure, Table},
 };
 use crate::{
-    cluster::{SOON, wait},
-    lab::{Host, promptly},
+    cluster::{Cluster, SOON, WITH_GUESTS, wait},
+    lab::{Ceph, Host, Lab, promptly},
 };
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use std::time::{Duration, Instant};
 use waifud_api::{
     migration::MigrateQuery,
     replica::{FailoverQuery, ReplicateQuery},
 };
+use waifud_model::failover::FailoverPolicy;
 
 /// The guest writes so many blocks of [`BLOCK_KIB`], each into another cluster of its file.
 const BLOCKS: u64 = 1000;
@@ -48,7 +49,37 @@ async fn round(Stage { cluster, vm, .. }: &Stage, every: u32) -> Result<u64> {
     Ok(sent_by(cluster.host(1))? - before)
 }
 
+/// The time from the power cut of a node until its guest on Ceph runs on another one.
+async fn automatic_failover() -> Result<Duration> {
+    let lab = Lab::new(4)?;
+    let settings = format!("{WITH_GUESTS}{}", Ceph(lab.host(4)).start()?);
+    let cluster = Cluster::start_on(lab, 3, &settings).await?;
+    let has_pools = async || Some(cluster.client(3).nodes().await.ok()?.value.iter().all(|node| node.pools.len() == 2));
+    wait("the pools", async || has_pools().await?.then_some(())).await?;
+    let pool = "ceph".parse()?;
+    let vm = boot(&cluster, |vm| (vm.pool, vm.failover) = (pool, FailoverPolicy::Automatic)).await?;
+    cluster.host(1).cut_power()?;
+    let began = Instant::now();
+    let runs_on = |host| {
+        cluster.host(host).exec("virsh", ["domstate", &vm.id.to_string()]).is_ok_and(|state| state.contains("running"))
+    };
+    while !runs_on(2) && !runs_on(3) {
+        ensure!(began.elapsed() < Duration::from_mins(5), "the VM did not fail over");
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+    Ok(began.elapsed())
+}
+
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
+    progress("waifud: a guest on Ceph whose node loses power");
+    table.part("An automatic failover on Ceph".to_owned(), "");
+    table.row(
+        "from the owner's death until the new guest runs",
+        Figure::seconds(automatic_failover().await?),
+        None,
+        "<= 45 s",
+    );
+
     let (stage, times) = (stage(scale).await?, scale.boots.div_ceil(2));
     let Stage { cluster, vm, device, events } = &stage;
     progress("waifud: a guest that moves without a replica, and with one");

@@ -14,6 +14,7 @@
 //! depend on waifud.
 
 mod backup_targets;
+mod ceph;
 mod clock;
 mod deadline;
 mod disk;
@@ -38,6 +39,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 
 pub use backup_targets::BackupTargets;
+pub use ceph::Ceph;
 pub use clock::ShiftedClock;
 pub use deadline::eventually;
 pub(crate) use deadline::{pause, promptly};

@@ -7,6 +7,7 @@ mod agent;
 mod backups;
 mod cache;
 mod cells;
+mod ceph;
 mod console;
 mod console_lost;
 mod datasources;

@@ -108,4 +108,6 @@ pub struct EvacuateQuery {
     pub restart: bool,
     /// The node restores itself when its daemon starts again, unless it was cordoned before.
     pub at_shutdown: bool,
+    /// Move only the VMs with automatic failover.
+    pub only_automatic: bool,
 }

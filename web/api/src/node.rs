@@ -102,7 +102,7 @@ pub struct Pool {
     /// Its name.
     #[schema(value_type = String)]
     pub name: PoolName,
-    /// `dir` or `zfs`. Newer servers may add values.
+    /// `dir`, `zfs` or `rbd`. Newer servers may add values.
     pub kind: String,
     /// `ok`, `degraded`, `low`, `full` or `unavailable`; `unknown` while its node is silent. Newer servers may add values.
     pub health: String,

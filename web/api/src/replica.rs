@@ -44,11 +44,14 @@ pub struct ReplicateQuery {
 }
 
 /// The query of `POST /vms/{name}/failover`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
 #[serde(default, deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct FailoverQuery {
-    /// Take over even if the VM's node answers.
+    /// The node for a VM on Ceph. Without it, placement chooses one.
+    #[param(value_type = Option<String>)]
+    pub to: Option<NodeName>,
+    /// Take over even if the VM's node answers, or its guest still reaches Ceph.
     pub force: bool,
     /// Only make the plan. It needs no quorum.
     pub dry_run: bool,
@@ -63,13 +66,13 @@ pub struct FailoverPlan {
     /// Its node.
     #[schema(value_type = String)]
     pub from: NodeName,
-    /// The node of its replica.
+    /// The node that takes it over.
     #[schema(value_type = String)]
     pub to: NodeName,
-    /// Whether its node answers. A move with `restart` to the replica's node then loses nothing.
+    /// Whether its node answers. A move with `restart` to the other node then loses nothing.
     pub owner_answers: bool,
     /// The moment of the disks that it starts with. What its guest wrote later is lost until its old node returns.
-    /// Absent if the replica has no complete copy; only a move is possible then.
+    /// Absent if the replica has no complete copy; only a move is possible then. Absent for a VM on Ceph.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Time>,
     /// When its node was last heard, if that is known and the node is silent.
@@ -77,4 +80,10 @@ pub struct FailoverPlan {
     pub silent_since: Option<Time>,
     /// The changes of its disks that are newer than that moment, and are undone, as text for people.
     pub undone: Vec<String>,
+    /// Whether its disks are on Ceph. No completed write is lost then, and its old guest can never write again.
+    #[serde(default)]
+    pub on_ceph: bool,
+    /// Whether a guest still has those disks open, or had within the last half minute.
+    #[serde(default)]
+    pub still_runs: bool,
 }

@@ -168,6 +168,13 @@ impl Vm {
 }
 
 impl Hardware {
+    /// True if all its disks are in pools that this node has on Ceph.
+    pub fn is_on_ceph(&self, node: &crate::node::Node) -> bool {
+        let of_disk = |name| self.disk_pools.get(name).cloned().unwrap_or_default();
+        let mut used = self.disks.keys().map(of_disk).chain([self.pool.clone()]);
+        used.all(|name| node.pools.iter().any(|pool| pool.name == name && pool.kind == "rbd"))
+    }
+
     /// True if it has disks outside the pools.
     pub fn has_user_disks(&self) -> bool {
         self.pool.is_outside() || self.disk_pools.values().any(PoolName::is_outside)
@@ -254,6 +261,7 @@ pub(crate) mod tests {
             autostart: true,
             node_labels: Default::default(),
             spread: String::new(),
+            failover: Default::default(),
             hardware: Hardware::default(),
             ssh_keys: vec!["ssh-ed25519 AAAA me".to_owned()],
             user_data: None,
@@ -303,6 +311,7 @@ pub(crate) mod tests {
               "restart": "on_failure",
               "protected": false,
               "autostart": true,
+              "failover": "manual",
               "firmware": "bios",
               "cpu_model": "host",
               "pool": "default",

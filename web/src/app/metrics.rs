@@ -120,6 +120,8 @@ pub(crate) struct Gauges {
     pub(crate) backups: Vec<BackupStatus>,
     /// The replicas of this node's VMs, and those on this node, by the names of their VMs.
     pub(crate) replicas: Vec<(String, Replica)>,
+    /// When this node's VMs last failed over, in seconds.
+    pub(crate) failovers: Vec<(String, u64)>,
     /// The last round of each kind of periodic work.
     pub(crate) periodic: BTreeMap<&'static str, LastRound>,
     pub(crate) host: HostReadings,
@@ -248,6 +250,13 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     register_periodic(&mut now, &gauges.periodic);
     if !gauges.replicas.is_empty() {
         register_replicas(&mut now, &gauges.replicas);
+    }
+    if !gauges.failovers.is_empty() {
+        let last = Family::<OfVm, Gauge>::default();
+        for (vm, at) in &gauges.failovers {
+            last.get_or_create(&OfVm { vm: vm.clone() }).set(gauge_value(*at));
+        }
+        now.register("vm_failover_timestamp_seconds", "When each VM of this node last failed over", last);
     }
     if !gauges.backups.is_empty() {
         register_backups(&mut now, &gauges.backups);

@@ -63,7 +63,11 @@ fn due(view: &View<'_>, me: NodeId) -> Result<Due, ReadError> {
     let mut found = Vec::new();
     for vm in view.vms_on(me)?.into_iter().filter(|vm| vm.phase == Phase::Live) {
         let (to, restart_if_needed) = match (evacuation, &vm.moves.home) {
-            (Some(evacuation), _) => (None, evacuation.restart),
+            (Some(evacuation), _) if evacuation.only_automatic && vm.spec.failover.is_manual() => continue,
+            // Another node would restart it anyway, half a minute after this one is off.
+            (Some(evacuation), _) => {
+                (None, evacuation.restart || (evacuation.at_shutdown && !vm.spec.failover.is_manual()))
+            }
             (None, Some(home)) if view.node(home.node)?.is_some_and(|node| node.evacuation.is_none()) => {
                 (Some(home.name.clone()), home.restart)
             }
@@ -71,6 +75,7 @@ fn due(view: &View<'_>, me: NodeId) -> Result<Due, ReadError> {
         };
         found.push((vm, MigrateQuery { to, restart_if_needed, ..MigrateQuery::default() }));
     }
+    found.sort_by_key(|(vm, _)| vm.spec.failover.is_manual());
     Ok((evacuation, found))
 }
 

@@ -1,9 +1,11 @@
-//! Plans and records the failover of a VM. It runs on the replica's node, because only that knows what the replica holds.
+//! Plans and records the failover of a VM. It runs on the node that takes over: only that knows what the replica holds, or
+//! whether it reaches Ceph.
 
 use super::{
     place,
     propose::{self, Author, Done},
     snapshots::failure_of,
+    takeover,
     vm_change::{self, vm_of},
 };
 use crate::{
@@ -17,7 +19,8 @@ use waifud_api::{
     replica::{FailoverPlan, FailoverQuery},
 };
 use waifud_model::{
-    command::Command, level, migration::MigrationCommand, name::NodeName, replica::Point, storage::DiskSet, vm::Vm,
+    command::Command, failover::FailoverPolicy, level, migration::MigrationCommand, name::NodeName, replica::Point,
+    storage::DiskSet, vm::Vm,
 };
 
 const STARTS_WITHIN: Duration = Duration::from_secs(3);
@@ -26,32 +29,44 @@ fn conflict(code: ProblemCode, detail: String, remedy: String) -> Failure {
     Failure::Conflict { code, detail, remedy }
 }
 
-/// The VM, its node, and the node of its replica.
+/// The VM, its node, and the node that takes it over.
 pub(crate) async fn find(
     app: &App,
     author: &Author,
-    name: VmRef,
+    (name, wanted): (VmRef, Option<NodeName>),
     IfMatch(expect): IfMatch,
 ) -> Result<(Vm, NodeName, NodeName), Failure> {
     let (vm, from) = vm_change::find(app, &author.scope, name).await?.map_err(Failure::Missing)?;
     let Some(to) = vm.moves.replica.as_ref().map(|replica| replica.name.clone()) else {
         let id = vm.id;
         propose::dry_run(&app.consensus, &author.scope, level::THIRD, move |view| view.try_power(id, expect)).await?;
-        return Err(super::replica::lacks_replica(&vm));
+        if !takeover::is_on_ceph(app, &vm).await? {
+            let (name, detail) = (&vm.name, format!("{} has no replica, and not all its disks are on Ceph", vm.name));
+            let remedy =
+                format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
+            return Err(conflict(ProblemCode::Invalid, detail, remedy));
+        }
+        let to = takeover::choose(app, &vm, wanted).await?.name;
+        return Ok((vm, from, to));
     };
+    if wanted.is_some_and(|wanted| wanted != to) {
+        return Err(Failure::Field { field: "to", why: format!("{} has its replica on {to}", vm.name) });
+    }
     Ok((vm, from, to))
 }
 
-/// The answer to a request that was carried out already. The two nodes have changed places since.
+/// The answer to a request that was carried out already.
 pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<FailoverPlan>>, Failure> {
     let Some(committed) = author.replay(&app.consensus).await? else { return Ok(None) };
     let done = propose::expect(committed, vm_of)?;
-    let (owner, from) = (done.value.node, done.value.moves.replica.clone());
+    let (owner, from) = (done.value.node, done.value.moves.failovers.last().map(|last| last.from.clone()));
     let nodes = from.zip(app.consensus.read(move |view| view.node(owner)).await?);
     let (from, to) = nodes.ok_or(Failure::Internal("the reply does not match the command"))?;
-    let (owner_answers, at, silent_since, undone) = Default::default();
-    let plan =
-        |vm: Vm| FailoverPlan { vm: vm.name, from: from.name, to: to.name, owner_answers, at, silent_since, undone };
+    let (owner_answers, at, silent_since, undone, still_runs) = Default::default();
+    let plan = |vm: Vm| {
+        let on_ceph = vm.moves.replica.is_none();
+        FailoverPlan { vm: vm.name, from, to: to.name, owner_answers, at, silent_since, undone, on_ceph, still_runs }
+    };
     Ok(Some(done.map(plan)))
 }
 
@@ -77,14 +92,29 @@ pub(crate) async fn run(
         at: point.map(|point| point.at.into()),
         silent_since,
         undone: point.map(|point| undone(vm, point)).unwrap_or_default(),
+        on_ceph: vm.moves.replica.is_none(),
+        still_runs: false,
     };
+    let move_instead = || {
+        let detail = format!("{from} answers, so {name} can move without losing a write");
+        conflict(ProblemCode::InUse, detail, format!("waifuctl migrate {name} --to {to} --restart"))
+    };
+    if vm.moves.replica.is_none() {
+        let sighting = takeover::check(app, &author.scope, vm, FailoverPolicy::Manual).await?;
+        let plan = FailoverPlan { still_runs: !sighting.watchers.is_empty(), ..plan(None) };
+        return match (query.dry_run, query.force) {
+            (true, _) => Ok(Done::unchanged(&app.consensus, plan)),
+            (false, false) if owner_answers => Err(move_instead()),
+            (false, false) if plan.still_runs => Err(takeover::still_runs(vm, &sighting)),
+            (false, _) => Ok(takeover::record(app, author, vm, &sighting, FailoverPolicy::Manual).await?.map(|_| plan)),
+        };
+    }
     let point = app.storage.replica_point(vm, false).await.map_err(failure_of(vm))?;
     if query.dry_run && (owner_answers || point.is_some()) {
         return Ok(Done::unchanged(&app.consensus, plan(point.as_ref())));
     }
     if owner_answers && !query.force {
-        let detail = format!("{from} answers, so {name} can move without losing a write");
-        return Err(conflict(ProblemCode::InUse, detail, format!("waifuctl migrate {name} --to {to} --restart")));
+        return Err(move_instead());
     }
     let no_copy = || {
         let remedy = format!("bring {from} back, or: waifuctl backup restore {name}");

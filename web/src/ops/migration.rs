@@ -129,7 +129,7 @@ pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQue
         let (name, id) = (&candidate.name, vm.id);
         let rejections = placement::obstacles(&request, &candidate);
         let mut found: Vec<_> =
-            rejections.iter().map(|why| (format!("{name} {why}"), for_migration(&vm.name, name, why))).collect();
+            rejections.iter().map(|why| (format!("{name} {why}"), for_migration(vm, name, why))).collect();
         (migration.to, migration.to_name) = (candidate.id, name.clone());
         let can_answer = candidate.alive && !candidate.capacity.is_witness();
         if can_answer && candidate.pool_misfit.is_none() && (found.is_empty() || query.to.is_some()) {

@@ -45,6 +45,7 @@ async fn examine(app: &App, here: &Node) -> Result<Vec<Finding>, Failure> {
         })
         .flatten()
         .collect();
+    found.extend(super::takeover::findings(app, &vms).await?);
     let mut groups: BTreeMap<_, Vec<&Vm>> = BTreeMap::new();
     for vm in &vms {
         if let Some(Label { key, value }) = placement::group(&vm.spec) {

@@ -33,6 +33,7 @@ pub(crate) mod retention;
 pub(crate) mod schedules;
 pub(crate) mod session;
 pub(crate) mod snapshots;
+pub(crate) mod takeover;
 pub(crate) mod template_add;
 pub(crate) mod template_change;
 pub(crate) mod template_delete;

@@ -14,6 +14,7 @@ use waifud_consensus::state::{ReadError, View, VmBrief};
 use waifud_model::{
     command::Actor,
     digest::Blake3,
+    failover::is_on_ceph,
     ids::{NodeId, VmId},
     level,
     name::{NodeName, PoolName},
@@ -21,7 +22,7 @@ use waifud_model::{
     placement::{Candidate, Decision, NodeRejection, PlacementError, QEMU_MEMORY, Reserved, group, is_in_group},
     scope::Scope,
     size::ByteSize,
-    storage::{self, PoolHealth, PoolReading},
+    storage::{PoolHealth, PoolReading},
     template::TemplateVersion,
     token::Role,
     vm::{Phase, VmSpec},
@@ -94,14 +95,23 @@ impl ClusterNodes {
         for (node, candidate) in self.nodes.iter().zip(candidates) {
             let id = node.id;
             candidate.group_count = members.get(&id).copied().unwrap_or_default();
-            let is_counted = spec.disks().any(|(pool, _)| !pool.is_default() && node.pools.contains_key(pool));
-            let allocated = if is_counted {
-                app.consensus.read(move |view| view.allocated_by_pool(id)).await?
-            } else {
-                BTreeMap::new()
+            let (copy, wanted) = (node.clone(), spec.clone());
+            let is_plain = spec.failover.is_manual() && spec.disks().all(|(pool, _)| pool.is_default());
+            let misfit = match is_plain {
+                true => None,
+                false => app.consensus.read(move |view| view.pool_misfit(&copy, replaces, None, &wanted)).await?,
             };
-            candidate.pool_misfit = storage::misfit(&node.pools, &allocated, None, spec)
-                .or_else(|| unhealthy_pool(app, id, spec.disks().map(|(pool, _)| pool)));
+            // A VM that is on Ceph already needs no more room there.
+            let readings = app.observer.pools(id);
+            let is_there = |pool: &PoolName| {
+                let is_usable = readings.get(pool).is_some_and(|reading| reading.health != PoolHealth::Unavailable);
+                replaces.is_some() && is_on_ceph(&node.pools, pool) && is_usable
+            };
+            let pools = spec.disks().map(|(pool, _)| pool).filter(|pool| !is_there(pool));
+            // A pool that has never worked is missing in the node's record.
+            let unrecorded = spec.disks().map(|(pool, _)| pool).filter(|pool| !node.pools.contains_key(*pool));
+            let misfit = unhealthy_pool(app, id, unrecorded).or(misfit);
+            candidate.pool_misfit = misfit.or_else(|| unhealthy_pool(app, id, pools));
         }
         Ok(())
     }

@@ -72,7 +72,7 @@ async fn wanted(app: &App, vm: &Vm, query: &ReplicateQuery) -> Result<Replica, F
     Ok(Replica { every: query.every.unwrap_or(old.every), comparisons, ..old })
 }
 
-pub(super) fn lacks_replica(Vm { name, .. }: &Vm) -> Failure {
+fn lacks_replica(Vm { name, .. }: &Vm) -> Failure {
     let remedy = format!("if its node is lost: waifuctl backup restore {name}; otherwise: waifuctl replicate {name}");
     Failure::Conflict { code: ProblemCode::Invalid, detail: format!("{name} has no replica"), remedy }
 }
@@ -96,7 +96,7 @@ async fn choose(app: &App, vm: &Vm, to: Option<NodeName>) -> Result<(NodeId, Nod
         found.extend(placement::obstacles(&request, candidate).iter().map(|why| {
             let remedy = match why {
                 NodeRejection::Pool(_) => format!("give {node} the same pools, or change them with waifuctl disk move"),
-                _ => for_migration(&vm.name, node, why),
+                _ => for_migration(vm, node, why),
             };
             (format!("{node} {why}"), remedy)
         }));

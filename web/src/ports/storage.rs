@@ -79,6 +79,11 @@ pub trait Storage: Send + Sync + fmt::Debug {
         Ok(None)
     }
 
+    /// What Ceph says about the disks of another node's VM.
+    async fn sight(&self, _vm: &Vm) -> Result<Sighting, StorageError> {
+        Ok(Sighting::default())
+    }
+
     /// Why the last round for the replica of a VM of this node has failed.
     fn replica_problem(&self, _vm: VmId) -> Option<String> {
         None
@@ -101,6 +106,16 @@ pub struct Survey {
     pub obstacles: Vec<(String, String)>,
     /// Those that a restart avoids.
     pub live_obstacles: Vec<(String, String)>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Sighting {
+    /// See [`TakeOver::epoch`](waifud_model::migration::TakeOver::epoch).
+    pub epoch: u32,
+    /// The addresses of the clients that have the disks open.
+    pub watchers: Vec<String>,
+    /// Whether the VM's node had all its disks there.
+    pub is_whole: bool,
 }
 
 /// The VM of a job, and who asks for it.

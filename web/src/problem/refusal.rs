@@ -2,9 +2,10 @@
 
 use waifud_api::problem::{Problem, ProblemCode};
 use waifud_model::{
-    name::{NodeName, VmName},
+    name::NodeName,
     placement::{NodeRejection, PlacementError},
     reject::Resource,
+    vm::Vm,
 };
 
 /// Placement found no node.
@@ -56,7 +57,7 @@ fn remedy(all: &[(NodeName, NodeRejection)]) -> String {
 }
 
 /// The remedy for a node that cannot take a VM that exists.
-pub(crate) fn for_migration(vm: &VmName, node: &NodeName, why: &NodeRejection) -> String {
+pub(crate) fn for_migration(Vm { name: vm, spec, .. }: &Vm, node: &NodeName, why: &NodeRejection) -> String {
     match why {
         // This also ends a plain cordon.
         NodeRejection::Cordoned => format!("waifuctl node restore {node}"),
@@ -71,6 +72,9 @@ pub(crate) fn for_migration(vm: &VmName, node: &NodeName, why: &NodeRejection) -
             format!("upgrade QEMU on {node}, or give the VM an older machine type with waifuctl set")
         }
         NodeRejection::Cpu { .. } => "give the VM a lower CPU model with waifuctl set, and reboot it".to_owned(),
+        NodeRejection::Pool(_) if !spec.failover.is_manual() => {
+            format!("keep {vm} on Ceph, or first: waifuctl set {vm} --failover manual")
+        }
         NodeRejection::Pool(_) => format!("repeat the command for {vm} with --pool default"),
         NodeRejection::Short(_) | NodeRejection::Threads { .. } => {
             format!("make room on {node}, or make the VM smaller")

@@ -76,11 +76,11 @@ pub(super) async fn evacuate(
     Admin(caller): Admin,
     State(app): State<App>,
     Path(name): Path<NodeName>,
-    Query(EvacuateQuery { restart, at_shutdown }): Query<EvacuateQuery>,
+    Query(EvacuateQuery { restart, at_shutdown, only_automatic }): Query<EvacuateQuery>,
     expect: IfRevision,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let evacuation = Some(Evacuation { restart, at_shutdown });
+    let evacuation = Some(Evacuation { restart, at_shutdown, only_automatic });
     node_change::evacuate(&app, &Author::new(caller, key), name, evacuation, expect).await.map(node_changed)
 }
 

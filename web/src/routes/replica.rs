@@ -49,9 +49,9 @@ pub(super) async fn delete(
     Ok(vm_changed(StatusCode::OK, replica::set(&app, &Author::new(caller, key), name, None, expect).await?))
 }
 
-/// Start a VM from its replica, without its node. What its guest wrote since the last round is lost.
+/// Start a VM without its node, from its replica or from Ceph. A replica lacks what the guest wrote since the last round.
 ///
-/// If its node answers, this needs `force`: a move with `restart` to the replica's node loses nothing.
+/// If its node answers, this needs `force`: a move with `restart` loses nothing. It also does while a guest reaches Ceph.
 #[utoipa::path(post, path = "/api/v1/vms/{name}/failover", tag = "vms", operation_id = "fail_over_vm",
     params(("name" = String, Path), FailoverQuery),
     responses((status = 202, body = FailoverPlan), (status = 200, body = FailoverPlan, description = "With `dry_run`")))]
@@ -67,7 +67,8 @@ pub(super) async fn fail_over(
     if let Some(done) = failover::replay(&app, &author).await? {
         return Ok(changed(StatusCode::ACCEPTED, done));
     }
-    let (vm, from, to) = failover::find(&app, &author, name, IfMatch(expect.0)).await?;
+    let wanted = query.to.clone().or(request.here_if_forwarded());
+    let (vm, from, to) = failover::find(&app, &author, (name, wanted), IfMatch(expect.0)).await?;
     let status = if query.dry_run { StatusCode::OK } else { StatusCode::ACCEPTED };
     let request = request.about(&vm);
     let work = async move |app| Ok(changed(status, failover::run(&app, &author, (&vm, from), query, expect).await?));

@@ -17,7 +17,7 @@ use waifud_model::{digest::Blake3, ids::NodeId, node::Node, placement::Reserved,
 const MAKE_ROOM: &str =
     "if its disk is full, make room: it then takes part again by itself. Otherwise fix the cause, then";
 
-/// `replicated` are the silent nodes with a VM that has a replica.
+/// `replicated` are the silent nodes with a VM that has a replica or is on Ceph.
 pub(super) fn advice(
     nodes: &[Node],
     (reserved, replicated): (&BTreeMap<NodeId, Reserved>, &BTreeSet<NodeId>),
@@ -163,7 +163,9 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, (vms, has_replicas): (u32, 
         }
     };
     let failover = match has_replicas {
-        true => format!(" If it stays off, start its VMs from their replicas: waifuctl failover --from-node {name}."),
+        true => format!(
+            " If it stays off, start its VMs from their replicas or from Ceph: waifuctl failover --from-node {name}."
+        ),
         false => String::new(),
     };
     let when = if quorum { "" } else { ", once there is a quorum again" };

@@ -61,8 +61,10 @@ impl Context {
 pub(crate) async fn all(app: &App, scope: &Scope) -> Result<Vec<BackupStatus>, Failure> {
     let (scope, observed, me, now) = (scope.clone(), app.observed(), app.node, app.clock.now());
     let observer = Arc::clone(&app.observer);
-    let lost = move |vm: &Vm, newest: Option<&Backup>| {
-        lost(vm, &observed, &observer.pools(vm.node), me).filter(|_| !has_newer_replica(vm, newest, &observed))
+    let lost = move |vm: &Vm, is_on_ceph: bool, newest: Option<&Backup>| {
+        let can_fail_over = (is_on_ceph && vm.node != me && super::vm_status(vm, &observed).silent.is_some())
+            || has_newer_replica(vm, newest, &observed);
+        lost(vm, &observed, &observer.pools(vm.node), me).filter(|_| !can_fail_over)
     };
     Ok(app.consensus.read(move |view| read_all(view, &scope, lost, now)).await?)
 }
@@ -70,7 +72,7 @@ pub(crate) async fn all(app: &App, scope: &Scope) -> Result<Vec<BackupStatus>, F
 fn read_all(
     view: &View<'_>,
     scope: &Scope,
-    lost: impl Fn(&Vm, Option<&Backup>) -> Option<String>,
+    lost: impl Fn(&Vm, bool, Option<&Backup>) -> Option<String>,
     now: Timestamp,
 ) -> Result<Vec<BackupStatus>, ReadError> {
     let context = Context::read(view, now)?;
@@ -80,7 +82,9 @@ fn read_all(
     for (guest, vm) in guests(view)? {
         let own = backups.remove(&Some(guest)).unwrap_or_default();
         if vm.phase == Phase::Live && scope.has(&vm.spec.labels) {
-            let status = BackupStatus { lost: lost(&vm, backup::newest(&own)), ..context.status(Some(&vm), &own) };
+            let is_on_ceph = view.node(vm.node)?.is_some_and(|node| vm.spec.is_on_ceph(&node.pools));
+            let status =
+                BackupStatus { lost: lost(&vm, is_on_ceph, backup::newest(&own)), ..context.status(Some(&vm), &own) };
             found.insert(status.vm.clone(), status);
         }
     }

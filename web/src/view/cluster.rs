@@ -26,10 +26,16 @@ pub(crate) async fn status(
     let status = consensus.status().borrow().clone();
     let quorum_status = quorum_status::of(&status, observed, now);
     let https = fingerprints(&cas)?;
-    let silent: Vec<_> = nodes.iter().map(|node| node.id).filter(|node| observed.alive(*node).is_none()).collect();
+    let silent: Vec<_> = nodes.iter().filter(|node| observed.alive(node.id).is_none()).cloned().collect();
     let replicated = consensus.read(move |view| {
-        let vms = silent.into_iter().map(|node| view.vms_on(node)).collect::<Result<Vec<_>, _>>()?;
-        Ok(vms.iter().flatten().filter(|vm| vm.moves.replica.is_some()).map(|vm| vm.node).collect())
+        let mut found = std::collections::BTreeSet::new();
+        for node in silent {
+            let vms = view.vms_on(node.id)?;
+            found.extend(
+                vms.iter().any(|vm| vm.moves.replica.is_some() || vm.spec.is_on_ceph(&node.pools)).then_some(node.id),
+            );
+        }
+        Ok(found)
     });
     let replicated = replicated.await?;
     let mut advice =

@@ -9,8 +9,12 @@ use http::{HeaderValue, Request};
 use waifud_model::{
     backup::{Access, BackupCommand},
     command::{Actor, Command},
+    ids::SnapshotId,
     level,
+    migration::MigrationCommand,
+    replica::Point,
     scope::Scope,
+    storage::DiskSet,
     token::Role,
 };
 use waifud_web::Caller;
@@ -58,7 +62,7 @@ async fn sums_over_the_cluster_count_each_vm_once() {
 async fn alerts_and_dashboard_use_existing_metrics() {
     let cluster = Cluster::start(2).await;
     let node = &cluster.nodes[0];
-    web_1(node, "n1", node).await;
+    let id = web_1(node, "n2", node).await.id;
     // Without a target there are no metrics of backups.
     let (location, password) = ("/mnt/nas".to_owned(), "secret".to_owned());
     let access = Box::new(Access { location, password, user: None, secret: None, region: None, ca: None });
@@ -75,6 +79,11 @@ async fn alerts_and_dashboard_use_existing_metrics() {
     node.propose_as(Actor::Node(node_id(1)), "third", Command::RaiseFeatureLevel(level::THIRD)).await;
     let replicated = node.call(Request::put("/api/v1/vms/web-1/replica").body(Body::empty()).unwrap()).await;
     assert_eq!(replicated.status, 200, "{}", replicated.text());
+    assert!(node.consensus.wait_applied(replicated.header("waifu-index").parse().unwrap(), DEADLINE).await);
+    let vm = node.consensus.read(move |view| view.vm(id)).await.unwrap().unwrap();
+    let point = Box::new(Point { snapshot: SnapshotId::from_random(1), at: vm.created_at, disks: DiskSet::of(&vm) });
+    let failover = Command::Migration(MigrationCommand::FailOver { vm: id, point, expect: vm.generation });
+    node.propose_as(Actor::Local { node: node_id(1), uid: 0 }, "failover", failover).await;
     node.post("/api/v1/vms", r#"{"name":"stuck","template":"tiny","node":"n1","labels":{"upkeep":"fails"}}"#).await;
     let answer = node.get("/metrics?cluster=true").await;
     let metrics = answer.text();

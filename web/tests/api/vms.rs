@@ -47,6 +47,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             "desired": "running",
             "disk": 10737418240,
             "disk_bus": "virtio",
+            "failover": "manual",
             "firmware": "bios",
             "generation": 1,
             "id": "ec200001-0000-4004-8000-000100000004",

@@ -7,7 +7,7 @@ use super::{
         rules::{self, migrations as rule},
         stop::Stop,
     },
-    Work, nodes, replicas,
+    Work, nodes, replicas, takeovers,
     vms::subject,
 };
 use waifud_model::{
@@ -65,6 +65,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &MigrationCommand) -> Result<R
         }
         MigrationCommand::Replicate { vm, replica, expect } => replicas::set(work, *vm, replica.as_ref(), *expect)?,
         MigrationCommand::FailOver { vm, point, expect } => replicas::fail_over(work, *vm, point, *expect)?,
+        MigrationCommand::TakeOver(command) => takeovers::take_over(work, command)?,
         MigrationCommand::Evacuate(node, evacuation) => return set_evacuation(work, *node, Some(*evacuation)),
         MigrationCommand::Restore(node) => return set_evacuation(work, *node, None),
     };
@@ -134,7 +135,7 @@ fn switch(work: &mut Work<'_>, before: &Vm, current: &Migration) -> Result<Vm, S
         node: current.to,
         spec: current.applied(&before.spec),
         generation: before.generation.next(),
-        moves: Moves { home, replica, epoch: before.moves.epoch, ..Moves::default() },
+        moves: Moves { home, replica, current: None, stays: None, ..before.moves.clone() },
         ..before.clone()
     };
     leave_detached(work, &mut after, source.id, &current.id.to_string())?;
@@ -164,7 +165,11 @@ fn set_evacuation(work: &mut Work<'_>, id: NodeId, wanted: Option<Evacuation>) -
     }
     // A boot must not uncordon a node that a user has cordoned.
     let ends_at_boot = old.evacuation.map_or(!old.cordoned, |old| old.at_shutdown);
-    let evacuation = wanted.map(|wanted| Evacuation { at_shutdown: wanted.at_shutdown && ends_at_boot, ..wanted });
+    let evacuation = wanted.map(|wanted| Evacuation {
+        at_shutdown: wanted.at_shutdown && ends_at_boot,
+        only_automatic: wanted.only_automatic && old.evacuation.is_none_or(|old| old.only_automatic),
+        ..wanted
+    });
     change_moves(work, |vm| {
         if vm.node == id || is_home(vm, id) {
             vm.moves.stays = None;

@@ -20,6 +20,7 @@ mod replicas;
 mod reports;
 mod sessions;
 mod storage;
+mod takeovers;
 mod templates;
 mod tokens;
 mod upstreams;

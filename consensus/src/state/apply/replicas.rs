@@ -12,6 +12,7 @@ use super::{
 };
 use waifud_model::{
     event::EventKind,
+    failover::{Failover, FailoverPolicy},
     ids::{Generation, NodeId, VmId},
     replica::{Point, Replica},
     token::Role,
@@ -56,10 +57,12 @@ pub(super) fn fail_over(work: &mut Work<'_>, id: VmId, point: &Point, expect: Ge
     let mut edit = rule::may_fail_over(work.view, id, point, None)?;
     edit.after.generation = edit.before.generation.next();
     migrations::leave_detached(work, &mut edit.after, edit.before.node, &format!("{id} {}", point.snapshot))?;
-    migrations::change_owner(work, &edit.before, &edit.after)?;
     let [from, to] = [&edit.before, &edit.after].map(|vm| rules::nodes::find(work.view, vm.node));
+    let failover = Failover { at: work.now, from: from?.name, by: FailoverPolicy::Manual };
+    edit.after.moves.failovers = edit.before.failovers_with(failover.clone());
+    migrations::change_owner(work, &edit.before, &edit.after)?;
     let lost = work.now.since(point.at).as_secs();
-    let changes = Changes::none().diff("node", &from?.name, &to?.name).set("failover", format!("{lost} s back"));
+    let changes = Changes::none().diff("node", &failover.from, &to?.name).set("failover", format!("{lost} s back"));
     work.events.add(subject(&edit.after), EventKind::Changed, changes.and(storage::new_disks(&edit)))?;
     Ok(edit.after)
 }

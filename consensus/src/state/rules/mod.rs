@@ -24,6 +24,7 @@ pub(super) mod scope;
 pub(super) mod sessions;
 mod specification;
 pub(super) mod storage;
+pub(super) mod takeovers;
 pub(super) mod templates;
 pub(super) mod tokens;
 pub(super) mod upstreams;

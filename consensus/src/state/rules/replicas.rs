@@ -12,6 +12,7 @@ use waifud_model::{
     node::Node,
     reject::Reject,
     replica::{EVERY, Point, Replica},
+    storage::PoolKind,
     vm::{Desired, Phase, Vm, VmSpec},
 };
 
@@ -63,6 +64,9 @@ pub(super) fn fits(
 ) -> Result<(), RuleError> {
     for (pool, _) in spec.disks().filter(|(pool, _)| !pool.is_default()) {
         let [here, there] = [owner, node].map(|node| node.pools.get(pool).map(|pool| pool.kind));
+        if here == Some(PoolKind::Rbd) {
+            bad("pool", format!("{pool} is on Ceph, and a VM with a replica can have no disk there"))?;
+        }
         if there.is_none() || there != here {
             bad(
                 "pool",

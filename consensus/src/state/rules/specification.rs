@@ -11,7 +11,6 @@ use waifud_model::{
     placement::{self, QEMU_MEMORY},
     reject::{Reject, Resource},
     size::ByteSize,
-    storage,
     template::{ImageFormat, TemplateVersion},
     vm::{Desired, ImageRef, VmSpec},
 };
@@ -59,11 +58,10 @@ pub(super) fn fits_on(
     if before.is_none_or(|before| before.hardware.macs != spec.hardware.macs) {
         macs_are_free(view, id, spec)?;
     }
-    if spec.disks().any(|(pool, _)| !pool.is_default())
-        && let Some(why) = storage::misfit(&node.pools, &view.allocated_by_pool(node.id)?, before, spec)
-    {
+    if let Some(why) = view.pool_misfit(node, Some(id), before, spec)? {
         return Ok(bad("pool", format!("{} {why}", node.name))?);
     }
+    super::takeovers::may_ask(view, id, spec)?;
     has_capacity(view, node, spec, desired, before)
 }
 

@@ -10,12 +10,14 @@ use super::{
 use std::collections::BTreeMap;
 use waifud_model::{
     command::{CreateVm, PreservedState},
+    failover::{is_on_ceph, is_shared},
     ids::{NodeId, VmId},
     level,
     name::{PoolName, VmName},
+    node::Node,
     size::ByteSize,
-    storage::{Ahead, Orphans, Retention, Schedule, Series},
-    vm::{ImageRef, Vm},
+    storage::{self, Ahead, Orphans, Retention, Schedule, Series},
+    vm::{ImageRef, Vm, VmSpec},
 };
 
 impl View<'_> {
@@ -109,13 +111,39 @@ impl View<'_> {
     /// The space that is allocated in each pool of a node. This reads all VMs of the node.
     pub fn allocated_by_pool(&self, id: NodeId) -> Result<BTreeMap<PoolName, ByteSize>, ReadError> {
         let sql = format!("SELECT {} FROM vms WHERE node = ?1", vm::BRIEF_COLUMNS);
+        let own = self.node(id)?.map(|node| node.pools).unwrap_or_default();
+        let mut others = if own.keys().any(|pool| is_on_ceph(&own, pool)) { self.nodes()? } else { Vec::new() };
+        others.retain(|other| other.id != id);
         let mut allocated = BTreeMap::<_, ByteSize>::new();
-        for (pool, size) in
-            self.many(&sql, [node::key(id)], vm::read_brief)?.iter().flat_map(|brief| brief.vm.spec.disks())
-        {
-            let sum = allocated.entry(pool.clone()).or_default();
-            *sum = *sum + size;
+        for (of, pools) in others.iter().map(|other| (other.id, &other.pools)).chain([(id, &own)]) {
+            let vms = self.many(&sql, [node::key(of)], vm::read_brief)?;
+            let disks = vms.iter().flat_map(|brief| brief.vm.spec.disks());
+            for (pool, size) in disks.filter(|(pool, _)| of == id || is_shared([&own, pools], pool)) {
+                let sum = allocated.entry(pool.clone()).or_default();
+                *sum = *sum + size;
+            }
         }
         Ok(allocated)
+    }
+
+    /// See [`storage::misfit`]. `before` is what the VM has on this node. It also keeps what it has in a shared pool.
+    pub fn pool_misfit(
+        &self,
+        node: &Node,
+        id: Option<VmId>,
+        before: Option<&VmSpec>,
+        spec: &VmSpec,
+    ) -> Result<Option<String>, ReadError> {
+        let uses_ceph = spec.disks().any(|(pool, _)| is_on_ceph(&node.pools, pool));
+        let present = id.filter(|_| uses_ceph).map(|id| self.vm(id)).transpose()?.flatten();
+        let owner = present.as_ref().map(|vm| self.node(vm.node)).transpose()?.flatten();
+        let holds = |pool: &PoolName| {
+            let shared = present.as_ref().filter(|_| owner.iter().any(|of| is_shared([&of.pools, &node.pools], pool)));
+            before.or(shared.map(|vm| &vm.spec)).map_or(ByteSize::ZERO, |spec| spec.allocated_in(pool))
+        };
+        let grows = |pool: &PoolName| node.pools.contains_key(pool) && spec.allocated_in(pool) > holds(pool);
+        let is_counted = spec.disks().any(|(pool, _)| !pool.is_default() && grows(pool));
+        let allocated = if is_counted { self.allocated_by_pool(node.id)? } else { BTreeMap::new() };
+        Ok(storage::misfit(&node.pools, &allocated, holds, spec))
     }
 }

@@ -117,18 +117,19 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
         context.hint(&format!("{name}: {why}; {has}"));
         chosen.extend(status.newest);
     }
-    let mut has_replicas = false;
-    for Vm { name, node, status, .. } in context.value(context.client.vms(&Filter::default()).await?) {
+    let (mut can_fail_over, nodes) = (false, context.value(context.client.nodes().await?));
+    for Vm { name, node, status, hardware, .. } in context.value(context.client.vms(&Filter::default()).await?) {
         if status.silent.is_some()
-            && status.replica.is_some_and(|replica| replica.at.is_some())
+            && (status.replica.is_some_and(|replica| replica.at.is_some())
+                || nodes.iter().any(|owner| owner.name == node && hardware.is_on_ceph(owner)))
             && from.as_ref().is_none_or(|from| *from == node)
             && !chosen.iter().any(|backup| backup.vm.as_ref() == Some(&name))
         {
-            has_replicas = true;
-            context.hint(&format!("{name} is left out, because its replica loses less:  waifuctl failover {name}"));
+            can_fail_over = true;
+            context.hint(&format!("{name} is left out, because a failover loses less:  waifuctl failover {name}"));
         }
     }
-    if chosen.is_empty() && !has_replicas {
+    if chosen.is_empty() && !can_fail_over {
         context.hint("no lost VM has a backup");
     }
     if dry_run || chosen.is_empty() {

@@ -211,6 +211,7 @@ fn vm_details_and_yaml() {
           restart: on_failure
           protected: false
           autostart: true
+          failover: manual
           firmware: bios
           cpu_model: host
           pool: default

@@ -92,7 +92,7 @@ fn spec() -> DomainSpec {
         title: "web-1".parse().unwrap(),
         cpus: Cpus { current: 1, most: 1 },
         memory: Memory { current: ByteSize::mib(64), most: ByteSize::mib(64) },
-        disk: Disk { path: PathBuf::from("/a"), format: ImageFormat::Raw, cache: DiskCache::None },
+        disk: Disk { path: PathBuf::from("/a"), format: ImageFormat::Raw, cache: DiskCache::None, remote: None },
         nic: Nic { mac: Mac::of(ip), ip, network: String::new(), filter: String::new(), mtu: 1420 },
         serial_log: PathBuf::from("/b"),
         accel: Accel::Tcg,

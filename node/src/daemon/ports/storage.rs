@@ -25,7 +25,9 @@ use waifud_storage::{
     volumes::{DiskImportError, IncomingBlock, IncomingDisk, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which},
 };
 use waifud_tasks::Task;
-use waifud_web::ports::{DiskBlock, DiskBlocks, OwnSnapshot, Requested, Storage, StorageError, Survey, Upload};
+use waifud_web::ports::{
+    DiskBlock, DiskBlocks, OwnSnapshot, Requested, Sighting, Storage, StorageError, Survey, Upload,
+};
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
@@ -206,6 +208,11 @@ impl Storage for NodeStorage {
 
     async fn replica_point(&self, vm: &Vm, claim: bool) -> Result<Option<Point>, StorageError> {
         self.migrator().await?.point(vm, claim).await.map_err(|error| StorageError::NotNow(chain(&error)))
+    }
+
+    async fn sight(&self, vm: &Vm) -> Result<Sighting, StorageError> {
+        let found = self.jobs().await?.pools.sight(vm).await.map_err(|error| StorageError::NotNow(chain(&error)))?;
+        Ok(Sighting { epoch: found.epoch, watchers: found.watchers, is_whole: found.is_whole })
     }
 
     fn replica_problem(&self, vm: VmId) -> Option<String> {

@@ -17,7 +17,7 @@ use std::{
 };
 use virt::{error::Error, sys};
 use waifud_model::{ids::VmId, size::ByteSize};
-use waifud_storage::volumes::{GuestStep, Merge};
+use waifud_storage::volumes::{CephAccess, GuestStep, Merge};
 
 const WHAT: &str = "change the disks of";
 
@@ -171,10 +171,15 @@ impl BlockJobs for Libvirt {
     }
 
     async fn disk_files(&self) -> Result<BTreeSet<PathBuf>> {
-        self.look.call("list the disks of all domains", self.config.look, Session::disk_files).await
+        self.rare_lane("files", false)?
+            .call("list the disks of all domains", self.config.look, Session::disk_files)
+            .await
     }
 
     async fn begin_step(&self, vm: VmId, step: GuestStep) -> Result<()> {
+        if matches!(&step, GuestStep::Mirror { to, .. } if to.remote.is_some()) {
+            self.note_ceph(vm, true);
+        }
         self.with_guest(vm, move |guest| guest.begin(&step)).await?.ok_or_else(|| cannot(vm, "the guest is off"))
     }
 
@@ -190,6 +195,13 @@ impl BlockJobs for Libvirt {
         self.with_guest(vm, end).await.map(drop)
     }
 
+    async fn add_ceph_key(&self, access: &CephAccess, keyring: &str) -> Result<()> {
+        let (access, keyring) = (access.clone(), keyring.to_owned());
+        self.look
+            .call("store a key for Ceph", self.config.look, move |session| session.add_ceph_key(&access, &keyring))
+            .await
+    }
+
     async fn variables_file(&self, vm: VmId) -> Result<PathBuf> {
         let read = move |session: &Session| {
             let xml = match session.ours(vm) {
@@ -198,7 +210,7 @@ impl BlockJobs for Libvirt {
             };
             Ok(Description::parse(&xml).map_err(|why| cannot(vm, why))?.variables().map(Path::to_owned))
         };
-        let named = self.look.call("look at a domain", self.config.look, read).await?;
+        let named = self.lane_of(vm, "look")?.call("look at a domain", self.config.look, read).await?;
         // Before version 9.2, libvirt names the file only while the guest runs.
         Ok(named.unwrap_or_else(|| format!("/var/lib/libvirt/qemu/nvram/{vm}_VARS.fd").into()))
     }
@@ -211,6 +223,6 @@ impl Libvirt {
         work: impl FnOnce(&Guest) -> Result<T> + Send + 'static,
     ) -> Result<Option<T>> {
         let work = move |session: &Session| Guest::find(session, vm)?.as_ref().map(work).transpose();
-        self.rare_lane("disks", &self.disks).await?.call("change the disks of a guest", self.config.change, work).await
+        self.on((vm, "disks"), "change the disks of a guest", work).await
     }
 }

@@ -208,14 +208,7 @@ impl Handle {
     /// sizes that are unavailable because another operation on the guest is in progress are left out.
     pub(super) fn disk_sizes(&self) -> Result<Vec<(String, u64)>, Error> {
         let flags = sys::VIR_CONNECT_GET_ALL_DOMAINS_STATS_NOWAIT as c_uint;
-        let mut list: *mut sys::virDomainStatsRecordPtr = ptr::null_mut();
-        // SAFETY: the handle is valid; the array of domains ends with a null, as libvirt wants it, and `list` is a local that
-        // libvirt points to an array of its own.
-        let count = unsafe {
-            let mut domains = [self.0.as_ptr(), ptr::null_mut()];
-            sys::virDomainListGetStats(domains.as_mut_ptr(), sys::VIR_DOMAIN_STATS_BLOCK as c_uint, &mut list, flags)
-        };
-        let records = take_records(list, count)?;
+        let records = statistics_of(&[self], sys::VIR_DOMAIN_STATS_BLOCK, flags)?;
         let Some(record) = records.first() else { return Ok(Vec::new()) };
         let disks = 0..record.get("block.count").unwrap_or(0);
         let read = |n| {
@@ -338,6 +331,17 @@ pub(super) fn statistics(connect: &Connect, what: u32, flags: u32) -> Result<Vec
     // SAFETY: the connection is open, and `list` is a local that libvirt points to an array of its own.
     let count =
         unsafe { sys::virConnectGetAllDomainStats(connect.as_ptr(), what as c_uint, &mut list, flags as c_uint) };
+    take_records(list, count)
+}
+
+/// The same for some domains of one connection, at least one.
+pub(super) fn statistics_of(domains: &[&Handle], what: u32, flags: u32) -> Result<Vec<Record>, Error> {
+    let mut list: *mut sys::virDomainStatsRecordPtr = ptr::null_mut();
+    // SAFETY: the handles are valid; their array ends with a null, and `list` is a local that libvirt points to its own array.
+    let count = unsafe {
+        let mut domains: Vec<_> = domains.iter().map(|one| one.0.as_ptr()).chain([ptr::null_mut()]).collect();
+        sys::virDomainListGetStats(domains.as_mut_ptr(), what as c_uint, &mut list, flags as c_uint)
+    };
     take_records(list, count)
 }
 

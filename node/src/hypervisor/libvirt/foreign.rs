@@ -196,6 +196,6 @@ impl Libvirt {
         &self,
         work: impl FnOnce(&Session) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.rare_lane("foreign", &self.foreign).await?.call("work on other domains", self.config.change, work).await
+        self.rare_lane("foreign", false)?.call("work on other domains", self.config.change, work).await
     }
 }

@@ -12,6 +12,7 @@ use waifud_model::{
     size::ByteSize,
     vm::Mac,
 };
+use waifud_storage::volumes::ceph_path;
 
 /// The parts of a domain's XML description that waifud needs. For a guest that is off, it is the definition.
 #[derive(Debug, Deserialize)]
@@ -127,9 +128,25 @@ pub(super) struct DiskDevice {
 }
 
 #[derive(Debug, Deserialize)]
+#[serde(from = "SourceAttributes")]
 pub(super) struct Source {
-    #[serde(rename = "@file", alias = "@dev")]
     pub(super) file: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+struct SourceAttributes {
+    #[serde(rename = "@file", alias = "@dev")]
+    file: Option<PathBuf>,
+    #[serde(rename = "@protocol")]
+    protocol: Option<String>,
+    #[serde(rename = "@name")]
+    name: Option<String>,
+}
+
+impl From<SourceAttributes> for Source {
+    fn from(SourceAttributes { file, protocol, name }: SourceAttributes) -> Self {
+        Self { file: file.or(name.filter(|_| protocol.as_deref() == Some("rbd")).as_deref().map(ceph_path)) }
+    }
 }
 
 #[derive(Debug, Deserialize)]

@@ -1,27 +1,38 @@
-//! Resource usage of the running domains, in one bulk request.
+//! Resource usage of the running domains, in bulk requests.
 //!
 //! The names of the statistics are those of `virConnectGetAllDomainStats`.
 
 use super::{
-    ffi::{Record, statistics},
+    ffi::{Record, statistics, statistics_of},
     session::{Result, Session, failed, vm_of},
 };
 use crate::hypervisor::Usage;
 use std::time::{Duration, SystemTime};
 use virt::sys;
-use waifud_model::size::ByteSize;
+use waifud_model::{ids::VmId, size::ByteSize};
 
 /// Older memory statistics of a guest are ignored: its balloon driver reports every ten seconds.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
 impl Session {
-    pub(super) fn usage(&self) -> Result<Vec<Usage>> {
+    pub(super) fn usage(&self, is_meant: impl Fn(VmId) -> bool) -> Result<Vec<Usage>> {
         let devices = if self.mock { 0 } else { sys::VIR_DOMAIN_STATS_BLOCK | sys::VIR_DOMAIN_STATS_INTERFACE };
         let what = sys::VIR_DOMAIN_STATS_VCPU | sys::VIR_DOMAIN_STATS_BALLOON | devices;
         // Without NOWAIT, one domain in the middle of a long job would delay the whole answer.
         let nowait = if self.mock { 0 } else { sys::VIR_CONNECT_GET_ALL_DOMAINS_STATS_NOWAIT };
         let flags = sys::VIR_CONNECT_GET_ALL_DOMAINS_STATS_ACTIVE | nowait;
-        let records = statistics(&self.connection, what, flags).map_err(|e| failed("measure the domains", &e))?;
+        let unmeasured = |e| failed("measure the domains", &e);
+        let active = statistics(&self.connection, sys::VIR_DOMAIN_STATS_STATE, flags).map_err(unmeasured)?;
+        let meant: Vec<_> =
+            active.iter().filter(|one| vm_of(one.uuid).is_some_and(&is_meant)).map(|one| &one.handle).collect();
+        let records = match meant.len() {
+            0 => Vec::new(),
+            // The mock driver has only this call.
+            count if count == active.len() || self.mock => {
+                statistics(&self.connection, what, flags).map_err(unmeasured)?
+            }
+            _ => statistics_of(&meant, what, nowait).map_err(unmeasured)?,
+        };
         let now = SystemTime::now();
         let mut used = Vec::new();
         for record in records {
@@ -40,7 +51,6 @@ impl Session {
             });
             used.push(Usage { vm, cpu_ns: times.iter().sum(), waited_ns, cpus, memory: memory(&record, now), traffic });
         }
-        used.sort_by_key(|usage| usage.vm);
         Ok(used)
     }
 }

@@ -29,6 +29,7 @@ use tokio::{
 use virt::{domain::MigrateParameters, sys};
 use waifud_common::files;
 use waifud_model::{ids::VmId, size::ByteSize};
+use waifud_storage::volumes::ceph_path;
 
 const WHAT: &str = "move";
 
@@ -72,14 +73,29 @@ fn cannot(vm: VmId, why: impl ToString) -> HypervisorError {
     HypervisorError::Refused { what: WHAT, vm, source: Cause::new(why.to_string()) }
 }
 
+/// The path in the child of a device with this name.
+fn path_in(device: &Element, name: &str) -> Option<PathBuf> {
+    let path = ["file", "dev"].iter().find_map(|kind| device.get(&format!("{name}@{kind}")).map(PathBuf::from));
+    path.or(device.get("source@name").filter(|_| device.get("source@protocol") == Some("rbd")).map(ceph_path))
+}
+
+/// libvirt's names of the disks that QEMU has to copy. By itself, it would also copy one on Ceph, onto itself.
+fn copied_disks(vm: VmId, xml: &str, outbound: &Outbound) -> Result<Vec<String>> {
+    let domain = Element::parse(xml).map_err(|why| cannot(vm, why))?;
+    let is_copied = |disk: &&Element| {
+        disk.find("readonly").is_none() && path_in(disk, "source").is_some_and(|path| !outbound.shared.contains(&path))
+    };
+    let disks = domain.find("devices").into_iter().flat_map(|devices| devices.all("disk")).filter(is_copied);
+    Ok(disks.filter_map(|disk| disk.get("target@dev").map(str::to_owned)).collect())
+}
+
 /// A domain's XML with the paths of the other host.
 fn relocated(vm: VmId, xml: &str, outbound: &Outbound) -> Result<String> {
     let parse = |xml: &str| Element::parse(xml).map_err(|why| cannot(vm, why));
     let mut domain = parse(xml)?;
     for device in domain.find_mut("devices").into_iter().flat_map(|devices| &mut devices.children) {
         let name = if device.name == "disk" { "source" } else { "log" };
-        let path = ["file", "dev"].iter().find_map(|kind| device.get(&format!("{name}@{kind}")).map(PathBuf::from));
-        let Some(path) = path else { continue };
+        let Some(path) = path_in(device, name) else { continue };
         let volume = outbound.volumes.get(&path);
         if let Some(volume) = volume.filter(|_| device.find("readonly").is_none()) {
             let mut new = parse(&mirror_xml(vm, &volume.clone().into())?)?;
@@ -126,9 +142,17 @@ impl Session {
             relocated(vm, &xml.map_err(|error| refused(WHAT, vm, &error))?, outbound)
         };
         let uri = |channel| Some(format!("unix://{}", socket(vm, channel).display()));
+        let migrate_disks =
+            copied_disks(vm, &handle.xml_desc(0).map_err(|error| refused(WHAT, vm, &error))?, outbound)?;
+        let copy = match (migrate_disks.is_empty(), outbound.only_tops) {
+            (true, _) => 0,
+            (false, true) => sys::VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES | sys::VIR_MIGRATE_NON_SHARED_INC,
+            (false, false) => sys::VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES | sys::VIR_MIGRATE_NON_SHARED_DISK,
+        };
         let parameters = MigrateParameters {
+            migrate_disks,
             uri: uri(Channel::Memory),
-            disks_uri: uri(Channel::Disks),
+            disks_uri: uri(Channel::Disks).filter(|_| copy != 0),
             dest_xml: Some(xml(0)?),
             persist_xml: Some(xml(sys::VIR_DOMAIN_XML_INACTIVE)?),
             // In MiB per second, and for each disk.
@@ -143,8 +167,7 @@ impl Session {
             | sys::VIR_MIGRATE_PERSIST_DEST
             | sys::VIR_MIGRATE_PAUSED
             | sys::VIR_MIGRATE_AUTO_CONVERGE
-            | sys::VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES
-            | if outbound.only_tops { sys::VIR_MIGRATE_NON_SHARED_INC } else { sys::VIR_MIGRATE_NON_SHARED_DISK };
+            | copy;
         handle.migrate_to_uri3(Some(&target_uri(vm)), parameters, flags).map_err(|error| refused(WHAT, vm, &error))?;
         // The guest has left, so a missing figure is no failure.
         Ok(Duration::from_millis(handle.downtime().ok().flatten().unwrap_or(0)))
@@ -184,16 +207,17 @@ impl Libvirt {
 
     async fn on_move_lane<T: Send + 'static>(
         &self,
+        vm: VmId,
         work: impl FnOnce(&Session) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.rare_lane("moves", &self.moves).await?.call("look at a move", self.config.change, work).await
+        self.on((vm, "moves"), "look at a move", work).await
     }
 }
 
 #[async_trait]
 impl Migrations for Libvirt {
     async fn host_facts(&self, vm: VmId) -> Result<HostFacts> {
-        self.on_move_lane(move |session| session.host_facts(vm)).await
+        self.on_move_lane(vm, move |session| session.host_facts(vm)).await
     }
 
     async fn send_guest(&self, vm: VmId, outbound: Outbound, channels: Channels) -> Result<Duration> {
@@ -249,13 +273,13 @@ impl Migrations for Libvirt {
     }
 
     async fn sending(&self, vm: VmId) -> Result<Option<(ByteSize, ByteSize)>> {
-        self.on_move_lane(move |session| session.sending(vm, false)).await
+        self.on_move_lane(vm, move |session| session.sending(vm, false)).await
     }
 
     async fn end_migration(&self, vm: VmId) -> Result<()> {
         files::if_exists(fs::remove_dir_all(sockets(vm))).map_err(|error| cannot(vm, error))?;
         let until = Instant::now() + self.config.change;
-        while self.on_move_lane(move |session| session.sending(vm, true)).await?.is_some() {
+        while self.on_move_lane(vm, move |session| session.sending(vm, true)).await?.is_some() {
             if Instant::now() > until {
                 return Err(HypervisorError::Hung { what: "end a move", after: self.config.change });
             }

@@ -1,7 +1,7 @@
 //! The libvirt implementation of [`Hypervisor`]. It uses several connections ("lanes"), each with a thread that makes
 //! one call at a time. A slow call delays only the calls of its own lane: a guest that starts slowly delays neither a
-//! query about another guest nor its stop. The lane for consoles is opened on first use. Lifecycle events come from
-//! the lane "look".
+//! query about another guest nor its stop. The last four are opened on first use, and so are those for guests on
+//! Ceph (`ceph.rs`). Lifecycle events come from the lane "look".
 //!
 //! ```text
 //!   Libvirt ──┬── lane "look"    list, find, usage; lifecycle events ──┐
@@ -19,6 +19,7 @@ mod adjust;
 mod agent;
 mod apparmor;
 mod block_jobs;
+mod ceph;
 mod cpus;
 mod crash_reason;
 pub mod event_loop;
@@ -46,13 +47,13 @@ use async_trait::async_trait;
 use lane::{Lane, Opener, Report};
 use session::{Marks, Session};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{
-    sync::{OnceCell, broadcast, watch},
+    sync::{broadcast, watch},
     time::{Instant, sleep},
 };
 use waifud_common::mutex::lock;
@@ -101,21 +102,16 @@ impl LibvirtConfig {
 
 #[derive(Debug)]
 pub struct Libvirt {
-    look: Lane,
+    look: Arc<Lane>,
     /// Everything that writes a mark must use this lane, because a mark is read, changed and written back.
-    change: Lane,
+    change: Arc<Lane>,
     /// Operations that take load off the host.
-    stop: Lane,
+    stop: Arc<Lane>,
     /// Its health is not reported, because a problem with an agent in a guest is not one of the hypervisor.
     agent: Arc<Lane>,
-    /// Its health is not reported either: it uses the same libvirtd as the others, but more rarely.
-    console: OnceCell<Lane>,
-    /// For snapshots, merges and moves, which a frozen or paused guest may be waiting for.
-    disks: OnceCell<Lane>,
-    /// For imports and releases. The disks of other domains may be on storage that hangs.
-    foreign: OnceCell<Lane>,
-    /// For guests that go to other hosts. The call that sends one has a connection of its own.
-    moves: OnceCell<Lane>,
+    /// The others, by their names and by whether they are for guests on Ceph.
+    rare: Mutex<BTreeMap<(&'static str, bool), Arc<Lane>>>,
+    on_ceph: Mutex<BTreeSet<VmId>>,
     marks: Marks,
     /// How many CPUs those guests use that do not use all they have.
     used_cpus: Mutex<BTreeMap<VmId, u32>>,
@@ -145,31 +141,12 @@ impl Libvirt {
                 healths.set(lane, health);
             })
         };
-        let look = Lane::start("look", opener(&config, &marks, Some(events.clone())), report(LOOK))?;
-        let change = Lane::start("change", opener(&config, &marks, None), report(CHANGE))?;
-        let stop = Lane::start("stop", opener(&config, &marks, None), report(STOP))?;
+        let look = Arc::new(Lane::start("look", opener(&config, &marks, Some(events.clone())), report(LOOK))?);
+        let change = Arc::new(Lane::start("change", opener(&config, &marks, None), report(CHANGE))?);
+        let stop = Arc::new(Lane::start("stop", opener(&config, &marks, None), report(STOP))?);
         let agent = Arc::new(Lane::start("agent", opener(&config, &marks, None), Arc::new(|_| ()))?);
-        let (console, used_cpus) = (OnceCell::new(), Mutex::default());
-        Ok(Self {
-            look,
-            change,
-            stop,
-            agent,
-            console,
-            marks,
-            disks: OnceCell::new(),
-            foreign: OnceCell::new(),
-            moves: OnceCell::new(),
-            used_cpus,
-            config,
-            events,
-            health,
-        })
-    }
-
-    async fn rare_lane<'a>(&self, name: &'static str, lane: &'a OnceCell<Lane>) -> Result<&'a Lane, HypervisorError> {
-        let start = async || Lane::start(name, opener(&self.config, &self.marks, None), Arc::new(|_| ()));
-        lane.get_or_try_init(start).await
+        let (rare, on_ceph, used_cpus) = Default::default();
+        Ok(Self { look, change, stop, agent, rare, on_ceph, marks, used_cpus, config, events, health })
     }
 
     /// Waits for a guest to release a device. This does not occupy a lane, because other calls need those meanwhile.
@@ -211,15 +188,18 @@ impl Libvirt {
     }
 
     async fn progress(&self, vm: VmId, awaited: Awaited) -> Result<Progress, HypervisorError> {
-        self.look.call("look at a domain", self.config.look, move |session| session.progress(vm, awaited)).await
+        self.lane_of(vm, "look")?
+            .call("look at a domain", self.config.look, move |session| session.progress(vm, awaited))
+            .await
     }
 
     /// Sets the clock of a guest that was paused, because neither kvm-clock nor the TSC runs during a pause. Runs in
     /// the background, because the guest's agent may not answer.
     fn set_clock(&self, vm: VmId) {
-        let (agent, within) = (Arc::clone(&self.agent), self.config.look);
+        let (agent, within) = (self.lane_of(vm, "agent"), self.config.look);
         tokio::spawn(async move {
-            match agent.call("set a guest's clock", within, move |session| session.set_clock(vm)).await {
+            match async { agent?.call("set a guest's clock", within, move |session| session.set_clock(vm)).await }.await
+            {
                 Ok(true) => tracing::debug!(%vm, "set the guest's clock after a pause"),
                 Ok(false) => {
                     tracing::info!(%vm, "no guest agent: the guest's clock stays behind until its NTP corrects it")
@@ -229,20 +209,14 @@ impl Libvirt {
         });
     }
 
-    async fn change(
+    /// Changes something of a guest, on its lane with this name.
+    async fn on<T: Send + 'static>(
         &self,
+        (vm, lane): (VmId, &'static str),
         what: &'static str,
-        f: impl FnOnce(&Session) -> Result<(), HypervisorError> + Send + 'static,
-    ) -> Result<(), HypervisorError> {
-        self.change.call(what, self.config.change, f).await
-    }
-
-    async fn on_stop_lane(
-        &self,
-        what: &'static str,
-        f: impl FnOnce(&Session) -> Result<(), HypervisorError> + Send + 'static,
-    ) -> Result<(), HypervisorError> {
-        self.stop.call(what, self.config.change, f).await
+        f: impl FnOnce(&Session) -> Result<T, HypervisorError> + Send + 'static,
+    ) -> Result<T, HypervisorError> {
+        self.lane_of(vm, lane)?.call(what, self.config.change, f).await
     }
 }
 
@@ -305,36 +279,40 @@ impl Hypervisor for Libvirt {
     }
 
     async fn find(&self, vm: VmId) -> Result<Option<Domain>, HypervisorError> {
-        let found = self.look.call("look at a domain", self.config.look, move |session| session.find(vm)).await?;
-        let Some(domain) = found else { return Ok(None) };
+        let Some(domain) = self.look_at(vm).await? else { return Ok(None) };
         Ok(Some(self.with_used_cpus(domain).await))
     }
 
     async fn usage(&self) -> Result<Vec<Usage>, HypervisorError> {
-        self.look.call("measure the domains", self.config.look, Session::usage).await
+        self.measure().await
     }
 
     async fn agent_addresses(&self, vm: VmId) -> Result<Vec<Ipv4Addr>, HypervisorError> {
-        self.agent.call("ask a guest's agent", self.config.look, move |session| session.agent_addresses(vm)).await
+        self.lane_of(vm, "agent")?
+            .call("ask a guest's agent", self.config.look, move |session| session.agent_addresses(vm))
+            .await
     }
 
     async fn ask_agent(&self, vm: VmId, request: String) -> Result<String, AgentError> {
         let what = "ask a guest's agent";
-        self.agent.call(what, self.config.look, move |session| Ok(session.ask_agent(vm, &request))).await?
+        self.lane_of(vm, "agent")?
+            .call(what, self.config.look, move |session| Ok(session.ask_agent(vm, &request)))
+            .await?
     }
 
     async fn define(&self, spec: &DomainSpec) -> Result<(), HypervisorError> {
-        let spec = spec.clone();
-        self.change("define a domain", move |session| session.define(&spec)).await
+        let (vm, spec) = (spec.vm, spec.clone());
+        self.on((vm, "change"), "define a domain", move |session| session.define(&spec)).await
     }
 
     async fn start(&self, vm: VmId, generation: Generation, mode: StartMode) -> Result<(), HypervisorError> {
-        self.change("start a guest", move |session| session.start(vm, generation, mode)).await
+        self.read_ceph_mark(vm).await?;
+        self.on((vm, "change"), "start a guest", move |session| session.start(vm, generation, mode)).await
     }
 
     async fn note_cloud_init(&self, vm: VmId, instance: u32) -> Result<(), HypervisorError> {
         let note = move |session: &Session| session.note_cloud_init(vm, instance);
-        if self.change.call("note a guest's cloud-init", self.config.change, note).await? {
+        if self.on((vm, "change"), "note a guest's cloud-init", note).await? {
             // libvirt's lifecycle events do not cover metadata, so we emit one. Having no receivers is not an error.
             let _ = self.events.send(DomainEvent { vm: Some(vm), kind: DomainEventKind::Definition });
         }
@@ -342,11 +320,11 @@ impl Hypervisor for Libvirt {
     }
 
     async fn suspend(&self, vm: VmId) -> Result<(), HypervisorError> {
-        self.on_stop_lane("suspend a guest", move |session| session.suspend(vm)).await
+        self.on((vm, "pause"), "suspend a guest", move |session| session.suspend(vm)).await
     }
 
     async fn resume(&self, vm: VmId) -> Result<(), HypervisorError> {
-        if self.change.call("resume a guest", self.config.change, move |session| session.resume(vm)).await? {
+        if self.on((vm, "change"), "resume a guest", move |session| session.resume(vm)).await? {
             self.set_clock(vm);
         }
         Ok(())
@@ -355,7 +333,7 @@ impl Hypervisor for Libvirt {
     async fn adjust(&self, vm: VmId, adjustment: &Adjustment) -> Result<(), HypervisorError> {
         let (what, change) = (adjustment.what(), adjustment.clone());
         let adjust = move |session: &Session| session.adjust(vm, &change);
-        match self.change.call("adjust a guest", self.config.change, adjust).await? {
+        match self.on((vm, "change"), "adjust a guest", adjust).await? {
             Some(awaited @ Awaited::Memory(_)) => self.await_balloon(vm, what, awaited).await,
             Some(awaited) => self.await_release(vm, what, awaited).await,
             None => match adjustment {
@@ -366,19 +344,19 @@ impl Hypervisor for Libvirt {
     }
 
     async fn shutdown(&self, vm: VmId) -> Result<(), HypervisorError> {
-        self.on_stop_lane("shut a guest down", move |session| session.shutdown(vm)).await
+        self.on((vm, "pause"), "shut a guest down", move |session| session.shutdown(vm)).await
     }
 
     async fn force_stop(&self, vm: VmId) -> Result<(), HypervisorError> {
-        self.on_stop_lane("stop a guest", move |session| session.force_stop(vm)).await
+        self.on((vm, "stop"), "stop a guest", move |session| session.force_stop(vm)).await
     }
 
     async fn undefine(&self, vm: VmId) -> Result<(), HypervisorError> {
-        self.on_stop_lane("undefine a domain", move |session| session.undefine(vm)).await
+        self.on((vm, "stop"), "undefine a domain", move |session| session.undefine(vm)).await
     }
 
     async fn console(&self, vm: VmId) -> Result<Option<Box<dyn Line>>, HypervisorError> {
-        let lane = self.rare_lane("console", &self.console).await?;
+        let lane = self.lane_of(vm, "console")?;
         let find = || lane.call("find a serial port", self.config.look, move |session| session.serial_port(vm));
         let Some(path) = find().await? else { return Ok(None) };
         let pty = Pty::open(&path).map_err(|error| HypervisorError::Refused {
@@ -392,7 +370,7 @@ impl Hypervisor for Libvirt {
     }
 
     async fn screen(&self, vm: VmId) -> Result<Option<Box<dyn Line>>, HypervisorError> {
-        let lane = self.rare_lane("console", &self.console).await?;
+        let lane = self.lane_of(vm, "console")?;
         let opened = lane.call("open a screen", self.config.look, move |session| session.screen(vm)).await?;
         let Some(fd) = opened else { return Ok(None) };
         let stream = std::os::unix::net::UnixStream::from(fd);

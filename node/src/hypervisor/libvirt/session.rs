@@ -4,6 +4,7 @@
 //! A session must not touch a domain before it has read the domain's mark and checked that it is from this cluster.
 
 use super::{
+    ceph::names_ceph,
     crash_reason::crash_reason,
     event_loop,
     explain::{cause, is},
@@ -139,11 +140,26 @@ impl Session {
         Ok(domains)
     }
 
-    pub(super) fn find(&self, vm: VmId) -> Result<Option<Domain>> {
+    /// The state and the mark of a domain, which need no answer of its QEMU, and whether it is on Ceph.
+    pub(super) fn outline(&self, vm: VmId) -> Result<Option<(Domain, bool)>> {
+        let (handle, marked) = match self.ours(vm) {
+            Err(HypervisorError::NoDomain(_) | HypervisorError::Foreign(_)) => return Ok(None),
+            found => found?,
+        };
+        let on_ceph = marked.mark.on_ceph;
+        match handle.state() {
+            Err(e) if is(&e, ErrorNumber::NoDomain) => Ok(None),
+            Err(e) => Err(refused("look at", vm, &e)),
+            Ok((state, reason)) => Ok(Some((marked.domain(domain_state(state, reason)), on_ceph))),
+        }
+    }
+
+    /// The same with everything else.
+    pub(super) fn find(&self, vm: VmId) -> Result<Option<(Domain, bool)>> {
         self.find_within(vm, 2)
     }
 
-    fn find_within(&self, vm: VmId, looks: u32) -> Result<Option<Domain>> {
+    fn find_within(&self, vm: VmId, looks: u32) -> Result<Option<(Domain, bool)>> {
         match self.ours(vm) {
             Ok((handle, marked)) => match self.inspect(&handle, marked) {
                 // The domain was removed meanwhile.
@@ -151,13 +167,13 @@ impl Session {
                 // The guest stopped between two requests, and the second requires a running guest.
                 Err(e) if looks > 1 && is(&e, ErrorNumber::OperationInvalid) => self.find_within(vm, looks - 1),
                 Err(e) => Err(refused("look at", vm, &e)),
-                Ok((domain, definition)) => {
+                Ok((domain, definition, on_ceph)) => {
                     let unread = |source| HypervisorError::Refused { what: "look at", vm, source };
                     let definition = Description::parse(&definition).map_err(unread)?;
                     let died = crash_reason(&domain, definition.serial_log());
                     let disks = definition.disks().into_iter();
                     let disks = disks.filter_map(|(_, disk)| disk.path().map(Path::to_owned)).collect();
-                    Ok(Some(Domain { died, disks, ..domain }))
+                    Ok(Some((Domain { died, disks, ..domain }, on_ceph)))
                 }
             },
             Err(HypervisorError::NoDomain(_) | HypervisorError::Foreign(_)) => Ok(None),
@@ -165,29 +181,32 @@ impl Session {
         }
     }
 
-    /// The domain with its live hardware and whether its definition was edited; and the definition.
-    fn inspect(&self, handle: &Handle, marked: Marked) -> std::result::Result<(Domain, String), Error> {
+    /// The domain with its live hardware and whether its definition was edited; the definition; and whether it is on Ceph.
+    fn inspect(&self, handle: &Handle, marked: Marked) -> std::result::Result<(Domain, String, bool), Error> {
         let (state, reason) = handle.state()?;
         // For a guest without a definition, libvirt returns what its definition would be.
         let definition = handle.xml_desc(sys::VIR_DOMAIN_XML_INACTIVE)?;
         let ours = marked.mark.digest.filter(|_| marked.persistent);
         let edited = ours.is_some_and(|ours| digest(&definition) != ours);
         let domain = Domain { edited, ..marked.domain(domain_state(state, reason)) };
+        let on_ceph = names_ceph(&definition);
         if !domain.state.is_active() {
-            return Ok((domain, definition));
+            return Ok((domain, definition, on_ceph));
         }
         // A running guest's live XML keeps the mark of the definition that it was started from.
         let Some(started_from) = self.read_mark(domain.vm, handle, sys::VIR_DOMAIN_AFFECT_LIVE)? else {
-            return Ok((domain, definition));
+            return Ok((domain, definition, on_ceph));
         };
-        let live = self.live(handle, &started_from)?;
-        Ok((Domain { booted: started_from.boot, live, ..domain }, definition))
+        let xml = handle.xml_desc(0)?;
+        let on_ceph = on_ceph || names_ceph(&xml);
+        let live = self.live(handle, &xml, &started_from)?;
+        Ok((Domain { booted: started_from.boot, live, ..domain }, definition, on_ceph))
     }
 
     /// The guest's live hardware; none if it is currently unavailable.
-    fn live(&self, handle: &Handle, started_from: &Mark) -> std::result::Result<Option<Live>, Error> {
+    fn live(&self, handle: &Handle, xml: &str, started_from: &Mark) -> std::result::Result<Option<Live>, Error> {
         let vm = started_from.vm;
-        let guest = match Description::parse(&handle.xml_desc(0)?) {
+        let guest = match Description::parse(xml) {
             Ok(guest) if guest.is_active() => guest,
             Ok(_) => return Ok(None),
             Err(error) => {

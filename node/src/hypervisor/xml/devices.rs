@@ -6,11 +6,13 @@ use crate::hypervisor::{Card, Cause, Disk, DiskCache, DomainSpec, Drive, ExtraDi
 use askama::Template;
 use std::path::Path;
 use waifud_model::{
+    digest::Blake3,
     hardware::{CardModel, DISKS_MAX, DiskBus, is_bridge_mac},
     ids::VmId,
     name::DiskName,
     template::ImageFormat,
 };
+use waifud_storage::volumes::{CephAccess, Remote};
 
 /// libvirt's name for the CD drive if the disks' names begin with `sd` too.
 const DRIVE_AFTER_DISKS: &str = "sdz";
@@ -28,6 +30,11 @@ pub(crate) const CARD_TAP: &str = "wfc";
 
 fn is_device(path: &Path) -> bool {
     path.starts_with("/dev") && !path.starts_with("/dev/shm")
+}
+
+/// The name of libvirt's secret with the key for a login to Ceph.
+pub(crate) fn ceph_secret(access: &CephAccess) -> String {
+    format!("waifud-{}-{}", access.user, Blake3::of(access.keyring.as_os_str().as_encoded_bytes()).short())
 }
 
 /// The XML of a disk that a running guest copies another one to. libvirt reads only its source and format.
@@ -85,6 +92,7 @@ pub(super) struct DiskXml<'a> {
     /// The type of the disk, and the attribute for its path.
     kind: (&'static str, &'static str),
     path: &'a str,
+    remote: Option<&'a Remote>,
     format: &'static str,
     cache: &'static str,
     target: String,
@@ -114,8 +122,13 @@ impl<'a> DiskXml<'a> {
     ) -> Result<Self, HypervisorError> {
         let target = format!("{}{letter}", prefix(bus));
         Ok(Self {
-            path: path(vm, field, &disk.path)?,
-            kind: if is_device(&disk.path) { ("block", "dev") } else { ("file", "file") },
+            path: if disk.remote.is_some() { "" } else { path(vm, field, &disk.path)? },
+            remote: disk.remote.as_deref(),
+            kind: match disk.remote {
+                Some(_) => ("network", ""),
+                None if is_device(&disk.path) => ("block", "dev"),
+                None => ("file", "file"),
+            },
             format: match disk.format {
                 ImageFormat::Qcow2 => "qcow2",
                 ImageFormat::Raw | ImageFormat::Iso => "raw",

@@ -13,6 +13,7 @@ use waifud_model::{
     time::Timestamp,
     vm::Mac,
 };
+use waifud_storage::volumes::{CephAccess, Remote};
 
 fn spec() -> DomainSpec {
     let ip = Ipv4Addr::new(10, 77, 2, 14);
@@ -23,6 +24,7 @@ fn spec() -> DomainSpec {
         cpus: Cpus { current: 2, most: 4 },
         memory: Memory { current: ByteSize::gib(2), most: ByteSize::gib(4) },
         disk: Disk {
+            remote: None,
             path: PathBuf::from("/var/lib/waifud/volumes/a & \"b\".qcow2"),
             format: ImageFormat::Qcow2,
             cache: DiskCache::None,
@@ -81,6 +83,7 @@ fn xml(spec: &DomainSpec, before: Option<&Mark>) -> String {
 #[test]
 fn kvm_domain() {
     let before = Mark {
+        on_ceph: false,
         cluster: ClusterId::from_random([1; 16]),
         vm: spec().vm,
         generation: Generation(2),
@@ -183,6 +186,18 @@ fn emulated_domain_on_pc_chipset() {
     spec.smbios.serial = String::new();
     spec.seed = Some(PathBuf::from("/var/lib/waifud/volumes/a.seed"));
     expect_file!["goldens/tcg-pc.xml"].assert_eq(&xml(&spec, None));
+}
+
+#[test]
+fn disk_on_ceph_stops_its_guest_on_errors() {
+    let access = CephAccess { user: "waifud".to_owned(), config: "/etc/ceph/ceph.conf".into(), keyring: "/a".into() };
+    let mut spec = spec();
+    spec.disk.remote = Some(Remote { image: "vms/a".to_owned(), access }.into());
+    let xml = xml(&spec, None);
+    assert!(
+        xml.contains(r#"<source protocol="rbd" name="vms/a">"#) && xml.contains(r#" error_policy="stop""#),
+        "{xml}"
+    );
 }
 
 #[test]

@@ -124,6 +124,9 @@ impl Migrator {
             self.jobs.uncover(vm).await?;
         }
         let _disks = self.jobs.exclusive(vm).await;
+        if !passage.is_incoming && end == Some(MigrationPhase::Undone) {
+            self.jobs.pools.reclaim(vm, &passage.shared, id).await?;
+        }
         match (passage.is_incoming, end) {
             (true, Some(MigrationPhase::Undone)) => self.discard(vm, &passage).await?,
             // The VM was deleted before it was started here. Reconcile removes it.
@@ -144,7 +147,12 @@ impl Migrator {
         let Jobs { hypervisor, pools, passages, .. } = &*self.jobs;
         let is_on = !hypervisor.open_files(vm.id).await?.is_empty();
         if is_on && vm.desired == Desired::Running {
+            self.jobs.register_guest(vm.id).await?;
             hypervisor.resume(vm.id).await?;
+        }
+        if !passage.shared.is_empty() {
+            // Detached disks were lent with the others.
+            pools.leave_others(vm.id, &Which::of(&passage.disks)).await?;
         }
         if is_on {
             pools.set_waiting_variables(vm.id, passage.disks.disk_life, None).await?;
@@ -175,11 +183,15 @@ impl Migrator {
     }
 
     async fn depart(&self, vm: VmId, passage: Passage) -> Result<()> {
-        let Passage { id, name, ip, disks, leaves_snapshots, replica, .. } = passage;
+        let Passage { id, name, ip, disks, leaves_snapshots, replica, is_live, shared, .. } = passage;
         self.jobs.ownership.forget(vm);
         self.jobs.notes.note_departure(vm).await?;
         self.remove_guest(vm).await?;
         self.reconciler.release_address(vm, ip).await?;
+        // After a restart, the target shuts the old guest out as in a failover, so that a drill tries that too.
+        if is_live {
+            self.jobs.pools.sign_off(vm, &shared).await?;
+        }
         let Some(replica) = replica else {
             return Ok(self.jobs.pools.depart(id, (vm, name), &disks, leaves_snapshots).await?);
         };

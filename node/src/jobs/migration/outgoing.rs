@@ -6,7 +6,6 @@ use super::{
     passages::Passage,
     refusal,
     source::Run,
-    survey::LEAVES_SNAPSHOTS,
 };
 use crate::{
     hypervisor::Outbound,
@@ -110,8 +109,8 @@ impl Migrator {
         jobs.settle(id).await?;
         drop(disks);
         let mut load = self.load(vm, migration).await?;
-        if load.leaves_snapshots && !migration.without_snapshots {
-            return Err(refusal(LEAVES_SNAPSHOTS));
+        if let Some((why, _)) = load.obstacle(vm, migration) {
+            return Err(refusal(&why));
         }
         let replica = vm.moves.replica.as_ref().filter(|replica| replica.node == migration.to);
         let passage = Passage {
@@ -122,16 +121,22 @@ impl Migrator {
             ip: vm.ip,
             disks: DiskSet::of(vm),
             pools: load.needed.keys().cloned().collect(),
+            shared: load.route.shared.clone(),
             leaves_snapshots: load.leaves_snapshots,
             has_left: false,
             replica: replica.map(|replica| replica.id),
         };
         if is_first {
+            jobs.register_guest(id).await?;
             jobs.passages.set(id, passage.clone()).await?;
         }
         let stage = match (migration.mode, migration.phase) {
             (Mode::Live, _) => Stage::Open,
             _ if replica.is_some() => Stage::Closed,
+            (Mode::Restart, MigrationPhase::Copying) if load.route.shared.len() == load.route.pools.len() => {
+                run.attempt.copied = Some(migration.phase);
+                return Ok(());
+            }
             (Mode::Restart, MigrationPhase::Copying) => match self.snapshot(&run.job, migration, 1).await {
                 Ok(snapshot) => Stage::Early(snapshot),
                 Err(error) => {
@@ -165,12 +170,16 @@ impl Migrator {
                 }
                 load.route.point = Some(point.id);
             }
+            if !matches!(stage, Stage::Early(_)) {
+                jobs.pools.lend(id, &load.route.shared, migration.to, migration.id).await?;
+            }
             let volumes = self.send_disks(job, vm, (&load.route, load.bytes()), stage, outgoing).await?;
             if !matches!(stage, Stage::Early(_)) {
                 self.send_output(id, outgoing).await?;
             }
             if stage == Stage::Open {
                 let outbound = Outbound {
+                    shared: volumes.keys().filter(|path| jobs.pools.is_in(&load.route.shared, path)).cloned().collect(),
                     volumes,
                     files: outgoing.files.clone(),
                     only_tops: load.route.is_whole,

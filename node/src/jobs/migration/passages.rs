@@ -29,6 +29,9 @@ pub(crate) struct Passage {
     pub(super) disks: DiskSet,
     /// The target's pools.
     pub(super) pools: BTreeSet<PoolName>,
+    /// The pools that the two nodes share. The source lends the target what the VM has there.
+    #[serde(default)]
+    pub(super) shared: BTreeSet<PoolName>,
     pub(super) leaves_snapshots: bool,
     /// The guest was sent, and the cluster did not record that at once.
     pub(super) has_left: bool,

@@ -9,21 +9,23 @@ use crate::{
     jobs::{JobError, Result},
 };
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::{Instant, timeout};
 use waifud_common::causes::chain;
 use waifud_model::{
+    failover::{is_on_ceph, is_shared},
     migration::Migration,
     name::PoolName,
     node::Node,
     size::ByteSize,
-    storage::{DiskSet, PoolKind},
+    storage::{DiskSet, PoolKind, PoolRecord},
     vm::Vm,
 };
 use waifud_storage::volumes::{Cargo, Route, VolumeError};
 use waifud_web::ports::Survey;
-
-pub(super) const LEAVES_SNAPSHOTS: &str = "its snapshots cannot move between a directory and ZFS";
 
 /// Enough to fill a connection's window twice.
 const PROBE: usize = 8 << 20;
@@ -45,6 +47,34 @@ impl Load {
     pub(super) fn bytes(&self) -> ByteSize {
         self.needed.values().copied().sum()
     }
+
+    /// Why the disks cannot take this route, and the remedy.
+    pub(super) fn obstacle(&self, vm: &Vm, migration: &Migration) -> Option<(String, String)> {
+        let (name, to, Route { pools, shared, .. }) = (&vm.name, &migration.to_name, &self.route);
+        let [here, there] = self.nodes.each_ref().map(|node| &node.pools);
+        // An undone move could not tell its copies from the VM's own images there.
+        let is_mixed =
+            |(from, to): &(&PoolName, &PoolName)| from != to && pools.contains_key(*to) && is_shared([here, there], to);
+        if let Some((from, pool)) = pools.iter().find(is_mixed) {
+            let remedy = "move it without --pool; waifuctl disk move changes the pool of a disk".to_owned();
+            return Some((
+                format!("it has something in pool {pool} already, so what is in {from} cannot go there in a move"),
+                remedy,
+            ));
+        }
+        if let Some(pool) = shared.first().filter(|_| self.leaves_snapshots) {
+            let remedy = "move it without --pool and --without-snapshots, to a node with the same pools".to_owned();
+            return Some((format!("its snapshots cannot stay behind, because {to} shares pool {pool}"), remedy));
+        }
+        (self.leaves_snapshots && !migration.without_snapshots).then(|| {
+            let uses_ceph = pools.iter().any(|(from, to)| is_on_ceph(here, from) || is_on_ceph(there, to));
+            let between = if uses_ceph { "to or from a pool on Ceph" } else { "between a directory and ZFS" };
+            let remedy = format!(
+                "choose a pool of the same kind with --pool, or leave them behind: waifuctl migrate {name} --to {to} --without-snapshots"
+            );
+            (format!("its snapshots cannot move {between}"), remedy)
+        })
+    }
 }
 
 impl Migrator {
@@ -57,9 +87,13 @@ impl Migrator {
         let (nodes, image) = read.await?;
         let (source, target) = nodes.ok_or_else(|| JobError::Migration("one of its nodes was removed".to_owned()))?;
         let pools: BTreeMap<_, _> = cargo.kinds.keys().map(|pool| (pool.clone(), migration.pool_for(pool))).collect();
+        let is_common =
+            |(from, to): &(&PoolName, &PoolName)| from == to && is_shared([&source.pools, &target.pools], to);
+        let shared: BTreeSet<_> = pools.iter().filter(is_common).map(|(pool, _)| pool.clone()).collect();
         // A pool that the target lacks is another obstacle.
         let keeps_kind = |(pool, kind): (_, &Option<PoolKind>)| {
-            kind.is_some_and(|kind| target.pools.get(&pools[pool]).is_none_or(|there| there.kind == kind))
+            let is_alike = |there: &PoolRecord| Some(there.kind) == *kind && there.kind != PoolKind::Rbd;
+            shared.contains(pool) || (kind.is_some() && target.pools.get(&pools[pool]).is_none_or(is_alike))
         };
         let is_whole = cargo.kinds.iter().all(keeps_kind) && !(migration.without_snapshots && cargo.snapshots > 0);
         // Only a directory's files stand on the target's own copy of the image.
@@ -75,13 +109,14 @@ impl Migrator {
             let sum = needed.entry(migration.pool_for(pool)).or_default();
             *sum = *sum + *bytes;
         }
+        needed.retain(|pool, _| !shared.contains(pool));
         if vm.has_replica_on(to) && cargo.has_points {
             needed.values_mut().for_each(|bytes| *bytes = ByteSize::ZERO);
         }
         let leaves_snapshots = !is_whole && cargo.snapshots > 0;
         Ok(Load {
             cargo,
-            route: Route { pools, is_whole, point: None },
+            route: Route { pools, is_whole, point: None, shared },
             leaves_snapshots,
             needed,
             nodes: [source, target],
@@ -102,12 +137,7 @@ impl Migrator {
             ..Survey::default()
         };
         let (name, to) = (&vm.name, &migration.to_name);
-        if load.leaves_snapshots && !migration.without_snapshots {
-            let remedy = format!(
-                "choose a pool of the same kind with --pool, or leave them behind: waifuctl migrate {name} --to {to} --without-snapshots"
-            );
-            survey.obstacles.push((LEAVES_SNAPSHOTS.to_owned(), remedy));
-        }
+        survey.obstacles.extend(load.obstacle(vm, migration));
         let ask = async {
             let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
             let verdict: Verdict = link::open(&*link).await?.ask(&Request::Survey(vm.id, load.needed.clone())).await?;

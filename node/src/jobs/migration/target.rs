@@ -160,6 +160,7 @@ impl Migrator {
             self.in_the_way(vm).await?.map_or(Ok(()), |why| Err(refusal(&format!("it {why}"))))?;
             passages.set(vm, Passage { is_incoming: true, ..passage }).await?;
         }
+        self.jobs.pools.expect(&record);
         let logs = self.logs.clone();
         on_file(logs.path(vm), move |_| logs.remove(vm)).await?;
         wire.answer(Welcome { images: self.fetch(record, images).await?, log: self.logs.path(vm) }).await?;

@@ -227,7 +227,7 @@ impl fmt::Display for Hold {
             Self::Adjusting(_) => f.write_str("a change was requested and the guest has some time left to apply it"),
             Self::DiskError(_) => f.write_str(
                 "the guest is paused because a write to its disk failed: is the file system of the node's data \
-                 directory full? It is resumed every half minute to try again",
+                 directory full, or has Ceph shut the guest out? It is resumed every half minute to try again",
             ),
             Self::Busy => f.write_str("another tool has paused the guest, for a snapshot, a dump or a migration"),
             Self::Reported => f.write_str("this was reported to the cluster, which has not accepted it yet"),

@@ -127,11 +127,21 @@ pub(super) async fn spawn(program: &Path, arguments: &[&str], files: Files<'_>, 
     spawn_with_input(program, arguments, files, budget, Stdio::null()).await
 }
 
-/// Starts `qemu-nbd` for one client of `listener`. It ends when that client disconnects.
-pub(crate) async fn serve_nbd(arguments: &[&str], files: Files<'_>, listener: OwnedFd) -> io::Result<Child> {
+/// Starts `qemu-nbd` for one client of `listener`. It ends when that client disconnects. Without `files`, it is not confined.
+pub(crate) async fn serve_nbd(arguments: &[&str], files: Option<Files<'_>>, listener: OwnedFd) -> io::Result<Child> {
     // It may not create a socket, so it gets one as from systemd: as descriptor 3 (sd_listen_fds(3)).
     let script = "LISTEN_PID=$$ LISTEN_FDS=1 exec qemu-nbd \"$@\" 3<&0 < /dev/null";
     let arguments = [&["-c", script, "sh"], arguments].concat();
+    let Some(files) = files else {
+        let mut call = Command::new("sh");
+        return call
+            .args(arguments)
+            .stdin(listener)
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn();
+    };
     spawn_with_input(Path::new("sh"), &arguments, files, QemuImg::for_whole_disks().budget, listener.into()).await
 }
 

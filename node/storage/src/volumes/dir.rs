@@ -91,7 +91,7 @@ impl DirPool {
     }
 
     fn volume(&self, path: PathBuf) -> Volume {
-        Volume { path, format: ImageFormat::Qcow2, cached: !self.features().direct }
+        Volume::local(path, ImageFormat::Qcow2, !self.features().direct)
     }
 
     /// The tree, and the file of a disk or of its content in a snapshot.
@@ -254,7 +254,7 @@ impl Pool for DirPool {
 
     async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
         let (_, name) = self.find(vm, which, snapshot).await?;
-        Ok(Source { format: ImageFormat::Qcow2, chain: self.chain(vm, self.dir.join(name), None).await? })
+        Ok(Source::files(ImageFormat::Qcow2, self.chain(vm, self.dir.join(name), None).await?))
     }
 
     async fn rename(&self, (vm, which): (VmId, &Which), (to_vm, to): (VmId, &Which)) -> Result<()> {

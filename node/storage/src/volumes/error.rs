@@ -102,6 +102,11 @@ pub enum VolumeError {
     Target(String),
     #[error("zfs {command} failed: {message}")]
     Zfs { command: String, message: String },
+    #[error("{command} failed: {message}")]
+    Ceph { command: String, message: String },
+    /// A move or a failover has given this image to another node.
+    #[error("{0} on Ceph belongs to another node now")]
+    HeldElsewhere(String),
     #[error("the device {} did not appear; check that udev runs, and that it has the rules of ZFS", .0.display())]
     NoDevice(PathBuf),
     #[error(transparent)]

@@ -48,7 +48,7 @@ pub struct FakeVolumes {
 pub struct LostDisks(BTreeMap<(VmId, Which), Made>);
 
 fn volume(vm: VmId, which: &Which) -> Volume {
-    Volume { path: PathBuf::from("/fake/volumes").join(which.file(vm)), format: ImageFormat::Qcow2, cached: false }
+    Volume::local(PathBuf::from("/fake/volumes").join(which.file(vm)), ImageFormat::Qcow2, false)
 }
 
 impl FakeVolumes {

@@ -7,6 +7,7 @@
 //! ```text
 //!   Pools (which disk is where; ids, reserve, deleted VMs) ──> Pool ──┬── dir: trees of qcow2 files
 //!                                                                     ├── outside: the disks of imported VMs
+//!                                                                     ├── rbd: images on Ceph, which nodes share
 //!                                                                     └── zfs: volumes and their clones
 //! ```
 
@@ -21,6 +22,7 @@ mod nbd;
 mod outside;
 mod pool;
 mod pools;
+mod rbd;
 mod records;
 mod shipment;
 mod snapshot;
@@ -38,8 +40,9 @@ pub use names::Which;
 pub use outside::backing_files;
 pub use pools::{
     Cargo, Departure, DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Move, PoolSettings,
-    PoolStatus, Pools, PreparedSnapshot,
+    PoolStatus, Pools, PreparedSnapshot, Sighting,
 };
+pub use rbd::{CephAccess, Remote, Tenure, ceph_path, is_on_ceph};
 pub use shipment::{Holdings, Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 pub use sync::SLICES;
@@ -64,12 +67,20 @@ use waifud_model::{
 /// What a hypervisor needs to open a disk.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Volume {
-    /// The absolute path of its file, or of its device below `/dev`.
+    /// The absolute path of its file, or of its device below `/dev`. On Ceph, see [`ceph_path`].
     pub path: PathBuf,
     /// Its format. The hypervisor must not guess it, because a guest could write another header.
     pub format: ImageFormat,
     /// Whether it must go through the host's page cache.
     pub cached: bool,
+    pub remote: Option<Box<Remote>>,
+}
+
+impl Volume {
+    /// One in a file or a device.
+    pub const fn local(path: PathBuf, format: ImageFormat, cached: bool) -> Self {
+        Self { path, format, cached, remote: None }
+    }
 }
 
 /// How a disk is created if it does not exist.

@@ -6,6 +6,7 @@
 use super::{
     OpenDisk,
     error::at,
+    sync::joined,
     work::{Result, Source, format_name, on_thread, utf8},
 };
 use crate::images::qemu_img::{Files, drain, serve_nbd};
@@ -61,25 +62,36 @@ pub(super) struct NbdDisk {
     server: Option<Child>,
     /// Its data is what was written to it, even zeros.
     is_layer: bool,
+    /// See [`Source::data`].
+    data: Option<Vec<Range<u64>>>,
 }
 
 impl NbdDisk {
     pub(super) async fn open(source: &Source, writable: bool) -> Result<Self> {
-        let top = &source.chain[0];
-        let chain: Vec<_> = source.chain.iter().map(PathBuf::as_path).collect();
-        let files = Files { read: &chain, write: &chain[..usize::from(writable)] };
-        let mode = if writable { "--cache=writeback" } else { "--read-only" };
-        Self::serve(top, &[mode, "--format", format_name(source.format), utf8(top)?], files, false).await
+        let Some(remote) = &source.remote else {
+            return Self::open_files(format_name(source.format), &source.chain, writable).await;
+        };
+        // It needs the network, so it cannot be confined. It only passes raw bytes on.
+        let opened =
+            Self::serve(&source.chain[0], &[mode(writable), "--format=raw", &remote.for_qemu()], None, false).await?;
+        Ok(Self { data: source.data.clone().map(joined), ..opened })
+    }
+
+    /// Opens a file in any format that QEMU knows, with those below it.
+    pub(super) async fn open_files(format: &str, chain: &[PathBuf], writable: bool) -> Result<Self> {
+        let paths: Vec<_> = chain.iter().map(PathBuf::as_path).collect();
+        let files = Files { read: &paths, write: &paths[..usize::from(writable)] };
+        Self::serve(&chain[0], &[mode(writable), "--format", format, utf8(&chain[0])?], Some(files), false).await
     }
 
     /// Opens one qcow2 file without those below it.
     pub(super) async fn open_layer(file: &PathBuf) -> Result<Self> {
         let image = serde_json::json!({ "backing": null, "file": { "driver": "file", "filename": utf8(file)? } });
         let arguments = ["--read-only", "--allocation-depth", "--format", "qcow2", &format!("json:{image}")];
-        Self::serve(file, &arguments, Files { read: &[file], write: &[] }, true).await
+        Self::serve(file, &arguments, Some(Files { read: &[file], write: &[] }), true).await
     }
 
-    async fn serve(top: &PathBuf, arguments: &[&str], files: Files<'_>, is_layer: bool) -> Result<Self> {
+    async fn serve(top: &PathBuf, arguments: &[&str], files: Option<Files<'_>>, is_layer: bool) -> Result<Self> {
         let (listener, stream) = connected().map_err(at("open", top))?;
         let mut server = serve_nbd(arguments, files, listener.into()).await.map_err(at("run qemu-nbd for", top))?;
         let output = tokio::spawn(drain(server.stderr.take()));
@@ -95,7 +107,7 @@ impl NbdDisk {
     fn negotiate(stream: UnixStream, is_layer: bool) -> io::Result<Self> {
         stream.set_read_timeout(Some(ANSWER_WITHIN))?;
         stream.set_write_timeout(Some(ANSWER_WITHIN))?;
-        let mut disk = Self { stream, size: 0, server: None, is_layer };
+        let mut disk = Self { stream, size: 0, server: None, is_layer, data: None };
         if disk.take::<18>()?[8..16] != *OPTION_MAGIC {
             return Err(invalid());
         }
@@ -185,6 +197,9 @@ impl OpenDisk for NbdDisk {
     }
 
     fn data_ranges(&mut self) -> io::Result<Vec<Range<u64>>> {
+        if let Some(known) = &self.data {
+            return Ok(known.clone());
+        }
         let mut ranges: Vec<Range<u64>> = Vec::new();
         let mut offset = 0;
         while offset < self.size {
@@ -263,6 +278,10 @@ impl OpenDisk for NbdDisk {
         let Some(mut server) = self.server else { return Ok(()) };
         server.wait().await.map(drop)
     }
+}
+
+const fn mode(writable: bool) -> &'static str {
+    if writable { "--cache=writeback" } else { "--read-only" }
 }
 
 /// A listener with one waiting connection. It has no name any more, so nothing else can connect.

@@ -183,7 +183,7 @@ impl Pool for Outside {
         let mut contents = Contents::default();
         for (_, which, UserDisk { path, format, cached, .. }) in self.notes(Area::Live, Some(vm)).await? {
             if on_thread(&path, |path| look_at(path)).await?.is_some() {
-                contents.disks.insert(which, Volume { path: path.into(), format, cached });
+                contents.disks.insert(which, Volume::local(path.into(), format, cached));
             }
         }
         Ok(contents)
@@ -223,7 +223,7 @@ impl Pool for Outside {
             })
         })
         .await?;
-        Ok(Source { format, chain })
+        Ok(Source::files(format, chain))
     }
 
     async fn rename(&self, (vm, which): (VmId, &Which), (to_vm, to): (VmId, &Which)) -> Result<()> {

@@ -3,6 +3,7 @@
 use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
+    rbd::RbdPool,
     shipment::{Holdings, Packed, Piece, Receiver, Sender},
     work::{Result, Source},
 };
@@ -73,6 +74,11 @@ pub(super) enum Area {
 /// See the module. The methods with a default matter only for some kinds.
 #[async_trait]
 pub(super) trait Pool: Send + Sync + Debug {
+    /// Itself, if other nodes have it too.
+    fn shared(&self) -> Option<&RbdPool> {
+        None
+    }
+
     /// None if there is no id.
     async fn examine(&self) -> Result<Option<Examined>>;
 

@@ -9,6 +9,7 @@ mod import;
 mod inventory;
 mod moves;
 mod replica;
+mod sharing;
 mod shipping;
 mod snapshots;
 mod status;
@@ -18,6 +19,7 @@ pub use handover::DomainNote;
 pub use import::{DiskImportError, IncomingBlock, IncomingDisk};
 pub use inventory::DiskFile;
 pub use moves::Move;
+pub use sharing::Sighting;
 pub use shipping::Cargo;
 pub use snapshots::PreparedSnapshot;
 pub use status::{PoolSettings, PoolStatus};
@@ -28,6 +30,7 @@ use super::{
     error::at,
     outside::Outside,
     pool::Pool,
+    rbd::RbdPool,
     records::{Records, VmRecords},
     tool::{Qemu, Tool},
     work::{Result, on_thread},
@@ -41,7 +44,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 use waifud_model::{
-    ids::{ClusterId, VmId},
+    ids::{ClusterId, NodeId, VmId},
     name::PoolName,
     size::ByteSize,
     storage::{NodePools, PoolKind},
@@ -91,21 +94,32 @@ impl Pools {
         let images = dir.with_file_name("images");
         let dir = dir.canonicalize().map_err(at("find", dir))?;
         let default = DirPool::new(dir.clone(), images.canonicalize().unwrap_or(images), tool);
-        let settings =
-            PoolSettings { name: PoolName::default(), kind: PoolKind::Dir, place: dir.display().to_string(), reserve };
+        let settings = PoolSettings {
+            name: PoolName::default(),
+            kind: PoolKind::Dir,
+            place: dir.display().to_string(),
+            reserve,
+            ceph: None,
+        };
         let watched = WatchedPool::new(settings, Box::new(default.clone()), records.clone());
         Ok(Self { all: [(PoolName::default(), watched)].into(), default, dir, records, outside })
     }
 
     /// Adds the named pools. `recorded` has the ids from the node's record, for a node that has lost its own notes.
-    pub fn with(mut self, named: &[PoolSettings], cluster: ClusterId, recorded: &NodePools) -> Result<Self> {
+    pub fn with(
+        mut self,
+        named: &[PoolSettings],
+        (cluster, node): (ClusterId, NodeId),
+        recorded: &NodePools,
+    ) -> Result<Self> {
         for settings in named {
             let images = self.default.images().to_owned();
-            let pool: Box<dyn Pool> = match settings.kind {
-                PoolKind::Dir => {
-                    Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone()))
+            let pool: Box<dyn Pool> = match (settings.kind, settings.ceph.clone()) {
+                (_, Some(access)) => {
+                    Box::new(RbdPool::new(settings.name.clone(), &settings.place, access, node, images))
                 }
-                PoolKind::Zfs => Box::new(ZfsPool::new(&settings.place, cluster, images)),
+                (PoolKind::Zfs, None) => Box::new(ZfsPool::new(&settings.place, cluster, images)),
+                (_, None) => Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone())),
             };
             self.all.insert(settings.name.clone(), WatchedPool::new(settings.clone(), pool, self.records.clone()));
         }

@@ -8,6 +8,7 @@
 //!   <pool>.pool            the id of a pool
 //!   <vm>.<snapshot>.uefi   the UEFI variables of a snapshot
 //!   <disk>.uefi            those for a root disk that has not been started yet, or whose VM was deleted
+//!   <vm>.taking-<pool>     a failover is taking the VM's images on Ceph, and these notes do not show that yet
 //!   <vm>.original.xml, …   see `DomainNote`
 //! ```
 
@@ -131,6 +132,10 @@ impl Records {
         Ok(self.read(&format!("{pool}{POOL}"))?.map(|id| String::from_utf8_lossy(&id).into_owned()))
     }
 
+    pub(super) fn pool_id_file(&self, pool: &PoolName) -> PathBuf {
+        self.0.join(format!("{pool}{POOL}"))
+    }
+
     pub(super) fn set_pool_id(&self, pool: &PoolName, id: &str) -> Result<()> {
         self.write(&format!("{pool}{POOL}"), id.as_bytes())
     }
@@ -167,7 +172,7 @@ impl Records {
         files::replace(&self.0.join(name), content).map_err(at("write", &self.0))
     }
 
-    fn set(&self, name: &str, content: Option<Vec<u8>>) -> Result<()> {
+    pub(super) fn set(&self, name: &str, content: Option<Vec<u8>>) -> Result<()> {
         content.map_or_else(|| unlink(&self.0, name), |content| self.write(name, &content))
     }
 }

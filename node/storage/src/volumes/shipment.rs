@@ -19,6 +19,8 @@ pub struct Route {
     pub is_whole: bool,
     /// The target has the VM's replica, and this point in it. The disks have not changed since, except in their top files.
     pub point: Option<SnapshotId>,
+    /// The pools that both nodes have, so that nothing in them is copied.
+    pub shared: BTreeSet<PoolName>,
 }
 
 /// The snapshots that a node has of a VM.
@@ -112,6 +114,8 @@ pub(super) enum Order {
         size: u64,
         content: bool,
     },
+    /// Read a shared pool again.
+    Look(PoolName),
     /// Have the disk that this point was taken of. The answer is its volume.
     Continue(SnapshotId, String),
     /// The answer is the target's [`Holdings`].

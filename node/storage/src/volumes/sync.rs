@@ -57,7 +57,7 @@ impl Blocking<'_> {
     }
 }
 
-fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
+pub(super) fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
     ranges.sort_by_key(|range| range.start);
     ranges.dedup_by(|next, last| {
         let touches = next.start <= last.end;
@@ -92,6 +92,20 @@ fn read(disk: &mut dyn OpenDisk, piece: &Range<u64>) -> io::Result<Vec<u8>> {
         disk.read_exact_at(&mut bytes, piece.start)?;
     }
     Ok(bytes)
+}
+
+/// Copies a disk durably into one that has only zeros, and closes both.
+pub(super) async fn copy(from: (Box<dyn OpenDisk>, &Path), to: (Box<dyn OpenDisk>, &Path)) -> Result<()> {
+    let (mut from, mut to) = (Blocking(Some(from.0), from.1), Blocking(Some(to.0), to.1));
+    for number in from.chunks().await?.into_iter().flatten() {
+        let start = number * CHUNK;
+        let bytes = from.run("read", move |disk| read(disk, &(start..start + CHUNK))).await?;
+        if !differences(&bytes, None).is_empty() {
+            to.run("write", move |disk| disk.write_all_at(&bytes, start)).await?;
+        }
+    }
+    to.run("write", |disk| disk.flush()).await?;
+    tokio::try_join!(from.close(), to.close()).map(drop)
 }
 
 /// Where within `ranges` the first disk differs from the second, which may be smaller.

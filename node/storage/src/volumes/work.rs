@@ -1,8 +1,11 @@
 //! How operations on disks run: on a thread that may block, or in `qemu-img`.
 
-use super::{Volume, VolumeError, error::at};
+use super::{Remote, Volume, VolumeError, error::at, nbd::NbdDisk, sync};
 use crate::images::qemu_img::{Files, QemuImg, ToolError};
-use std::path::{Path, PathBuf};
+use std::{
+    ops::Range,
+    path::{Path, PathBuf},
+};
 use waifud_common::files;
 use waifud_model::{ids::VmId, template::ImageFormat};
 
@@ -14,22 +17,46 @@ pub(super) struct Source {
     pub(super) format: ImageFormat,
     /// Its file or device, then the files that it depends on.
     pub(super) chain: Vec<PathBuf>,
+    pub(super) remote: Option<Box<Remote>>,
+    /// Where it may have other bytes than zeros, if its pool knows that better than QEMU.
+    pub(super) data: Option<Vec<Range<u64>>>,
 }
 
 impl Source {
+    pub(super) const fn files(format: ImageFormat, chain: Vec<PathBuf>) -> Self {
+        Self { format, chain, remote: None, data: None }
+    }
+
+    /// For a volume that depends on no other file.
+    pub(super) fn of(volume: &Volume) -> Self {
+        Self { remote: volume.remote.clone(), ..Self::files(volume.format, vec![volume.path.clone()]) }
+    }
+
     /// Copies it durably into a volume that has only zeros.
     pub(super) async fn copy_to(&self, vm: VmId, target: &Volume) -> Result<()> {
-        copy(vm, format_name(self.format), &self.chain, target).await
+        match self.remote {
+            Some(_) => carry(NbdDisk::open(self, false).await?, &self.chain[0], target).await,
+            None => copy(vm, format_name(self.format), &self.chain, target).await,
+        }
     }
 }
 
 /// As [`Source::copy_to`], for any format that QEMU knows.
 pub(super) async fn copy(vm: VmId, format: &str, chain: &[PathBuf], target: &Volume) -> Result<()> {
+    if target.remote.is_some() {
+        return carry(NbdDisk::open_files(format, chain, false).await?, &chain[0], target).await;
+    }
     let formats = ["-f", format, "-O", format_name(target.format)];
     let options = ["-q", "-n", "--target-is-zero", "-t", "writeback"];
     let arguments = [&options[..], &formats, &[utf8(&chain[0])?, utf8(&target.path)?]].concat();
     qemu_img(vm, "convert", &arguments, chain, &[&target.path]).await?;
     on_thread(&target.path, |path| files::sync(path).map_err(at("write", path))).await
+}
+
+/// Copies to or from Ceph. The program that reads qcow2 files must not reach the network, so each side has its own.
+async fn carry(from: NbdDisk, path: &Path, target: &Volume) -> Result<()> {
+    let to = NbdDisk::open(&Source::of(target), true).await?;
+    sync::copy((Box::new(from), path), (Box::new(to), &target.path)).await
 }
 
 /// Runs `work` on a copy of `subject`, where it may wait for a disk.

@@ -50,7 +50,7 @@ pub(super) struct ZfsPool {
 }
 
 fn volume(name: &str) -> Volume {
-    Volume { path: device(name), format: ImageFormat::Raw, cached: false }
+    Volume::local(device(name), ImageFormat::Raw, false)
 }
 
 async fn grow(vm: VmId, name: &str, have: u64, wanted: u64) -> Result<()> {
@@ -227,7 +227,7 @@ impl Pool for ZfsPool {
         if snapshot.is_some() {
             self.add_volume(vm, &name, &which.file(vm), Start::Clone(&found.name)).await?;
         }
-        Ok(Source { format: ImageFormat::Raw, chain: vec![wait_for_device(&name).await?] })
+        Ok(Source::files(ImageFormat::Raw, vec![wait_for_device(&name).await?]))
     }
 
     async fn rename(&self, (vm, which): (VmId, &Which), (to_vm, to): (VmId, &Which)) -> Result<()> {

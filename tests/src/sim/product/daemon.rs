@@ -169,9 +169,12 @@ async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, 
     let vms = VmService::new(&config, me, host.node.name.clone(), consensus.clone(), Arc::new(network.target.clone()));
     let (cluster, [default, (name, dir)]) = (ClusterId::from_random(CLUSTER), POOLS);
     let place = host.dir.join(dir).display().to_string();
-    let second = PoolSettings { name: name.parse()?, kind: PoolKind::Dir, place, reserve: Some(RESERVE) };
-    let pools =
-        host.files.pools(&host.dir.join(default.1), Some(RESERVE))?.with(&[second], cluster, &NodePools::new())?;
+    let second = PoolSettings { name: name.parse()?, kind: PoolKind::Dir, place, reserve: Some(RESERVE), ceph: None };
+    let pools = host.files.pools(&host.dir.join(default.1), Some(RESERVE))?.with(
+        &[second],
+        (cluster, me),
+        &NodePools::new(),
+    )?;
     let forwarder = Arc::new(Line { from: me, network: network.clone() });
     let machine = Machine {
         cluster,

@@ -34,7 +34,12 @@ impl Client {
 
     /// Cordons a node, and has it move its VMs away.
     pub async fn evacuate_node(&self, name: &NodeName, wanted: EvacuateQuery) -> Result<Answer<Node>, ClientError> {
-        let query = [("restart", wanted.restart.to_string()), ("at_shutdown", wanted.at_shutdown.to_string())];
+        let query = [
+            ("restart", wanted.restart),
+            ("at_shutdown", wanted.at_shutdown),
+            ("only_automatic", wanted.only_automatic),
+        ];
+        let query = query.map(|(name, value)| (name, value.to_string()));
         self.post(with_query(&paths::node(paths::NODE_EVACUATE, name), &query), Body::Empty, &IdempotencyKey::random())
             .await
     }

@@ -25,9 +25,10 @@ impl Client {
         self.answered(self.write(Method::DELETE, path, Body::Empty, &IdempotencyKey::random())).await
     }
 
-    /// Starts a VM from its replica, or only plans that.
+    /// Starts a VM from its replica or from Ceph, or only plans that.
     pub async fn fail_over(&self, name: &VmName, wanted: FailoverQuery) -> Result<Answer<FailoverPlan>, ClientError> {
-        let query = [("force", wanted.force.to_string()), ("dry_run", wanted.dry_run.to_string())];
+        let mut query = vec![("force", wanted.force.to_string()), ("dry_run", wanted.dry_run.to_string())];
+        query.extend(wanted.to.map(|to| ("to", to.to_string())));
         self.post_job(with_query(&paths::vm(paths::VM_FAILOVER, name), &query)).await
     }
 }

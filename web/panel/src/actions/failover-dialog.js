@@ -1,18 +1,27 @@
 // The failover of VMs: the plan from dry runs, and then the work. A VM whose node answers moves with a restart instead.
 import { ApiError, problemOf, send } from "../api/client.js";
+import { query } from "../logic/addresses.js";
 import { failoverText } from "../logic/consequences.js";
 import { count, sentence } from "../logic/format.js";
 import { failureText, report, reportFailure } from "../store/queue.js";
 import { store } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
-import { hasReplica } from "./failover.js";
+import { canFailOver } from "./failover.js";
 import { enqueueMove } from "./moves.js";
 import { nameOrCount } from "./vms.js";
 
 /** @typedef {{vm: Vm, plan: Api.FailoverPlan}} Planned */
 
 const LOSS =
-  "The lost writes stay on the old node until it returns. The old guest may still run there, with the same address. Switch that machine off if you can.";
+  "The writes that a replica lacks stay on the old node until it returns. The old guest may still run there, with the same address. Switch that machine off if you can.";
+
+/** @type {Field} */
+const FORCE = {
+  name: "force",
+  kind: "check",
+  label: "Cut off guests that still reach Ceph",
+  hint: "They lose their disks at once, as in a power cut. Without this, their VMs do not fail over. If the machine has just gone off, wait half a minute instead.",
+};
 
 /** @param {readonly Vm[]} vms */
 async function planAll(vms) {
@@ -25,7 +34,8 @@ async function planAll(vms) {
       /** @type {Api.FailoverPlan} */
       const plan = await send("POST", `/vms/${vm.id}/failover?dry_run=true`);
       plans.push({ vm, plan });
-      lines.push([{ text: vm.name, shape: plan.owner_answers ? "running" : "paused" }, failoverText(plan, store.now)]);
+      const isLossless = plan.owner_answers || (plan.on_ceph && !plan.still_runs);
+      lines.push([{ text: vm.name, shape: isLossless ? "running" : "paused" }, failoverText(plan, store.now)]);
     } catch (error) {
       lines.push([{ text: vm.name, shape: "failed" }, sentence(failureText(error))]);
     }
@@ -44,13 +54,19 @@ const lacksQuorum = ({ vm, plan: { from, to } }, problem) =>
 /**
  * A missing quorum affects all VMs, so it ends the work and stays in the dialog.
  * @param {Planned} planned @param {boolean} isAlone whether the dialog is for this VM only, and shows any refusal
+ * @param {boolean} mayForce whether the user has agreed to cut off the guests that the plans show as still running
  */
-async function takeOver(planned, isAlone) {
+async function takeOver(planned, isAlone, mayForce) {
   const { vm, plan } = planned;
   const title = `Fail over ${vm.name}`;
+  const options = {
+    to: plan.on_ceph && isAlone ? plan.to : undefined,
+    force: plan.still_runs && mayForce ? "true" : undefined,
+  };
   try {
-    await send("POST", `/vms/${vm.id}/failover`);
-    report({ title, state: "done", detail: `It is on ${plan.to}.` });
+    /** @type {Api.FailoverPlan} */
+    const done = await send("POST", `/vms/${vm.id}/failover${query(options)}`);
+    report({ title, state: "done", detail: `It is on ${done.to}.` });
   } catch (error) {
     if (problemOf(error).code === "no_quorum") throw lacksQuorum(planned, problemOf(error));
     if (isAlone) throw error;
@@ -58,32 +74,41 @@ async function takeOver(planned, isAlone) {
   }
 }
 
-/** @param {readonly Vm[]} vms those without a replica are only mentioned */
+/** @param {readonly Vm[]} vms those that cannot fail over are only mentioned */
 export async function askToFailOver(vms) {
-  const { plans, lines } = await planAll(vms.filter(hasReplica));
+  const { plans, lines } = await planAll(vms.filter(canFailOver));
   const moves = plans.filter(({ plan }) => plan.owner_answers);
-  const lossy = plans.filter(({ plan }) => !plan.owner_answers);
-  const without = vms.filter((vm) => !vm.status.replica).map(({ name }) => name);
+  const takeovers = plans.filter(({ plan }) => !plan.owner_answers);
+  const losesWrites = takeovers.some(({ plan }) => !plan.on_ceph);
+  const stillRuns = takeovers.some(({ plan }) => plan.still_runs);
+  const isAlone = plans.length === 1;
+  const without = vms.filter((vm) => !canFailOver(vm) && vm.phase !== "deleting").map(({ name }) => name);
   const what = nameOrCount(plans.map(({ vm }) => vm));
-  const confirm = plans.length === 1 ? what : String(plans.length);
+  const confirm = isAlone ? what : String(plans.length);
   ask({
     title: plans.length ? `Fail over ${what}?` : "Nothing can fail over",
     text: [
-      lossy.length && LOSS,
-      plans.length && "The old node becomes the replica.",
+      losesWrites && LOSS,
+      plans.some(({ plan }) => !plan.on_ceph) && "The old node of a replicated VM becomes the replica.",
+      takeovers.some(({ plan }) => plan.on_ceph) && "On Ceph, the old guest is shut out, and can never write again.",
+      // Each dry run ignores the other VMs, so the planned nodes may lack the room for all of them.
+      !isAlone && plans.some(({ plan }) => plan.on_ceph) && "VMs on Ceph may go to other nodes than those shown.",
       moves.length > 1 && "Keep this page open until the last move has begun.",
-      without.length && `Without a replica: ${without.length > 5 ? count(without.length, "VM") : without.join(", ")}.`,
+      without.length &&
+        `Neither replicated nor on Ceph: ${without.length > 5 ? count(without.length, "VM") : without.join(", ")}.`,
     ]
       .filter(Boolean)
       .join(" "),
     lines,
-    confirm: lossy.length ? confirm : undefined,
+    fields: stillRuns ? [FORCE] : [],
+    confirm: losesWrites ? confirm : undefined,
     submit: plans.length ? `Fail over ${what}` : undefined,
-    risk: lossy.length > 0,
-    async run() {
+    risk: losesWrites || stillRuns,
+    async run({ force }) {
       // A second attempt continues with the VM that lacked the quorum.
-      for (; lossy.length; lossy.shift()) await takeOver(lossy[0], plans.length === 1);
-      for (const { vm, plan } of moves) enqueueMove(vm, { to: plan.to, restart: "true" });
+      for (; takeovers.length; takeovers.shift()) await takeOver(takeovers[0], isAlone, Boolean(force));
+      for (const { vm, plan } of moves)
+        enqueueMove(vm, { to: isAlone || !plan.on_ceph ? plan.to : undefined, restart: "true" });
     },
   });
 }

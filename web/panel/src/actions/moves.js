@@ -100,7 +100,11 @@ export function askToMove(vms) {
     text: "A guest keeps running, with its address. The next step shows what will happen.",
     fields: [
       { name: "to", label: "To", kind: "select", options: otherNodes(vms) },
-      { name: "pool", label: "Pool", hint: "Optional. By default each disk goes to the pool of the same name." },
+      {
+        name: "pool",
+        label: "Pool",
+        hint: "Optional. By default each disk goes to the pool of the same name. A disk in a shared pool on Ceph is then not copied.",
+      },
       { name: "restart", kind: "check", label: "Shut the guest down, and start it there" },
       { name: "flat", kind: "check", label: "Leave the snapshots behind" },
     ],

@@ -4,7 +4,7 @@ import { query } from "../logic/addresses.js";
 import { interval, replicaText } from "../logic/replicas.js";
 import { putVm, store, whyNoChange } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
-import { failOver, hasReplica } from "./failover.js";
+import { canFailOver, failOver, hasReplica, isOnCeph } from "./failover.js";
 import { otherNodes } from "./moves.js";
 import { forEach, nameOrCount } from "./vms.js";
 
@@ -74,7 +74,7 @@ function askToDeleteReplicas(vms) {
   const confirm = isOne ? vms[0].name : String(vms.length);
   ask({
     title: `Delete ${what} of ${nameOrCount(vms)}?`,
-    text: `A VM without a replica cannot fail over. A new replica needs a full copy.${warnings.join("")}`,
+    text: `A VM with local disks cannot fail over without a replica. A new replica needs a full copy.${warnings.join("")}`,
     lines: vms.map(({ name, status: { replica } }) => [name, replica && replicaText(replica, store.now)]),
     confirm: silent.length ? confirm : undefined,
     submit: `Delete ${what}`,
@@ -87,15 +87,20 @@ function askToDeleteReplicas(vms) {
 /** @param {readonly Vm[]} vms @param {string} [obstacle] why the VMs cannot be changed @returns {Action[]} */
 export function replicaActions(vms, obstacle = "") {
   const reason = whyNoChange("vm") || obstacle;
-  const replicated = vms.filter(hasReplica);
+  const local = vms.filter((vm) => !isOnCeph(vm));
+  const replicated = local.filter(hasReplica);
   const set =
-    replicated.length === vms.length
-      ? { label: "Change replica interval…", reason, run: () => askForInterval(vms) }
-      : { label: "Replicate…", reason, run: () => askToReplicate(vms) };
+    replicated.length === local.length
+      ? { label: "Change replica interval…", reason, run: () => askForInterval(local) }
+      : { label: "Replicate…", reason, run: () => askToReplicate(local) };
   const remove = { label: "Delete replica…", risk: true, reason, run: () => askToDeleteReplicas(replicated) };
-  return replicated.length ? [set, failOver(vms), remove] : [set];
+  return [
+    ...(local.length ? [set] : []),
+    ...(vms.some(canFailOver) ? [failOver(vms)] : []),
+    ...(replicated.length ? [remove] : []),
+  ];
 }
 
 /** @param {readonly Vm[]} vms */
 export const showReplicaMenu = (vms) =>
-  ask({ title: `Replicas of ${nameOrCount(vms)}`, menu: () => replicaActions(vms) });
+  ask({ title: `Replicas and failover of ${nameOrCount(vms)}`, menu: () => replicaActions(vms) });

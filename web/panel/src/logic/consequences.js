@@ -34,9 +34,12 @@ export function snapshotRestoreText(vm, { disks }) {
 }
 
 /** @param {Api.FailoverPlan} plan @param {number} now */
-export function failoverText({ from, to, owner_answers, at, silent_since, undone }, now) {
+export function failoverText({ from, to, owner_answers, at, silent_since, undone, on_ceph, still_runs }, now) {
   if (owner_answers)
     return `Moves to ${to} with a restart. Nothing is lost: ${from} answers, and stops the guest first.`;
+  if (still_runs)
+    return `Goes to ${to}. Its guest still reaches Ceph, or did within the last half minute. Lost: what is in that guest's memory.`;
+  if (on_ceph) return `Goes to ${to}. No completed write is lost: its disks are on Ceph.`;
   const lost = silent_since
     ? `the writes of the ${age(at, Date.parse(silent_since))} until ${from} fell silent, and any since`
     : "the writes since then";

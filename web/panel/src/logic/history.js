@@ -20,10 +20,17 @@ const PHRASES = {
   replica: (value) => `was set to be replicated ${value}`,
 };
 
+/** The setting `failover` has the same field, but its change comes without a new node. @param {Api.Change[]} changes */
+function failoverRoute(changes) {
+  const { node, failover } = Object.fromEntries(changes.map((change) => [change.field, change]));
+  return failover && node && `from ${node.old} to ${node.new}, ${failover.new}`;
+}
+
 /** A failover and the end of a replica change several fields. @param {Api.Change[]} changes */
 function replicaPhrase(changes) {
-  const { node, failover, replica } = Object.fromEntries(changes.map((change) => [change.field, change]));
-  if (failover && node) return `failed over from ${node.old} to ${node.new}, ${failover.new}`;
+  const route = failoverRoute(changes);
+  if (route) return `failed over ${route}`;
+  const replica = changes.find(({ field }) => field === "replica");
   return replica && replica.new == null && "no longer has a replica";
 }
 

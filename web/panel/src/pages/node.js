@@ -1,6 +1,6 @@
 // One node: its checks, pools and facts.
 import { restoreLost } from "../actions/backups/lost.js";
-import { failOver, hasReplica } from "../actions/failover.js";
+import { canFailOver, failOver } from "../actions/failover.js";
 import { cordon, evacuation, removeNode } from "../actions/nodes.js";
 import { send } from "../api/client.js";
 import { onNode, vmsWith } from "../logic/addresses.js";
@@ -56,7 +56,7 @@ function editLabels({ name, labels }) {
 /** @param {ClusterNode} node @returns {Action[]} */
 function failOverAll({ name }) {
   const vms = store.vms.filter((vm) => vm.node === name);
-  return vms.some(hasReplica) ? [failOver(vms)] : [];
+  return vms.some(canFailOver) ? [failOver(vms)] : [];
 }
 
 /** @param {ClusterNode | undefined} node @returns {[string, Cell][]} */

@@ -1,6 +1,7 @@
 // The texts for replicas, failovers and their events.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { hasAllDisksOnCeph } from "../../src/logic/ceph.js";
 import { failoverText } from "../../src/logic/consequences.js";
 import { effectText } from "../../src/logic/history.js";
 import { interval, replicaText } from "../../src/logic/replicas.js";
@@ -35,4 +36,29 @@ test("events of replicas are sentences", () => {
     text({ field: "node", old: "n1", new: "n2" }, { field: "failover", new: "40 s back" }),
     " failed over from n1 to n2, 40 s back",
   );
+});
+
+test("a plan on Ceph loses only a running guest's memory", () => {
+  const text = (fields) => failoverText({ from: "n1", to: "n2", undone: [], on_ceph: true, ...fields }, 0);
+  assert.equal(text({}), "Goes to n2. No completed write is lost: its disks are on Ceph.");
+  assert.match(text({ still_runs: true }), /still reaches Ceph.*Lost: what is in that guest's memory/);
+  assert.match(text({ still_runs: true, owner_answers: true }), /Nothing is lost: n1 answers/);
+});
+
+test("a VM is on Ceph only with all its disks", () => {
+  const nodes = [
+    {
+      name: "n1",
+      pools: [
+        { name: "default", kind: "dir" },
+        { name: "big", kind: "rbd" },
+      ],
+    },
+    { name: "n2", pools: [{ name: "big", kind: "zfs" }] },
+  ];
+  const isOn = (fields) => hasAllDisksOnCeph({ node: "n1", pool: "big", ...fields }, nodes);
+  assert.ok(isOn({}));
+  assert.ok(isOn({ disk_pools: { a: "big" } }));
+  for (const fields of [{ pool: undefined }, { disk_pools: { a: "default" } }, { node: "n2" }, { node: "gone" }])
+    assert.equal(isOn(fields), false, JSON.stringify(fields));
 });

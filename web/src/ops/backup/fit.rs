@@ -6,6 +6,7 @@ use crate::{
     problem::Failure,
 };
 use waifud_model::{
+    failover::{FailoverPolicy, NODES_MIN},
     hardware::{CardMacs, CpuModel},
     ids::VmId,
     level,
@@ -54,6 +55,9 @@ const BRIDGES: Concession = (
 );
 
 fn set_pool(spec: &mut VmSpec, pool: &PoolName) {
+    if spec.disks().any(|(old, _)| old != pool) {
+        spec.failover = FailoverPolicy::Manual;
+    }
     let hardware = &mut spec.hardware;
     hardware.pool = pool.clone();
     hardware.disk_pools =
@@ -67,6 +71,9 @@ pub(super) async fn choose(
     wishes: &Wishes,
     notes: &mut Vec<String>,
 ) -> Result<(VmSpec, Decision), Failure> {
+    if app.consensus.read(|view| view.nodes()).await?.len() < NODES_MIN {
+        spec.failover = FailoverPolicy::Manual;
+    }
     let mut concessions = vec![POOLS, PLATFORM, BRIDGES];
     if let Some(pool) = &wishes.pool {
         concessions.remove(0);

@@ -138,7 +138,11 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
             notes.push("it has no network-config, because that of the original may name its addresses".to_owned());
         }
     }
+    let failover = spec.failover;
     let (spec, decision) = fit::choose(app, spec, &wishes, &mut notes).await?;
+    if spec.failover != failover {
+        notes.push("it has no automatic failover, because it is in other pools or the cluster is too small".to_owned());
+    }
     let create = CreateVm {
         beside_at_most: None,
         address: None,

@@ -92,7 +92,7 @@ impl DirPool {
                 Start::Similar(..) => None,
                 Start::Zeros | Start::Image(_) => Some(ranges),
                 Start::Shared(..) => {
-                    let old = Source { format: ImageFormat::Qcow2, chain: source.chain[above..].to_vec() };
+                    let old = Source::files(ImageFormat::Qcow2, source.chain[above..].to_vec());
                     let both = [self.tool.open(&source, false).await?, self.tool.open(&old, false).await?];
                     Some(sync::changed(both, path, ranges).await?)
                 }
@@ -122,7 +122,7 @@ impl DirPool {
                 if !path.exists() {
                     self.begin_part(vm, &name, &start, size).await?;
                 }
-                let source = Source { format: ImageFormat::Qcow2, chain: self.chain(vm, path.clone(), None).await? };
+                let source = Source::files(ImageFormat::Qcow2, self.chain(vm, path.clone(), None).await?);
                 let is_whole = matches!(start, Start::Similar(..));
                 sync::receive(self.tool.open(&source, true).await?, &path, is_whole, receiver).await?;
                 receiver.wire.answer(name).await

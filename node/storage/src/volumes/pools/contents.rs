@@ -33,6 +33,6 @@ impl Pools {
         size: ByteSize,
     ) -> Result<Box<dyn OpenDisk>> {
         let volume = self.create(vm, which, None, size.as_bytes(), pool).await?;
-        self.default.tool.open(&Source { format: volume.format, chain: vec![volume.path] }, true).await
+        self.default.tool.open(&Source::of(&volume), true).await
     }
 }

@@ -27,8 +27,7 @@ impl Pools {
         {
             let top = self.covers_dir().join(which.file(vm));
             if on_thread(&top, |top| top.try_exists().map_err(at("look at", top))).await? {
-                let base =
-                    std::mem::replace(volume, Volume { path: top.clone(), format: ImageFormat::Qcow2, ..*volume });
+                let base = std::mem::replace(volume, Volume::local(top.clone(), ImageFormat::Qcow2, volume.cached));
                 located.covers.push(Merge { pool: pool.clone(), top, base: base.path });
             }
         }

@@ -14,7 +14,7 @@ use crate::volumes::{
     work::{Result, names_in, on_thread, unlink},
 };
 use serde::{Deserialize, Serialize};
-use std::io;
+use std::{io, path::PathBuf};
 use waifud_common::{
     clock::{Clock as _, SystemClock},
     files,
@@ -56,15 +56,20 @@ impl Pools {
         has_snapshots: bool,
     ) -> Result<()> {
         self.leave_others(vm, &Which::of(moved)).await?;
+        self.forget_shared(vm).await?;
         let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
         let record = Departure { id, vm, name, at: SystemClock.now(), run_time, has_snapshots };
-        on_thread(&self.dir.join(MOVED), move |dir| {
+        let write = move |dir: &PathBuf| {
             let write = |text: Vec<u8>| {
                 files::private_dir(dir).and_then(|()| files::replace(&dir.join(format!("{id}.json")), &text))
             };
             serde_json::to_vec_pretty(&record).map_err(io::Error::from).and_then(write).map_err(at("write", dir))
-        })
-        .await?;
+        };
+        // Nothing stays of a VM that had everything in pools which the two nodes share.
+        let is_all_shared = Which::all(moved).iter().all(|(_, pool, _)| self.is_shared(pool));
+        if !is_all_shared || self.inventory().await?.iter().any(|item| item.vm == vm) {
+            on_thread(&self.dir.join(MOVED), write).await?;
+        }
         for (_, pool) in self.available().await.into_iter().filter(|(name, _)| !name.is_outside()) {
             pool.move_to(Area::Moved(id), vm).await?;
         }
@@ -73,7 +78,7 @@ impl Pools {
     }
 
     /// Gives the id of no VM to the disks outside the pools, and to all others but `moved`.
-    pub(super) async fn leave_others(&self, vm: VmId, moved: &[Which]) -> Result<()> {
+    pub async fn leave_others(&self, vm: VmId, moved: &[Which]) -> Result<()> {
         self.check(vm, &self.places(vm).await?.into_values().collect()).await?;
         self.drop_copies(vm).await?;
         for disk in self.inventory().await?.iter().filter(|disk| disk.vm == vm) {

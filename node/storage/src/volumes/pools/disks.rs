@@ -132,7 +132,7 @@ impl Volumes for Pools {
 
     async fn extend(&self, vm: VmId, which: &Which, size: ByteSize) -> Result<()> {
         match self.locate(vm).await?.disks.get(which) {
-            Some((pool, Volume { format: ImageFormat::Raw, .. })) => {
+            Some((pool, Volume { format: ImageFormat::Raw, remote: None, .. })) => {
                 self.pool(pool).await?.adapt(vm, which, None, size.as_bytes()).await
             }
             _ => Ok(()),

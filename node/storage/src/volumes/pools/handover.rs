@@ -88,6 +88,7 @@ impl Pools {
     /// Checks that [`Self::hand_over`] would find room for these disks in a directory.
     pub async fn check_room_to_hand_over(&self, vm: VmId, disks: &[Which], dir: &Path) -> Result<()> {
         let mut located = self.locate(vm).await?;
+        self.measure(vm).await?;
         let inventory = self.inventory().await?;
         // A directory that does not exist yet will be on the file system of the one above it.
         let existing = |dir: &PathBuf| Ok(dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir).to_owned());
@@ -148,7 +149,7 @@ impl Pools {
             on_thread(&part, |part| files::replace(part, b"").map_err(at("create", part))).await?;
             let size = pool.size(vm, which).await?.to_string();
             qemu_img(vm, "create", &["-q", "-f", "qcow2", utf8(&part)?, &size], &[], &[&part]).await?;
-            source.copy_to(vm, &Volume { path: part.clone(), format: ImageFormat::Qcow2, cached: true }).await?;
+            source.copy_to(vm, &Volume::local(part.clone(), ImageFormat::Qcow2, true)).await?;
             on_thread(&(part.clone(), path), |(part, path)| files::rename(part, path).map_err(at("rename", part))).await
         };
         let copied = copy.await;

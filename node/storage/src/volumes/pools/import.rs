@@ -139,7 +139,7 @@ impl Pools {
         status.check_room(ByteSize::ZERO)?;
         let status = match status.settings.kind {
             PoolKind::Dir => status,
-            PoolKind::Zfs => self.status(&PoolName::default()).await?,
+            PoolKind::Zfs | PoolKind::Rbd => self.status(&PoolName::default()).await?,
         };
         let dir = PathBuf::from(status.settings.place);
         let length = disk.length;

@@ -43,12 +43,13 @@ impl Pools {
         }
         let size = source.size(vm, which).await?;
         self.check_room_for(vm, which, to, size).await?;
-        // A guest's QEMU cannot see the holes of a zvol, and writes them as data.
-        let is_zfs = self.all.get(&pool).is_some_and(|from| from.settings.kind == PoolKind::Zfs);
-        if is_zfs && status.settings.kind == PoolKind::Dir && source.check_closed(vm, which).await.is_err() {
+        // A guest's QEMU cannot see the holes of a zvol or of a clone on Ceph, and writes them as data.
+        let hides_holes = self.all.get(&pool).is_some_and(|from| from.settings.kind != PoolKind::Dir);
+        if hides_holes && status.settings.kind == PoolKind::Dir && source.check_closed(vm, which).await.is_err() {
             status.check_room(ByteSize::bytes(size))?;
         }
         self.note_place(vm, which, &pool).await?;
+        self.begin_copy(vm, to).await?;
         let pools = [pool.clone(), to.clone()];
         self.note(which, move |records, which| records.set_moving(vm, which, Some(pools))).await?;
         let to = target.create(vm, which, Origin::Zeros, size).await?;
@@ -57,6 +58,7 @@ impl Pools {
 
     /// Checks that a pool keeps its reserve if it gets a copy of a disk, judged by the space that the disk takes now.
     pub(super) async fn check_room_for(&self, vm: VmId, which: &Which, pool: &PoolName, size: u64) -> Result<()> {
+        self.measure(vm).await?;
         let is_same = |other: &Which| other.name() == which.name();
         let disks = self.inventory().await?.into_iter().filter(|disk| disk.vm == vm && disk.which.iter().any(is_same));
         let used = disks.map(|disk| disk.size).max().unwrap_or_default();

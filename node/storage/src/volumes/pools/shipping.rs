@@ -10,6 +10,7 @@ use crate::volumes::{
     wire::Wire,
     work::{Result, Source, on_thread, unlink},
 };
+use futures::future::OptionFuture;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -82,6 +83,7 @@ impl Pools {
     }
 
     pub async fn cargo(&self, vm: VmId, disks: &DiskSet) -> Result<Cargo> {
+        self.measure(vm).await?;
         let (mut cargo, disks) = (self.outline(vm, disks).await?, Which::of(disks));
         for item in self.inventory().await?.into_iter().filter(|item| item.vm == vm) {
             let sums = match &item.which {
@@ -124,7 +126,10 @@ impl Pools {
             }
         }
         let mut directories = BTreeMap::<_, PackedFiles>::new();
-        for (from, to) in route.pools.iter().filter(|_| packs) {
+        for pool in &route.shared {
+            sender.wire.ask::<()>(&Order::Look(pool.clone())).await?;
+        }
+        for (from, to) in route.pools.iter().filter(|(from, _)| packs && !route.shared.contains(*from)) {
             match self.pack(vm, from, &placed, &snapshots).await? {
                 Packed::Files(files) => directories.entry(to).or_default().absorb(vm, files),
                 Packed::Parts(parts) => {
@@ -139,8 +144,12 @@ impl Pools {
         }
         let mut volumes = BTreeMap::new();
         let snapshot = if let Stage::Early(id) = stage { Some(id) } else { None };
-        for (which, from, volume) in placed.into_iter().filter(|_| !route.is_whole || snapshot.is_none()) {
-            let (pool, content) = (self.pool(&from).await?, !route.is_whole && stage != Stage::Open);
+        for (which, from, volume) in placed {
+            let is_copied = !route.is_whole && !route.shared.contains(&from);
+            if snapshot.is_some() && !is_copied {
+                continue;
+            }
+            let (pool, content) = (self.pool(&from).await?, is_copied && stage != Stage::Open);
             let size = pool.size(vm, &which).await?;
             let order = match route.point {
                 Some(point) => Order::Continue(point, which.file(vm)),
@@ -162,7 +171,7 @@ impl Pools {
             sender.wire.send(&Order::Seed).await?;
             sender.wire.send_bytes(&bytes).await?;
             let path = sender.wire.reply().await?;
-            volumes.insert(own_seed, Volume { path, format: ImageFormat::Raw, cached: true });
+            volumes.insert(own_seed, Volume::local(path, ImageFormat::Raw, true));
         }
         sender.wire.ask::<()>(&Order::End).await?;
         Ok(volumes)
@@ -203,12 +212,17 @@ impl Pools {
                     };
                     self.note_place(vm, &which, &pool).await?;
                     if content {
-                        let source = Source { format: volume.format, chain: vec![volume.path.clone()] };
-                        let disk = self.default.tool.open(&source, true).await?;
+                        let disk = self.default.tool.open(&Source::of(&volume), true).await?;
                         sync::receive(disk, &volume.path, true, &mut Receiver { wire, pools: self, pool: &pool })
                             .await?;
                     }
                     wire.answer(volume).await?;
+                }
+                Order::Look(pool) => {
+                    OptionFuture::from(self.pool(&pool).await?.shared().map(|pool| pool.look_again()))
+                        .await
+                        .transpose()?;
+                    wire.answer(()).await?;
                 }
                 Order::Continue(point, disk) => {
                     wire.answer(self.continue_disk(vm, point, &own(&disk)?.1).await?).await?
@@ -241,6 +255,7 @@ impl Pools {
         for pool in pools {
             self.pool(pool).await?.abandon(vm).await?;
         }
+        self.forget_shared(vm).await?;
         on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
         on_thread(&self.records, move |records| records.forget_all(vm)).await
     }

@@ -37,6 +37,8 @@ pub struct PreparedSnapshot {
     pub(super) native: Vec<(PoolName, Vec<Which>)>,
     /// Whether the disks of the latter get new files too.
     pub(super) has_covers: bool,
+    /// Whether one of the latter takes its disks one by one.
+    is_piecemeal: bool,
 }
 
 impl PreparedSnapshot {
@@ -47,7 +49,7 @@ impl PreparedSnapshot {
 
     /// Whether the guest must be paused, so that all disks have the content of the same moment.
     pub fn needs_pause(&self) -> bool {
-        !self.has_covers && self.native.len() + usize::from(!self.switch.is_empty()) > 1
+        self.is_piecemeal || (!self.has_covers && self.native.len() + usize::from(!self.switch.is_empty()) > 1)
     }
 }
 
@@ -144,6 +146,7 @@ impl Pools {
             switched: Vec::new(),
             native: Vec::new(),
             has_covers: false,
+            is_piecemeal: by_pool.iter().any(|(pool, disks)| self.is_shared(pool) && disks.len() > 1),
         };
         for (pool, disks) in by_pool {
             let switch = self.pool(&pool).await?.prepare_snapshot(vm, &disks).await?;
@@ -176,6 +179,11 @@ impl Pools {
         snapshot: &Snapshot,
         variables: Option<Vec<u8>>,
     ) -> Result<()> {
+        if let Some(variables) = variables.as_ref().filter(|variables| !variables.is_empty()) {
+            for pool in prepared.native.iter().filter_map(|(pool, _)| self.all[pool].pool.shared()) {
+                pool.set_note(prepared.vm, &snapshot.id.to_string(), Some(variables)).await?;
+            }
+        }
         let owner = variables_of(prepared.vm, snapshot.id);
         on_thread(&self.records, move |records| records.set_variables(owner, variables)).await?;
         for (pool, disks) in &prepared.switched {

@@ -3,7 +3,7 @@
 use crate::{
     room::Room,
     volumes::{
-        VolumeError,
+        CephAccess, VolumeError,
         pool::{Area, Examined, Pool},
         records::Records,
         work::{Result, on_thread, unique},
@@ -32,6 +32,8 @@ pub struct PoolSettings {
     pub place: String,
     /// The space that must stay free, if it is not the default.
     pub reserve: Option<ByteSize>,
+    /// For a pool on Ceph.
+    pub ceph: Option<CephAccess>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,8 +108,13 @@ impl WatchedPool {
         let this = Arc::clone(self);
         let reading =
             async move { this.read_status(before).await.unwrap_or_else(|error| this.unavailable(chain(&error))) };
-        let (began, task) = looks.running.get_or_insert_with(|| (Instant::now(), tokio::spawn(reading)));
+        let Looks { last, running } = &mut *looks;
+        let (began, task) = running.get_or_insert_with(|| (Instant::now(), tokio::spawn(reading)));
         let began = *began;
+        // Nothing waits for a look at Ceph, which would hold up the VMs of all pools whenever it hangs.
+        if let Some((_, status)) = last.as_ref().filter(|_| self.pool.shared().is_some() && !task.is_finished()) {
+            return status.clone();
+        }
         let Ok(status) = timeout_at(began + ANSWERS_WITHIN, task).await else {
             return self.unavailable(format!("{} does not answer; check its disks or its server", self.settings.place));
         };
@@ -134,6 +141,16 @@ impl WatchedPool {
         if known.is_none() && found.is_none() {
             self.pool.initialise(&unique()).await?;
             found = self.pool.examine().await?;
+        }
+        // Other nodes use the id that is there, so the usual remedy would take the pool from them.
+        if self.pool.shared().is_some() && known.as_ref().zip(found.as_ref()).is_some_and(|(id, found)| *id != found.id)
+        {
+            let (place, file) = (&self.settings.place, self.records.pool_id_file(&self.settings.name));
+            return Ok(self.unavailable(format!(
+                "{place} is not the pool that this node has had under this name. Correct its configuration; or, if this node \
+                 has no disks in the earlier pool, accept this one: rm {}",
+                file.display()
+            )));
         }
         let Some(Examined { id, room, warning }) =
             found.filter(|found| known.as_ref().is_none_or(|id| *id == found.id))

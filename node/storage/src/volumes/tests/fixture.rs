@@ -1,13 +1,14 @@
 //! A node with the default pool and the pool under test, and a VM in it.
 //!
-//! The pool is a temporary directory, unless `WAIFUD_TEST_POOL` names another directory or a ZFS dataset
-//! (`tests/lab/pools.sh`).
+//! The pool is a temporary directory, unless `WAIFUD_TEST_POOL` names another directory, a ZFS dataset, or after `rbd:`
+//! the directory of a Ceph (`tests/lab/pools.sh`).
 
 use super::{mib, record};
 use crate::volumes::{
-    NewDisk, PoolSettings, Pools, Snapshot, SnapshotKind, Volume, Volumes as _, Which,
+    CephAccess, NewDisk, PoolSettings, Pools, Snapshot, SnapshotKind, Volume, Volumes as _, Which,
     fake_files::{FakeFiles, SECTOR},
-    work::{Result, names_in, unique},
+    is_on_ceph,
+    work::{Result, format_name, names_in, unique},
 };
 use std::{
     cell::RefCell,
@@ -19,7 +20,7 @@ use std::{
 use tempfile::TempDir;
 use waifud_model::{
     hardware::DataDisk,
-    ids::{ClusterId, Generation, SnapshotId, VmId},
+    ids::{ClusterId, Generation, NodeId, SnapshotId, VmId},
     name::PoolName,
     size::ByteSize,
     storage::{DiskSet, NodePools, PoolKind, Restore},
@@ -69,15 +70,28 @@ impl Node {
 
     pub(super) fn below(parent: Option<String>) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let place = format!("{}/{}", parent.unwrap_or(dir.path().display().to_string()), unique());
-        let kind = if place.starts_with('/') { PoolKind::Dir } else { PoolKind::Zfs };
-        if kind == PoolKind::Zfs {
-            run("zfs", &["create", &place]);
+        let parent = parent.unwrap_or(dir.path().display().to_string());
+        let (kind, place, ceph) = match parent.strip_prefix("rbd:").map(Path::new) {
+            Some(ceph) => {
+                let (config, keyring) = (ceph.join("ceph.conf"), ceph.join("ceph.client.waifud.keyring"));
+                (PoolKind::Rbd, unique(), Some(CephAccess { user: "waifud".to_owned(), config, keyring }))
+            }
+            None if parent.starts_with('/') => (PoolKind::Dir, format!("{parent}/{}", unique()), None),
+            None => (PoolKind::Zfs, format!("{parent}/{}", unique()), None),
+        };
+        match kind {
+            PoolKind::Dir => {}
+            PoolKind::Zfs => drop(run("zfs", &["create", &place])),
+            PoolKind::Rbd => {
+                let script = "ceph osd pool create $0 1 && rbd pool init $0 &&
+                    until ceph df --format json | grep -q \"$0[^}]*max_avail.:[1-9]\"; do sleep 0.2; done";
+                run("timeout", &["120", "sh", "-c", script, &place]);
+            }
         }
         let image = dir.path().join("images/base.raw");
         fs::create_dir(dir.path().join("images")).unwrap();
         fs::write(&image, [IMAGE; 512]).unwrap();
-        let settings = PoolSettings { name: tested(), kind, place, reserve: Some(ByteSize::ZERO) };
+        let settings = PoolSettings { name: tested(), kind, place, reserve: Some(ByteSize::ZERO), ceph };
         Self { pools: Self::open(dir.path(), &settings), dir, settings, image }
     }
 
@@ -85,7 +99,11 @@ impl Node {
         let open_fake = |files: FakeFiles| files.pools(&dir.join("volumes"), Some(ByteSize::ZERO)).unwrap();
         fake()
             .map_or_else(|| super::open(dir), open_fake)
-            .with(std::slice::from_ref(settings), ClusterId::from_random([1; 16]), &NodePools::new())
+            .with(
+                std::slice::from_ref(settings),
+                (ClusterId::from_random([1; 16]), NodeId::from_random(1)),
+                &NodePools::new(),
+            )
             .unwrap()
     }
 
@@ -135,17 +153,24 @@ impl Node {
 
     /// Writes a byte into a cell of all disks.
     pub(super) async fn write(&self, vm: &Vm, cell: u64, byte: u8) {
-        for Volume { path, format, .. } in self.volumes(vm).await {
+        for volume in self.volumes(vm).await {
+            let (path, format) = (for_qemu(&volume), volume.format);
             if let Some(files) = fake() {
                 let sector = (cell * CELL / SECTOR as u64, vec![byte; SECTOR]);
                 files.open_chain(&path, true).unwrap().change(|layer| layer.sectors.extend([sector])).unwrap();
-            } else if format == ImageFormat::Raw {
+            } else if path.starts_with("/dev/zvol") {
                 let device = fs::File::options().write(true).open(path).unwrap();
                 device.write_all_at(&[byte; 512], cell * CELL).and_then(|()| device.sync_all()).unwrap();
             } else {
                 run(
                     "qemu-io",
-                    &["-f", "qcow2", "-c", &format!("write -P {byte} {} 512", cell * CELL), path.to_str().unwrap()],
+                    &[
+                        "-f",
+                        format_name(format),
+                        "-c",
+                        &format!("write -P {byte} {} 512", cell * CELL),
+                        path.to_str().unwrap(),
+                    ],
                 );
             }
         }
@@ -153,7 +178,7 @@ impl Node {
 
     /// The cells of the root disk. Apart from the first one, those of the data disks must be the same.
     pub(super) async fn read(&self, vm: &Vm) -> Cells {
-        let all: Vec<_> = self.volumes(vm).await.iter().map(|volume| cells(&volume.path, volume.format)).collect();
+        let all: Vec<_> = self.volumes(vm).await.iter().map(|volume| cells(&for_qemu(volume), volume.format)).collect();
         assert!(all.iter().all(|cells| cells[1..] == all[0][1..]), "{all:?}");
         all[0]
     }
@@ -226,9 +251,12 @@ impl Node {
             PoolKind::Zfs => {
                 run("zfs", &["list", "-Hr", "-t", "volume", "-o", "name", place]).lines().map(str::to_owned).collect()
             }
+            PoolKind::Rbd => run("rbd", &["ls", place]).lines().map(str::to_owned).collect(),
         };
         all.into_iter()
-            .filter(|name| !["pool-id", "deleted", "base.raw", ".json"].iter().any(|end| name.ends_with(end)))
+            .filter(|name| {
+                !["pool-id", "deleted", ".json"].iter().any(|end| name.ends_with(end)) && !name.contains("base.raw")
+            })
             .collect()
     }
 }
@@ -240,16 +268,24 @@ pub(super) fn planned() -> Vm {
     vm
 }
 
+pub(super) fn for_qemu(volume: &Volume) -> PathBuf {
+    volume.remote.as_ref().map_or(volume.path.clone(), |remote| remote.for_qemu().into())
+}
+
 pub(super) fn cells(path: &Path, format: ImageFormat) -> Cells {
     if let Some(files) = fake() {
         let sectors = files.open_chain(path, false).unwrap().content().unwrap().sectors;
         return [0, 1, 2, 3].map(|cell| sectors.get(&(cell * CELL / SECTOR as u64)).map_or(0, |data| data[0]));
     }
     let raw = tempfile::NamedTempFile::new().unwrap();
-    if format == ImageFormat::Qcow2 {
-        run("qemu-img", &["convert", "-f", "qcow2", "-O", "raw", path.to_str().unwrap(), raw.path().to_str().unwrap()]);
+    let is_converted = format == ImageFormat::Qcow2 || is_on_ceph(path);
+    if is_converted {
+        run(
+            "qemu-img",
+            &["convert", "-f", format_name(format), "-O", "raw", path.to_str().unwrap(), raw.path().to_str().unwrap()],
+        );
     }
-    let file = fs::File::open(if format == ImageFormat::Qcow2 { raw.path() } else { path }).unwrap();
+    let file = fs::File::open(if is_converted { raw.path() } else { path }).unwrap();
     [0, 1, 2, 3].map(|cell| {
         let mut byte = [0];
         file.read_exact_at(&mut byte, cell * CELL).unwrap();

@@ -36,7 +36,7 @@ pub(super) async fn over_line<T>(
 }
 
 pub(super) fn route(from: PoolName, to: PoolName, is_whole: bool) -> Route {
-    Route { pools: [(from, to)].into(), is_whole, point: None }
+    Route { pools: [(from, to)].into(), is_whole, point: None, shared: Default::default() }
 }
 
 #[tokio::test]

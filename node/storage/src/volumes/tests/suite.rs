@@ -1,7 +1,7 @@
 //! What every kind of pool must do.
 
 use super::{
-    fixture::{IMAGE, Node, cells, id, planned, run, tested},
+    fixture::{IMAGE, Node, cells, for_qemu, id, planned, run, tested},
     mib,
 };
 use crate::volumes::{DataVolume, VolumeError, Volumes as _, Which};
@@ -160,7 +160,7 @@ async fn unclaimed_disk_is_found_at_start_and_can_be_attached() {
     node.pools.delete_unused(&snapshots[0]).await.unwrap();
     node.add_disk(&mut vm, tested()).await;
     let attached = &node.volumes(&vm).await[1];
-    assert_eq!(cells(&attached.path, attached.format), [IMAGE, 1, 0, 0]);
+    assert_eq!(cells(&for_qemu(attached), attached.format), [IMAGE, 1, 0, 0]);
 }
 
 #[tokio::test]
@@ -169,9 +169,10 @@ async fn usage_is_thin_and_the_reserve_is_kept() {
     let mut vm = planned();
     vm.spec.disk = ByteSize::gib(100);
     node.ensure(&vm).await.unwrap();
-    let path = node.volumes(&vm).await.remove(0).path;
+    let path = for_qemu(&node.volumes(&vm).await[0]);
     run("qemu-io", &["-c", "write -s /dev/urandom 1M 4M", "-c", "flush", path.to_str().unwrap()]);
     node.snapshot(&vm, 1).await.unwrap();
+    node.pools.sweep().await.unwrap();
     let used = node.pools.inventory().await.unwrap().into_iter().find(|item| item.which.is_some()).unwrap().size;
     assert!((mib(4)..mib(16)).contains(&used), "{used}");
 
@@ -197,6 +198,7 @@ async fn pool_without_its_id_is_left_alone() {
         match node.settings.kind {
             PoolKind::Dir => fs::write(format!("{place}/pool-id"), id).unwrap(),
             PoolKind::Zfs => drop(run("zfs", &["set", &format!("waifud:pool={id}"), &format!("{place}/waifud")])),
+            PoolKind::Rbd => drop(run("sh", &["-c", &format!("echo {id} tested | rados -p {place} put waifud-id -")])),
         }
         node.restart();
     };
@@ -221,6 +223,18 @@ async fn missing_disk_is_not_created_again() {
     let node = Node::new();
     let vm = node.vm().await;
     match node.settings.kind {
+        PoolKind::Rbd => drop(run(
+            "rbd",
+            &[
+                "rename",
+                "--pool",
+                &node.settings.place,
+                "--dest-pool",
+                &node.settings.place,
+                &node.stored()[0],
+                "elsewhere",
+            ],
+        )),
         PoolKind::Dir => fs::remove_file(&node.volumes(&vm).await[0].path).unwrap(),
         PoolKind::Zfs => {
             drop(run("zfs", &["rename", &node.stored()[0], &format!("{}/elsewhere", node.settings.place)]))

@@ -169,7 +169,7 @@ impl ZfsPool {
         }
         check(ByteSize::bytes(base.path.metadata().map_or(base.size, |file| file.len())))?;
         self.add_volume(vm, &name, "image", Start::Zeros(base.size)).await?;
-        Source { format: base.format, chain: vec![base.path.clone()] }.copy_to(vm, &super::volume(&name)).await?;
+        Source::files(base.format, vec![base.path.clone()]).copy_to(vm, &super::volume(&name)).await?;
         change(vm, &["snapshot", "-o", &format!("{}=base", super::tool::SNAPSHOT), &snapshot]).await
     }
 

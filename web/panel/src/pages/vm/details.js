@@ -1,5 +1,5 @@
 // The head of a VM's page: its state with the reason, its addresses, power, pending changes, and the tabs.
-import { failOver, hasReplica } from "../../actions/failover.js";
+import { canFailOver, failOver } from "../../actions/failover.js";
 import { query } from "../../logic/addresses.js";
 import { completeVm } from "../../logic/defaults.js";
 import { age, word } from "../../logic/format.js";
@@ -78,7 +78,7 @@ export function details(first) {
       },
       changes: () => (["", "hardware", "cloud-config"].includes(currentTab().id) && vm().status.changes) || [],
       fieldName: (/** @type {string} */ field) => (field === "cpus" ? "CPUs" : word(field)),
-      power: () => [...(vm().status.silent && hasReplica(vm()) ? [failOver([vm()])] : []), ...powerActions(vm())],
+      power: () => [...(vm().status.silent && canFailOver(vm()) ? [failOver([vm()])] : []), ...powerActions(vm())],
       rebootNow: () => ({ ...reboot(vm()), label: "Reboot now" }),
       showMenu: () => perform({ label: "More actions", run: async () => (await loadMenu()).showMenu(vm) }),
     };

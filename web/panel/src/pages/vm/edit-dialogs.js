@@ -1,4 +1,6 @@
 // The dialogs that resize a VM and edit its settings. They send only the fields that the user has changed.
+
+import { isOnCeph } from "../../actions/failover.js";
 import { changeVm, power } from "../../actions/vms.js";
 import { read } from "../../api/client.js";
 import { sizeInput } from "../../logic/format.js";
@@ -19,6 +21,18 @@ const WHEN = {
     { value: "later", label: "Apply it at the next start" },
     { value: "now", label: "Apply it now, with a reboot" },
   ],
+};
+
+/** @type {Field} */
+const FAILOVER = {
+  name: "failover",
+  kind: "select",
+  label: "Failover",
+  options: [
+    { value: "manual", label: "Manual" },
+    { value: "automatic", label: "Automatic" },
+  ],
+  hint: "If automatic, another node starts the VM when its node is lost. That needs three nodes that vote.",
 };
 
 /** Only the owner knows whether the guest could apply a change. @param {Vm} changed */
@@ -111,6 +125,7 @@ export function askForSettings(vm) {
       options: RESTART_POLICIES,
       value: vm.restart ?? "on_failure",
     },
+    ...(vm.failover || isOnCeph(vm) ? [{ ...FAILOVER, value: vm.failover ?? "manual" }] : []),
     {
       name: "firmware",
       kind: "select",

@@ -1,6 +1,7 @@
 // The first tab of a VM: charts, details and its latest events.
+import { isOnCeph } from "../../actions/failover.js";
 import { labelLinks } from "../../logic/addresses.js";
-import { moment, size } from "../../logic/format.js";
+import { moment, size, word } from "../../logic/format.js";
 import { newestFirst } from "../../logic/history.js";
 import { diskTotal } from "../../logic/order.js";
 import { replicaText } from "../../logic/replicas.js";
@@ -21,6 +22,7 @@ function facts(vm) {
     ["Memory", size(vm.memory)],
     ["Disks", size(diskTotal(vm) || undefined)],
     ["Replica", vm.status.replica ? replicaText(vm.status.replica, store.now) : ""],
+    ["Failover", vm.failover || isOnCeph(vm) ? word(vm.failover ?? "manual") : ""],
     ["Template", name ? [{ text: name, href: `/templates/${name}` }, ` ${version.slice(0, 8)}`] : undefined],
     ["cloud-init", vm.status.cloud_init_done ? "Finished" : ""],
     ["Restarts", RESTART_POLICIES.find(({ value }) => value === vm.restart)?.label ?? vm.restart],

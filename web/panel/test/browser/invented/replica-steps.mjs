@@ -8,8 +8,9 @@ const entry = (page, name) => page.locator(".vms tbody").filter({ has: row(page,
 const refusal = (status, code) => ({ status, json: { code, detail: `refused with ${code}` } });
 
 /** Opens a page, and returns the list that collects its changes, with the names of VMs in place of their ids. */
-async function open(page, cluster, path) {
+async function open(page, cluster, path, prepare = () => {}) {
   cluster.answers = inventCluster();
+  prepare();
   await page.goto(cluster.origin + path);
   const sent = [];
   const named = (id) => cluster.answers["/vms"].find((vm) => vm.id === id).name;
@@ -31,6 +32,17 @@ const answerWith = (page, path, ...answers) =>
 
 async function choose(page, ...labels) {
   for (const label of labels) await button(page, label).last().click();
+}
+
+/** Puts a VM on Ceph in place of its replica. @param plan what differs from the plan for a silent node */
+function putOnCeph(cluster, name, plan = {}) {
+  const vm = Object.assign(vmOf(cluster, name), { pool: "ceph" });
+  delete vm.status.replica;
+  cluster.answers["/nodes"].find((node) => node.name === vm.node).pools = [
+    { name: "ceph", kind: "rbd", health: "unknown" },
+  ];
+  cluster.answers[`POST /vms/${vm.id}/failover`] = { from: vm.node, to: "kaki", undone: [], on_ceph: true, ...plan };
+  return vm;
 }
 
 export const replicaSteps = {
@@ -102,7 +114,7 @@ export const replicaSteps = {
     for (const name of ["git", "shop-web-1", "wiki"]) await field(page, `Select ${name}`).check();
     await choose(page, "Replicas…", "Fail over…");
     await sees(dialog(page), "Moves to momo with a restart. Nothing is lost");
-    await sees(dialog(page), "Without a replica: wiki.");
+    await sees(dialog(page), "Neither replicated nor on Ceph: wiki.");
     await sees(dialog(page).getByRole("listitem").filter({ hasText: "git" }), "cannot do that");
     assert.doesNotMatch(await dialog(page).innerText(), /may still run|To confirm/);
     await submit(page, "Fail over shop-web-1");
@@ -122,7 +134,7 @@ export const replicaSteps = {
     await button(dialog(page), "Fail over 2 VMs").click({ force: true });
     assert.deepEqual(sent, [], "it needs the confirmation");
 
-    await answerWith(page, "failover", { json: {} }, refusal(503, "no_quorum"), refusal(409, "in_use"));
+    await answerWith(page, "failover", { json: { to: "yuzu" } }, refusal(503, "no_quorum"), refusal(409, "in_use"));
     await submit(page, "Fail over 2 VMs", { confirm: "2" });
     await sees(dialog(page), "If ume stays off, run this on kaki");
     await sees(dialog(page).locator("code"), "systemctl stop waifud && waifud recover && systemctl start waifud");
@@ -132,5 +144,53 @@ export const replicaSteps = {
     await sees(row(page, "Fail over build-x86-2"), "It is on yuzu.");
     await sees(row(page, "Fail over nextcloud"), "Refused with in_use");
     assert.deepEqual(sent, ["POST build-x86-2/failover", "POST nextcloud/failover", "POST nextcloud/failover"]);
+  },
+
+  async "a VM on Ceph has a failover setting, and no replica"(page, cluster) {
+    const sent = await open(page, cluster, "/vms/nextcloud", () => {
+      const { id, name } = Object.assign(putOnCeph(cluster, "nextcloud"), { failover: "automatic" });
+      const changes = [
+        { field: "node", old: "momo", new: "ume" },
+        { field: "failover", new: "automatically" },
+      ];
+      const event = { id: "1.0", at: new Date(), actor: { kind: "node", node: "ume" }, kind: "changed", changes };
+      cluster.answers["/history/*/*"] = { objects: [{ events: [{ ...event, subject: { kind: "vm", id, name } }] }] };
+    });
+    await sees(page.locator(".facts"), /^Automatic$/);
+    await sees(page.locator(".facts"), "from momo to ume, automatically");
+    await choose(page, "More actions");
+    await button(dialog(page), "Fail over…").waitFor();
+    assert.doesNotMatch(await dialog(page).innerText(), /replica/i);
+    await choose(page, "Edit settings…");
+    const patch = page.waitForRequest((request) => request.method() === "PATCH");
+    await submit(page, "Save", { Failover: { option: "Manual" } });
+    assert.deepEqual((await patch).postDataJSON(), { failover: "manual" });
+    await sees(dialog(page), "cannot do that");
+    await closeDialog(page);
+
+    await choose(page, "Fail over…");
+    await sees(dialog(page), "No completed write is lost");
+    assert.doesNotMatch(await dialog(page).innerText(), /replica|To confirm|Cut off/);
+    await submit(page, "Fail over nextcloud");
+    await sees(dialog(page), "cannot do that");
+    assert.deepEqual(sent, ["PATCH nextcloud", "POST nextcloud/failover?to=kaki"]);
+  },
+
+  async "only confirmed guests on Ceph are cut off"(page, cluster) {
+    const sent = await open(page, cluster, "/nodes/ume", () => {
+      putOnCeph(cluster, "build-x86-2");
+      putOnCeph(cluster, "nextcloud", { still_runs: true });
+    });
+    for (const isConfirmed of [false, true]) {
+      await choose(page, "Fail over…");
+      await sees(dialog(page), "Its guest still reaches Ceph");
+      await inspect(page);
+      await answerWith(page, "failover", { json: { to: "momo" } }, refusal(409, "in_use"));
+      await submit(page, "Fail over 2 VMs", { "Cut off guests that still reach Ceph": isConfirmed });
+      await closed(page);
+    }
+    await sees(row(page, "Fail over build-x86-2"), "It is on momo.");
+    const [safe, running] = ["POST build-x86-2/failover", "POST nextcloud/failover"];
+    assert.deepEqual(sent, [safe, running, safe, `${running}?force=true`]);
   },
 };

@@ -1,0 +1,90 @@
+//! The failover of a VM whose disks are on Ceph, and the record of a VM's last failovers. It needs feature level 3.
+
+use crate::{
+    name::{NodeName, PoolName},
+    storage::{NodePools, PoolKind},
+    time::Timestamp,
+    vm::{Vm, VmSpec},
+};
+use serde::{Deserialize, Serialize};
+use std::{fmt, str::FromStr, time::Duration};
+
+/// A VM fails over by itself at most so often within [`TRIES_WITHIN`], because it may be what kills its nodes.
+pub const TRIES: usize = 3;
+pub const TRIES_WITHIN: Duration = Duration::from_hours(1);
+
+/// With fewer nodes, only one votes, and its loss ends the quorum.
+pub const NODES_MIN: usize = 3;
+
+/// Who begins the failover of a VM.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub enum FailoverPolicy {
+    #[default]
+    Manual,
+    Automatic,
+}
+
+impl FailoverPolicy {
+    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
+    pub const fn is_manual(&self) -> bool {
+        matches!(self, Self::Manual)
+    }
+}
+
+impl fmt::Display for FailoverPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(if self.is_manual() { "manual" } else { "automatic" })
+    }
+}
+
+impl FromStr for FailoverPolicy {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        [Self::Manual, Self::Automatic]
+            .into_iter()
+            .find(|one| one.to_string() == text)
+            .ok_or("give manual or automatic")
+    }
+}
+
+crate::stored_as_text!(FailoverPolicy);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failover {
+    pub at: Timestamp,
+    pub from: NodeName,
+    pub by: FailoverPolicy,
+}
+
+/// Whether this pool of a node is on Ceph.
+pub fn is_on_ceph(pools: &NodePools, pool: &PoolName) -> bool {
+    pools.get(pool).is_some_and(|pool| pool.kind == PoolKind::Rbd)
+}
+
+/// Whether two nodes have the same pool on Ceph under this name.
+pub fn is_shared([one, other]: [&NodePools; 2], pool: &PoolName) -> bool {
+    is_on_ceph(one, pool) && one.get(pool).map(|pool| &pool.id) == other.get(pool).map(|pool| &pool.id)
+}
+
+impl VmSpec {
+    /// Whether all its disks are on Ceph, on a node with these pools.
+    pub fn is_on_ceph(&self, pools: &NodePools) -> bool {
+        self.disks().all(|(pool, _)| is_on_ceph(pools, pool))
+    }
+}
+
+impl Vm {
+    /// Its last failovers after one more.
+    pub fn failovers_with(&self, next: Failover) -> Vec<Failover> {
+        let last = &self.moves.failovers;
+        [&last[last.len().saturating_sub(TRIES - 1)..], &[next]].concat()
+    }
+
+    /// Whether only a person may begin its next failover.
+    pub fn has_used_its_tries(&self, now: Timestamp) -> bool {
+        let is_try = |one: &&Failover| !one.by.is_manual() && now.since(one.at) < TRIES_WITHIN;
+        self.moves.failovers.iter().filter(is_try).count() >= TRIES
+    }
+}

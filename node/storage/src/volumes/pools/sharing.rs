@@ -1,0 +1,269 @@
+//! Hands the disks of a VM from one node to another in the pools that they share, which are those on Ceph.
+
+use super::{Pools, disks::seed, snapshots::variables_of};
+use crate::volumes::{
+    CephAccess, Tenure, VolumeError, Which,
+    pool::Pool as _,
+    rbd::RbdPool,
+    work::{Result, on_thread, unlink},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
+use tokio::time::Instant;
+use waifud_model::{
+    ids::{NodeId, TaskId, VmId},
+    name::PoolName,
+    storage::DiskSet,
+    vm::Vm,
+};
+
+/// The note that all disks of a VM are in shared pools, and none is being copied.
+const WHOLE: &str = "whole";
+/// The note with the UEFI variables of the guest. Those of a snapshot have its id.
+const VARIABLES: &str = "variables";
+
+/// What Ceph says about a VM of another node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Sighting {
+    /// The highest epoch that its images have had.
+    pub epoch: u32,
+    /// The addresses of the clients that have its disks open.
+    pub watchers: Vec<String>,
+    /// Whether its node had all its disks there.
+    pub is_whole: bool,
+}
+
+fn pools_of(vm: &Vm) -> BTreeSet<PoolName> {
+    vm.spec.disks().map(|(pool, _)| pool.clone()).collect()
+}
+
+impl Pools {
+    fn all_shared(&self) -> impl Iterator<Item = (&PoolName, &RbdPool)> {
+        self.all.iter().filter_map(|(name, watched)| Some((name, watched.pool.shared()?)))
+    }
+
+    pub fn is_shared(&self, pool: &PoolName) -> bool {
+        self.all.get(pool).is_some_and(|watched| watched.pool.shared().is_some())
+    }
+
+    /// Whether the disk with this path is in one of these shared pools.
+    pub fn is_in(&self, pools: &BTreeSet<PoolName>, path: &Path) -> bool {
+        self.all_shared().any(|(name, pool)| pools.contains(name) && pool.has_path(path))
+    }
+
+    /// The logins that the hypervisor needs.
+    pub fn ceph_accesses(&self) -> BTreeSet<CephAccess> {
+        self.all.values().filter_map(|watched| watched.settings.ceph.clone()).collect()
+    }
+
+    /// When one of the shared pools of a VM last answered.
+    pub fn heard(&self, vm: &Vm) -> Option<Instant> {
+        self.all_shared().filter(|(name, _)| pools_of(vm).contains(*name)).filter_map(|(_, pool)| pool.heard()).max()
+    }
+
+    /// The VMs of this node whose disks another one has taken over. Asks nothing of Ceph.
+    pub fn lost(&self) -> Vec<VmId> {
+        self.all_shared().flat_map(|(_, pool)| pool.lost()).collect()
+    }
+
+    /// All images in the shared pools, each with its node. Asks nothing of Ceph.
+    pub fn holders(&self) -> Vec<(String, NodeId)> {
+        self.all_shared().flat_map(|(_, pool)| pool.holders()).collect()
+    }
+
+    /// The shared pools among these. Fails if one is unavailable.
+    async fn shared_among<'a>(
+        &self,
+        names: impl IntoIterator<Item = &'a PoolName>,
+    ) -> Result<Vec<(PoolName, &RbdPool)>> {
+        let names: BTreeSet<_> = names.into_iter().filter(|name| self.is_shared(name)).cloned().collect();
+        let mut found = Vec::new();
+        for name in names {
+            found.extend(self.pool(&name).await?.shared().map(|pool| (name, pool)));
+        }
+        Ok(found)
+    }
+
+    /// The shared pools in which a VM has or should have disks. Fails if one is unavailable.
+    async fn shared_of(&self, vm: &Vm) -> Result<Vec<(PoolName, &RbdPool)>> {
+        if self.all_shared().next().is_none() {
+            return Ok(Vec::new());
+        }
+        let mut names = pools_of(vm);
+        names.extend(self.places(vm.id).await?.into_values());
+        self.shared_among(&names).await
+    }
+
+    /// None if the VM has no disks in shared pools.
+    pub async fn tenure(&self, vm: &Vm) -> Result<Option<Tenure>> {
+        let (disks, mut worst) = (Which::of(&DiskSet::of(vm)), None);
+        for (_, pool) in self.shared_of(vm).await? {
+            // A restore that the old node has not carried out leaves it with other disks than the record.
+            let is_meant = |which: &Which| which.name().is_none() || disks.contains(which);
+            worst = worst.max(Some(pool.tenure(vm.id, vm.moves.epoch, is_meant).await?));
+        }
+        Ok(worst)
+    }
+
+    /// Takes what a failover has given to this node. If that includes disks, the VM's guest here must be off.
+    pub async fn take_from_others(&self, vm: &Vm) -> Result<()> {
+        let (id, epoch) = (vm.id, vm.moves.epoch);
+        if epoch == 0 {
+            return Ok(());
+        }
+        let used = self.shared_of(vm).await?;
+        for (name, pool) in self.available().await.into_iter().filter_map(|(name, pool)| Some((name, pool.shared()?))) {
+            let is_used = used.iter().any(|(other, _)| other == name);
+            let note = format!("{id}.taking-{name}");
+            let (begun, ended) = (note.clone(), note.clone());
+            if pool.has_older(id, epoch).await? && (is_used || !pool.contents(id).await?.snapshots.is_empty()) {
+                on_thread(&self.records, move |records| records.write(&begun, b"")).await?;
+                pool.take(id, epoch).await?;
+            }
+            if on_thread(&self.records, move |records| records.read(&note)).await?.is_some() {
+                self.learn(vm, name, pool, is_used).await?;
+                on_thread(&self.records, move |records| records.set(&ended, None)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces what this node has noted of a VM in a pool with what is there.
+    async fn learn(&self, vm: &Vm, name: &PoolName, pool: &RbdPool, has_disks: bool) -> Result<()> {
+        let (id, contents) = (vm.id, pool.contents(vm.id).await?);
+        let mut notes: BTreeMap<_, _> = pool.notes(id, |note| note != WHOLE).await?.into_iter().collect();
+        for snapshot in &contents.snapshots {
+            let (owner, variables) = (variables_of(id, snapshot.id), notes.remove(&snapshot.id.to_string()));
+            on_thread(&self.records, move |records| records.set_variables(owner, Some(variables.unwrap_or_default())))
+                .await?;
+        }
+        for (which, _) in self.places(id).await?.iter().filter(|(_, place)| *place == name) {
+            self.note(which, move |records, which| records.forget_place(id, which)).await?;
+        }
+        for which in contents.disks.keys().filter(|_| has_disks) {
+            self.note_place(id, which, name).await?;
+        }
+        match notes.remove(VARIABLES).filter(|_| vm.spec.hardware.pool == *name) {
+            Some(variables) => self.keep_variables(id, vm.disk_life, variables).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Tells the other nodes whether they could start a VM from its shared pools. This must have succeeded before the VM
+    /// gets a disk elsewhere.
+    pub async fn share_state(&self, vm: &Vm) -> Result<()> {
+        let id = vm.id;
+        let records = on_thread(&self.records, move |records| records.of(id)).await?;
+        let is_there = |(which, pool, _): &(Which, PoolName, _)| {
+            self.is_shared(pool) && records.made.get(which).is_none_or(|place| place == pool)
+        };
+        let is_whole = Which::all(&DiskSet::of(vm)).iter().all(is_there) && records.moving.is_empty();
+        for (_, pool) in self.shared_of(vm).await? {
+            pool.set_note(id, WHOLE, is_whole.then_some(&[])).await?;
+        }
+        Ok(())
+    }
+
+    /// Called before a disk is copied between pools: until that is done, no other node knows which copy counts.
+    pub(super) async fn begin_copy(&self, vm: VmId, to: &PoolName) -> Result<()> {
+        for (_, pool) in self.shared_among(self.places(vm).await?.values().chain([to])).await? {
+            pool.set_note(vm, WHOLE, None).await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the UEFI variables of a guest beside its root disk, if that is in a shared pool.
+    pub async fn share_variables(&self, vm: &Vm, variables: &[u8]) -> Result<()> {
+        for (_, pool) in self.shared_among([&vm.spec.hardware.pool]).await? {
+            pool.set_note(vm.id, VARIABLES, Some(variables)).await?;
+        }
+        Ok(())
+    }
+
+    /// Shuts out all clients that may still write to a VM's shared disks. Its guest here must be off. Returns whether it has
+    /// such disks: the guest must then start paused, and run only after [`Self::register`].
+    pub async fn fence(&self, vm: &Vm) -> Result<bool> {
+        let pools = self.shared_of(vm).await?;
+        for (_, pool) in &pools {
+            pool.fence(vm.id).await?;
+        }
+        Ok(!pools.is_empty())
+    }
+
+    /// Lets a later failover shut out the guest that has these disks open. After [`VolumeError::HeldElsewhere`], one has begun.
+    pub async fn register(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<()> {
+        for (_, pool) in self.all_shared() {
+            pool.register(vm, open).await?;
+        }
+        Ok(())
+    }
+
+    /// What a failover of another node's VM to this one would find.
+    pub async fn sight(&self, vm: &Vm) -> Result<Sighting> {
+        let mut found = Sighting { is_whole: true, ..Sighting::default() };
+        for name in pools_of(vm) {
+            let pool = self.pool(&name).await?.shared();
+            let pool =
+                pool.ok_or_else(|| VolumeError::Unavailable { pool: name, why: "it is not on Ceph".to_owned() })?;
+            let ((epoch, watchers), notes) =
+                tokio::try_join!(pool.inspect(vm.id), pool.notes(vm.id, |note| note == WHOLE))?;
+            found.epoch = found.epoch.max(epoch);
+            found.watchers.extend(watchers);
+            found.is_whole &= !notes.is_empty();
+        }
+        Ok(found)
+    }
+
+    /// Gives all that a VM has in these pools to the target of its move.
+    pub async fn lend(&self, vm: VmId, pools: &BTreeSet<PoolName>, to: NodeId, id: TaskId) -> Result<()> {
+        for (_, pool) in self.shared_among(pools).await? {
+            pool.lend(vm, to, id).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes that back after the move was undone.
+    pub async fn reclaim(&self, vm: VmId, pools: &BTreeSet<PoolName>, id: TaskId) -> Result<()> {
+        for (_, pool) in self.shared_among(pools).await? {
+            pool.reclaim(vm, id).await?;
+        }
+        Ok(())
+    }
+
+    /// Spares the target of a move from shutting out this node's guest, which has ended.
+    pub async fn sign_off(&self, vm: VmId, pools: &BTreeSet<PoolName>) -> Result<()> {
+        for (_, pool) in self.shared_among(pools).await? {
+            pool.sign_off(vm).await?;
+        }
+        Ok(())
+    }
+
+    /// For the target of a move, which may create disks of the VM.
+    pub fn expect(&self, vm: &Vm) {
+        self.all_shared().for_each(|(_, pool)| pool.expect(vm.id, vm.moves.epoch));
+    }
+
+    /// Forgets the shared disks of a VM that is on another node now. Changes nothing on Ceph.
+    pub async fn forget_shared(&self, vm: VmId) -> Result<()> {
+        self.all_shared().for_each(|(_, pool)| pool.forget(vm));
+        let places = self.places(vm).await?;
+        if places.is_empty() || !places.values().all(|pool| self.is_shared(pool)) {
+            return Ok(());
+        }
+        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
+        for which in places.keys() {
+            self.note(which, move |records, which| records.forget(vm, which)).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the inventory show the space that a VM takes now.
+    pub(super) async fn measure(&self, vm: VmId) -> Result<()> {
+        for pool in self.available().await.into_iter().filter_map(|(_, pool)| pool.shared()) {
+            pool.measure(vm).await?;
+        }
+        Ok(())
+    }
+}

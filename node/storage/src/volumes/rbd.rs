@@ -1,0 +1,387 @@
+//! A pool of RBD images on Ceph, which all nodes share. Each image is named for the one node that may use it, so to the rest
+//! of this crate it is a pool of that node. As on ZFS, a restored disk is a clone of its snapshot.
+
+mod client;
+mod fence;
+mod images;
+mod names;
+#[cfg(test)]
+mod simulation;
+
+pub use client::{CephAccess, Remote, is_on_ceph};
+pub use fence::Tenure;
+pub use names::ceph_path;
+
+use super::{
+    Merge, Snapshot, Volume, VolumeError, Which,
+    base::Base,
+    pool::{Area, Contents, Examined, Item, Origin, Pool},
+    work::{Result, Source, names_in, on_thread, unique},
+};
+use crate::room::Room;
+use async_trait::async_trait;
+use client::{Client, Programs, failed, if_exists};
+use futures::future::try_join_all;
+use images::{Memory, OURS, part_name};
+use names::{Image, LIVE, Shelf, content_of};
+use serde::Deserialize;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+use tokio::time::Instant;
+use waifud_common::mutex::lock;
+use waifud_model::{
+    ids::{NodeId, SnapshotId, VmId},
+    name::PoolName,
+    size::ByteSize,
+    template::ImageFormat,
+};
+
+/// The object with the pool's id and name. Nodes append theirs, and the first line counts.
+const ID: &str = "waifud-id";
+/// The snapshot of a template.
+const BASE: &str = "waifud-base";
+/// `ceph` takes a quarter of a CPU second.
+const ROOM_EVERY: Duration = Duration::from_mins(1);
+/// How many images a sweep measures.
+const MEASURED: usize = 50;
+
+#[derive(Debug)]
+pub(super) struct RbdPool {
+    name: PoolName,
+    /// Ceph's name for it.
+    pool: String,
+    access: CephAccess,
+    node: NodeId,
+    templates: PathBuf,
+    client: Arc<dyn Client>,
+    memory: Mutex<Memory>,
+    examined: Mutex<Option<(Instant, String, Room)>>,
+    listing: tokio::sync::Mutex<()>,
+    importing: tokio::sync::Mutex<()>,
+    /// A sweep empties it only while nothing else works on its images.
+    trash: tokio::sync::RwLock<()>,
+}
+
+impl RbdPool {
+    pub(super) fn new(name: PoolName, pool: &str, access: CephAccess, node: NodeId, templates: PathBuf) -> Self {
+        Self {
+            name,
+            pool: pool.to_owned(),
+            client: Arc::new(Programs::new(pool.to_owned(), access.clone())),
+            access,
+            node,
+            templates,
+            memory: Mutex::default(),
+            examined: Mutex::default(),
+            listing: Default::default(),
+            importing: Default::default(),
+            trash: Default::default(),
+        }
+    }
+
+    fn spec(&self, image: &impl std::fmt::Display) -> String {
+        format!("{}/{image}", self.pool)
+    }
+
+    fn volume(&self, image: &Image) -> Volume {
+        let remote = Remote { image: self.spec(image), access: self.access.clone() };
+        Volume { path: ceph_path(&remote.image), format: ImageFormat::Raw, cached: false, remote: Some(remote.into()) }
+    }
+
+    pub(super) fn has_path(&self, path: &Path) -> bool {
+        path.starts_with(format!("rbd:{}", self.pool))
+    }
+
+    /// When Ceph last answered.
+    pub(super) fn heard(&self) -> Option<Instant> {
+        lock(&self.memory).heard
+    }
+
+    /// Reads the names again, because another node has changed some.
+    pub(super) async fn look_again(&self) -> Result<()> {
+        self.list().await
+    }
+
+    /// The images of VMs and the nodes that they are named for, by the last list.
+    pub(super) fn holders(&self) -> Vec<(String, NodeId)> {
+        lock(&self.memory).images.values().flatten().map(|image| (self.spec(image), image.node)).collect()
+    }
+
+    /// Reads how much space the images of a VM take, which [`Pool::inventory`] never does.
+    pub(super) async fn measure(&self, vm: VmId) -> Result<()> {
+        try_join_all(self.own(LIVE, Some(vm)).await?.iter().map(|image| self.measure_one(image))).await.map(drop)
+    }
+
+    async fn room(&self) -> Result<Room> {
+        let command = ["ceph", "df"];
+        let report: serde_json::Value = self.json(&command).await?;
+        let ours = report["pools"].as_array().into_iter().flatten().find(|pool| pool["name"] == *self.pool);
+        let bytes = |name| ours.and_then(|pool| pool["stats"][name].as_u64()).unwrap_or_default();
+        let [used, free] = [bytes("stored"), bytes("max_avail")].map(ByteSize::bytes);
+        match used + free {
+            ByteSize::ZERO => {
+                Err(failed(&command, "it reports no space for the pool; is a manager running?".to_owned()))
+            }
+            all => Ok(Room { free, all }),
+        }
+    }
+
+    async fn template(&self, base: &Base) -> Result<Option<Image>> {
+        let found = self.on_shelf(Shelf::Template, None).await?;
+        Ok(found.into_iter().find(|image| base.path.ends_with(&image.content)))
+    }
+
+    async fn grow(&self, vm: VmId, image: &Image, size: u64) -> Result<()> {
+        match self.size_of(&image.to_string()).await? {
+            have if have < size => {
+                self.change(vm, &["resize", "--no-progress", &format!("--size={size}B"), &image.to_string()]).await
+            }
+            have if have > size => {
+                Err(VolumeError::Shrink { vm, have: ByteSize::bytes(have), wanted: ByteSize::bytes(size) })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn set_description(&self, vm: VmId, image: &Image, snapshot: &Snapshot, parts: usize) -> Result<()> {
+        let description = serde_json::json!([snapshot, parts]).to_string();
+        self.change(vm, &["image-meta", "set", &image.to_string(), &part_name(snapshot.id), &description]).await
+    }
+}
+
+#[async_trait]
+impl Pool for RbdPool {
+    fn shared(&self) -> Option<&RbdPool> {
+        Some(self)
+    }
+
+    async fn examine(&self) -> Result<Option<Examined>> {
+        let known = lock(&self.examined).take().filter(|(at, ..)| at.elapsed() < ROOM_EVERY);
+        self.list().await?;
+        let (at, id, room) = match known {
+            Some(known) => known,
+            None => {
+                let command = ["rados", "get", ID, "-"];
+                let Some(text) = if_exists(self.text(&command).await)? else { return Ok(None) };
+                let [id, name, ..] = text.split_whitespace().collect::<Vec<_>>()[..] else { return Ok(None) };
+                // Snapshots name their pools.
+                if name != self.name.as_str() {
+                    let why = format!("other nodes call it {name}; give it that name in this node's configuration");
+                    return Err(VolumeError::Unusable { path: self.pool.clone().into(), why });
+                }
+                (Instant::now(), id.to_owned(), self.room().await?)
+            }
+        };
+        *lock(&self.examined) = Some((at, id.clone(), room));
+        Ok(Some(Examined { id, room, warning: None }))
+    }
+
+    /// A node learns from the names that it was replaced.
+    fn examine_every(&self) -> Duration {
+        Duration::from_secs(5)
+    }
+
+    fn remedy(&self, id: &str) -> String {
+        let Self { name, pool, .. } = self;
+        format!(
+            "Is this the right Ceph? Only if its disks are lost, begin again, as Ceph's administrator: \
+             echo {id} {name} | rados -p {pool} put {ID} -"
+        )
+    }
+
+    async fn initialise(&self, id: &str) -> Result<()> {
+        self.client.run(&["rados", "append", ID, "-"], format!("{id} {}\n", self.name).as_bytes()).await.map(drop)
+    }
+
+    async fn inventory(&self, area: Area) -> Result<Vec<Item>> {
+        let (images, mut items) = (self.own(Shelf::Of(area), None).await?, BTreeMap::new());
+        let memory = lock(&self.memory);
+        for image in images {
+            let Some((vm, _)) = image.origin() else { continue };
+            let (which, path) = (image.disk(), format!("rbd:{}", self.spec(&image)).into());
+            let new = Item { vm, which: which.clone(), path, used: ByteSize::ZERO, changed_at: image.at };
+            let item = items.entry((vm, which)).or_insert(new);
+            item.used = item.used + memory.used.get(&image.content).map_or(ByteSize::ZERO, |(_, used)| *used);
+        }
+        Ok(items.into_values().collect())
+    }
+
+    async fn contents(&self, vm: VmId) -> Result<Contents> {
+        let (images, mut snapshots) = (self.live(vm).await?, BTreeMap::new());
+        let parts = try_join_all(images.iter().map(|image| self.parts(vm, image))).await?;
+        for (snapshot, all) in parts.into_iter().flatten().filter_map(|part| part.of) {
+            snapshots.entry(snapshot.id).or_insert((snapshot, all, 0)).2 += 1;
+        }
+        let judged = snapshots.into_values().map(|(one, all, parts)| Snapshot { incomplete: parts < all, ..one });
+        let disks = images.iter().filter_map(|image| Some((image.disk()?, self.volume(image)))).collect();
+        Ok(Contents { disks, snapshots: judged.collect(), ..Contents::default() })
+    }
+
+    /// Any node's copy of a template serves all nodes.
+    async fn import(&self, vm: VmId, base: &Base, check: &(dyn Fn(ByteSize) -> Result<()> + Sync)) -> Result<()> {
+        self.list().await?;
+        if self.template(base).await?.is_some() {
+            return Ok(());
+        }
+        let _turn = (self.importing.lock().await, self.trash.read().await);
+        if self.template(base).await?.is_some() {
+            return Ok(());
+        }
+        check(ByteSize::bytes(base.path.metadata().map_or(base.size, |file| file.len())))?;
+        let content = base.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let image = Image::new(Shelf::Trash, content, 0, self.node);
+        self.add_empty(vm, &image, base.size.next_multiple_of(512)).await?;
+        Source::files(base.format, vec![base.path.clone()]).copy_to(vm, &self.volume(&image)).await?;
+        self.change(vm, &["snap", "create", "--no-progress", &format!("{image}@{BASE}")]).await?;
+        self.give_name(vm, &image, &image.on(Shelf::Template)).await
+    }
+
+    async fn create(&self, vm: VmId, which: &Which, origin: Origin<'_>, size: u64) -> Result<Volume> {
+        let image = self.new_name(vm, content_of(vm, which)).await?;
+        let origin = match origin {
+            Origin::Zeros => return self.add_empty(vm, &image, size).await.map(|()| self.volume(&image)),
+            Origin::Image(base) => match self.template(base).await? {
+                Some(template) => format!("{template}@{BASE}"),
+                None => return Err(VolumeError::NoDisk(base.path.display().to_string())),
+            },
+            Origin::Snapshot(of, id, part) => self.find_part(of, part, id).await?,
+        };
+        self.add_clone(vm, &origin, &image).await?;
+        // After a crash at this point, `adapt` grows it.
+        self.grow(vm, &image, size).await.map(|()| self.volume(&image))
+    }
+
+    async fn adapt(&self, vm: VmId, which: &Which, _: Option<&Base>, size: u64) -> Result<()> {
+        self.list().await?;
+        self.grow(vm, &self.held(self.find(vm, which).await?)?, size).await
+    }
+
+    async fn size(&self, vm: VmId, which: &Which) -> Result<u64> {
+        self.size_of(&self.find(vm, which).await?.to_string()).await
+    }
+
+    async fn check_closed(&self, vm: VmId, which: &Which) -> Result<()> {
+        if self.watchers(&self.find(vm, which).await?).await?.is_empty() {
+            Ok(())
+        } else {
+            Err(VolumeError::InUse { vm })
+        }
+    }
+
+    async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
+        #[derive(Deserialize)]
+        struct Extent {
+            offset: u64,
+            length: u64,
+        }
+        let name = match snapshot {
+            Some(id) => self.find_part(vm, which, id).await?,
+            None => self.find(vm, which).await?.to_string(),
+        };
+        // QEMU takes all of a thin clone for data.
+        let extents: Vec<Extent> = self.json(&["rbd", "diff", &name]).await?;
+        let data = extents.iter().map(|extent| extent.offset..extent.offset + extent.length).collect();
+        let remote = Some(Remote { image: self.spec(&name), access: self.access.clone() }.into());
+        let path = format!("rbd:{}", self.spec(&content_of(vm, which))).into();
+        Ok(Source { format: ImageFormat::Raw, chain: vec![path], remote, data: Some(data) })
+    }
+
+    async fn rename(&self, (vm, which): (VmId, &Which), (to_vm, to): (VmId, &Which)) -> Result<()> {
+        let (image, new) =
+            (self.held(self.find(vm, which).await?)?, self.new_name(to_vm, content_of(to_vm, to)).await?);
+        if self.parts(vm, &image).await?.iter().all(|part| part.of.is_none()) {
+            self.give_name(vm, &image, &new).await?;
+            self.list().await?;
+        } else {
+            // Snapshots would move with the image, so the disk continues in a clone.
+            let origin = format!("{image}@{OURS}renamed-{}", unique());
+            self.change(vm, &["snap", "create", "--no-progress", &origin]).await?;
+            self.add_clone(to_vm, &origin, &new).await?;
+            self.retire(vm, &image).await?;
+        }
+        self.measure_one(&new).await
+    }
+
+    async fn remove(&self, area: Area, vm: VmId, which: &Which) -> Result<()> {
+        for image in self.own(Shelf::Of(area), Some(vm)).await?.iter().filter(|one| one.disk().as_ref() == Some(which))
+        {
+            self.retire(vm, image).await?;
+        }
+        self.discard_retired(Shelf::Of(area), vm).await
+    }
+
+    async fn remove_all(&self, area: Area, vm: VmId) -> Result<()> {
+        let mut images = self.own(Shelf::Of(area), Some(vm)).await?;
+        // While the VM has a disk, an interrupted deletion is continued.
+        images.sort_by_key(|image| image.disk().is_some());
+        self.discard(vm, &images).await
+    }
+
+    async fn move_to(&self, area: Area, vm: VmId) -> Result<()> {
+        let from = if area == Area::Live { Area::Deleted } else { Area::Live };
+        let mut images = self.own(Shelf::Of(from), Some(vm)).await?;
+        images.sort_by_key(|image| image.disk().is_some());
+        for image in images {
+            self.give_name(vm, &image, &image.on(Shelf::Of(area))).await?;
+        }
+        Ok(())
+    }
+
+    /// Ceph takes the parts one by one, so a guest with several must be paused.
+    async fn snapshot(&self, vm: VmId, disks: &[Which], snapshot: &Snapshot) -> Result<()> {
+        let images = try_join_all(disks.iter().map(async |which| self.held(self.find(vm, which).await?))).await?;
+        let take = async |image: &Image| {
+            self.set_description(vm, image, snapshot, disks.len()).await?;
+            self.change(vm, &["snap", "create", "--no-progress", &format!("{image}@{}", part_name(snapshot.id))]).await
+        };
+        try_join_all(images.iter().map(take)).await.map(drop)
+    }
+
+    async fn describe(&self, vm: VmId, _: &[Which], snapshot: &Snapshot) -> Result<()> {
+        let images = self.with_part(vm, snapshot.id).await?;
+        for image in &images {
+            self.set_description(vm, &self.held(image.clone())?, snapshot, images.len()).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()> {
+        for image in self.with_part(vm, id).await? {
+            let (image, name) = (self.held(image)?.to_string(), part_name(id));
+            self.change(vm, &["snap", "rm", "--no-progress", &format!("{image}@{name}")]).await?;
+            self.change(vm, &["image-meta", "remove", &image, &name]).await?;
+            self.set_note(vm, &id.to_string(), None).await?;
+        }
+        Ok(())
+    }
+
+    async fn tidy(&self, vm: VmId, _: &[Merge]) -> Result<Option<(PathBuf, PathBuf)>> {
+        self.discard_retired(LIVE, vm).await.map(|()| None)
+    }
+
+    /// A node's copy of a template goes when it has deleted the template. Its clones keep what they need.
+    async fn sweep(&self) -> Result<Vec<String>> {
+        let mut foreign = Vec::new();
+        if let Ok(_alone) = self.trash.try_write() {
+            self.list().await?;
+            let known = on_thread(&self.templates, |dir| names_in(dir)).await?;
+            for copy in self.own(Shelf::Template, None).await?.iter().filter(|copy| !known.contains(&copy.content)) {
+                self.text(&["rbd", "rename", &copy.to_string(), &copy.on(Shelf::Trash).to_string()]).await?;
+            }
+            self.list().await?;
+            for image in self.own(Shelf::Trash, None).await? {
+                foreign.extend(self.destroy(&image).await?);
+            }
+        }
+        let mut images = [self.own(LIVE, None).await?, self.own(Shelf::Of(Area::Deleted), None).await?].concat();
+        images.sort_by_cached_key(|image| lock(&self.memory).used.get(&image.content).map(|(at, _)| *at));
+        for image in images.iter().take(MEASURED) {
+            self.measure_one(image).await?;
+        }
+        Ok(foreign)
+    }
+}

@@ -1,0 +1,357 @@
+//! Makes sure that only one guest can write to the images of a VM, without the help of its old node.
+//!
+//! It takes three things: the epoch and the node in the images' names, a register of the Ceph clients that guests have, and
+//! entries in Ceph's blocklist. A start registers its clients and then checks the names. A takeover changes the names and
+//! then reads the register. So one of the two always sees the other.
+//!
+//! ```text
+//!   takeover:  block the old clients ─► rename ─┐
+//!   start:                                      └► block them again, read that back ─► start paused ─► register ─► check ─► resume
+//! ```
+//!
+//! The register is the map of the object `waifud-<vm>`:
+//!
+//! ```text
+//!   client <epoch> <node> <address>   a client that a guest has or had
+//!   epoch <epoch>                     a takeover has begun
+//!   note <epoch> <name>               what another node needs besides the images
+//! ```
+
+use super::{
+    RbdPool,
+    client::{failed, if_exists},
+    names::{Image, LIVE},
+};
+use crate::volumes::{
+    VolumeError, Which,
+    error::at,
+    work::{Result, on_thread},
+};
+use futures::future::try_join_all;
+use serde::Deserialize;
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+use waifud_common::{
+    clock::{Clock as _, SystemClock},
+    mutex::lock,
+};
+use waifud_model::{
+    digest::Blake3,
+    ids::{NodeId, TaskId, VmId},
+};
+
+/// Ten years. A frozen guest writes again when its entry has ended.
+const BLOCKED_FOR_S: &str = "315360000";
+const YEAR_MS: u64 = 31_556_952_000;
+
+/// What the names of a VM's images say to a node that takes itself for its owner. The worst comes last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tenure {
+    Held,
+    /// They are still named for the node that a failover has replaced.
+    Takeable,
+    /// They are named for the target of a move.
+    Lent,
+    /// Another node has taken them over.
+    Lost,
+}
+
+/// A key of the register.
+struct Entry {
+    key: String,
+    epoch: u32,
+    client: Option<(NodeId, String)>,
+    note: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Addressed {
+    address: String,
+}
+
+pub(super) fn object_of(vm: VmId) -> String {
+    format!("waifud-{vm}")
+}
+
+impl RbdPool {
+    /// By the last list. `is_meant` chooses the disks.
+    pub(in crate::volumes) async fn tenure(
+        &self,
+        vm: VmId,
+        epoch: u32,
+        is_meant: impl Fn(&Which) -> bool,
+    ) -> Result<Tenure> {
+        self.expect(vm, epoch);
+        let disks = self.live(vm).await?.into_iter().filter(|image| image.disk().is_some_and(|which| is_meant(&which)));
+        let tenures = disks.filter(|image| image.node != self.node).map(|image| match image.epoch.cmp(&epoch) {
+            std::cmp::Ordering::Less => Tenure::Takeable,
+            std::cmp::Ordering::Equal => Tenure::Lent,
+            std::cmp::Ordering::Greater => Tenure::Lost,
+        });
+        Ok(tenures.max().unwrap_or(Tenure::Held))
+    }
+
+    /// New images of the VM get this epoch.
+    pub(in crate::volumes) fn expect(&self, vm: VmId, epoch: u32) {
+        lock(&self.memory).epochs.insert(vm, epoch);
+    }
+
+    /// For a VM that has left this node.
+    pub(in crate::volumes) fn forget(&self, vm: VmId) {
+        let mut memory = lock(&self.memory);
+        memory.epochs.remove(&vm);
+        memory.notes.retain(|(of, _), _| *of != vm);
+    }
+
+    /// The VMs of this node whose images another one has taken over, by the last list.
+    pub(in crate::volumes) fn lost(&self) -> Vec<VmId> {
+        let memory = lock(&self.memory);
+        let is_lost = |(vm, epoch): &(&VmId, &u32)| {
+            let mut images = memory.images.get(&Some(**vm)).into_iter().flatten();
+            images.any(|image| image.node != self.node && image.epoch > **epoch)
+        };
+        memory.epochs.iter().filter(is_lost).map(|(vm, _)| *vm).collect()
+    }
+
+    /// Whether [`Self::take`] has something to do.
+    pub(in crate::volumes) async fn has_older(&self, vm: VmId, epoch: u32) -> Result<bool> {
+        Ok(self.live(vm).await?.iter().any(|image| image.epoch < epoch))
+    }
+
+    /// Gives this node the images of lower epochs. [`Self::fence`] must follow before a guest opens them.
+    pub(in crate::volumes) async fn take(&self, vm: VmId, epoch: u32) -> Result<()> {
+        self.list().await?;
+        let images = self.live(vm).await?;
+        if let Some(newer) = images.iter().find(|image| image.epoch > epoch && image.node != self.node) {
+            return Err(VolumeError::HeldElsewhere(self.spec(newer)));
+        }
+        self.set_key(vm, &format!("epoch {epoch}"), &[]).await?;
+        // Only for speed: a frozen client delays each change of its image by half a minute.
+        let foreign: Vec<_> = images.iter().filter(|image| image.node != self.node).cloned().collect();
+        if !foreign.is_empty() {
+            self.shut_out(vm, epoch, &foreign).await?;
+        }
+        self.forget(vm);
+        self.expect(vm, epoch);
+        let rename =
+            async |old: &Image| self.give_name(vm, old, &Image::new(LIVE, old.content.clone(), epoch, self.node)).await;
+        try_join_all(images.iter().filter(|image| image.epoch < epoch).map(rename)).await.map(drop)
+    }
+
+    /// Shuts out every client that may still write. The VM's guest on this node must be off.
+    pub(in crate::volumes) async fn fence(&self, vm: VmId) -> Result<()> {
+        self.list().await?;
+        let mut images = self.live(vm).await?;
+        images.retain(|image| image.node == self.node);
+        let Some(epoch) = images.iter().map(|image| image.epoch).max() else { return Ok(()) };
+        let register = self.shut_out(vm, epoch, &images).await?;
+        self.remove_keys(vm, register.iter().filter(|entry| entry.client.is_some())).await
+    }
+
+    /// Blocks the watchers and lockers of these images, and the registered clients of other nodes. Returns the register.
+    async fn shut_out(&self, vm: VmId, epoch: u32, images: &[Image]) -> Result<Vec<Entry>> {
+        let both = async |image: &Image| {
+            let command = ["rbd", "lock", "ls", &image.to_string()];
+            let (watchers, lockers) = tokio::try_join!(self.watchers(image), self.json::<Vec<Addressed>>(&command))?;
+            Ok::<_, VolumeError>(watchers.into_iter().chain(lockers.into_iter().map(|locker| locker.address)))
+        };
+        let seen = try_join_all(images.iter().filter(|image| image.disk().is_some()).map(both));
+        let (seen, register) = tokio::try_join!(seen, self.register_up_to(vm, epoch))?;
+        // With other names, these could be the clients of a later owner.
+        self.check_names(vm, images).await?;
+        let registered =
+            register.iter().filter_map(|entry| entry.client.clone()).filter(|(node, _)| *node != self.node);
+        self.block(seen.into_iter().flatten().chain(registered.map(|(_, address)| address)).collect()).await?;
+        Ok(register)
+    }
+
+    async fn block(&self, addresses: BTreeSet<String>) -> Result<()> {
+        const BLOCKLIST: [&str; 3] = ["ceph", "osd", "blocklist"];
+        let blocklist = async |more: &[&str]| self.text(&[&BLOCKLIST, more].concat()).await;
+        if addresses.is_empty() {
+            return Ok(());
+        }
+        let far = 1970 + SystemClock.now().0 / YEAR_MS + 2;
+        for _ in 0..3 {
+            // Ceph 16 prints no valid JSON for this.
+            let list = blocklist(&["ls"]).await?;
+            let year = |address: &str| {
+                list.lines()
+                    .find_map(|line| line.strip_prefix(address)?.strip_prefix(' ')?.get(..4)?.parse::<u64>().ok())
+            };
+            let short: Vec<_> = addresses.iter().filter(|address| year(address) < Some(far)).collect();
+            if short.is_empty() {
+                return Ok(());
+            }
+            let renew = async |address: &&String| {
+                // A second entry says that it has replaced the first, but has not. librbd adds entries of one hour.
+                if year(address).is_some() {
+                    blocklist(&["rm", address]).await?;
+                }
+                blocklist(&["add", address, BLOCKED_FOR_S]).await
+            };
+            try_join_all(short.iter().map(renew)).await?;
+        }
+        Err(failed(&BLOCKLIST, "its blocklist does not keep the entries for the old guest".to_owned()))
+    }
+
+    /// Registers the clients of a guest that has these disks open. Only afterwards may it run.
+    pub(in crate::volumes) async fn register(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<()> {
+        let live = self.live(vm).await?;
+        let image = |path: &PathBuf| match live.iter().find(|image| self.volume(image).path == *path) {
+            Some(image) => self.held(image.clone()),
+            None => Err(VolumeError::NoDisk(path.display().to_string())),
+        };
+        let images = open.iter().filter(|path| self.has_path(path)).map(image).collect::<Result<Vec<_>>>()?;
+        let Some(epoch) = images.iter().map(|image| image.epoch).max() else { return Ok(()) };
+        let watchers = try_join_all(images.iter().map(|image| self.watchers(image)));
+        let (watchers, register) = tokio::try_join!(watchers, self.register_up_to(vm, epoch))?;
+        if let Some((image, _)) = images.iter().zip(&watchers).find(|(_, watchers)| watchers.is_empty()) {
+            let why = "Ceph does not know the guest's connection to it; if that lasts, stop the VM and start it again";
+            return Err(VolumeError::Unusable { path: self.volume(image).path, why: why.to_owned() });
+        }
+        let keys = watchers.iter().flatten().map(|address| format!("client {epoch} {} {address}", self.node));
+        let new = keys.filter(|key| register.iter().all(|entry| entry.key != *key));
+        try_join_all(new.map(async |key| self.set_key(vm, &key, &[]).await)).await?;
+        self.check_names(vm, &images).await
+    }
+
+    async fn check_names(&self, vm: VmId, images: &[Image]) -> Result<()> {
+        self.list().await?;
+        let now = self.live(vm).await?;
+        let gone = images.iter().find(|image| !now.contains(image));
+        gone.map_or(Ok(()), |image| Err(VolumeError::HeldElsewhere(self.spec(image))))
+    }
+
+    /// Names the images of a VM for the target of its move. A guest that has them open goes on.
+    pub(in crate::volumes) async fn lend(&self, vm: VmId, to: NodeId, id: TaskId) -> Result<()> {
+        self.list().await?;
+        let lent = |image: &Image| Image { node: to, mark: id.to_string(), ..image.on(LIVE) };
+        let images = self.live(vm).await?.into_iter().filter(|image| image.mark != id.to_string());
+        let images = images.map(|image| self.held(image)).collect::<Result<Vec<_>>>()?;
+        try_join_all(images.iter().map(async |image| self.give_name(vm, image, &lent(image)).await)).await.map(drop)
+    }
+
+    /// For a move that was undone. All images get new names, so that no late command of the move finds them.
+    pub(in crate::volumes) async fn reclaim(&self, vm: VmId, id: TaskId) -> Result<()> {
+        self.list().await?;
+        for image in self.live(vm).await?.iter().filter(|image| image.node == self.node || image.mark == id.to_string())
+        {
+            self.give_name(vm, image, &Image { node: self.node, ..image.on(LIVE) }).await?;
+        }
+        lock(&self.memory).notes.retain(|(of, _), _| *of != vm);
+        Ok(())
+    }
+
+    /// Takes the clients of this node's guest from the register, because it has ended. That keeps the blocklist short.
+    pub(in crate::volumes) async fn sign_off(&self, vm: VmId) -> Result<()> {
+        let register = self.entries(vm).await?;
+        self.remove_keys(vm, register.iter().filter(|entry| entry.client.iter().any(|(node, _)| *node == self.node)))
+            .await
+    }
+
+    /// The highest epoch of a VM's images, and the addresses of the clients that have them open. Reads them anew.
+    pub(in crate::volumes) async fn inspect(&self, vm: VmId) -> Result<(u32, Vec<String>)> {
+        self.list().await?;
+        let images = self.live(vm).await?;
+        let watchers = try_join_all(images.iter().filter(|image| image.disk().is_some()).map(|one| self.watchers(one)));
+        let (watchers, register) = tokio::try_join!(watchers, self.entries(vm))?;
+        let epochs = images.iter().map(|image| image.epoch).chain(register.iter().map(|entry| entry.epoch));
+        Ok((epochs.max().unwrap_or_default(), watchers.concat()))
+    }
+
+    /// A watch ends half a minute after its client last reached Ceph.
+    pub(super) async fn watchers(&self, image: &Image) -> Result<Vec<String>> {
+        #[derive(Deserialize)]
+        struct Status {
+            watchers: Vec<Addressed>,
+        }
+        let status: Status = self.json(&["rbd", "status", &image.to_string()]).await?;
+        Ok(status.watchers.into_iter().map(|watcher| watcher.address).collect())
+    }
+
+    /// Writes or removes a note, if this node has images of the VM. A replaced node cannot change what the next one reads.
+    pub(in crate::volumes) async fn set_note(&self, vm: VmId, name: &str, content: Option<&[u8]>) -> Result<()> {
+        let Some(epoch) = self.own(LIVE, Some(vm)).await?.iter().map(|image| image.epoch).max() else { return Ok(()) };
+        let (known, digest) = ((vm, name.to_owned()), content.map(Blake3::of));
+        if lock(&self.memory).notes.remove(&known) != Some(digest) {
+            let (key, register) = (format!("note {epoch} {name}"), self.register_up_to(vm, epoch).await?);
+            if let Some(content) = content {
+                // The UEFI variables of an Arm guest have 64 MiB, nearly all of them zeros at the end.
+                let used = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+                self.set_key(vm, &key, &[&(content.len() as u64).to_be_bytes(), &content[..used]].concat()).await?;
+            }
+            let is_old =
+                |entry: &&Entry| entry.note.as_deref() == Some(name) && (content.is_none() || entry.key != key);
+            self.remove_keys(vm, register.iter().filter(is_old)).await?;
+        }
+        lock(&self.memory).notes.insert(known, digest);
+        Ok(())
+    }
+
+    /// The notes of a VM whose names are wanted.
+    pub(in crate::volumes) async fn notes(
+        &self,
+        vm: VmId,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<(String, Vec<u8>)>> {
+        let mut register = self.entries(vm).await?;
+        register.sort_by_key(|entry| (entry.note.clone(), std::cmp::Reverse(entry.epoch)));
+        register.dedup_by(|older, newer| older.note == newer.note);
+        let read = async |(name, key): (String, String)| {
+            let file =
+                on_thread(&(), |()| tempfile::NamedTempFile::new().map_err(at("create a file in", Path::new("/tmp"))));
+            let file = file.await?.into_temp_path();
+            let command = ["rados", "getomapval", &object_of(vm), &key, &file.to_string_lossy()];
+            self.text(&command).await?;
+            let stored = on_thread(&file.to_path_buf(), |file| std::fs::read(file).map_err(at("read", file))).await?;
+            let (length, used) =
+                stored.split_first_chunk().ok_or_else(|| failed(&command, format!("{key} is cut off")))?;
+            let mut content = used.to_vec();
+            content.resize(u64::from_be_bytes(*length).min(1 << 28) as usize, 0);
+            Ok((name, content))
+        };
+        let wanted =
+            register.into_iter().filter_map(|entry| Some((entry.note.filter(|name| is_wanted(name))?, entry.key)));
+        try_join_all(wanted.map(read).collect::<Vec<_>>()).await
+    }
+
+    async fn entries(&self, vm: VmId) -> Result<Vec<Entry>> {
+        let command = ["rados", "listomapkeys", &object_of(vm)];
+        let parse = |key: &str| {
+            let (epoch, client, note) = match key.split(' ').collect::<Vec<_>>()[..] {
+                ["client", epoch, node, address] => (epoch, Some((node.parse().ok()?, address.to_owned())), None),
+                ["note", epoch, name] => (epoch, None, Some(name.to_owned())),
+                [_, epoch, ..] => (epoch, None, None),
+                _ => return None,
+            };
+            Some(Entry { key: key.to_owned(), epoch: epoch.parse().ok()?, client, note })
+        };
+        let keys = if_exists(self.text(&command).await)?.unwrap_or_default();
+        keys.lines()
+            .map(|key| parse(key).ok_or_else(|| failed(&command, format!("unexpected output: {key}"))))
+            .collect()
+    }
+
+    /// Fails if a takeover for a later epoch has begun.
+    async fn register_up_to(&self, vm: VmId, epoch: u32) -> Result<Vec<Entry>> {
+        let register = self.entries(vm).await?;
+        let is_replaced = register.iter().any(|entry| entry.epoch > epoch);
+        if is_replaced {
+            Err(VolumeError::HeldElsewhere(format!("{}/{}", self.pool, object_of(vm))))
+        } else {
+            Ok(register)
+        }
+    }
+
+    async fn set_key(&self, vm: VmId, key: &str, value: &[u8]) -> Result<()> {
+        self.client.run(&["rados", "setomapval", &object_of(vm), key], value).await.map(drop)
+    }
+
+    async fn remove_keys(&self, vm: VmId, entries: impl Iterator<Item = &Entry>) -> Result<()> {
+        let remove = async |entry: &Entry| self.text(&["rados", "rmomapkey", &object_of(vm), &entry.key]).await;
+        try_join_all(entries.map(remove).collect::<Vec<_>>()).await.map(drop)
+    }
+}

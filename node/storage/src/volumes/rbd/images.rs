@@ -1,0 +1,308 @@
+//! Lists, creates and deletes the images of a pool.
+//!
+//! Each command starts a process, and hangs with Ceph. So what was read is remembered until this node changes it, and a VM
+//! without images here costs no command.
+
+use super::{
+    RbdPool,
+    client::{failed, if_exists},
+    names::{Image, LIVE, Shelf},
+};
+use crate::volumes::{
+    Snapshot, VolumeError, Which,
+    work::{Result, crash_point, unique},
+};
+use futures::future::try_join_all;
+use serde::{Deserialize, de::DeserializeOwned};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Mutex,
+};
+use tokio::time::Instant;
+use waifud_common::mutex::lock;
+use waifud_model::{
+    digest::Blake3,
+    ids::{SnapshotId, VmId},
+    size::ByteSize,
+};
+
+/// How the names of our snapshots begin. The description of one is in its image's metadata, under the same name.
+pub(super) const OURS: &str = "waifud-";
+/// Without `fast-diff`, finding the used space reads each object.
+const FEATURES: &str = "--image-feature=layering,exclusive-lock,object-map,fast-diff,deep-flatten";
+
+#[derive(Debug, Default)]
+pub(super) struct Memory {
+    /// Orders readings and changes.
+    clock: u64,
+    /// When the last list was asked for.
+    listed: u64,
+    pub(super) heard: Option<Instant>,
+    /// Templates and the trash have no VM.
+    pub(super) images: BTreeMap<Option<VmId>, Vec<Image>>,
+    changed: BTreeMap<VmId, u64>,
+    parts: BTreeMap<String, (u64, Vec<Part>)>,
+    /// By the images' contents, with the time of the reading.
+    pub(super) used: BTreeMap<String, (u64, ByteSize)>,
+    /// Those of the VMs that this node owns or is getting.
+    pub(super) epochs: BTreeMap<VmId, u32>,
+    /// The digests of the notes that this node has written; none for one that it has removed.
+    pub(super) notes: BTreeMap<(VmId, String), Option<Blake3>>,
+}
+
+impl Memory {
+    fn now(&mut self) -> u64 {
+        self.clock += 1;
+        self.clock
+    }
+
+    fn changed(&self, vm: VmId) -> u64 {
+        self.changed.get(&vm).copied().unwrap_or_default()
+    }
+}
+
+/// Outdates what was read of a VM when a change ends, also if it is given up.
+struct Changing<'a>(&'a Mutex<Memory>, VmId);
+
+impl Drop for Changing<'_> {
+    fn drop(&mut self) {
+        let mut memory = lock(self.0);
+        let now = memory.now();
+        memory.changed.insert(self.1, now);
+    }
+}
+
+/// A snapshot of one image.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct Part {
+    pub(super) name: String,
+    /// The VM's snapshot that it belongs to, and how many parts that has in this pool.
+    #[serde(skip)]
+    pub(super) of: Option<(Snapshot, usize)>,
+}
+
+pub(super) fn part_name(id: SnapshotId) -> String {
+    format!("{OURS}{id}")
+}
+
+impl RbdPool {
+    pub(super) async fn text(&self, command: &[&str]) -> Result<String> {
+        Ok(String::from_utf8_lossy(&self.client.run(command, &[]).await?).into_owned())
+    }
+
+    /// Some commands print nothing for an empty result.
+    pub(super) async fn json<T: DeserializeOwned>(&self, command: &[&str]) -> Result<T> {
+        let text = self.text(&[command, &["--format=json"]].concat()).await?;
+        let parsed = serde_json::from_str(Some(text.trim()).filter(|text| !text.is_empty()).unwrap_or("{}"));
+        parsed.map_err(|error| failed(command, format!("unexpected output: {error}")))
+    }
+
+    /// Runs an `rbd` command that changes something of a VM.
+    pub(super) async fn change(&self, vm: VmId, command: &[&str]) -> Result<()> {
+        crash_point(vm)?;
+        let _changing = Changing(&self.memory, vm);
+        self.text(&[&["rbd"], command].concat()).await.map(drop)
+    }
+
+    /// Reads the names of all images again. Only this list counts: an interrupted rename leaves two names that can be opened.
+    pub(super) async fn list(&self) -> Result<()> {
+        let asked = lock(&self.memory).now();
+        let _turn = self.listing.lock().await;
+        if lock(&self.memory).listed > asked {
+            return Ok(());
+        }
+        let (began, heard) = (lock(&self.memory).now(), Instant::now());
+        let names: BTreeSet<String> = self.json(&["rbd", "ls"]).await?;
+        let mut images = BTreeMap::<_, Vec<_>>::new();
+        for image in names.iter().filter_map(|name| Image::parse(name)) {
+            images.entry(image.origin().map(|(vm, _)| vm)).or_default().push(image);
+        }
+        let contents: BTreeSet<_> = images.values().flatten().map(|image| &image.content).collect();
+        let mut memory = lock(&self.memory);
+        memory.parts.retain(|name, _| names.contains(name));
+        memory.used.retain(|content, _| contents.contains(content));
+        memory.changed.retain(|vm, at| *at > began || images.contains_key(&Some(*vm)));
+        (memory.listed, memory.heard, memory.images) = (began, Some(heard), images);
+        Ok(())
+    }
+
+    /// The images of one VM or of all, on a shelf and of any node.
+    pub(super) async fn on_shelf(&self, shelf: Shelf, vm: Option<VmId>) -> Result<Vec<Image>> {
+        let is_outdated = {
+            let memory = lock(&self.memory);
+            vm.map_or(memory.changed.values().copied().max(), |vm| Some(memory.changed(vm))) > Some(memory.listed)
+        };
+        if is_outdated {
+            self.list().await?;
+        }
+        let memory = lock(&self.memory);
+        let found = memory.images.range(vm..).take_while(|(of, _)| vm.is_none() || **of == vm);
+        Ok(found.flat_map(|(_, images)| images).filter(|image| image.shelf == shelf).cloned().collect())
+    }
+
+    pub(super) async fn own(&self, shelf: Shelf, vm: Option<VmId>) -> Result<Vec<Image>> {
+        Ok(self.on_shelf(shelf, vm).await?.into_iter().filter(|image| image.node == self.node).collect())
+    }
+
+    /// The images that a VM has, whichever node they are named for. A replaced node may have added a second one of a disk.
+    pub(super) async fn live(&self, vm: VmId) -> Result<Vec<Image>> {
+        let mut images = self.on_shelf(LIVE, Some(vm)).await?;
+        images.sort_by_key(|image| (image.content.clone(), std::cmp::Reverse((image.epoch, image.node == self.node))));
+        images.dedup_by(|second, first| second.content == first.content);
+        Ok(images)
+    }
+
+    pub(super) async fn find(&self, vm: VmId, which: &Which) -> Result<Image> {
+        let found = self.live(vm).await?.into_iter().find(|image| image.disk().as_ref() == Some(which));
+        found.ok_or_else(|| VolumeError::NoDisk(which.file(vm)))
+    }
+
+    /// Refuses an image that is named for another node.
+    pub(super) fn held(&self, image: Image) -> Result<Image> {
+        if image.node == self.node { Ok(image) } else { Err(VolumeError::HeldElsewhere(self.spec(&image))) }
+    }
+
+    /// All snapshots of an image, also those of other programs.
+    pub(super) async fn parts(&self, vm: VmId, image: &Image) -> Result<Vec<Part>> {
+        let name = image.to_string();
+        let began = {
+            let mut memory = lock(&self.memory);
+            let since = if image.node == self.node { memory.changed(vm) } else { memory.listed };
+            if let Some((_, parts)) = memory.parts.get(&name).filter(|(at, _)| *at > since) {
+                return Ok(parts.clone());
+            }
+            memory.now()
+        };
+        let mut parts: Vec<Part> = self.json(&["rbd", "snap", "ls", &name]).await?;
+        if !parts.is_empty() {
+            let command = ["rbd", "image-meta", "list", &name];
+            let descriptions: BTreeMap<String, String> = self.json(&command).await?;
+            for part in &mut parts {
+                let parsed = descriptions.get(&part.name).map(|text| serde_json::from_str(text)).transpose();
+                part.of = parsed.map_err(|error| failed(&command, format!("{}: {error}", part.name)))?;
+            }
+        }
+        lock(&self.memory).parts.insert(name, (began, parts.clone()));
+        Ok(parts)
+    }
+
+    /// The images with a part of this snapshot.
+    pub(super) async fn with_part(&self, vm: VmId, id: SnapshotId) -> Result<Vec<Image>> {
+        let mut found = Vec::new();
+        for image in self.live(vm).await? {
+            found.extend(self.parts(vm, &image).await?.iter().any(|part| part.name == part_name(id)).then_some(image));
+        }
+        Ok(found)
+    }
+
+    /// The name of a disk's part of a snapshot.
+    pub(super) async fn find_part(&self, vm: VmId, which: &Which, id: SnapshotId) -> Result<String> {
+        let found = self.with_part(vm, id).await?.into_iter().find(|image| image.origin() == Some((vm, which.clone())));
+        Ok(format!("{}@{}", found.ok_or(VolumeError::NoSnapshot(id))?, part_name(id)))
+    }
+
+    /// A name for a disk that does not exist, of a VM that no other node has taken over.
+    pub(super) async fn new_name(&self, vm: VmId, content: String) -> Result<Image> {
+        self.list().await?;
+        let others = self.live(vm).await?;
+        let known = lock(&self.memory).epochs.get(&vm).copied();
+        let own = others.iter().filter(|image| image.node == self.node).map(|image| image.epoch);
+        let epoch = own.chain(known).max().unwrap_or_default();
+        match others.iter().find(|other| other.content == content || other.epoch > epoch) {
+            Some(other) => Err(VolumeError::HeldElsewhere(self.spec(other))),
+            None => Ok(Image::new(LIVE, content, epoch, self.node)),
+        }
+    }
+
+    pub(super) async fn add_empty(&self, vm: VmId, image: &Image, size: u64) -> Result<()> {
+        self.change(vm, &["create", FEATURES, &format!("--size={size}B"), &image.to_string()]).await
+    }
+
+    /// The second format needs no protected snapshot, so that any snapshot can be deleted.
+    pub(super) async fn add_clone(&self, vm: VmId, origin: &str, image: &Image) -> Result<()> {
+        self.change(vm, &["clone", FEATURES, "--rbd-default-clone-format=2", origin, &image.to_string()]).await
+    }
+
+    pub(super) async fn give_name(&self, vm: VmId, image: &Image, to: &Image) -> Result<()> {
+        self.change(vm, &["rename", &image.to_string(), &to.to_string()]).await
+    }
+
+    pub(super) async fn size_of(&self, image: &str) -> Result<u64> {
+        #[derive(Deserialize)]
+        struct Info {
+            size: u64,
+        }
+        Ok(self.json::<Info>(&["rbd", "info", image]).await?.size)
+    }
+
+    /// Reads the space that an image takes with its snapshots.
+    pub(super) async fn measure_one(&self, image: &Image) -> Result<()> {
+        #[derive(Deserialize)]
+        struct Usage {
+            images: Vec<Used>,
+        }
+        #[derive(Deserialize)]
+        struct Used {
+            used_size: ByteSize,
+        }
+        let usage: Usage = self.json(&["rbd", "du", &image.to_string()]).await?;
+        let mut memory = lock(&self.memory);
+        let reading = (memory.now(), usage.images.iter().map(|part| part.used_size).sum());
+        memory.used.insert(image.content.clone(), reading);
+        Ok(())
+    }
+
+    /// Makes an image one of which only the snapshots count.
+    pub(super) async fn retire(&self, vm: VmId, image: &Image) -> Result<()> {
+        let old = Image { content: format!("{}+{}", image.content, unique()), ..image.on(image.shelf) };
+        self.give_name(vm, image, &old).await
+    }
+
+    /// Deletes the retired images of a VM that no snapshot needs any more.
+    pub(super) async fn discard_retired(&self, shelf: Shelf, vm: VmId) -> Result<()> {
+        let mut unneeded = Vec::new();
+        for image in self.own(shelf, Some(vm)).await?.into_iter().filter(|image| image.disk().is_none()) {
+            unneeded.extend(self.parts(vm, &image).await?.iter().all(|part| part.of.is_none()).then_some(image));
+        }
+        self.discard(vm, &unneeded).await
+    }
+
+    /// Deletes images. Each leaves its VM in one step, because freeing its objects may take minutes.
+    pub(super) async fn discard(&self, vm: VmId, images: &[Image]) -> Result<()> {
+        let mut trash = Vec::new();
+        for image in images {
+            trash.push(image.on(Shelf::Trash));
+            self.give_name(vm, image, &trash[trash.len() - 1]).await?;
+        }
+        if !images.is_empty() && self.list().await.map(|()| !lock(&self.memory).images.contains_key(&Some(vm)))? {
+            if_exists(self.text(&["rados", "rm", &super::fence::object_of(vm)]).await)?;
+            self.forget(vm);
+        }
+        let _beside_others = self.trash.read().await;
+        try_join_all(trash.iter().map(|image| self.destroy(image))).await.map(drop)
+    }
+
+    /// Destroys an image of the trash, or returns the snapshots of other programs that prevent this. With clones, it stays
+    /// in Ceph's own trash until the last of them is gone.
+    pub(super) async fn destroy(&self, image: &Image) -> Result<Vec<String>> {
+        let name = image.to_string();
+        // An image whose removal was interrupted is still listed, but cannot be opened.
+        let parts: Vec<Part> = match self.json(&["rbd", "snap", "ls", &name]).await {
+            Err(VolumeError::Ceph { message, .. }) if message.contains("error opening image") => Vec::new(),
+            parts => parts?,
+        };
+        let (ours, foreign): (Vec<_>, Vec<_>) = parts.iter().partition(|part| part.name.starts_with(OURS));
+        for part in ours {
+            self.text(&["rbd", "snap", "rm", "--no-progress", &format!("{name}@{}", part.name)]).await?;
+        }
+        if foreign.is_empty() {
+            match self.text(&["rbd", "rm", "--no-progress", "--rbd-move-parent-to-trash-on-remove=true", &name]).await {
+                // The watch of a killed program lasts half a minute, so the next sweep succeeds.
+                Err(VolumeError::Ceph { message, .. }) if message.contains("still has watchers") => {}
+                Err(VolumeError::Ceph { message, .. }) if message.contains("(2) No such file") => {}
+                other => drop(other?),
+            }
+        }
+        Ok(foreign.iter().map(|part| format!("{}@{}", self.spec(image), part.name)).collect())
+    }
+}

@@ -1,0 +1,227 @@
+//! A guest writes numbered blocks to two disks on Ceph, and its node is lost in each way. n1 only watches.
+
+use super::{ON_CEPH, ceph, on, shows, with_ceph};
+use crate::{
+    guest::Guest,
+    moves::run,
+    support::{print_measurement, refused, tiny, until},
+};
+use anyhow::{Context as _, Result, ensure};
+use nix::sys::signal::Signal;
+use std::time::Instant;
+use waifud_model::observed::VmState;
+use waifud_tests::{
+    cluster::{Cluster, SOON, wait},
+    lab::program,
+};
+
+/// The number of blocks that each guest has for itself.
+const REGION: u64 = 20_000;
+
+async fn automatic() -> Result<(Cluster, Guest)> {
+    let cluster = with_ceph(3).await?;
+    on(&cluster, "node cordon n1")?;
+    let web = tiny(&cluster, "web", "n2", &[&ON_CEPH[..], &["--failover", "automatic"]].concat()).await?;
+    Ok((cluster, web))
+}
+
+struct Writer {
+    guest: Guest,
+    first: u64,
+}
+
+impl Writer {
+    /// Lets the guest write one block after the other to both disks, and print the number of each when it is flushed.
+    async fn start(cluster: &Cluster, guest: &Guest, region: u64) -> Result<Self> {
+        let first = 200_000 + region * REGION;
+        let write =
+            "for d in a b; do echo $n | dd bs=512 seek=$n conv=notrunc,sync,fsync of=/dev/vd$d 2>&- || exit; done";
+        let script = format!("n={first}; while sleep 0.2; do {write}; echo ACK $n. > /dev/console; n=$((n+1)); done");
+        run(cluster, guest, &format!("(setsid sh -c '{script}' &)"))?;
+        let writer = Self { guest: guest.clone(), first };
+        writer.goes_on(cluster).await.map(|()| writer)
+    }
+
+    fn acknowledged(&self, cluster: &Cluster) -> u64 {
+        let serial = self.guest.serial(cluster);
+        let numbers = serial.split("ACK ").filter_map(|rest| rest.split_once('.')?.0.parse::<u64>().ok());
+        numbers
+            .filter(|number| (self.first..self.first + REGION).contains(number))
+            .max()
+            .map_or(0, |last| last + 1 - self.first)
+    }
+
+    async fn goes_on(&self, cluster: &Cluster) -> Result<()> {
+        let before = self.acknowledged(cluster);
+        wait("writes", async || (self.acknowledged(cluster) > before + 2).then_some(())).await
+    }
+
+    /// How many of its blocks each disk has, as another guest reads them.
+    fn stored(&self, cluster: &Cluster, reader: &Guest) -> Result<Vec<u64>> {
+        let read =
+            format!("dd bs=512 skip={} count=2000 iflag=direct if=/dev/vd$d 2>&- | tr -d '\\0' | wc -l", self.first);
+        run(cluster, reader, &format!("for d in a b; do {read}; done"))?
+            .lines()
+            .map(|line| Ok(line.trim().parse()?))
+            .collect()
+    }
+
+    /// Waits for the VM on another node. Returns its new guest, and what that finds.
+    async fn is_replaced(&self, cluster: &Cluster) -> Result<(Guest, Vec<u64>)> {
+        let moved = || Guest::named(cluster, "web").ok().filter(|new| new.owner != self.guest.owner);
+        let new = wait("the failover", async || moved()).await?;
+        new.serves(cluster).await?;
+        let (stored, acknowledged) = (self.stored(cluster, &new)?, self.acknowledged(cluster));
+        ensure!(stored.iter().all(|blocks| *blocks >= acknowledged), "{acknowledged} were acknowledged: {stored:?}");
+        Ok((new, stored))
+    }
+
+    async fn ends(&self, cluster: &Cluster) -> Result<()> {
+        wait("the old guest to end", async || self.guest.process(cluster).is_none().then_some(())).await
+    }
+}
+
+fn cut(cluster: &Cluster, node: usize, from: &[usize]) -> Result<()> {
+    from.iter()
+        .filter(|other| **other != node)
+        .try_for_each(|other| cluster.lab().wire().cut(cluster.host(node), cluster.host(*other)))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_guest_never_writes_again() -> Result<()> {
+    let (mut cluster, web) = automatic().await?;
+    on(&cluster, "snapshot create web one")?;
+    shows(&cluster, 1, "doctor -o json", "have room for this node's VMs").await?;
+    refused(&cluster, 1, &["disk", "move", "web", "data", "--pool", "default"], "needs all disks")?;
+    let web = loses_power_and_returns_with_its_old_state(&mut cluster, &web).await?;
+    let web = is_cut_off_from_both(&cluster, &web).await?;
+    let web = is_frozen_and_wakes(&mut cluster, &web).await?;
+    on(&cluster, "snapshot restore web one --yes")?;
+    web.serves(&cluster).await?;
+    assert_eq!(on(&cluster, "disk list --unclaimed -o name")?, "");
+    cluster.host(web.owner).cut_power()?;
+    shows(&cluster, 1, "doctor", "has failed over 3 times within an hour").await?;
+    let lost = cluster.waifuctl(1, &["backup", "restore", "--lost", "--dry-run"])?;
+    assert!(String::from_utf8_lossy(&lost.stderr).contains("web is left out"), "{lost:?}");
+    refused(&cluster, 1, &["node", "remove", "n3", "--force", "--yes"], "failover --from-node n3")?;
+    wait("the watches to end", async || on(&cluster, "failover --from-node n3").ok()).await?;
+    Guest { owner: 2, ..web }.serves(&cluster).await
+}
+
+async fn loses_power_and_returns_with_its_old_state(cluster: &mut Cluster, web: &Guest) -> Result<Guest> {
+    let writer = Writer::start(cluster, web, 0).await?;
+    cluster.host(2).cut_power()?;
+    let (began, new) = (Instant::now(), Guest { owner: 3, ..web.clone() });
+    wait("the new guest", async || new.process(cluster)).await?;
+    print_measurement(&format!("from the power cut to the new guest: {:?}", began.elapsed()));
+    writer.is_replaced(cluster).await?;
+    cut(cluster, 2, &[1, 3])?;
+    cluster.boot(2)?;
+    shows(cluster, 2, "show web", "has taken its disks on Ceph over").await?;
+    assert!(web.process(cluster).is_none() && web.virsh(cluster, &["start", &web.id]).is_err());
+    cluster.lab().wire().heal()?;
+    wait("n2 to clear up", async || web.virsh(cluster, &["domstate", &web.id]).is_err().then_some(())).await?;
+    Ok(new)
+}
+
+/// The guest is idle, so only the register knows its clients, and it would go on answering.
+async fn is_cut_off_from_both(cluster: &Cluster, web: &Guest) -> Result<Guest> {
+    on(cluster, "reboot web")?;
+    web.serves(cluster).await?;
+    let client =
+        ceph(cluster).run(&format!("rados -p vms listomapkeys waifud-{} | grep ^client | cut -d' ' -f4", web.id))?;
+    cut(cluster, web.owner, &[1, 2, 4])?;
+    let writer = Writer { guest: web.clone(), first: 0 };
+    let (new, _) = writer.is_replaced(cluster).await?;
+    assert!(web.process(cluster).is_some() && web.page(cluster).is_none());
+    let blocked = ceph(cluster).run("ceph osd blocklist ls")?;
+    assert!(client.lines().filter(|address| blocked.contains(address)).count() == 2, "{client}{blocked}");
+    cluster.lab().wire().heal()?;
+    writer.ends(cluster).await.map(|()| new)
+}
+
+async fn is_frozen_and_wakes(cluster: &mut Cluster, web: &Guest) -> Result<Guest> {
+    let writer = Writer::start(cluster, web, 1).await?;
+    let process = web.process(cluster).context("the guest does not run")?;
+    let signal = |cluster: &Cluster, name| web.host(cluster).exec("sh", ["-c", &format!("kill -{name} {process}")]);
+    cluster.daemon(web.owner).signal(Signal::SIGSTOP)?;
+    signal(cluster, "STOP")?;
+    // As librbd does when it breaks a lock. Such an entry cannot be made longer.
+    let register = format!("rados -p vms listomapkeys waifud-{} | grep ^client | cut -d' ' -f4", web.id);
+    ceph(cluster).run(&format!("ceph osd blocklist add $({register} | head -1) 100"))?;
+    let (new, stored) = writer.is_replaced(cluster).await?;
+    assert_eq!(
+        ceph(cluster).run("ceph osd blocklist ls 2> /dev/null | grep -c \" $(date +%Y)-\" || true")?.trim(),
+        "0"
+    );
+    signal(cluster, "CONT")?;
+    for _ in 0..3 {
+        let is_stuck = || web.virsh(cluster, &["domstate", &web.id]).ok()?.starts_with("paused").then_some(());
+        wait("the old guest to be refused", async || is_stuck()).await?;
+        web.virsh(cluster, &["resume", &web.id])?;
+    }
+    assert_eq!(writer.stored(cluster, &new)?, stored);
+    cluster.daemon(web.owner).signal(Signal::SIGCONT)?;
+    writer.ends(cluster).await.map(|()| new)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn guest_that_may_still_work_is_left_alone() -> Result<()> {
+    let (mut cluster, web) = automatic().await?;
+    let (writer, process) = (Writer::start(&cluster, &web, 0).await?, web.process(&cluster));
+    cut(&cluster, 2, &[4])?;
+    shows(&cluster, 1, "node show n2", "ceph (rbd): unavailable").await?;
+    cut(&cluster, 2, &[1, 3])?;
+    wait("the guest to be silenced", async || web.page(&cluster).is_none().then_some(())).await?;
+    cluster.lab().wire().heal()?;
+    web.serves(&cluster).await?;
+    writer.goes_on(&cluster).await?;
+
+    (1..=3).try_for_each(|node| cluster.daemon(node).terminate(SOON).map(drop))?;
+    writer.goes_on(&cluster).await?;
+    cut(&cluster, 2, &[1, 3])?;
+    (1..=3).try_for_each(|node| cluster.start_daemon(node))?;
+    shows(&cluster, 1, "doctor", "still reaches Ceph from 192.0.2.2").await?;
+    refused(&cluster, 1, &["failover", "web"], "--force")?;
+    writer.goes_on(&cluster).await?;
+    assert!(web.process(&cluster) == process && web.page(&cluster).is_some());
+
+    on(&cluster, "node uncordon n1")?;
+    let take =
+        |to: &'static str| cluster.waifuctl(1, &["failover", "web", "--to", to, "--force", "--yes", "--no-wait"]);
+    std::thread::scope(|threads| ["n1", "n3"].map(|to| threads.spawn(move || take(to))).map(|one| one.join().is_ok()));
+    until(&cluster.client(1), "web", VmState::Running).await?;
+    let (new, stored) = writer.is_replaced(&cluster).await?;
+    writer.ends(&cluster).await?;
+    assert_eq!(writer.stored(&cluster, &new)?, stored);
+    let guests = || (1..=3).filter_map(|owner| Guest { owner, ..web.clone() }.process(&cluster)).count();
+    wait("one guest", async || (guests() == 1).then_some(())).await?;
+    Writer::start(&cluster, &new, 1).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drill_and_shutdown_keep_the_uefi_variables() -> Result<()> {
+    let cluster = with_ceph(3).await?;
+    on(&cluster, "node cordon n1")?;
+    on(&cluster, "create -t tiny -n local -m 128M -N n2 --no-start")?;
+    on(&cluster, "create -t tiny -n web -m 256M -N n2 --pool ceph --firmware uefi --failover automatic --no-wait")?;
+    let old = Guest::of(&cluster, &until(&cluster.client(1), "web", VmState::Running).await?)?;
+    let file = format!("/var/lib/libvirt/qemu/nvram/{}_VARS.fd", old.id);
+    // The firmware does not use the end of the file.
+    let mark = format!("printf kept-word | dd bs=1 seek=$(($(stat -c %s {file}) - 9)) conv=notrunc of={file}");
+    on(&cluster, "pause web")?;
+    cluster.host(2).exec("sh", ["-c", &mark])?;
+    let note = format!("rados -p vms getomapval waifud-{} 'note 0 variables' /dev/stdout | grep -ac kept-word", old.id);
+    wait("the variables on Ceph", async || ceph(&cluster).run(&note).ok()).await?;
+    on(&cluster, "snapshot create web one")?;
+    on(&cluster, "failover web --force --yes")?;
+    cluster.host(3).exec("grep", ["-q", "kept-word", &file])?;
+    on(&cluster, "snapshot restore web one --yes")?;
+    cluster.host(3).exec("grep", ["-q", "kept-word", &file])?;
+
+    on(&cluster, "failover web")?;
+    assert_eq!(Guest::named(&cluster, "web")?.owner, 2);
+    cluster.host(2).exec(program("waifud")?, ["move-guests"])?;
+    assert_eq!([Guest::named(&cluster, "web")?.owner, Guest::named(&cluster, "local")?.owner], [3, 2]);
+    Ok(())
+}

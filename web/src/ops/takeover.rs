@@ -1,0 +1,236 @@
+//! Takes over VMs whose disks are on Ceph: on request, or by itself when their node is lost.
+//!
+//! Each node watches the others, and takes the VMs for which placement chooses it. If two choose themselves, the log decides.
+
+use super::{
+    migration::other_nodes,
+    propose::{self, Author, Done},
+    snapshots::failure_of,
+    vm_change::vm_of,
+};
+use crate::{app::App, ports::Sighting, problem::Failure, view};
+use std::{collections::BTreeMap, time::Duration};
+use waifud_api::{
+    doctor::{Check, Finding},
+    problem::ProblemCode,
+};
+use waifud_consensus::Role;
+use waifud_model::{
+    command::Command,
+    failover::{FailoverPolicy, NODES_MIN},
+    ids::NodeId,
+    level,
+    migration::{MigrationCommand, TakeOver},
+    name::NodeName,
+    placement::{self, Decision, QEMU_MEMORY, Reserved},
+    scope::Scope,
+    size::ByteSize,
+    time::Timestamp,
+    vm::{Desired, Phase, Vm},
+};
+use waifud_tasks::Next;
+
+/// Ceph forgets a client after the same time, so looking earlier would be useless.
+const SILENT_FOR: Duration = Duration::from_secs(30);
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// Each look at a VM starts several programs, and a guest may run for days without its daemon.
+const PATIENT_AFTER: Duration = Duration::from_mins(2);
+const PATIENT_EVERY: Duration = Duration::from_secs(10);
+
+pub(super) async fn is_on_ceph(app: &App, vm: &Vm) -> Result<bool, Failure> {
+    let owner = vm.node;
+    Ok(app.consensus.read(move |view| view.node(owner)).await?.is_some_and(|node| vm.spec.is_on_ceph(&node.pools)))
+}
+
+/// The node that takes a VM over, by the rules of placement.
+pub(super) async fn choose(app: &App, vm: &Vm, to: Option<NodeName>) -> Result<Decision, Failure> {
+    if let Some(to) = to.clone() {
+        let node = app.consensus.read(move |view| view::find_node(view, &to)).await?.map_err(Failure::Missing)?;
+        if node.id == vm.node {
+            return Err(Failure::Field { field: "to", why: format!("{} is on {} already", vm.name, node.name) });
+        }
+    }
+    choose_beside(app, vm, to, &BTreeMap::new()).await
+}
+
+/// The same if some nodes have `more` than the state shows.
+async fn choose_beside(
+    app: &App,
+    vm: &Vm,
+    to: Option<NodeName>,
+    more: &BTreeMap<NodeId, Reserved>,
+) -> Result<Decision, Failure> {
+    let (request, mut candidates) = other_nodes(app, vm, &vm.spec, to, vm.desired != Desired::Stopped).await?;
+    for candidate in &mut candidates {
+        let (reserved, more) = (&mut candidate.reserved, more.get(&candidate.id).copied().unwrap_or_default());
+        (reserved.cpus, reserved.memory) = (reserved.cpus + more.cpus, reserved.memory + more.memory);
+        // The target of its move holds everything for it already.
+        if vm.moves.current.as_ref().is_some_and(|current| current.to == candidate.id) {
+            reserved.cpus = reserved.cpus.saturating_sub(request.cpus.into());
+            reserved.memory = reserved.memory.saturating_sub(request.memory + QEMU_MEMORY);
+        }
+        // A VM on Ceph needs no template, and nodes that differ in what they know of this could each choose the other.
+        candidate.has_template = false;
+    }
+    placement::place(&request, &candidates).map_err(Failure::Refused)
+}
+
+/// Fails unless this node could take the VM over.
+pub(super) async fn check(app: &App, scope: &Scope, vm: &Vm, by: FailoverPolicy) -> Result<Sighting, Failure> {
+    let (id, me, unasked) = (vm.id, app.node, (!by.is_manual()).then(|| app.clock.now()));
+    propose::dry_run(&app.consensus, scope, level::THIRD, move |view| view.try_take_over(id, me, unasked)).await?;
+    let sighting = app.storage.sight(vm).await.map_err(failure_of(vm))?;
+    if !sighting.is_whole {
+        let name = &vm.name;
+        return Err(Failure::Conflict {
+            code: ProblemCode::Invalid,
+            detail: format!(
+                "the node of {name} has not created all its disks on Ceph, or not finished moving one there"
+            ),
+            remedy: format!("bring that node back, or: waifuctl backup restore {name}"),
+        });
+    }
+    Ok(sighting)
+}
+
+pub(super) fn still_runs(Vm { name, .. }: &Vm, Sighting { watchers, .. }: &Sighting) -> Failure {
+    let host = watchers.first().and_then(|address| address.rsplit_once(':')).map_or("its node", |(host, _)| host);
+    Failure::Conflict {
+        code: ProblemCode::InUse,
+        detail: format!("the guest of {name} still reaches Ceph from {host}, or did within the last half minute"),
+        remedy: format!(
+            "if its machine has just gone off, wait. To cut the guest off: waifuctl failover {name} --force"
+        ),
+    }
+}
+
+pub(super) async fn record(
+    app: &App,
+    author: &Author,
+    vm: &Vm,
+    sighting: &Sighting,
+    by: FailoverPolicy,
+) -> Result<Done<Vm>, Failure> {
+    let command = TakeOver { vm: vm.id, to: app.node, epoch: sighting.epoch, by, expect: vm.generation };
+    propose::expect(
+        author.propose(&app.consensus, Command::Migration(MigrationCommand::TakeOver(command))).await?,
+        vm_of,
+    )
+}
+
+/// The VMs that should fail over, each with the time for which its node has been silent. That counts from `watched_since`.
+async fn stranded(app: &App, watched_since: Timestamp) -> Result<Vec<(Vm, Duration)>, Failure> {
+    let (observed, now, me) = (app.observed(), app.clock.now(), app.node);
+    let read = app.consensus.read(move |view| {
+        let mut found = Vec::new();
+        for node in view.nodes()?.iter().filter(|node| node.id != me && observed.alive(node.id).is_none()) {
+            let silent = now.since(observed.seen(node.id).map_or(watched_since, |seen| seen.since.max(watched_since)));
+            // A stopped VM stays, so that a node can be off for a while.
+            let is_due =
+                |vm: &Vm| !vm.spec.failover.is_manual() && vm.phase == Phase::Live && vm.desired != Desired::Stopped;
+            if silent >= SILENT_FOR {
+                found.extend(view.vms_on(node.id)?.into_iter().filter(is_due).map(|vm| (vm, silent)));
+            }
+        }
+        Ok(found)
+    });
+    Ok(read.await?)
+}
+
+/// What Ceph says if this node is to take the VM over now; none if that is for another node.
+async fn judge(app: &App, vm: &Vm) -> Result<Option<Sighting>, Failure> {
+    match choose(app, vm, None).await {
+        Ok(decision) if decision.node == app.node => {}
+        Err(failure) if app.consensus.status().borrow().role == Role::Leader => return Err(failure),
+        _ => return Ok(None),
+    }
+    let sighting = check(app, &Scope::default(), vm, FailoverPolicy::Automatic).await?;
+    if !sighting.watchers.is_empty() {
+        return Err(still_runs(vm, &sighting));
+    }
+    if sighting.epoch > vm.moves.epoch {
+        return Err(Failure::Conflict {
+            code: ProblemCode::Invalid,
+            detail: "Ceph knows of a failover that the cluster's state lacks, so its record may be outdated".to_owned(),
+            remedy: format!("to start it with that record: waifuctl failover {}", vm.name),
+        });
+    }
+    Ok(Some(sighting))
+}
+
+/// Runs until it is dropped.
+pub async fn maintain(app: App) {
+    let (mut watched_since, mut reasons) = (app.clock.now(), BTreeMap::new());
+    let work = app.periodic.work("automatic failover", LOOK_EVERY).run(async move || {
+        if !app.consensus.status().borrow().is_led {
+            // This node may be the one that is cut off, so it needs some time afterwards to hear the others again.
+            watched_since =
+                watched_since.max(Timestamp(app.clock.now().0.saturating_sub(SILENT_FOR.as_millis() as u64 / 2)));
+            return Ok(Next::Interval);
+        }
+        let due = stranded(&app, watched_since).await.map_err(|failure| failure.problem().detail)?;
+        reasons.retain(|id, _| due.iter().any(|(vm, _)| vm.id == *id));
+        for (vm, _) in &due {
+            let taken = async {
+                let Some(sighting) = judge(&app, vm).await? else { return Ok(()) };
+                record(&app, &Author::node(&app), vm, &sighting, FailoverPolicy::Automatic).await?;
+                tracing::warn!(vm = %vm.id, name = %vm.name, "took over a VM whose node is lost");
+                Ok::<_, Failure>(())
+            };
+            if let Err(why) = taken.await.map_err(|failure| failure.problem().detail)
+                && reasons.insert(vm.id, why.clone()).as_ref() != Some(&why)
+            {
+                tracing::warn!(vm = %vm.id, name = %vm.name, why, "a VM of a silent node does not fail over");
+            }
+        }
+        let is_patient = !due.is_empty() && due.iter().all(|(_, silent)| *silent > PATIENT_AFTER);
+        Ok(if is_patient { Next::After(PATIENT_EVERY) } else { Next::Interval })
+    });
+    work.await;
+}
+
+/// The doctor's findings: VMs of lost nodes that do not fail over, and whether those of this node could.
+pub(super) async fn findings(app: &App, own: &[Vm]) -> Result<Vec<Finding>, Failure> {
+    let mut found = Vec::new();
+    let due = stranded(app, Timestamp::default()).await?;
+    for (vm, judged) in futures::future::join_all(due.iter().map(async |(vm, _)| (vm, judge(app, vm).await))).await {
+        let Err(problem) = judged.map_err(|failure| failure.problem()) else { continue };
+        let seen = format!("the node of {} is silent, but it does not fail over: {}", vm.name, problem.detail);
+        let remedy = problem.remedy.filter(|remedy| remedy.contains("waifuctl"));
+        let remedy = remedy.unwrap_or_else(|| {
+            format!("bring its node back, or remove the cause and run: waifuctl failover {}", vm.name)
+        });
+        found.push(Finding::warning(Check::Other, seen, "it stays on that node, and is tried again", remedy));
+    }
+    let mut own: Vec<_> =
+        own.iter().filter(|vm| !vm.spec.failover.is_manual() && vm.desired != Desired::Stopped).collect();
+    own.sort_by_key(|vm| std::cmp::Reverse(vm.spec.memory_promised()));
+    let (mut more, before) = (BTreeMap::<_, Reserved>::new(), found.len());
+    let means = "if this node is lost, it stays down";
+    for vm in &own {
+        match choose_beside(app, vm, None, &more).await {
+            Ok(decision) => {
+                let reserved = more.entry(decision.node).or_default();
+                *reserved = reserved.and(vm.spec.cpus, vm.spec.memory_promised() + QEMU_MEMORY, ByteSize::ZERO);
+            }
+            Err(failure) => {
+                let seen = format!("{} has no node to fail over to: {}", vm.name, failure.problem().detail);
+                found.push(Finding::warning(
+                    Check::Other,
+                    seen,
+                    means,
+                    "bring a node back, make room on one, or add one",
+                ));
+            }
+        }
+    }
+    if !own.is_empty() && app.consensus.status().borrow().voters.len() < NODES_MIN {
+        let (seen, remedy) = ("fewer than three nodes vote", "a small machine can be the third: waifud join --witness");
+        found.push(Finding::warning(Check::Other, seen, "if the one that votes is lost, no VM fails over", remedy));
+    }
+    if !own.is_empty() && found.len() == before {
+        found
+            .push(Finding::well(Check::Other, "the other nodes have room for this node's VMs with automatic failover"));
+    }
+    Ok(found.into_iter().map(|finding| finding.about("failover")).collect())
+}
