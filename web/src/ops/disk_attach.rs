@@ -46,7 +46,10 @@ pub(crate) async fn run(
     let (vm, owner) = find(app, &author.scope, VmRef::new(vm, headers)?).await?.map_err(Failure::Missing)?;
     let refuse = |why: String| Err(Failure::Field { field: "file", why });
     if vm.node != app.node {
-        return refuse(format!("it is on {node}, and {} on {owner}: a VM's disks are on its node", vm.name));
+        let name = &vm.name;
+        return refuse(format!(
+            "it is on {node}, and {name} on {owner}: a VM's disks are on its node. First: waifuctl migrate {name} --to {node}"
+        ));
     }
     let disks = view::own_disks(app).await?;
     let Some(found) = disks.into_iter().find(|known| known.file == file && known.standing == HostDisk::UNCLAIMED)

@@ -101,6 +101,10 @@ pub(crate) async fn run(
     };
     if vm.moves.replica.is_none() {
         let sighting = takeover::check(app, &author.scope, vm, FailoverPolicy::Manual).await?;
+        // A drill is a move, in which the owner completes what it has begun.
+        if query.force || !owner_answers {
+            takeover::check_whole(vm, &sighting)?;
+        }
         let plan = FailoverPlan { still_runs: !sighting.watchers.is_empty(), ..plan(None) };
         return match (query.dry_run, query.force) {
             (true, _) => Ok(Done::unchanged(&app.consensus, plan)),

@@ -225,12 +225,9 @@ fn live_obstacles(app: &App, vm: &Vm, survey: &Survey) -> Vec<(String, String)> 
 fn described(app: &App, vm: &Vm, migration: &Migration, reason: String, survey: &Survey) -> MigrationPlan {
     let bytes = survey.bytes + if migration.mode == Mode::Live { vm.spec.memory } else { ByteSize::ZERO };
     let speed = survey.per_second.map(|speed| migration.rate.map_or(speed, |rate| speed.min(rate)));
-    let mut left_behind: Vec<_> = vm
-        .history
-        .detached
-        .iter()
-        .map(|disk| format!("the detached disk {} (with a new file name)", disk.name))
-        .collect();
+    let note = if survey.has_shared { "unless it is on Ceph" } else { "with a new file name" };
+    let mut left_behind: Vec<_> =
+        vm.history.detached.iter().map(|disk| format!("the detached disk {} ({note})", disk.name)).collect();
     left_behind.extend(survey.leaves_snapshots.then(|| "its snapshots".to_owned()));
     left_behind
         .extend(vm.spec.hardware.has_user_disks().then(|| "the originals of its disks outside the pools".to_owned()));

@@ -79,18 +79,21 @@ async fn choose_beside(
 pub(super) async fn check(app: &App, scope: &Scope, vm: &Vm, by: FailoverPolicy) -> Result<Sighting, Failure> {
     let (id, me, unasked) = (vm.id, app.node, (!by.is_manual()).then(|| app.clock.now()));
     propose::dry_run(&app.consensus, scope, level::THIRD, move |view| view.try_take_over(id, me, unasked)).await?;
-    let sighting = app.storage.sight(vm).await.map_err(failure_of(vm))?;
+    app.storage.sight(vm).await.map_err(failure_of(vm))
+}
+
+/// Fails unless Ceph has all disks of the VM.
+pub(super) fn check_whole(Vm { name, .. }: &Vm, sighting: &Sighting) -> Result<(), Failure> {
     if !sighting.is_whole {
-        let name = &vm.name;
         return Err(Failure::Conflict {
             code: ProblemCode::Invalid,
             detail: format!(
                 "the node of {name} has not created all its disks on Ceph, or not finished moving one there"
             ),
-            remedy: format!("bring that node back, or: waifuctl backup restore {name}"),
+            remedy: format!("let that node finish it. Only if the node is lost: waifuctl backup restore {name}"),
         });
     }
-    Ok(sighting)
+    Ok(())
 }
 
 pub(super) fn still_runs(Vm { name, .. }: &Vm, Sighting { watchers, .. }: &Sighting) -> Failure {
@@ -145,6 +148,7 @@ async fn judge(app: &App, vm: &Vm) -> Result<Option<Sighting>, Failure> {
         _ => return Ok(None),
     }
     let sighting = check(app, &Scope::default(), vm, FailoverPolicy::Automatic).await?;
+    check_whole(vm, &sighting)?;
     if !sighting.watchers.is_empty() {
         return Err(still_runs(vm, &sighting));
     }

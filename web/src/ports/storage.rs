@@ -102,6 +102,8 @@ pub struct Survey {
     pub per_second: Option<ByteSize>,
     pub snapshots: u32,
     pub leaves_snapshots: bool,
+    /// Whether both nodes share one of the VM's pools. All that it has there goes along.
+    pub has_shared: bool,
     /// Reasons and their remedies.
     pub obstacles: Vec<(String, String)>,
     /// Those that a restart avoids.

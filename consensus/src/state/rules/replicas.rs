@@ -65,7 +65,12 @@ pub(super) fn fits(
     for (pool, _) in spec.disks().filter(|(pool, _)| !pool.is_default()) {
         let [here, there] = [owner, node].map(|node| node.pools.get(pool).map(|pool| pool.kind));
         if here == Some(PoolKind::Rbd) {
-            bad("pool", format!("{pool} is on Ceph, and a VM with a replica can have no disk there"))?;
+            bad(
+                "pool",
+                format!(
+                    "{pool} is on Ceph, and a VM with a replica can have no disk there; end the replica first, as a step of its own"
+                ),
+            )?;
         }
         if there.is_none() || there != here {
             bad(

@@ -109,7 +109,7 @@ impl Migrator {
         self.remove_guest(vm.id).await?;
         match replica {
             Some(replica) => Ok(jobs.pools.step_back(vm.id, &saved, replica.id).await?),
-            None => Ok(jobs.pools.forget_shared(vm.id).await?),
+            None => Ok(jobs.pools.depart_by_takeover(vm).await?),
         }
     }
 

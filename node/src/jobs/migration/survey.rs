@@ -134,6 +134,7 @@ impl Migrator {
             bytes: load.bytes(),
             snapshots,
             leaves_snapshots: load.leaves_snapshots,
+            has_shared: !load.route.shared.is_empty(),
             ..Survey::default()
         };
         let (name, to) = (&vm.name, &migration.to_name);

@@ -22,9 +22,8 @@ use crate::room::Room;
 use async_trait::async_trait;
 use client::{Client, Programs, failed, if_exists};
 use futures::future::try_join_all;
-use images::{Memory, OURS, part_name};
+use images::{Extent, Memory, OURS, part_name};
 use names::{Image, LIVE, Shelf, content_of};
-use serde::Deserialize;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -273,11 +272,6 @@ impl Pool for RbdPool {
     }
 
     async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
-        #[derive(Deserialize)]
-        struct Extent {
-            offset: u64,
-            length: u64,
-        }
         let name = match snapshot {
             Some(id) => self.find_part(vm, which, id).await?,
             None => self.find(vm, which).await?.to_string(),
@@ -326,7 +320,9 @@ impl Pool for RbdPool {
         let mut images = self.own(Shelf::Of(from), Some(vm)).await?;
         images.sort_by_key(|image| image.disk().is_some());
         for image in images {
-            self.give_name(vm, &image, &image.on(Shelf::Of(area))).await?;
+            let moved = image.on(Shelf::Of(area));
+            self.give_name(vm, &image, &moved).await?;
+            self.measure_one(&moved).await?;
         }
         Ok(())
     }

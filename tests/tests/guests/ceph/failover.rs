@@ -225,3 +225,24 @@ async fn drill_and_shutdown_keep_the_uefi_variables() -> Result<()> {
     assert_eq!([Guest::named(&cluster, "web")?.owner, Guest::named(&cluster, "local")?.owner], [3, 2]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn old_node_keeps_the_snapshots_in_its_own_pool() -> Result<()> {
+    let cluster = with_ceph(2).await?;
+    // n2 has been its replica, and must not take the snapshots for the rest of that.
+    for line in [
+        "create -t tiny -n web -m 128M -N n1 --no-start",
+        "replicate web --to n2",
+        "failover web",
+        "replicate web --off --yes",
+        "snapshot create web one",
+        "disk move web --pool ceph",
+    ] {
+        on(&cluster, line)?;
+    }
+    wait("the failover", async || on(&cluster, "failover web --force --yes").ok()).await?;
+    shows(&cluster, 1, "disk list --unclaimed", "web.moved-").await?;
+    on(&cluster, "migrate web --to n2")?;
+    on(&cluster, "start web")?;
+    shows(&cluster, 1, "disk list --unclaimed", "web.moved-").await
+}

@@ -5,7 +5,7 @@
 //!   <pool>/moved/<id>/        the files, or on ZFS the volumes
 //! ```
 
-use super::{DiskFile, Pools, disks::seed};
+use super::{DiskFile, Pools, disks::seed, replica::note_of};
 use crate::volumes::{
     Which,
     deleted::MOVED,
@@ -20,10 +20,12 @@ use waifud_common::{
     files,
 };
 use waifud_model::{
+    digest::Blake3,
     ids::{TaskId, VmId},
-    name::VmName,
+    name::{PoolName, VmName},
     storage::DiskSet,
     time::Timestamp,
+    vm::Vm,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +59,36 @@ impl Pools {
     ) -> Result<()> {
         self.leave_others(vm, &Which::of(moved)).await?;
         self.forget_shared(vm).await?;
+        // Nothing stays of a VM that had everything in pools which the two nodes share.
+        let is_all_shared = Which::all(moved).iter().all(|(_, pool, _)| self.is_shared(pool));
+        if !is_all_shared || self.inventory().await?.iter().any(|item| item.vm == vm) {
+            self.note_departure(id, (vm, name), has_snapshots).await?;
+        }
+        self.set_aside(id, vm, |_| true).await
+    }
+
+    /// Sets aside the snapshots and detached disks that a VM has in this node's own pools, after another node has taken it
+    /// over on Ceph. Its images there may still be named for this node, and must stay as they are.
+    pub async fn depart_by_takeover(&self, vm: &Vm) -> Result<()> {
+        if !self.places(vm.id).await?.values().all(|pool| self.is_shared(pool)) {
+            return Ok(());
+        }
+        // This node may have been its replica once, and what is here is none.
+        let note = note_of(vm.id);
+        on_thread(&self.records, move |records| records.set(&note, None)).await?;
+        let is_own = |pool: &PoolName| !self.is_shared(pool);
+        self.leave(vm.id, |disk| is_own(&disk.pool)).await?;
+        // The same id, if this is repeated.
+        let Blake3(digest) = Blake3::of(format!("{} {}", vm.id, vm.moves.epoch).as_bytes());
+        let id = TaskId::from_random(u64::from_be_bytes(std::array::from_fn(|at| digest[at])));
+        if self.inventory().await?.iter().any(|item| item.vm == vm.id && is_own(&item.pool)) {
+            self.note_departure(id, (vm.id, vm.name.clone()), true).await?;
+        }
+        self.set_aside(id, vm.id, is_own).await?;
+        self.forget_shared(vm.id).await
+    }
+
+    async fn note_departure(&self, id: TaskId, (vm, name): (VmId, VmName), has_snapshots: bool) -> Result<()> {
         let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
         let record = Departure { id, vm, name, at: SystemClock.now(), run_time, has_snapshots };
         let write = move |dir: &PathBuf| {
@@ -65,12 +97,11 @@ impl Pools {
             };
             serde_json::to_vec_pretty(&record).map_err(io::Error::from).and_then(write).map_err(at("write", dir))
         };
-        // Nothing stays of a VM that had everything in pools which the two nodes share.
-        let is_all_shared = Which::all(moved).iter().all(|(_, pool, _)| self.is_shared(pool));
-        if !is_all_shared || self.inventory().await?.iter().any(|item| item.vm == vm) {
-            on_thread(&self.dir.join(MOVED), write).await?;
-        }
-        for (_, pool) in self.available().await.into_iter().filter(|(name, _)| !name.is_outside()) {
+        on_thread(&self.dir.join(MOVED), write).await
+    }
+
+    async fn set_aside(&self, id: TaskId, vm: VmId, is_meant: impl Fn(&PoolName) -> bool) -> Result<()> {
+        for (_, pool) in self.available().await.into_iter().filter(|(name, _)| !name.is_outside() && is_meant(name)) {
             pool.move_to(Area::Moved(id), vm).await?;
         }
         on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
@@ -81,8 +112,12 @@ impl Pools {
     pub async fn leave_others(&self, vm: VmId, moved: &[Which]) -> Result<()> {
         self.check(vm, &self.places(vm).await?.into_values().collect()).await?;
         self.drop_copies(vm).await?;
+        self.leave(vm, |disk| disk.pool.is_outside() || disk.which.iter().all(|which| !moved.contains(which))).await
+    }
+
+    async fn leave(&self, vm: VmId, is_meant: impl Fn(&DiskFile) -> bool) -> Result<()> {
         for disk in self.inventory().await?.iter().filter(|disk| disk.vm == vm) {
-            if let Some(which) = disk.which.as_ref().filter(|which| disk.pool.is_outside() || !moved.contains(which)) {
+            if let Some(which) = disk.which.as_ref().filter(|_| is_meant(disk)) {
                 let new_id = VmId::from_random(rand::random());
                 self.rename(disk, &which.file(new_id)).await?;
                 self.note(which, move |records, which| records.set_left_by(new_id, which, vm)).await?;

@@ -4,6 +4,7 @@
 use super::{Pools, disks::seed, snapshots::variables_of};
 use crate::volumes::{
     Sender, Snapshot, SnapshotKind, Volume, VolumeError, Which,
+    pool::Area,
     shipment::{Holdings, Order},
     sync,
     work::{Result, on_thread, unlink},
@@ -15,7 +16,7 @@ use waifud_model::{
     name::PoolName,
 };
 
-fn note_of(vm: VmId) -> String {
+pub(super) fn note_of(vm: VmId) -> String {
     format!("{vm}.replica")
 }
 
@@ -205,12 +206,15 @@ impl Pools {
         Ok(())
     }
 
-    /// Deletes a replica. Fails while a pool is away.
+    /// Deletes a replica. Fails while a pool is away. No replica is on Ceph: what is there is the VM itself.
     pub async fn remove_replica(&self, vm: VmId) -> Result<()> {
         self.check_available().await?;
-        for (_, pool) in self.available().await.into_iter().filter(|(name, _)| !name.is_outside()) {
+        for (_, pool) in
+            self.available().await.into_iter().filter(|(name, _)| !name.is_outside() && !self.is_shared(name))
+        {
             pool.drop_partial(vm).await?;
+            pool.remove_all(Area::Live, vm).await?;
         }
-        crate::volumes::Volumes::remove(self, vm).await
+        on_thread(&self.records, move |records| records.forget_all(vm)).await
     }
 }

@@ -81,6 +81,13 @@ pub(super) struct Part {
     pub(super) of: Option<(Snapshot, usize)>,
 }
 
+/// A range of an image that has data.
+#[derive(Deserialize)]
+pub(super) struct Extent {
+    pub(super) offset: u64,
+    pub(super) length: u64,
+}
+
 pub(super) fn part_name(id: SnapshotId) -> String {
     format!("{OURS}{id}")
 }
@@ -246,8 +253,14 @@ impl RbdPool {
             used_size: ByteSize,
         }
         let usage: Usage = self.json(&["rbd", "du", &image.to_string()]).await?;
+        let mut used: ByteSize = usage.images.iter().map(|part| part.used_size).sum();
+        // A data disk that continues in a clone would look empty, and so safe to delete.
+        if image.disk().is_some_and(|which| which.name().is_some()) {
+            let extents: Vec<Extent> = self.json(&["rbd", "diff", "--whole-object", &image.to_string()]).await?;
+            used = used.max(ByteSize::bytes(extents.iter().map(|extent| extent.length).sum()));
+        }
         let mut memory = lock(&self.memory);
-        let reading = (memory.now(), usage.images.iter().map(|part| part.used_size).sum());
+        let reading = (memory.now(), used);
         memory.used.insert(image.content.clone(), reading);
         Ok(())
     }

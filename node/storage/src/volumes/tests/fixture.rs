@@ -73,8 +73,8 @@ impl Node {
         let parent = parent.unwrap_or(dir.path().display().to_string());
         let (kind, place, ceph) = match parent.strip_prefix("rbd:").map(Path::new) {
             Some(ceph) => {
-                let (config, keyring) = (ceph.join("ceph.conf"), ceph.join("ceph.client.waifud.keyring"));
-                (PoolKind::Rbd, unique(), Some(CephAccess { user: "waifud".to_owned(), config, keyring }))
+                let (config, keyring) = (ceph.join("ceph.conf"), ceph.join("admin.keyring"));
+                (PoolKind::Rbd, unique(), Some(CephAccess { user: "admin".to_owned(), config, keyring }))
             }
             None if parent.starts_with('/') => (PoolKind::Dir, format!("{parent}/{}", unique()), None),
             None => (PoolKind::Zfs, format!("{parent}/{}", unique()), None),

@@ -1,7 +1,7 @@
 //! Disks from files that users send, in the pool under test.
 
 use super::{
-    fixture::{Node, cells, run, tested},
+    fixture::{Node, cells, for_qemu, run, tested},
     mib, open, vm,
 };
 use crate::{
@@ -52,10 +52,12 @@ async fn all_formats_become_thin_disks() {
             Which::Data(data) => node.pools.find_data(vm(1), data).await,
         };
         let volume = volume.unwrap().unwrap();
-        assert_eq!(cells(&volume.path, volume.format), wanted, "{disk:?}");
+        assert_eq!(cells(&for_qemu(&volume), volume.format), wanted, "{disk:?}");
     }
     assert_eq!(node.stored().len(), 4);
-    assert!(node.pools.inventory().await.unwrap().iter().all(|disk| disk.size < mib(2)));
+    // Ceph counts whole objects of 4 MiB.
+    let most = mib(if node.settings.ceph.is_some() { 5 } else { 2 });
+    assert!(node.pools.inventory().await.unwrap().iter().all(|disk| disk.size < most));
 }
 
 #[tokio::test]

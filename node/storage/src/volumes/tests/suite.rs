@@ -148,16 +148,21 @@ async fn unclaimed_disk_is_found_at_start_and_can_be_attached() {
     fs::remove_dir_all(node.dir.path().join("volumes.made")).unwrap();
     node.restart();
     assert_eq!(node.pools.list().await.unwrap(), [lost.id]);
-    let (disks, snapshots): (Vec<_>, Vec<_>) =
-        node.pools.inventory().await.unwrap().into_iter().partition(|item| item.which.is_some());
+    let inventory = async |node: &Node| -> (Vec<_>, Vec<_>) {
+        node.pools.inventory().await.unwrap().into_iter().partition(|item| item.which.is_some())
+    };
+    let (disks, snapshots) = inventory(&node).await;
     assert_eq!(node.pools.unused_size(&disks[0]).await.unwrap(), mib(1));
-    node.pools.delete_unused(&snapshots[0]).await.unwrap_err();
+    // On Ceph, they are no item of their own while their disk exists.
+    if node.settings.kind != PoolKind::Rbd {
+        node.pools.delete_unused(&snapshots[0]).await.unwrap_err();
+    }
 
     let mut vm = planned();
     let data = DataVolume { slot: 0, name: "db".parse().unwrap(), born: Generation::FIRST };
     node.pools.rename(&disks[0], &Which::Data(data).file(vm.id)).await.unwrap();
     node.pools.snapshot(lost.id, id(1)).await.unwrap();
-    node.pools.delete_unused(&snapshots[0]).await.unwrap();
+    node.pools.delete_unused(&inventory(&node).await.1[0]).await.unwrap();
     node.add_disk(&mut vm, tested()).await;
     let attached = &node.volumes(&vm).await[1];
     assert_eq!(cells(&for_qemu(attached), attached.format), [IMAGE, 1, 0, 0]);
@@ -203,11 +208,12 @@ async fn pool_without_its_id_is_left_alone() {
         node.restart();
     };
     set_id(&mut node, "other");
+    let advice = if node.settings.kind == PoolKind::Rbd { "tested.pool" } else { &own };
     let before = node.stored();
     for result in
         [node.ensure(&vm).await, node.ensure(&planned()).await, node.pools.remove_disk(vm.id, &Which::Root(1)).await]
     {
-        assert!(matches!(&result, Err(VolumeError::Unavailable { why, .. }) if why.contains(&own)), "{result:?}");
+        assert!(matches!(&result, Err(VolumeError::Unavailable { why, .. }) if why.contains(advice)), "{result:?}");
     }
     node.pools.check_all_listed(vm.id, &[]).await.unwrap_err();
     node.pools.check_all_listed(planned().id, &[]).await.unwrap();
