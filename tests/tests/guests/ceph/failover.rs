@@ -242,7 +242,7 @@ async fn old_node_keeps_the_snapshots_in_its_own_pool() -> Result<()> {
     }
     wait("the failover", async || on(&cluster, "failover web --force --yes").ok()).await?;
     shows(&cluster, 1, "disk list --unclaimed", "web.moved-").await?;
-    on(&cluster, "migrate web --to n2")?;
+    wait("n2 to clear up", async || on(&cluster, "migrate web --to n2").ok()).await?;
     on(&cluster, "start web")?;
     shows(&cluster, 1, "disk list --unclaimed", "web.moved-").await
 }
