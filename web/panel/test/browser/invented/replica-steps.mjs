@@ -157,7 +157,7 @@ export const replicaSteps = {
       cluster.answers["/history/*/*"] = { objects: [{ events: [{ ...event, subject: { kind: "vm", id, name } }] }] };
     });
     await sees(page.locator(".facts"), /^Automatic$/);
-    await sees(page.locator(".facts"), "from momo to ume, automatically");
+    await sees(page, "from momo to ume, automatically");
     await choose(page, "More actions");
     await button(dialog(page), "Fail over…").waitFor();
     assert.doesNotMatch(await dialog(page).innerText(), /replica/i);
