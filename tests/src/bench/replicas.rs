@@ -51,9 +51,9 @@ async fn round(Stage { cluster, vm, .. }: &Stage, every: u32) -> Result<u64> {
 
 /// The time from the power cut of a node until its guest on Ceph runs on another one.
 async fn automatic_failover() -> Result<Duration> {
-    let lab = Lab::new(4)?;
-    let settings = format!("{WITH_GUESTS}{}", Ceph(lab.host(4)).start()?);
-    let cluster = Cluster::start_on(lab, 3, &settings).await?;
+    let lab = Lab::new(3)?;
+    let settings = format!("{WITH_GUESTS}{}", Ceph(lab.host(3)).start()?);
+    let cluster = Cluster::start(lab, &settings).await?;
     let has_pools = async || Some(cluster.client(3).nodes().await.ok()?.value.iter().all(|node| node.pools.len() == 2));
     wait("the pools", async || has_pools().await?.then_some(())).await?;
     let pool = "ceph".parse()?;
