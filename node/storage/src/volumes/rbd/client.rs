@@ -18,6 +18,9 @@ const WITHIN: Duration = Duration::from_secs(90);
 /// For commands that visit each object of an image.
 const WHOLE_IMAGE_WITHIN: Duration = Duration::from_hours(24);
 const AT_ONCE: usize = 8;
+/// The verbs that change nothing.
+const READING: [&str; 10] = ["ls", "list", "info", "status", "du", "diff", "df", "get", "getomapval", "listomapkeys"];
+const READ_TRIES: u32 = 3;
 
 /// How this node logs in to a Ceph cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -85,7 +88,7 @@ impl Programs {
             futures::future::OptionFuture::from(stdin.map(async |mut to| to.write_all(input).await)).await
         };
         let (given, output) = tokio::join!(give, child.wait_with_output());
-        // A program that has failed does not read its input, and has the better message.
+        // A program that has failed does not read its input. Its own error says more than the broken pipe.
         output.and_then(|output| given.filter(|_| output.status.success()).transpose().map(|_| output))
     }
 }
@@ -96,13 +99,25 @@ impl Client for Programs {
         let is_long = matches!(command, ["rbd", "rm" | "diff" | "du", ..]);
         // The list shows whether Ceph answers, so it waits for no other command.
         let _turn = if is_long || command[1] == "ls" { None } else { self.turns.acquire().await.ok() };
-        let message =
-            match timeout(if is_long { WHOLE_IMAGE_WITHIN } else { WITHIN }, self.output(command, input)).await {
-                Ok(Ok(output)) if output.status.success() => return Ok(output.stdout),
-                Ok(Ok(output)) => reason(&String::from_utf8_lossy(&output.stderr)),
-                Ok(Err(error)) => format!("{error}; is ceph-common installed?"),
-                Err(_) => "it did not end in time".to_owned(),
-            };
+        // The programs of Ceph 16 sometimes crash while they end. Reading again does no harm.
+        let tries = if command[1..].iter().take(2).any(|word| READING.contains(word)) { READ_TRIES } else { 1 };
+        let run = async {
+            for _ in 1..tries {
+                match self.output(command, input).await {
+                    Ok(output) if output.status.code().is_none() => {}
+                    ended => return ended,
+                }
+            }
+            self.output(command, input).await
+        };
+        let message = match timeout(if is_long { WHOLE_IMAGE_WITHIN } else { WITHIN }, run).await {
+            Ok(Ok(output)) if output.status.success() => return Ok(output.stdout),
+            // It has printed hundreds of lines of its log.
+            Ok(Ok(output)) if output.status.code().is_none() => format!("it crashed ({}); try again", output.status),
+            Ok(Ok(output)) => reason(&String::from_utf8_lossy(&output.stderr)),
+            Ok(Err(error)) => format!("{error}; is ceph-common installed?"),
+            Err(_) => "it did not end in time".to_owned(),
+        };
         Err(failed(command, message))
     }
 }
@@ -133,5 +148,26 @@ pub(super) fn if_exists<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(VolumeError::Ceph { message, .. }) if is_absent(&message) => Ok(None),
         other => other.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_reading_is_repeated_after_a_crash() {
+        let dir = tempfile::tempdir().unwrap();
+        let (program, mark) = (dir.path().join("rbd"), dir.path().join("rbd.ran"));
+        let script = "#!/bin/sh\n[ -e $0.ran ] || { touch $0.ran; echo log >&2; kill -KILL $$; }\necho fine";
+        // A file that this process has had open for writing may be busy.
+        let write = ["-c", "echo \"$1\" > $0 && chmod +x $0", program.to_str().unwrap(), script];
+        assert!(Command::new("sh").args(write).status().await.unwrap().success());
+        let client =
+            Programs::new("vms".into(), CephAccess { user: "a".into(), config: "b".into(), keyring: "c".into() });
+        assert_eq!(client.run(&[write[2], "snap", "ls"], b"").await.unwrap(), b"fine\n");
+        std::fs::remove_file(mark).unwrap();
+        let error = client.run(&[write[2], "snap", "rm"], b"").await.unwrap_err().to_string();
+        assert!(error.ends_with("it crashed (signal: 9 (SIGKILL)); try again"), "{error}");
     }
 }
