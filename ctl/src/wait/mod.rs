@@ -159,7 +159,7 @@ async fn watch(
     let mut pause = FIRST_PAUSE;
     let mut failing_since = None;
     let mut reported = None;
-    let mut was_silent = false;
+    let (mut was_silent, mut is_first) = (false, true);
     let mut host = context.client.endpoint().clone();
     loop {
         seen(&vm);
@@ -178,6 +178,8 @@ async fn watch(
                 let message = format!("{} will not be {}: {why}", vm.name, goal.state());
                 return Err(Failure::ended(Exit::Conflict, message, format!("waifuctl show {}", vm.name)));
             }
+            // The answer to a command lacks the owner's reason, which the next look brings.
+            Verdict::Failing(_) if vm.status.last_error.is_none() && std::mem::take(&mut is_first) => {}
             // Reports the first failure immediately, because the retries may take long.
             Verdict::Failing(why) if failing_since.is_none() && reported.as_ref() != Some(why) => {
                 context.hint(&format!("{} has failed on {}: {why}; the node will retry", vm.name, vm.node));

@@ -24,7 +24,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Another node takes a guest over half a minute after it has last reached Ceph, at the earliest.
 const SILENT_AFTER: Duration = Duration::from_secs(20);
 
-/// What Ceph has of a guest, as far as this run of the daemon has put it there.
+/// What this run of the daemon has stored in Ceph for a guest.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Shared {
     /// The disks whose clients are registered.

@@ -92,15 +92,15 @@ impl ClusterNodes {
                 }
             }
         }
+        let is_plain = spec.failover.is_manual() && spec.disks().all(|(pool, _)| pool.is_default());
         for (node, candidate) in self.nodes.iter().zip(candidates) {
             let id = node.id;
             candidate.group_count = members.get(&id).copied().unwrap_or_default();
-            let (copy, wanted) = (node.clone(), spec.clone());
-            let is_plain = spec.failover.is_manual() && spec.disks().all(|(pool, _)| pool.is_default());
-            let misfit = match is_plain {
-                true => None,
-                false => app.consensus.read(move |view| view.pool_misfit(&copy, replaces, None, &wanted)).await?,
-            };
+            let mut misfit = None;
+            if !is_plain {
+                let (node, spec) = (node.clone(), spec.clone());
+                misfit = app.consensus.read(move |view| view.pool_misfit(&node, replaces, None, &spec)).await?;
+            }
             // A VM that is on Ceph already needs no more room there.
             let readings = app.observer.pools(id);
             let is_there = |pool: &PoolName| {

@@ -158,7 +158,8 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, (vms, has_replicas): (u32, 
         0 => ("it has no VMs".to_owned(), format!("waifuctl node remove {name}")),
         _ => {
             let vms = problem::vms(vms);
-            let removal = format!("waifuctl node remove {name} --force, which gives up {vms} with all disks");
+            let lost = if has_replicas { "the VMs that are still there" } else { &vms };
+            let removal = format!("waifuctl node remove {name} --force, which gives up {lost} with all disks");
             (format!("it has {vms}, and what they do is not known"), removal)
         }
     };

@@ -105,8 +105,8 @@ impl Migrator {
             )));
         }
         let has_domain = self.jobs.hypervisor.find(vm).await?.is_some();
-        let why =
-            "has other disks or a domain of this VM, which no record mentions; see waifuctl disk list --unclaimed";
+        let why = "has other disks or a domain of this VM, which no record mentions; see waifuctl disk list --unclaimed. \
+                   Just after a failover, try again in a moment";
         Ok((has_disks || has_domain).then(|| why.to_owned()))
     }
 

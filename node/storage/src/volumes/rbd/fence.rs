@@ -252,7 +252,7 @@ impl RbdPool {
             .await
     }
 
-    /// The highest epoch of a VM's images, and the addresses of the clients that have them open. Reads them anew.
+    /// The highest epoch of a VM's images, and the addresses of the clients that have them open. It uses no cache.
     pub(in crate::volumes) async fn inspect(&self, vm: VmId) -> Result<(u32, Vec<String>)> {
         self.list().await?;
         let images = self.live(vm).await?;
