@@ -97,6 +97,12 @@ async fn unsettled(world: &mut World) -> Result<Option<String>> {
     let Some(replica) = replicas.first().filter(|_| indexes.len() == 1 && replicas.len() == world.hosts.len()) else {
         return Ok(Some(format!("the replicas are at {indexes:?}")));
     };
+    if let Some(vm) = replica.state.vms.values().find(|vm| world.witness == Some(vm.node)) {
+        return Ok(Some(format!("the witness has VM {}", vm.id)));
+    }
+    if replicas.iter().any(|replica| replica.leads.is_some() && world.witness == Some(replica.node)) {
+        return Ok(Some("the witness leads".to_owned()));
+    }
     let minted: Vec<VmId> = lock(&world.client.oracle).minted.keys().copied().collect();
     for host in &world.hosts {
         if let Some(wrong) = wrong(world, host, replica, &minted).await? {

@@ -97,7 +97,10 @@ pub struct Outcome {
 pub fn run(run: Run) -> anyhow::Result<Outcome> {
     panics::watch();
     waifud_consensus::seed_this_thread(run.seed);
-    if run.ledger || run.moves || run.replicas || matches!(run.planted, Some(Planted::EarlyResume | Planted::SilentGap))
+    if run.ledger
+        || run.moves
+        || run.replicas
+        || run.planted.is_some_and(|bug| bug == Planted::EarlyResume || bug.flaw().is_some())
     {
         return product::play(run);
     }

@@ -1,6 +1,7 @@
 //! Deliberate bugs around the product's ports. They prove that the invariants can fail.
 
 use std::{fmt, str::FromStr};
+use waifud_storage::volumes::fake_files::Flaw;
 
 /// A deliberate bug that the invariants must find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,10 +26,14 @@ pub enum Planted {
     EarlyResume,
     /// A round for a replica misses a write.
     SilentGap,
+    /// The owner forgets what has changed before the replica has answered.
+    EarlyCheckpoint,
+    /// After a restore, the changes are sent as if the disk had gone on from the last round.
+    KeptBase,
 }
 
 impl Planted {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 12] = [
         Self::EarlyAck,
         Self::Divergence,
         Self::ForeignOwner,
@@ -39,7 +44,19 @@ impl Planted {
         Self::MissedReboots,
         Self::EarlyResume,
         Self::SilentGap,
+        Self::EarlyCheckpoint,
+        Self::KeptBase,
     ];
+
+    /// How the fake files show it, if it is a bug of replicas.
+    pub(super) const fn flaw(self) -> Option<Flaw> {
+        match self {
+            Self::SilentGap => Some(Flaw::MissesWrite),
+            Self::EarlyCheckpoint => Some(Flaw::ForgetsRanges),
+            Self::KeptBase => Some(Flaw::KeepsBase),
+            _ => None,
+        }
+    }
 
     /// Its name on the command line.
     #[must_use]
@@ -55,6 +72,8 @@ impl Planted {
             Self::MissedReboots => "missed-reboots",
             Self::EarlyResume => "early-resume",
             Self::SilentGap => "silent-gap",
+            Self::EarlyCheckpoint => "early-checkpoint",
+            Self::KeptBase => "kept-base",
         }
     }
 }

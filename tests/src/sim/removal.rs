@@ -45,7 +45,10 @@ pub(super) async fn check(world: &mut World) -> Result<Option<String>> {
         }
         for node in &staying {
             let handle = world.handle(*node)?.clone();
-            let change = RepeatableRequest::new(&mut rng, Command::SetCordon { node: *node, cordoned: false });
+            let change = RepeatableRequest::new(
+                &mut rng,
+                Command::SetCordon { node: *node, cordoned: world.witness == Some(*node) },
+            );
             let changed = async {
                 while change.once(&handle).await.is_err() {
                     sleep(AGAIN).await;
@@ -75,8 +78,8 @@ async fn remove(world: &mut World, rng: &mut SimRng, staying: &[NodeId], leaving
         // Sometimes the node handles its own removal.
         let at = if rng.permille(250) { *node } else { *rng.pick(staying).context("at least one node stays")? };
         world.trace.line(format_args!("{node} is removed through {at}"));
-        let witness = world.handle(*staying.first().context("at least one node stays")?)?.clone();
-        let removal = remove_one(world.handle(at)?.clone(), witness, *node, rng.fork(), world.trace.clone());
+        let observer = world.handle(*staying.first().context("at least one node stays")?)?.clone();
+        let removal = remove_one(world.handle(at)?.clone(), observer, *node, rng.fork(), world.trace.clone());
         removals.push((*node, tokio::spawn(timeout(DONE, removal))));
         asked.push(at);
     }
@@ -109,10 +112,10 @@ fn host(world: &World, node: NodeId) -> Result<Host> {
     world.hosts.iter().find(|host| host.id == node).context("a node without a host").cloned()
 }
 
-/// Removes a node like the web layer does, and retries until `witness`, a remaining node, no longer has it in its state.
-async fn remove_one(handle: Handle, witness: Handle, node: NodeId, mut rng: SimRng, trace: Trace) {
+/// Removes a node like the web layer does, and retries until `observer`, a remaining node, no longer has it in its state.
+async fn remove_one(handle: Handle, observer: Handle, node: NodeId, mut rng: SimRng, trace: Trace) {
     let ask = RepeatableRequest::new(&mut rng, Command::RemoveNode { node, force: true });
-    while !matches!(witness.read(move |view| view.node(node)).await, Ok(None)) {
+    while !matches!(observer.read(move |view| view.node(node)).await, Ok(None)) {
         let handed_over = handle.prepare_removal(node, HAND_OVER).await;
         trace.line(format_args!("the vote of {node}: {handed_over:?}"));
         if handed_over.is_ok() {

@@ -31,6 +31,7 @@ use waifud_model::{
     ids::{ClusterId, NodeId, TokenId, VmId},
     level,
     name::NodeName,
+    node::Capacity,
     scope::Scope,
     time::Timestamp,
     token::{ApiToken, Role as Rights},
@@ -52,6 +53,8 @@ pub(crate) struct World {
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) client: Client,
     pub(crate) planted: Option<Planted>,
+    /// In one run of five, the last machine only votes.
+    pub(crate) witness: Option<NodeId>,
     pub(crate) tally: Tally,
     invariants: Vec<Box<dyn Invariant>>,
     known: BTreeMap<NodeId, Replica>,
@@ -79,6 +82,7 @@ impl World {
             rng,
             fabric,
             gossip,
+            witness: hosts.last().map(|host| host.id).filter(|_| run.seed % 5 == 4),
             hosts,
             nodes: BTreeMap::new(),
             planted: run.planted,
@@ -113,8 +117,13 @@ impl World {
         };
         self.as_root(founder.id, "api-token", Command::CreateApiToken(Box::new(api))).await?;
         for host in &hosts[1..] {
+            let mut new = join_data(host.number)?;
+            if self.witness == Some(host.id) {
+                self.raise_level().await?;
+                new.capacity = Capacity::of_witness(new.capacity.arch);
+            }
             self.start(host).await?;
-            let add = founding::add_node(join_data(host.number)?);
+            let add = founding::add_node(new);
             let joined = self.as_root(founder.id, &format!("add-{}", host.name), add).await?;
             self.fabric.joined(host.id, joined);
         }

@@ -85,6 +85,17 @@ impl Layer {
     }
 }
 
+/// A planted bug in the rounds for a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flaw {
+    /// The first range that was written to a file is not reported.
+    MissesWrite,
+    /// A file's ranges are forgotten once they are reported, before the replica has answered.
+    ForgetsRanges,
+    /// Changes arrive on top of the last round, also after an older snapshot was restored.
+    KeepsBase,
+}
+
 /// The file systems of one machine. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct FakeFiles {
@@ -92,8 +103,9 @@ pub struct FakeFiles {
     limits: Arc<Mutex<BTreeMap<PathBuf, u64>>>,
     /// How long a copy or a merge takes for each sector, by tokio's clock.
     pub pace: Duration,
-    /// A planted bug: the first range that was written to a file is not reported.
-    pub misses_a_write: bool,
+    pub flaw: Option<Flaw>,
+    /// The files that the flaw has reported or received.
+    seen: Arc<Mutex<Vec<PathBuf>>>,
 }
 
 impl FakeFiles {
@@ -313,7 +325,12 @@ fn sectors_from(offset: u64, length: usize, size: u64) -> io::Result<Range<u64>>
 #[async_trait]
 impl Tool for FakeFiles {
     async fn create(&self, vm: VmId, file: &Path, below: Option<(&Path, ImageFormat)>, size: u64) -> Result<()> {
-        let below = below.map(|(path, _)| path.to_owned());
+        let mut below = below.map(|(path, _)| path.to_owned());
+        if let (Some(Flaw::KeepsBase), Some(base)) = (self.flaw, &below) {
+            let is_above =
+                |top: &&PathBuf| self.open_chain(top, false).is_ok_and(|chain| chain.paths().any(|one| one == base));
+            below = lock(&self.seen).iter().rfind(is_above).cloned().or(below);
+        }
         self.change_closed(vm, file, |layer| *layer = Layer { size, below, sectors: Sectors::new() })
     }
 
@@ -337,12 +354,22 @@ impl Tool for FakeFiles {
     }
 
     async fn open(&self, source: &Source, writable: bool) -> Result<Box<dyn OpenDisk>> {
+        if writable && self.flaw == Some(Flaw::KeepsBase) {
+            lock(&self.seen).push(source.chain[0].clone());
+        }
         Ok(Box::new(self.open_chain(&source.chain[0], writable).map_err(at("open", &source.chain[0]))?))
     }
 
     async fn written(&self, file: &Path) -> Result<Vec<Range<u64>>> {
         let layer = open(file, false).and_then(|file| Layer::read(&file)).map_err(at("open", file))?;
-        Ok(layer.ranges().into_iter().skip(self.misses_a_write.into()).collect())
+        if self.flaw == Some(Flaw::ForgetsRanges) {
+            let mut seen = lock(&self.seen);
+            if seen.iter().any(|known| known == file) {
+                return Ok(Vec::new());
+            }
+            seen.push(file.to_owned());
+        }
+        Ok(layer.ranges().into_iter().skip((self.flaw == Some(Flaw::MissesWrite)).into()).collect())
     }
 
     fn room(&self, dir: &Path) -> io::Result<Room> {

@@ -50,8 +50,8 @@ impl Cluster {
         clock::take_over();
         let (trace, mut rng) = (Trace::new(run.echo), SimRng::new(run.seed));
         let network = Network::new(Fabric::new(rng.fork(), trace.clone()));
-        let has_gap = run.planted == Some(Planted::SilentGap);
-        let hosts = (1..=3).map(|number| Host::new(number, &run.dir, has_gap)).collect::<Result<Vec<_>>>()?;
+        let flaw = run.planted.and_then(Planted::flaw);
+        let hosts = (1..=3).map(|number| Host::new(number, &run.dir, flaw)).collect::<Result<Vec<_>>>()?;
         if run.planted == Some(Planted::EarlyResume) {
             hosts.iter().for_each(|host| host.hypervisor.resume_arrivals());
         }

@@ -41,7 +41,10 @@ use waifud_node::{
 };
 use waifud_storage::{
     images::{ImageError, ImageStore},
-    volumes::{PoolSettings, fake_files::FakeFiles},
+    volumes::{
+        PoolSettings,
+        fake_files::{FakeFiles, Flaw},
+    },
 };
 use waifud_web::ports::{Doctor, Downloads, Images, ImportError, Imported, Upload};
 
@@ -63,7 +66,7 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn new(number: u8, dir: &Path, misses_a_write: bool) -> Result<Self> {
+    pub(super) fn new(number: u8, dir: &Path, flaw: Option<Flaw>) -> Result<Self> {
         let mut node = join_data(number)?;
         node.capacity = Capacity { cpus: 999, memory: ByteSize::gib(999), disk: ByteSize::gib(999), ..node.capacity };
         let dir = dir.join(node.name.as_str());
@@ -71,7 +74,7 @@ impl Host {
             fs::create_dir_all(dir.join(part))?;
         }
         let mut files = FakeFiles::default();
-        (files.pace, files.misses_a_write) = (Duration::from_millis(100), misses_a_write);
+        (files.pace, files.flaw) = (Duration::from_millis(100), flaw);
         let hypervisor = FakeHypervisor::default();
         hypervisor.connect_files(files.clone(), dir.join("variables"));
         hypervisor.set_clock(Arc::new(SystemClock));

@@ -31,7 +31,7 @@ use user::User;
 const STEPS: u32 = 60;
 
 pub(super) fn play(run: Run) -> Result<Outcome> {
-    let (seed, has_replica) = (run.seed, run.replicas || run.planted == Some(Planted::SilentGap));
+    let (seed, has_replica) = (run.seed, run.replicas || run.planted.and_then(Planted::flaw).is_some());
     let steps = if run.ledger {
         all_steps
     } else if has_replica {

@@ -16,9 +16,10 @@ use waifud_storage::volumes::SnapshotKind;
 
 const COMMANDS: u32 = 4;
 
-const VERBS: [Verb; 12] = [
+const VERBS: [Verb; 13] = [
     User::take_snapshot,
     User::take_snapshot,
+    User::restore_snapshot,
     User::delete_snapshot,
     User::restore_snapshot,
     User::reinit,
@@ -34,6 +35,10 @@ const VERBS: [Verb; 12] = [
 pub(super) fn steps(user: &mut User) -> Result<()> {
     user.create()?;
     let id = user.any(&user.ledger.live())?;
+    user.let_guests_write();
+    // So that there is something to restore.
+    user.take_snapshot(id)?;
+    user.repair()?;
     user.let_guests_write();
     user.insist(&format!("PUT vms/{id}/replica?every=10"), &Null)?;
     let mut promised = user.await_round(id)?;
