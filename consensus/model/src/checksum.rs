@@ -39,11 +39,14 @@ impl Checksum {
 
     /// Finds the strongest checksum of `file` in a file of checksums. Comments, signatures and other algorithms are
     /// skipped. A checksum without a name counts only if no other one has a name. Two checksums that contradict each other
-    /// are an error.
+    /// are an error. A file of this name in a subdirectory counts only if there is none beside the list.
     pub fn find(sums: &str, file: &str) -> Result<Self, ChecksumError> {
         let all: Vec<_> = sums.split(['\n', '\r']).filter_map(|text| line(text.trim()).ok()).collect();
         let has_names = all.iter().any(|(_, name)| !name.is_empty());
-        let listed = all.iter().filter(|(_, name)| !has_names || name.rsplit('/').next() == Some(file));
+        let is_exact = |name: &str| name.trim_start_matches("./") == file;
+        let has_exact = all.iter().any(|(_, name)| is_exact(name));
+        let is_it = |name: &str| if has_exact { is_exact(name) } else { name.rsplit('/').next() == Some(file) };
+        let listed = all.iter().filter(|(_, name)| !has_names || is_it(name));
         let mut sums = listed.map(|(sum, _)| *sum);
         let best = sums.clone().max().ok_or_else(|| ChecksumError::NotListed(file.to_owned()))?;
         if sums.any(|sum| sum.algorithm() == best.algorithm() && sum != best) {
@@ -173,6 +176,7 @@ mod tests {
             format!("-----BEGIN PGP SIGNED MESSAGE-----\nHash: SHA256\n\n# a.img: 7 bytes\nSHA512 (a.img) = {right}\n"),
             format!("# MD5 HASH\n{wrong:.32}  a.img\n{wrong:.64}  a.img\n# SHA512 HASH\n{right}  ./a.img\n"),
             format!("{right}\n"),
+            format!("{wrong}  arm64/a.img\n{right}  a.img\n"),
         ] {
             assert_eq!(Checksum::find(&sums, "a.img"), right.parse(), "{sums}");
         }

@@ -232,6 +232,17 @@ impl From<VmId> for VmName {
     }
 }
 
+impl VmName {
+    /// The nearest valid name, if the text has a letter or a digit: `Büro PC_1` becomes `buro-pc-1`.
+    pub fn like(text: &str) -> Option<Self> {
+        let text = deunicode::deunicode(text).to_ascii_lowercase();
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        let mut name = words.collect::<Vec<_>>().join("-");
+        name.truncate(LABEL_MAX);
+        Self::new(name.trim_end_matches('-')).ok()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

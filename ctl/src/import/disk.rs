@@ -1,7 +1,7 @@
 //! A disk to import: its format, its size, and where its data is.
 
 use super::{
-    Device, Result,
+    Device, GivenDisks, Result,
     package::Package,
     qcow2,
     span::{Span, Visit},
@@ -50,6 +50,21 @@ impl Disk {
             Content::Extents(_) | Content::Empty => content.length(),
         };
         Self { name, size, controller, content }
+    }
+
+    /// A disk of the files, with the content that `find` finds unless the user has named another. One that is to be left
+    /// out is empty.
+    pub(super) fn chosen(
+        name: DiskName,
+        given: &GivenDisks,
+        controller: Device<DiskBus>,
+        find: impl FnOnce() -> Result<Content>,
+    ) -> Result<Self> {
+        match given.get(&name) {
+            Some(Some(path)) => Self::given(name, path, controller),
+            Some(None) => Ok(Self::new(name, Content::Empty, controller)),
+            None => Ok(Self::new(name, find()?, controller)),
+        }
     }
 
     /// A disk from a file or device that the user has named.

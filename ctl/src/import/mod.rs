@@ -13,9 +13,11 @@ mod disk;
 mod firmware;
 mod manifest;
 mod ovf;
+mod ovf_notes;
 mod package;
 mod plan;
 mod proxmox;
+mod proxmox_notes;
 mod qcow2;
 mod send;
 mod span;
@@ -38,7 +40,7 @@ use std::{
 };
 use waifud_api::exit::Exit;
 use waifud_model::{
-    hardware::{CardModel, DiskBus, Firmware},
+    hardware::{CardModel, Firmware},
     name::DiskName,
     node::Arch,
     size::ByteSize,
@@ -47,7 +49,8 @@ use waifud_model::{
 
 type Result<T> = std::result::Result<T, Failure>;
 
-pub(crate) type GivenDisks = BTreeMap<DiskName, PathBuf>;
+/// The files that the user has named for disks. A disk without one is left out.
+pub(crate) type GivenDisks = BTreeMap<DiskName, Option<PathBuf>>;
 
 const TPM: &str = "the TPM is not kept: a guest with BitLocker asks for its recovery key";
 
@@ -59,6 +62,9 @@ pub(crate) struct Machine {
     memory: Option<ByteSize>,
     firmware: Option<Firmware>,
     arch: Option<Arch>,
+    is_windows: bool,
+    /// Whether its hardware clock shows local time. By default, that of Windows does.
+    local_clock: Option<bool>,
     /// The boot disk comes first.
     disks: Vec<Disk>,
     cards: Vec<Card>,
@@ -93,8 +99,11 @@ pub(crate) fn read(path: &Path, given: &GivenDisks) -> Result<Machine> {
         read_unpacked(path, file.unpacked()?, given)?
     };
     for (name, path) in given {
-        if machine.disks.iter().all(|disk| disk.name != *name) {
-            machine.disks.push(Disk::given(name.clone(), path, Device::Unknown)?);
+        match (path, machine.disks.iter().position(|disk| disk.name == *name)) {
+            (Some(path), None) => machine.disks.push(Disk::given(name.clone(), path, Device::Unknown)?),
+            (Some(_), Some(_)) => {}
+            (None, Some(at)) => machine.notes.push(format!("disk {} is left out", machine.disks.remove(at).name)),
+            (None, None) => return Err(Failure::Usage(format!("there is no disk {name} to leave out"))),
         }
     }
     if machine.name.is_empty() {
@@ -105,24 +114,40 @@ pub(crate) fn read(path: &Path, given: &GivenDisks) -> Result<Machine> {
 
 fn read_unpacked(path: &Path, file: Span, given: &GivenDisks) -> Result<Machine> {
     let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
-    let mut machine = match extension.as_str() {
-        "conf" => return proxmox::from_config(&file, &Package::beside(path)?, given),
-        "ovf" => ovf::read(Package::beside(path)?, &file.name, &file)?,
+    match extension.as_str() {
+        "conf" => proxmox::from_config(&file, &Package::beside(path)?, given),
+        "ovf" => ovf::read(Package::beside(path)?, &file.name, &file, given),
         _ if extension == "ova" || Package::is_archive(&file)? => {
             let (package, name, descriptor) = Package::archive(&file)?;
-            ovf::read(package, &name, &descriptor)?
+            ovf::read(package, &name, &descriptor, given)
         }
-        _ => one_disk(path, file)?,
-    };
-    for disk in &mut machine.disks {
-        if let Some(path) = given.get(&disk.name) {
-            *disk = Disk::given(disk.name.clone(), path, disk.controller.clone())?;
-        }
+        _ => one_disk(path, file, given),
     }
-    Ok(machine)
 }
 
-fn one_disk(path: &Path, file: Span) -> Result<Machine> {
+/// The refusal of a file that has no disk. Two kinds of text are common.
+fn no_disk(file: &Span) -> Result<Failure> {
+    let head = file.head()?;
+    let text = String::from_utf8_lossy(&head);
+    let mut disks =
+        text.lines().filter(|line| line.to_lowercase().contains(".filename")).filter_map(|line| line.split('"').nth(1));
+    let disk = disks.find(|name| name.ends_with(".vmdk"));
+    Ok(if disk.is_some() || file.name.ends_with(".vmx") {
+        let disk = disk.unwrap_or("DISK.vmdk");
+        let hint =
+            format!("export the VM as OVF, or give its disk: waifuctl import {disk:?} --cpus COUNT --memory SIZE");
+        file.refuse("VMware's .vmx files are not read", hint)
+    } else if text.lines().any(|line| ["memory:", "boot:", "ostype:"].iter().any(|key| line.starts_with(key))) {
+        file.refuse("this looks like a configuration of Proxmox", "rename it, so that it ends in .conf")
+    } else {
+        file.refuse(
+            "this is neither a VM nor a disk with a partition table",
+            "give an .ova, .ovf, .vmdk, .qcow2 or raw file, or a .conf or .vma of Proxmox",
+        )
+    })
+}
+
+fn one_disk(path: &Path, file: Span, given: &GivenDisks) -> Result<Machine> {
     let content = Content::given(path, file.clone())?;
     if content.is_raw() {
         // The first volume descriptor of ISO 9660 (ECMA-119, 8.1).
@@ -130,17 +155,19 @@ fn one_disk(path: &Path, file: Span) -> Result<Machine> {
             return Err(file.refuse("this is a CD image", "waifuctl template add NAME --file FILE"));
         }
         if !file.has_at(510, &[0x55, 0xaa])? {
-            return Err(file.refuse(
-                "this is neither a VM nor a disk with a partition table",
-                "give an .ova, .ovf, .vmdk, .qcow2 or raw file, or a .conf or .vma of Proxmox",
-            ));
+            return Err(no_disk(&file)?);
         }
     }
     let notes = vmdk::later_snapshot(path).map(|snapshot| {
         format!("{snapshot} looks like a snapshot of this disk; what the guest wrote since then is not imported")
     });
-    let disk = Disk::new(numbered(1)?, content, Device::<DiskBus>::Unknown);
+    let disk = Disk::chosen(numbered(1)?, given, vmdk::controller(path, &file, &content)?, || Ok(content))?;
     Ok(Machine { disks: vec![disk], notes: notes.into_iter().collect(), ..Machine::default() })
+}
+
+/// Whether a list of words, with spaces between them, has this one.
+fn has(list: &str, word: &str) -> bool {
+    list.split(' ').any(|other| other == word)
 }
 
 /// The name of a disk that has none, counted from one.

@@ -1,10 +1,10 @@
 //! Reads an OVF descriptor (DMTF DSP0243), with the extensions of VMware and VirtualBox.
 
 use super::{
-    Card, Device, Machine, Result, TPM,
+    Card, Device, GivenDisks, Machine, Result,
     disk::{CONVERT, Content, Disk},
     manifest::Manifest,
-    numbered,
+    numbered, ovf_notes,
     package::Package,
     span::Span,
     xml::Element,
@@ -24,9 +24,6 @@ mod kind {
     pub(super) const MEMORY: &str = "4";
     pub(super) const IDE: &str = "5";
     pub(super) const CARD: &str = "10";
-    pub(super) const FLOPPY: &str = "14";
-    pub(super) const CD: &str = "15";
-    pub(super) const DVD: &str = "16";
     pub(super) const DISK: &str = "17";
     pub(super) const LOGICAL_DISK: &str = "31";
 }
@@ -39,7 +36,7 @@ struct Files {
     unlisted: Vec<String>,
 }
 
-pub(super) fn read(package: Package, path: &str, file: &Span) -> Result<Machine> {
+pub(super) fn read(package: Package, path: &str, file: &Span, given: &GivenDisks) -> Result<Machine> {
     let name = Path::new(Path::new(path).file_name().unwrap_or_default());
     let manifest = package.manifest(name)?;
     let mut files =
@@ -56,11 +53,16 @@ pub(super) fn read(package: Package, path: &str, file: &Span) -> Result<Machine>
         name: system.text_of("Name").or(system.attribute("id")).unwrap_or_default().to_owned(),
         firmware: firmware(system),
         arch: Some(arch(system)),
-        disks: disks(file, &document, &items, &mut files)?,
+        is_windows: is_windows(system),
+        local_clock: system.all("RTC").first().and_then(|clock| clock.attribute("localOrUTC")).map(|is| is != "UTC"),
+        disks: disks(file, &document, &items, given, &mut files)?,
         cards: cards(system, &items),
-        notes: notes(system, &items),
+        notes: ovf_notes::of(&document, system, &items),
         ..Machine::default()
     };
+    if let Some(root) = root_disk(system, &items) {
+        machine.disks[..=root].rotate_right(1);
+    }
     let quantity = |item: &Element| item.text_of("VirtualQuantity")?.parse::<u64>().ok();
     machine.cpus = of_kind(&items, &[kind::CPU]).next_back().and_then(|item| quantity(item)?.try_into().ok());
     machine.memory = of_kind(&items, &[kind::MEMORY]).next_back().and_then(|item| {
@@ -87,7 +89,7 @@ fn items<'a>(document: &Element, system: &'a Element) -> Vec<&'a Element> {
     sections.into_iter().take(1).flat_map(|section| &section.children).filter(applies).collect()
 }
 
-fn is_true(value: Option<&str>) -> bool {
+pub(super) fn is_true(value: Option<&str>) -> bool {
     value.is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
 }
 
@@ -95,7 +97,7 @@ fn of_kind<'a>(items: &[&'a Element], kinds: &[&str]) -> impl DoubleEndedIterato
     items.iter().copied().filter(move |item| item.text_of("ResourceType").is_some_and(|kind| kinds.contains(&kind)))
 }
 
-fn subtype(item: &Element) -> String {
+pub(super) fn subtype(item: &Element) -> String {
     item.text_of("ResourceSubType").unwrap_or_default().to_lowercase()
 }
 
@@ -158,18 +160,21 @@ fn cards(system: &Element, items: &[&Element]) -> Vec<Card> {
     of_kind(items, &[kind::CARD]).map(|item| card(&subtype(item), item.text_of("Address"))).collect()
 }
 
-fn notes(system: &Element, items: &[&Element]) -> Vec<String> {
-    let has_medium = |item: &Element| item.text_of("HostResource").is_some();
-    let notes = [
-        (is_true(setting(system, "bootOptions.efiSecureBootEnabled")), "Secure Boot is not kept"),
-        (items.iter().any(|item| subtype(item) == "vmware.vtpm"), TPM),
-        (
-            of_kind(items, &[kind::FLOPPY, kind::CD, kind::DVD]).any(has_medium),
-            "images of CDs and floppy disks are not imported",
-        ),
-        (!system.all("Property").is_empty(), "the guest does not get the appliance's OVF properties"),
-    ];
-    notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()).collect()
+fn is_windows(system: &Element) -> bool {
+    system.all("OperatingSystemSection").iter().any(|section| {
+        let names = [section.attribute("osType"), section.text_of("OSType"), section.text_of("Description")];
+        names.into_iter().flatten().any(|name| name.to_lowercase().trim_start_matches("microsoft ").starts_with("win"))
+    })
+}
+
+/// The place of the disk that VMware's boot order names, or else of the one with the lowest address on the first controller.
+fn root_disk(system: &Element, items: &[&Element]) -> Option<usize> {
+    let disks: Vec<_> = of_kind(items, &[kind::DISK, kind::LOGICAL_DISK]).collect();
+    let place = |id| disks.iter().position(|disk| disk.text_of("InstanceID") == Some(id));
+    let named = system.all("BootOrderSection").into_iter().find_map(|section| place(section.attribute("instanceId")?));
+    let beside_first = (0..disks.len()).filter(|at| disks[*at].text_of("Parent") == disks[0].text_of("Parent"));
+    let address = |at: &usize| disks[*at].text_of("AddressOnParent").and_then(|number| number.parse().ok());
+    named.or_else(|| beside_first.min_by_key(|at| address(at).unwrap_or(u32::MAX)))
 }
 
 fn controller(item: &Element) -> Device<DiskBus> {
@@ -182,7 +187,13 @@ fn controller(item: &Element) -> Device<DiskBus> {
     }
 }
 
-fn disks(descriptor: &Span, document: &Element, items: &[&Element], files: &mut Files) -> Result<Vec<Disk>> {
+fn disks(
+    descriptor: &Span,
+    document: &Element,
+    items: &[&Element],
+    given: &GivenDisks,
+    files: &mut Files,
+) -> Result<Vec<Disk>> {
     let declared = document.all_by("Disk", "diskId");
     let references = document.all_by("File", "id");
     let by_id: BTreeMap<_, _> = items.iter().filter_map(|item| Some((item.text_of("InstanceID")?, *item))).collect();
@@ -201,18 +212,19 @@ fn disks(descriptor: &Span, document: &Element, items: &[&Element], files: &mut 
             Some(disk) if disk.attribute("parentRef").is_some() => {
                 return Err(descriptor.refuse(format!("disk {id} has only the changes to another one"), CONVERT));
             }
-            Some(disk) => (disk.attribute("fileRef"), capacity(document, disk)),
+            Some(disk) => (disk.attribute("fileRef").filter(|id| !id.is_empty()), capacity(document, disk)),
             None => return Err(unknown()),
         };
-        let content = match file {
-            Some(id) => files.content(references.get(id).ok_or_else(unknown)?, capacity)?,
-            None if capacity.is_some() => Content::Empty,
-            None => return Err(descriptor.damaged(format!("disk {id} has neither a file nor a size"))),
+        let content = || match file {
+            Some(id) => files.content(references.get(id).ok_or_else(unknown)?, capacity),
+            None if capacity.is_some() => Ok(Content::Empty),
+            None => Err(descriptor.damaged(format!("disk {id} has neither a file nor a size"))),
         };
         let parent = item.text_of("Parent").and_then(|id| by_id.get(id));
-        let disk =
-            Disk::new(numbered(disks.len() + 1)?, content, parent.map_or(Device::Unknown, |one| controller(one)));
-        disks.push(Disk { size: disk.size.max(capacity.unwrap_or(0)), ..disk });
+        let name = numbered(disks.len() + 1)?;
+        let least = capacity.filter(|_| !given.contains_key(&name)).unwrap_or(0);
+        let disk = Disk::chosen(name, given, parent.map_or(Device::Unknown, |one| controller(one)), content)?;
+        disks.push(Disk { size: disk.size.max(least), ..disk });
     }
     Ok(disks)
 }

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use waifud_api::import::{DiskFile, DiskFormat, NamedDiskFile, VmImport};
 use waifud_model::{
     hardware::{CardMacs, CardModel, CpuModel, DiskBus, Firmware},
+    import::SOCKETS,
     labels::Labels,
     name::{BridgeName, DiskName, NodeName, PoolName, VmName},
+    node::Arch,
     size::ByteSize,
     storage::ZFS_BLOCK,
     vm_value,
@@ -18,7 +20,6 @@ const CPUS: u32 = 2;
 const MEMORY: ByteSize = ByteSize::gib(2);
 const NOT_STATED: &str = "not in the files";
 const MIB: u64 = 1 << 20;
-const NAME_MAX: usize = 63;
 
 #[derive(Debug, Default)]
 pub(crate) struct Choices {
@@ -74,8 +75,9 @@ impl Plan {
             }
         };
         // Guests from VMware and VirtualBox rarely have virtio's drivers, and those from QEMU mostly do.
-        let is_from_qemu =
-            machine.arch.is_none() && matches!(boot.content, Content::File(_, DiskFormat::Raw | DiskFormat::Qcow2, _));
+        let is_from_qemu = machine.arch.is_none()
+            && boot.controller == Device::Unknown
+            && matches!(boot.content, Content::File(_, DiskFormat::Raw | DiskFormat::Qcow2, _));
         let (bus, model) = if is_from_qemu { Default::default() } else { (DiskBus::Sata, CardModel::E1000) };
         let controller = match &boot.controller {
             Device::Same(DiskBus::Ide) if others.len() > DiskBus::IDE_SLOTS.into() => {
@@ -96,9 +98,10 @@ impl Plan {
         };
         let macs = machine.cards.iter().take(choices.bridges.len()).map(|card| card.mac);
         let macs = choices.macs.unwrap_or_else(|| macs.collect());
+        let no_name = || Failure::Usage(format!("{:?} gives no name: use --name", machine.name));
         let vm = vm_value! {
             VmImport {
-                name: choices.name.map_or_else(|| name_like(&machine.name), Ok)?,
+                name: choices.name.or_else(|| VmName::like(&machine.name)).ok_or_else(no_name)?,
                 cpus,
                 memory,
                 root: file(boot),
@@ -108,6 +111,8 @@ impl Plan {
                 labels: choices.labels,
                 bridges: choices.bridges,
                 stopped: choices.stopped,
+                local_clock: machine.local_clock.unwrap_or(machine.is_windows),
+                hyperv: machine.is_windows && machine.arch == Some(Arch::X86_64),
             } default hardware
         };
         let cpu_model = CpuModel::unspecified();
@@ -118,6 +123,14 @@ impl Plan {
             Content::Extents(_) | Content::Backup(..) => format!("{}, {}", disk.name, file.size),
         });
         Ok(Self { notes: notes(machine, &vm), disks: disks.collect(), guessed, vm })
+    }
+
+    /// Gives up what a cluster takes only from feature level 3 on.
+    pub(crate) fn keep_to_second_level(&mut self) {
+        (self.vm.local_clock, self.vm.hyperv) = (false, false);
+        let note =
+            "its clock shows UTC, and it lacks Hyper-V's interfaces; to keep both, first run waifuctl cluster upgrade";
+        self.notes.push(note.to_owned());
     }
 
     pub(crate) fn details(&self, place: &str) -> Details {
@@ -139,6 +152,8 @@ impl Plan {
             .with("firmware", setting("firmware", &vm.firmware))
             .with("disk bus", setting("disk_bus", &vm.disk_bus))
             .with("card model", setting("card_model", &vm.card_model))
+            .with_some("clock", vm.local_clock.then_some("the node's local time"))
+            .with_some("Hyper-V", vm.hyperv.then_some("its basic interfaces, for Windows"))
             .with_each("root disk", self.disks.iter().take(1))
             .with_each("other disks", self.disks.iter().skip(1))
             .with_each("networks", std::iter::once("the cluster's, on a new card".to_owned()).chain(bridges))
@@ -172,14 +187,6 @@ fn round_up(bytes: u64, unit: u64) -> ByteSize {
     ByteSize::bytes(bytes.checked_next_multiple_of(unit).unwrap_or(u64::MAX))
 }
 
-/// The nearest valid name: `Web Server_1` becomes `web-server-1`.
-fn name_like(name: &str) -> Result<VmName> {
-    let words = name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    let mut joined = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
-    joined.truncate(NAME_MAX);
-    VmName::new(joined.trim_end_matches('-')).map_err(|_| Failure::Usage(format!("{name:?} gives no name: use --name")))
-}
-
 fn notes(machine: &Machine, vm: &VmImport) -> Vec<String> {
     let mut notes = machine.notes.clone();
     for (number, card) in (1..).zip(&machine.cards).skip(vm.bridges.len()) {
@@ -188,6 +195,9 @@ fn notes(machine: &Machine, vm: &VmImport) -> Vec<String> {
     }
     if machine.disks.iter().any(|disk| disk.controller != machine.disks[0].controller) {
         notes.push("all disks get the same bus, so the guest may see some under other names".to_owned());
+    }
+    if machine.is_windows && vm.cpus > 1 {
+        notes.push(SOCKETS.to_owned());
     }
     if vm.firmware == Firmware::Uefi {
         notes.push("UEFI's boot entries are not kept: the disk needs a boot loader in EFI/BOOT".to_owned());

@@ -1,13 +1,15 @@
 //! Reads the configuration of a Proxmox VM (`qm.conf(5)`), from its own file or from a backup.
 
 use super::{
-    Card, Device, GivenDisks, Machine, Result, TPM,
+    Card, Device, GivenDisks, Machine, Result,
     disk::{Content, Disk},
     package::Package,
+    proxmox_notes, qcow2,
     span::Span,
     vma,
 };
 use std::collections::BTreeMap;
+use waifud_api::import::DiskFormat;
 use waifud_model::{
     hardware::{DiskBus, Firmware},
     name::DiskName,
@@ -16,21 +18,14 @@ use waifud_model::{
 };
 
 /// The kinds of drives. Without a boot order, the VM boots from the first one.
-const DRIVES: [&str; 4] = ["virtio", "scsi", "sata", "ide"];
-
-/// The settings that cannot be kept, without their numbers.
-const LOST: [(&str, &str); 5] = [
-    ("hostpci", "PCI devices of the host are not kept"),
-    ("usb", "USB devices are not kept"),
-    ("virtiofs", "directories that the host shares are not kept"),
-    ("unused", "unused disks are not imported"),
-    ("tpmstate", TPM),
-];
+pub(super) const DRIVES: [&str; 4] = ["virtio", "scsi", "sata", "ide"];
 
 /// The present settings of a VM.
-struct Config<'a> {
-    values: BTreeMap<&'a str, &'a str>,
-    has_snapshots: bool,
+pub(super) struct Config<'a> {
+    /// A line without a colon is a key without a value.
+    pub(super) values: BTreeMap<&'a str, &'a str>,
+    /// The lines of all sections.
+    pub(super) later: Vec<&'a str>,
 }
 
 struct Drive<'a> {
@@ -46,12 +41,11 @@ pub(super) fn from_config(file: &Span, package: &Package, given: &GivenDisks) ->
     let config = Config::parse(&text);
     let mut machine = config.machine(file)?;
     for drive in config.drives() {
-        let disk = match given.get(&drive.name) {
-            Some(path) => Disk::given(drive.name, path, drive.controller)?,
-            None => Disk::new(drive.name.clone(), drive.find(file, package)?, drive.controller),
-        };
+        let disk =
+            drive.disk(given, || config.refuse_namesake(file, &drive).and_then(|()| drive.find(file, package)))?;
+        let is_cut_off = |stated: &u64| *stated > disk.size && given.get(&drive.name) != Some(&None);
         // A raw disk has no other sign of being cut off.
-        if let Some(stated) = option(drive.value, "size").and_then(size).filter(|stated| *stated > disk.size) {
+        if let Some(stated) = option(drive.value, "size").and_then(size).filter(is_cut_off) {
             return Err(file.refuse(
                 format!("disk {} should have {stated} bytes, but its file has {}", disk.name, disk.size),
                 "copy the disk again, or correct size= in the configuration",
@@ -67,26 +61,40 @@ pub(super) fn from_backup(file: Span, given: &GivenDisks) -> Result<Machine> {
     let header = vma::Header::read(&file)?;
     let config = Config::parse(&header.config);
     let mut machine = config.machine(&file)?;
-    for Drive { name, controller, .. } in config.drives() {
-        match (given.get(&name), header.devices.get(&format!("drive-{name}"))) {
-            (Some(path), _) => machine.disks.push(Disk::given(name, path, controller)?),
-            (None, Some(&(id, size))) => machine.disks.push(Disk::new(name, Content::Backup(id, size), controller)),
-            (None, None) => {
-                machine.notes.push(format!("disk {name} is not in the backup; add it with --disk {name}=FILE"))
-            }
+    for drive in config.drives() {
+        let name = &drive.name;
+        let content = header.devices.get(&format!("drive-{name}")).map(|&(id, size)| Content::Backup(id, size));
+        if content.is_some() || given.contains_key(name) {
+            machine.disks.push(drive.disk(given, || Ok(content.unwrap_or(Content::Empty)))?);
+        } else {
+            machine.notes.push(format!("disk {name} is not in the backup; add it with --disk {name}=FILE"));
         }
     }
     Ok(Machine { backup: Some(file), ..machine })
 }
 
 /// An option in a list like `virtio=BC:24:11:00:00:01,bridge=vmbr0`.
-fn option<'a>(list: &'a str, key: &str) -> Option<&'a str> {
+pub(super) fn option<'a>(list: &'a str, key: &str) -> Option<&'a str> {
     list.split(',').find_map(|part| part.trim().strip_prefix(key)?.strip_prefix('='))
 }
 
 /// The option whose key may be left out.
-fn main_option<'a>(list: &'a str, key: &str) -> Option<&'a str> {
+pub(super) fn main_option<'a>(list: &'a str, key: &str) -> Option<&'a str> {
     list.split(',').find(|part| !part.contains('=')).or_else(|| option(list, key))
+}
+
+/// A key without its number.
+pub(super) fn kind(key: &str) -> &str {
+    key.trim_end_matches(|c: char| c.is_ascii_digit())
+}
+
+pub(super) fn volume(drive: &str) -> &str {
+    main_option(drive, "file").or_else(|| option(drive, "volume")).unwrap_or_default()
+}
+
+/// The name of a drive's volume, without its storage and directory.
+fn leaf(drive: &str) -> &str {
+    volume(drive).rsplit(['/', ':']).next().unwrap_or_default()
 }
 
 /// A size like `32G`.
@@ -98,15 +106,16 @@ fn size(text: &str) -> Option<u64> {
 impl<'a> Config<'a> {
     /// Sections with snapshots and pending changes follow the present settings.
     fn parse(text: &'a str) -> Self {
-        let mut lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-        let present = lines.clone().take_while(|line| !line.starts_with('['));
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let is_present = |line: &&str| !line.starts_with('[');
+        let pairs = lines.clone().take_while(is_present).map(|line| line.split_once(':').unwrap_or((line, "")));
         Self {
-            values: present.filter_map(|line| line.split_once(':')).map(|(key, value)| (key, value.trim())).collect(),
-            has_snapshots: lines.any(|line| line.starts_with("snaptime:")),
+            values: pairs.map(|(key, value)| (key, value.trim())).collect(),
+            later: lines.skip_while(is_present).collect(),
         }
     }
 
-    fn get(&self, key: &str) -> Option<&'a str> {
+    pub(super) fn get(&self, key: &str) -> Option<&'a str> {
         self.values.get(key).copied()
     }
 
@@ -122,6 +131,11 @@ impl<'a> Config<'a> {
         if self.get("rootfs").is_some() {
             return Err(file.refuse("this is a container, not a VM", "give a file from /etc/pve/qemu-server"));
         }
+        if self.get("lock") == Some("suspended") {
+            return Err(
+                file.refuse("the VM is hibernated, and its memory would be lost", "resume it, and shut it down")
+            );
+        }
         let number = |key: &str, default: u32| {
             let Some(value) = self.get(key) else { return Ok(default) };
             let number = main_option(value, "current").and_then(|number| number.parse().ok());
@@ -134,30 +148,33 @@ impl<'a> Config<'a> {
             firmware: Some(if self.get("bios") == Some("ovmf") { Firmware::Uefi } else { Firmware::Bios }),
             arch: Some(if self.get("arch") == Some("aarch64") { Arch::Aarch64 } else { Arch::X86_64 }),
             cards: self.numbered("net").into_iter().map(|(_, value)| card(value)).collect(),
-            notes: self.notes(),
+            // The names of all versions of Windows begin like this, and no others.
+            is_windows: self.get("ostype").is_some_and(|name| name.starts_with('w')),
+            local_clock: self.get("localtime").map(|is| !proxmox_notes::is_off(is)),
+            notes: proxmox_notes::of(self),
             ..Machine::default()
         })
     }
 
-    fn notes(&self) -> Vec<String> {
-        let secure_boot = self.get("efidisk0").and_then(|disk| option(disk, "pre-enrolled-keys")) == Some("1");
-        let has_cloud_init = self.all_drives().any(|(_, _, value)| value.contains("cloudinit"));
-        let others = [
-            (secure_boot, "Secure Boot is not kept"),
-            (self.has_snapshots, "snapshots are not imported"),
-            (self.get("args").is_some(), "the arguments for QEMU are not kept"),
-            (has_cloud_init, "the cloud-init drive is not kept; the guest gets its data from the cluster"),
-        ];
-        let lost = LOST.map(|(kind, note)| (!self.numbered(kind).is_empty(), note));
-        let notes = lost.into_iter().chain(others).filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned());
-        let vlans = self.numbered("net").into_iter().filter_map(|(key, value)| {
-            Some(format!("the VLAN tag {} of {key} is not kept: use a bridge in that VLAN", option(value, "tag")?))
-        });
-        notes.chain(vlans).collect()
+    /// Proxmox numbers volumes for each storage, so a name does not tell whose file it is.
+    fn refuse_namesake(&self, file: &Span, drive: &Drive<'_>) -> Result<()> {
+        let stem = |value| leaf(value).split_once('.').map_or(leaf(value), |(stem, _)| stem);
+        let is_volume = |key: &str| DRIVES.iter().chain(&["efidisk", "tpmstate", "unused"]).any(|of| *of == kind(key));
+        let mut others = self.values.iter().filter(|(key, _)| is_volume(key) && **key != drive.name.as_str());
+        let Some((other, _)) = others.find(|(_, value)| stem(value) == stem(drive.value)) else { return Ok(()) };
+        let (name, volume) = (&drive.name, volume(drive.value));
+        Err(file.refuse(
+            format!("the volumes of {name} and {other} are both called {}", stem(drive.value)),
+            format!("name the file: --disk {name}=FILE; on Proxmox, pvesm path {volume} prints it"),
+        ))
     }
 
     fn all_drives(&self) -> impl Iterator<Item = (&'static str, &'a str, &'a str)> {
         DRIVES.into_iter().flat_map(|kind| self.numbered(kind).into_iter().map(move |(key, value)| (kind, key, value)))
+    }
+
+    pub(super) fn boot_order(&self) -> impl Iterator<Item = &'a str> {
+        self.get("boot").and_then(|boot| option(boot, "order")).or(self.get("bootdisk")).unwrap_or_default().split(';')
     }
 
     /// The drives with disks, the boot disk first.
@@ -171,9 +188,8 @@ impl<'a> Config<'a> {
             Some(Drive { name: key.parse().ok()?, value, controller })
         });
         let mut drives: Vec<_> = drives.collect();
-        let order = self.get("boot").and_then(|boot| option(boot, "order")).or(self.get("bootdisk"));
-        let mut order = order.unwrap_or_default().split(';');
-        if let Some(boot) = order.find_map(|key| drives.iter().position(|drive| drive.name.as_str() == key)) {
+        if let Some(boot) = self.boot_order().find_map(|key| drives.iter().position(|drive| drive.name.as_str() == key))
+        {
             drives[..=boot].rotate_right(1);
         }
         drives
@@ -194,10 +210,22 @@ fn card(value: &str) -> Card {
 }
 
 impl Drive<'_> {
+    fn disk(&self, given: &GivenDisks, find: impl FnOnce() -> Result<Content>) -> Result<Disk> {
+        let disk = Disk::chosen(self.name.clone(), given, self.controller.clone(), find)?;
+        // Proxmox keeps qcow2 on LVM too. A guest can write any header to a raw disk, but not to its configuration.
+        let is_qcow2 = option(self.value, "format") == Some("qcow2") || leaf(self.value).ends_with(".qcow2");
+        match &disk.content {
+            Content::File(file, DiskFormat::Raw, _) if is_qcow2 && file.has_at(0, qcow2::MAGIC)? => {
+                let content = Content::File(file.clone(), DiskFormat::Qcow2, qcow2::size(file)?);
+                Ok(Disk::new(disk.name, content, disk.controller))
+            }
+            _ => Ok(disk),
+        }
+    }
+
     /// The file that is named like its volume. The volume's own path is never opened.
     fn find(&self, config: &Span, package: &Package) -> Result<Content> {
-        let volume = main_option(self.value, "file").or_else(|| option(self.value, "volume")).unwrap_or_default();
-        let leaf = volume.rsplit(['/', ':']).next().unwrap_or_default();
+        let (volume, leaf) = (volume(self.value), leaf(self.value));
         for name in ["", ".raw", ".qcow2", ".vmdk"].map(|extension| format!("{leaf}{extension}")) {
             let Some(file) = package.find(&name)? else { continue };
             // A guest can write any header to a raw disk, so only the name decides, as in Proxmox.
@@ -208,6 +236,11 @@ impl Drive<'_> {
             return content.ok_or_else(|| file.damaged("it does not have the format that its name says"));
         }
         let name = &self.name;
+        if volume.starts_with("/dev/") {
+            let hint =
+                format!("leave it out with --without-disk {name}, or copy it into the VM: --disk {name}={volume}");
+            return Err(config.refuse(format!("{name} is a disk of the host"), hint));
+        }
         Err(config.refuse(
             format!("there is no file {leaf} beside it, for disk {name}"),
             format!("copy the disk there, or name it: --disk {name}=FILE; on Proxmox, pvesm path {volume} prints it"),

@@ -4,10 +4,15 @@
 //! is the one that `block/vmdk.c` of QEMU reads.
 
 use super::{
-    Result, little_endian,
+    Device, Result,
+    disk::Content,
+    little_endian,
     span::{Span, Visit},
 };
+use encoding_rs::Encoding;
 use std::{io::Read as _, path::Path};
+use waifud_api::import::DiskFormat;
+use waifud_model::hardware::DiskBus;
 
 pub(super) const MAGIC: &[u8] = b"KDMV";
 
@@ -21,6 +26,8 @@ const TABLE_ENTRIES_MAX: u64 = 512;
 const TABLES_MAX: u64 = 1 << 21;
 /// A compressed grain begins with its sector on the disk (8 bytes) and its length (4 bytes).
 const MARKER: u64 = 12;
+/// The version of VMware's tools that qemu-img claims.
+const QEMU_TOOLS: &str = "2147483647";
 const CONSOLIDATE: &str = "delete the VM's snapshots in VMware, or export it as OVF";
 
 #[derive(Debug)]
@@ -66,7 +73,11 @@ pub(super) fn is_descriptor(file: &Span) -> Result<bool> {
 
 /// Opens the extents that a descriptor lists in lines like `RW 4192256 SPARSE "web-s001.vmdk"`.
 pub(super) fn extents(file: &Span, open: &mut dyn FnMut(&str) -> Result<Span>) -> Result<Vec<Extent>> {
-    let text = file.text()?;
+    let mut text = file.text()?;
+    let encoding = value(&text, "encoding").and_then(|name| Encoding::for_label(name.as_bytes()));
+    if let Some(encoding) = encoding.filter(|_| text.contains(char::REPLACEMENT_CHARACTER)) {
+        text = encoding.decode(&file.read_at(0, file.len)?).0.into_owned();
+    }
     refuse_snapshot(file, &text)?;
     let mut extents = Vec::new();
     for line in text.split('\0').next().unwrap_or_default().lines() {
@@ -94,10 +105,40 @@ pub(super) fn extents(file: &Span, open: &mut dyn FnMut(&str) -> Result<Span>) -
                 Extent::Sparse(Sparse { size, ..sparse })
             }
             "ZERO" => Extent::Zeros(size),
+            "VMFSRDM" | "VMFSRAW" => {
+                let hint = "attach that disk to this machine, and give its device in place of this file";
+                return Err(file.refuse("it has no data, but stands for a disk of the host", hint));
+            }
             kind => return Err(file.refuse(format!("extents of the type {kind} cannot be imported"), CONSOLIDATE)),
         });
     }
     if extents.is_empty() { Err(file.damaged("it lists no extent")) } else { Ok(extents) }
+}
+
+/// The controller that a single file's descriptor names. That of `web-flat.vmdk` is `web.vmdk`.
+pub(super) fn controller(path: &Path, file: &Span, content: &Content) -> Result<Device<DiskBus>> {
+    let flat = path.to_str().and_then(|path| path.strip_suffix("-flat.vmdk")).map(|stem| format!("{stem}.vmdk"));
+    let descriptor = match (content, flat) {
+        (Content::Extents(_), _) => file.text()?,
+        (Content::File(_, DiskFormat::Vmdk, _), _) => {
+            let (at, len) = Sparse::open(file)?.descriptor;
+            file.part(at, len)?.text()?
+        }
+        (_, Some(beside)) if Path::new(&beside).is_file() => {
+            String::from_utf8_lossy(&Span::open(beside.as_ref())?.head()?).into_owned()
+        }
+        (_, Some(_)) => String::new(),
+        (_, None) => return Ok(Device::Unknown),
+    };
+    // VirtualBox and qemu-img write IDE whatever the guest had.
+    let is_meant =
+        value(&descriptor, "ddb.uuid.image").is_none() && value(&descriptor, "ddb.toolsVersion") != Some(QEMU_TOOLS);
+    Ok(match value(&descriptor, "ddb.adapterType") {
+        Some("ide") if !is_meant => Device::Unknown,
+        Some("ide") => Device::Same(DiskBus::Ide),
+        Some(other) => Device::Other(format!("the controller {other}")),
+        None => Device::Other("VMware's controller".to_owned()),
+    })
 }
 
 /// A file beside `path` that VMware would have created for a snapshot of it.

@@ -14,7 +14,7 @@ const DEPTH_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Element {
     pub(super) name: String,
-    attributes: BTreeMap<String, String>,
+    pub(super) attributes: BTreeMap<String, String>,
     text: String,
     pub(super) children: Vec<Self>,
 }

@@ -21,7 +21,8 @@ pub(super) fn read(
 ) {
     // Without a model, QEMU emulates this one.
     let model = |card: &Element| card.get("model@type").unwrap_or("rtl8139").to_owned();
-    hardware.card_model = match devices.find("interface").map(model) {
+    let first_kept = devices.all("interface").find(|card| bridge(card, details).is_ok());
+    hardware.card_model = match first_kept.or(devices.find("interface")).map(model) {
         Some(model) if !model.starts_with("virtio") => model.parse().unwrap_or(CardModel::E1000),
         _ => CardModel::Virtio,
     };

@@ -2,6 +2,7 @@
 
 mod cards;
 mod disks;
+mod losses;
 mod plain;
 mod read;
 #[cfg(test)]

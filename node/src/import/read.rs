@@ -1,57 +1,16 @@
 //! Makes the specification of a VM from a foreign domain, and finds what it cannot keep.
 
-use super::{Findings, cards, disks};
+use super::{Findings, cards, disks, losses};
 use crate::hypervisor::{DomainDetails, DomainState, Element, ForeignDomain};
 use waifud_model::{
     change::DESCRIPTION_MAX,
     hardware::{Firmware, Hardware, MachineType, Q35},
-    import::Loader,
-    name::{LABEL_MAX, VmName},
+    import::{Loader, SOCKETS},
+    name::VmName,
     node::Arch,
     size::ByteSize,
     vm::{ImageRef, VmSpec},
 };
-
-/// Devices that need no mention: every VM has one like them, or other functions deal with them.
-const USUAL_DEVICES: [&str; 13] = [
-    "emulator",
-    "disk",
-    "controller",
-    "interface",
-    "serial",
-    "console",
-    "input",
-    "video",
-    "memballoon",
-    "rng",
-    "panic",
-    "audio",
-    "hub",
-];
-
-/// The same for the other parts of a domain.
-const USUAL_PARTS: [&str; 20] = [
-    "name",
-    "uuid",
-    "title",
-    "description",
-    "metadata",
-    "memory",
-    "currentMemory",
-    "vcpu",
-    "vcpus",
-    "resource",
-    "os",
-    "features",
-    "cpu",
-    "clock",
-    "on_poweroff",
-    "on_reboot",
-    "on_crash",
-    "pm",
-    "devices",
-    "seclabel",
-];
 
 /// What a node can give to a guest.
 #[derive(Debug, Clone, Copy)]
@@ -92,15 +51,8 @@ pub(crate) fn read(domain: &ForeignDomain, details: &DomainDetails, host: Host) 
     let devices = xml.find("devices").unwrap_or(&empty);
     disks::read(domain, details, &mut spec, &mut found);
     cards::read(devices, details, host, &mut spec.hardware, &mut found);
-    others(xml, devices, &mut found);
-    Reading { name: vm_name(&domain.name), spec, findings: found }
-}
-
-fn vm_name(domain: &str) -> Option<VmName> {
-    let words = domain.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    let mut name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
-    name.truncate(LABEL_MAX);
-    name.trim_end_matches('-').parse().ok()
+    losses::find(xml, devices, &mut found);
+    Reading { name: VmName::like(&domain.name), spec, findings: found }
 }
 
 fn description(xml: &Element) -> String {
@@ -141,9 +93,7 @@ fn cpus(xml: &Element, host: Host, found: &mut Findings) -> u32 {
         found.changes.push(format!("its CPU model is host instead of {model}"));
     }
     if xml.find("cpu/topology").is_some() && cpus > 1 {
-        found
-            .changes
-            .push("each CPU is a socket of its own; editions of Windows for desktops use at most 4".to_owned());
+        found.changes.push(SOCKETS.to_owned());
     }
     cpus.min(host.threads)
 }
@@ -190,36 +140,5 @@ fn firmware(xml: &Element, hardware: &mut Hardware, found: &mut Findings) {
     hardware.inherited.loader = code.map(|code| Loader { code, template, secure });
     if hardware.inherited.loader.is_none() {
         found.changes.push("its definition names no build of UEFI, so it gets one without Secure Boot".to_owned());
-    }
-}
-
-/// Finds the devices and settings that VMs do not have.
-fn others(xml: &Element, devices: &Element, found: &mut Findings) {
-    let mut lost = Vec::new();
-    for device in devices.children.iter().filter(|device| !USUAL_DEVICES.contains(&device.name.as_str())) {
-        let kind = device.get("@type").unwrap_or_default();
-        lost.push(match device.name.as_str() {
-            "graphics" => format!("its {kind} display; waifuctl vnc shows the screen"),
-            "channel" if device.get("target@name") == Some("org.qemu.guest_agent.0") => continue,
-            // These belong to the display.
-            "channel" | "redirdev" if kind.starts_with("spice") || kind == "qemu-vdagent" => continue,
-            // Part of the chipset.
-            "watchdog" if device.get("@model") == Some("itco") => continue,
-            "tpm" => "its TPM: a guest that unlocks its disk with it, as BitLocker does, asks for its recovery key"
-                .to_owned(),
-            "hostdev" => format!("the host's {kind} devices that are passed to it"),
-            "filesystem" => format!("the shared directory {}", device.get("source@dir").unwrap_or_default()),
-            other => format!("its device <{other}>"),
-        });
-    }
-    if devices.all("serial").count() > 1 || devices.all("serial").any(|port| port.get("@type") != Some("pty")) {
-        lost.push("its serial ports, except one for waifuctl console".to_owned());
-    }
-    let parts = xml.children.iter().filter(|part| !USUAL_PARTS.contains(&part.name.as_str()));
-    lost.extend(parts.map(|part| format!("its settings in <{}>", part.name)));
-    for loss in lost {
-        if !found.losses.contains(&loss) {
-            found.losses.push(loss);
-        }
     }
 }

@@ -49,6 +49,29 @@ fn card_of_a_released_vm_gets_another_address() {
 }
 
 #[test]
+fn unknown_elements_are_named_as_losses() {
+    let more = [
+        ("<apic/>", "<kvm><hidden state='on'/></kvm><vmport state='off'/><hyperv><vapic/><synic/></hyperv>"),
+        ("<boot dev='hd'/>", "<smbios mode='host'/><acpi><table>/slic</table></acpi>"),
+        ("<target dev='vda' bus='virtio'/>", "<wwn>5</wwn><iotune/>"),
+        (
+            "<devices>",
+            "<input type='evdev'/><video><model type='qxl'/></video><hostdev type='pci'><boot order='1'/></hostdev>",
+        ),
+    ];
+    let xml = more.iter().fold(DEBIAN.to_owned(), |xml, (after, new)| xml.replace(after, &format!("{after}{new}")));
+    expect![[r#"
+        the host's input devices that are passed to it (evdev)
+        its qxl video card; it gets the one that all VMs have
+        the host's pci device that it boots from; its disks may have no system
+        <smbios>, <acpi> in its <os>
+        <synic> in its <hyperv>
+        <kvm> in its <features>
+        <wwn>, <iotune> of its disk vda"#]]
+    .assert_eq(&reading(&domain(&xml)).findings.losses.join("\n"));
+}
+
+#[test]
 fn disks_that_cannot_be_kept_prevent_the_import() {
     let source = "<source file='/var/lib/libvirt/images/debian11.qcow2'/>";
     let cases = [

@@ -56,6 +56,12 @@ vm_struct! {
             /// Whether to leave it stopped.
             #[serde(default)]
             pub stopped: bool,
+            /// Whether its hardware clock shows the host's local time, as Windows expects. Since feature level 3.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub local_clock: bool,
+            /// Whether it gets Hyper-V's interfaces, with which Windows runs faster. Since feature level 3.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub hyperv: bool,
         }
         requested(hardware)
     }

@@ -24,6 +24,7 @@ use waifud_model::{
     command::{Command, CreateVm},
     hardware::{CpuModel, DataDisk, Hardware},
     ids::{Generation, VmId},
+    import::Inherited,
     level,
     node::Node,
     placement,
@@ -52,7 +53,9 @@ pub(crate) async fn replay(app: &App, author: &Author) -> Result<Option<Done<wir
 pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Result<Plan, Failure> {
     // A missing quorum is better reported before the upload than after it.
     app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
-    app.consensus.check_level(level::SECOND).map_err(Failure::Propose)?;
+    // An older node would refuse the request when it is passed on.
+    let needed = if import.local_clock || import.hyperv { level::THIRD } else { level::SECOND };
+    app.consensus.check_level(needed).map_err(Failure::Propose)?;
     let mut spec = spec_of(import)?;
     let request = placement::Request { arch: import.arch, pin: import.node.clone(), ..placement::Request::of(&spec) };
     let nodes = app.consensus.read(ClusterNodes::read).await?;
@@ -102,7 +105,7 @@ fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
             disk_pools: import.disks.iter().map(|disk| (disk.name.clone(), import.pool.clone())).collect(),
             installed: false,
             imported: None,
-            inherited: Default::default(),
+            inherited: Inherited { local_clock: import.local_clock, hyperv: import.hyperv, ..Inherited::default() },
         } copied hardware from import
     };
     if hardware.cpu_model.is_unspecified() {

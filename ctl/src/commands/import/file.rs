@@ -21,11 +21,13 @@ use waifud_api::{
     client::ClientError,
     exit::Exit,
     import::VmImport,
+    problem::ProblemCode,
     vm::{Placement, Vm},
 };
 use waifud_model::{
     hardware::{CardMacs, CardModel, DiskBus},
     labels::{Label, Labels},
+    level::THIRD,
     name::{BridgeName, DiskName, NameError, NodeName, PoolName, VmName},
     size::ByteSize,
 };
@@ -60,6 +62,9 @@ pub(super) struct Args {
     /// File or device of one of its disks, or of a further one; may be given several times
     #[arg(long, value_name = "DISK=FILE", value_parser = given_disk)]
     disk: Vec<(DiskName, PathBuf)>,
+    /// Disk to leave out; may be given several times
+    #[arg(long, value_name = "DISK")]
+    without_disk: Vec<DiskName>,
     /// Disk to boot from [default: from the files, or the first]
     #[arg(long, value_name = "DISK")]
     boot_disk: Option<DiskName>,
@@ -73,7 +78,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<Label>,
     /// Leave the VM stopped
-    #[arg(long, visible_alias = "stopped")]
+    #[arg(long)]
     no_start: bool,
     /// Only check the files, and show what the VM would get
     #[arg(long)]
@@ -111,9 +116,12 @@ fn given_disk(text: &str) -> Result<(DiskName, PathBuf), String> {
 }
 
 pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<(), Failure> {
-    let given: import::GivenDisks = args.disk.iter().cloned().collect();
-    if given.len() < args.disk.len() {
-        return Err(Failure::Usage("--disk names the same disk twice".to_owned()));
+    let named = args.disk.into_iter().map(|(name, path)| (name, Some(path)));
+    let mut given = import::GivenDisks::new();
+    for (name, path) in named.chain(args.without_disk.into_iter().map(|name| (name, None))) {
+        if given.insert(name, path).is_some() {
+            return Err(Failure::Usage("--disk names the same disk twice".to_owned()));
+        }
     }
     let labels: BTreeMap<_, _> = args.label.into_iter().map(|label| (label.key, label.value)).collect();
     let choices = Choices {
@@ -133,9 +141,18 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
     };
     let reading = context.progress.phase(&format!("checking {}", file.display()));
     let mut machine = import::read(file, &given)?;
-    let plan = Plan::new(&mut machine, choices)?;
+    let mut plan = Plan::new(&mut machine, choices)?;
     drop(reading);
-    let placement = context.value(context.client.preview_import(&plan.vm).await?).placement;
+    if (plan.vm.local_clock || plan.vm.hyperv) && context.value(context.client.cluster().await?).feature_level < THIRD {
+        plan.keep_to_second_level();
+    }
+    let preview = context.client.preview_import(&plan.vm).await.inspect_err(|error| {
+        if error.problem().is_some_and(|problem| problem.code == ProblemCode::NoNodeFits) {
+            plan.details("none").render().lines().for_each(|line| context.hint(line));
+            context.hint("--cpus and --memory give the VM another size, and --without-disk leaves a disk out");
+        }
+    });
+    let placement = context.value(preview?).placement;
     let shown = plan.details(&format!("{} ({})", placement.node, reasons(&placement))).render();
     if args.dry_run {
         return context.out.whole(&Preview { plan: &plan, placement: &placement }, |_| shown);

@@ -37,7 +37,7 @@ fn single_disk_shows_its_guesses() {
     let files = Files::new();
     files.vmdk("Web Server_1.vmdk", "monolithicSparse");
     files.write("Web Server_1-000002.vmdk", "");
-    let given = GivenDisks::from([("data".parse().unwrap(), files.dir.join("disk.raw"))]);
+    let given = GivenDisks::from([("data".parse().unwrap(), Some(files.dir.join("disk.raw")))]);
     let sent = files.send("Web Server_1.vmdk", &given, Choices::default()).unwrap();
     expect![[r#"
         name         web-server-1
@@ -152,7 +152,7 @@ fn other_files_are_not_taken_for_raw_disks() {
     for (name, words) in [
         ("a.vdi", "in VDI"),
         ("a.qcow2", "like a qcow2"),
-        ("a.vmx", "neither a VM nor a disk"),
+        ("a.vmx", "files are not read"),
         ("a.iso", "CD image"),
         ("a.vma.lzo", "lzop"),
         (".", "neither a file nor"),
@@ -198,4 +198,22 @@ fn firmware_is_guessed_in_every_format() {
     }
     assert_eq!(guess(&gpt(b"Hah!IdontNeedEFI", 0xeb)).0, Firmware::Bios);
     assert_eq!(guess(&gpt(b"Hah!IdontNeedEFI", 0)).0, Firmware::Uefi, "GRUB is not installed there");
+}
+
+#[test]
+fn files_of_a_datastore_lead_to_their_disk() {
+    let files = Files::new();
+    files.run("cp disk.raw Büro-flat.vmdk");
+    files.write("Büro.vmdk", b"encoding=\"windows-1252\"\ncreateType=\"vmfs\"\nRW 8192 VMFS \"B\xfcro-flat.vmdk\"\nddb.adapterType = \"pvscsi\"");
+    for name in ["Büro.vmdk", "Büro-flat.vmdk"] {
+        let sent = files.import(name);
+        assert!(sent.file(0).1 == files.bytes("disk.raw"));
+        assert!(files.shown(&sent).contains("sata (guessed: the controller pvscsi"), "{name}");
+    }
+    files.write("old.vmdk", "createType=\"vmfs\"\nRW 8192 VMFS \"disk.raw\"\nddb.adapterType = \"ide\"");
+    assert_eq!(files.import("old.vmdk").plan.vm.disk_bus.as_str(), "ide");
+    files.write("a.vmx", "scsi0:0.fileName = \"Büro.vmdk\"");
+    files.refuses("a.vmx", ".vmx files are not read");
+    files.write("a.vmdk", "createType=\"vmfsRawDeviceMap\"\nRW 8 VMFSRDM \"a-rdm.vmdk\"");
+    files.refuses("a.vmdk", "stands for a disk of the host");
 }

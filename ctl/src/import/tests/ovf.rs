@@ -47,8 +47,8 @@ fn appliance_of_vmware_keeps_its_default_hardware() {
         networks     the cluster's, on a new card
                      br0, with the address 00:50:56:8a:01:02
         notes        Secure Boot is not kept
-                     the TPM is not kept: a guest with BitLocker asks for its recovery key
                      the guest does not get the appliance's OVF properties
+                     the TPM is not kept: a guest with BitLocker asks for its recovery key
                      network card 2 is not kept: each --bridge keeps one
                      UEFI's boot entries are not kept: the disk needs a boot loader in EFI/BOOT
     "#]]
@@ -127,4 +127,53 @@ fn wrong_descriptors_name_the_cause() {
         files.write("bad.ovf", text);
         files.refuses("bad.ovf", words);
     }
+}
+
+#[test]
+fn plan_has_the_boot_disk_and_all_that_is_not_understood() {
+    let files = Files::new();
+    let item = |id: u8, kind: u8, more: &str| {
+        format!("<Item><InstanceID>{id}</InstanceID><ResourceType>{kind}</ResourceType>{more}</Item>")
+    };
+    let disk = |id, address| {
+        item(id, 17, &format!("<HostResource>/disk/{id}</HostResource><AddressOnParent>{address}</AddressOnParent>"))
+    };
+    let hardware =
+        [disk(1, 1), disk(2, 0), disk(3, 2), item(4, 1, "<ResourceSubType>vmware.pcipassthrough</ResourceSubType>")]
+            .concat();
+    let plan = |more: &str| {
+        let disks = [1, 2, 3].map(|id| format!("<Disk diskId='{id}' fileRef='' capacity='{}'/>", id << 20)).concat();
+        let settings = "<Config key='nestedHVEnabled' value='true'/><Config key='vvtdEnabled' value='false'/>";
+        let system = format!("<VirtualHardwareSection>{hardware}{settings}</VirtualHardwareSection>{more}");
+        files.write(
+            "a.ovf",
+            format!("<Envelope><DiskSection>{disks}</DiskSection><VirtualSystem>{system}</VirtualSystem></Envelope>"),
+        );
+        files.shown(&files.import("a.ovf"))
+    };
+    assert!(plan("").contains("root disk    disk2"));
+    let more = "<BootOrderSection instanceId='3'/><OperatingSystemSection osType='windows9_64Guest'/><StartupSection/>\
+                <Hardware><TrustedPlatformModule type='v2_0'/><UART><Port enabled='false'/></UART>\
+                <SharedFolders><SharedFolder name='a'/></SharedFolders></Hardware>";
+    expect![[r#"
+        name         a
+        node         n1
+        cpus         2 (guessed: not in the files)
+        memory       2 GiB (guessed: not in the files)
+        firmware     bios (guessed: no partition table was found)
+        disk bus     sata (guessed: not in the files)
+        card model   e1000 (guessed: not in the files)
+        clock        the node's local time
+        Hyper-V      its basic interfaces, for Windows
+        root disk    disk3, 3 MiB, empty
+        other disks  disk1, 1 MiB, empty
+                     disk2, 2 MiB, empty
+        networks     the cluster's, on a new card
+        notes        the TPM is not kept: a guest with BitLocker asks for its recovery key
+                     the device vmware.pcipassthrough is not kept
+                     these settings are not kept: StartupSection, Hardware, nestedHVEnabled, SharedFolders
+                     there is no manifest, so the files are not checked against digests
+                     each CPU is a socket of its own; Windows Home uses only one, and Windows Pro two
+    "#]]
+    .assert_eq(&plan(more));
 }

@@ -98,8 +98,8 @@ fn configuration_finds_its_disks_beside_it() {
         "qemu-img convert -f raw -O qcow2 disk.raw vm-104-disk-1.qcow2
          cp vm-104-disk-1.qcow2 vm-104-disk-0; truncate -s 4M vm-104-disk-0",
     );
-    files.refuses("104.conf", "no file ata-1 beside it, for disk scsi10");
-    let given = GivenDisks::from([("scsi10".parse().unwrap(), files.dir.join("disk.raw"))]);
+    files.refuses("104.conf", "scsi10 is a disk of the host");
+    let given = GivenDisks::from([("scsi10".parse().unwrap(), Some(files.dir.join("disk.raw")))]);
     let sent = files.send("104.conf", &given, on_bridge()).unwrap();
     expect![[r#"
         name         mail-example-org
@@ -114,10 +114,13 @@ fn configuration_finds_its_disks_beside_it() {
                      scsi10, 4 MiB, from disk.raw
         networks     the cluster's, on a new card
                      br0, with the address bc:24:11:0a:0b:0c
-        notes        PCI devices of the host are not kept
-                     Secure Boot is not kept
+        notes        the chipset changes from i440FX to q35, so the guest may give its cards other names
                      snapshots are not imported
+                     Secure Boot is not kept
+                     PCI devices of the host are not kept
                      the cloud-init drive is not kept; the guest gets its data from the cluster
+                     CDs are not imported
+                     firewall=1 of net0 is not kept
                      the VLAN tag 20 of net1 is not kept: use a bridge in that VLAN
                      network card 2 (bc:24:11:0a:0b:0d) is not kept: each --bridge keeps one
                      UEFI's boot entries are not kept: the disk needs a boot loader in EFI/BOOT
@@ -133,7 +136,8 @@ fn configuration_finds_its_disks_beside_it() {
 fn old_configuration_gets_the_defaults_of_proxmox() {
     let files = Files::new();
     let config = "boot: cdn\r\nbootdisk: scsi0\r\nnet0: model=rtl8139,macaddr=02:00:00:00:00:01\r\n\
-                  virtio0: file=x:1/disk.raw\r\nscsi0: x:base-1/disk\r\n";
+                  virtio0: file=x:1/disk.raw\r\nscsi0: x:base-1/other\r\n";
+    files.run("cp disk.raw other.raw");
     files.write("100.conf", config);
     let vm = files.send("100.conf", &GivenDisks::new(), on_bridge()).unwrap().plan.vm;
     assert_eq!((vm.name.as_str(), vm.cpus, vm.memory.to_string()), ("100", 1, "512 MiB".to_owned()));
@@ -162,7 +166,7 @@ fn backup_gives_its_disks_with_any_compression() {
         assert!(sent.bytes() < 1 << 19, "{name}");
         assert!(files.shown(&sent).contains("disk scsi10 is not in the backup"));
     }
-    let given = GivenDisks::from([("scsi10".parse().unwrap(), files.dir.join("disk.raw"))]);
+    let given = GivenDisks::from([("scsi10".parse().unwrap(), Some(files.dir.join("disk.raw")))]);
     assert!(files.send("a.vma", &given, Choices::default()).unwrap().file(2).1 == root);
 }
 
@@ -192,4 +196,74 @@ fn damaged_backup_is_never_completed() {
         files.write("bad.vma", bytes);
         files.refuses("bad.vma", words);
     }
+}
+
+#[test]
+fn volumes_with_one_name_must_be_named() {
+    let files = Files::new();
+    files.run("cp disk.raw vm-1-disk-0; cp disk.raw vm-1-disk-1");
+    for other in ["scsi1: b:vm-1-disk-0", "efidisk0: b:1/vm-1-disk-0.qcow2,efitype=4m", "unused0: b:vm-1-disk-0"] {
+        files.write("1.conf", format!("scsi0: a:vm-1-disk-0\n{other}"));
+        files.refuses("1.conf", "are both called vm-1-disk-0");
+    }
+    files.write("1.conf", "scsi0: a:vm-1-disk-0\nscsi1: b:vm-1-disk-0,size=9T\nscsi2: a:vm-1-disk-1");
+    let given = [("scsi0", Some(files.dir.join("disk.raw"))), ("scsi1", None)];
+    let given = given.map(|(name, path)| (name.parse().unwrap(), path)).into();
+    let sent = files.send("1.conf", &given, Choices::default()).unwrap();
+    assert!(sent.files.len() == 2 && files.shown(&sent).contains("disk scsi1 is left out"));
+}
+
+#[test]
+fn configuration_decides_the_format_of_a_device() {
+    let files = Files::new();
+    // Like a device, a file with this extension is raw whatever it has.
+    files.run("qemu-img convert -f raw -O qcow2 disk.raw volume.raw");
+    let given = GivenDisks::from([("scsi0".parse().unwrap(), Some(files.dir.join("volume.raw")))]);
+    let format = |volume: &str| {
+        files.write("1.conf", format!("scsi0: {volume}"));
+        files.send("1.conf", &given, Choices::default()).unwrap().file(0).0
+    };
+    let volumes = ["san:vm-1-disk-0.qcow2", "san:vm-1-disk-0,format=qcow2", "san:vm-1-disk-0"];
+    assert_eq!(volumes.map(format), [DiskFormat::Qcow2, DiskFormat::Qcow2, DiskFormat::Raw]);
+}
+
+#[test]
+fn plan_names_all_that_is_not_understood() {
+    let files = Files::new();
+    let config = "name: Büro PC\nostype: win11\ncores: 4\nmachine: pc-q35-9.0\nboot: order=hostpci0;sata0\nhostpci0: 02:00\n\
+                  sata0: x:disk.raw,serial=A,ro=1,ssd=1\nnet0: e1000=02:00:00:00:00:01,link_down=1,firewall=0\nbios: OVMF\n\
+                  serial0: /dev/ttyUSB0\nserial1: socket\nnuma: 0\ncipassword: secret\nfuture: 7\nnonsense\n[PENDING]\ncores: 2";
+    files.write("1.conf", config);
+    let sent = files.import("1.conf");
+    assert!(sent.plan.vm.local_clock && sent.plan.vm.hyperv);
+    expect![[r#"
+        name        buro-pc
+        node        n1
+        cpus        4
+        memory      512 MiB
+        firmware    bios
+        disk bus    sata
+        card model  e1000
+        clock       the node's local time
+        Hyper-V     its basic interfaces, for Windows
+        root disk   sata0, 4 MiB, from disk.raw
+        networks    the cluster's, on a new card
+        notes       it boots from hostpci0, a device of the host; the root disk is guessed, and may have no system
+                    pending changes are not imported
+                    the setting "bios: OVMF" is not kept
+                    the setting "future: 7" is not kept
+                    PCI devices of the host are not kept
+                    link_down=1 of net0 is not kept
+                    the line "nonsense" is not understood
+                    serial=A of sata0 is not kept
+                    ro=1 of sata0 is not kept
+                    the setting "serial0: /dev/ttyUSB0" is not kept
+                    network card 1 (02:00:00:00:00:01) is not kept: each --bridge keeps one
+                    each CPU is a socket of its own; Windows Home uses only one, and Windows Pro two
+    "#]]
+    .assert_eq(&files.shown(&sent));
+    files.write("1.conf", format!("lock: suspended\n{config}"));
+    files.refuses("1.conf", "hibernated");
+    files.write("1.txt", config);
+    files.refuses("1.txt", "looks like a configuration of Proxmox");
 }

@@ -2,6 +2,7 @@
 //! it may be silent and how slow it may be. Judges addresses where the connection is made, so that neither a redirect nor a
 //! name that changes its meaning between two look-ups gets around [`AddressPolicy`]. Knows nothing of images.
 
+mod coding;
 mod condition;
 mod error;
 mod proxy;
@@ -19,6 +20,7 @@ use futures::{Stream, StreamExt, stream::BoxStream};
 use reqwest::{
     Response, StatusCode, Url,
     dns::{Addrs, Name, Resolve, Resolving},
+    header::ACCEPT_ENCODING,
     redirect,
 };
 use rustls_platform_verifier::BuilderVerifierExt;
@@ -116,7 +118,9 @@ impl Downloader {
             return self.get(url, checked).await;
         }
         let answer = self.send(url, checked, Condition::From(start, known)).await?;
-        let is_same = checked || condition::validator(answer.headers()).as_ref() == known;
+        // A range would count the compressed bytes.
+        let is_same =
+            coding::of(&answer).is_none() && (checked || condition::validator(answer.headers()).as_ref() == known);
         match (answer.status(), condition::rest(answer.headers())) {
             (StatusCode::PARTIAL_CONTENT, Some((first, size))) if first == start && is_same => {
                 self.begin(url, answer, start, Some(size))
@@ -146,7 +150,8 @@ impl Downloader {
         let shown = public_url(&url);
         let addresses = Arc::new(self.settings.addresses.clone());
         literal(&url, &addresses)?;
-        let request = condition.add_to(self.client(addresses, url.scheme() == "https", checked)?.get(url));
+        let request = self.client(addresses, url.scheme() == "https", checked)?.get(url);
+        let request = condition.add_to(request.header(ACCEPT_ENCODING, "identity"));
         // The client bounds connecting and each read; waiting for the answer to begin is bounded here.
         tokio::time::timeout(self.settings.timeout * (REDIRECTS_MAX as u32 + 1), request.send())
             .await
@@ -165,8 +170,11 @@ impl Downloader {
 
     fn begin(&self, url: &str, answer: Response, start: u64, size: Option<u64>) -> Result<Body, DownloadError> {
         let validator = condition::validator(answer.headers());
-        let head = RemoteHead { url: public_url(answer.url()), size: size.map(ByteSize::bytes), validator };
-        Ok(Body { head, start, stream: self.body(public_url(&parse(url)?), answer.bytes_stream()) })
+        let (url, coding) = (public_url(&parse(url)?), coding::of(&answer));
+        let size = size.filter(|_| coding.is_none()).map(ByteSize::bytes);
+        let head = RemoteHead { url: public_url(answer.url()), size, validator };
+        let stream = coding::decode(url.clone(), coding, self.body(url, answer.bytes_stream()))?;
+        Ok(Body { head, start, stream })
     }
 
     fn client(

@@ -21,6 +21,8 @@ pub enum DownloadError {
     Status { url: String, status: StatusCode },
     #[error("{url} has more than {TEXT_MAX}, so it is no file of checksums")]
     NotText { url: String },
+    #[error("{url}: the server sends it with Content-Encoding {coding}: {why}")]
+    Coding { url: String, coding: &'static str, why: String },
     #[error("{url}: the server did not go on within {after:?}")]
     Timeout { url: String, after: Duration },
     #[error("{url}: the server sends less than {slowest} in a second")]

@@ -68,6 +68,25 @@ async fn a_file_is_downloaded() {
 }
 
 #[tokio::test]
+async fn content_encoding_is_undone_unless_the_file_is_compressed() {
+    let mut packed = Vec::new();
+    let plain: Vec<u8> = (0..100_000_u32).flat_map(u32::to_be_bytes).collect();
+    std::io::copy(&mut flate2::read::GzEncoder::new(&plain[..], flate2::Compression::fast()), &mut packed).unwrap();
+    let fetch = async |coding: &str, body: &[u8], name: &str| {
+        let head = format!("HTTP/1.1 200 OK\r\nContent-Encoding: {coding}\r\nContent-Length: {}\r\n\r\n", body.len());
+        let address = server([head.as_bytes(), body].concat()).await;
+        get(&["127.0.0.1"], &format!("http://{address}/{name}"))
+            .await
+            .map_err(|error| waifud_common::causes::chain(&error))
+    };
+    assert!(fetch("gzip", &packed, "disk").await.unwrap() == plain);
+    assert!(fetch("gzip", &packed, "disk.gz").await.unwrap() == packed);
+    assert!(fetch("UTF-8", &plain, "disk").await.unwrap() == plain);
+    assert!(fetch("gzip", &packed[..9000], "disk").await.unwrap_err().contains("Content-Encoding gzip"));
+    assert!(fetch("br", &packed, "disk").await.unwrap_err().contains("Content-Encoding br"));
+}
+
+#[tokio::test]
 async fn this_hosts_own_networks_are_out_of_bounds() {
     let port = server("HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nhello").await.port();
     for host in [
