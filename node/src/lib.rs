@@ -17,4 +17,5 @@ mod jobs;
 mod listeners;
 pub mod names;
 pub mod net;
+mod notify;
 pub mod reconcile;

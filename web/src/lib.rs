@@ -31,6 +31,7 @@ pub use app::rates::Rates;
 pub use app::upstreams::Upstreams;
 pub use auth::bearer;
 pub use caller::Caller;
+pub use ops::alerts::maintain as maintain_alerts;
 pub use ops::evacuation::maintain as maintain_evacuation;
 pub use ops::level_raise::maintain as maintain_feature_level;
 pub use ops::takeover::maintain as maintain_failovers;

@@ -13,6 +13,7 @@ mod downloads;
 pub(crate) mod finder;
 pub(crate) mod host_readings;
 mod images;
+mod notifier;
 mod storage;
 
 use crate::caller::Caller;
@@ -24,8 +25,9 @@ pub use ca_generator::{CaGenerator, GenerateCaError};
 pub use consoles::{Attached, ConsoleError, Consoles, FromViewer, Line, Log, ToViewer, Viewer};
 pub use domains::{Domains, OwnDomain};
 pub use downloads::Downloads;
-pub use host_readings::{DiskSpace, HostReadings};
+pub use host_readings::{DiskSpace, GuestCounters, HostReadings};
 pub use images::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
+pub use notifier::{Notice, Notifier};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,

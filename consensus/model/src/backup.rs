@@ -210,12 +210,24 @@ impl BackupSchedule {
     }
 }
 
-/// Who is notified when a backup fails or is damaged.
+/// Who is told of alerts, and of backups that fail or are damaged.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Notify {
     /// A URL that gets a POST.
     pub webhook: Option<String>,
     pub mail: Option<Mail>,
+    /// The URL of a topic of ntfy. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ntfy: Option<String>,
+    /// A URL that the leader calls every minute. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heartbeat: Option<String>,
+}
+
+impl Notify {
+    pub const fn reaches_anyone(&self) -> bool {
+        self.webhook.is_some() || self.mail.is_some() || self.ntfy.is_some()
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -32,7 +32,12 @@ impl Command {
                 StorageCommand::ReportAhead(_) | StorageCommand::ForgetAhead(_) | StorageCommand::Adopt(_),
             )
             | Self::Migration(_)
-            | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..)) => THIRD,
+            | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..) | BackupCommand::ChangeAlerts(_)) => {
+                THIRD
+            }
+            // Notify.ntfy
+            // Notify.heartbeat
+            Self::Backup(BackupCommand::SetNotify(ways)) if ways.ntfy.is_some() || ways.heartbeat.is_some() => THIRD,
             // Vm.moves,
             // Moves.replica,
             // Moves.failovers,

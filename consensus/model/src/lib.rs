@@ -19,6 +19,7 @@
 #[allow(unused_extern_crates, reason = "used as soon as a setting came after the first feature level")]
 extern crate self as waifud_model;
 
+pub mod alert;
 pub mod backup;
 mod bytes;
 pub mod ca;

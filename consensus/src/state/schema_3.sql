@@ -23,3 +23,9 @@ CREATE TABLE orphans (
     name   TEXT NOT NULL PRIMARY KEY,
     record BLOB NOT NULL
 ) STRICT;
+
+-- The problems that people have been told of, by key.
+CREATE TABLE alerts (
+    name   TEXT NOT NULL PRIMARY KEY,
+    record BLOB NOT NULL
+) STRICT;

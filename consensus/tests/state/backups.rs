@@ -298,6 +298,11 @@ fn commands_of_the_third_level_keep_their_bytes() {
         Command::Storage(StorageCommand::ForgetAhead(vm_id(0))),
         Command::Storage(StorageCommand::Adopt(vm_id(0))),
         Command::Backup(BackupCommand::BeginHistory(7, START)),
+        Command::Backup(BackupCommand::ChangeAlerts(Vec::new())),
+        Command::Backup(BackupCommand::SetNotify(Box::new(waifud_model::backup::Notify {
+            ntfy: Some("a".into()),
+            ..Default::default()
+        }))),
         Command::Backup(BackupCommand::Sync {
             target: nas(),
             found: vec![Backup { foreign: true, ..backup(1) }],

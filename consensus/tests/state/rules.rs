@@ -379,6 +379,9 @@ fn digest_covers_every_table() {
         bench.by(actor.clone(), command.clone()).unwrap();
     }
     crate::ahead::fill_tables(&mut bench);
+    let off = waifud_model::alert::Alert::off(node_id(0), Default::default());
+    let changes = waifud_model::backup::BackupCommand::ChangeAlerts(vec![waifud_model::alert::AlertChange::Open(off)]);
+    bench.by(Actor::Node(node_id(0)), Command::Backup(changes)).unwrap();
     let digest = || View::new(&bench.db).digest().unwrap();
     let before = digest();
     for table in waifud_consensus::state::TABLES {

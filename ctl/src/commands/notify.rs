@@ -1,4 +1,4 @@
-//! `notify`: shows, sets and tests who is notified when a backup fails or is damaged.
+//! `notify`: shows, sets and tests who is told of alerts and failed backups.
 
 use crate::{context::Context, documents::is_stdin, exit::Failure, secret, wait};
 use std::path::Path;
@@ -10,9 +10,10 @@ pub(crate) enum Command {
     #[command(before_help = "Examples:
   waifuctl notify show")]
     Show,
-    /// Set or remove the webhook or the mail
+    /// Set or remove the webhook, ntfy, the mail or the heartbeat
     #[command(before_help = "Examples:
   waifuctl notify set --webhook https://chat.example.com/hooks/abc
+  waifuctl notify set --ntfy https://ntfy.example.com/rack --heartbeat https://checks.example.com/ping/abc
   waifuctl notify set --mail-to me@example.com --mail-from waifud@example.com --mail-server smtp://relay.example.com
   waifuctl notify set --no-webhook")]
     Set(Set),
@@ -24,7 +25,8 @@ pub(crate) enum Command {
 
 /// The arguments of `notify set`.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("any").required(true).multiple(true).args(["webhook", "no_webhook", "mail_to", "no_mail"]))]
+#[group(required = true, multiple = true)]
+#[command(override_usage = "waifuctl notify set [OPTIONS]")]
 pub(crate) struct Set {
     /// URL that gets a POST with JSON; - reads it from stdin
     #[arg(long, value_name = "URL")]
@@ -32,6 +34,18 @@ pub(crate) struct Set {
     /// Call no webhook
     #[arg(long, conflicts_with = "webhook")]
     no_webhook: bool,
+    /// URL of a topic of ntfy; - reads it from stdin
+    #[arg(long, value_name = "URL")]
+    ntfy: Option<String>,
+    /// Send nothing to ntfy
+    #[arg(long, conflicts_with = "ntfy")]
+    no_ntfy: bool,
+    /// URL that gets a GET every minute while the cluster works; - reads it from stdin
+    #[arg(long, value_name = "URL")]
+    heartbeat: Option<String>,
+    /// Call no heartbeat
+    #[arg(long, conflicts_with = "heartbeat")]
+    no_heartbeat: bool,
     /// Address that gets a mail
     #[arg(long, value_name = "ADDRESS", requires = "mail_server")]
     mail_to: Option<String>,
@@ -49,13 +63,26 @@ pub(crate) struct Set {
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
         Command::Show => show(context, &context.value(context.client.notify().await?)),
-        Command::Set(Set { webhook, no_webhook, mail_to, mail_from, mail_server, no_mail }) => {
+        Command::Set(Set {
+            webhook,
+            no_webhook,
+            ntfy,
+            no_ntfy,
+            heartbeat,
+            no_heartbeat,
+            mail_to,
+            mail_from,
+            mail_server,
+            no_mail,
+        }) => {
             let url = |given: String| if is_stdin(Path::new(&given)) { secret::from_stdin() } else { Ok(given) };
             let mail = mail_to.zip(mail_server.map(url).transpose()?);
             let mail =
                 mail.map(|(to, server)| MailSettings { server, from: mail_from.unwrap_or_else(|| to.clone()), to });
             let wanted = NotifySettings {
                 webhook: webhook.map(url).transpose()?.or(no_webhook.then(String::new)),
+                ntfy: ntfy.map(url).transpose()?.or(no_ntfy.then(String::new)),
+                heartbeat: heartbeat.map(url).transpose()?.or(no_heartbeat.then(String::new)),
                 mail: mail.or(no_mail.then(MailSettings::default)),
             };
             show(context, &context.value(wait::accepted(context.client.set_notify(&wanted)).await?))?;
@@ -76,5 +103,7 @@ fn show(context: &Context, settings: &NotifySettings) -> Result<(), Failure> {
         .as_ref()
         .map(|MailSettings { server, from, to }| format!("to {to}, from {from}, through {server}"));
     let [webhook, mail] = [&settings.webhook, &mail].map(|way| way.as_deref().unwrap_or("none"));
-    context.out.whole(settings, |_| format!("webhook: {webhook}\nmail:    {mail}\n"))
+    let more = [("ntfy:   ", &settings.ntfy), ("heartbeat:", &settings.heartbeat)];
+    let more: String = more.iter().filter_map(|(name, url)| Some(format!("{name} {}\n", url.as_ref()?))).collect();
+    context.out.whole(settings, |_| format!("webhook: {webhook}\nmail:    {mail}\n{more}"))
 }

@@ -1,4 +1,4 @@
-//! Sends a message to people, by webhook or by mail. The calls block, and try once.
+//! Sends a message to people, by webhook, ntfy or mail. The calls block, and try once.
 //!
 //! The URL of a webhook and of a mail server is a secret, so errors show only its host.
 
@@ -17,7 +17,7 @@ use lettre::{
     },
 };
 use percent_encoding::percent_decode_str;
-use reqwest::Url;
+use reqwest::{Client, RequestBuilder, Url};
 use serde_json::{Map, Value, json};
 
 use crate::storage::{http, runtime};
@@ -27,6 +27,8 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 /// Discord refuses a longer `content`.
 const CONTENT_MAX: usize = 2000;
+/// From 4,096 bytes on, ntfy takes a message for an attachment.
+const NTFY_MAX: usize = 4000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
@@ -49,13 +51,31 @@ pub fn check_webhook(url: &str) -> Result<(), NotifyError> {
     webhook_url(url).map(drop)
 }
 
-/// Posts the message as JSON: `text` for Slack and Mattermost, `content` for Discord, `title` and `message` for Gotify
-/// and ntfy, and `subject`, `body` and the fields for programs. Redirects are not followed.
+/// Posts the message as JSON: `text` for Slack and Mattermost, `content` for Discord, `title` and `message` for
+/// Gotify, and `subject`, `body` and the fields for programs. Redirects are not followed.
 pub fn webhook(url: &str, message: &Message) -> Result<(), NotifyError> {
-    let url = webhook_url(url)?;
+    call("the webhook", webhook_url(url)?, |client, url| client.post(url).json(&document(message)))
+}
+
+/// Posts the message to a topic of ntfy, which would show JSON as it is. The query has the title, because a header
+/// takes only ASCII.
+pub fn ntfy(url: &str, Message { subject, body, fields }: &Message) -> Result<(), NotifyError> {
+    let mut url = webhook_url(url)?;
+    let priority = if fields["state"] == "firing" { "high" } else { "default" };
+    url.query_pairs_mut().extend_pairs([("title", subject.as_str()), ("priority", priority)]);
+    let body = body.get(..body.floor_char_boundary(NTFY_MAX)).unwrap_or_default().to_owned();
+    call("ntfy", url, |client, url| client.post(url).body(body))
+}
+
+/// Shows a service that expects regular calls that all is still on.
+pub fn heartbeat(url: &str) -> Result<(), NotifyError> {
+    call("the heartbeat", webhook_url(url)?, Client::get)
+}
+
+fn call(what: &str, url: Url, request: impl FnOnce(&Client, Url) -> RequestBuilder) -> Result<(), NotifyError> {
     let host = url.host_str().unwrap_or_default().to_owned();
-    let failed = |cause: String| NotifyError::Failed(format!("the webhook at {host} failed: {cause}"));
-    let request = http::client(&url, None).map_err(failed)?.post(url).timeout(DEADLINE).json(&document(message));
+    let failed = |cause: String| NotifyError::Failed(format!("{what} at {host} failed: {cause}"));
+    let request = request(&http::client(&url, None).map_err(failed)?, url).timeout(DEADLINE);
     let runtime = runtime().map_err(|error| failed(error.to_string()))?;
     match runtime.block_on(async { request.send().await }).map_err(|error| failed(http::describe(error)))?.status() {
         status if status.is_success() => Ok(()),
@@ -126,7 +146,7 @@ fn hello_name(own_name: String, host: &str, port: u16) -> ClientId {
 
 fn webhook_url(text: &str) -> Result<Url, NotifyError> {
     let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    url.ok_or_else(|| NotifyError::Invalid("a webhook must be a URL that begins with https:// or http://".to_owned()))
+    url.ok_or_else(|| NotifyError::Invalid("the URL must begin with https:// or http://".to_owned()))
 }
 
 fn document(Message { subject, body, fields }: &Message) -> Value {

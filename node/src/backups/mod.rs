@@ -22,7 +22,6 @@ mod targets;
 mod trial;
 mod upkeep;
 
-pub(crate) use notify::{check as check_notify, send as send_notification};
 pub use state_file::{StateFile, StateFileError, fetch_state};
 pub(crate) use targets::open_or_create;
 
@@ -111,6 +110,7 @@ pub(crate) struct Node {
     pub(crate) unfinished: PathBuf,
     /// Whether this is a recovery drill: all targets are read-only, and nobody is notified.
     pub(crate) is_drill: bool,
+    pub(crate) outbox: Arc<crate::notify::Outbox>,
 }
 
 #[derive(Debug)]

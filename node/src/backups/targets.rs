@@ -33,6 +33,8 @@ pub(super) struct Known {
     pub(super) turn: Turn<()>,
     /// Held while this node prunes it.
     pub(super) pruning: Turn<()>,
+    /// Held while a thread asks for its room.
+    measuring: Arc<Turn<()>>,
     /// Whether this daemon has compared it with the list.
     pub(super) is_synced: AtomicBool,
 }
@@ -103,11 +105,12 @@ impl Backups {
         lock(&known.reached).clone().filter(|reached| has_ended || reached.is_err())
     }
 
-    /// The free space and the size of a directory that has just been reached.
+    /// The free space and the size of a directory. A dead NFS server holds up only one thread.
     pub(crate) async fn room(&self, target: &Target) -> Option<(ByteSize, ByteSize)> {
         let location = Some(target.access.location.clone()).filter(|location| location.starts_with('/'))?;
-        let found =
-            tokio::task::spawn_blocking(move || nix::sys::statvfs::statvfs(location.as_str())).await.ok()?.ok()?;
+        let turn = Arc::clone(&self.targets.of(&target.name).measuring).lock_owned().await;
+        let measure = move || (nix::sys::statvfs::statvfs(location.as_str()), turn);
+        let found = tokio::task::spawn_blocking(measure).await.ok()?.0.ok()?;
         let bytes = |blocks: u64| ByteSize::bytes(blocks.saturating_mul(found.fragment_size()));
         Some((bytes(found.blocks_available()), bytes(found.blocks())))
     }

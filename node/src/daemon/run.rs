@@ -38,6 +38,7 @@ use crate::{
         listen::{Https, LocalSocket},
         tailscale_certificate::TailscaleCertificate,
     },
+    notify,
 };
 use axum::{Extension, middleware::from_fn_with_state};
 use futures::future::BoxFuture;
@@ -91,8 +92,14 @@ pub async fn run(mut config: Config, hosting: Option<Hosting>, stop: Cancellatio
     tracker.close();
     tracker.wait().await;
     let (members, history) = (node.table.borrow().clone(), node.consensus.history());
-    node.close().await;
     let restart = restart.await.unwrap_or(None);
+    if served.is_ok()
+        && restart.is_none()
+        && let Err(error) = notify::take_leave(&node.consensus, node.me).await
+    {
+        tracing::info!(error, "could not record that this node is stopped on purpose");
+    }
+    node.close().await;
     if let (Some(RunError::Outvoted), Some(history)) = (&restart, history) {
         let kept = recover::follow(&layout.cluster(), &members, history)?;
         tracing::warn!(?kept, "this node's copy of the cluster's state was set aside");
@@ -253,6 +260,11 @@ impl LocalNode {
         until_stop(Box::pin(waifud_web::maintain_feature_level(app.clone())));
         until_stop(Box::pin(waifud_web::maintain_evacuation(app.clone())));
         until_stop(Box::pin(waifud_web::maintain_failovers(app.clone())));
+        if !layout.cluster().drill().exists() {
+            until_stop(Box::pin(waifud_web::maintain_alerts(app.clone(), self.vms.outbox.clone())));
+            until_stop(Box::pin(self.vms.outbox.clone().deliver(consensus.clone(), periodic.clone())));
+            until_stop(Box::pin(notify::maintain_heartbeat(consensus.clone(), periodic.clone())));
+        }
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
         let router = waifud_web::router(app.clone()).layer(Extension(finder.clone()));
         self.peers.register(Protocol::Raft, Arc::new(RaftCalls(consensus.clone())));

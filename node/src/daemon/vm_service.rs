@@ -33,6 +33,7 @@ use crate::{
     hypervisor::{FullHypervisor, Line},
     jobs::{Jobs, Links, Migrator, Passages},
     net::GuestNetwork,
+    notify::Outbox,
     reconcile::{
         DomainDefaults, Observations, Reconciler, Services, Settings, override_replay::OverrideReplay,
         overrides::Overrides,
@@ -95,6 +96,7 @@ pub struct VmService {
     consoles: GuestConsoles,
     agents: NodeAgents,
     pub(super) task_file: TaskFile,
+    pub(super) outbox: Arc<Outbox>,
     pub(super) periodic: Periodic,
 }
 
@@ -132,6 +134,7 @@ impl VmService {
             reconciler: NodeReconciler::default(),
             consoles: GuestConsoles::default(),
             agents: NodeAgents::default(),
+            outbox: Arc::new(Outbox::open(Layout::new(&config.node.data_dir).cluster().outbox())),
             task_file: TaskFile::open(Layout::new(&config.node.data_dir).cluster().tasks()),
             periodic: Periodic::new(Arc::new(SystemClock), |work, error| {
                 tracing::warn!(work, error, "periodic work failed")
@@ -242,6 +245,7 @@ impl VmService {
             domains,
             unfinished: layout.restoring(),
             is_drill: layout.cluster().drill().exists(),
+            outbox: self.outbox.clone(),
         };
         let (links, images) = (machine.links, machine.images);
         let migrator = Arc::new(Migrator {

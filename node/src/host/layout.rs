@@ -131,6 +131,11 @@ impl ClusterDir {
         self.root.join("tasks.json")
     }
 
+    /// The messages to people that are not sent yet.
+    pub(crate) fn outbox(&self) -> PathBuf {
+        self.root.join("outbox.json")
+    }
+
     /// Since when this node runs a build of its newest feature level.
     pub(crate) fn level(&self) -> PathBuf {
         self.root.join("level")

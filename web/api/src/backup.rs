@@ -4,7 +4,9 @@ mod sheet;
 mod target;
 
 pub use sheet::{RecoverySheet, SheetError};
-pub use target::{BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, MailSettings, NotifySettings};
+pub use target::{
+    BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, MailSettings, NotifyQuery, NotifySettings,
+};
 
 use crate::{time::Time, vm::Vm};
 use serde::{Deserialize, Serialize};

@@ -6,6 +6,7 @@
 //! checks everything again. A repeated request must also reach the state machine, which remembers the first reply.
 
 pub(crate) mod agent;
+pub(crate) mod alerts;
 pub(crate) mod answer;
 pub(crate) mod backup;
 pub(crate) mod cloud_init_set;

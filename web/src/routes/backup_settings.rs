@@ -24,7 +24,9 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode, header};
 use waifud_api::{
-    backup::{BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, NotifySettings, RecoverySheet},
+    backup::{
+        BackupSchedule, BackupTarget, BackupTargetQuery, BackupTargetSet, NotifyQuery, NotifySettings, RecoverySheet,
+    },
     snapshot::Expiring,
 };
 use waifud_model::name::TargetName;
@@ -153,22 +155,29 @@ pub(super) async fn expire_now(
     Ok(changed(StatusCode::OK, retention::expire_now(&app, &caller, vms, Kinds::Backups(target)).await?))
 }
 
-/// Show who is notified when a backup fails.
-#[utoipa::path(get, path = "/api/v1/notify", tag = "backups", operation_id = "show_notify",
+/// Show who is told of alerts and failed backups.
+#[utoipa::path(get, path = "/api/v1/notify", tag = "backups", operation_id = "show_notify", params(NotifyQuery),
     responses((status = 200, body = NotifySettings)))]
-pub(super) async fn notify(_: Admin, State(app): State<App>) -> Result<Response, Failure> {
-    Ok(Json(view::backup::notify(app.consensus.read(|view| view.notify()).await?)).into_response())
+pub(super) async fn notify(
+    _: Admin,
+    State(app): State<App>,
+    Query(query): Query<NotifyQuery>,
+) -> Result<Response, Failure> {
+    Ok(Json(view::backup::notify(app.consensus.read(|view| view.notify()).await?, query)).into_response())
 }
 
 /// Change who is notified.
-#[utoipa::path(put, path = "/api/v1/notify", tag = "backups", operation_id = "set_notify", request_body = NotifySettings,
+#[utoipa::path(put, path = "/api/v1/notify", tag = "backups", operation_id = "set_notify", params(NotifyQuery),
+    request_body = NotifySettings,
     responses((status = 200, body = NotifySettings)))]
 pub(super) async fn set_notify(
     Admin(caller): Admin,
     State(app): State<App>,
+    Query(query): Query<NotifyQuery>,
     KeyedJson { key, body }: KeyedJson<NotifySettings>,
 ) -> Result<Response, Failure> {
-    Ok(changed(StatusCode::OK, settings::set_notify(&app, &Author::new(caller, key), body).await?))
+    let done = settings::set_notify(&app, &Author::new(caller, key), body).await?;
+    Ok(changed(StatusCode::OK, done.map(|settings| view::backup::notify(settings, query))))
 }
 
 /// Send a message for a test, from the node that answers.

@@ -147,9 +147,11 @@ pub(crate) fn schedules(view: &View<'_>) -> Result<Vec<wire::BackupSchedule>, Re
     Ok(all)
 }
 
-pub(crate) fn notify(Notify { webhook, mail }: Notify) -> NotifySettings {
+pub(crate) fn notify(Notify { webhook, mail, ntfy, heartbeat }: Notify, query: wire::NotifyQuery) -> NotifySettings {
     NotifySettings {
         webhook: webhook.as_deref().map(origin),
+        ntfy: ntfy.as_deref().filter(|_| query.all).map(origin),
+        heartbeat: heartbeat.as_deref().filter(|_| query.all).map(origin),
         mail: mail.map(|mail| MailSettings { server: origin(&mail.server), from: mail.from, to: mail.to }),
     }
 }

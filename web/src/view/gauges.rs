@@ -72,7 +72,7 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
 }
 
 /// True if the VM should run or be paused, and is neither. Nothing is claimed about a VM whose state is unknown.
-fn is_down(vm: &Vm, state: VmState) -> bool {
+pub(crate) fn is_down(vm: &Vm, state: VmState) -> bool {
     let wanted = vm.phase == Phase::Live && vm.desired != Desired::Stopped;
     wanted && state != VmState::of(vm.desired) && state != VmState::Unknown
 }

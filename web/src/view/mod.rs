@@ -29,7 +29,7 @@ pub(crate) use cluster::{https_cas, status as cluster_status};
 pub(crate) use disks::{all as all_disks, own as own_disks};
 pub(crate) use document_digests::hide as hide_document_digests;
 pub(crate) use event::{DocumentAccess, Names as EventNames, actor_text, query as event_query, wire as event};
-pub(crate) use gauges::gauges;
+pub(crate) use gauges::{gauges, is_down};
 pub(crate) use history::{audit, history};
 pub(crate) use list::VmList;
 pub(crate) use net::{net, peer as net_peer, peers as net_peers, revision as net_peer_revision};

@@ -2,6 +2,7 @@
 
 use super::{Access, Backup, BackupSchedule, FailedBackup, Notify};
 use crate::{
+    alert::AlertChange,
     command::CreateVm,
     digest::Sha256,
     ids::{NodeId, VmId},
@@ -72,6 +73,8 @@ pub enum BackupCommand {
     /// A node reports that the cluster has a new [history](super::Lineage). It begins now, or at this time if that is later.
     /// Since feature level 3.
     BeginHistory(u64, Timestamp),
+    /// A node has told people of these. Since feature level 3.
+    ChangeAlerts(Vec<AlertChange>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +123,7 @@ impl BackupCommand {
             Self::Restore(_) => "restore_backup",
             Self::Keep(_) => "keep_backup",
             Self::BeginHistory(..) => "begin_history",
+            Self::ChangeAlerts(_) => "change_alerts",
         }
     }
 }

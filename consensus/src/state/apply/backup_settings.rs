@@ -11,6 +11,7 @@ use super::{
     vms::subject,
 };
 use waifud_model::{
+    alert::AlertChange,
     backup::{Access, BackupSchedule, Notify, Pruning, Target},
     command::Reply,
     event::{EventKind, Subject},
@@ -115,9 +116,25 @@ pub(super) fn set_schedule(
 pub(super) fn set_notify(work: &mut Work<'_>, notify: &Notify) -> Result<Reply, Stop> {
     work.caller.at_least(Role::Admin)?;
     named::put(work.db, notify)?;
-    let ways = [notify.webhook.as_ref().map(|_| "webhook"), notify.mail.as_ref().map(|_| "mail")];
+    let ways = [
+        notify.webhook.as_ref().map(|_| "webhook"),
+        notify.mail.as_ref().map(|_| "mail"),
+        notify.ntfy.as_ref().map(|_| "ntfy"),
+        notify.heartbeat.as_ref().map(|_| "heartbeat"),
+    ];
     let ways = ways.into_iter().flatten().collect::<Vec<_>>().join(", ");
     let changes = Changes::none().set("notify", if ways.is_empty() { "none" } else { &ways });
     work.events.add(Subject::Cluster, EventKind::Changed, changes)?;
+    Ok(Reply::Done)
+}
+
+pub(super) fn change_alerts(work: &mut Work<'_>, changes: &[AlertChange]) -> Result<Reply, Stop> {
+    work.caller.node()?;
+    for change in changes {
+        match change.after(named::one(work.view, &change.alert().key())?) {
+            Some(alert) => named::put(work.db, &alert)?,
+            None => named::delete(work.db, change.alert())?,
+        }
+    }
     Ok(Reply::Done)
 }

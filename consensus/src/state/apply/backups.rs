@@ -61,6 +61,7 @@ pub(super) fn apply(work: &mut Work<'_>, command: &BackupCommand) -> Result<Repl
             event(work, &backup, Changes::none().set("backup", format_args!("{}: files read", event_text(&backup))))
         }
         BackupCommand::Restore(request) => restore(work, request),
+        BackupCommand::ChangeAlerts(changes) => settings::change_alerts(work, changes),
         BackupCommand::BeginHistory(history, at) => settings::begin_history(work, *history, *at),
         BackupCommand::Keep(id) => {
             let backup = Backup { scheduled: false, ..of_caller(work, *id)? };

@@ -8,6 +8,7 @@ use super::{
 use rusqlite::{Connection, params};
 use serde::{Serialize, de::DeserializeOwned};
 use waifud_model::{
+    alert::Alert,
     backup::Lineage,
     level,
     storage::{Ahead, Orphans, Retention, Schedule, Series},
@@ -86,6 +87,15 @@ impl Named for Lineage {
 
     fn name(&self) -> String {
         String::new()
+    }
+}
+
+impl Named for Alert {
+    const TABLE: &'static str = "alerts";
+    const SINCE: u32 = level::THIRD;
+
+    fn name(&self) -> String {
+        self.key()
     }
 }
 

@@ -41,6 +41,10 @@ impl View<'_> {
         named::all(*self)
     }
 
+    pub fn alerts(&self) -> Result<Vec<waifud_model::alert::Alert>, ReadError> {
+        named::all(*self)
+    }
+
     pub fn notify(&self) -> Result<Notify, ReadError> {
         Ok(named::one(*self, "")?.unwrap_or_default())
     }

@@ -144,14 +144,10 @@ impl ports::Backups for NodeBackups {
     }
 
     fn check_notify(&self, settings: &Notify) -> Result<(), BackupsError> {
-        backups::check_notify(settings).map_err(BackupsError::Invalid)
+        crate::notify::check(settings).map_err(BackupsError::Invalid)
     }
 
     async fn test_notify(&self, settings: Notify) -> Result<(), BackupsError> {
-        let body = "Messages about failed and damaged backups arrive like this one.".to_owned();
-        let fields = serde_json::json!({ "event": "test" });
-        backups::send_notification(settings, "waifud: a test".to_owned(), body, fields)
-            .await
-            .map_err(BackupsError::Failed)
+        crate::notify::test(settings).await.map_err(BackupsError::Failed)
     }
 }

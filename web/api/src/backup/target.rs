@@ -116,6 +116,21 @@ pub struct NotifySettings {
     /// A mail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mail: Option<MailSettings>,
+    /// The URL of a topic of ntfy. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ntfy: Option<String>,
+    /// A URL that gets a GET every minute while the cluster has a quorum. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heartbeat: Option<String>,
+}
+
+/// The query of `/notify`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct NotifyQuery {
+    /// Whether the answer has `ntfy` and `heartbeat`. Clients of version 0.2 refuse these fields.
+    #[serde(default)]
+    pub all: bool,
 }
 
 /// How a mail is sent.

@@ -73,7 +73,7 @@ declare namespace Api {
   type NodeRole = ("leader" | "voter" | "learner");
   type NodeUpdate = { "labels"?: Record<string, string> };
   type NodeUsage = { "cpu": number; "memory": number };
-  type NotifySettings = { "mail"?: MailSettings; "webhook"?: string };
+  type NotifySettings = { "heartbeat"?: string; "mail"?: MailSettings; "ntfy"?: string; "webhook"?: string };
   type ObjectHistory = { "created_at"?: Time; "deleted_at"?: Time; "events": Event[]; "subject": Subject };
   type Obstacle = { "remedy": string; "why": string };
   type OutsideDisk = { "name"?: string; "path": string; "undeletable"?: string };

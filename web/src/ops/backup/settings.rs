@@ -12,7 +12,7 @@ use crate::{
 use http::HeaderMap;
 use waifud_api::backup::{self as wire, BackupTargetSet, MailSettings, NotifySettings};
 use waifud_model::{
-    backup::{Access, BackupCommand, BackupSchedule, Mail},
+    backup::{Access, BackupCommand, BackupSchedule, Mail, Notify},
     level,
     name::TargetName,
     scope::Scope,
@@ -139,26 +139,23 @@ pub(crate) async fn set_schedule(
     Ok(commit(app, author, command).await?.map(|()| shown))
 }
 
-pub(crate) async fn set_notify(
-    app: &App,
-    author: &Author,
-    request: NotifySettings,
-) -> Result<Done<NotifySettings>, Failure> {
+pub(crate) async fn set_notify(app: &App, author: &Author, request: NotifySettings) -> Result<Done<Notify>, Failure> {
     let mut notify = look_up_newest(app, |view| view.notify()).await?;
-    if let Some(url) = request.webhook {
-        notify.webhook = Some(url).filter(|url| !url.is_empty());
+    let urls = [&mut notify.webhook, &mut notify.ntfy, &mut notify.heartbeat];
+    for (url, wanted) in urls.into_iter().zip([request.webhook, request.ntfy, request.heartbeat]) {
+        *url = wanted.or(url.take()).filter(|url| !url.is_empty());
     }
     if let Some(MailSettings { server, from, to }) = request.mail {
         notify.mail = Some(Mail { server, from, to }).filter(|mail| !mail.server.is_empty());
     }
     app.backups.check_notify(&notify)?;
     let done = commit(app, author, BackupCommand::SetNotify(Box::new(notify.clone()))).await?;
-    Ok(done.map(|()| view::backup::notify(notify)))
+    Ok(done.map(|()| notify))
 }
 
 pub(crate) async fn test_notify(app: &App) -> Result<Done<()>, Failure> {
     let notify = app.consensus.read(|view| view.notify()).await?;
-    if notify.webhook.is_none() && notify.mail.is_none() {
+    if !notify.reaches_anyone() && notify.heartbeat.is_none() {
         return Err(BackupsError::Missing(
             "there is no webhook and no mail address; set one: waifuctl notify set".to_owned(),
         )

@@ -1,4 +1,4 @@
-// Where failures of backups are reported. The API hides the secret parts of the URLs, so forms cannot show them.
+// Where alerts and failed backups are reported. The API hides the secret parts of the URLs, so forms cannot show them.
 import { send } from "../../api/client.js";
 import { enqueue } from "../../store/queue.js";
 import { resource } from "../../store/resource.js";
@@ -14,12 +14,18 @@ import html from "./notify.html";
  */
 
 /** @param {Api.NotifySettings} settings @returns {Channel[]} */
-const channels = ({ webhook, mail }) => [
+const channels = ({ webhook, ntfy, mail, heartbeat }) => [
   {
     name: "Webhook",
     destination: webhook,
     fields: [{ name: "url", label: "URL", required: true, hint: "It gets a POST with JSON." }],
     request: ({ url = "" }) => ({ webhook: url }),
+  },
+  {
+    name: "ntfy",
+    destination: ntfy,
+    fields: [{ name: "url", label: "URL", required: true, hint: "With the topic: https://ntfy.example.com/rack" }],
+    request: ({ url = "" }) => ({ ntfy: url }),
   },
   {
     name: "Mail",
@@ -35,6 +41,14 @@ const channels = ({ webhook, mail }) => [
       { name: "to", label: "To", value: mail?.to, required: true },
     ],
     request: ({ server = "", from = "", to = "" }) => ({ mail: { server, from, to } }),
+  },
+  {
+    name: "Heartbeat",
+    destination: heartbeat,
+    fields: [
+      { name: "url", label: "URL", required: true, hint: "It gets a GET every minute while the cluster works." },
+    ],
+    request: ({ url = "" }) => ({ heartbeat: url }),
   },
 ];
 
@@ -54,12 +68,12 @@ function channelActions({ name, destination, fields, request }) {
 
 export const notifications = view(html, (life) => {
   /** @type {import("../../store/resource.js").Resource<Api.NotifySettings>} */
-  const settings = resource(life, () => "/notify");
+  const settings = resource(life, () => "/notify?all=true");
   return {
     settings,
     test: () => ({
       label: "Send a test",
-      reason: whyNotAllowed("admin") || (settings.value?.webhook || settings.value?.mail ? "" : "Nothing is set up."),
+      reason: whyNotAllowed("admin") || (Object.keys(settings.value ?? {}).length ? "" : "Nothing is set up."),
       run: () => enqueue("Send a test notification", () => send("POST", "/notify/test").then(() => "It was sent.")),
     }),
     list: table({
