@@ -119,7 +119,7 @@ pub fn misfit(
     if let Some((name, _)) = spec.disks().find(is_local).filter(|_| !spec.failover.is_manual()) {
         return Some(format!(
             "has pool {name} on its own disks, and automatic failover needs all disks of the VM on Ceph (--pool, or waifuctl \
-             disk move)"
+             disk move); waifuctl set --failover manual turns that off"
         ));
     }
     spec.disks().filter(|(name, _)| !name.is_default() && !name.is_outside()).find_map(|(name, size)| {

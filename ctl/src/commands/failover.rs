@@ -68,11 +68,27 @@ pub(crate) async fn run(context: &Context, args: Args) -> Result<(), Failure> {
         context.out.list(&plans)?;
     }
     let (planned, lossy): (Vec<_>, Vec<_>) = plans.iter().partition(|plan| plan.owner_answers);
-    for FailoverPlan { vm, undone, .. } in &lossy {
+    // A failover must not depend on this list.
+    let backups = context.client.backup_status().await.map(|answer| answer.value).unwrap_or_default();
+    for FailoverPlan { vm, undone, at, .. } in &lossy {
         undone.iter().for_each(|change| context.hint(&format!("{vm}: {change}")));
+        let newest =
+            backups.iter().find(|status| status.vm.as_ref() == Some(vm)).and_then(|status| status.newest.as_ref());
+        if newest.zip(*at).is_some_and(|(backup, at)| backup.created_at > at) {
+            context.hint(&format!("{vm} has a backup that is newer than its replica:  waifuctl backup restore {vm}"));
+        }
     }
     if dry_run {
+        for FailoverPlan { vm, .. } in lossy.iter().filter(|plan| plan.still_runs && !force) {
+            context.hint(&format!(
+                "{vm} would be refused while its guest reaches Ceph; wait half a minute, or add --force"
+            ));
+        }
         return wait::ended(&ends);
+    }
+    if let Some(node) = from_node.filter(|_| !planned.is_empty()) {
+        confirm::agree(context, &format!("{node} answers. Shut these VMs down there, and start them elsewhere?"))
+            .await?;
     }
     if force && lossy.iter().any(|plan| plan.still_runs) {
         confirm::agree(context, "A guest that still runs is cut off from its disks, as in a power cut. Go on?").await?;

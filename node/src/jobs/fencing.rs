@@ -44,6 +44,9 @@ impl Jobs {
         if matches!(tenure, Some(Tenure::Lost | Tenure::Takeable)) {
             self.hypervisor.force_stop(id).await?;
         }
+        if tenure == Some(Tenure::Takeable) && self.pools.has_former_disks(vm).await? {
+            self.pools.depart_by_takeover(vm).await?;
+        }
         let remedy =
             format!("If this lasts, see waifuctl doctor; to start it anyway: waifuctl failover {name} --force");
         match tenure {

@@ -127,6 +127,7 @@ async fn survivor_of_two_takes_over() -> Result<()> {
     cluster.host(2).exec(program("waifud")?, ["recover", "--yes"])?;
     cluster.start_daemon(2)?;
     refused(&cluster, 2, &["node", "remove", "n1", "--force", "--yes"], "failover --from-node n1")?;
+    refused(&cluster, 2, &["delete", "web", "--yes"], "may be its only copy")?;
     on(&cluster, 2, "failover --from-node n1 --yes")?;
     let new = Guest { owner: 2, ..web.clone() };
     expect(&cluster, &new, "ab").await?;

@@ -17,6 +17,7 @@ use crate::{
     view,
 };
 use waifud_api::{
+    problem::ProblemCode,
     template::TemplateSelector,
     vm as wire,
     vm_change::{GRACE_MAX_S, VmUpdate, VmUpdatePreview},
@@ -31,6 +32,7 @@ use waifud_model::{
     reject::Reject,
     scope::Scope,
     storage::keeps_no_deleted,
+    vm::Phase,
     vm::{ImageRef, Vm, VmSpec},
     vm_value,
 };
@@ -129,7 +131,23 @@ pub(crate) async fn delete(
     expect: IfMatch,
     now: bool,
 ) -> Result<Done<wire::Vm>, Failure> {
+    if let Ok((vm, node)) = find(app, &author.scope, name.clone()).await? {
+        keep_replica(app, &vm, &node, now)?;
+    }
     commit(app, author, name, |vm| Command::DeleteVm { vm: vm.id, expect: expect.0, now }).await
+}
+
+/// Only the owner keeps the disks of a deleted VM. If it never returns, the replica is all that is left of them.
+fn keep_replica(app: &App, vm @ Vm { name, .. }: &Vm, node: &NodeName, now: bool) -> Result<(), Failure> {
+    let is_silent = vm.node != app.node && app.observed().alive(vm.node).is_none();
+    if now || !is_silent || vm.moves.replica.is_none() || vm.phase != Phase::Live {
+        return Ok(());
+    }
+    Err(Failure::Conflict {
+        code: ProblemCode::InUse,
+        detail: format!("{node} is silent, so the replica of {name} may be its only copy, and could not be undeleted"),
+        remedy: format!("first: waifuctl failover {name}. To delete it for good: waifuctl delete {name} --now"),
+    })
 }
 
 /// Why the deletion of a VM cannot be undone, although its disks are not deleted at once.
@@ -151,6 +169,7 @@ pub(crate) async fn preview_delete(
     now: bool,
 ) -> Result<wire::Vm, Failure> {
     let (vm, node) = find(app, scope, name).await?.map_err(Failure::Missing)?;
+    keep_replica(app, &vm, &node, now)?;
     let id = vm.id;
     let level = Command::DeleteVm { vm: id, expect: expect.0, now }.level();
     propose::dry_run(&app.consensus, scope, level, move |view| view.try_delete(id, expect.0)).await?;

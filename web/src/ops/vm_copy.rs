@@ -12,6 +12,7 @@ use std::net::Ipv4Addr;
 use waifud_api::{snapshot::CopyQuery, template, vm as wire};
 use waifud_model::{
     command::{Command, CreateVm},
+    failover::FailoverPolicy,
     hardware::{CardMacs, Firmware},
     ids::{Generation, SnapshotId, VmId},
     level,
@@ -56,6 +57,10 @@ pub(crate) async fn to_vm(
         let mut spec = disks.applied(vm.spec.clone(), Generation::FIRST);
         spec.leave_template(version.as_ref(), app.consensus.applied().borrow().level);
         spec.protected = false;
+        // A snapshot may be from before the VM was on Ceph.
+        if spec.disks().any(|(pool, _)| vm.spec.disks().all(|(present, _)| present != pool)) {
+            spec.failover = FailoverPolicy::Manual;
+        }
         // These may name the addresses of the original.
         spec.cloud_init.network_config = None;
         spec.hardware.macs = CardMacs::default();

@@ -68,7 +68,7 @@ pub(super) fn fits(
             bad(
                 "pool",
                 format!(
-                    "{pool} is on Ceph, and a VM with a replica can have no disk there; end the replica first, as a step of its own"
+                    "{pool} is on Ceph, and a VM with a replica can have no disk there. If it has a replica, end that first, as a step of its own"
                 ),
             )?;
         }

@@ -77,7 +77,17 @@ async fn show_plan(context: &Context, backup: &Backup, query: &RestoreQuery) -> 
     let over = plan.replaced.as_ref().map(|old| format!("; the present one becomes {old}")).unwrap_or_default();
     context.hint(&format!("{name} on {node}, from backup {} of {}{over}", backup.short_id(), clock(backup.created_at)));
     plan.notes.iter().for_each(|note| context.hint(&format!("  {note}")));
+    if plan.replaced.is_some() && can_fail_over(context, name).await == Some(true) {
+        context.hint(&format!("  its node is silent; this probably loses less:  waifuctl failover {name}"));
+    }
     Ok(plan)
+}
+
+/// None if that is not known. A restore must not depend on it.
+async fn can_fail_over(context: &Context, name: &VmName) -> Option<bool> {
+    let vm = context.client.vm(name).await.ok()?.value;
+    let owner = context.client.node(&vm.node).await.ok()?.value;
+    Some(vm.status.silent.is_some() && (vm.status.replica.is_some() || vm.hardware.is_on_ceph(&owner)))
 }
 
 /// `shown` are the notes that the user has seen.

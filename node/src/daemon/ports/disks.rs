@@ -257,8 +257,11 @@ impl Disks for NodeDisks {
     async fn room(&self, file: &str) -> Result<ByteSize, DisksError> {
         let pools = self.pools().await?;
         if let Some(departure) = pools.departures().await?.iter().find(|departure| departure.file() == file) {
-            let disks = pools.departed_disks(departure).await?.into_iter().filter(|disk| disk.which.is_some());
-            let paths = Vec::from_iter(disks.map(|disk| format!("{} for {}", disk.path.display(), disk.name())));
+            let disks = pools.departed_disks(departure).await?;
+            let paths = Vec::from_iter(disks.iter().map(|disk| match disk.which {
+                Some(_) => format!("{} for {}", disk.path.display(), disk.name()),
+                None => format!("the snapshots' files, which {} lists", disk.path.display()),
+            }));
             let why = format!(
                 "a copy that a move has left behind cannot be attached; on its node, qemu-img convert can read {}",
                 paths.join(", and ")

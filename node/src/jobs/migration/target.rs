@@ -94,8 +94,15 @@ impl Migrator {
     }
 
     async fn in_the_way(&self, vm: VmId) -> Result<Option<String>> {
-        let is_replica = self.read(vm).await?.is_some_and(|record| record.has_replica_on(self.me));
-        let all = self.jobs.pools.inventory().await?;
+        let record = self.read(vm).await?;
+        let is_replica = record.as_ref().is_some_and(|record| record.has_replica_on(self.me));
+        let mut all = self.jobs.pools.inventory().await?;
+        // These are set aside when the move begins.
+        if let Some(record) = &record
+            && self.jobs.pools.has_former_disks(record).await?
+        {
+            all.retain(|disk| self.jobs.pools.is_shared(&disk.pool));
+        }
         let has_disks = all.iter().any(|disk| disk.vm == vm && (disk.which.is_some() || !is_replica));
         if let Some(old) = self.jobs.pools.deleted_disks().await?.iter().find(|disk| disk.vm == vm) {
             return Ok(Some(format!(
@@ -158,6 +165,9 @@ impl Migrator {
         let _turn = self.jobs.queue(vm).start(Work::Job).await;
         if passages.of(vm).is_none() {
             self.in_the_way(vm).await?.map_or(Ok(()), |why| Err(refusal(&format!("it {why}"))))?;
+            if self.jobs.pools.has_former_disks(&record).await? {
+                self.jobs.pools.depart_by_takeover(&record).await?;
+            }
             passages.set(vm, Passage { is_incoming: true, ..passage }).await?;
         }
         self.jobs.pools.expect(&record);

@@ -246,3 +246,35 @@ async fn old_node_keeps_the_snapshots_in_its_own_pool() -> Result<()> {
     on(&cluster, "start web")?;
     shows(&cluster, 1, "disk list --unclaimed", "web.moved-").await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_writes_stay_when_the_vm_returns_on_ceph() -> Result<()> {
+    let mut cluster = with_ceph(3).await?;
+    let each = |cluster: &Cluster, lines: &[&str]| {
+        let for_vm = |vm| lines.iter().try_for_each(|line| on(cluster, &line.replace("VM", vm)).map(drop));
+        ["forced", "moved"].into_iter().try_for_each(for_vm)
+    };
+    each(
+        &cluster,
+        &["create -t tiny -n VM -m 128M -N n2 --no-start", "replicate VM --to n3", "snapshot create VM late"],
+    )?;
+    cluster.daemon(2).kill9()?;
+    each(&cluster, &["failover VM --force --yes", "replicate VM --off --yes"])?;
+    cluster.start_daemon(2)?;
+    let domains = || cluster.host(2).exec("virsh", ["-q", "list", "--all"]).ok();
+    wait("n2 to step down", async || domains().filter(|all| all.trim().is_empty())).await?;
+    each(&cluster, &["disk move VM --pool ceph"])?;
+    for line in ["failover forced --to n2 --force --yes", "migrate moved --to n2"] {
+        wait(line, async || on(&cluster, line).ok()).await?;
+    }
+    each(&cluster, &["start VM"])?;
+    for vm in ["forced", "moved"] {
+        let snapshots = on(&cluster, &format!("snapshot list {vm}"))?;
+        assert!(!snapshots.contains("late") && !snapshots.contains("before-"), "{snapshots}");
+        let unclaimed = on(&cluster, &format!("disk list --unclaimed node=n2 {vm} --columns file"))?;
+        let file = unclaimed.lines().find(|file| file.ends_with(".qcow2")).with_context(|| unclaimed.clone())?;
+        assert!(unclaimed.contains(&format!("{vm}.moved-")), "{unclaimed}");
+        on(&cluster, &format!("disk attach {vm} lost {file}"))?;
+    }
+    Ok(())
+}
