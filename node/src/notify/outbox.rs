@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::watch;
+use waifud_api::time::Time;
 use waifud_common::{
     clock::{Clock as _, SystemClock},
     files,
@@ -92,7 +93,12 @@ impl Outbox {
     async fn empty(&self, settings: &Notify, way: Way) -> Result<(), String> {
         let first = || lock(&self.content).letters.iter().find(|letter| letter.way == way).cloned();
         while let Some(letter) = first() {
-            if let Err(error) = send(settings, way, letter.notice.clone()).await {
+            let mut notice = letter.notice.clone();
+            if SystemClock.now().since(letter.at) > FIRST_RETRY {
+                notice.body +=
+                    &format!("\n\nThis message is late, and may be outdated. It is from {}.", Time(letter.at));
+            }
+            if let Err(error) = send(settings, way, notice).await {
                 if SystemClock.now().since(letter.at) < KEPT_FOR {
                     return Err(error);
                 }

@@ -118,18 +118,15 @@ impl Examination<'_> {
         self.nodes.iter().filter(|node| !self.is_alive(node.id)).cloned().collect()
     }
 
-    /// What is on a silent node, and how to start that elsewhere.
-    async fn load_of(&self, Node { id, name, pools, .. }: &Node) -> Result<String, Failure> {
+    /// What is on a silent node, and whether some of it can fail over.
+    async fn load_of(&self, Node { id, name, pools, .. }: &Node) -> Result<(String, bool), Failure> {
         let id = *id;
         let mut vms = self.app.consensus.read(move |view| view.vms_on(id)).await?;
         vms.retain(|vm| vm.phase == Phase::Live);
         let mut names: Vec<_> = vms.iter().take(NAMED).map(|vm| vm.name.to_string()).collect();
         names.extend((vms.len() > NAMED).then(|| format!("and {} more", vms.len() - NAMED)));
-        let mut text = format!("VMs on {name}: {}.", if vms.is_empty() { "none".to_owned() } else { names.join(", ") });
-        if vms.iter().any(|vm| vm.moves.replica.is_some() || vm.spec.is_on_ceph(pools)) {
-            text += &format!(" Some can start on another node: waifuctl failover --from-node {name}");
-        }
-        Ok(text)
+        let text = format!("VMs on {name}: {}.", if vms.is_empty() { "none".to_owned() } else { names.join(", ") });
+        Ok((text, vms.iter().any(|vm| vm.moves.replica.is_some() || vm.spec.is_on_ceph(pools))))
     }
 
     async fn cluster(&mut self, status: &Status) -> Result<(), Failure> {
@@ -139,7 +136,11 @@ impl Examination<'_> {
         for node in self.silent() {
             let risk = if is_at_risk && status.voters.contains(&node.id) { risk } else { "" };
             let advice = "Check that the machine is on, and that waifud runs there.";
-            let body = format!("{}\n\n{advice} {risk}", self.load_of(&node).await?);
+            let (mut body, can_fail_over) = self.load_of(&node).await?;
+            if can_fail_over {
+                body += &format!(" Some can start on another node: waifuctl failover --from-node {}", node.name);
+            }
+            body += &format!("\n\n{advice} {risk}");
             let holds = (!self.quiet.contains(&node.id)).then_some(true);
             let subject = format!("node {} does not answer", node.name);
             self.note(Rule("node_down", Judge::Leader, &node.id.to_string(), 2), holds, subject, body.trim_end());
@@ -168,12 +169,13 @@ impl Examination<'_> {
         if is_meant || self.nodes.iter().any(|node| node.id < me && speaks(node)) {
             return Ok(());
         }
-        let mut body =
-            "VMs keep running, but nothing can be created, changed or deleted. waifuctl cluster status names the \
-                        nodes to switch on.\n"
-                .to_owned();
+        let mut body = format!(
+            "VMs keep running, but nothing can be changed through {}. It may be the one that is cut off: compare waifuctl \
+             cluster status on other nodes.\n",
+            self.app.name
+        );
         for node in &silent {
-            body += &format!("\n{} does not answer. {}", node.name, self.load_of(node).await?);
+            body += &format!("\nIt does not hear {}. {}", node.name, self.load_of(node).await?.0);
         }
         let subject = format!("{} has no quorum", self.app.name);
         self.note(Rule("no_quorum", Judge::Leader, "", 1), Some(true), subject, &body);
