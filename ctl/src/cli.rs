@@ -3,10 +3,11 @@
 use crate::{
     commands::{
         self, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit,
-        events, exec, export, failover, file, history, import, list, login, logs, migrate, net, node, notify, panel,
-        power, release, replicate, shell, show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
+        events, exec, export, failover, file, history, import, inventory, list, login, logs, migrate, net, node,
+        notify, panel, pool, power, release, replicate, shell, show, snapshot, ssh, task, template, token, top,
+        undelete, vnc, wait,
     },
-    complete,
+    complete, grammar,
     options::Global,
 };
 use clap::{CommandFactory as _, Parser, Subcommand};
@@ -23,7 +24,7 @@ use std::path::PathBuf;
     max_term_width = 110,
     before_help = "Examples:
   waifuctl create -t debian-12 -n web-1 -c 2 -m 4G --ssh-key ~/.ssh/id_ed25519.pub
-  waifuctl ls
+  waifuctl list
   waifuctl ip web-1
   waifuctl delete web-1",
     after_help = "More: waifuctl help output, filters, contexts, waiting, ssh, cloud-init, exit-codes, environment"
@@ -35,13 +36,19 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
+impl Cli {
+    /// All commands, with all their spellings.
+    pub(crate) fn tree() -> clap::Command {
+        grammar::spelled(Self::command())
+    }
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List VMs
-    #[command(visible_alias = "ls")]
     List(list::Args),
     /// Create a VM and wait until it is ready
-    #[command(visible_alias = "launch")]
+    #[command(alias = "launch")]
     Create(Box<create::Args>),
     /// Show the details of a VM
     Show(show::Args),
@@ -50,7 +57,6 @@ pub(crate) enum Command {
     /// Edit a VM's cloud-init data: user-data, network-config, SSH keys
     Edit(edit::Args),
     /// Delete VMs and their disks
-    #[command(visible_alias = "rm")]
     Delete(delete::Args),
     /// Bring back deleted VMs, as long as their disks are kept
     Undelete(undelete::Args),
@@ -62,7 +68,7 @@ pub(crate) enum Command {
     /// Back up VMs and the cluster's state, check the backups, and restore them
     #[command(subcommand)]
     Backup(backup::Command),
-    /// Get a mail or a webhook call when a backup fails
+    /// Get a message when a node or a VM is down, a disk fills or a backup fails
     #[command(subcommand)]
     Notify(notify::Command),
     /// Create a VM with copies of another one's disks
@@ -83,6 +89,8 @@ pub(crate) enum Command {
     Apply(apply::Args),
     /// Print VMs, templates and node labels as files for apply
     Export(export::Args),
+    /// Print the VMs as an inventory for Ansible
+    Inventory(inventory::Args),
     /// Start VMs
     #[command(before_help = "Examples:
   waifuctl start web-1
@@ -162,6 +170,9 @@ pub(crate) enum Command {
     /// Manage the nodes of the cluster
     #[command(subcommand)]
     Node(node::Command),
+    /// List the pools that hold disks
+    #[command(subcommand)]
+    Pool(pool::Command),
     /// Show subnets, and manage WireGuard peers that reach the VMs from outside
     #[command(subcommand)]
     Net(net::Command),
@@ -224,7 +235,7 @@ pub(crate) enum Command {
 
 fn topics() -> ArgValueCompleter {
     complete::one_of(|| {
-        let tree = Cli::command();
+        let tree = Cli::tree();
         let names = tree.get_subcommands().map(|command| command.get_name().to_owned());
         names.chain(commands::topic_names().map(str::to_owned)).collect()
     })
@@ -364,7 +375,7 @@ mod tests {
             "-H unix:/a,https://n1:7443 --token-file f --ca-file c ls",
         ] {
             let words = std::iter::once("waifuctl").chain(line.split(' '));
-            assert!(Cli::try_parse_from(words).is_ok(), "{line}");
+            assert!(Cli::tree().try_get_matches_from(words).is_ok(), "{line}");
         }
     }
 
@@ -433,7 +444,7 @@ mod tests {
             "config set colour red",
         ] {
             let words = std::iter::once("waifuctl").chain(line.split(' '));
-            assert!(Cli::try_parse_from(words).is_err(), "{line}");
+            assert!(Cli::tree().try_get_matches_from(words).is_err(), "{line}");
         }
     }
 }

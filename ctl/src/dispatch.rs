@@ -3,17 +3,40 @@
 use crate::{
     cli::{Cli, Command},
     commands::{
-        adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit, events,
-        exec, export, failover, file, history, import, list, local, login, logs, migrate, net, node, notify, panel,
-        power, release, replicate, shell, show, snapshot, ssh, task, template, token, top, undelete, vnc, wait,
+        Selection, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit,
+        events, exec, export, failover, file, history, import, inventory, list, local, login, logs, migrate, net, node,
+        notify, panel, pool, power, release, replicate, shell, show, snapshot, ssh, task, template, token, top,
+        undelete, vnc, wait,
     },
     context::{Context, Ui},
-    exit::Failure,
+    exit::{self, Failure},
+    options::Global,
     output::{Out, Terminal},
     settings::Defaults,
 };
-use clap::CommandFactory as _;
 use waifud_api::exit::Exit;
+use waifud_model::name::VmName;
+
+/// Runs a command for each selected VM. `for_vm` gives the command line for one.
+pub(crate) async fn run_each(
+    global: &Global,
+    selection: &Selection,
+    for_vm: impl Fn(&VmName) -> Result<Cli, clap::Error>,
+    terminal: Terminal,
+) -> Result<Exit, Failure> {
+    let context = Context::new(global, terminal)?;
+    let selected = selection.find(&context).await?;
+    selected.announce(&context);
+    let mut ends = selected.ends.clone();
+    for vm in &selected.names {
+        let cli = for_vm(vm).map_err(|error| Failure::Usage(error.to_string()))?;
+        ends.push(match run(cli, terminal).await {
+            Err(failure) if selected.is_single() || failure.exit() == Exit::TimedOut => return Err(failure),
+            ended => ended.unwrap_or_else(|failure| exit::report(&failure, terminal)),
+        });
+    }
+    Ok(crate::wait::together(&ends))
+}
 
 pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
     let context = || Context::new(&cli.global, terminal);
@@ -53,6 +76,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Reinit(args) => change::reinit(&context()?, &args).await,
         Command::Apply(args) if args.schema => apply::schema(),
         Command::Apply(args) => apply::run(&context()?.unchecked(args.unchecked), &args).await,
+        Command::Inventory(args) => inventory::run(&context()?, &args).await,
         Command::Export(args) => export::run(&context()?, &args).await,
         Command::Ssh(args) => ssh::run(&context()?, &args).await,
         Command::Shell(args) => shell::run(&context()?, &args).await,
@@ -64,6 +88,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Wait(args) => wait::run(&context()?, &args).await,
         Command::Template(command) => template::run(&context()?, command).await,
         Command::Task(command) => task::run(&context()?, command).await,
+        Command::Pool(command) => pool::run(&context()?, command).await,
         Command::Net(command) => net::run(&context()?, command).await,
         Command::Node(command) => node::run(&context()?, command).await,
         Command::Cluster(command) => cluster::run(&context()?, command).await,
@@ -80,9 +105,9 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Failure> {
         Command::Doctor(args) => doctor::run(&context()?, &cli.global, &args).await,
         Command::Panel(args) => panel::run(&context()?, &args).await,
         Command::Completions { shell } => local::completions(shell),
-        Command::Manpage { dir } => local::manpage(Cli::command(), &dir),
+        Command::Manpage { dir } => local::manpage(Cli::tree(), &dir),
         Command::Version => local::version(&Out::new(&cli.global, &Defaults::default(), terminal)),
-        Command::Help { topic } => local::help(Cli::command(), &topic),
+        Command::Help { topic } => local::help(Cli::tree(), &topic),
     }?;
     Ok(Exit::Done)
 }

@@ -22,10 +22,10 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Change a VM", &["edit", "resize", "set", "label", "rename", "protect", "unprotect", "disk", "cd"]),
     ("Access a VM", &["ssh", "shell", "exec", "file", "console", "vnc", "logs"]),
-    ("Backups and replicas", &["backup", "notify", "replicate", "failover"]),
-    ("Configuration as files", &["apply", "export"]),
-    ("Cluster", &["template", "task", "node", "net", "cluster", "token", "panel"]),
-    ("Events and diagnosis", &["top", "events", "history", "audit", "doctor"]),
+    ("Backups and replicas", &["backup", "replicate", "failover"]),
+    ("Configuration as files", &["apply", "export", "inventory"]),
+    ("Cluster", &["template", "task", "node", "pool", "net", "cluster", "token", "panel"]),
+    ("Events and diagnosis", &["top", "events", "history", "audit", "doctor", "notify"]),
     ("waifuctl", &["help", "login", "context", "config", "completions", "manpage", "version"]),
 ];
 
@@ -58,9 +58,7 @@ fn grouped(command: &Command) -> String {
         let _ = writeln!(text, "{title}:");
         for sub in names.iter().filter_map(|name| command.find_subcommand(name)) {
             let about = sub.get_about().map(ToString::to_string).unwrap_or_default();
-            let aliases: Vec<_> = sub.get_visible_aliases().collect();
-            let aliases = if aliases.is_empty() { String::new() } else { format!(" [alias: {}]", aliases.join(", ")) };
-            let _ = writeln!(text, "  {:width$}  {about}{aliases}", sub.get_name());
+            let _ = writeln!(text, "  {:width$}  {about}", sub.get_name());
         }
         text.push('\n');
     }
@@ -80,8 +78,7 @@ const ELSEWHERE: [(&str, &str); 5] = [
 ];
 
 /// Words that other programs use for our commands. Similar spellings would lead elsewhere.
-const OTHER_WORDS: [(&str, &str); 12] = [
-    ("remove", "delete"),
+const OTHER_WORDS: [(&str, &str); 11] = [
     ("destroy", "delete"),
     ("shutdown", "stop"),
     ("poweroff", "stop"),
@@ -100,7 +97,7 @@ fn other_command(unknown: &str, tree: &Command) -> Option<String> {
     if let Some((_, command)) = OTHER_WORDS.iter().find(|(word, _)| *word == unknown) {
         return Some(format!("use 'waifuctl {command}'"));
     }
-    let known = tree.get_subcommands().flat_map(Command::get_name_and_visible_aliases);
+    let known = tree.get_subcommands().map(Command::get_name);
     nearest(unknown, known).is_none().then(|| "'waifuctl help' lists the commands".to_owned())
 }
 
@@ -140,6 +137,12 @@ fn tip(error: &clap::Error, words: &[String], tree: &Command) -> Option<String> 
         (ErrorKind::MissingRequiredArgument, ["create"]) => {
             Some("'waifuctl template list' lists the templates; choose one with --template".to_owned())
         }
+        // Here the option selects VMs.
+        (ErrorKind::MissingRequiredArgument, ["set" | "resize"])
+            if words.iter().any(|word| word.starts_with("--label")) =>
+        {
+            Some("use 'waifuctl label' to change labels".to_owned())
+        }
         (ErrorKind::UnknownArgument, [command]) => {
             let typed = wrong(ContextKind::InvalidArg)?;
             let option = typed.split('=').next()?;
@@ -148,11 +151,8 @@ fn tip(error: &clap::Error, words: &[String], tree: &Command) -> Option<String> 
                 let other = changes(tree, option).filter(|_| changes_vms)?;
                 return Some(format!("use 'waifuctl {other}'"));
             }
-            match *command {
-                "create" => Some(format!("use --template {typed} to choose a template, and --name for the VM's name")),
-                "events" | "audit" => Some(format!("'waifuctl history {typed}' shows the events of one VM")),
-                _ => None,
-            }
+            matches!(*command, "events" | "audit")
+                .then(|| format!("'waifuctl history {typed}' shows the events of one VM"))
         }
         (ErrorKind::InvalidSubcommand, ["disk", "show", ..]) => {
             Some("'waifuctl show NAME' lists a VM's disks".to_owned())
@@ -185,20 +185,19 @@ fn path(words: &[String], tree: &Command) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::cli::Cli;
-    use clap::CommandFactory as _;
     use std::collections::BTreeSet;
 
     #[test]
     fn every_command_is_in_one_group() {
         let named: Vec<_> = GROUPS.iter().flat_map(|(_, names)| names.iter().map(|name| (*name).to_owned())).collect();
-        let known: BTreeSet<_> = Cli::command().get_subcommands().map(|sub| sub.get_name().to_owned()).collect();
+        let known: BTreeSet<_> = Cli::tree().get_subcommands().map(|sub| sub.get_name().to_owned()).collect();
         assert_eq!(named.len(), known.len());
         assert_eq!(named.into_iter().collect::<BTreeSet<_>>(), known);
     }
 
     #[test]
     fn suggested_commands_have_the_option() {
-        let root = Cli::command();
+        let root = Cli::tree();
         for (option, command) in [
             ("--memory", "resize"),
             ("--cpus", "resize"),
@@ -228,8 +227,8 @@ mod tests {
 
     fn message_for(line: &str) -> String {
         let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
-        let mut error = command(Cli::command()).try_get_matches_from(&words).unwrap_err();
-        advise(&mut error, &words[1..], &Cli::command());
+        let mut error = command(Cli::tree()).try_get_matches_from(&words).unwrap_err();
+        advise(&mut error, &words[1..], &Cli::tree());
         error.to_string()
     }
 
@@ -240,7 +239,7 @@ mod tests {
             ("waifuctl set --memory=4G web-1", "tip: use 'waifuctl resize'"),
             ("waifuctl resize web-1 --label a=b", "tip: use 'waifuctl label'"),
             ("waifuctl create", "tip: 'waifuctl template list' lists the templates"),
-            ("waifuctl create debian-12", "tip: use --template debian-12 to choose a template"),
+            ("waifuctl create debian-12", "choose one with --template"),
             ("waifuctl events web-1", "tip: 'waifuctl history web-1' shows the events of one VM"),
             ("waifuctl context show", "tip: 'waifuctl context list'"),
             ("waifuctl cluster show", "tip: 'waifuctl cluster status'"),

@@ -14,7 +14,7 @@
 //!   output    console, output
 //!   views     complete, views, watch
 //!   wait      apply, image, import, wait
-//!   commands  commands, help
+//!   commands  commands, grammar, help
 //!   cli       cli, dispatch
 //! ```
 
@@ -32,6 +32,7 @@ mod documents;
 mod edit;
 mod endpoint;
 mod exit;
+mod grammar;
 mod guest;
 mod help;
 mod image;
@@ -56,7 +57,7 @@ mod views;
 mod wait;
 mod watch;
 
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::FromArgMatches as _;
 use cli::Cli;
 use std::{ffi::OsString, process::ExitCode};
 use waifud_api::exit::Exit;
@@ -64,16 +65,24 @@ use waifud_api::exit::Exit;
 /// Runs a command; the first argument is the program's name.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args: Vec<_> = args.into_iter().collect();
-    if complete::answer(args.iter().cloned(), Cli::command) {
+    if complete::answer(args.iter().cloned(), Cli::tree) {
         return ExitCode::SUCCESS;
     }
     let words: Vec<_> = args.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
-    let mut command = help::command(Cli::command());
-    let parsed = command.try_get_matches_from_mut(args).and_then(|matches| Cli::from_arg_matches(&matches));
-    let exit = match parsed {
-        Ok(cli) => execute(cli),
+    let mut command = help::command(Cli::tree());
+    let terminal = output::Terminal::detect();
+    let for_vm = |vm: &_| Cli::from_arg_matches(&grammar::for_vm(Cli::tree(), vm).try_get_matches_from(&args)?);
+    let ran = command.try_get_matches_from_mut(&args).and_then(|matches| {
+        let Some(selection) = grammar::selection(&command, &matches) else {
+            return Ok(execute(dispatch::run(Cli::from_arg_matches(&matches)?, terminal), terminal));
+        };
+        let global = options::Global::from_arg_matches(&matches)?;
+        Ok(execute(dispatch::run_each(&global, &selection, for_vm, terminal), terminal))
+    });
+    let exit = match ran {
+        Ok(exit) => exit,
         Err(mut error) => {
-            help::advise(&mut error, &words, &Cli::command());
+            help::advise(&mut error, &words, &Cli::tree());
             // clap prints help to stdout and usage errors to stderr. A failure to print cannot be reported.
             let _ = error.print();
             if error.use_stderr() { Exit::Usage } else { Exit::Done }
@@ -82,11 +91,10 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     ExitCode::from(exit.code())
 }
 
-fn execute(cli: Cli) -> Exit {
-    let terminal = output::Terminal::detect();
+fn execute(work: impl Future<Output = Result<Exit, exit::Failure>>, terminal: output::Terminal) -> Exit {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let result = match runtime {
-        Ok(runtime) => runtime.block_on(dispatch::run(cli, terminal)),
+        Ok(runtime) => runtime.block_on(work),
         Err(error) => Err(exit::Failure::Io { what: "the runtime", source: error }),
     };
     match result {

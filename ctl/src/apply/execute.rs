@@ -41,6 +41,8 @@ pub(crate) struct Outcome {
     outcome: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fields: Vec<Field>,
 }
 
 impl Row for Outcome {
@@ -72,6 +74,7 @@ impl Row for Outcome {
 struct StartedStep {
     object: Object,
     action: &'static str,
+    fields: Vec<Field>,
     end: Result<Option<(Vm, Goal)>, StepError>,
 }
 
@@ -86,16 +89,16 @@ struct StepError {
 pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>, Vec<Exit>) {
     let mut started = Vec::new();
     for Step { object, action, .. } in plan.steps {
-        let word = action.word();
+        let (word, fields) = (action.word(), action.details().0.to_vec());
         let end = match action {
             // The plan has already shown the reason.
             Action::Cannot { exit, why, .. } => Err(StepError { exit, outcome: "refused", why: why.join("; ") }),
             action => take(context, action).await.map_err(|failure| report_failure(context, &object, &failure)),
         };
-        started.push(StartedStep { object, action: word, end });
+        started.push(StartedStep { object, action: word, fields, end });
     }
     let (mut outcomes, mut ends) = (Vec::new(), Vec::new());
-    for StartedStep { object, action, end } in started {
+    for StartedStep { object, action, fields, end } in started {
         let end = match end {
             Ok(Some((vm, goal))) => {
                 settle(context, vm, goal).await.map_err(|failure| report_failure(context, &object, &failure))
@@ -109,7 +112,7 @@ pub(crate) async fn execute_plan(context: &Context, plan: Plan) -> (Vec<Outcome>
             Err(StepError { exit, outcome, why }) => (exit, outcome, Some(why)),
         };
         ends.push(exit);
-        outcomes.push(Outcome { object, action, outcome, error });
+        outcomes.push(Outcome { object, action, outcome, error, fields });
     }
     (outcomes, ends)
 }

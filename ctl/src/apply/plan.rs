@@ -95,6 +95,16 @@ pub(crate) enum Action {
 }
 
 impl Action {
+    /// The fields that differ, and the reasons for a refusal.
+    pub(super) fn details(&self) -> (&[Field], &[String]) {
+        match self {
+            Self::Change { difference, .. } => (&difference.fields, &[]),
+            Self::Label { fields, .. } | Self::ChangeVersion { fields, .. } => (fields, &[]),
+            Self::Cannot { fields, why, .. } => (fields, why),
+            _ => (&[], &[]),
+        }
+    }
+
     pub(crate) const fn word(&self) -> &'static str {
         match self {
             Self::AddVersion { .. } => "add_version",
@@ -166,14 +176,12 @@ pub(crate) struct PlanRow<'a> {
 
 impl<'a> PlanRow<'a> {
     fn of(step: &'a Step) -> Self {
-        let (node, fields, why): (_, &[Field], &[String]) = match &step.action {
-            Action::Create { placement, .. } => (placement.as_ref().map(|p| p.node.to_string()), &[], &[]),
-            Action::Change { vm, difference, .. } => (Some(vm.node.to_string()), &difference.fields, &[]),
-            Action::Delete { vm } => (Some(vm.node.to_string()), &[], &[]),
-            Action::Label { fields, .. } | Action::ChangeVersion { fields, .. } => (None, fields, &[]),
-            Action::Cannot { fields, why, .. } => (None, fields, why),
-            Action::AddVersion { .. } | Action::Unchanged => (None, &[], &[]),
+        let node = match &step.action {
+            Action::Create { placement, .. } => placement.as_ref().map(|placement| placement.node.to_string()),
+            Action::Change { vm, .. } | Action::Delete { vm } => Some(vm.node.to_string()),
+            _ => None,
         };
+        let (fields, why) = step.action.details();
         Self { object: &step.object, action: step.action.word(), node, fields, why, notes: &step.notes }
     }
 }

@@ -49,12 +49,7 @@ fn write_step(text: &mut String, step: &Step, width: usize, colour: bool) {
     };
     let object = step.object.to_string();
     let _ = writeln!(text, "{} {object:width$}  {}", tone.paint(mark, colour), printable(&what));
-    let (fields, why): (&[Field], &[String]) = match &step.action {
-        Action::Change { difference, .. } => (&difference.fields, &[]),
-        Action::Label { fields, .. } | Action::ChangeVersion { fields, .. } => (fields, &[]),
-        Action::Cannot { fields, why, .. } => (fields, why),
-        _ => (&[], &[]),
-    };
+    let (fields, why) = step.action.details();
     self::fields(text, fields, colour);
     for why in why {
         let _ = writeln!(text, "    {}", Tone::Bad.paint(&printable(why), colour));

@@ -5,7 +5,7 @@ mod manual;
 
 use super::Cli;
 use crate::commands::topic_names;
-use clap::{Command, CommandFactory as _};
+use clap::Command;
 use expect_test::expect_file;
 use manual::Example;
 
@@ -19,7 +19,7 @@ fn unknown_topic(example: &Example, parser: &Command) -> Option<String> {
 
 #[test]
 fn commands_in_the_manual_are_accepted() {
-    let parser = Cli::command();
+    let parser = Cli::tree();
     let bare: Vec<_> = parser.get_subcommands().map(Command::get_name).collect();
     let examples = manual::examples("waifuctl", &bare);
     assert!(examples.len() > 200, "only {} commands were found", examples.len());
@@ -32,6 +32,6 @@ fn commands_in_the_manual_are_accepted() {
 fn reference_in_the_manual_is_current() {
     let introduction = "`waifuctl help COMMAND` has the same with examples. [waifuctl.md](waifuctl.md) describes what \
                         many commands share.";
-    let page = manual::reference(Cli::command(), introduction, |_| true);
+    let page = manual::reference(Cli::tree(), introduction, |_| true);
     expect_file!["../../../node/docs/waifuctl-reference.md"].assert_eq(&page);
 }

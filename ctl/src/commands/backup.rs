@@ -7,7 +7,7 @@ mod target;
 
 use super::{
     download,
-    selection::{Selection, VmWord},
+    selection::{Selection, VmWord, labelled},
 };
 use crate::{
     complete, confirm,
@@ -27,6 +27,7 @@ use waifud_api::{
     backup::{Backup, BackupFileQuery, BackupQuery, BackupsQuery, VerifyQuery},
     client::{Answer, ClientError},
     exit::Exit,
+    vm::Vm,
 };
 use waifud_model::{
     backup::{Coverage, VANISHED},
@@ -45,6 +46,8 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Target(target::Command),
     /// Back up VMs, or the cluster's state
+    ///
+    /// Without a target, waifuctl cluster backup saves the cluster's state to a file.
     #[command(before_help = "Examples:
   waifuctl backup create db-1
   waifuctl backup create -l env=prod --target nas
@@ -76,9 +79,12 @@ pub(crate) enum Command {
   waifuctl backup list
   waifuctl backup list db-1")]
     List {
-        /// Only those of this VM, which may be gone
-        #[arg(add = complete::vms())]
-        vm: Option<VmName>,
+        /// Only those of these VMs, which may be gone; * stands for any characters: 'web-*'
+        #[arg(value_name = "VM", add = complete::vms())]
+        vms: Vec<VmWord>,
+        /// Only those of the VMs that have this label
+        #[arg(short, long, value_name = "KEY=VALUE")]
+        label: Vec<Label>,
     },
     /// Show for each VM its newest backup, its last check and its last failure
     #[command(before_help = "Examples:
@@ -105,7 +111,6 @@ pub(crate) enum Command {
   waifuctl backup restore --lost")]
     Restore(restore::Args),
     /// Delete backups
-    #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
   waifuctl backup delete 5f0c21ab")]
     Delete {
@@ -128,17 +133,29 @@ pub(crate) enum Command {
         backup: Choice,
     },
     /// List a directory in a backup
-    #[command(before_help = "Examples:
-  waifuctl backup ls db-1:/etc
-  waifuctl backup ls db-1@2d:/ --disk data")]
-    Ls(Files),
+    #[command(
+        alias = "ls",
+        before_help = "Examples:
+  waifuctl backup files db-1:/etc
+  waifuctl backup files db-1@2d:/ --disk data"
+    )]
+    Files {
+        /// The backup, and a path in its file system [default: list the backups]
+        #[arg(value_name = "VM[@WHEN]:PATH")]
+        path: Option<FileChoice>,
+        #[command(flatten)]
+        place: Place,
+    },
     /// Copy a file out of a backup
     #[command(before_help = "Examples:
   waifuctl backup get db-1@2d:/etc/fstab
   waifuctl backup get db-1:/etc/fstab fstab.old")]
     Get {
+        /// The backup, and a path in its file system
+        #[arg(value_name = "VM[@WHEN]:PATH")]
+        path: FileChoice,
         #[command(flatten)]
-        file: Files,
+        place: Place,
         /// File or directory to write to; - is stdout
         #[arg(default_value = "-")]
         local: PathBuf,
@@ -162,12 +179,9 @@ pub(crate) struct Verify {
     node: Option<NodeName>,
 }
 
-/// A path in a backup.
+/// A file system in a backup.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Files {
-    /// The backup, and a path in its file system
-    #[arg(value_name = "VM[@WHEN]:PATH")]
-    path: FileChoice,
+pub(crate) struct Place {
     /// A data disk instead of the root disk
     #[arg(long, value_name = "NAME")]
     disk: Option<DiskName>,
@@ -176,10 +190,11 @@ pub(crate) struct Files {
     partition: Option<u32>,
 }
 
-impl Files {
-    async fn find(self, context: &Context) -> Result<(Backup, BackupFileQuery), Failure> {
-        let Self { path: FileChoice { backup, path }, disk, partition } = self;
-        Ok((backup.find(context).await?, BackupFileQuery { path: Some(path), disk, partition }))
+impl Place {
+    async fn find(self, context: &Context, file: FileChoice) -> Result<(Backup, BackupFileQuery), Failure> {
+        let backup = file.backup.find(context).await?;
+        let disk = self.disk.filter(|disk| disk.as_str() != "root" || backup.disks.contains_key("disk-root.raw"));
+        Ok((backup, BackupFileQuery { path: Some(file.path), disk, partition: self.partition }))
     }
 }
 
@@ -202,7 +217,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             wait::ended(&ends)
         }
         Command::Schedule(args) => schedule::run(context, args).await,
-        Command::List { vm } => list(context, vm).await,
+        Command::List { vms, label } => list(context, &vms, &label).await,
+        Command::Files { path: None, .. } => list(context, &[], &[]).await,
         Command::Status => context.out.list(&context.value(context.client.backup_status().await?)),
         Command::Show { backup } => {
             let backup = backup.find(context).await?;
@@ -217,13 +233,13 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             context.progress.done(&format!("{} is kept", label(&kept)), "until you delete it");
             Ok(())
         }
-        Command::Ls(files) => {
-            let (backup, query) = files.find(context).await?;
+        Command::Files { path: Some(file), place } => {
+            let (backup, query) = place.find(context, file).await?;
             context.out.list(&context.value(context.client.backup_directory(backup.id, &query).await?))
         }
-        Command::Get { file, local } => {
-            let path = file.path.path.clone();
-            let (backup, query) = file.find(context).await?;
+        Command::Get { path: file, place, local } => {
+            let path = file.path.clone();
+            let (backup, query) = place.find(context, file).await?;
             let contents = context.client.backup_file(backup.id, &query).await?;
             download::save(context, contents, &path, path.rsplit('/').next().unwrap_or_default(), &local).await
         }
@@ -264,8 +280,15 @@ async fn create(context: &Context, vm: Option<&VmName>, query: &BackupQuery) -> 
     Ok(vec![backup])
 }
 
-async fn list(context: &Context, vm: Option<VmName>) -> Result<(), Failure> {
-    let backups = context.value(context.client.backups(&BackupsQuery { vm: vm.clone() }).await?);
+async fn list(context: &Context, words: &[VmWord], labels: &[Label]) -> Result<(), Failure> {
+    // The cluster also knows a VM by its id.
+    let vm = if let [VmWord::Name(vm)] = words { Some(vm.clone()) } else { None };
+    let mut backups = context.value(context.client.backups(&BackupsQuery { vm: vm.clone() }).await?);
+    let labelled = labelled(context, labels).await?;
+    let is_named =
+        |name: &Option<VmName>| words.is_empty() || name.iter().any(|name| words.iter().any(|word| word.matches(name)));
+    let has_labels = |is_it: &dyn Fn(&Vm) -> bool| labelled.as_ref().is_none_or(|vms| vms.iter().any(is_it));
+    backups.retain(|backup| (vm.is_some() || is_named(&backup.vm)) && has_labels(&|vm| backup.vm_id == Some(vm.id)));
     context.out.list(&backups)?;
     let mut all = context.value(context.client.backup_status().await?);
     let present: BTreeSet<_> = all.iter().filter(|status| status.lost.is_none()).map(|status| &status.vm).collect();
@@ -288,7 +311,7 @@ async fn list(context: &Context, vm: Option<VmName>) -> Result<(), Failure> {
         let ids = Vec::from_iter(ids).join(", ");
         context.hint(&format!("several earlier VMs were called {name}; backup list and restore take their ids: {ids}"));
     }
-    all.retain(|status| vm.is_none() || status.vm == vm);
+    all.retain(|status| is_named(&status.vm) && has_labels(&|vm| status.vm.as_ref() == Some(&vm.name)));
     let gaps = [
         (Coverage::None, "no backup"),
         (Coverage::Overdue, "no recent backup"),

@@ -23,7 +23,11 @@ use crate::{
 };
 use std::collections::BTreeMap;
 use waifud_api::{client::IdempotencyKey, exit::Exit, vm::Vm, vm_change::VmUpdate};
-use waifud_model::{ids::Generation, name::VmName, size::ByteSize};
+use waifud_model::{
+    ids::Generation,
+    name::{DiskName, NameError, VmName},
+    size::ByteSize,
+};
 
 #[derive(Debug)]
 struct Change {
@@ -157,11 +161,29 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
     let mut expect = None;
     let mut dry = false;
     let mut disk_pools = BTreeMap::new();
+    let removal = |name: VmName, disk: DiskName| {
+        let done = (format!("no longer has a disk {disk}"), String::new());
+        (name, disk, None, done)
+    };
     let (name, disk, size, done) = match command {
-        DiskCommand::List { unclaimed, select } => return host_disks::list(context, unclaimed, &select).await,
+        DiskCommand::List { unclaimed, label, select } => {
+            return host_disks::list(context, unclaimed, &label, &select).await;
+        }
         DiskCommand::Attach { name, disk, file } => return host_disks::attach(context, name, disk, &file).await,
-        DiskCommand::Detach { name, disk } => return host_disks::detach(context, &name, &disk).await,
-        DiskCommand::Delete { files } => return host_disks::delete(context, &files).await,
+        DiskCommand::Detach { name, disk } => {
+            refuse_root(&context.value(context.client.vm(&name).await?), &disk)?;
+            return host_disks::detach(context, &name, &disk).await;
+        }
+        // The name of a file has a dot, and those of VMs and disks have none.
+        DiskCommand::Delete { files } => {
+            match files.iter().map(|word| (word.parse().ok(), word.parse().ok())).collect::<Vec<_>>().as_slice() {
+                [(Some(name), _), (_, Some(disk))] => removal(VmName::clone(name), DiskName::clone(disk)),
+                _ => return host_disks::delete(context, &files).await,
+            }
+        }
+        DiskCommand::Remove { name, disk: None, dry_run: false } if name.contains('.') => {
+            return host_disks::delete(context, &[name]).await;
+        }
         DiskCommand::Move(args) => return super::disk_move::run(context, args).await,
         DiskCommand::Add { name, disk, size, pool } => {
             disk_pools.extend(pool.map(|pool| (disk.clone(), pool)));
@@ -176,13 +198,19 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
         DiskCommand::Grow { name, disk, size } => {
             let there = context.value(context.client.vm(&name).await?);
             let Some(now) = there.hardware.disks.get(&disk) else {
-                let hint = match (disk.as_str(), size) {
-                    ("root", SizeChange::To(size)) => format!("waifuctl resize {name} --disk {}", word(size)),
-                    ("root", SizeChange::By(more)) => format!("waifuctl resize {name} --disk +{}", word(more)),
-                    (_, SizeChange::To(size) | SizeChange::By(size)) => {
-                        format!("waifuctl disk add {name} {disk} {}", word(size))
-                    }
-                };
+                if disk.as_str() == "root" {
+                    let args = ResizeArgs {
+                        name,
+                        memory: None,
+                        memory_max: None,
+                        cpus: None,
+                        disk: Some(size),
+                        dry_run: false,
+                    };
+                    return resize(context, args).await;
+                }
+                let (SizeChange::To(size) | SizeChange::By(size)) = size;
+                let hint = format!("waifuctl disk add {name} {disk} {}", word(size));
                 return Err(Failure::ended(Exit::NotFound, format!("{name} has no disk {disk}"), hint));
             };
             let size_then = size.applied(*now);
@@ -192,13 +220,14 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
         }
         DiskCommand::Remove { name, disk, dry_run } => {
             dry = dry_run;
-            let done = (format!("no longer has a disk {disk}"), String::new());
-            (name, disk, None, done)
+            let name = name.parse().map_err(|error: NameError| Failure::Usage(error.to_string()))?;
+            removal(name, disk.ok_or_else(|| Failure::Usage("name the VM and its disk".to_owned()))?)
         }
     };
     if size.is_none() && !dry {
-        let pools = context.value(context.client.vm(&name).await?).hardware.disk_pools;
-        let question = match pools.get(&disk) {
+        let vm = context.value(context.client.vm(&name).await?);
+        refuse_root(&vm, &disk)?;
+        let question = match vm.hardware.disk_pools.get(&disk) {
             Some(pool) if pool.is_outside() => {
                 format!("Remove disk {disk} of {name}? Its file or device is yours, and stays.")
             }
@@ -209,6 +238,18 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
     let update = VmUpdate { disks: BTreeMap::from([(disk, size)]), disk_pools, ..VmUpdate::default() };
     let change = Change { update, expect, dry_run: dry };
     make(context, &name, &change, "changing the disks of", (&done.0, &done.1)).await
+}
+
+fn refuse_root(Vm { name, hardware, .. }: &Vm, disk: &DiskName) -> Result<(), Failure> {
+    if disk.as_str() != "root" || hardware.disks.contains_key(disk) {
+        return Ok(());
+    }
+    let hint = format!("waifuctl reinit {name} replaces it, and waifuctl delete {name} deletes it with the VM");
+    Err(Failure::ended(
+        Exit::NotFound,
+        format!("{name} has no data disk root, and cannot be without its root disk"),
+        hint,
+    ))
 }
 
 /// A size without the space, so that it can be used in a command.
@@ -260,7 +301,7 @@ async fn make(
 }
 
 pub(crate) async fn rename(context: &Context, args: &RenameArgs) -> Result<(), Failure> {
-    let vm = context.value(wait::accepted(context.client.rename_vm(&args.old, &args.new)).await?);
+    let vm = context.value(wait::accepted(context.client.rename_vm(&args.old, &args.new.get()?)).await?);
     context.progress.done(&format!("{} is now {}", args.old, vm.name), &vm.ip.to_string());
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::{
     selection::{Selection, VmWord},
-    shared_args::{FirmwareArg, LabelChange, Restart},
+    shared_args::{FirmwareArg, LabelChange, NewName, Restart},
 };
 use crate::{
     complete,
@@ -198,7 +198,7 @@ pub(crate) enum DiskCommand {
         /// The VM
         #[arg(add = complete::vms())]
         name: VmName,
-        /// The disk
+        /// The disk; root is the root disk
         disk: DiskName,
         /// New size, or how much more: +50G
         #[arg(value_parser = size_change)]
@@ -206,7 +206,7 @@ pub(crate) enum DiskCommand {
     },
     /// Remove a disk and all data on it
     #[command(
-        visible_alias = "rm",
+        override_usage = "waifuctl disk remove [OPTIONS] <NAME> <DISK>",
         before_help = "Examples:
   waifuctl disk remove db-1 data
   waifuctl disk remove db-1 data --dry-run"
@@ -214,24 +214,24 @@ pub(crate) enum DiskCommand {
     Remove {
         /// The VM
         #[arg(add = complete::vms())]
-        name: VmName,
+        name: String,
         /// The disk
-        disk: DiskName,
+        disk: Option<DiskName>,
         /// Only show what would be lost
         #[arg(long)]
         dry_run: bool,
     },
     /// List the disk files on the nodes
-    #[command(
-        visible_alias = "ls",
-        before_help = "Examples:
+    #[command(before_help = "Examples:
   waifuctl disk list
-  waifuctl disk list --unclaimed"
-    )]
+  waifuctl disk list --unclaimed")]
     List {
         /// Only files that no VM uses: disks of deleted VMs, and disks that waifud keeps until they are deleted by hand
         #[arg(long)]
         unclaimed: bool,
+        /// Only those of the VMs that have this label
+        #[arg(long, value_name = "KEY=VALUE")]
+        label: Vec<Label>,
         #[command(flatten)]
         select: Select,
     },
@@ -293,14 +293,18 @@ pub(crate) enum CdCommand {
 
 /// The arguments of `rename`.
 #[derive(Debug, clap::Args)]
-#[command(before_help = "Examples:
-  waifuctl rename web-1 shop-1")]
+#[command(
+    override_usage = "waifuctl rename [OPTIONS] <OLD> <NEW>",
+    after_help = "The guest gets the name at its next start.",
+    before_help = "Examples:
+  waifuctl rename web-1 shop-1"
+)]
 pub(crate) struct RenameArgs {
     /// The VM
     #[arg(add = complete::vms())]
     pub(super) old: VmName,
-    /// New name; the guest gets it at its next start
-    pub(super) new: VmName,
+    #[command(flatten)]
+    pub(super) new: NewName,
 }
 
 /// The arguments of `reinit`.

@@ -38,7 +38,7 @@ pub(crate) enum Command {
     /// Save the cluster's state to an encrypted file, in case all nodes are lost
     ///
     /// The file contains the records of VMs, nodes, templates and tokens, and the cluster's keys, but no disks. `waifud restore`
-    /// creates a cluster from it.
+    /// creates a cluster from it. waifuctl backup create --cluster saves the same to a backup target.
     #[command(before_help = "Examples:
   waifuctl cluster backup cluster.age
   waifuctl cluster backup /mnt/nas/cluster.age --password-file ~/.waifu-backup
@@ -71,7 +71,6 @@ pub(crate) enum Token {
         uses: u32,
     },
     /// List the join tokens
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
   waifuctl cluster token list")]
     List(Select),

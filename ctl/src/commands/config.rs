@@ -43,7 +43,6 @@ pub(crate) enum Command {
         key: Key,
     },
     /// List the defaults that are set
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
   waifuctl config list")]
     List,

@@ -32,13 +32,11 @@ pub(crate) enum Command {
         local: bool,
     },
     /// List the contexts
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
   waifuctl context list
   waifuctl context list -o json")]
     List,
     /// Delete a context, its token and its CA certificate
-    #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
   waifuctl context remove home
   waifuctl context remove home --dry-run")]

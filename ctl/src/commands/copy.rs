@@ -1,5 +1,6 @@
 //! `copy`: creates a VM with copies of another one's disks and settings.
 
+use super::shared_args::NewName;
 use crate::{
     complete,
     context::Context,
@@ -8,18 +9,22 @@ use crate::{
     wait::{self, Goal},
 };
 use waifud_api::snapshot::{CopyQuery, FromVmQuery};
-use waifud_model::name::{NameError, VmName};
+use waifud_model::name::NameError;
 
 #[derive(Debug, clap::Args)]
-#[command(before_help = "Examples:
+#[command(
+    override_usage = "waifuctl copy [OPTIONS] <VM[@SNAPSHOT]> <NEW>",
+    after_help = "The new VM is on the same node.",
+    before_help = "Examples:
   waifuctl copy web-1 web-2
-  waifuctl copy web-1@before-upgrade web-old --no-start")]
+  waifuctl copy web-1@before-upgrade web-old --no-start"
+)]
 pub(crate) struct Args {
     /// The VM, or one of its snapshots
     #[arg(value_name = "VM[@SNAPSHOT]", value_parser = original, add = complete::vms())]
     from: FromVmQuery,
-    /// Name for the new VM, which is on the same node
-    new: VmName,
+    #[command(flatten)]
+    new: NewName,
     /// Leave the new VM stopped
     #[arg(long)]
     no_start: bool,
@@ -34,6 +39,7 @@ pub(super) fn original(text: &str) -> Result<FromVmQuery, NameError> {
 }
 
 pub(crate) async fn run(context: &Context, Args { from, new, no_start, dry_run }: Args) -> Result<(), Failure> {
+    let new = new.get()?;
     let original = context.value(context.client.vm(&from.vm).await?);
     if !original.labels.is_empty() {
         context.hint(&format!("{new} gets the labels of {}, so schedules by label cover it too", from.vm));

@@ -40,6 +40,8 @@ pub(crate) struct Args {
     /// Name of the VM [default: a generated name]
     #[arg(short, long)]
     name: Option<VmName>,
+    #[arg(value_name = "NAME", conflicts_with = "name", hide = true)]
+    first_word: Option<VmName>,
     /// Memory: 512M, 4G
     #[arg(short, long, value_name = "SIZE", value_parser = size, default_value_t = VmCreate::default_memory(), hide_default_value = true)]
     #[arg(help = "Memory: 512M, 4G [default: 512M]")]
@@ -188,7 +190,7 @@ impl Args {
         let mut sources = Sources::default();
         let mut document = |field, path: Option<PathBuf>| path.map(|path| sources.read(field, &path)).transpose();
         let request = VmCreate {
-            name: self.name,
+            name: self.name.or(self.first_word),
             cpus: self.cpus,
             memory: self.memory,
             disk: self.disk,

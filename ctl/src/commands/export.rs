@@ -1,8 +1,9 @@
 //! `export`: prints VMs, templates and node labels as files for `apply`.
 
+use super::selection::VmWord;
 use crate::{apply::export, complete, context::Context, exit::Failure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use std::str::FromStr;
+use std::{collections::BTreeSet, str::FromStr};
 use waifud_api::{
     document::Document,
     exit::Exit,
@@ -12,7 +13,7 @@ use waifud_api::{
 };
 use waifud_model::{
     labels::Label,
-    name::{NameError, NodeName, TemplateName, VmName},
+    name::{NodeName, TemplateName},
     vm::Phase,
 };
 
@@ -28,7 +29,7 @@ const AT_ONCE: usize = 8;
   waifuctl export node/n1 template/debian-12")]
 #[command(group = clap::ArgGroup::new("which").required(true).args(["names", "label", "all"]).multiple(false))]
 pub(crate) struct Args {
-    /// VMs, nodes and templates to export
+    /// VMs ('web-*' for several), nodes and templates to export
     #[arg(value_name = "vm/NAME|node/NAME|template/NAME", add = complete::exportable())]
     names: Vec<Named>,
     /// All VMs with this label; if given several times, a VM must have all of them
@@ -48,20 +49,20 @@ pub(crate) struct Args {
 /// `vm/web-1`, or the name alone; `node/n1`; `template/debian-12`.
 #[derive(Debug, Clone)]
 enum Named {
-    Vm(VmName),
+    Vm(VmWord),
     Node(NodeName),
     Template(TemplateName),
 }
 
 impl FromStr for Named {
-    type Err = NameError;
+    type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, NameError> {
+    fn from_str(text: &str) -> Result<Self, String> {
         match text.split_once('/') {
-            Some(("node", name)) => NodeName::new(name).map(Self::Node),
-            Some(("template", name)) => TemplateName::new(name).map(Self::Template),
-            Some(("vm", name)) => VmName::new(name).map(Self::Vm),
-            _ => VmName::new(text).map(Self::Vm),
+            Some(("node", name)) => NodeName::new(name).map(Self::Node).map_err(|error| error.to_string()),
+            Some(("template", name)) => TemplateName::new(name).map(Self::Template).map_err(|error| error.to_string()),
+            Some(("vm", name)) => name.parse().map(Self::Vm),
+            _ => text.parse().map(Self::Vm),
         }
     }
 }
@@ -126,10 +127,21 @@ async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
     }
     let mut vms = Vec::new();
     for name in &args.names {
-        if let Named::Vm(name) = name {
-            vms.push(context.value(context.client.vm(name).await?));
+        match name {
+            Named::Vm(VmWord::Name(name)) => vms.push(context.value(context.client.vm(name).await?)),
+            Named::Vm(pattern) => {
+                let mut all = context.value(context.client.vms(&Filter::default()).await?);
+                all.retain(|vm| vm.phase == Phase::Live && pattern.matches(&vm.name));
+                if all.is_empty() {
+                    return Err(Failure::ended(Exit::NotFound, format!("there is no VM {pattern}"), "waifuctl list"));
+                }
+                vms.extend(all);
+            }
+            Named::Node(_) | Named::Template(_) => {}
         }
     }
+    let mut seen = BTreeSet::new();
+    vms.retain(|vm| seen.insert(vm.id));
     Ok(vms)
 }
 

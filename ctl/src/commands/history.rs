@@ -23,6 +23,9 @@ pub(crate) struct Args {
     /// Name of a VM, or node/NAME, template/NAME, token/ID, peer/NAME, vm/NAME, cluster
     #[arg(value_name = "NAME|KIND/NAME", add = complete::subjects(), value_parser = object)]
     object: ObjectName,
+    /// Start at a time ("2026-03-01 12:00", 12:00), a time span before now (1h), or an event (812.0)
+    #[arg(long, value_name = "WHEN")]
+    since: Option<String>,
     /// Only events before a time ("2026-03-01 12:00", 12:00), a time span before now (1h), or an event (812.0)
     #[arg(long, value_name = "WHEN")]
     before: Option<String>,
@@ -36,7 +39,7 @@ pub(crate) struct Args {
 #[command(
     before_help = "Examples:
   waifuctl audit --since 1d
-  waifuctl audit --to vm/web-1
+  waifuctl audit --about vm/web-1
   waifuctl audit --by uid:1000@n1 -o csv",
     after_help = "Lists what people changed through any node, and which consoles and screens they opened."
 )]
@@ -51,7 +54,7 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "ACTOR")]
     by: Option<ActorSelector>,
     /// Only entries about this object or kind: vm, vm/web-1
-    #[arg(long, value_name = "KIND[/NAME]", add = complete::subjects())]
+    #[arg(long = "about", alias = "to", value_name = "KIND[/NAME]", add = complete::subjects())]
     to: Option<SubjectSelector>,
     /// Maximum number of entries [default: 100]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -70,7 +73,18 @@ fn read(text: Option<&str>) -> Result<Option<Since>, Failure> {
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
     context.out.check::<Event>()?;
     let query = HistoryQuery { before: read(args.before.as_deref())?, limit: args.limit };
-    let found = context.value(context.client.history(&args.object, query).await?);
+    let since = read(args.since.as_deref())?;
+    let mut found = context.value(context.client.history(&args.object, query).await?);
+    let is_earlier = |event: &Event| match since {
+        Some(Since::Event(id)) => event.id <= id,
+        Some(Since::Time(time)) => event.at < time,
+        None => false,
+    };
+    for object in &mut found.objects {
+        if object.events.extract_if(.., |event| is_earlier(event)).count() > 0 {
+            found.more = None;
+        }
+    }
     if context.terminal.out && !context.out.has_format() {
         // A reused name has had several objects; shows which events belong to which.
         let several = found.objects.len() > 1;

@@ -1,5 +1,6 @@
 //! `disk list`, `attach`, `detach` and `delete`: the disk files on the nodes, whether or not a VM uses them.
 
+use super::selection::labelled;
 use crate::{
     confirm,
     context::Context,
@@ -7,17 +8,25 @@ use crate::{
     output::Select,
     wait::{self, Goal},
 };
+use std::collections::BTreeSet;
 use waifud_api::{
     disk::{AttachQuery, HostDisk, HostDisks},
     exit::Exit,
     vm::Vm,
 };
-use waifud_model::name::{DiskName, NodeName, VmName};
+use waifud_model::{
+    labels::Label,
+    name::{DiskName, NodeName, VmName},
+};
 
-pub(crate) async fn list(context: &Context, unclaimed: bool, select: &Select) -> Result<(), Failure> {
+pub(crate) async fn list(context: &Context, unclaimed: bool, labels: &[Label], select: &Select) -> Result<(), Failure> {
     context.out.check::<HostDisk>()?;
     let HostDisks { mut disks, silent } = context.value(context.client.disks().await?);
     disks.retain(|disk| !unclaimed || disk.standing != HostDisk::USED);
+    if let Some(vms) = labelled(context, labels).await? {
+        let ids: BTreeSet<_> = vms.iter().map(|vm| vm.id).collect();
+        disks.retain(|disk| ids.contains(&disk.vm_id));
+    }
     context.out.list(&select.keep(disks)?)?;
     for node in silent {
         context.hint(&format!("{node} does not answer, so its disks are missing here"));

@@ -76,17 +76,16 @@ pub(crate) fn help(tree: clap::Command, topic: &[String]) -> Result<(), Failure>
 mod tests {
     use super::*;
     use crate::cli::Cli;
-    use clap::CommandFactory as _;
     use expect_test::expect_file;
 
     #[test]
     fn clap_accepts_the_command_line() {
-        Cli::command().debug_assert();
+        Cli::tree().debug_assert();
     }
 
     #[test]
     fn help_matches_the_goldens() {
-        let mut command = crate::help::command(Cli::command()).term_width(100);
+        let mut command = crate::help::command(Cli::tree()).term_width(100);
         expect_file!["../../tests/goldens/help.txt"].assert_eq(&command.render_long_help().to_string());
         let create = command.find_subcommand_mut("create").unwrap();
         expect_file!["../../tests/goldens/help-create.txt"].assert_eq(&create.clone().render_long_help().to_string());
@@ -106,9 +105,9 @@ mod tests {
         for topic in &topics::ALL {
             let text = (topic.text)();
             assert!(text.lines().all(|line| line.chars().count() <= 130), "{}", topic.name);
-            assert!(text.ends_with('\n') && help(Cli::command(), &[topic.name.to_owned()]).is_ok(), "{}", topic.name);
+            assert!(text.ends_with('\n') && help(Cli::tree(), &[topic.name.to_owned()]).is_ok(), "{}", topic.name);
         }
-        let wrong = help(Cli::command(), &["exit-code".to_owned()]).unwrap_err().to_string();
+        let wrong = help(Cli::tree(), &["exit-code".to_owned()]).unwrap_err().to_string();
         assert!(wrong.contains("did you mean exit-codes?"), "{wrong}");
     }
 
@@ -124,7 +123,7 @@ mod tests {
                 assert!(help.starts_with("Examples:\n"), "{path} shows no examples");
             }
         }
-        check(&Cli::command(), "waifuctl");
+        check(&Cli::tree(), "waifuctl");
     }
 
     #[test]
@@ -135,7 +134,7 @@ mod tests {
             (&["create", "--datasource", "open"], "open_stack"),
         ] {
             let words = ["waifuctl"].iter().chain(line).map(Into::into).collect();
-            let found = clap_complete::engine::complete(&mut Cli::command(), words, line.len(), None).unwrap();
+            let found = clap_complete::engine::complete(&mut Cli::tree(), words, line.len(), None).unwrap();
             let values: Vec<_> = found.iter().map(|one| one.get_value().to_string_lossy().into_owned()).collect();
             assert!(values.iter().any(|value| value == wanted), "{line:?} {values:?}");
         }
@@ -144,7 +143,7 @@ mod tests {
             assert!(script.contains("WAIFUCTL_COMPLETE"), "{shell}");
         }
         let dir = tempfile::tempdir().unwrap();
-        manpage(Cli::command(), &dir.path().join("man")).unwrap();
+        manpage(Cli::tree(), &dir.path().join("man")).unwrap();
         for page in
             ["create", "edit", "net-peer-add", "cluster-cloud-init-edit", "context-use", "login", "doctor", "ssh"]
         {

@@ -33,6 +33,7 @@ pub(crate) mod file;
 pub(crate) mod history;
 mod host_disks;
 pub(crate) mod import;
+pub(crate) mod inventory;
 pub(crate) mod list;
 pub(crate) mod local;
 pub(crate) mod login;
@@ -43,6 +44,7 @@ pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod notify;
 pub(crate) mod panel;
+pub(crate) mod pool;
 pub(crate) mod power;
 pub(crate) mod release;
 pub(crate) mod replicate;
@@ -63,6 +65,8 @@ pub(crate) mod undelete;
 mod user_disks;
 pub(crate) mod vnc;
 pub(crate) mod wait;
+
+pub(crate) use selection::{Selection, VmWord};
 
 pub(crate) fn topic_names() -> impl Iterator<Item = &'static str> {
     topics::ALL.iter().map(|topic| topic.name)

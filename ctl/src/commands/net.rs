@@ -28,12 +28,9 @@ use waifud_model::{mesh::MeshKey, name::PeerName};
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// List the nodes' subnets, gateways and WireGuard endpoints
-    #[command(
-        visible_alias = "ls",
-        before_help = "Examples:
+    #[command(before_help = "Examples:
   waifuctl net list
-  waifuctl net list --routes | ssh router sh"
-    )]
+  waifuctl net list --routes | ssh router sh")]
     List {
         /// Print the commands that add routes to the guests on a Linux router
         #[arg(long)]
@@ -59,13 +56,11 @@ pub(crate) enum Peer {
   waifuctl net peer config router")]
     Config(PeerConfig),
     /// List the peers
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
   waifuctl net peer list
   waifuctl net peer list laptop -o wide")]
     List(Select),
     /// Delete peers, so that they can no longer reach the guests
-    #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
   waifuctl net peer delete laptop
   waifuctl net peer delete laptop --dry-run")]

@@ -15,7 +15,6 @@ use waifud_model::{labels::Label, name::NodeName};
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// List the nodes
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
   waifuctl node list
   waifuctl node list role=voter -l zone=a
@@ -102,7 +101,6 @@ pub(crate) enum Command {
         address: String,
     },
     /// Remove a node from the cluster for good
-    #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
   waifuctl node remove n3 --dry-run
   waifuctl node remove n3

@@ -58,6 +58,24 @@ impl FromStr for VmWord {
     }
 }
 
+impl VmWord {
+    pub(super) fn matches(&self, name: &VmName) -> bool {
+        match self {
+            Self::Name(own) => own == name,
+            Self::Pattern(pattern) => names(pattern, name.as_str()),
+        }
+    }
+}
+
+/// The VMs that have all these labels; none if there is no label.
+pub(super) async fn labelled(context: &Context, labels: &[Label]) -> Result<Option<Vec<Vm>>, Failure> {
+    if labels.is_empty() {
+        return Ok(None);
+    }
+    let filter: Filter = labels.iter().cloned().map(Term::Label).collect();
+    Ok(Some(context.value(context.client.vms(&filter).await?)))
+}
+
 impl fmt::Display for VmWord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -74,22 +92,22 @@ pub(super) fn labels(given: Vec<Label>) -> Result<Labels, Failure> {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Selected {
-    pub(super) names: Vec<VmName>,
+pub(crate) struct Selected {
+    pub(crate) names: Vec<VmName>,
     /// Whether the cluster was asked, so that the user may not know which VMs these are.
     pub(super) by_query: bool,
     /// The results for words that select nothing, which have been reported.
-    pub(super) ends: Vec<Exit>,
+    pub(crate) ends: Vec<Exit>,
 }
 
 impl Selected {
     /// Whether there is only one result, which needs no list.
-    pub(super) fn is_single(&self) -> bool {
+    pub(crate) fn is_single(&self) -> bool {
         self.names.len() == 1 && self.ends.is_empty()
     }
 
     /// Prints which VMs these are, if the user gave a pattern or a label.
-    pub(super) fn announce(&self, context: &Context) {
+    pub(crate) fn announce(&self, context: &Context) {
         if self.by_query && !self.names.is_empty() {
             context.hint(&format!("selected: {}", listed(&self.names)));
         }
@@ -97,13 +115,13 @@ impl Selected {
 }
 
 impl Selection {
-    pub(super) fn new(names: Vec<VmWord>, label: Vec<Label>, if_exists: bool) -> Self {
+    pub(crate) fn new(names: Vec<VmWord>, label: Vec<Label>, if_exists: bool) -> Self {
         Self { names, label, if_exists }
     }
 
     /// Finds the VMs. Names alone are not checked here, because the answer to the command itself suggests similar
     /// names.
-    pub(super) async fn find(&self, context: &Context) -> Result<Selected, Failure> {
+    pub(crate) async fn find(&self, context: &Context) -> Result<Selected, Failure> {
         if !self.is_query() {
             let names = self.names.iter().filter_map(|word| match word {
                 VmWord::Name(name) => Some(name.clone()),
@@ -178,16 +196,12 @@ impl Selection {
             let missing = if there.is_empty() { vec![format!("there is no VM{with}")] } else { Vec::new() };
             return (there.into_iter().cloned().collect(), missing);
         }
-        let matching = |fits: &dyn Fn(&VmName) -> bool| -> Vec<VmName> {
-            there.iter().filter(|name| fits(name)).map(|name| (*name).clone()).collect()
-        };
         let (mut found, mut missing) = (BTreeSet::new(), Vec::new());
         for word in &self.names {
             let matched = match word {
                 // The answer to the command reports an unknown name.
                 VmWord::Name(name) if self.label.is_empty() => vec![name.clone()],
-                VmWord::Name(name) => matching(&|other| other == name),
-                VmWord::Pattern(pattern) => matching(&|name| names(pattern, name.as_str())),
+                _ => there.iter().filter(|name| word.matches(name)).map(|name| (*name).clone()).collect(),
             };
             if matched.is_empty() {
                 missing.push(format!("there is no VM {word}{with}"));

@@ -4,6 +4,7 @@ use crate::exit::Failure;
 use waifud_model::{
     hardware::Firmware,
     labels::{Label, LabelPatch, RequiredLabels},
+    name::VmName,
     vm::RestartPolicy,
 };
 
@@ -99,6 +100,22 @@ pub(crate) fn patch(words: &[LabelChange]) -> LabelPatch {
 /// Joins the values of `--node-label`.
 pub(super) fn required_labels(given: &[String]) -> Result<RequiredLabels, Failure> {
     given.join(",").parse().map_err(|error| Failure::Usage(format!("--node-label: {error}")))
+}
+
+/// A new name, as the last word or after `--as`.
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct NewName {
+    /// The new name
+    new: Option<VmName>,
+    #[arg(long = "as", value_name = "NEW", hide = true)]
+    after_as: Option<VmName>,
+}
+
+impl NewName {
+    pub(super) fn get(&self) -> Result<VmName, Failure> {
+        self.new.clone().or(self.after_as.clone()).ok_or_else(|| Failure::Usage("give the new name".to_owned()))
+    }
 }
 
 #[cfg(test)]

@@ -38,11 +38,20 @@ pub(crate) enum Command {
         if_not_exists: bool,
     },
     /// List the snapshots of VMs, oldest first
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
-  waifuctl snapshot list web-1
-  waifuctl snapshot list '*'")]
-    List(Selection),
+  waifuctl snapshot list
+  waifuctl snapshot list web-1")]
+    List {
+        /// VMs; * stands for any characters: 'web-*' [default: all]
+        #[arg(value_name = "NAME", add = complete::vms())]
+        names: Vec<VmWord>,
+        /// Only VMs with this label
+        #[arg(short, long, value_name = "KEY=VALUE")]
+        label: Vec<Label>,
+        /// Succeed if there is no such VM
+        #[arg(long)]
+        if_exists: bool,
+    },
     /// Restart a VM from a snapshot; all snapshots stay
     #[command(before_help = "Examples:
   waifuctl snapshot restore web-1 before-upgrade")]
@@ -57,7 +66,6 @@ pub(crate) enum Command {
         dry_run: bool,
     },
     /// Delete snapshots
-    #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
   waifuctl snapshot delete web-1 before-upgrade")]
     Delete(Delete),
@@ -131,7 +139,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
             }
             wait::ended(&ends)
         }
-        Command::List(selection) => {
+        Command::List { names, label, if_exists } => {
+            let selection = match names.is_empty() && label.is_empty() {
+                true => Selection::new(vec![VmWord::Pattern("*".to_owned())], label, true),
+                false => Selection::new(names, label, if_exists),
+            };
             let (rows, ends) = selection.each(context, async |vm| list(context, vm).await).await?;
             context.out.list(&rows)?;
             wait::ended(&ends)

@@ -20,7 +20,6 @@ const POLL: Duration = Duration::from_millis(500);
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// List the running tasks
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
   waifuctl task list
   waifuctl task list --all result=failed")]

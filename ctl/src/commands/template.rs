@@ -19,7 +19,6 @@ use waifud_model::{digest::Blake3, name::TemplateName};
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// List the templates
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
   waifuctl template list
   waifuctl template list -o wide")]
@@ -62,7 +61,6 @@ pub(crate) enum Command {
   waifuctl template set debian-12@9f3c21 --newest")]
     Set(version::Set),
     /// Delete a template, or one of its versions (NAME@VERSION)
-    #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
   waifuctl template delete debian-12@9f3c21
   waifuctl template delete debian-12 --dry-run

@@ -38,13 +38,11 @@ pub(crate) enum Command {
         limits: Limits,
     },
     /// List the tokens
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
   waifuctl token list
   waifuctl token list role=admin")]
     List(Select),
     /// Revoke a token
-    #[command(aliases = ["delete", "remove", "rm"])]
     #[command(before_help = "Examples:
   waifuctl token revoke 0000000000000001
   waifuctl token revoke 0000000000000001 --dry-run")]

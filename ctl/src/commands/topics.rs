@@ -59,7 +59,7 @@ means that the value is unknown.
 
 The output of these commands is not in that description; a field with ? may be missing:
 
-  apply:            kind, name, action, outcome, error?
+  apply:            kind, name, action, outcome, error?, fields?
   apply --dry-run:  kind, name, action, node?, fields?, why?, notes?
   config list:      key, value
   context list:     name, current, hosts, token_file?, ca_file?, jump?

@@ -22,7 +22,7 @@ enum Term {
     Is(usize, String),
     /// A `key=value` in the column of labels.
     Label(usize, String),
-    /// Part of the name, or a pattern for it.
+    /// Part of the name, or a pattern for it. It also finds what belongs to a VM with such a name.
     Name(String),
 }
 
@@ -51,14 +51,14 @@ fn term<R: Row>(word: &str) -> Result<Term, Failure> {
 }
 
 fn matches<R: Row>(row: &R, terms: &[Term], style: &Style) -> bool {
-    let cells = row.cells(style);
+    let (cells, vm) = (row.cells(style), R::COLUMNS.iter().position(|column| column.head == "VM"));
     let among = |n: usize, value: &str| {
         let text = &cells[n].text;
         text.eq_ignore_ascii_case(value) || text.split(',').any(|part| part.eq_ignore_ascii_case(value))
     };
     terms.iter().all(|term| match term {
         Term::Is(n, value) | Term::Label(n, value) => among(*n, value),
-        Term::Name(part) => names(part, &row.name().to_lowercase()),
+        Term::Name(part) => names(part, &row.name().to_lowercase()) || vm.is_some_and(|n| names(part, &cells[n].text)),
     })
 }
 

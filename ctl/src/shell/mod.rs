@@ -106,6 +106,18 @@ pub(crate) fn become_ssh(line: Vec<String>) -> Failure {
 
 /// Decides how to connect to a VM. Prints a hint if it needs a jump host that the user did not choose.
 pub(crate) async fn find(context: &Context, vm: &Vm, options: &SshOptions) -> Result<SshTarget, Failure> {
+    let found = target(context, vm, options).await?;
+    if let (Some(through), None) = (&found.through, &options.jump) {
+        context.hint(&format!(
+            "no direct route to {}: connecting through {through}; for a direct route: waifuctl net peer add",
+            vm.ip
+        ));
+    }
+    Ok(found)
+}
+
+/// The same without the hint.
+pub(crate) async fn target(context: &Context, vm: &Vm, options: &SshOptions) -> Result<SshTarget, Failure> {
     let endpoint = context.client.endpoint();
     let direct = options.direct
         // With a local socket, this machine is a node, and nodes have a route to every guest.
@@ -116,12 +128,6 @@ pub(crate) async fn find(context: &Context, vm: &Vm, options: &SshOptions) -> Re
         Endpoint::Unix(_) => None,
     };
     let through = if direct { None } else { options.jump.clone().or(context.target.jump.clone()).or(host) };
-    if let (Some(through), None) = (&through, &options.jump) {
-        context.hint(&format!(
-            "no direct route to {}: connecting through {through}; for a direct route: waifuctl net peer add",
-            vm.ip
-        ));
-    }
     let known_hosts = known_hosts().map_err(|source| Failure::Io { what: "the known_hosts file", source })?;
     Ok(SshTarget {
         ip: vm.ip,

@@ -15,6 +15,7 @@ pub(crate) mod migration;
 pub(crate) mod net;
 pub(crate) mod node;
 pub(crate) mod placement;
+pub(crate) mod pool;
 pub(crate) mod replica;
 pub(crate) mod snapshot;
 pub(crate) mod task;

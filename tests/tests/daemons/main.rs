@@ -13,6 +13,7 @@ mod downloads;
 mod events;
 mod failover;
 mod garbage;
+mod grammar;
 mod https_ca;
 mod incidents;
 mod lab;

@@ -23,7 +23,6 @@ pub(crate) enum Command {
   waifuctl backup target add nas --sheet recovery-sheet.txt")]
     Add(Box<Add>),
     /// List the targets
-    #[command(visible_alias = "ls")]
     #[command(before_help = "Examples:
   waifuctl backup target list")]
     List,
@@ -42,7 +41,6 @@ pub(crate) enum Command {
         name: TargetName,
     },
     /// Remove a target and its schedules; the backups stay in its repository
-    #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
   waifuctl backup target remove nas")]
     Remove {

@@ -51,7 +51,6 @@ enum Command {
         system: System,
     },
     /// Delete an entry that was added to the cluster; its templates stay
-    #[command(visible_alias = "rm")]
     #[command(before_help = "Examples:
   waifuctl template catalog delete golden")]
     Delete {
