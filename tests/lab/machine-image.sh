@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # machine-image.sh KIND: builds a Debian for machine.sh, and prints the directory with its kernel, its initramfs and its disk. Root.
 #
-#   bookworm, trixie   Debian 12 or 13 with what the package waifud depends on, AppArmor and UEFI for guests
-#   zfs                Debian 12 with ZFS in place of these two. DKMS compiles it, which takes most of the time
+#   bookworm, trixie   Debian 12 or 13 with what the package waifud depends on, AppArmor, UEFI for guests and the client of Ceph
+#   zfs                Debian 12 with ZFS in place of these three. DKMS compiles it, which takes most of the time
 #
 # The result is cached by the hash of its recipe.
 set -euo pipefail
@@ -20,7 +20,7 @@ mapfile -t packages < <(sed -n '/^\[package.metadata.deb\]/,/^recommends/{/^depe
 packages+=(linux-image-cloud-amd64 initramfs-tools systemd-sysv udev dbus iproute2)
 hooks=()
 case "$kind" in
-bookworm | trixie) packages+=(apparmor ovmf curl) ;;
+bookworm | trixie) packages+=(apparmor ovmf curl ceph-common qemu-block-extra) ;;
 zfs)
 	release=bookworm
 	packages+=(linux-headers-cloud-amd64 zfs-dkms zfsutils-linux libvirt-clients)

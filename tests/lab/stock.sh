@@ -6,6 +6,7 @@
 # finding of waifuctl doctor that it does not expect.
 #
 # stock.sh bookworm+trixie|zfs+zfs: makes a cluster of two such machines instead, and moves a VM between them (stock/pair).
+# stock.sh bookworm+trixie ceph: the same with its disks on a Ceph that runs beside the machines (stock/on-ceph). Only as root.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -16,7 +17,7 @@ stuck=2d2a137
 work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT
 payload=$work/payload
 mkdir "$payload"
-cp "$here"/stock/{run,steps.sh} "$payload"
+cp "$here"/stock/{run,steps.sh,on-ceph} "$payload"
 [[ $1 != *+* ]] || cp "$here/stock/pair" "$payload/run"
 cp "$here/debian/systemd-init" "$payload/init"
 echo "${*:2}" > "$payload/parts"
@@ -33,10 +34,32 @@ for package in waifud waifuctl; do
 	dpkg-deb --raw-extract "$work/debs/${package}_"*.deb "$work/$package"
 	pack "$package" "$package"
 done
+
+# A QEMU without a machine is the switch between the two cables and Ceph.
+start_ceph() {
+	local port switch=(qemu-system-x86_64 -machine none -nodefaults -display none -daemonize)
+	for port in 1 2; do
+		switch+=(-netdev "dgram,id=p$port,local.type=unix,local.path=$work/port$port,remote.type=unix,remote.path=$work/n$port")
+	done
+	switch+=(-netdev 'tap,id=p3,ifname=tap,script=no,downscript=no')
+	for port in 1 2 3; do switch+=(-netdev "hubport,id=h$port,hubid=0,netdev=p$port"); done
+	# Both end with their namespaces, when this script does.
+	coproc unshare --net --pid --fork --kill-child --mount-proc sh -ec "${switch[*]} && ip link set lo up && ip link set tap up
+		ip address add 192.0.2.9/24 dev tap && $here/ceph.sh $work/ceph 192.0.2.9 && echo && cat"
+	read -r <&"${COPROC[0]}"
+	grep -E '^(\[global|fsid|mon host)' "$work/ceph/ceph.conf" > "$payload/ceph.conf"
+	cp "$work/ceph/ceph.client.waifud.keyring" "$payload"
+}
+
 if [[ $1 == *+* ]]; then
+	far_ends=(n2 n1)
+	if [ "${2:-}" = ceph ]; then
+		start_ceph
+		far_ends=(port1 port2)
+	fi
 	cp -r "$payload" "$work/second" && touch "$work/second/is-second"
-	WAIFUD_MACHINE_WIRE="$work/n2 $work/n1" "$here/machine.sh" "${1#*+}" "$work/second" > "$work/second.log" &
-	WAIFUD_MACHINE_WIRE="$work/n1 $work/n2" "$here/machine.sh" "${1%+*}" "$payload" || failed=1
+	WAIFUD_MACHINE_WIRE="$work/n2 $work/${far_ends[1]}" "$here/machine.sh" "${1#*+}" "$work/second" > "$work/second.log" &
+	WAIFUD_MACHINE_WIRE="$work/n1 $work/${far_ends[0]}" "$here/machine.sh" "${1%+*}" "$payload" || failed=1
 	wait $! || { cat "$work/second.log" && failed=1; }
 	exit "${failed:-0}"
 fi

@@ -25,8 +25,12 @@ step() {
 	exit 1
 }
 
-# Prints the denials since the last call, and fails if there are none.
-denials() { journalctl --quiet --output=cat --cursor-file=/root/cursor _TRANSPORT=audit _TRANSPORT=kernel | grep 'apparmor="DENIED"'; }
+# Prints the denials since the last call, and fails if there are none. Ceph's library does without OpenSSL's settings, which
+# libvirt 9.0 denies to it.
+denials() {
+	journalctl --quiet --output=cat --cursor-file=/root/cursor _TRANSPORT=audit _TRANSPORT=kernel | grep 'apparmor="DENIED"' |
+		grep -v 'name="/etc/ssl/openssl.cnf"'
+}
 
 eventually() {
 	local deadline=$((SECONDS + 300))
@@ -55,7 +59,7 @@ merged() { eventually "has_files $1"; } # FILES
 # Lets the guest's QEMU write a byte into a block of its own, of all disks. AppArmor checks that as it does the guest's writes.
 write() { # BYTE ["OFFSET LENGTH"]
 	local device
-	for device in $(domain qemu-monitor-command --hmp 'info block' | grep -A1 -E '\(qcow2\)|/dev/zvol/' | grep -o '/machine/.*/virtio-backend'); do
+	for device in $(domain qemu-monitor-command --hmp 'info block' | grep -A1 -E '\(qcow2\)|/dev/zvol/|"rbd"' | grep -o '/machine/.*/virtio-backend'); do
 		domain qemu-monitor-command --hmp "qemu-io -d $device \"write -f -P $1 ${2:-$((1024 + $1 * 64))k 512}\""
 	done > /dev/null
 }
@@ -64,7 +68,7 @@ write() { # BYTE ["OFFSET LENGTH"]
 holds() { # BYTE...
 	local disk byte reads=()
 	for byte; do reads+=(-c "read -q -P $byte $((1024 + byte * 64))k 512"); done
-	domain domblklist | grep -oE '/.*\.qcow2|/dev/zvol/.*' > /root/disks
+	domain domblklist | grep -oE '/.*\.qcow2|/dev/zvol/.*|vms/waifud-.*' | sed 's/^vms.*/rbd:&:id=waifud/' > /root/disks
 	while read -r disk; do qemu-io -r -U "${reads[@]}" "$disk" || return; done < /root/disks
 }
 
