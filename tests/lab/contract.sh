@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# contract.sh openapi|alerts|libvirt: checks what waifud and other programs assume about each other.
+# contract.sh openapi|alerts|tools|libvirt: checks what waifud and other programs assume about each other.
 #
 # The tools of others must understand waifud's OpenAPI document and its alert rules. And waifud's assumptions about libvirt are
 # checked against a real libvirtd with QEMU, on a host of the lab: these are ignored tests of waifud-node, which stop libvirtd
@@ -10,6 +10,8 @@ set -euo pipefail
 # The validator for OpenAPI documents, and the generator for clients in Python.
 validator=0.9.0
 generator=0.29.1
+ansible=2.19.3
+ntfy=2.21.0
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 cd "$here/../.."
@@ -25,27 +27,44 @@ with_tools() { # DIRECTORY TEST
 	env -u CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER PATH="$1:$PATH" cargo test --workspace --locked --test api "$2" -- --ignored
 }
 
+# Installs packages of PyPI, unless the directory has this program.
+from_pypi() { # DIRECTORY PROGRAM PACKAGE...
+	[ ! -x "$1/bin/$2" ] || return 0
+	# A virtual environment cannot be moved, so an incomplete one is deleted and created again in place.
+	rm -rf "$1"
+	python3 -m venv "$1"
+	"$1/bin/pip" install --quiet --no-compile --disable-pip-version-check "${@:3}" || { rm -rf "$1" && exit 1; }
+}
+
+# Debian's package would start the server, so it is only unpacked.
+unpack_prometheus() {
+	[ ! -x "$tools/usr/bin/prometheus" ] || return 0
+	mkdir -p "$tools"
+	(cd "$tools" && apt-get -qq download prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb |
+		tar --extract ./usr/bin/prom{tool,etheus} && rm prometheus_*.deb)
+}
+
 # Validates the OpenAPI document, generates a client from it, and uses the client.
 openapi() {
 	local dir=$tools/openapi-$validator-$generator
-	if [ ! -x "$dir/bin/openapi-python-client" ]; then
-		# A virtual environment cannot be moved, so an incomplete one is deleted and created again in place.
-		rm -rf "$dir"
-		python3 -m venv "$dir"
-		"$dir/bin/pip" install --quiet --no-compile --disable-pip-version-check "openapi-spec-validator==$validator" \
-			"openapi-python-client==$generator" || { rm -rf "$dir" && exit 1; }
-	fi
+	from_pypi "$dir" openapi-python-client "openapi-spec-validator==$validator" "openapi-python-client==$generator"
 	with_tools "$dir/bin" generated_client_works
 }
 
-# Checks the alert rules and the metrics with promtool. Debian's package also has a server that would start, so only promtool
-# is unpacked.
+# Sends alerts to ntfy and a mail server, and lets Ansible and Prometheus find a guest.
+tools() {
+	local python=$tools/ansible-$ansible conda=$tools/ntfy-$ntfy
+	from_pypi "$python" ansible "ansible-core==$ansible" aiosmtpd==1.4.6
+	[ -x "$conda/bin/ntfy" ] || micromamba create --quiet --yes --prefix "$conda" --channel conda-forge ntfy=$ntfy
+	unpack_prometheus
+	PATH=$python/bin:$conda/bin:$tools/usr/bin:$PATH
+	[ -z "$as_root" ] || export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="sudo --preserve-env env PATH=$PATH"
+	cargo test --workspace --locked --no-fail-fast --test daemons --test guests -- --ignored alerts:: tools::
+}
+
+# Checks the alert rules and the metrics with promtool.
 alerts() {
-	if ! command -v promtool > /dev/null && [ ! -x "$tools/usr/bin/promtool" ]; then
-		mkdir -p "$tools"
-		(cd "$tools" && apt-get -qq download prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb |
-			tar --extract ./usr/bin/promtool && rm prometheus_*.deb)
-	fi
+	command -v promtool > /dev/null || unpack_prometheus
 	(cd node/package/monitoring && PATH=$PATH:$tools/usr/bin &&
 		promtool check rules alerts.yml && promtool test rules alerts.test.yml)
 	with_tools "$tools/usr/bin" promtool_accepts_the_metrics
@@ -72,6 +91,6 @@ libvirt() {
 }
 
 case "${1:-}" in
-openapi | alerts | libvirt) "$1" ;;
+openapi | alerts | tools | libvirt) "$1" ;;
 *) sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" >&2 && exit 2 ;;
 esac

@@ -88,6 +88,10 @@ openapi() {
 	cargo_test --test daemons openapi::
 }
 
+suite tools slow 12 ctl/{ansible,src/commands/inventory.rs} node/src/notify node/backup/src/notify.rs web/src/{ops/alerts,routes/discovery.rs} \
+	tests/lab/contract.sh tests/tests/{daemons/alerts,guests/tools}.rs
+tools() { tests/lab/contract.sh tools; }
+
 suite packages slow 10 {ctl,node}/Cargo.toml node/{package,docs/waifud.example.toml} node/src/{cli,cluster,daemon,guests,host,listeners} 'tests/lab/package*'
 packages() { tests/lab/package-test.sh; }
 
@@ -109,10 +113,12 @@ whole_stock_12() { tests/lab/stock.sh bookworm; }
 suite whole_stock_13 release 90
 whole_stock_13() { tests/lab/stock.sh trixie; }
 
-suite moves release 40
+suite moves release 70
 moves() {
 	tests/lab/stock.sh bookworm+trixie
 	tests/lab/stock.sh zfs+zfs
+	tests/lab/install.sh --for ceph
+	tests/lab/stock.sh bookworm+trixie ceph
 }
 
 suite incidents release 50

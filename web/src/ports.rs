@@ -80,6 +80,11 @@ pub trait Observer: Send + Sync + fmt::Debug {
         UsageHistory::default()
     }
 
+    /// The last measurement of a guest that runs on this node.
+    fn counters(&self, _vm: VmId) -> Option<GuestCounters> {
+        None
+    }
+
     /// The name and port at which browsers should open the node's panel, if it has reported them.
     fn panel_authority(&self, _node: NodeId) -> Option<String> {
         None

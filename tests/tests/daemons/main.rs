@@ -3,6 +3,7 @@
 //! VMs never boot here, because libvirt's test driver simulates them. Tests with real guests are in `tests/guests`.
 #![expect(clippy::expect_used, reason = "these are tests, though not marked as such for the lint")]
 
+mod alerts;
 mod apply;
 mod backups;
 mod browsers;

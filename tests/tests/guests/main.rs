@@ -38,5 +38,6 @@ mod shell;
 mod snapshots;
 mod support;
 mod survival;
+mod tools;
 mod upgrade;
 mod verbs;

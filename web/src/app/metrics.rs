@@ -3,7 +3,7 @@
 //! Only requests are counted as they happen, because they cannot be counted later. All other values are read when a
 //! scrape asks for them.
 
-use crate::ports::HostReadings;
+use crate::ports::{GuestCounters, HostReadings};
 use http::{Method, StatusCode};
 use prometheus_client::{
     encoding::{
@@ -18,8 +18,9 @@ use prometheus_client::{
     },
     registry::Registry,
 };
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::atomic::AtomicU64, time::Duration};
 use waifud_api::{backup::BackupStatus, replica::Replica, time::Time};
+use waifud_model::size::ByteSize;
 use waifud_tasks::LastRound;
 
 /// Upper bounds in seconds: a read of the local replica, a write on a good disk, one on a slow disk, the deadline.
@@ -122,6 +123,8 @@ pub(crate) struct Gauges {
     pub(crate) replicas: Vec<(String, Replica)>,
     /// When this node's VMs last failed over, in seconds.
     pub(crate) failovers: Vec<(String, u64)>,
+    /// The running guests of this node: their names, their CPUs and memory, and what they have used.
+    pub(crate) guests: Vec<(String, (u32, ByteSize), GuestCounters)>,
     /// The last round of each kind of periodic work.
     pub(crate) periodic: BTreeMap<&'static str, LastRound>,
     pub(crate) host: HostReadings,
@@ -215,6 +218,42 @@ fn register_replicas(now: &mut Registry, all: &[(String, Replica)]) {
     now.register("vm_replica_stale_timestamp_seconds", "From when the replica of each VM is too old, or 0", stale);
 }
 
+fn register_guests(now: &mut Registry, all: &[(String, (u32, ByteSize), GuestCounters)]) {
+    let seconds = Family::<OfVm, Counter<f64, AtomicU64>>::default();
+    let [cpus, size, used] = std::array::from_fn(|_| Family::<OfVm, Gauge>::default());
+    let traffic: [_; 4] = std::array::from_fn(|_| Family::<OfVm, Counter>::default());
+    for (name, (count, memory), counters) in all {
+        let vm = OfVm { vm: name.clone() };
+        seconds.get_or_create(&vm).inc_by(counters.cpu.as_secs_f64());
+        cpus.get_or_create(&vm).set((*count).into());
+        size.get_or_create(&vm).set(gauge_value(memory.as_bytes()));
+        if let Some(memory) = counters.memory {
+            used.get_or_create(&vm).set(gauge_value(memory.as_bytes()));
+        }
+        for (family, bytes) in traffic.iter().zip(counters.traffic).filter_map(|(family, bytes)| Some((family, bytes?)))
+        {
+            family.get_or_create(&vm).inc_by(bytes);
+        }
+    }
+    now.register("vm_cpu_seconds", "CPU time of each running guest of this node", seconds);
+    now.register("vm_cpus", "CPUs of each running guest of this node", cpus);
+    now.register("vm_memory_size_bytes", "Memory of each running guest of this node", size);
+    now.register("vm_memory_used_bytes", "Memory that each running guest of this node uses", used);
+    let names = [
+        ("disk_read", "read"),
+        ("disk_written", "written"),
+        ("network_receive", "received"),
+        ("network_transmit", "sent"),
+    ];
+    for ((name, done), family) in names.into_iter().zip(traffic) {
+        now.register(
+            format!("vm_{name}_bytes"),
+            format!("Bytes that each running guest of this node has {done}"),
+            family,
+        );
+    }
+}
+
 fn register_periodic(now: &mut Registry, all: &BTreeMap<&'static str, LastRound>) {
     let [ended, failures] = std::array::from_fn(|_| Family::<Vec<(&str, &str)>, Gauge>::default());
     let rounds = Family::<Vec<(&str, &str)>, Counter>::default();
@@ -248,6 +287,9 @@ pub(crate) fn render(metrics: &Metrics, gauges: &Gauges) -> Result<String, fmt::
     now.register("vm_disk_upkeep_failed", help, by_vm(&gauges.upkeep_failed));
     register_host(&mut now, &gauges.host);
     register_periodic(&mut now, &gauges.periodic);
+    if !gauges.guests.is_empty() {
+        register_guests(&mut now, &gauges.guests);
+    }
     if !gauges.replicas.is_empty() {
         register_replicas(&mut now, &gauges.replicas);
     }

@@ -20,3 +20,13 @@ pub struct DiskSpace {
     pub free: ByteSize,
     pub size: ByteSize,
 }
+
+/// What a guest has used since its QEMU started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GuestCounters {
+    pub cpu: std::time::Duration,
+    /// What its kernel could not give to another program, if it says so.
+    pub memory: Option<ByteSize>,
+    /// The bytes that it has read, written, received and sent.
+    pub traffic: [Option<u64>; 4],
+}

@@ -16,8 +16,7 @@ use waifud_model::{ids::NodeId, name::NodeName};
 /// How long a node may take. Its metrics come from memory, and a monitoring system considers a slower node down.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The largest text accepted from a node. It is much more than needed, because the labels do not grow with the number
-/// of VMs.
+/// The largest text accepted from a node. A running VM takes about a kilobyte.
 const TEXT_MAX: usize = 4 << 20;
 
 /// The last line. A text without it is incomplete.

@@ -12,6 +12,7 @@ mod cluster;
 pub(crate) mod cluster_metrics;
 mod console;
 mod describe;
+mod discovery;
 mod disks;
 mod doctor;
 mod domains;
@@ -105,6 +106,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(events::audit))
         .routes(routes!(schema::apply))
         .routes(routes!(health::numbers))
+        .routes(routes!(discovery::targets))
         .layer(from_fn(conditional::layer))
         .routes(routes!(session::show, session::sign_in, session::sign_out))
         .routes(routes!(usage::show))

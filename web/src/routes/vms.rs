@@ -33,6 +33,10 @@ use waifud_api::{
     vm::{PlacementPreview, Vm, VmCreate, VmCreateQuery, VmCreated, VmListQuery},
 };
 
+pub(super) fn filter_of(text: Option<String>) -> Result<Filter, Failure> {
+    text.unwrap_or_default().parse().map_err(|error| Failure::Query(format!("filter: {error}")))
+}
+
 /// List the VMs of the cluster, by name. A token with a scope sees only the VMs in its scope.
 #[utoipa::path(get, path = "/api/v1/vms", tag = "vms", operation_id = "list_vms", params(VmListQuery),
     responses((status = 200, body = Vec<Vm>)))]
@@ -42,10 +46,7 @@ pub(super) async fn list(
     Extension(list): Extension<Arc<VmList>>,
     Query(query): Query<VmListQuery>,
 ) -> Result<Response, Failure> {
-    let filter: Filter = match query.filter {
-        Some(text) => text.parse().map_err(|error| Failure::Query(format!("filter: {error}")))?,
-        None => Filter::default(),
-    };
+    let filter = filter_of(query.filter)?;
     let page = PageQuery { limit: query.limit, after: query.after };
     if filter.is_empty() && page.is_all() && caller.scope.is_whole() {
         let (json, tag) = list.json(&app.consensus, app.observed(), view::DocumentAccess::of(&caller)).await?;

@@ -57,6 +57,10 @@ pub(crate) async fn gauges(app: &App, list: &VmList, scope: &Scope) -> Result<Ga
             if is_down(vm, state) && scope.has(&vm.spec.labels) {
                 gauges.down.push(vm.name.to_string());
             }
+            let counters = app.observer.counters(vm.id).filter(|_| scope.has(&vm.spec.labels));
+            gauges
+                .guests
+                .extend(counters.map(|counters| (vm.name.to_string(), (vm.spec.cpus, vm.spec.memory), counters)));
             let last = vm.moves.failovers.last().filter(|_| scope.has(&vm.spec.labels));
             gauges.failovers.extend(last.map(|last| (vm.name.to_string(), last.at.0 / 1000)));
             if app.storage.upkeep_has_failed(vm) && scope.has(&vm.spec.labels) {

@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 129] = [
+const OPERATIONS: [(&str, &str, Rule); 130] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -70,6 +70,7 @@ const OPERATIONS: [(&str, &str, Rule); 129] = [
     ("get", "/api/v1/history/{kind}/{name}", Rule::Vm("")),
     ("delete", "/api/v1/vms/{name}", Rule::Vm("")),
     ("get", "/api/v1/vms", Rule::Lists),
+    ("get", "/api/v1/prometheus/targets", Rule::Lists),
     ("get", "/api/v1/events", Rule::Lists),
     ("get", "/api/v1/snapshot-schedules", Rule::Lists),
     ("put", "/api/v1/snapshot-schedules", Rule::InBody),

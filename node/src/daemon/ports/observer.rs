@@ -68,6 +68,10 @@ impl Observer for GossipObserver {
         self.history.of(vm)
     }
 
+    fn counters(&self, vm: VmId) -> Option<waifud_web::ports::GuestCounters> {
+        self.history.counters(vm)
+    }
+
     fn panel_authority(&self, node: NodeId) -> Option<String> {
         self.reported(node, PANEL)
     }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use waifud_api::usage::{UsageHistory, UsageSample};
 use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, observed::VmUsage, time::Timestamp};
+use waifud_web::ports::GuestCounters;
 
 const KEPT_FOR: Duration = Duration::from_hours(1);
 
@@ -29,6 +30,11 @@ impl History {
     pub(crate) fn of(&self, vm: VmId) -> UsageHistory {
         let samples = lock(&self.0).get(&vm).map(|guest| guest.samples.iter().map(|(_, sample)| *sample).collect());
         UsageHistory { interval_seconds: EVERY.as_secs(), samples: samples.unwrap_or_default() }
+    }
+
+    pub(crate) fn counters(&self, vm: VmId) -> Option<GuestCounters> {
+        let (_, Usage { cpu_ns, memory, traffic, .. }) = lock(&self.0).get(&vm)?.last?;
+        Some(GuestCounters { cpu: Duration::from_nanos(cpu_ns), memory, traffic })
     }
 
     /// Takes a measurement of all running guests, and returns their usage since the last one.

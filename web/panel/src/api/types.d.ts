@@ -94,6 +94,7 @@ declare namespace Api {
   type Restored = { "notes": string[]; "replaced"?: string; "vm": Vm };
   type Role = ("viewer" | "operator" | "admin");
   type Schedule = { "every"?: string; "keep"?: string; "labels"?: Record<string, string>; "vm"?: string };
+  type ScrapeTargets = { "labels": Record<string, string>; "targets": string[] };
   type Session = { "cookie": boolean; "expires_at"?: Time; "name": string; "role": Role; "scope": Record<string, string> };
   type Sighting = ("lease" | "arp" | "agent" | "metadata");
   type SignIn = { "token": string };

@@ -1,0 +1,48 @@
+#!/usr/bin/python3
+"""An Ansible module around `waifuctl apply`."""
+
+import json
+
+from ansible.module_utils.basic import AnsibleModule
+
+DOCUMENTATION = """
+module: waifud_apply
+short_description: Create and update the VMs, templates and node labels of a waifud cluster
+description: Runs C(waifuctl apply --yes). Supports check mode and diff.
+options:
+  documents:
+    description: The documents, as in the files of C(waifuctl apply).
+    type: list
+    elements: dict
+    required: true
+  prune:
+    description: Delete the VMs that have all these labels and are in no document.
+    type: dict
+"""
+
+
+def diff(step):
+    name = f"{step['kind']}/{step['name']}"
+    before, after = ({field["field"]: field[side] for field in step.get("fields", []) if side in field} for side in ("old", "new"))
+    return {"before_header": name, "after_header": name, "before": before, "after": after or {"action": step["action"]}}
+
+
+def main():
+    options = {"documents": {"type": "list", "elements": "dict", "required": True}, "prune": {"type": "dict"}}
+    module = AnsibleModule(options, supports_check_mode=True)
+    command = [module.get_bin_path("waifuctl", required=True), "apply", "--file=-", "--output=json", "--yes"]
+    labels = [f"--label={key}={value}" for key, value in (module.params["prune"] or {}).items()]
+    command += ["--prune", *labels] if labels else []
+    command += ["--dry-run"] if module.check_mode else []
+    status, output, errors = module.run_command(command, data=json.dumps(module.params["documents"], ensure_ascii=False))
+    steps = json.loads(output or "[]")
+    changes = [step for step in steps if step["action"] != "unchanged" and "error" not in step and "why" not in step]
+    result = {"changed": bool(changes), "steps": steps, "diff": [diff(step) for step in changes]}
+    if status != 0:
+        reasons = [why for step in steps for why in step.get("why", [])]
+        module.fail_json(msg="; ".join(reasons) or errors.strip(), rc=status, **result)
+    module.exit_json(**result)
+
+
+if __name__ == "__main__":
+    main()
