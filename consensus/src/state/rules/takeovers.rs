@@ -59,7 +59,10 @@ pub(super) fn none_among(view: View<'_>, vms: &[Vm]) -> Result<(), RuleError> {
     for vm in vms.iter().filter(|vm| vm.phase == Phase::Live) {
         let (name, node) = (&vm.name, nodes::find(view, vm.node)?);
         if vm.spec.is_on_ceph(&node.pools) {
-            let remedy = format!("waifuctl failover --from-node {}; or give it up: waifuctl delete {name}", node.name);
+            let remedy = format!(
+                "waifuctl failover --from-node {}. If that is refused, restore a backup with --as, or give it up: waifuctl delete {name}",
+                node.name
+            );
             bad("force", format!("{name} is on Ceph, and need not be lost. First run: {remedy}"))?;
         }
     }

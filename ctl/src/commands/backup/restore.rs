@@ -136,7 +136,7 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
             && !chosen.iter().any(|backup| backup.vm.as_ref() == Some(&name))
         {
             can_fail_over = true;
-            context.hint(&format!("{name} is left out, because a failover loses less:  waifuctl failover {name}"));
+            context.hint(&format!("{name} is left out, because a failover loses less:  waifuctl failover {name}; if that is refused, name it here"));
         }
     }
     if chosen.is_empty() && !can_fail_over {

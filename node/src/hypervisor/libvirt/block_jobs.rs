@@ -17,7 +17,7 @@ use std::{
 };
 use virt::{error::Error, sys};
 use waifud_model::{ids::VmId, size::ByteSize};
-use waifud_storage::volumes::{CephAccess, GuestStep, Merge};
+use waifud_storage::volumes::{CephAccess, GuestStep, Merge, is_on_ceph};
 
 const WHAT: &str = "change the disks of";
 
@@ -138,9 +138,10 @@ impl Guest {
             .map(drop)
     }
 
-    /// After a pivot to a file that AppArmor denies, all writes of the guest would fail.
+    /// After a pivot to a file that AppArmor denies, all writes of the guest would fail. It has no rules for Ceph.
     fn may_pivot(&self, disk: &Disk) -> Result<bool> {
         let target = disk.mirror.as_ref().and_then(|mirror| mirror.source.as_ref()?.file.as_deref());
+        let target = target.filter(|target| !is_on_ceph(target));
         let Some((profile, target)) = self.profile.as_ref().zip(target) else { return Ok(true) };
         profile.allows_writing(target).map_err(|error| cannot(self.vm, error))
     }

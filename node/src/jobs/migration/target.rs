@@ -97,7 +97,7 @@ impl Migrator {
         let record = self.read(vm).await?;
         let is_replica = record.as_ref().is_some_and(|record| record.has_replica_on(self.me));
         let mut all = self.jobs.pools.inventory().await?;
-        // These are set aside when the move begins.
+        // These are cleared away when the move begins.
         if let Some(record) = &record
             && self.jobs.pools.has_former_disks(record).await?
         {
@@ -111,7 +111,11 @@ impl Migrator {
                 old.name()
             )));
         }
-        let has_domain = self.jobs.hypervisor.find(vm).await?.is_some();
+        // So is a domain that is off, and has no disks of its own. A node keeps one if it was put back to an older state.
+        let is_on_ceph =
+            record.is_some_and(|record| record.spec.disks().all(|(pool, _)| self.jobs.pools.is_shared(pool)));
+        let has_domain =
+            self.jobs.hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active() || !is_on_ceph);
         let why = "has other disks or a domain of this VM, which no record mentions; see waifuctl disk list --unclaimed. \
                    Just after a failover, try again in a moment";
         Ok((has_disks || has_domain).then(|| why.to_owned()))
@@ -165,7 +169,11 @@ impl Migrator {
         let _turn = self.jobs.queue(vm).start(Work::Job).await;
         if passages.of(vm).is_none() {
             self.in_the_way(vm).await?.map_or(Ok(()), |why| Err(refusal(&format!("it {why}"))))?;
-            if self.jobs.pools.has_former_disks(&record).await? {
+            let has_domain = self.jobs.hypervisor.find(vm).await?.is_some();
+            if has_domain {
+                self.remove_guest(vm).await?;
+            }
+            if has_domain || self.jobs.pools.has_former_disks(&record).await? {
                 self.jobs.pools.depart_by_takeover(&record).await?;
             }
             passages.set(vm, Passage { is_incoming: true, ..passage }).await?;

@@ -4,7 +4,7 @@ use super::{ON_CEPH, ceph, on, shows, with_ceph};
 use crate::{
     guest::Guest,
     moves::run,
-    support::{print_measurement, refused, tiny, until},
+    support::{ctl, print_measurement, refused, tiny, until},
 };
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
@@ -277,4 +277,25 @@ async fn lost_writes_stay_when_the_vm_returns_on_ceph() -> Result<()> {
         on(&cluster, &format!("disk attach {vm} lost {file}"))?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn vm_moves_back_to_a_node_that_had_an_older_state() -> Result<()> {
+    let mut cluster = with_ceph(3).await?;
+    on(&cluster, "create -t tiny -n web -m 128M -N n1 --pool ceph")?;
+    cluster.daemon(1).kill9()?;
+    wait("the failover", async || ctl(&cluster, 2, &["failover", "web", "--to", "n2", "--force", "--yes"]).ok())
+        .await?;
+    for node in [2, 3] {
+        cluster.daemon(node).kill9()?;
+    }
+    cluster.host(1).exec(program("waifud")?, ["recover", "--yes"])?;
+    cluster.start_daemon(1)?;
+    cluster.host(2).exec(program("waifud")?, ["rejoin", "--yes"])?;
+    cluster.start_daemon(2)?;
+    let is_adopted =
+        || on(&cluster, "adopt --yes").ok().and(on(&cluster, "list --node n2").ok()).filter(|all| all.contains("web"));
+    wait("the adoption", async || is_adopted()).await?;
+    wait("the move", async || on(&cluster, "migrate web --to n1").ok()).await?;
+    until(&cluster.client(1), "web", VmState::Running).await.map(drop)
 }
