@@ -74,7 +74,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let for_vm = |vm: &_| Cli::from_arg_matches(&grammar::for_vm(Cli::tree(), vm).try_get_matches_from(&args)?);
     let ran = command.try_get_matches_from_mut(&args).and_then(|matches| {
         let Some(selection) = grammar::selection(&command, &matches) else {
-            return Ok(execute(dispatch::run(Cli::from_arg_matches(&matches)?, terminal), terminal));
+            return Ok(execute(dispatch::run(Cli::from_arg_matches(&matches)?, terminal, None), terminal));
         };
         let global = options::Global::from_arg_matches(&matches)?;
         Ok(execute(dispatch::run_each(&global, &selection, for_vm, terminal), terminal))

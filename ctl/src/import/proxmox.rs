@@ -20,6 +20,9 @@ use waifud_model::{
 /// The kinds of drives. Without a boot order, the VM boots from the first one.
 pub(super) const DRIVES: [&str; 4] = ["virtio", "scsi", "sata", "ide"];
 
+/// What a volume's file may have after the volume's name.
+const EXTENSIONS: [&str; 4] = ["", ".raw", ".qcow2", ".vmdk"];
+
 /// The present settings of a VM.
 pub(super) struct Config<'a> {
     /// A line without a colon is a key without a value.
@@ -158,7 +161,7 @@ impl<'a> Config<'a> {
 
     /// Proxmox numbers volumes for each storage, so a name does not tell whose file it is.
     fn refuse_namesake(&self, file: &Span, drive: &Drive<'_>) -> Result<()> {
-        let stem = |value| leaf(value).split_once('.').map_or(leaf(value), |(stem, _)| stem);
+        let stem = |value| EXTENSIONS.iter().rev().find_map(|end| leaf(value).strip_suffix(end)).unwrap_or_default();
         let is_volume = |key: &str| DRIVES.iter().chain(&["efidisk", "tpmstate", "unused"]).any(|of| *of == kind(key));
         let mut others = self.values.iter().filter(|(key, _)| is_volume(key) && **key != drive.name.as_str());
         let Some((other, _)) = others.find(|(_, value)| stem(value) == stem(drive.value)) else { return Ok(()) };
@@ -226,7 +229,7 @@ impl Drive<'_> {
     /// The file that is named like its volume. The volume's own path is never opened.
     fn find(&self, config: &Span, package: &Package) -> Result<Content> {
         let (volume, leaf) = (volume(self.value), leaf(self.value));
-        for name in ["", ".raw", ".qcow2", ".vmdk"].map(|extension| format!("{leaf}{extension}")) {
+        for name in EXTENSIONS.map(|extension| format!("{leaf}{extension}")) {
             let Some(file) = package.find(&name)? else { continue };
             // A guest can write any header to a raw disk, so only the name decides, as in Proxmox.
             if !name.ends_with(".qcow2") && !name.ends_with(".vmdk") {
