@@ -39,7 +39,7 @@ pub(crate) struct Args {
 #[command(
     before_help = "Examples:
   waifuctl audit --since 1d
-  waifuctl audit --about vm/web-1
+  waifuctl audit --to vm/web-1
   waifuctl audit --by uid:1000@n1 -o csv",
     after_help = "Lists what people changed through any node, and which consoles and screens they opened."
 )]
@@ -54,7 +54,7 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "ACTOR")]
     by: Option<ActorSelector>,
     /// Only entries about this object or kind: vm, vm/web-1
-    #[arg(long = "about", alias = "to", value_name = "KIND[/NAME]", add = complete::subjects())]
+    #[arg(long, alias = "about", value_name = "KIND[/NAME]", add = complete::subjects())]
     to: Option<SubjectSelector>,
     /// Maximum number of entries [default: 100]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1000))]
