@@ -83,6 +83,9 @@ impl User {
             Ok(replica.and_then(|replica| replica.at).is_some_and(|at| at.0 > began))
         })?;
         ensure!(self.has_moment(id, now)?, "the replica of VM {id} is said to be fresh, and lacks a write");
+        // The comparison would hide a wrong round, because it has that repaired.
+        let events = self.get::<serde_json::Value>("events?limit=1000")?.unwrap_or_default().to_string();
+        ensure!(!events.contains("differed from its disks"), "a round has left the replica of VM {id} wrong");
         let host = self.replica_host(id)?;
         let stored = Stored::read(&self.cluster.hosts[host].dir)?;
         for (name, disks) in &self.ledger.vms[&id].snapshots {
