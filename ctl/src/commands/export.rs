@@ -1,16 +1,10 @@
 //! `export`: prints VMs, templates and node labels as files for `apply`.
 
-use super::selection::VmWord;
+use super::selection::{VmWord, with_labels};
 use crate::{apply::export, complete, context::Context, exit::Failure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::{collections::BTreeSet, str::FromStr};
-use waifud_api::{
-    document::Document,
-    exit::Exit,
-    filter::{Filter, Term},
-    node::Node,
-    vm::Vm,
-};
+use waifud_api::{document::Document, exit::Exit, filter::Filter, node::Node, vm::Vm};
 use waifud_model::{
     labels::Label,
     name::{NodeName, TemplateName},
@@ -120,8 +114,7 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
 
 async fn chosen(context: &Context, args: &Args) -> Result<Vec<Vm>, Failure> {
     if args.names.is_empty() {
-        let filter: Filter = args.label.iter().cloned().map(Term::Label).collect();
-        let mut vms = context.value(context.client.vms(&filter).await?);
+        let mut vms = with_labels(context, &args.label).await?;
         vms.retain(|vm| vm.phase == Phase::Live);
         return Ok(vms);
     }

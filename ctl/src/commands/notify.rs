@@ -1,4 +1,4 @@
-//! `notify`: shows, sets and tests who is told of alerts and failed backups.
+//! `notify`: shows, sets and tests where alerts and messages about failed backups are sent.
 
 use crate::{context::Context, documents::is_stdin, exit::Failure, secret, wait};
 use std::path::Path;

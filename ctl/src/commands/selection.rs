@@ -72,8 +72,13 @@ pub(super) async fn labelled(context: &Context, labels: &[Label]) -> Result<Opti
     if labels.is_empty() {
         return Ok(None);
     }
+    with_labels(context, labels).await.map(Some)
+}
+
+/// The VMs that have all these labels; all VMs if there is no label.
+pub(super) async fn with_labels(context: &Context, labels: &[Label]) -> Result<Vec<Vm>, Failure> {
     let filter: Filter = labels.iter().cloned().map(Term::Label).collect();
-    Ok(Some(context.value(context.client.vms(&filter).await?)))
+    Ok(context.value(context.client.vms(&filter).await?))
 }
 
 impl fmt::Display for VmWord {
@@ -129,8 +134,7 @@ impl Selection {
             });
             return Ok(Selected { names: names.collect(), ..Selected::default() });
         }
-        let filter: Filter = self.label.iter().cloned().map(Term::Label).collect();
-        let vms = context.value(context.client.vms(&filter).await?);
+        let vms = with_labels(context, &self.label).await?;
         let (names, missing) = self.among(&vms);
         let mut ends = Vec::new();
         for what in missing {

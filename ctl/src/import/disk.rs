@@ -52,8 +52,8 @@ impl Disk {
         Self { name, size, controller, content }
     }
 
-    /// A disk of the files, with the content that `find` finds unless the user has named another. One that is to be left
-    /// out is empty.
+    /// A disk that the imported files describe. Its content is the file that the user named, or else the result of
+    /// `find`. A disk that the user leaves out is empty.
     pub(super) fn chosen(
         name: DiskName,
         given: &GivenDisks,
