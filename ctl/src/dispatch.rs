@@ -75,7 +75,11 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal, shared: Option<&Context>) 
         Command::Protect(args) => change::protect(context()?, &args, true).await,
         Command::Unprotect(args) => change::protect(context()?, &args, false).await,
         Command::Disk(command) => change::disk(context()?, command).await,
-        Command::Cd(command) => change::cd(context()?, command).await,
+        Command::Cd(change::CdCommand::Insert { name, template }) => change::cd(context()?, name, Some(template)).await,
+        Command::Cd(change::CdCommand::Eject { name }) => change::cd(context()?, name, None).await,
+        Command::Cd(change::CdCommand::Boot { name, template, force }) => {
+            power::boot_from_cd(context()?, &name, template, force).await
+        }
         Command::Rename(args) => change::rename(context()?, &args).await,
         Command::Reinit(args) => change::reinit(context()?, &args).await,
         Command::Apply(args) if args.schema => apply::schema(),

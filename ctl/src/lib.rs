@@ -36,7 +36,6 @@ mod grammar;
 mod guest;
 mod help;
 mod image;
-mod import;
 #[cfg(test)]
 mod layers;
 mod options;

@@ -41,9 +41,9 @@
       <feature enabled="no" name="secure-boot"/>
     </firmware>
     {%- endif %}
-    {#- The CD is asked after a root disk that cannot be booted: one that nothing was installed on yet. #}
-    <boot dev="hd"/>
-    <boot dev="cdrom"/>
+    {%- for device in boot %}
+    <boot dev="{{ device }}"/>
+    {%- endfor %}
     <smbios mode="sysinfo"/>
   </os>
   <features>

@@ -157,7 +157,7 @@ first_process() { # HOST ROOT
 	done
 }
 
-libvirtd_answers() { enter "$1" virsh --quiet --connect qemu:///system version; }
+libvirtd_answers() { enter "$1" timeout 60 virsh --quiet --connect qemu:///system version; }
 
 # Another lab that ends at the same time may remove the links' directory between the two commands.
 link_to() { mkdir -p "$(dirname "$lab")" && ln -sfn "$1" "$lab"; }

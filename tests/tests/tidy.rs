@@ -31,9 +31,10 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
     ("consensus/model", "waifud-model", &[]),
     ("consensus/common", "waifud-common", &["waifud-model"]),
     ("web/api", "waifud-api", &["waifud-common", "waifud-model"]),
+    ("web/import", "waifud-import", &["waifud-api", "waifud-common", "waifud-model"]),
     ("consensus", "waifud-consensus", &["waifud-common", "waifud-model"]),
     ("gossip", "waifud-gossip", &["waifud-common", "waifud-model"]),
-    ("ctl", "waifuctl", &["waifud-api", "waifud-common", "waifud-model"]),
+    ("ctl", "waifuctl", &["waifud-api", "waifud-common", "waifud-import", "waifud-model"]),
     ("node/backup", "waifud-backup", &["waifud-common"]),
     ("node/cloudinit", "waifud-cloudinit", &["waifud-common", "waifud-model"]),
     ("node/mesh", "waifud-mesh", &["waifud-common"]),
@@ -43,7 +44,15 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
     (
         "web",
         "waifud-web",
-        &["waifud-api", "waifud-cloudinit", "waifud-common", "waifud-consensus", "waifud-model", "waifud-tasks"],
+        &[
+            "waifud-api",
+            "waifud-cloudinit",
+            "waifud-common",
+            "waifud-consensus",
+            "waifud-import",
+            "waifud-model",
+            "waifud-tasks",
+        ],
     ),
     (
         "node",

@@ -43,7 +43,7 @@ use waifud_api::{
     cluster::StateDigest,
     disk::HostDisk,
     doctor::Finding,
-    usage::{NodeUsage, UsageHistory},
+    usage::{NodeUsage, UsageHistory, UsageSpan},
     vm::{LastError, PendingChange},
 };
 pub use waifud_common::clock::Clock;
@@ -75,8 +75,8 @@ pub trait Observer: Send + Sync + fmt::Debug {
         None
     }
 
-    /// What a guest of this node has used lately.
-    fn usage_history(&self, _vm: VmId) -> UsageHistory {
+    /// What a guest of this node has used lately, or without a VM the node itself.
+    fn usage_history(&self, _vm: Option<VmId>, _span: UsageSpan) -> UsageHistory {
         UsageHistory::default()
     }
 
@@ -323,6 +323,16 @@ pub trait Doctor: Send + Sync + fmt::Debug {
     /// Runs all checks and returns the findings in a fixed order, including checks that passed. Takes at most two
     /// seconds, even if something hangs.
     async fn examine(&self) -> Vec<Finding>;
+
+    /// The acknowledged warnings: the name of each one's check, and what it has seen.
+    async fn acknowledged(&self) -> std::io::Result<Vec<(String, String)>> {
+        Ok(Vec::new())
+    }
+
+    /// Replaces them.
+    async fn acknowledge(&self, _warnings: Vec<(String, String)>) -> std::io::Result<()> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
 }
 
 pub trait JoinTokens: Send + Sync + fmt::Debug {

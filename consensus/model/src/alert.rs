@@ -1,4 +1,4 @@
-//! The problems that people have been told of. They are in the state, so that no election or restart repeats a message.
+//! The problems that people have been notified of. They are in the state, so that no election or restart repeats a message.
 
 use crate::{
     ids::{NodeId, VmId},
@@ -37,7 +37,7 @@ pub enum AlertChange {
 }
 
 impl Alert {
-    /// The kind of the note that a node leaves when it is stopped on purpose. Nobody is told of it.
+    /// The kind of the note that a node leaves when it is stopped on purpose. Nobody is notified of it.
     pub const OFF: &str = "off";
 
     pub fn off(node: NodeId, since: Timestamp) -> Self {

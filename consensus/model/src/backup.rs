@@ -210,7 +210,7 @@ impl BackupSchedule {
     }
 }
 
-/// Who is told of alerts, and of backups that fail or are damaged.
+/// Who is notified of alerts, and of backups that fail or are damaged.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Notify {
     /// A URL that gets a POST.

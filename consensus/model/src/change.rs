@@ -213,6 +213,14 @@ fn grown(field: &str, have: ByteSize, wanted: ByteSize) -> Result<(), Reject> {
     Ok(())
 }
 
+/// Checks a description or a note.
+pub fn check_text(field: &str, text: &str) -> Result<(), Reject> {
+    if text.len() > DESCRIPTION_MAX || text.chars().any(|c| c.is_control() && c != '\n') {
+        return bad(field, format!("at most {DESCRIPTION_MAX} bytes, without control characters"));
+    }
+    Ok(())
+}
+
 /// Checks the rules for a VM's hardware that hold on every node and for every caller. The error names the field, the limit,
 /// and an acceptable value.
 pub fn check(spec: &VmSpec) -> Result<(), Reject> {
@@ -225,9 +233,7 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
     if hardware.cpu_model.is_unspecified() {
         return bad("cpu_model", "a model is needed");
     }
-    if spec.description.len() > DESCRIPTION_MAX || spec.description.chars().any(|c| c.is_control() && c != '\n') {
-        return bad("description", format!("at most {DESCRIPTION_MAX} bytes, without control characters"));
-    }
+    check_text("description", &spec.description)?;
     if !spec.spread.is_empty() && labels::check(&spec.spread, "").is_err() {
         return bad("spread", "give only the key of a label, such as app for the label app=web");
     }

@@ -181,6 +181,9 @@ pub enum Command {
         grace: Option<u32>,
         /// Refuse unless the VM has this generation.
         expect: Option<Generation>,
+        /// Boot once from the CD. This also starts a VM that is stopped. Since feature level 3.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        from_cd: bool,
     },
     ChangeVm {
         vm: VmId,

@@ -1,11 +1,13 @@
 //! A VM's hardware apart from CPUs, memory and root disk: firmware, CPU model, machine type, data disks, a CD drive,
 //! network cards on bridges of the host.
 
+mod boot;
 mod cpu;
 mod devices;
 mod machine;
 mod macs;
 
+pub use boot::{BootDevice, BootOrder};
 pub use cpu::{Baseline, CpuModel, CpuModelError};
 pub use devices::{CardModel, DeviceError, DiskBus};
 pub use machine::{MachineType, MachineTypeError, Q35};

@@ -35,6 +35,9 @@ impl Command {
             | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..) | BackupCommand::ChangeAlerts(_)) => {
                 THIRD
             }
+            // Command.from_cd
+            // Vm.cd_boot is only set by it.
+            Self::RebootVm { from_cd: true, .. } => THIRD,
             // Notify.ntfy
             // Notify.heartbeat
             Self::Backup(BackupCommand::SetNotify(ways)) if ways.ntfy.is_some() || ways.heartbeat.is_some() => THIRD,

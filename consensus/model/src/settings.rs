@@ -136,6 +136,13 @@ macro_rules! vm_settings {
                     takes: NextStart, missing: "waifud_model::settings::default::card_model",
                     omitted: "waifud_model::hardware::CardModel::is_virtio", since: $crate::level::SECOND,
                 }
+                /// Where the guest looks for a system to start: some of `disk`, `cd` and `network`, separated by commas.
+                /// The default is `disk,cd`.
+                boot_order {
+                    type: $crate::hardware::BootOrder, json: String, default: $crate::hardware::BootOrder::default(),
+                    takes: NextStart, missing: "waifud_model::settings::default::boot_order",
+                    omitted: "waifud_model::hardware::BootOrder::is_usual", since: $crate::level::THIRD,
+                }
             }
         }
     };

@@ -42,6 +42,9 @@ pub struct Vm {
     pub disk_life: u32,
     /// How often a reboot was requested.
     pub reboots: u32,
+    /// The generation that asked for one boot from the CD, until the guest has started. Since feature level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cd_boot: Option<Generation>,
     /// How long the guest may take to shut down, in seconds, as given with the last stop or reboot. None means the
     /// default, zero means immediately.
     pub grace: Option<u32>,

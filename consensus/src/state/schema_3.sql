@@ -24,7 +24,7 @@ CREATE TABLE orphans (
     record BLOB NOT NULL
 ) STRICT;
 
--- The problems that people have been told of, by key.
+-- The problems that people have been notified of, by key.
 CREATE TABLE alerts (
     name   TEXT NOT NULL PRIMARY KEY,
     record BLOB NOT NULL

@@ -316,6 +316,7 @@ fn commands_of_the_third_level_keep_their_bytes() {
             change: Box::new(VmChange { node_labels: "disk=nvme".parse().ok(), ..VmChange::default() }),
             expect: None,
         },
+        Command::RebootVm { vm: vm_id(0), grace: None, expect: None, from_cd: true },
     ];
     assert!(commands.iter().all(|command| command.level() == 3));
     let lines = commands.map(|command| crate::golden::hex(&rmp_serde::to_vec_named(&command).unwrap()) + "\n");

@@ -185,6 +185,7 @@ pub(crate) fn vm_change() -> VmChange {
         macs: Default::default(),
         disk_bus: None,
         card_model: None,
+        boot_order: None,
         pool: Default::default(),
         cpus: Some(3),
         memory: Some(ByteSize::gib(2)),

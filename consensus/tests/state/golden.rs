@@ -97,7 +97,7 @@ fn one_of_each() -> Vec<(Actor, Command)> {
         (Actor::Token(token_id(2)), create(0, 0)),
         (local(), Command::RevokeApiToken(token_id(2))),
         (own.clone(), Command::ReportVmEvents(vec![report])),
-        (local(), Command::RebootVm { vm, grace: Some(5), expect: Some(Generation(1)) }),
+        (local(), Command::RebootVm { vm, grace: Some(5), expect: Some(Generation(1)), from_cd: false }),
         (
             local(),
             Command::SetPower {

@@ -8,6 +8,7 @@ mod ahead;
 mod apply_cache;
 mod backups;
 mod capacity;
+mod cds;
 mod cost;
 mod dry_run;
 mod fixture;

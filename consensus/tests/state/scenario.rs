@@ -230,7 +230,7 @@ fn commands() -> impl Strategy<Value = Command> {
         1 => (0..4_u8).prop_map(|n| Command::RemoveNetPeer(peer_name(n))),
         8 => (vm(), wishes(), graces(), generations(), asked())
             .prop_map(|(vm, desired, grace, expect, asked)| Command::SetPower { vm, desired, grace, expect, asked }),
-        3 => (vm(), graces(), generations()).prop_map(|(vm, grace, expect)| Command::RebootVm { vm, grace, expect }),
+        3 => (vm(), graces(), generations()).prop_map(|(vm, grace, expect)| Command::RebootVm { vm, grace, expect, from_cd: false }),
         8 => (vm(), changes(), generations())
             .prop_map(|(vm, change, expect)| Command::ChangeVm { vm, change: Box::new(change), expect }),
         3 => (vm(), 0..6_u8, generations()).prop_map(|(vm, n, expect)| Command::RenameVm { vm, name: vm_name(n), expect }),

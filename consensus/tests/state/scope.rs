@@ -47,7 +47,7 @@ fn verbs(n: u8) -> Vec<Command> {
     vec![
         Command::SetPower { vm, desired: Desired::Stopped, grace: None, expect, asked: None },
         Command::SetPower { vm, desired: Desired::Running, grace: None, expect, asked: None },
-        Command::RebootVm { vm, grace: None, expect },
+        Command::RebootVm { vm, grace: None, expect, from_cd: false },
         relabel(n, &[("tier", Some("web"))]),
         Command::RenameVm { vm, name: vm_name(90), expect },
         Command::ReinitVm { vm, image: spec().image, expect },

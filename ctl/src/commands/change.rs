@@ -22,7 +22,7 @@ use crate::{
     wait::{self, Goal},
 };
 use std::collections::BTreeMap;
-use waifud_api::{client::IdempotencyKey, exit::Exit, vm::Vm, vm_change::VmUpdate};
+use waifud_api::{client::IdempotencyKey, exit::Exit, template::TemplateSelector, vm::Vm, vm_change::VmUpdate};
 use waifud_model::{
     ids::Generation,
     name::{DiskName, NameError, VmName},
@@ -106,6 +106,7 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         cpu_model: args.cpu_model,
         disk_bus: args.disk_bus,
         card_model: args.card_model,
+        boot_order: args.boot_order,
         macs: args.macs,
         bridges: (args.no_bridge || !args.bridge.is_empty()).then_some(args.bridge),
         ..VmUpdate::default()
@@ -257,11 +258,8 @@ fn word(size: ByteSize) -> String {
     size.to_string().replace(' ', "")
 }
 
-pub(crate) async fn cd(context: &Context, command: CdCommand) -> Result<(), Failure> {
-    let (name, cd) = match command {
-        CdCommand::Insert { name, template } => (name, Some(template)),
-        CdCommand::Eject { name } => (name, None),
-    };
+/// `cd insert`, or `cd eject` without a template.
+pub(crate) async fn cd(context: &Context, name: VmName, cd: Option<TemplateSelector>) -> Result<(), Failure> {
     let done = match &cd {
         Some(template) => ("has a CD in its drive", template.to_string()),
         None => ("has an empty drive", String::new()),

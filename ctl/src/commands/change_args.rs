@@ -12,7 +12,7 @@ use crate::{
 use waifud_api::template::TemplateSelector;
 use waifud_model::{
     failover::FailoverPolicy,
-    hardware::{CardMacs, CardModel, CpuModel, DiskBus},
+    hardware::{BootOrder, CardMacs, CardModel, CpuModel, DiskBus},
     labels::Label,
     name::{BridgeName, DiskName, PoolName, VmName},
     size::ByteSize,
@@ -90,6 +90,9 @@ pub(crate) struct SetArgs {
     /// Model of the network cards: virtio, e1000e, e1000, rtl8139 or vmxnet3
     #[arg(long, value_name = "MODEL", group = "what")]
     pub(super) card_model: Option<CardModel>,
+    /// Where the guest looks for a system to start: some of disk, cd and network
+    #[arg(long, value_name = "DEVICE,…", group = "what")]
+    pub(super) boot_order: Option<BootOrder>,
     /// Bridge on its node to connect an additional network card to; list all that the VM should have
     #[arg(long, value_name = "BRIDGE", group = "what")]
     pub(super) bridge: Vec<BridgeName>,
@@ -280,6 +283,21 @@ pub(crate) enum CdCommand {
         /// Template that is an ISO image
         #[arg(add = complete::templates())]
         template: TemplateSelector,
+    },
+    /// Start or reboot a VM from a CD, once; later boots follow its boot order again
+    #[command(before_help = "Examples:
+  waifuctl cd boot web-1 debian-live
+  waifuctl cd boot web-1 --force")]
+    Boot {
+        /// The VM
+        #[arg(add = complete::vms())]
+        name: VmName,
+        /// Template that is an ISO image [default: the CD in its drive]
+        #[arg(add = complete::templates())]
+        template: Option<TemplateSelector>,
+        /// Power a running guest off first, instead of asking it to shut down
+        #[arg(short, long)]
+        force: bool,
     },
     /// Eject the CD
     #[command(before_help = "Examples:

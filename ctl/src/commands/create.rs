@@ -23,7 +23,7 @@ use waifud_api::{
     problem::ProblemCode,
     vm::{Fetching, Vm, VmCreate},
 };
-use waifud_model::{name::VmName, observed::VmState, vm};
+use waifud_model::{name::VmName, observed::VmState, size::ByteSize, vm};
 
 /// How long to wait for a guest to become reachable without `--timeout`: a stock image on emulated CPUs takes a minute or two.
 const GUEST: Duration = Duration::from_secs(180);
@@ -168,6 +168,19 @@ async fn ready(context: &Context, vm: Vm, until: Option<Goal>, options: &SshOpti
     let phase = context.progress.phase(&format!("{} on {}", vm.name, vm.node));
     let mut steps = Steps { phase, image, done: 0, estimate: TimeEstimate::default() };
     let vm = wait::until(context, vm, Goal::Running, |vm| steps.report(vm)).await?;
+    // An installer waits in its menu, and takes no address.
+    if until.is_none() && vm.hardware.cd.as_ref() == Some(&vm.template) {
+        steps.phase.step("running", "from its CD");
+        drop(steps);
+        if vm.memory < ByteSize::gib(1) {
+            context.hint(&format!(
+                "most installers need more than {} of memory:  waifuctl resize {} -m 2G",
+                vm.memory, vm.name
+            ));
+        }
+        context.hint(&format!("the installer is on its screen:  waifuctl vnc {}", vm.name));
+        return Ok(vm);
+    }
     let vm = if until == Some(Goal::Running) {
         steps.phase.step("running", &vm.ip.to_string());
         vm
@@ -333,7 +346,6 @@ fn show(context: &Context, out: &Out, vms: &[Vm]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use waifud_model::size::ByteSize;
 
     #[test]
     fn remaining_time_is_estimated_from_the_first_part() {

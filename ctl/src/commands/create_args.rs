@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, net::Ipv4Addr, path::PathBuf};
 use waifud_api::{exit::Exit, template::TemplateSelector, vm::VmCreate};
 use waifud_model::{
     failover::FailoverPolicy,
-    hardware::{CardMacs, CardModel, CpuModel, DiskBus},
+    hardware::{BootOrder, CardMacs, CardModel, CpuModel, DiskBus},
     labels::{Label, Labels},
     name::{BridgeName, DiskName, NameError, NodeName, PoolName, VmName},
     size::ByteSize,
@@ -32,9 +32,10 @@ const STATES: [(Goal, &str); 4] = [
   waifuctl create -t debian-12 -n web -u cloud-config.yaml --count 3
   waifuctl create -t debian-12 --ssh-key ~/.ssh/id_ed25519.pub --wait cloud-init --timeout 15m
   waifuctl create -t debian-12 -n gw -u - --network-config net.yaml --imds v2 < cloud-config.yaml
+  waifuctl create -t debian-installer -n desk -m 2G -d 20G
   waifuctl create -t debian-12 -m 64G --dry-run")]
 pub(crate) struct Args {
-    /// Template for the root disk, or one of its versions (NAME@VERSION)
+    /// Template for the root disk, or one of its versions (NAME@VERSION). With an ISO, the disk is empty and the installer starts
     #[arg(short, long, value_name = "TEMPLATE[@VERSION]", add = complete::templates())]
     template: TemplateSelector,
     /// Name of the VM [default: a generated name]
@@ -115,6 +116,9 @@ pub(crate) struct Args {
     /// Model of the network cards: virtio, e1000e, e1000, rtl8139 or vmxnet3 [default: virtio]
     #[arg(long, value_name = "MODEL")]
     card_model: Option<CardModel>,
+    /// Where the guest looks for a system to start: some of disk, cd and network [default: disk,cd]
+    #[arg(long, value_name = "DEVICE,…")]
+    boot_order: Option<BootOrder>,
     /// Maximum to which its memory can grow while it runs [default: up to twice its memory]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     memory_max: Option<ByteSize>,
@@ -213,6 +217,7 @@ impl Args {
             cpu_model: self.cpu_model.unwrap_or_else(CpuModel::unspecified),
             disk_bus: self.disk_bus.unwrap_or_default(),
             card_model: self.card_model.unwrap_or_default(),
+            boot_order: self.boot_order.unwrap_or_default(),
             memory_max: self.memory_max,
             disks,
             cd: self.cd,

@@ -8,7 +8,7 @@
 //!
 //! The cluster and the nodes judge their own findings. This file only judges what can be seen from this machine alone.
 
-use super::attention;
+use super::{attention, selection::listed};
 use crate::{
     complete,
     context::Context,
@@ -37,11 +37,18 @@ const CLOCK_ODD_MS: u64 = 5_000;
 #[command(before_help = "Examples:
   waifuctl doctor
   waifuctl doctor --node n2
+  waifuctl doctor --acknowledge kvm
   waifuctl doctor verdict=wrong -o json")]
 pub(crate) struct Args {
     /// Only check this node
     #[arg(short = 'N', long, add = complete::nodes())]
     node: Option<NodeName>,
+    /// Stop counting the present warnings of this check, until they change
+    #[arg(long, value_name = "CHECK")]
+    acknowledge: Option<String>,
+    /// Count the acknowledged warnings of this check again
+    #[arg(long, value_name = "CHECK", conflicts_with = "acknowledge")]
+    unacknowledge: Option<String>,
     #[command(flatten)]
     select: Select,
 }
@@ -54,8 +61,12 @@ pub(crate) async fn run(context: &Context, global: &Global, args: &Args) -> Resu
         None => everything(context, global, &phase).await?,
     };
     drop(phase);
-    let wrong = rows.iter().filter(|row| row.verdict == Verdict::Wrong).count();
-    let odd = rows.iter().filter(|row| row.verdict == Verdict::Warning).count();
+    if let Some(check) = args.acknowledge.as_ref().or(args.unacknowledge.as_ref()) {
+        return acknowledge(context, &rows, check, args.acknowledge.is_some()).await;
+    }
+    let counted = || rows.iter().filter(|row| !row.acknowledged && row.stands_alone(&rows));
+    let wrong = counted().filter(|row| row.verdict == Verdict::Wrong).count();
+    let odd = counted().filter(|row| row.verdict == Verdict::Warning).count();
     let rows = args.select.keep(rows)?;
     context.out.page_or_rows(&rows, |style| page(&rows, style))?;
     let problems = |count: usize| if count == 1 { "1 problem".to_owned() } else { format!("{count} problems") };
@@ -67,6 +78,25 @@ pub(crate) async fn run(context: &Context, global: &Global, args: &Args) -> Resu
         (wrong, odd) => context.hint(&format!("{} found, {}", problems(wrong), warnings(odd))),
     }
     if wrong > 0 { Err(Failure::Reported(Exit::Failed)) } else { Ok(()) }
+}
+
+/// Changes it on every node that has such a warning.
+async fn acknowledge(context: &Context, rows: &[DoctorRow], check: &str, is_known: bool) -> Result<(), Failure> {
+    let warnings =
+        rows.iter().filter(|row| row.check == check && row.verdict == Verdict::Warning && row.subject != "cluster");
+    let nodes: BTreeSet<NodeName> = warnings.filter_map(|row| row.subject.parse().ok()).collect();
+    if nodes.is_empty() {
+        let message =
+            format!("no node that answers has a warning of the check {check:?}; problems cannot be acknowledged");
+        return Err(Failure::ended(Exit::NotFound, message, "waifuctl doctor verdict=warning"));
+    }
+    for node in nodes {
+        context.client.acknowledge(&node, check, is_known).await?;
+        context
+            .progress
+            .done(&format!("{check} on {node} {}", if is_known { "is acknowledged" } else { "counts again" }), "");
+    }
+    Ok(())
 }
 
 async fn everything(context: &Context, global: &Global, phase: &Phase) -> Result<Vec<DoctorRow>, Failure> {
@@ -84,6 +114,11 @@ async fn everything(context: &Context, global: &Global, phase: &Phase) -> Result
     rows.extend(of_cluster(&cluster));
     // A caller who may not list VMs still gets the other findings.
     let vms = context.client.vms(&Filter::default()).await.map(|answer| answer.value).unwrap_or_default();
+    for row in rows.iter_mut().filter(|row| row.is_silent_node()) {
+        let its = vms.iter().filter(|vm| Some(&vm.node) == row.silent_node.as_ref());
+        let names: Vec<_> = its.map(|vm| vm.name.clone()).collect();
+        row.means = (!names.is_empty()).then(|| format!("on it: {}", listed(&names)));
+    }
     let mut problems = attention::rows(context, &vms).await;
     phase.doing("checking the nodes");
     let asked = cluster.members.iter().filter(|member| member.alive).map(async |member| {
@@ -138,8 +173,8 @@ fn of_cluster(cluster: &ClusterStatus) -> Vec<DoctorRow> {
         (false, _) => no_quorum(cluster),
     });
     let versions: BTreeSet<_> = cluster.members.iter().filter_map(|member| member.version.as_deref()).collect();
-    let listed: Vec<_> = versions.iter().copied().collect();
-    found.push(match listed.as_slice() {
+    let versions: Vec<_> = versions.into_iter().collect();
+    found.push(match versions.as_slice() {
         [] => Finding::unknown(Check::Versions, "no node has reported its version"),
         [one] => Finding::well(Check::Versions, format!("all nodes run {one}")),
         several => Finding::warning(
@@ -160,6 +195,8 @@ fn of_cluster(cluster: &ClusterStatus) -> Vec<DoctorRow> {
         seen: advice.message.clone(),
         means: None,
         remedy: advice.remedy.clone(),
+        acknowledged: false,
+        silent_node: advice.silent_node.clone(),
     }));
     rows
 }

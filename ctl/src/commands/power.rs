@@ -10,9 +10,11 @@ use crate::{
 };
 use std::time::{Duration, Instant};
 use waifud_api::{
-    client::{Answer, ClientError},
+    client::{Answer, ClientError, IdempotencyKey},
     exit::Exit,
+    template::TemplateSelector,
     vm::Vm,
+    vm_change::VmUpdate,
 };
 use waifud_model::{name::VmName, observed::VmState};
 
@@ -122,6 +124,24 @@ pub(crate) async fn pause(context: &Context, args: &Args) -> Result<(), Failure>
 
 pub(crate) async fn resume(context: &Context, args: &Args) -> Result<(), Failure> {
     each(context, &args.selection, Verb::Resume).await
+}
+
+/// `cd boot`.
+pub(crate) async fn boot_from_cd(
+    context: &Context,
+    name: &VmName,
+    cd: Option<TemplateSelector>,
+    force: bool,
+) -> Result<(), Failure> {
+    if cd.is_some() {
+        let update = VmUpdate { cd: Some(cd), ..VmUpdate::default() };
+        wait::accepted(context.client.update_vm(name, &update, None, &IdempotencyKey::random())).await?;
+    }
+    let grace = force.then_some(0);
+    let vm = context.value(wait::accepted(context.client.boot_vm_from_cd(name, grace)).await?);
+    settle(context, vm, Verb::Reboot(grace)).await?;
+    context.hint(&format!("{name} boots from its CD:  waifuctl vnc {name}"));
+    Ok(())
 }
 
 /// Sends all requests before waiting for the first, so that the VMs stop or start at the same time.

@@ -12,6 +12,7 @@ use crate::{
 };
 use waifud_api::{snapshot::Schedule, vm::Vm};
 use waifud_model::{
+    change::check_text,
     labels::Label,
     name::{SnapshotName, VmName},
     storage::{Interval, Keep},
@@ -36,6 +37,21 @@ pub(crate) enum Command {
         /// Change nothing if the VM has a snapshot with this name
         #[arg(long, requires = "name")]
         if_not_exists: bool,
+        /// What to remember about it
+        #[arg(long, value_name = "TEXT")]
+        note: Option<String>,
+    },
+    /// Change the note of a snapshot
+    #[command(before_help = "Examples:
+  waifuctl snapshot note web-1 before-upgrade 'still with PHP 8.2'")]
+    Note {
+        /// The VM
+        #[arg(add = complete::vms())]
+        vm: VmName,
+        /// The snapshot
+        name: SnapshotName,
+        /// The note; an empty one removes it
+        text: String,
     },
     /// List the snapshots of VMs, oldest first
     #[command(before_help = "Examples:
@@ -130,10 +146,13 @@ pub(crate) struct ScheduleArgs {
 
 pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failure> {
     match command {
-        Command::Create { vm, name, label, if_not_exists } => {
+        Command::Create { vm, name, label, if_not_exists, note } => {
+            let note = note.unwrap_or_default();
+            check_text("--note", &note).map_err(|reject| Failure::Usage(reject.to_string()))?;
             let selection = Selection::new(Vec::from_iter(vm), label, false);
-            let (rows, ends) =
-                selection.each(context, async |vm| create(context, vm, name.as_ref(), if_not_exists).await).await?;
+            let (rows, ends) = selection
+                .each(context, async |vm| create(context, vm, name.as_ref(), &note, if_not_exists).await)
+                .await?;
             if context.out.is_for_programs() {
                 context.out.list(&rows)?;
             }
@@ -150,6 +169,11 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
         }
         Command::Restore { vm, name, dry_run } => restore(context, &vm, &name, dry_run).await,
         Command::Delete(args) => delete(context, args).await,
+        Command::Note { vm, name, text } => {
+            wait::job(context, context.client.note_snapshot(&vm, &name, &text)).await?;
+            context.progress.done(&format!("{vm}@{name} has {} note", if text.is_empty() { "no" } else { "the" }), "");
+            Ok(())
+        }
         Command::Keep { vm, name } => {
             wait::job(context, context.client.keep_snapshot(&vm, &name)).await?;
             context.progress.done(&format!("{vm}@{name} is kept"), "until you delete it");
@@ -168,6 +192,7 @@ async fn create(
     context: &Context,
     vm: &VmName,
     name: Option<&SnapshotName>,
+    note: &str,
     if_not_exists: bool,
 ) -> Result<Vec<SnapshotRow>, Failure> {
     if if_not_exists
@@ -177,13 +202,16 @@ async fn create(
         return Ok(vec![row]);
     }
     let clock = context.progress.phase(&format!("taking a snapshot of {vm}"));
-    let snapshot = wait::job(context, context.client.create_snapshot(vm, name)).await?;
+    let mut snapshot = wait::job(context, context.client.create_snapshot(vm, name)).await?;
     let detail = match (snapshot.live, snapshot.frozen) {
         (false, _) => "the guest was off",
         (true, true) => "file systems were frozen",
         (true, false) => "not frozen by a guest agent, so like a power cut",
     };
     clock.done(&format!("{vm}@{} is taken", snapshot.name), detail);
+    if !note.is_empty() {
+        snapshot = wait::job(context, context.client.note_snapshot(vm, &snapshot.name, note)).await?;
+    }
     Ok(vec![SnapshotRow { vm: vm.clone(), snapshot }])
 }
 

@@ -2,8 +2,9 @@
 
 use crate::output::{Cell, Column, Row, Style, Tone, printable};
 use serde::Serialize;
-use std::fmt::Write as _;
+use std::{collections::BTreeSet, fmt::Write as _};
 use waifud_api::doctor::{Finding, Verdict};
+use waifud_model::name::NodeName;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct DoctorRow {
@@ -16,13 +17,34 @@ pub(crate) struct DoctorRow {
     pub(crate) means: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) remedy: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) acknowledged: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) silent_node: Option<NodeName>,
 }
 
 impl DoctorRow {
     pub(crate) fn of(subject: &str, finding: Finding) -> Self {
         let check = finding.name();
-        let Finding { verdict, seen, means, remedy, .. } = finding;
-        Self { subject: subject.to_owned(), check, verdict, seen, means, remedy }
+        let Finding { verdict, seen, means, remedy, acknowledged, silent_node, .. } = finding;
+        Self { subject: subject.to_owned(), check, verdict, seen, means, remedy, acknowledged, silent_node }
+    }
+
+    pub(crate) fn is_silent_node(&self) -> bool {
+        self.check == "node_silent"
+    }
+
+    /// Whether it is a consequence of the silent node that `other` reports.
+    fn follows_from(&self, other: &Self) -> bool {
+        other.is_silent_node()
+            && !self.is_silent_node()
+            && self.silent_node.is_some()
+            && self.silent_node == other.silent_node
+    }
+
+    /// Whether it is a finding of its own, and no consequence of another.
+    pub(crate) fn stands_alone(&self, all: &[Self]) -> bool {
+        self.silent_node.is_none() || !all.iter().any(|other| self.follows_from(other))
     }
 }
 
@@ -66,9 +88,13 @@ impl Row for DoctorRow {
 pub(crate) fn page(rows: &[DoctorRow], style: &Style) -> String {
     let width = rows.iter().map(|row| row.check.len()).max().unwrap_or(0);
     let (mut page, mut subject) = (String::new(), None);
-    for row in rows {
+    for row in rows.iter().filter(|row| row.stands_alone(rows)) {
         if subject.replace(&row.subject) != Some(&row.subject) {
             let _ = writeln!(page, "{}", printable(&row.subject));
+        }
+        if row.acknowledged {
+            let _ = writeln!(page, "  - {:width$}  {} (acknowledged)", printable(&row.check), printable(&row.seen));
+            continue;
         }
         let sign = match row.verdict {
             Verdict::Well => "✓",
@@ -78,10 +104,11 @@ pub(crate) fn page(rows: &[DoctorRow], style: &Style) -> String {
         };
         let sign = tone(row.verdict).paint(sign, style.colour);
         let _ = writeln!(page, "  {sign} {:width$}  {}", printable(&row.check), printable(&row.seen));
-        for (lead, text) in [("", &row.means), ("try: ", &row.remedy)] {
-            if let Some(text) = text {
-                let _ = writeln!(page, "    {:width$}  {lead}{}", "", printable(text));
-            }
+        let consequences = rows.iter().filter(|other| other.follows_from(row)).map(|other| &other.seen);
+        let consequences = consequences.collect::<BTreeSet<_>>().into_iter().map(|seen| ("also: ", seen));
+        let means = row.means.iter().map(|means| ("", means));
+        for (lead, text) in means.chain(consequences).chain(row.remedy.iter().map(|remedy| ("try: ", remedy))) {
+            let _ = writeln!(page, "    {:width$}  {lead}{}", "", printable(text));
         }
     }
     page
@@ -96,6 +123,29 @@ mod tests {
     };
     use expect_test::expect;
     use waifud_api::doctor::Check;
+
+    #[test]
+    fn consequences_of_a_silent_node_are_part_of_its_entry() {
+        let of = |subject, check: &str, seen| {
+            let finding =
+                Finding { silent_node: "n3".parse().ok(), ..Finding::wrong(Check::Other, seen, "bad", "look") };
+            DoctorRow::of(subject, finding.about(check))
+        };
+        let rows = [
+            of("n1", "mesh", "n3 is away"),
+            of("cluster", "node_silent", "n3 is silent"),
+            of("n2", "mesh", "n3 is away"),
+        ];
+        expect![[r#"
+            cluster
+              ✗ node_silent  n3 is silent
+                             bad
+                             also: n3 is away
+                             try: look
+        "#]]
+        .assert_eq(&page(&rows, &style(true)));
+        assert!(page(&rows[..1], &style(true)).contains("n3 is away"));
+    }
 
     #[test]
     fn page_shows_remedies_for_problems() {

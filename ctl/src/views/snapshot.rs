@@ -21,10 +21,12 @@ impl Row for SnapshotRow {
         Column::text("GUEST"),
         Column::text("DISKS"),
         Column::wide("EXPIRES"),
+        Column::wide("SIZE"),
+        Column::wide("NOTE"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
-        let Snapshot { created_at, kind, live, frozen, complete, expires_at, disks, .. } = &self.snapshot;
+        let Snapshot { created_at, kind, live, frozen, complete, expires_at, disks, size, note, .. } = &self.snapshot;
         let guest = match (live, frozen) {
             (false, _) => "off",
             (true, true) => "frozen",
@@ -46,6 +48,8 @@ impl Row for SnapshotRow {
                 Cell { text: "incomplete".to_owned(), tone: Tone::Bad }
             },
             Cell::or_dash(expires_at.map(|at| style.until(at))),
+            Cell::or_dash(size.map(|size| style.size(size))),
+            Cell::or_dash(note.lines().next().map(str::to_owned)),
         ]
     }
 

@@ -200,6 +200,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with_some("machine", Some(vm.hardware.machine).filter(|machine| !machine.is_newest()))
         .with_some("disk bus", Some(vm.hardware.disk_bus).filter(|bus| !bus.is_virtio()))
         .with_some("card model", Some(vm.hardware.card_model).filter(|model| !model.is_virtio()))
+        .with_some("boot order", Some(&vm.hardware.boot_order).filter(|order| !order.is_usual()))
         .with_each("bridges", &vm.hardware.bridges)
         .with_some("bridge macs", Some(&vm.hardware.macs).filter(|macs| !macs.is_empty()))
         .with_some("imported from", vm.hardware.imported_from.as_ref())

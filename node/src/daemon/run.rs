@@ -30,7 +30,6 @@ use crate::{
     config::Config,
     doctor::{NodeDoctor, Probe},
     facts::{self, Facts},
-    guests::usage,
     host::{clock, layout::Layout, systemd, watchdog},
     images::{GossipImagePeers, ImageBlocks, WebImages},
     listeners::{
@@ -118,7 +117,6 @@ struct LocalNode {
     peers: Peers,
     gossip: Gossip,
     consensus: Handle,
-    usage: usage::History,
     vms: VmService,
     hosting: Option<Hosting>,
 }
@@ -173,20 +171,7 @@ impl LocalNode {
         gossip_config.timing.interval = config.cluster.gossip_interval;
         let gossip = Gossip::start(peers.clone(), gossip_config).await?;
         let vms = VmService::new(config, me, name.clone(), consensus.clone(), Arc::new(Restic));
-        Ok(Self {
-            me,
-            name,
-            identity,
-            identity_dir,
-            table,
-            liveness,
-            peers,
-            gossip,
-            consensus,
-            usage: usage::History::default(),
-            vms,
-            hosting,
-        })
+        Ok(Self { me, name, identity, identity_dir, table, liveness, peers, gossip, consensus, vms, hosting })
     }
 
     /// Starts all background tasks, serves clients, and returns on `stop`.
@@ -250,7 +235,7 @@ impl LocalNode {
         let doctor = Arc::new(NodeDoctor::new(self.me, config, &facts, consensus.clone(), liveness, identity));
         let images = Arc::new(WebImages::new(store.clone(), gossip.clone(), consensus.clone()));
         let ports = OtherPorts {
-            observer: Arc::new(GossipObserver::start(gossip, self.usage.clone(), stop.clone())),
+            observer: Arc::new(GossipObserver::start(gossip, self.vms.usage.clone(), stop.clone())),
             forwarder: Arc::new(PeerForwarder::new(self.peers.clone())),
             images: images.clone(),
             downloads: images,

@@ -29,6 +29,7 @@ use crate::{
     config::Config,
     console::{Consoles, SerialLogs},
     doctor::Probe,
+    guests::usage::History,
     host::{layout::Layout, random},
     hypervisor::{FullHypervisor, Line},
     jobs::{Jobs, Links, Migrator, Passages},
@@ -97,6 +98,7 @@ pub struct VmService {
     agents: NodeAgents,
     pub(super) task_file: TaskFile,
     pub(super) outbox: Arc<Outbox>,
+    pub(super) usage: History,
     pub(super) periodic: Periodic,
 }
 
@@ -134,6 +136,7 @@ impl VmService {
             reconciler: NodeReconciler::default(),
             consoles: GuestConsoles::default(),
             agents: NodeAgents::default(),
+            usage: History::open(Layout::new(&config.node.data_dir).cluster().usage()),
             outbox: Arc::new(Outbox::open(Layout::new(&config.node.data_dir).cluster().outbox())),
             task_file: TaskFile::open(Layout::new(&config.node.data_dir).cluster().tasks()),
             periodic: Periodic::new(Arc::new(SystemClock), |work, error| {
@@ -185,6 +188,7 @@ impl VmService {
             placing: Arc::default(),
             upgrade_after: config.cluster.upgrade_after,
             digests: Arc::default(),
+            uploads: Arc::default(),
         }
     }
 
@@ -254,6 +258,7 @@ impl VmService {
             links,
             images,
             logs: logs.clone(),
+            usage: self.usage.clone(),
             reconciler: reconciler.clone(),
             observations: machine.observations,
         });

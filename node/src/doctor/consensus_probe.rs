@@ -50,7 +50,7 @@ fn judge(status: &Status, writing: Option<Duration>) -> Finding {
             Check::Other,
             "this node knows no leader",
             "changes wait until a majority of the voters agrees on one",
-            "waifuctl cluster status names the nodes that are missing",
+            "see which nodes are missing: waifuctl cluster status",
         );
     }
     Finding::well(Check::Other, format!("this node takes part in changes, and has applied {}", status.applied))

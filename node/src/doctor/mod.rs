@@ -33,7 +33,7 @@ use std::{
 };
 use tokio::{net::UdpSocket, sync::watch};
 use waifud_api::doctor::{Check, Finding};
-use waifud_common::{causes::chain, clock::timestamp};
+use waifud_common::{causes::chain, clock::timestamp, files};
 use waifud_consensus::{Handle, Liveness};
 use waifud_gossip::identity::Identity;
 use waifud_metadata::cache::Cache;
@@ -197,6 +197,16 @@ impl NodeDoctor {
 
 #[async_trait]
 impl Doctor for NodeDoctor {
+    async fn acknowledged(&self) -> std::io::Result<Vec<(String, String)>> {
+        let read = files::if_exists(tokio::fs::read(Layout::new(&self.data_dir).cluster().acknowledged()).await)?;
+        Ok(read.map(|bytes| serde_json::from_slice(&bytes)).transpose()?.unwrap_or_default())
+    }
+
+    async fn acknowledge(&self, warnings: Vec<(String, String)>) -> std::io::Result<()> {
+        let file = Layout::new(&self.data_dir).cluster().acknowledged();
+        tokio::task::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&warnings)?)).await?
+    }
+
     async fn examine(&self) -> Vec<Finding> {
         let me = self.me;
         if self.consensus.read(move |view| view.is_witness(me)).await.is_ok_and(|is_witness| is_witness) {

@@ -131,6 +131,16 @@ impl ClusterDir {
         self.root.join("tasks.json")
     }
 
+    /// What the node and its guests have used in the last week.
+    pub(crate) fn usage(&self) -> PathBuf {
+        self.root.join("usage")
+    }
+
+    /// The warnings of the node's checks that an administrator knows of.
+    pub(crate) fn acknowledged(&self) -> PathBuf {
+        self.root.join("acknowledged.json")
+    }
+
     /// The messages to people that are not sent yet.
     pub(crate) fn outbox(&self) -> PathBuf {
         self.root.join("outbox.json")

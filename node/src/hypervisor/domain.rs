@@ -7,7 +7,7 @@ use super::{
 };
 use std::{net::Ipv4Addr, path::PathBuf};
 use waifud_model::{
-    hardware::{CardModel, CpuModel, DiskBus, Firmware, Q35},
+    hardware::{BootOrder, CardModel, CpuModel, DiskBus, Firmware, Q35},
     ids::{Generation, VmId},
     import::Inherited,
     name::{BridgeName, DiskName, VmName},
@@ -49,6 +49,9 @@ pub struct DomainSpec {
     pub cpu_model: CpuModel,
     pub disk_bus: DiskBus,
     pub card_model: CardModel,
+    pub boot_order: BootOrder,
+    /// Whether the first start for [`Self::boot`] tries the CD before anything else.
+    pub boots_from_cd: bool,
     /// The hardware that an imported guest keeps. Its chipset is in [`Self::machine`].
     pub inherited: Inherited,
     /// Disks other than the root disk.

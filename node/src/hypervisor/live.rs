@@ -4,7 +4,7 @@
 use super::domain::{Card, Cpus, ExtraDisk, Memory, Smbios};
 use std::path::PathBuf;
 use waifud_model::{
-    hardware::{CardModel, CpuModel, DiskBus, Firmware, MachineType},
+    hardware::{BootOrder, CardModel, CpuModel, DiskBus, Firmware, MachineType},
     size::ByteSize,
     vm::Mac,
 };
@@ -51,6 +51,7 @@ pub struct Live {
     pub machine: MachineType,
     pub disk_bus: DiskBus,
     pub card_model: CardModel,
+    pub boot_order: BootOrder,
     /// The SMBIOS data that its firmware reports.
     pub smbios: Smbios,
     pub seed: bool,

@@ -14,7 +14,7 @@ use std::{
 };
 use waifud_model::{
     digest::Blake3,
-    hardware::{CpuModel, Firmware},
+    hardware::{BootOrder, CpuModel, Firmware},
     ids::{ClusterId, Generation, VmId},
     time::Timestamp,
 };
@@ -38,6 +38,10 @@ pub struct Mark {
     pub firmware: Firmware,
     /// The configured CPU model, stored for the same reason as [`Self::firmware`].
     pub cpu_model: CpuModel,
+    /// The configured boot order.
+    pub boot_order: BootOrder,
+    /// Whether the definition has the CD first for one boot, against that order.
+    pub is_cd_first: bool,
     /// The digest of the definition as libvirt returned it, to detect changes by other tools.
     pub digest: Option<Blake3>,
     /// The generation that the guest was last started for. It distinguishes a guest that shut itself down while
@@ -87,6 +91,12 @@ impl Mark {
             put("cloud-init-done", instance);
         }
         put("ip", &self.ip);
+        if !self.boot_order.is_usual() {
+            put("boot-order", &self.boot_order);
+        }
+        if self.is_cd_first {
+            put("cd-first", &true);
+        }
         if self.on_ceph {
             put("ceph", &true);
         }
@@ -131,6 +141,8 @@ impl Mark {
             boot: boot("reboots", "disk-life"),
             firmware: if uefi { Firmware::Uefi } else { Firmware::Bios },
             cpu_model: attribute(tag, "cpu").unwrap_or_default(),
+            boot_order: attribute(tag, "boot-order").unwrap_or_default(),
+            is_cd_first: attribute(tag, "cd-first").unwrap_or_default(),
             digest: attribute(tag, "digest"),
             started: attribute(tag, "started").map(Generation),
             since: attribute(tag, "since").map(Timestamp),
@@ -154,6 +166,8 @@ mod tests {
     fn mark() -> Mark {
         Mark {
             on_ceph: false,
+            boot_order: Default::default(),
+            is_cd_first: false,
             cluster: ClusterId::from_random([1; 16]),
             vm: VmId::from_random([2; 16]),
             generation: Generation(3),

@@ -15,7 +15,7 @@ use askama::Template;
 use devices::{CardXml, CdXml, DiskXml, SCSI, drive, path, render};
 use std::path::Path;
 use waifud_model::{
-    hardware::{CpuModel, DiskBus, Firmware},
+    hardware::{BootDevice, CpuModel, DiskBus, Firmware},
     ids::{ClusterId, VmId},
     import::Loader,
     node::Arch,
@@ -73,6 +73,8 @@ struct DomainXml<'a> {
     /// The build of the UEFI firmware, if libvirt must not choose one.
     loader: Option<&'a Loader>,
     hyperv: bool,
+    /// libvirt's names for the devices to boot from.
+    boot: Vec<&'static str>,
     /// Whether the cards on bridges come before the cluster's. Guests name cards by their places, so the first card of an
     /// imported guest usually keeps its name.
     bridges_first: bool,
@@ -150,7 +152,11 @@ fn template<'a>(
             why: "is ide, which only x86 has; use sata",
         });
     }
+    let from_cd = spec.boots_from_cd && before.is_none_or(|mark| mark.booted.reboots < spec.boot.reboots);
+    let order = if from_cd { spec.boot_order.with_cd_first() } else { spec.boot_order.clone() };
     let mark = Mark {
+        boot_order: spec.boot_order.clone(),
+        is_cd_first: order != spec.boot_order,
         cluster,
         vm,
         generation: spec.generation,
@@ -192,6 +198,7 @@ fn template<'a>(
         uefi,
         loader: spec.inherited.loader.as_ref().filter(|_| uefi),
         hyperv: spec.inherited.hyperv && kind == DomainType::Kvm,
+        boot: order.devices().map(boot_device).collect(),
         bridges_first: !spec.inherited.bridges.is_empty(),
         ports: ports(spec),
         root: DiskXml::root(vm, &spec.disk, spec.disk_bus)?,
@@ -219,6 +226,14 @@ fn ports(spec: &DomainSpec) -> usize {
     let cards = 1 + spec.cards.len();
     let disks = 1 + spec.disks.len() + usize::from(spec.seed.is_some());
     chipset + usize::from(scsi(spec)) + usize::from(spec.agent) + cards + disks + SPARE_PORTS
+}
+
+const fn boot_device(device: BootDevice) -> &'static str {
+    match device {
+        BootDevice::Disk => "hd",
+        BootDevice::Cd => "cdrom",
+        BootDevice::Network => "network",
+    }
 }
 
 fn scsi(spec: &DomainSpec) -> bool {

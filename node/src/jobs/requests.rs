@@ -41,6 +41,11 @@ impl Jobs {
         job.task.finish(self.in_turn(&job, self.make_manual(&job, id)).await)
     }
 
+    pub(crate) async fn note_snapshot(&self, vm: VmId, by: Actor, id: SnapshotId, note: String) -> Result<Snapshot> {
+        let job = self.begin(vm, Kind::Snapshot, "note", Some(by));
+        job.task.finish(self.in_turn(&job, self.set_note(&job, id, note)).await)
+    }
+
     /// Keeps a snapshot from being deleted while its restore is proposed.
     pub(crate) async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<()> {
         let queue = self.queue(vm.id);

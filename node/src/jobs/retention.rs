@@ -73,6 +73,7 @@ mod tests {
             frozen: false,
             disks: DiskSet::of(&crate::reconcile::samples::vm(1)),
             incomplete: false,
+            note: String::new(),
         };
         (1..).zip(kinds).map(one).collect()
     }

@@ -57,7 +57,18 @@ impl Wanted {
             return Err(JobError::NameTaken(name));
         }
         let number = others.last().map_or(1, |last| last.number + 1);
-        Ok(Snapshot { id, name, number, at, kind, live: false, frozen: false, disks, incomplete: false })
+        Ok(Snapshot {
+            id,
+            name,
+            number,
+            at,
+            kind,
+            live: false,
+            frozen: false,
+            disks,
+            note: String::new(),
+            incomplete: false,
+        })
     }
 }
 
@@ -235,6 +246,13 @@ impl Jobs {
             self.check_count(job.vm, &self.pools.snapshots(job.vm).await?, 0).await?;
         }
         let snapshot = Snapshot { kind: SnapshotKind::Manual, ..snapshot };
+        self.pools.describe(job.vm, &snapshot).await?;
+        Ok(snapshot)
+    }
+
+    pub(super) async fn set_note(&self, job: &Job, id: SnapshotId, note: String) -> Result<Snapshot> {
+        let _disks = job.start(Work::Change).await?;
+        let snapshot = Snapshot { note, ..self.pools.snapshot(job.vm, id).await? };
         self.pools.describe(job.vm, &snapshot).await?;
         Ok(snapshot)
     }

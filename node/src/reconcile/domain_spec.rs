@@ -118,6 +118,8 @@ impl DomainDefaults {
             cpu_model: vm.spec.hardware.cpu_model.clone(),
             disk_bus: vm.spec.hardware.disk_bus,
             card_model: vm.spec.hardware.card_model,
+            boot_order: vm.spec.hardware.boot_order.clone(),
+            boots_from_cd: vm.cd_boot.is_some(),
             inherited: vm.spec.hardware.inherited.clone(),
             disks: files.disks,
             cd: files.cd,

@@ -78,6 +78,8 @@ pub(super) fn spec(stage: &dyn Stage, seed: u8, generation: u64) -> DomainSpec {
         cpu_model: CpuModel::default(),
         disk_bus: Default::default(),
         card_model: Default::default(),
+        boot_order: Default::default(),
+        boots_from_cd: false,
         inherited: Default::default(),
         disks: Vec::new(),
         cd: None,

@@ -95,6 +95,8 @@ impl Stage {
             cpu_model: CpuModel::default(),
             disk_bus: Default::default(),
             card_model: Default::default(),
+            boot_order: Default::default(),
+            boots_from_cd: false,
             inherited: Default::default(),
             disks: Vec::new(),
             cd: None,

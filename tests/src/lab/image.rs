@@ -17,6 +17,11 @@ pub fn tiny_image() -> Result<PathBuf> {
     PATH.get_or_init(|| built("tiny-image.sh", &[])).as_ref().cloned().map_err(|error| anyhow!("{error:#}"))
 }
 
+/// The path of an ISO with the tiny guest as a live system, which can install itself: see `tests/lab/live-image.sh`.
+pub fn live_image() -> Result<PathBuf> {
+    built("live-image.sh", &[])
+}
+
 /// The path of an image of Debian 12 with its cloud-init, which is built first if necessary. The build takes a minute or two. The
 /// guest detects its datasource like standard images, and cloud-init writes `Cloud-init … finished` to the serial port. The
 /// build needs root, apt's downloads, and the tools from `tests/lab/install.sh --for test`.

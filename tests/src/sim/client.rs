@@ -74,18 +74,19 @@ impl Client {
                 Some(vm) => Operation::Do { vm: *vm, verb: verb(rng)?, expect: oracle.generation(*vm, rng) },
                 None => create(rng, nodes)?,
             },
-            68..73 => template(rng, nodes)?,
+            68..70 => template(rng, nodes, ImageFormat::Iso)?,
+            70..73 => template(rng, nodes, ImageFormat::Qcow2)?,
             73..78 => match rng.pick(nodes) {
                 Some((node, _)) if rng.permille(500) => Operation::Cordon { node: *node, cordoned: rng.permille(300) },
                 Some((node, _)) => {
                     let labels = BTreeMap::from([("rack".to_owned(), Some(rng.within(0..3).to_string()))]);
                     Operation::Label { node: *node, labels: LabelPatch(labels) }
                 }
-                None => template(rng, nodes)?,
+                None => template(rng, nodes, ImageFormat::Qcow2)?,
             },
             _ => match rng.pick(&again) {
                 Some(request) => return Ok(*request),
-                None => template(rng, nodes)?,
+                None => template(rng, nodes, ImageFormat::Qcow2)?,
             },
         };
         Ok(oracle.ask(key(rng, &operation), operation))
@@ -93,7 +94,7 @@ impl Client {
 
     /// Creates a request that adds a template version.
     pub(crate) fn new_template(&self, rng: &mut SimRng, nodes: &[(NodeId, NodeName)]) -> Result<usize> {
-        let operation = template(rng, nodes)?;
+        let operation = template(rng, nodes, ImageFormat::Qcow2)?;
         Ok(lock(&self.oracle).ask(key(rng, &operation), operation))
     }
 
@@ -190,15 +191,16 @@ fn create(rng: &mut SimRng, nodes: &[(NodeId, NodeName)]) -> Result<Operation> {
 }
 
 /// A template version that a client uploaded to one of the nodes.
-pub(crate) fn template(rng: &mut SimRng, nodes: &[(NodeId, NodeName)]) -> Result<Operation> {
+pub(crate) fn template(rng: &mut SimRng, nodes: &[(NodeId, NodeName)], format: ImageFormat) -> Result<Operation> {
     let bytes = rng.bytes();
+    let template = if format == ImageFormat::Iso { super::verbs::ISO.parse()? } else { template_name(rng)? };
     Ok(Operation::Template(Box::new(TemplateVersion {
-        template: template_name(rng)?,
+        template,
         version: Blake3::of(&bytes),
         sha256: Sha256([bytes[0]; 32]),
         size: ByteSize::mib(50),
         virtual_size: ByteSize::gib(rng.within(1..4)),
-        format: ImageFormat::Qcow2,
+        format,
         source: Source::Upload,
         origin: rng.pick(nodes).map(|(node, _)| *node).unwrap_or_default(),
         added_at: Timestamp(0),

@@ -26,12 +26,17 @@ pub(crate) enum Verb {
     },
     Reboot {
         grace: Option<u32>,
+        from_cd: bool,
     },
+    InsertCd,
     Rename(VmName),
     /// Recreate from the newest version of a template.
     Reinit(TemplateName),
     Change(Box<VmChange>),
 }
+
+/// The template whose versions are ISO images.
+pub(crate) const ISO: &str = "cd";
 
 /// Seconds that guests get for their shutdown. Some values are shorter than a shutdown takes.
 const GRACES: [Option<u32>; 5] = [None, None, Some(0), Some(1), Some(20)];
@@ -44,9 +49,11 @@ impl Verb {
         let grace = rng.pick(&GRACES).copied().flatten();
         Ok(match rng.within(0..100) {
             0..40 => Self::Power { desired: rng.pick(&DESIRED).copied().unwrap_or(Desired::Running), grace },
-            40..55 => Self::Reboot { grace },
+            40..50 => Self::Reboot { grace, from_cd: false },
+            50..55 => Self::Reboot { grace, from_cd: true },
             55..62 => Self::Rename(name),
             62..70 => Self::Reinit(template),
+            70..78 => Self::InsertCd,
             _ => Self::Change(Box::new(change(rng)?)),
         })
     }
@@ -83,16 +90,21 @@ impl Verb {
     pub(crate) async fn command(self, vm: VmId, expect: Option<Generation>, access: &NodeAccess) -> Option<Command> {
         Some(match self {
             Self::Power { desired, grace } => Command::SetPower { vm, desired, grace, expect, asked: None },
-            Self::Reboot { grace } => Command::RebootVm { vm, grace, expect },
+            Self::Reboot { grace, from_cd } => Command::RebootVm { vm, grace, expect, from_cd },
+            Self::InsertCd => {
+                let cd = Patch::Set(newest(ISO.parse().ok()?, access).await?);
+                Command::ChangeVm { vm, change: Box::new(VmChange { cd, ..VmChange::default() }), expect }
+            }
             Self::Rename(name) => Command::RenameVm { vm, name, expect },
             Self::Change(change) => Command::ChangeVm { vm, change, expect },
-            Self::Reinit(template) => {
-                let newest = access.handle.read(move |view| view.newest_version(&template)).await.ok()??;
-                let image = ImageRef { template: newest.template, version: newest.version };
-                Command::ReinitVm { vm, image, expect }
-            }
+            Self::Reinit(template) => Command::ReinitVm { vm, image: newest(template, access).await?, expect },
         })
     }
+}
+
+async fn newest(template: TemplateName, access: &NodeAccess) -> Option<ImageRef> {
+    let newest = access.handle.read(move |view| view.newest_version(&template)).await.ok()??;
+    Some(ImageRef { template: newest.template, version: newest.version })
 }
 
 fn change(rng: &mut SimRng) -> Result<VmChange> {

@@ -2,7 +2,7 @@
 //! with its meaning and remedy, and reports success again once it is fixed. Two of the ten problems cannot be caused here, because
 //! the hosts share a clock and a build: clock differences and version differences.
 
-use super::support::three_of;
+use super::support::{ctl, refused, three_of};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::fs;
@@ -21,11 +21,21 @@ const CERTIFICATE: &str = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_cur
 async fn doctor_reports_common_problems_and_their_remedies() -> Result<()> {
     let mut cluster = three_of(Lab::new(3)?, "").await?;
     all_checks_pass(&cluster).await?;
+    emulation_can_be_acknowledged(&cluster)?;
     libvirt_is_gone(&cluster).await?;
     a_route_overlaps_the_vm_range(&cluster).await?;
     the_disk_is_full(&cluster).await?;
     the_configuration_is_wrong(&mut cluster).await?;
     nodes_fall_silent(&mut cluster).await
+}
+
+fn emulation_can_be_acknowledged(cluster: &Cluster) -> Result<()> {
+    let acknowledged = || ctl(cluster, 3, &["doctor", "-o", "json"]).map(|all| all.matches("\"acknowledged\"").count());
+    ctl(cluster, 1, &["doctor", "--acknowledge", "kvm"])?;
+    assert_eq!(acknowledged()?, 3);
+    ctl(cluster, 1, &["doctor", "--unacknowledge", "kvm", "--node", "n2"])?;
+    assert_eq!(acknowledged()?, 2);
+    refused(cluster, 1, &["doctor", "--acknowledge", "libvirt"], "no node that answers has a warning")
 }
 
 /// One result of the doctor.

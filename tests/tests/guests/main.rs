@@ -20,6 +20,7 @@ mod hardware;
 mod import;
 mod import_files;
 mod incidents;
+mod installer;
 mod killed;
 mod laptop;
 mod life;

@@ -66,6 +66,12 @@ async fn guest_moves_with_all_that_it_has() -> Result<()> {
     }
     let talk = Talk::begin(&cluster, &tiny(&cluster, "client", "n2", &[]).await?, &web)?;
     print_measurement(&ctl(&cluster, 3, &["migrate", "web", "--dry-run"])?);
+    ctl(&cluster, 2, &["snapshot", "note", "web", "one", "before a & b"])?;
+    let usage = async || {
+        let answer = cluster.client(2).vm_usage(&"web".parse().ok()?).await.ok()?;
+        answer.value.samples.first().copied()
+    };
+    let first_sample = wait("a measurement of the guest", usage).await?;
     Connections::prepare(&cluster, &web)?;
     let mut from_laptop = Vec::new();
     for node in [2, 3, 1, 3] {
@@ -77,6 +83,9 @@ async fn guest_moves_with_all_that_it_has() -> Result<()> {
         from_laptop.iter().try_for_each(Connections::go_on)?;
     }
     drop(from_laptop);
+    assert_eq!(usage().await, Some(first_sample), "its charts have moved too");
+    let first = cluster.client(1).snapshots(&"web".parse()?).await?.value.remove(0);
+    assert!(first.note == "before a & b" && first.size.is_some_and(|size| size.as_bytes() > 0), "{first:?}");
 
     assert!(run(&cluster, &web, "mkdir /cd; mount -t iso9660 -o ro /dev/sr0 /cd && cat /cd/*")?.ends_with("on the CD"));
     let kept = ctl(&cluster, 1, &["disk", "list", "--unclaimed", "-o", "name"])?;

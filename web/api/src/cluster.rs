@@ -166,4 +166,8 @@ pub struct Advice {
     /// What to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
+    /// The silent node that it is about, or that is its cause. Clients show all such advice as one entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub silent_node: Option<NodeName>,
 }

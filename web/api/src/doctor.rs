@@ -38,6 +38,13 @@ pub struct Finding {
     /// What was checked if `check` is `other`. Released clients reject or hide new values of `check`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
+    /// True if an administrator knows of this warning. Clients do not count it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub acknowledged: bool,
+    /// The silent node that is its likely cause. Clients show it with that node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub silent_node: Option<NodeName>,
 }
 
 impl Finding {
@@ -53,7 +60,16 @@ impl Finding {
     }
 
     pub fn well(check: Check, seen: impl Into<String>) -> Self {
-        Self { check, verdict: Verdict::Well, seen: seen.into(), means: None, remedy: None, topic: None }
+        Self {
+            check,
+            verdict: Verdict::Well,
+            seen: seen.into(),
+            means: None,
+            remedy: None,
+            topic: None,
+            acknowledged: false,
+            silent_node: None,
+        }
     }
 
     /// The check could not be done, or does not apply.

@@ -5,14 +5,16 @@
 //! header is [`BlockHeader::END`]; without it, nothing is imported.
 
 use crate::{
+    problem::Problem,
     schema::{self, Firmware},
     vm::Placement,
 };
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
+    hardware,
     labels::Labels,
-    name::{BridgeName, DiskName, NodeName, VmName},
+    name::{BridgeName, DiskName, NodeName, PoolName, VmName},
     node::Arch,
     size::ByteSize,
     vm_struct,
@@ -115,6 +117,87 @@ pub enum DiskFormat {
 pub struct ImportPreview {
     /// Where the VM would be placed, and why.
     pub placement: Placement,
+}
+
+/// What a user has decided about an import. The rest comes from the files, or is guessed.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ImportChoices {
+    #[schema(value_type = Option<String>)]
+    pub name: Option<VmName>,
+    pub cpus: Option<u32>,
+    #[schema(value_type = Option<u64>)]
+    pub memory: Option<ByteSize>,
+    #[schema(value_type = Option<Firmware>)]
+    pub firmware: Option<hardware::Firmware>,
+    #[schema(value_type = Option<String>)]
+    pub disk_bus: Option<hardware::DiskBus>,
+    #[schema(value_type = Option<String>)]
+    pub card_model: Option<hardware::CardModel>,
+    /// The disk that it boots from.
+    #[schema(value_type = Option<String>)]
+    pub boot_disk: Option<DiskName>,
+    #[schema(value_type = Option<String>)]
+    pub node: Option<NodeName>,
+    #[schema(value_type = String)]
+    pub pool: PoolName,
+    /// A bridge for each network card that is kept.
+    #[schema(value_type = Vec<String>)]
+    pub bridges: Vec<BridgeName>,
+    /// Other MAC addresses for those cards.
+    #[schema(value_type = Option<String>)]
+    pub macs: Option<hardware::CardMacs>,
+    #[schema(value_type = std::collections::BTreeMap<String, String>)]
+    pub labels: Labels,
+    pub stopped: bool,
+}
+
+/// A file that a node keeps for an import.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Uploaded {
+    pub id: String,
+}
+
+/// The query of `POST /imports/uploads`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct UploadQuery {
+    /// The name of the file, by which other files of the VM refer to it.
+    pub file: String,
+    /// Its length in bytes.
+    pub length: u64,
+}
+
+/// A VM to create from uploaded files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UploadImport {
+    /// The ids of all its files.
+    pub uploads: Vec<String>,
+    /// Disks to leave out.
+    #[serde(default)]
+    #[schema(value_type = Vec<String>)]
+    pub without_disks: Vec<DiskName>,
+    #[serde(default)]
+    pub choices: ImportChoices,
+}
+
+/// What an import of uploaded files would create.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImportPlan {
+    pub vm: VmImport,
+    /// The plan for people. The part `notes` has what is not kept.
+    pub parts: Vec<PlanPart>,
+    /// Why the cluster would refuse the VM. Other choices may help.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Problem>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PlanPart {
+    pub title: String,
+    pub lines: Vec<String>,
 }
 
 /// What precedes the bytes of a block: its three numbers in this order, with the highest byte first.

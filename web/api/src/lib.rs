@@ -38,6 +38,7 @@ pub mod replica;
 pub mod schema;
 pub mod select;
 pub mod session;
+pub mod setting;
 pub mod snapshot;
 pub mod task;
 pub mod template;

@@ -34,6 +34,8 @@ pub const VM_START: &str = "/api/v1/vms/{name}/start";
 pub const VM_STOP: &str = "/api/v1/vms/{name}/stop";
 /// `POST` (query [`GraceQuery`](crate::vm_change::GraceQuery)) gives a [`Vm`](crate::vm::Vm).
 pub const VM_REBOOT: &str = "/api/v1/vms/{name}/reboot";
+/// Like [`VM_REBOOT`].
+pub const VM_BOOT_CD: &str = "/api/v1/vms/{name}/boot-cd";
 /// `POST` gives a [`Vm`](crate::vm::Vm).
 pub const VM_PAUSE: &str = "/api/v1/vms/{name}/pause";
 /// `POST` gives a [`Vm`](crate::vm::Vm).
@@ -91,6 +93,8 @@ pub const VM_RESTORE: &str = "/api/v1/vms/{name}/snapshots/{snapshot}/restore";
 pub const VM_COPY: &str = "/api/v1/vms/{name}/copy";
 /// `POST` creates a VM from the files of its disks.
 pub const IMPORTS: &str = "/api/v1/imports";
+/// `POST` keeps a file on the node for an import.
+pub const UPLOADS: &str = "/api/v1/imports/uploads";
 /// `POST` checks whether such a VM could be created.
 pub const IMPORT_PREVIEW: &str = "/api/v1/imports/preview";
 /// `POST` adds the root disk of a VM as a version.
@@ -101,6 +105,8 @@ pub const SCHEDULES: &str = "/api/v1/snapshot-schedules";
 pub const SCHEDULES_NOW: &str = "/api/v1/snapshot-schedules/now";
 /// `POST`: keep a snapshot from expiring.
 pub const VM_SNAPSHOT_KEEP: &str = "/api/v1/vms/{name}/snapshots/{snapshot}/keep";
+/// `PUT` takes the query [`NoteQuery`](crate::snapshot::NoteQuery).
+pub const VM_SNAPSHOT_NOTE: &str = "/api/v1/vms/{name}/snapshots/{snapshot}/note";
 /// `GET` gives a [`UsageHistory`](crate::usage::UsageHistory).
 pub const VM_USAGE: &str = "/api/v1/vms/{name}/usage";
 /// `GET` gives the caller's [`Session`](crate::session::Session); `POST` signs a browser in, `DELETE` (204) out.
@@ -117,6 +123,10 @@ pub const NODES: &str = "/api/v1/nodes";
 pub const NODE: &str = "/api/v1/nodes/{name}";
 /// `GET` gives a [`NodeReport`](crate::doctor::NodeReport) from that node itself.
 pub const NODE_DOCTOR: &str = "/api/v1/nodes/{name}/doctor";
+/// `PUT` and `DELETE` acknowledge the warnings of a check, and undo that.
+pub const NODE_ACKNOWLEDGED: &str = "/api/v1/nodes/{name}/acknowledged/{check}";
+/// `GET` gives a [`UsageHistory`](crate::usage::UsageHistory).
+pub const NODE_USAGE: &str = "/api/v1/nodes/{name}/usage";
 /// `POST` gives a [`Node`](crate::node::Node).
 pub const NODE_CORDON: &str = "/api/v1/nodes/{name}/cordon";
 /// `POST` gives a [`Node`](crate::node::Node).

@@ -31,6 +31,23 @@ pub struct Snapshot {
     pub expires_at: Option<Time>,
     /// Its disks, the root disk first.
     pub disks: Vec<Disk>,
+    /// What a user has noted about it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub note: String,
+    /// In lists: the bytes that were written since the snapshot before. On XFS and btrfs, all bytes that it refers to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub size: Option<ByteSize>,
+}
+
+/// The query of `PUT /vms/{name}/snapshots/{snapshot}/note`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct NoteQuery {
+    /// At most 1024 bytes. Without it, the note is removed.
+    #[serde(default)]
+    pub note: String,
 }
 
 /// A disk of a VM or of a snapshot.

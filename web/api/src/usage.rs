@@ -2,10 +2,29 @@
 
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use waifud_model::size::ByteSize;
 
-/// The last hour of a guest. Its node keeps this in memory only.
+/// The query of `GET /vms/{name}/usage` and `GET /nodes/{name}/usage`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct UsageQuery {
+    /// How far back: `hour` (the default), `day` or `week`.
+    #[serde(default)]
+    #[param(inline)]
+    pub span: UsageSpan,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum UsageSpan {
+    #[default]
+    Hour,
+    Day,
+    Week,
+}
+
+/// The last hour, day or week of a guest or a node. For a node, disks and network are the sums of its guests.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 pub struct UsageHistory {
     /// The time between two measurements.
@@ -14,7 +33,7 @@ pub struct UsageHistory {
     pub samples: Vec<UsageSample>,
 }
 
-/// One measurement. Rates are averages since the previous one. What could not be measured is absent.
+/// One measurement, or the average of those of an interval. Rates are averages since the previous one. What could not be measured is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UsageSample {
     /// When it was made.

@@ -317,6 +317,7 @@ pub(crate) mod tests {
               "pool": "default",
               "disk_bus": "virtio",
               "card_model": "virtio",
+              "boot_order": "disk,cd",
               "ssh_keys": [
                 "ssh-ed25519 AAAA me"
               ],

@@ -198,6 +198,7 @@ fn cluster_json_is_stable() {
         feature_level: 1,
         state: StateDigest { index: 812, digest: Blake3([3; 32]) },
         advice: vec![Advice {
+            silent_node: None,
             code: "single_voter".to_owned(),
             message: "if n1 is lost, so is what the cluster knows".to_owned(),
             remedy: Some("add two nodes".to_owned()),

@@ -10,6 +10,7 @@ pub(crate) mod placing;
 pub(crate) mod quorum_status;
 pub(crate) mod rates;
 pub(crate) mod request_id;
+mod uploads;
 pub(crate) mod upstreams;
 
 use crate::{
@@ -70,6 +71,7 @@ pub struct App {
     /// this long is not waited for.
     pub upgrade_after: Duration,
     pub digests: Arc<DigestCache>,
+    pub uploads: Arc<uploads::Uploads>,
 }
 
 impl App {

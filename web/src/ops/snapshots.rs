@@ -14,6 +14,7 @@ use crate::{
 use waifud_api::{snapshot::Snapshot, vm as wire};
 use waifud_common::nearest::nearest;
 use waifud_model::{
+    change,
     command::Command,
     digest::Blake3,
     ids::SnapshotId,
@@ -82,6 +83,21 @@ pub(crate) async fn keep(app: &App, author: &Author, vm: &Vm, name: SnapshotName
     let found = lasting(vm, find_complete(app, vm, &name).await?)?;
     let kept = app.storage.keep_snapshot(job(author, vm), found.id).await.map_err(failure_of(vm))?;
     Ok(Done::unchanged(&app.consensus, kept.shown))
+}
+
+pub(crate) async fn note(
+    app: &App,
+    author: &Author,
+    vm: &Vm,
+    name: SnapshotName,
+    note: String,
+) -> Result<Done<Snapshot>, Failure> {
+    // A node of 0.2.0 would drop the note when it next writes the description.
+    app.consensus.check_level(level::THIRD).map_err(Failure::Propose)?;
+    change::check_text("note", &note).map_err(Failure::rejected)?;
+    let found = lasting(vm, find_complete(app, vm, &name).await?)?;
+    let noted = app.storage.note_snapshot(job(author, vm), found.id, note).await.map_err(failure_of(vm))?;
+    Ok(Done::unchanged(&app.consensus, noted.shown))
 }
 
 /// Deletes a snapshot after the cluster has recorded the request.

@@ -42,10 +42,11 @@ pub(crate) async fn reboot(
     author: &Author,
     name: VmRef,
     grace: Option<u32>,
+    from_cd: bool,
     expect: IfMatch,
 ) -> Result<Done<wire::Vm>, Failure> {
     let grace = checked(grace)?;
-    commit(app, author, name, |vm| Command::RebootVm { vm: vm.id, grace, expect: expect.0 }).await
+    commit(app, author, name, |vm| Command::RebootVm { vm: vm.id, grace, expect: expect.0, from_cd }).await
 }
 
 pub(super) fn checked(grace: Option<u32>) -> Result<Option<u32>, Failure> {

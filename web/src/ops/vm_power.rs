@@ -68,7 +68,7 @@ pub(crate) async fn power(
     let PowerChange { desired, grace } = PowerChange { grace: checked(change.grace)?, ..change };
     let agreed = commit(app, author, name.clone(), |vm| match desired {
         Desired::Running if stays_crashed(app, vm) => {
-            Command::RebootVm { vm: vm.id, grace, expect: expect.0.or(Some(vm.generation)) }
+            Command::RebootVm { vm: vm.id, grace, expect: expect.0.or(Some(vm.generation)), from_cd: false }
         }
         _ => Command::SetPower { vm: vm.id, desired, grace, expect: expect.0, asked: None },
     });

@@ -1,4 +1,4 @@
-//! The port through which people are told of alerts.
+//! The port through which people are notified of alerts.
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};

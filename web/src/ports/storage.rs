@@ -50,6 +50,17 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// Makes a snapshot a manual one.
     async fn keep_snapshot(&self, job: Requested, id: SnapshotId) -> Result<OwnSnapshot, StorageError>;
 
+    /// Replaces the note of a snapshot.
+    async fn note_snapshot(&self, job: Requested, id: SnapshotId, note: String) -> Result<OwnSnapshot, StorageError>;
+
+    /// See [`Snapshot::size`].
+    async fn snapshot_sizes(&self, _vm: VmId) -> Result<BTreeMap<SnapshotId, ByteSize>, StorageError> {
+        Ok(BTreeMap::new())
+    }
+
+    /// An empty file without a name, if there is room for so many bytes.
+    async fn stage(&self, length: ByteSize) -> Result<std::fs::File, StorageError>;
+
     /// Keeps a snapshot from being deleted while its restore is proposed.
     async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError>;
 

@@ -155,7 +155,7 @@ pub(super) async fn expire_now(
     Ok(changed(StatusCode::OK, retention::expire_now(&app, &caller, vms, Kinds::Backups(target)).await?))
 }
 
-/// Show who is told of alerts and failed backups.
+/// Show who is notified of alerts and failed backups.
 #[utoipa::path(get, path = "/api/v1/notify", tag = "backups", operation_id = "show_notify", params(NotifyQuery),
     responses((status = 200, body = NotifySettings)))]
 pub(super) async fn notify(

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 14] = [
+const LIVE: [&str; 15] = [
     "/api/v1/backups/{id}",
     "/api/v1/backups/{id}/directory",
     "/api/v1/backup-targets/{name}/sheet",
@@ -24,6 +24,7 @@ const LIVE: [&str; 14] = [
     "/api/v1/vms/{name}/snapshots",
     "/api/v1/catalog/{name}/check",
     "/api/v1/nodes/{name}/doctor",
+    "/api/v1/nodes/{name}/usage",
     "/api/v1/disks",
     "/api/v1/tasks",
     "/api/v1/tasks/{id}",
@@ -34,7 +35,8 @@ const LIVE: [&str; 14] = [
 const IN_GUEST: [&str; 3] = ["/api/v1/vms/{name}/shell", "/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
 
 /// Routes without `If-Match`: they create an object, or change what no `ETag` covers.
-const UNSEEN: [&str; 16] = [
+const UNSEEN: [&str; 18] = [
+    "/api/v1/nodes/{name}/acknowledged/{check}",
     "/api/v1/vms/{name}/backups",
     "/api/v1/backup-targets/{name}",
     "/api/v1/backup-targets/{name}/confirm",
@@ -51,6 +53,7 @@ const UNSEEN: [&str; 16] = [
     "/api/v1/vms/{name}/undelete",
     "/api/v1/vms/{name}/adopt",
     "/api/v1/vms/{name}/snapshots/{snapshot}/keep",
+    "/api/v1/vms/{name}/snapshots/{snapshot}/note",
 ];
 
 /// The parameter that marks a list as paginated.

@@ -3,11 +3,15 @@
 
 use crate::{
     app::App,
-    auth::roles::Viewer,
+    auth::roles::{Admin, Viewer},
     caller::Caller,
-    ops::{backup, misplaced, retention, upstream::refresh},
+    ops::{backup, misplaced, owner::OwnerRequest, retention, upstream::refresh},
     problem::Failure,
-    request::{extract::Path, forward::at_node, lookup::look_up},
+    request::{
+        extract::{Pair, Path},
+        forward::at_node,
+        lookup::look_up,
+    },
     view,
 };
 use axum::{
@@ -15,14 +19,14 @@ use axum::{
     extract::State,
     response::{IntoResponse as _, Response},
 };
-use http::{HeaderMap, Method};
+use http::{HeaderMap, Method, StatusCode};
 use std::time::Duration;
 use waifud_api::{
-    doctor::{Check, Finding, NodeReport},
+    doctor::{Check, Finding, NodeReport, Verdict},
     paths,
-    problem::Problem,
+    problem::{Problem, ProblemCode},
 };
-use waifud_model::{name::NodeName, token::Role};
+use waifud_model::{name::NodeName, node::Node, token::Role};
 
 /// How long the other node may take. It checks libvirt, Redis and name resolution in parallel, for at most two
 /// seconds.
@@ -43,16 +47,7 @@ pub(super) async fn report(
 ) -> Result<Response, Failure> {
     let record = look_up(&app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
     if record.id == app.node {
-        let (mut findings, of_backups, of_retention, of_placement) = tokio::join!(
-            app.doctor.examine(),
-            backup::findings::collect(&app, &caller.scope),
-            retention::findings(&app, &caller),
-            misplaced::findings(&app, &record, &caller.scope)
-        );
-        findings.extend(periodic_work(&app));
-        findings.retain(|finding| may_see(&caller, finding));
-        findings.extend(refresh::findings(&app).await);
-        findings.extend(of_backups.into_iter().chain(of_retention).chain(of_placement));
+        let findings = examine(&app, &caller, &record).await?;
         let version = app.version.to_owned();
         return Ok(
             Json(NodeReport { node: record.name, at: app.clock.now().into(), version, findings }).into_response()
@@ -60,6 +55,83 @@ pub(super) async fn report(
     }
     let path = paths::node(paths::NODE_DOCTOR, &record.name);
     at_node(&app, &caller, &record, Method::GET, path, &headers, TIMEOUT).await
+}
+
+/// Acknowledge the present warnings of one check of a node. A warning counts again when it changes. This needs no quorum.
+#[utoipa::path(put, path = "/api/v1/nodes/{name}/acknowledged/{check}", tag = "nodes", operation_id = "acknowledge_check",
+    params(("name" = String, Path), ("check" = String, Path)), responses((status = 204)))]
+pub(super) async fn acknowledge(
+    Admin(caller): Admin,
+    request: OwnerRequest,
+    Pair((name, check)): Pair<NodeName, String>,
+) -> Result<Response, Failure> {
+    let who = caller.clone();
+    let work = async move |app: App| {
+        let me = app.node;
+        let record = app.consensus.read(move |view| view.node(me)).await?.ok_or(Failure::Removed)?;
+        let mut found = examine(&app, &who, &record).await?;
+        found.retain(|finding| finding.verdict == Verdict::Warning && finding.name() == check);
+        if found.is_empty() {
+            return Err(Failure::Field { field: "check", why: format!("{} has no such warning", app.name) });
+        }
+        replace(&app, &check, found).await
+    };
+    request.answer_on(&caller, Some(name), work).await
+}
+
+/// Let the acknowledged warnings of one check of a node count again.
+#[utoipa::path(delete, path = "/api/v1/nodes/{name}/acknowledged/{check}", tag = "nodes", operation_id = "unacknowledge_check",
+    params(("name" = String, Path), ("check" = String, Path)), responses((status = 204)))]
+pub(super) async fn unacknowledge(
+    Admin(caller): Admin,
+    request: OwnerRequest,
+    Pair((name, check)): Pair<NodeName, String>,
+) -> Result<Response, Failure> {
+    request.answer_on(&caller, Some(name), async move |app| replace(&app, &check, Vec::new()).await).await
+}
+
+/// Makes these findings the acknowledged ones of a check.
+async fn replace(app: &App, check: &str, findings: Vec<Finding>) -> Result<Response, Failure> {
+    let mut all = acknowledged(app).await;
+    all.retain(|(other, _)| other != check);
+    all.extend(findings.into_iter().map(|finding| (finding.name(), finding.seen)));
+    app.doctor.acknowledge(all).await.map_err(|error| Failure::Conflict {
+        code: ProblemCode::Internal,
+        detail: format!("{} could not store that: {error}", app.name),
+        remedy: "waifuctl doctor".to_owned(),
+    })?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Without them, all warnings count.
+async fn acknowledged(app: &App) -> Vec<(String, String)> {
+    let read = app.doctor.acknowledged().await;
+    read.inspect_err(|error| tracing::warn!(%error, "could not read the acknowledged warnings")).unwrap_or_default()
+}
+
+async fn examine(app: &App, caller: &Caller, record: &Node) -> Result<Vec<Finding>, Failure> {
+    let (mut findings, of_backups, of_retention, of_placement) = tokio::join!(
+        app.doctor.examine(),
+        backup::findings::collect(app, &caller.scope),
+        retention::findings(app, caller),
+        misplaced::findings(app, record, &caller.scope)
+    );
+    findings.extend(periodic_work(app));
+    findings.retain(|finding| may_see(caller, finding));
+    findings.extend(refresh::findings(app).await);
+    findings.extend(of_backups.into_iter().chain(of_retention).chain(of_placement));
+    let (acknowledged, observed) = (acknowledged(app).await, app.observed());
+    let mut silent = app.consensus.read(|view| view.nodes()).await?;
+    silent.retain(|node| node.id != app.node && observed.alive(node.id).is_none());
+    for finding in findings.iter_mut().filter(|finding| finding.verdict >= Verdict::Warning) {
+        finding.acknowledged =
+            finding.verdict == Verdict::Warning && acknowledged.contains(&(finding.name(), finding.seen.clone()));
+        // Checks know nothing of each other. One that names a silent node has found a consequence of that.
+        let words = || finding.seen.split(|c: char| !c.is_alphanumeric() && c != '-');
+        finding.silent_node =
+            silent.iter().map(|node| &node.name).find(|name| words().any(|word| word == name.as_str())).cloned();
+    }
+    Ok(findings)
 }
 
 fn periodic_work(app: &App) -> impl Iterator<Item = Finding> {

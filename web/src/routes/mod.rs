@@ -33,6 +33,7 @@ pub(crate) mod sse;
 mod tasks;
 mod templates;
 mod tokens;
+mod uploads;
 mod usage;
 mod vm_verbs;
 mod vms;
@@ -56,6 +57,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(vm_verbs::start))
         .routes(routes!(vm_verbs::stop))
         .routes(routes!(vm_verbs::reboot))
+        .routes(routes!(vm_verbs::boot_cd))
         .routes(routes!(vm_verbs::pause))
         .routes(routes!(vm_verbs::resume))
         .routes(routes!(vm_verbs::rename))
@@ -105,11 +107,13 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(events::history))
         .routes(routes!(events::audit))
         .routes(routes!(schema::apply))
+        .routes(routes!(schema::vm_settings))
         .routes(routes!(health::numbers))
         .routes(routes!(discovery::targets))
         .layer(from_fn(conditional::layer))
         .routes(routes!(session::show, session::sign_in, session::sign_out))
         .routes(routes!(usage::show))
+        .routes(routes!(usage::of_node))
         .routes(routes!(backup_settings::sheet))
         .routes(routes!(tasks::list))
         .routes(routes!(tasks::show, tasks::cancel))
@@ -122,12 +126,16 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(cluster::backup))
         .routes(routes!(templates::from_catalog))
         .routes(routes!(templates::refresh))
+        .routes(routes!(uploads::plan))
+        .routes(routes!(uploads::import))
         .routes(routes!(backup_settings::set_target, backup_settings::remove_target))
         .layer(DefaultBodyLimit::max(crate::BODY_LIMIT_BYTES))
         .routes(routes!(events::events))
         .layer(from_fn(conditional::layer))
         .routes(routes!(templates::add_version))
         .routes(routes!(imports::import))
+        .routes(routes!(uploads::add))
+        .routes(routes!(uploads::delete))
         .routes(routes!(console::console))
         .routes(routes!(console::vnc))
         .routes(routes!(console::logs))
@@ -135,6 +143,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(agent::announce_shell))
         .routes(routes!(agent::read_file, agent::write_file))
         .routes(routes!(doctor::report))
+        .routes(routes!(doctor::acknowledge, doctor::unacknowledge))
         .routes(routes!(catalog::check))
         .routes(routes!(disks::list))
         .routes(routes!(disks::delete))
@@ -150,6 +159,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(snapshots::list, snapshots::create))
         .routes(routes!(snapshots::delete))
         .routes(routes!(snapshots::keep))
+        .routes(routes!(snapshots::note))
         .routes(routes!(snapshots::restore))
         .routes(routes!(snapshots::copy))
         .routes(routes!(snapshots::to_template))

@@ -25,12 +25,15 @@ use axum::{
 };
 use http::{HeaderMap, StatusCode};
 use waifud_api::{
-    snapshot::{CopyQuery, Expiring, FromVmQuery, Schedule, Snapshot, SnapshotQuery, VmDisks},
+    snapshot::{CopyQuery, Expiring, FromVmQuery, NoteQuery, Schedule, Snapshot, SnapshotQuery, VmDisks},
     template::TemplateVersion,
     vm::Vm,
     vm_change::DryRunQuery,
 };
 use waifud_model::name::{SnapshotName, TemplateName};
+
+/// Ceph may have to read every object of an image to measure it. The list is useful without the sizes too.
+const SIZES_WITHIN: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// Show in which pools a VM's disks are now.
 #[utoipa::path(get, path = "/api/v1/vms/{name}/disks", tag = "disks", operation_id = "show_vm_disks",
@@ -52,10 +55,15 @@ pub(super) async fn list(Viewer(caller): Viewer, request: OwnerRequest, name: Vm
         let all = app.storage.snapshots(vm.id).await.map_err(snapshots::failure_of(&vm))?;
         let unlisted = app.storage.check_all_listed(vm.id).await.err();
         let warning = unlisted.map(|why| format!("some snapshots of {} are not listed: {why}", vm.name));
-        Ok(with_warning(
-            warning,
-            Json(all.into_iter().map(|snapshot| snapshot.shown).collect::<Vec<_>>()).into_response(),
-        ))
+        let sizes = match tokio::time::timeout(SIZES_WITHIN, app.storage.snapshot_sizes(vm.id)).await {
+            Ok(Ok(sizes)) => sizes,
+            failed => {
+                tracing::warn!(vm = %vm.name, ?failed, "could not measure the snapshots");
+                Default::default()
+            }
+        };
+        let all = all.into_iter().map(|one| Snapshot { size: sizes.get(&one.id).copied(), ..one.shown });
+        Ok(with_warning(warning, Json(all.collect::<Vec<_>>()).into_response()))
     });
     answer.await
 }
@@ -116,6 +124,24 @@ pub(super) async fn keep(
 ) -> Result<Response, Failure> {
     let author = Author::new(caller.clone(), key);
     let work = async move |app, vm| Ok(changed(StatusCode::OK, snapshots::keep(&app, &author, &vm, snapshot).await?));
+    request.answer(&caller, name, work).await
+}
+
+/// Replace the note of a snapshot. This needs no quorum.
+#[utoipa::path(put, path = "/api/v1/vms/{name}/snapshots/{snapshot}/note", tag = "disks", operation_id = "note_snapshot",
+    params(("name" = String, Path), ("snapshot" = String, Path), NoteQuery),
+    responses((status = 200, body = Snapshot)))]
+pub(super) async fn note(
+    VmOperator(caller): VmOperator,
+    request: OwnerRequest,
+    VmPart((name, snapshot)): VmPart<SnapshotName>,
+    Query(query): Query<NoteQuery>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let author = Author::new(caller.clone(), key);
+    let work = async move |app, vm| {
+        Ok(changed(StatusCode::OK, snapshots::note(&app, &author, &vm, snapshot, query.note).await?))
+    };
     request.answer(&caller, name, work).await
 }
 

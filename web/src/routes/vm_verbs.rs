@@ -197,7 +197,22 @@ pub(super) async fn reboot(
     expect: IfMatch,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    let done = vm_change::reboot(&app, &Author::new(caller, key), name, query.grace, expect).await?;
+    let done = vm_change::reboot(&app, &Author::new(caller, key), name, query.grace, false, expect).await?;
+    Ok(vm_changed(StatusCode::OK, done))
+}
+
+/// Start or reboot a VM from the CD in its drive, once. Later boots follow its boot order again.
+#[utoipa::path(post, path = "/api/v1/vms/{name}/boot-cd", tag = "vms", params(("name" = String, Path), GraceQuery),
+    responses((status = 200, body = Vm)))]
+pub(super) async fn boot_cd(
+    VmOperator(caller): VmOperator,
+    State(app): State<App>,
+    name: VmRef,
+    Query(query): Query<GraceQuery>,
+    expect: IfMatch,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let done = vm_change::reboot(&app, &Author::new(caller, key), name, query.grace, true, expect).await?;
     Ok(vm_changed(StatusCode::OK, done))
 }
 

@@ -34,6 +34,7 @@ pub(super) fn advice(
     if observed.removed {
         // From here all other nodes look silent, but none of them should be removed.
         return vec![Advice {
+            silent_node: None,
             code: "removed".to_owned(),
             message: "this node was removed from its cluster: the others refuse it, and what it shows is outdated"
                 .to_owned(),
@@ -45,6 +46,7 @@ pub(super) fn advice(
     }
     if let Some(why) = &status.halted {
         found.push(Advice {
+            silent_node: None,
             code: "halted".to_owned(),
             message: format!("this node has stopped taking part; its VMs keep running: {why}"),
             remedy: Some(format!(
@@ -61,6 +63,7 @@ pub(super) fn advice(
     found.extend(nodes.iter().filter_map(|node| {
         let why = observed.alive(node.id)?.halted.as_ref()?;
         Some(Advice {
+            silent_node: None,
             code: "node_halted".to_owned(),
             message: format!("node {} has stopped taking part; its VMs keep running: {why}", node.name),
             remedy: Some(format!(
@@ -86,7 +89,8 @@ pub(super) fn advice(
 
 fn copied() -> Advice {
     Advice {
-        code: "copied".to_owned(),
+        silent_node: None,
+code: "copied".to_owned(),
         message: "this machine is a copy of a running node: the others refuse it, and what it shows is outdated"
             .to_owned(),
         remedy: Some(
@@ -123,7 +127,7 @@ fn no_quorum(silent: &[&Node], status: &Status, quorum_status: &QuorumStatus, ma
              recover; systemctl start waifud",
         );
     }
-    Advice { code: "no_quorum".to_owned(), message, remedy: Some(remedy) }
+    Advice { silent_node: None, code: "no_quorum".to_owned(), message, remedy: Some(remedy) }
 }
 
 /// Warns if some voters are off and one more loss would stop all changes.
@@ -135,6 +139,7 @@ fn must_stay_on(nodes: &[Node], silent: &[&Node], status: &Status) -> Option<Adv
         return None;
     }
     Some(Advice {
+        silent_node: off.first().map(|node| node.name.clone()),
         code: "must_stay_on".to_owned(),
         message: format!(
             "these nodes must stay on: {}. Only {} of {} voters are on; if one more fails, nothing can be created, \
@@ -169,13 +174,18 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, (vms, has_replicas): (u32, 
         ),
         false => String::new(),
     };
+    let restore = match vms {
+        0 => String::new(),
+        _ => format!(" To restore its VMs from backups: waifuctl backup restore --from-node {name}."),
+    };
     let when = if quorum { "" } else { ", once there is a quorum again" };
     Advice {
+        silent_node: Some(name.clone()),
         code: "node_silent".to_owned(),
         message: format!("node {name} {since}; {has}{error}"),
         remedy: Some(format!(
             "see that the machine is on and its network cable is plugged in, that waifud runs there, that no firewall blocks \
-             UDP {} between the nodes, and that its address is still {} (a new one: waifuctl node find ADDRESS).{failover} Only if it will never come back{when}: {removal}",
+             UDP {} between the nodes, and that its address is still {} (a new one: waifuctl node find ADDRESS).{failover}{restore} Only if it will never come back{when}: {removal}",
             advertise.port(),
             advertise.ip()
         )),
@@ -185,6 +195,7 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, (vms, has_replicas): (u32, 
 fn outdated(Node { name, .. }: &Node, seen: &NodeSeen, needed: &str) -> Advice {
     let version = seen.version.as_deref().unwrap_or("an older version");
     Advice {
+        silent_node: None,
         code: "node_outdated".to_owned(),
         message: format!(
             "node {name} runs waifud {version}, which does not know what the cluster uses since its upgrade: it takes no part in \
@@ -207,6 +218,7 @@ fn copies_differ(nodes: &[Node], observed: &Observed) -> Option<Advice> {
     copies.sort_by_key(|nodes| std::cmp::Reverse(nodes.len()));
     let groups: Vec<_> = copies.iter().map(|nodes| names(nodes)).collect();
     Some(Advice {
+        silent_node: None,
         code: "copies_differ".to_owned(),
         message: format!(
             "the nodes have different copies of the cluster's state at {index}: {}. Machines were put back to images of different \
@@ -232,6 +244,7 @@ fn two_nodes(nodes: &[Node], status: &Status) -> Option<Advice> {
         _ => "with two nodes, changes depend on a single one; losing it stops changes, not VMs".to_owned(),
     };
     Some(Advice {
+        silent_node: None,
         code: "two_nodes".to_owned(),
         message,
         remedy: Some(

@@ -73,6 +73,7 @@ fn fingerprints(cas: &[CertificateAuthority]) -> Result<HttpsCas, Failure> {
 
 fn unused_https_ca() -> Advice {
     Advice {
+        silent_node: None,
         code: "unused_https_ca".to_owned(),
         message: "there is a new CA for HTTPS, but the nodes still use the old one".to_owned(),
         remedy: Some("waifuctl cluster ca retire, when all clients know the new one".to_owned()),

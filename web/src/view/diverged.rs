@@ -28,6 +28,7 @@ pub(super) fn former_members(me: NodeId, observed: &Observed) -> Option<Advice> 
     observed.seen(me)?.history.filter(|history| *history > 0 && !observed.former_members.is_empty())?;
     let at: Vec<_> = observed.former_members.iter().map(|addr| addr.ip().to_string()).collect();
     Some(Advice {
+        silent_node: None,
         code: "parted".to_owned(),
         message: format!(
             "former nodes still run at {}. This cluster took over or was restored, and counts. They may have its \
@@ -65,6 +66,7 @@ fn advice(own: Side<'_>, other: Side<'_>, names_vms: bool) -> Advice {
         )
     };
     Advice {
+        silent_node: None,
         code: "parted".to_owned(),
         message: format!("{what}{}{}. The VMs of both run on", changed(newer), changed(older)),
         remedy: Some(remedy),

@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 130] = [
+const OPERATIONS: [(&str, &str, Rule); 140] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -56,6 +56,7 @@ const OPERATIONS: [(&str, &str, Rule); 130] = [
     ("put", "/api/v1/vms/{name}/file", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/disks", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/usage", Rule::Vm("")),
+    ("post", "/api/v1/vms/{name}/boot-cd", Rule::Vm("")),
     ("get", "/api/v1/vms/{name}/snapshots", Rule::Vm("")),
     ("post", "/api/v1/vms/{name}/snapshots", Rule::Vm("")),
     ("delete", "/api/v1/vms/{name}/snapshots/{snapshot}", Rule::Vm("")),
@@ -78,6 +79,15 @@ const OPERATIONS: [(&str, &str, Rule); 130] = [
     ("post", "/api/v1/vms", Rule::InBody),
     ("post", "/api/v1/templates/{name}/from-vm", Rule::Forbidden),
     ("post", "/api/v1/imports", Rule::Forbidden),
+    ("post", "/api/v1/imports/uploads", Rule::Forbidden),
+    ("delete", "/api/v1/imports/uploads/{id}", Rule::Forbidden),
+    ("post", "/api/v1/imports/uploads/plan", Rule::Forbidden),
+    ("post", "/api/v1/imports/uploads/import", Rule::Forbidden),
+    ("put", "/api/v1/nodes/{name}/acknowledged/{check}", Rule::Forbidden),
+    ("delete", "/api/v1/nodes/{name}/acknowledged/{check}", Rule::Forbidden),
+    ("get", "/api/v1/nodes/{name}/usage", Rule::Readable),
+    ("get", "/api/v1/schema/vm-settings", Rule::Readable),
+    ("put", "/api/v1/vms/{name}/snapshots/{snapshot}/note", Rule::Vm("")),
     ("post", "/api/v1/imports/preview", Rule::Forbidden),
     ("get", "/api/v1/session", Rule::Readable),
     ("post", "/api/v1/session", Rule::Own),

@@ -39,6 +39,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
           },
           "vm": {
             "autostart": true,
+            "boot_order": "disk,cd",
             "card_model": "virtio",
             "cpu_model": "host",
             "cpus": 2,

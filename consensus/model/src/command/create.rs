@@ -86,6 +86,7 @@ impl CreateVm {
             grace: None,
             power_at: None,
             delete_now: false,
+            cd_boot: None,
             removal: None,
             history: past.map(|past| past.history.clone()).unwrap_or_default(),
             moves: Moves { epoch: past.and_then(|past| past.epoch).unwrap_or(0), ..Moves::default() },

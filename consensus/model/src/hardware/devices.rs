@@ -36,7 +36,7 @@ pub struct DeviceError {
     known: String,
 }
 
-fn parse<T: Copy + fmt::Display>(all: &[T], text: &str) -> Result<T, DeviceError> {
+pub(super) fn parse<T: Copy + fmt::Display>(all: &[T], text: &str) -> Result<T, DeviceError> {
     all.iter().copied().find(|one| one.to_string() == text).ok_or_else(|| DeviceError {
         given: text.chars().take(40).collect(),
         known: all.iter().map(T::to_string).collect::<Vec<_>>().join(", "),
@@ -44,6 +44,8 @@ fn parse<T: Copy + fmt::Display>(all: &[T], text: &str) -> Result<T, DeviceError
 }
 
 impl DiskBus {
+    pub const ALL: [Self; 4] = [Self::Virtio, Self::Scsi, Self::Sata, Self::Ide];
+
     /// How many data disks fit on IDE: it has four places, and the root disk and the CD drive take two.
     pub const IDE_SLOTS: u8 = 2;
 
@@ -64,6 +66,8 @@ impl DiskBus {
 }
 
 impl CardModel {
+    pub const ALL: [Self; 5] = [Self::Virtio, Self::E1000e, Self::E1000, Self::Rtl8139, Self::Vmxnet3];
+
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
     pub const fn is_virtio(&self) -> bool {
         matches!(self, Self::Virtio)
@@ -93,7 +97,7 @@ impl FromStr for DiskBus {
     type Err = DeviceError;
 
     fn from_str(text: &str) -> Result<Self, DeviceError> {
-        parse(&[Self::Virtio, Self::Scsi, Self::Sata, Self::Ide], text)
+        parse(&Self::ALL, text)
     }
 }
 
@@ -101,7 +105,7 @@ impl FromStr for CardModel {
     type Err = DeviceError;
 
     fn from_str(text: &str) -> Result<Self, DeviceError> {
-        parse(&[Self::Virtio, Self::E1000e, Self::E1000, Self::Rtl8139, Self::Vmxnet3], text)
+        parse(&Self::ALL, text)
     }
 }
 

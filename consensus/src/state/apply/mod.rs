@@ -149,7 +149,7 @@ fn dispatch(work: &mut Work<'_>, actor: &Actor, command: &Command) -> Result<Rep
         Command::SetPower { vm, desired, grace, expect, asked } => {
             power::set(work, *vm, power::PowerCommand { desired: *desired, grace: *grace, asked: *asked }, *expect)
         }
-        Command::RebootVm { vm, grace, expect } => power::reboot(work, *vm, *grace, *expect),
+        Command::RebootVm { vm, grace, expect, from_cd } => power::reboot(work, *vm, *grace, *from_cd, *expect),
         Command::ChangeVm { vm, change, expect } => changes::change(work, *vm, change, *expect),
         Command::RenameVm { vm, name, expect } => changes::rename(work, *vm, name, *expect),
         Command::ReinitVm { vm, image, expect } => changes::recreate(work, *vm, image, *expect),

@@ -33,6 +33,7 @@ pub(super) fn set(
     let (grace_before, before, allocation) = (vm.grace, vm.generation, vm.allocation());
     // Only a stop has a grace period. A repeated stop may set a shorter one.
     vm.grace = grace.filter(|_| desired == Desired::Stopped);
+    vm.cd_boot = vm.cd_boot.filter(|_| desired != Desired::Stopped);
     vm.power_at = power_time(work, &vm, asked);
     let mut changes = set_desired(&mut vm, desired);
     if vm.grace != grace_before {
@@ -70,16 +71,22 @@ pub(super) fn reboot(
     work: &mut Work<'_>,
     id: VmId,
     grace: Option<u32>,
+    from_cd: bool,
     expect: Option<Generation>,
 ) -> Result<Reply, Stop> {
     let node = work.caller.operator_or_node()?;
-    let (mut vm, reboots) = rules::power::may_reboot(work.view, id, node, expect)?;
+    let (mut vm, reboots) = rules::power::may_reboot(work.view, id, node, from_cd, expect)?;
+    let (allocation, desired) = (vm.allocation(), vm.desired);
     let before = std::mem::replace(&mut vm.reboots, reboots);
+    vm.desired = Desired::Running;
     vm.grace = grace;
     vm.power_at = power_time(work, &vm, None);
     vm.generation = vm.generation.next();
-    rows::vm::update(work.db, &vm, vm.allocation())?;
-    let changes = Changes::none().diff("reboots", &before, &vm.reboots);
+    vm.cd_boot = from_cd.then_some(vm.generation);
+    rows::vm::update(work.db, &vm, allocation)?;
+    let changes =
+        Changes::none().diff("reboots", &before, &vm.reboots).diff("desired", &desired.word(), &vm.desired.word());
+    let changes = if from_cd { changes.set("boot_once", "cd") } else { changes };
     work.events.add(subject(&vm), EventKind::Changed, changes)?;
     Ok(Reply::Vm(Box::new(vm)))
 }

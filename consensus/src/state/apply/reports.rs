@@ -8,6 +8,7 @@ use super::{
 };
 use waifud_model::{
     command::{Reply, VmReport},
+    event::EventKind,
     vm::Desired,
 };
 
@@ -25,6 +26,9 @@ pub(super) fn report(work: &mut Work<'_>, reports: &[VmReport]) -> Result<Reply,
             let allocation = vm.allocation();
             changes = set_desired(&mut vm, Desired::Stopped);
             rows::vm::update_desired_state(work.db, &vm, allocation)?;
+        }
+        if report.kind == EventKind::Started && vm.cd_boot.take_if(|asked| *asked <= report.generation).is_some() {
+            rows::vm::update(work.db, &vm, vm.allocation())?;
         }
         if let Some(detail) = &report.detail {
             changes = changes.text("error", start_of(detail));

@@ -60,6 +60,8 @@ waifud_model::vm_struct! {
             history: DiskHistory,
             #[serde(default, skip_serializing_if = "Moves::is_empty")]
             moves: Moves,
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            cd_boot: Option<Generation>,
             /// The documents' digests and sizes. They are stored in addition, so that lists need not read and hash
             /// every document.
             user_data: Option<DocumentBrief>,
@@ -114,7 +116,7 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
     let spec = vm_value! {
         VmSpec { cpus, memory, disk, image, cloud_init, labels, hardware, } copied general from more
     };
-    let More { disk_life, reboots, grace, power_at, delete_now, removal, history, moves, .. } = more;
+    let More { disk_life, reboots, grace, power_at, delete_now, removal, history, moves, cd_boot, .. } = more;
     let vm = Vm {
         id,
         name,
@@ -131,6 +133,7 @@ fn brief(cells: &mut Cells<'_>) -> Result<VmBrief, ReadError> {
         grace,
         power_at,
         delete_now,
+        cd_boot,
         removal,
         history,
         moves,
@@ -210,6 +213,7 @@ fn more(vm: &Vm) -> Result<Vec<u8>, Stop> {
             grace: vm.grace,
             power_at: vm.power_at,
             delete_now: vm.delete_now,
+            cd_boot: vm.cd_boot,
             removal: vm.removal,
             history: vm.history.clone(),
             moves: vm.moves.clone(),

@@ -33,10 +33,14 @@ pub(in crate::state) fn may_reboot(
     view: View<'_>,
     id: VmId,
     node: Option<NodeId>,
+    from_cd: bool,
     expect: Option<Generation>,
 ) -> Result<(Vm, u32), RuleError> {
     let vm = find(view, id, node, expect)?;
-    if vm.desired != Desired::Running {
+    if from_cd && vm.spec.hardware.cd.is_none() {
+        super::bad::<()>("cd", format!("the drive is empty; name an ISO: waifuctl cd boot {} TEMPLATE", vm.name))?;
+    }
+    if vm.desired != Desired::Running && !from_cd {
         return Err(Reject::NotRunning(id).into());
     }
     let reboots = next(vm.reboots, "reboots", "it was rebooted too often to count")?;

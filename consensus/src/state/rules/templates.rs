@@ -26,7 +26,13 @@ pub(in crate::state) fn may_add(
     if view.template_version(&version.template, version.version)?.is_some() {
         return Err(Reject::VersionExists { template: version.template.clone(), version: version.version }.into());
     }
-    Ok(view.newest_version(&version.template)?)
+    let newest = view.newest_version(&version.template)?;
+    let is_iso = |version: &TemplateVersion| version.format == ImageFormat::Iso;
+    if newest.as_ref().is_some_and(|newest| is_iso(newest) != is_iso(version)) && view.level()? >= level::THIRD {
+        let (is, has) = if is_iso(version) { ("an ISO", "disk images") } else { ("a disk image", "ISOs") };
+        bad::<()>("template", format!("this is {is}, and {} has {has}; add it under another name", version.template))?;
+    }
+    Ok(newest)
 }
 
 fn check_values(version: &TemplateVersion) -> Result<(), Reject> {

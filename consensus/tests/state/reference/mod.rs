@@ -224,7 +224,7 @@ impl Reference {
             Command::SetPower { vm, desired, grace, expect, asked } => {
                 self.set_power(*vm, *desired, *grace, *expect, *asked)
             }
-            Command::RebootVm { vm, grace, expect } => self.reboot(*vm, *grace, *expect),
+            Command::RebootVm { vm, grace, expect, .. } => self.reboot(*vm, *grace, *expect),
             Command::ChangeVm { vm, change, expect } => self.change_vm(*vm, change, *expect),
             Command::RenameVm { vm, name, expect } => self.rename(*vm, name, *expect),
             Command::ReinitVm { vm, image, expect } => self.reinit(*vm, image, *expect),

@@ -83,6 +83,7 @@ impl Reference {
             grace: None,
             power_at: self.is_second_level().then_some(self.state.log_time),
             delete_now: false,
+            cd_boot: None,
             removal: None,
             created_at: self.state.log_time,
         };

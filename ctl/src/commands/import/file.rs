@@ -5,7 +5,8 @@ use crate::{
     complete, confirm,
     context::Context,
     exit::Failure,
-    import::{self, Choices, Machine, Plan},
+    output::Details,
+    private_key,
     typed::{one_or_more, size},
     views::{placement::reasons, vm::details},
     wait::{self, Goal},
@@ -20,10 +21,11 @@ use tokio::sync::mpsc;
 use waifud_api::{
     client::ClientError,
     exit::Exit,
-    import::VmImport,
+    import::{ImportChoices, VmImport},
     problem::ProblemCode,
     vm::{Placement, Vm},
 };
+use waifud_import::{self as import, Machine, Plan};
 use waifud_model::{
     hardware::{CardMacs, CardModel, DiskBus},
     labels::{Label, Labels},
@@ -104,10 +106,25 @@ impl<M: Fn(u64, u64) + Send + Sync + 'static> import::Progress for Reading<M> {
         (self.meter)(done, all);
     }
 
-    fn ended(&self, result: Result<(), Failure>) {
+    fn ended(&self, result: Result<(), import::Error>) {
         // The command may have ended already.
-        drop(self.ended.send(result));
+        drop(self.ended.send(result.map_err(Failure::from)));
     }
+}
+
+impl From<import::Error> for Failure {
+    fn from(error: import::Error) -> Self {
+        match error {
+            import::Error::Refused { message, remedy } => Self::ended(Exit::Failed, message, remedy),
+            import::Error::Usage(message) => Self::Usage(message),
+            import::Error::File { path, source } => Self::File { path, source },
+            import::Error::Closed => Self::Closed,
+        }
+    }
+}
+
+fn render(plan: &Plan, place: &str) -> String {
+    plan.lines(place).into_iter().fold(Details::default(), |all, (title, lines)| all.with_each(title, lines)).render()
 }
 
 fn given_disk(text: &str) -> Result<(DiskName, PathBuf), String> {
@@ -119,12 +136,13 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
     let named = args.disk.into_iter().map(|(name, path)| (name, Some(path)));
     let mut given = import::GivenDisks::new();
     for (name, path) in named.chain(args.without_disk.into_iter().map(|name| (name, None))) {
+        path.iter().try_for_each(|path| private_key::refuse_file(path))?;
         if given.insert(name, path).is_some() {
             return Err(Failure::Usage("--disk names the same disk twice".to_owned()));
         }
     }
     let labels: BTreeMap<_, _> = args.label.into_iter().map(|label| (label.key, label.value)).collect();
-    let choices = Choices {
+    let choices = ImportChoices {
         name: args.name,
         cpus: args.cpus,
         memory: args.memory,
@@ -148,12 +166,12 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
     }
     let preview = context.client.preview_import(&plan.vm).await.inspect_err(|error| {
         if error.problem().is_some_and(|problem| problem.code == ProblemCode::NoNodeFits) {
-            plan.details("none").render().lines().for_each(|line| context.hint(line));
+            render(&plan, "none").lines().for_each(|line| context.hint(line));
             context.hint("--cpus and --memory give the VM another size, and --without-disk leaves a disk out");
         }
     });
     let placement = context.value(preview?).placement;
-    let shown = plan.details(&format!("{} ({})", placement.node, reasons(&placement))).render();
+    let shown = render(&plan, &format!("{} ({})", placement.node, reasons(&placement)));
     if args.dry_run {
         return context.out.whole(&Preview { plan: &plan, placement: &placement }, |_| shown);
     }

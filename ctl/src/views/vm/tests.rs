@@ -217,6 +217,7 @@ fn vm_details_and_yaml() {
           pool: default
           disk_bus: virtio
           card_model: virtio
+          boot_order: disk,cd
           ssh_keys:
           - ssh-ed25519 AAAA me
           - ssh-rsa BBBB you

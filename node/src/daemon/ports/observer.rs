@@ -23,7 +23,7 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
-use waifud_api::usage::{NodeUsage, UsageHistory};
+use waifud_api::usage::{NodeUsage, UsageHistory, UsageSpan};
 use waifud_gossip::{
     membership::{Gossip, Member, Members, NodeObservations, Observations},
     peers::{Acceptance, Failures, PeerError},
@@ -64,8 +64,8 @@ impl Observer for GossipObserver {
         self.reported(node, NODE_USAGE)
     }
 
-    fn usage_history(&self, vm: VmId) -> UsageHistory {
-        self.history.of(vm)
+    fn usage_history(&self, vm: Option<VmId>, span: UsageSpan) -> UsageHistory {
+        self.history.of(vm, span)
     }
 
     fn counters(&self, vm: VmId) -> Option<waifud_web::ports::GuestCounters> {

@@ -3,7 +3,7 @@
 use crate::jobs::{JobError, Jobs, Migrator, SAFETY_KEPT_FOR, why_undeletable};
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fs::File, sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 use tokio_util::io::ReaderStream;
 use waifud_api::{
@@ -17,6 +17,7 @@ use waifud_model::{
     migration::Migration,
     name::SnapshotName,
     replica::Point,
+    size::ByteSize,
     storage::DiskSet,
     vm::Vm,
 };
@@ -81,7 +82,7 @@ pub(crate) fn failed(error: impl Into<JobError>) -> StorageError {
     kind(chain(&error))
 }
 
-fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, incomplete, .. }: Snapshot) -> OwnSnapshot {
+fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, note, incomplete, .. }: Snapshot) -> OwnSnapshot {
     let (kind, expires_at) = match kind {
         SnapshotKind::Manual | SnapshotKind::Stranded => ("manual", None),
         SnapshotKind::Scheduled => ("scheduled", None),
@@ -102,6 +103,8 @@ fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, incomplete, .. }
         complete: !incomplete,
         expires_at,
         disks: parts.collect(),
+        note,
+        size: None,
     };
     OwnSnapshot { id, shown, disks }
 }
@@ -156,6 +159,19 @@ impl Storage for NodeStorage {
 
     async fn keep_snapshot(&self, job: Requested, id: SnapshotId) -> Result<OwnSnapshot, StorageError> {
         self.jobs().await?.keep_snapshot(job.vm, job.by, id).await.map(snapshot).map_err(failed)
+    }
+
+    async fn note_snapshot(&self, job: Requested, id: SnapshotId, note: String) -> Result<OwnSnapshot, StorageError> {
+        self.jobs().await?.note_snapshot(job.vm, job.by, id, note).await.map(snapshot).map_err(failed)
+    }
+
+    async fn snapshot_sizes(&self, vm: VmId) -> Result<BTreeMap<SnapshotId, ByteSize>, StorageError> {
+        let pools = &self.jobs().await?.pools;
+        pools.snapshot_sizes(vm, &pools.snapshots(vm).await.map_err(failed)?).await.map_err(failed)
+    }
+
+    async fn stage(&self, length: ByteSize) -> Result<File, StorageError> {
+        self.jobs().await?.pools.unnamed_file(length).await.map_err(failed)
     }
 
     async fn pin(&self, vm: &Vm, id: SnapshotId) -> Result<(), StorageError> {

@@ -58,8 +58,13 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
     let (workload, machine) =
         Workload::start(config, layout, cluster, record, facts, store, gossip, consensus, observer, periodic).await?;
     let Started { reconciler, notes, probes } = vms.start(config, machine, tracker, stop)?;
-    let usage = usage::publish(workload.hypervisor(), gossip.clone(), node.usage.clone(), periodic.clone());
-    tracker.spawn(stop.clone().run_until_cancelled_owned(usage));
+    tracker.spawn(usage::publish(
+        workload.hypervisor(),
+        gossip.clone(),
+        vms.usage.clone(),
+        periodic.clone(),
+        stop.clone(),
+    ));
     probes.into_iter().for_each(|probe| doctor.add_probe(probe));
     let dependencies = guest_services::Dependencies {
         config,

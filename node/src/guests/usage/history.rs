@@ -1,60 +1,106 @@
-//! Turns the counters of guests into rates, and keeps those of the last hour. A rate needs two measurements, so a new
-//! guest has none at first.
+//! Turns the counters of guests into rates, and keeps those of the last week, also in a file. A rate needs two
+//! measurements, so a new guest has none at first.
 
-use super::EVERY;
+use super::series::Series;
 use crate::hypervisor::Usage;
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::BTreeMap,
+    io,
+    path::PathBuf,
     sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::time::Instant;
-use waifud_api::usage::{UsageHistory, UsageSample};
-use waifud_common::mutex::lock;
+use waifud_api::usage::{NodeUsage, UsageHistory, UsageSample, UsageSpan};
+use waifud_common::{files, mutex::lock};
 use waifud_model::{ids::VmId, observed::VmUsage, time::Timestamp};
 use waifud_web::ports::GuestCounters;
 
-const KEPT_FOR: Duration = Duration::from_hours(1);
-
-#[derive(Debug, Clone, Default)]
-pub(crate) struct History(Arc<Mutex<HashMap<VmId, Guest>>>);
+#[derive(Debug, Clone)]
+pub(crate) struct History {
+    file: PathBuf,
+    kept: Arc<Mutex<Kept>>,
+}
 
 #[derive(Debug, Default)]
-struct Guest {
-    /// The counters of the last measurement, if the guest was part of it.
-    last: Option<(Instant, Usage)>,
-    samples: VecDeque<(Instant, UsageSample)>,
+struct Kept {
+    /// The counters of the last measurement.
+    last: BTreeMap<VmId, (Instant, Usage)>,
+    /// That without a VM is the node's own.
+    series: BTreeMap<Option<VmId>, Series>,
 }
 
 impl History {
-    pub(crate) fn of(&self, vm: VmId) -> UsageHistory {
-        let samples = lock(&self.0).get(&vm).map(|guest| guest.samples.iter().map(|(_, sample)| *sample).collect());
-        UsageHistory { interval_seconds: EVERY.as_secs(), samples: samples.unwrap_or_default() }
+    /// A file that cannot be read costs only the charts.
+    pub(crate) fn open(file: PathBuf) -> Self {
+        let read = files::read(&file).and_then(|bytes| bytes.map(|bytes| parse(&bytes)).transpose());
+        let series = read.inspect_err(|error| tracing::warn!(%error, file = %file.display(), "the charts begin again"));
+        let series = series.ok().flatten().unwrap_or_default();
+        Self { file, kept: Arc::new(Mutex::new(Kept { series, ..Kept::default() })) }
+    }
+
+    pub(super) async fn save(&self) -> io::Result<()> {
+        let Self { file, kept } = self.clone();
+        let write = move || {
+            let bytes = rmp_serde::to_vec(&lock(&kept).series).map_err(io::Error::other)?;
+            files::replace(&file, &bytes)
+        };
+        tokio::task::spawn_blocking(write).await?
+    }
+
+    /// The past of a VM that moves to another node, for [`Self::take`].
+    pub(crate) fn pack(&self, vm: VmId) -> Option<Vec<u8>> {
+        rmp_serde::to_vec(lock(&self.kept).series.get(&Some(vm))?).ok()
+    }
+
+    pub(crate) fn take(&self, vm: VmId, packed: &[u8]) {
+        match parse(packed) {
+            Ok(series) => drop(lock(&self.kept).series.insert(Some(vm), series)),
+            Err(error) => tracing::warn!(%vm, %error, "the charts of a VM did not move with it"),
+        }
+    }
+
+    pub(crate) fn of(&self, vm: Option<VmId>, span: UsageSpan) -> UsageHistory {
+        lock(&self.kept).series.get(&vm).unwrap_or(&Series::default()).of(span)
     }
 
     pub(crate) fn counters(&self, vm: VmId) -> Option<GuestCounters> {
-        let (_, Usage { cpu_ns, memory, traffic, .. }) = lock(&self.0).get(&vm)?.last?;
+        let (_, Usage { cpu_ns, memory, traffic, .. }) = *lock(&self.kept).last.get(&vm)?;
         Some(GuestCounters { cpu: Duration::from_nanos(cpu_ns), memory, traffic })
     }
 
-    /// Takes a measurement of all running guests, and returns their usage since the last one.
-    pub(super) fn add(&self, now: Instant, at: Timestamp, used: &[Usage]) -> Vec<(VmId, VmUsage)> {
-        let mut guests = lock(&self.0);
-        let mut latest = Vec::new();
-        for usage in used {
-            let guest = guests.entry(usage.vm).or_default();
-            let before = guest.last.replace((now, *usage)).map(|(then, before)| (now - then, before));
-            let sample = sample(at, usage, before);
-            guest.samples.push_back((now, sample));
-            latest.push((usage.vm, VmUsage { cpu: sample.cpu, memory: sample.memory }));
-        }
-        guests.retain(|_, guest| {
-            guest.last.take_if(|(then, _)| *then != now);
-            guest.samples.retain(|(then, _)| now - *then < KEPT_FOR);
-            !guest.samples.is_empty()
+    /// Takes a measurement of the node and all running guests, and returns the guests' usage since the last one.
+    pub(super) fn add(
+        &self,
+        now: Instant,
+        at: Timestamp,
+        used: &[Usage],
+        node: Option<NodeUsage>,
+    ) -> Vec<(VmId, VmUsage)> {
+        let Kept { last, series } = &mut *lock(&self.kept);
+        let before = std::mem::replace(last, used.iter().map(|usage| (usage.vm, (now, *usage))).collect());
+        let since = |vm| before.get(&vm).map(|(then, usage)| (now - *then, *usage));
+        let samples: Vec<_> = used.iter().map(|usage| (usage.vm, sample(at, usage, since(usage.vm)))).collect();
+        let sum = |field: fn(&UsageSample) -> Option<u64>| Some(samples.iter().filter_map(|(_, one)| field(one)).sum());
+        series.entry(None).or_default().add(UsageSample {
+            at: at.into(),
+            cpu: node.map(|node| node.cpu),
+            memory: node.map(|node| node.memory),
+            disk_read: sum(|one| one.disk_read),
+            disk_write: sum(|one| one.disk_write),
+            net_in: sum(|one| one.net_in),
+            net_out: sum(|one| one.net_out),
         });
-        latest
+        for (vm, sample) in &samples {
+            series.entry(Some(*vm)).or_default().add(*sample);
+        }
+        series.retain(|_, series| series.keep_recent(at));
+        samples.into_iter().map(|(vm, UsageSample { cpu, memory, .. })| (vm, VmUsage { cpu, memory })).collect()
     }
+}
+
+fn parse<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    rmp_serde::from_slice(bytes).map_err(io::Error::other)
 }
 
 /// A counter that has gone back gives no rate: the guest was restarted, or a device was removed.
@@ -93,10 +139,13 @@ mod tests {
 
     #[test]
     fn cpu_usage_is_percent_of_all_cpus_between_two_measurements() {
-        let history = History::default();
+        let history = History::open(PathBuf::new());
         let begin = Instant::now();
         let read = |after: u64, usage: &[Usage]| {
-            history.add(begin + Duration::from_secs(after), Timestamp(0), usage).first().map(|(_, usage)| usage.cpu)
+            history
+                .add(begin + Duration::from_secs(after), Timestamp(0), usage, None)
+                .first()
+                .map(|(_, usage)| usage.cpu)
         };
         assert_eq!(read(0, &[used(50, 2)]), Some(None), "one measurement gives no CPU usage");
         assert_eq!(read(30, &[used(65, 2)]), Some(Some(25)));
@@ -108,16 +157,22 @@ mod tests {
         assert_eq!(read(210, &[used(34, 1)]), Some(None), "it was missing in the last measurement");
     }
 
-    #[test]
-    fn samples_are_kept_for_an_hour() {
-        let history = History::default();
-        let begin = Instant::now();
-        for round in 0..200 {
-            history.add(begin + EVERY * round, Timestamp(0), &[used(round.into(), 1)]);
+    #[tokio::test]
+    async fn history_survives_a_restart_and_a_move() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |name| History::open(dir.path().join(name));
+        let (history, begin, vm) = (open("a"), Instant::now(), used(0, 1).vm);
+        for round in 0..3 {
+            history.add(begin + Duration::from_secs(30 * round), Timestamp(30_000 * round), &[used(round, 1)], None);
         }
-        let samples = history.of(used(0, 1).vm).samples;
-        assert_eq!((samples.len(), samples[0].disk_read, samples[0].disk_write), (120, Some(100), None));
-        history.add(begin + EVERY * 320, Timestamp(0), &[]);
-        assert!(lock(&history.0).is_empty());
+        history.save().await.unwrap();
+        std::fs::write(dir.path().join("b"), "damaged").unwrap();
+        let (restarted, target) = (open("a"), open("b"));
+        target.take(vm, &restarted.pack(vm).unwrap());
+        let rates = |history: &History, vm| {
+            history.of(vm, UsageSpan::Hour).samples.iter().map(|one| one.disk_read).collect::<Vec<_>>()
+        };
+        assert_eq!(rates(&target, Some(vm)), [None, Some(100), Some(100)]);
+        assert_eq!(rates(&restarted, None), [Some(0), Some(100), Some(100)]);
     }
 }

@@ -105,6 +105,7 @@ impl Guest {
             cd: spec.cd.clone(),
             cards: spec.cards.iter().map(live_card).collect(),
             firmware: spec.firmware,
+            boot_order: spec.boot_order.clone(),
             cpu_model: spec.cpu_model.clone(),
             machine: match spec.machine {
                 Machine::Q35Version(version) => MachineType(Some(version)),

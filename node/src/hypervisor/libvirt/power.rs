@@ -3,6 +3,7 @@
 use super::{
     explain::{cause, is},
     ffi::Handle,
+    live::Description,
     session::{Marked, Result, Session, has_agent, refused},
     state::domain_state,
 };
@@ -18,6 +19,17 @@ use waifud_model::ids::{Generation, VmId};
 /// How long the agent may take to set the guest's clock, in seconds. It also sets the hardware clock, which takes up
 /// to a second.
 const CLOCK_S: i32 = 5;
+
+/// Lets the guest's next reset try the CD last. libvirt cannot change the boot order of a running guest. QEMU reads it at
+/// each reset (`fw_cfg_machine_reset`), so the present boot keeps its order.
+fn put_cd_last(handle: &Handle) -> std::result::Result<(), Cause> {
+    let guest = Description::parse(&handle.xml_desc(0).map_err(|e| cause(&e))?)?;
+    let drive = guest.drive().and_then(|drive| drive.alias()).ok_or_else(|| Cause::new("it has no drive"))?;
+    let arguments = serde_json::json!({ "path": drive, "property": "bootindex", "value": 99 });
+    let request = serde_json::json!({ "execute": "qom-set", "arguments": arguments });
+    let answer = handle.qemu_monitor_command(&request.to_string(), 0).map_err(|e| cause(&e))?;
+    if answer.contains("\"error\"") { Err(Cause::new(answer)) } else { Ok(()) }
+}
 
 impl Session {
     pub(super) fn start(&self, vm: VmId, generation: Generation, mode: StartMode) -> Result<()> {
@@ -38,6 +50,10 @@ impl Session {
                 && !handle.is_active().map_err(refused)?
             {
                 return Err(refused(error));
+            }
+            // The guest runs either way, and its next start from outside follows its order.
+            if let Some(Err(error)) = (before.is_cd_first && !self.mock).then(|| put_cd_last(&handle)) {
+                tracing::warn!(%vm, %error, "a reboot from inside the guest will start its CD again");
             }
         }
         if mark == before || !persistent {

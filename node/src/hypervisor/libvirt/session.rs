@@ -230,6 +230,7 @@ impl Session {
             cd: guest.drive().and_then(|drive| drive.path()).map(Path::to_owned),
             cards: guest.cards(),
             firmware: started_from.firmware,
+            boot_order: started_from.boot_order.clone(),
             cpu_model: started_from.cpu_model.clone(),
             machine: guest.machine(),
             disk_bus: guest.disk_bus(),

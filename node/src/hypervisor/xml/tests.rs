@@ -46,6 +46,8 @@ fn spec() -> DomainSpec {
         cpu_model: CpuModel::default(),
         disk_bus: Default::default(),
         card_model: Default::default(),
+        boot_order: Default::default(),
+        boots_from_cd: false,
         inherited: Default::default(),
         disks: Vec::new(),
         cd: None,
@@ -84,6 +86,8 @@ fn xml(spec: &DomainSpec, before: Option<&Mark>) -> String {
 fn kvm_domain() {
     let before = Mark {
         on_ceph: false,
+        boot_order: Default::default(),
+        is_cd_first: false,
         cluster: ClusterId::from_random([1; 16]),
         vm: spec().vm,
         generation: Generation(2),

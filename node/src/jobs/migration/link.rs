@@ -81,6 +81,8 @@ pub(super) enum Delivery {
     Log {
         is_new_boot: bool,
     },
+    /// What the guest has used in the last week follows.
+    Usage,
 }
 
 /// An error as text that names the other node.

@@ -24,6 +24,7 @@ pub(crate) use passages::Passages;
 use super::{JobError, Jobs, Result, on_file, ownership::Standing, queue::Work};
 use crate::{
     console::SerialLogs,
+    guests::usage::History,
     hypervisor::{DomainState, OffReason, PauseReason},
     reconcile::{Observations, Reconciler},
 };
@@ -49,6 +50,7 @@ pub(crate) struct Migrator {
     pub(crate) links: Arc<dyn Links>,
     pub(crate) images: Arc<dyn ImageStore>,
     pub(crate) logs: SerialLogs,
+    pub(crate) usage: History,
     pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) observations: Arc<dyn Observations>,
 }

@@ -246,7 +246,10 @@ impl Migrator {
     async fn send_output(&self, vm: VmId, outgoing: &mut Outgoing) -> Result<()> {
         for boot in self.output(vm).await? {
             outgoing.output = boot.len();
-            outgoing.send_log(&boot, true).await?;
+            outgoing.deliver(&Delivery::Log { is_new_boot: true }, &boot).await?;
+        }
+        if let Some(usage) = self.usage.pack(vm) {
+            outgoing.deliver(&Delivery::Usage, &usage).await?;
         }
         Ok(())
     }
@@ -256,7 +259,9 @@ impl Migrator {
         let Some(mut outgoing) = outgoing.filter(|outgoing| outgoing.paused.is_some()) else { return };
         let send = async {
             let [_, output] = self.output(vm).await?;
-            outgoing.send_log(output.get(outgoing.output..).unwrap_or_default(), false).await
+            outgoing
+                .deliver(&Delivery::Log { is_new_boot: false }, output.get(outgoing.output..).unwrap_or_default())
+                .await
         };
         if let Err(error) = send.await {
             tracing::warn!(%vm, error = chain(&error), "the end of a guest's console log did not move with it");
@@ -319,10 +324,10 @@ impl Migrator {
 }
 
 impl Outgoing {
-    async fn send_log(&mut self, output: &[u8], is_new_boot: bool) -> Result<()> {
+    async fn deliver(&mut self, what: &Delivery, bytes: &[u8]) -> Result<()> {
         let wire = &mut self.sender.wire;
-        wire.send(&Delivery::Log { is_new_boot }).await?;
-        wire.send_bytes(output).await?;
+        wire.send(what).await?;
+        wire.send_bytes(bytes).await?;
         Ok(wire.reply().await?)
     }
 }

@@ -152,6 +152,7 @@ mod tests {
             frozen: false,
             disks: DiskSet::of(&crate::reconcile::samples::vm(1)),
             incomplete: false,
+            note: String::new(),
         }
     }
 

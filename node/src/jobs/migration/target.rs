@@ -185,6 +185,10 @@ impl Migrator {
         loop {
             match wire.receive().await? {
                 Delivery::Disks => self.jobs.pools.take(vm, wire).await?,
+                Delivery::Usage => {
+                    self.usage.take(vm, &wire.bytes().await?);
+                    wire.answer(()).await?;
+                }
                 Delivery::Log { is_new_boot } => {
                     let (logs, output) = (self.logs.clone(), wire.bytes().await?);
                     let append = move |_: &_| {

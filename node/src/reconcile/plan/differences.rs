@@ -242,6 +242,9 @@ fn machine(vm: &Vm, live: &Live, found: &mut Found) {
     if live.card_model != wanted.card_model {
         found.add(Waiting::Hardware, "card_model", live.card_model, wanted.card_model, why());
     }
+    if live.boot_order != wanted.boot_order {
+        found.add(Waiting::Hardware, "boot_order", &live.boot_order, &wanted.boot_order, why());
+    }
     // `newest` is no particular type, so that any will do until the next start. IDE comes with a chipset of its own.
     if !wanted.machine.is_newest() && wanted.disk_bus != DiskBus::Ide && live.machine != wanted.machine {
         found.add(Waiting::Hardware, "machine", live.machine, wanted.machine, why());

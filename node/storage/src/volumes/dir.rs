@@ -329,6 +329,10 @@ impl Pool for DirPool {
         .await
     }
 
+    async fn snapshot_sizes(&self, vm: VmId) -> Result<Vec<(SnapshotId, ByteSize)>> {
+        on_thread(&self.files(vm), VmFiles::snapshot_sizes).await
+    }
+
     async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()> {
         on_thread(&self.files(vm), move |files| {
             files.change(|tree| {

@@ -152,6 +152,12 @@ pub(super) trait Pool: Send + Sync + Debug {
         Ok(())
     }
 
+    /// For each disk of each snapshot, the bytes that were written to it since the snapshot before. A file with reflinks
+    /// counts whole.
+    async fn snapshot_sizes(&self, _vm: VmId) -> Result<Vec<(SnapshotId, ByteSize)>> {
+        Ok(Vec::new())
+    }
+
     async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()>;
 
     /// Frees what only deleted disks and snapshots of a VM needed. If that takes a merge, it returns the top and the base.

@@ -345,6 +345,16 @@ impl Pool for RbdPool {
         Ok(())
     }
 
+    async fn snapshot_sizes(&self, vm: VmId) -> Result<Vec<(SnapshotId, ByteSize)>> {
+        let mut sizes = Vec::new();
+        for image in self.live(vm).await? {
+            let (parts, usage) = (self.parts(vm, &image).await?, self.usage(&image).await?);
+            let size = |name: &String| usage.iter().find(|used| used.snapshot == *name).map(|used| used.used_size);
+            sizes.extend(parts.iter().filter_map(|part| Some((part.of.as_ref()?.0.id, size(&part.name)?))));
+        }
+        Ok(sizes)
+    }
+
     async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()> {
         for image in self.with_part(vm, id).await? {
             let (image, name) = (self.held(image)?.to_string(), part_name(id));

@@ -30,6 +30,8 @@ pub struct Snapshot {
     /// Whether the guest's file systems were frozen.
     pub frozen: bool,
     pub disks: DiskSet,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub note: String,
     /// Whether one of its disks is in no available pool.
     #[serde(skip)]
     pub incomplete: bool,

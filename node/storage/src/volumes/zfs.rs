@@ -275,6 +275,17 @@ impl Pool for ZfsPool {
         on_parts(&["set"], vm, names.collect(), snapshot).await
     }
 
+    async fn snapshot_sizes(&self, vm: VmId) -> Result<Vec<(SnapshotId, ByteSize)>> {
+        let home = self.home(Area::Live, vm);
+        let listed =
+            tool::if_exists(tool::zfs(&["list", "-Hpr", "-t", "snapshot", "-o", "name,written", &home]).await)?;
+        let part = |line: &str| {
+            let (id, written) = line.split_once('@')?.1.split_once('\t')?;
+            Some((id.parse().ok()?, ByteSize::bytes(written.parse().ok()?)))
+        };
+        Ok(listed.unwrap_or_default().lines().filter_map(part).collect())
+    }
+
     async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()> {
         for part in self.ours(&self.home(Area::Live, vm)).await?.iter().filter(|found| found.part_of() == Some(id)) {
             change(vm, &["destroy", "-d", &part.name]).await?;

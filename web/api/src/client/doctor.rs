@@ -1,7 +1,8 @@
-//! The call for a node's self-check.
+//! The calls for a node's self-check.
 
-use super::{Answer, Client, ClientError};
+use super::{Answer, Client, ClientError, IdempotencyKey, request::Body};
 use crate::{doctor::NodeReport, paths};
+use reqwest::Method;
 use waifud_model::name::NodeName;
 
 impl Client {
@@ -10,5 +11,12 @@ impl Client {
     /// As every call: see [`ClientError`]. A silent node is reported as a problem.
     pub async fn node_doctor(&self, name: &NodeName) -> Result<Answer<NodeReport>, ClientError> {
         self.get(paths::node(paths::NODE_DOCTOR, name)).await
+    }
+
+    /// Acknowledges the present warnings of a node's check, or with `false` lets them count again.
+    pub async fn acknowledge(&self, node: &NodeName, check: &str, is_known: bool) -> Result<Answer<()>, ClientError> {
+        let path = paths::node(paths::NODE_ACKNOWLEDGED, node).replace("{check}", &check.replace(' ', "%20"));
+        let method = if is_known { Method::PUT } else { Method::DELETE };
+        self.acknowledged(self.write(method, path, Body::Empty, &IdempotencyKey::random())).await
     }
 }

@@ -91,6 +91,18 @@ impl Client {
         self.post_job(paths::vm(paths::VM_SNAPSHOT_KEEP, vm).replace("{snapshot}", name.as_str())).await
     }
 
+    /// Replaces the note of a snapshot.
+    pub async fn note_snapshot(
+        &self,
+        vm: &VmName,
+        name: &SnapshotName,
+        note: &str,
+    ) -> Result<Answer<Snapshot>, ClientError> {
+        let path = paths::vm(paths::VM_SNAPSHOT_NOTE, vm).replace("{snapshot}", name.as_str());
+        let path = with_query(&path, &[("note", note.to_owned())]);
+        self.without_timeout(self.write(Method::PUT, path, Body::Empty, &IdempotencyKey::random())).await
+    }
+
     pub(super) async fn post_job<T: DeserializeOwned>(&self, path: String) -> Result<Answer<T>, ClientError> {
         self.without_timeout(self.write(Method::POST, path, Body::Empty, &IdempotencyKey::random())).await
     }

@@ -27,6 +27,11 @@ impl Client {
         self.verb(paths::VM_REBOOT, name, &within(grace)).await
     }
 
+    /// Starts or reboots a VM from the CD in its drive, once.
+    pub async fn boot_vm_from_cd(&self, name: &VmName, grace: Option<u32>) -> Result<Answer<Vm>, ClientError> {
+        self.verb(paths::VM_BOOT_CD, name, &within(grace)).await
+    }
+
     /// Pauses a VM. Its memory is kept.
     pub async fn pause_vm(&self, name: &VmName) -> Result<Answer<Vm>, ClientError> {
         self.verb(paths::VM_PAUSE, name, &[]).await

@@ -1,7 +1,7 @@
 // Generated from the OpenAPI document by web/tests/api/panel/types.rs.
 declare namespace Api {
   type Actor = ({ "kind": "local"; "node": string; "uid": number } | { "id": string; "kind": "token" } | { "kind": "node"; "node": string });
-  type Advice = { "code": string; "message": string; "remedy"?: string };
+  type Advice = { "code": string; "message": string; "remedy"?: string; "silent_node"?: string };
   type ApiToken = { "bridges"?: string[]; "created_at": Time; "description": string; "expires_at"?: Time; "id": string; "max_cpus"?: number; "max_disk"?: number; "max_memory"?: number; "max_vms"?: number; "role": Role; "scope"?: Record<string, string> };
   type ApiTokenCreate = { "bridges"?: string[]; "description"?: string; "max_cpus"?: number; "max_disk"?: number; "max_memory"?: number; "max_vms"?: number; "role": Role; "scope"?: Record<string, string>; "valid_seconds"?: number };
   type ApiTokenCreated = { "info": ApiToken; "token": string };
@@ -40,16 +40,18 @@ declare namespace Api {
   type FailoverPlan = { "at"?: Time; "from": string; "on_ceph"?: boolean; "owner_answers": boolean; "silent_since"?: Time; "still_runs"?: boolean; "to": string; "undone": string[]; "vm": string };
   type Fetching = { "done": number; "total": number };
   type FieldError = { "field": string; "message": string };
-  type Finding = { "check": Check; "means"?: string; "remedy"?: string; "seen": string; "topic"?: string; "verdict": Verdict };
+  type Finding = { "acknowledged"?: boolean; "check": Check; "means"?: string; "remedy"?: string; "seen": string; "silent_node"?: string; "topic"?: string; "verdict": Verdict };
   type Firmware = ("bios" | "uefi");
   type GuestAgent = { "answers": boolean; "blocks"?: string[]; "version"?: string };
-  type Hardware = { "bridges"?: string[]; "card_model"?: string; "cd"?: TemplateRef; "cpu_model"?: string; "default_user"?: string; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "firmware"?: Firmware; "imported_from"?: string; "machine"?: string; "macs"?: string; "memory_max"?: number; "pool"?: string };
+  type Hardware = { "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: TemplateRef; "cpu_model"?: string; "default_user"?: string; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "firmware"?: Firmware; "imported_from"?: string; "machine"?: string; "macs"?: string; "memory_max"?: number; "pool"?: string };
   type History = { "more"?: string; "objects": ObjectHistory[] };
   type HostDisk = { "changed_at": Time; "deleted_at"?: Time; "file": string; "kept_seconds"?: number; "node": string; "pool"?: string; "size": number; "standing": string; "vm"?: string; "vm_id": string; "why"?: string };
   type HostDisks = { "disks": HostDisk[]; "silent": string[] };
   type HttpsCas = { "current": string; "next"?: string };
   type ImageFormat = ("qcow2" | "raw" | "iso");
   type Imds = ("any" | "v2");
+  type ImportChoices = { "boot_disk"?: string; "bridges"?: string[]; "card_model"?: string; "cpus"?: number; "disk_bus"?: string; "firmware"?: Firmware; "labels"?: Record<string, string>; "macs"?: string; "memory"?: number; "name"?: string; "node"?: string; "pool"?: string; "stopped"?: boolean };
+  type ImportPlan = { "obstacle"?: Problem; "parts": PlanPart[]; "vm": VmImport };
   type ImportPreview = { "placement": Placement };
   type JoinToken = { "created_at": Time; "expires_at": Time; "id": string; "uses_left": number };
   type JoinTokenCreate = { "uses"?: number; "valid_seconds"?: number };
@@ -81,6 +83,7 @@ declare namespace Api {
   type Phase = ("live" | "deleting");
   type Placement = { "node": string; "reason": string; "rejected": NodeEvidence[] };
   type PlacementPreview = { "disk": number; "placement": Placement; "template": TemplateRef; "warnings"?: string[] };
+  type PlanPart = { "lines": string[]; "title": string };
   type Pool = { "allocated": number; "capacity": number; "free"?: number; "health": string; "kind": string; "name": string; "size"?: number };
   type Problem = { "code": ProblemCode; "detail": string; "errors"?: FieldError[]; "nodes"?: NodeEvidence[]; "remedy"?: string; "request_id"?: string; "status": number; "title": string; "type": string };
   type ProblemCode = ("invalid" | "unsupported_media" | "too_large" | "no_such_endpoint" | "unauthenticated" | "not_allowed" | "no_such_vm" | "no_such_template" | "no_such_version" | "no_such_node" | "no_such_token" | "no_such_peer" | "name_taken" | "version_exists" | "in_use" | "being_deleted" | "protected" | "not_running" | "stale" | "key_reused" | "no_node_fits" | "exhausted" | "last_node" | "bad_image" | "checksum_mismatch" | "download_failed" | "url_not_allowed" | "disk_full" | "no_quorum" | "no_leader_yet" | "outcome_unknown" | "node_unreachable" | "timed_out" | "too_many_requests" | "busy" | "clock_skew" | "halted" | "not_initialised" | "internal" | "other");
@@ -100,7 +103,7 @@ declare namespace Api {
   type SignIn = { "token": string };
   type SignInLink = { "expires_at": Time; "token": string; "urls": string[] };
   type Silent = { "since"?: Time };
-  type Snapshot = { "complete": boolean; "created_at": Time; "disks": Disk[]; "expires_at"?: Time; "frozen": boolean; "kind": string; "live": boolean; "name": string };
+  type Snapshot = { "complete": boolean; "created_at": Time; "disks": Disk[]; "expires_at"?: Time; "frozen": boolean; "kind": string; "live": boolean; "name": string; "note"?: string; "size"?: number };
   type StateDigest = { "digest": string; "index": number };
   type Subject = ({ "kind": "cluster" } | { "id": string; "kind": "node"; "name": string } | { "id": string; "kind": "vm"; "name": string } | { "kind": "template"; "name": string } | { "id": string; "kind": "token" } | { "kind": "peer"; "name": string });
   type Task = { "detail": string; "done"?: number; "ended_at"?: Time; "error"?: string; "id": string; "kind": string; "log"?: TaskLine[]; "node": string; "object": string; "result"?: string; "started_at": Time; "started_by"?: string; "total"?: number };
@@ -112,6 +115,8 @@ declare namespace Api {
   type TemplateVersion = { "added_at": Time; "arch"?: string; "firmware"?: string; "format": ImageFormat; "least_cpu"?: string; "nodes": string[]; "reserved_until"?: Time; "sha256": string; "sha512"?: string; "size": number; "template": string; "url"?: string; "user"?: string; "version": string; "virtual_size": number; "vms": number; "warnings"?: string[] };
   type Time = string;
   type Unrecorded = { "has": string; "id": string; "ip": string; "name": string; "node": string };
+  type UploadImport = { "choices"?: ImportChoices; "uploads": string[]; "without_disks"?: string[] };
+  type Uploaded = { "id": string };
   type UsageHistory = { "interval_seconds": number; "samples": UsageSample[] };
   type UsageSample = { "at": Time; "cpu"?: number; "disk_read"?: number; "disk_write"?: number; "memory"?: number; "net_in"?: number; "net_out"?: number };
   type UserData = (string | { "base64": string });
@@ -119,14 +124,15 @@ declare namespace Api {
   type Verdict = ("well" | "unknown" | "warning" | "wrong");
   type VersionUpdate = { "arch"?: string; "firmware"?: string; "least_cpu"?: string; "newest"?: boolean; "user"?: string; "version"?: string };
   type Vm = (Hardware & { "autostart"?: boolean; "cpus": number; "created_at": Time; "datasource"?: Datasource; "description"?: string; "desired": Desired; "disk": number; "failover"?: string; "generation": number; "id": string; "imds"?: Imds; "instance_id"?: string; "ip": string; "labels": Record<string, string>; "mac": string; "memory": number; "name": string; "network_config"?: UserDataInfo; "node": string; "node_labels"?: string; "phase": Phase; "protected"?: boolean; "restart": RestartPolicy; "spread"?: string; "ssh_keys": string[]; "status": VmStatus; "template": TemplateRef; "user_data"?: UserDataInfo });
-  type VmCreate = { "address"?: string; "autostart"?: boolean; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "datasource"?: Datasource; "description"?: string; "disk"?: number; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "failover"?: string; "firmware"?: Firmware; "imds"?: Imds; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "name"?: string; "network_config"?: UserData; "node"?: string; "node_labels"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "spread"?: string; "ssh_keys"?: string[]; "start"?: boolean; "template": string; "user_data"?: UserData };
+  type VmCreate = { "address"?: string; "autostart"?: boolean; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "datasource"?: Datasource; "description"?: string; "disk"?: number; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "failover"?: string; "firmware"?: Firmware; "imds"?: Imds; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "name"?: string; "network_config"?: UserData; "node"?: string; "node_labels"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "spread"?: string; "ssh_keys"?: string[]; "start"?: boolean; "template": string; "user_data"?: UserData };
   type VmCreated = { "placement": Placement; "vm": Vm; "warnings"?: string[] };
   type VmDisks = { "disks": Disk[]; "outside"?: OutsideDisk[]; "problem"?: string };
-  type VmImport = { "arch"?: Arch; "bridges"?: string[]; "card_model"?: string; "cpu_model"?: string; "cpus": number; "disk_bus"?: string; "disks"?: NamedDiskFile[]; "firmware"?: Firmware; "hyperv"?: boolean; "labels"?: Record<string, string>; "local_clock"?: boolean; "machine"?: string; "macs"?: string; "memory": number; "name": string; "node"?: string; "pool"?: string; "root": DiskFile; "stopped"?: boolean };
+  type VmImport = { "arch"?: Arch; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cpu_model"?: string; "cpus": number; "disk_bus"?: string; "disks"?: NamedDiskFile[]; "firmware"?: Firmware; "hyperv"?: boolean; "labels"?: Record<string, string>; "local_clock"?: boolean; "machine"?: string; "macs"?: string; "memory": number; "name": string; "node"?: string; "pool"?: string; "root": DiskFile; "stopped"?: boolean };
   type VmRename = { "name": string };
+  type VmSetting = { "choices": string[]; "default": unknown; "help": string; "name": string; "since": number; "waits": boolean };
   type VmState = ("pending" | "fetching" | "preparing" | "running" | "paused" | "stopping" | "stopped" | "crashed" | "failed" | "deleting" | "unknown");
   type VmStatus = { "agent"?: GuestAgent; "ahead"?: string; "changes"?: PendingChange[]; "cloud_init_done"?: boolean; "cpu_percent"?: number; "doing"?: string; "fetching"?: Fetching; "held"?: string; "home"?: string; "last_error"?: LastError; "memory_used"?: number; "met"?: Sighting[]; "migration"?: Migration; "pending": boolean; "replica"?: Replica; "restarts"?: number; "silent"?: Silent; "since"?: Time; "state": VmState; "stays"?: string; "unseen"?: boolean; "waits"?: Waiting[] };
-  type VmUpdate = { "autostart"?: boolean; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "disk"?: number; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "failover"?: string; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "node_labels"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "spread"?: string };
+  type VmUpdate = { "autostart"?: boolean; "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: string; "cpu_model"?: string; "cpus"?: number; "description"?: string; "disk"?: number; "disk_bus"?: string; "disk_pools"?: Record<string, string>; "disks"?: Record<string, number>; "failover"?: string; "firmware"?: Firmware; "labels"?: Record<string, string>; "machine"?: string; "macs"?: string; "memory"?: number; "memory_max"?: number; "node_labels"?: string; "pool"?: string; "protected"?: boolean; "restart"?: RestartPolicy; "spread"?: string };
   type VmUpdateAnswer = (VmUpdatePreview | Vm);
   type VmUpdatePreview = { "changes": Change[]; "vm": Vm };
   type Waiting = ("cpus" | "memory" | "disks" | "hardware" | "cd" | "network" | "cloud_init");

@@ -32,6 +32,7 @@ fn live(vm: &Vm) -> Observed {
         machine: vm.spec.hardware.machine,
         disk_bus: vm.spec.hardware.disk_bus,
         card_model: vm.spec.hardware.card_model,
+        boot_order: Default::default(),
         smbios: domain_spec::smbios(vm),
         seed: false,
     };

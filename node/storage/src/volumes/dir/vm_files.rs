@@ -33,7 +33,11 @@ use waifud_common::{
     files::{self, UNFINISHED},
     mutex::lock,
 };
-use waifud_model::{ids::VmId, size::ByteSize, time::Timestamp};
+use waifud_model::{
+    ids::{SnapshotId, VmId},
+    size::ByteSize,
+    time::Timestamp,
+};
 
 const LAYER: &str = ".layer-";
 const TREE: &str = ".tree.json";
@@ -254,6 +258,12 @@ impl VmFiles {
             items.push(self.item(None, &self.tree_name(), &others)?);
         }
         Ok(items)
+    }
+
+    pub(super) fn snapshot_sizes(&self) -> Result<Vec<(SnapshotId, ByteSize)>> {
+        let tree = self.tree()?;
+        let parts = tree.snapshots.iter().flat_map(|(snapshot, files)| files.values().map(|file| (snapshot.id, file)));
+        parts.map(|(id, file)| Ok((id, self.item(None, file, &[file])?.used))).collect()
     }
 
     fn item(&self, which: Option<Which>, name: &str, parts: &[&str]) -> Result<Item> {

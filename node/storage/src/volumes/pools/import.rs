@@ -103,6 +103,14 @@ impl Pools {
         created
     }
 
+    /// A file in the default pool that ends with its last descriptor, if the pool has room for `length` bytes.
+    pub async fn unnamed_file(&self, length: ByteSize) -> std::result::Result<std::fs::File, VolumeError> {
+        let status = self.status(&PoolName::default()).await?;
+        status.check_room(length)?;
+        let dir = PathBuf::from(status.settings.place);
+        on_thread(&dir, |dir| tempfile::tempfile_in(dir).map_err(at("write a file in", dir))).await
+    }
+
     async fn receive<'a>(
         &self,
         vm: VmId,

@@ -42,15 +42,14 @@ impl Pools {
         ours.retain(|snapshot| snapshot.kind != SnapshotKind::Temporary);
         let twin = |other: &Snapshot| ours.iter().find(|own| own.is(other));
         for other in theirs.complete.iter().filter(|other| !other.is_point()) {
-            match twin(other) {
-                None => sender.wire.ask::<()>(&Order::Delete(other.id)).await?,
-                Some(own) if own.kind == SnapshotKind::Manual && other.kind != own.kind => {
-                    sender
-                        .wire
-                        .ask::<()>(&Order::Describe(Box::new(Snapshot { kind: own.kind, ..other.clone() })))
-                        .await?;
-                }
-                Some(_) => {}
+            let Some(own) = twin(other) else {
+                sender.wire.ask::<()>(&Order::Delete(other.id)).await?;
+                continue;
+            };
+            let kind = if own.kind == SnapshotKind::Manual { own.kind } else { other.kind };
+            let described = Snapshot { kind, note: own.note.clone(), ..other.clone() };
+            if described != *other {
+                sender.wire.ask::<()>(&Order::Describe(Box::new(described))).await?;
             }
         }
         theirs.complete.retain(|other| other.is_point() || twin(other).is_some());

@@ -78,6 +78,18 @@ impl Pools {
         self.snapshots(vm).await?.into_iter().find(|snapshot| snapshot.id == id).ok_or(VolumeError::NoSnapshot(id))
     }
 
+    /// What was written to a VM's disks between each of these snapshots and the one before.
+    pub async fn snapshot_sizes(&self, vm: VmId, of: &[Snapshot]) -> Result<BTreeMap<SnapshotId, ByteSize>> {
+        let pools: BTreeSet<_> = of.iter().flat_map(|one| Which::all(&one.disks)).map(|(_, pool, _)| pool).collect();
+        let mut sizes = BTreeMap::new();
+        for (_, pool) in self.available().await.into_iter().filter(|(name, _)| pools.contains(*name)) {
+            for (id, size) in pool.snapshot_sizes(vm).await? {
+                sizes.entry(id).and_modify(|sum| *sum = *sum + size).or_insert(size);
+            }
+        }
+        Ok(sizes)
+    }
+
     /// Fails if the VM has other snapshots than `listed`, and a pool is unavailable.
     pub async fn check_all_listed(&self, vm: VmId, listed: &[Snapshot]) -> Result<()> {
         let all = on_thread(&self.records, move |records| records.snapshots(vm)).await?;

@@ -92,6 +92,14 @@ pub(super) fn part_name(id: SnapshotId) -> String {
     format!("{OURS}{id}")
 }
 
+/// What was written to an image before one of its snapshots, or after the last.
+#[derive(Deserialize)]
+pub(super) struct Used {
+    #[serde(default)]
+    pub(super) snapshot: String,
+    pub(super) used_size: ByteSize,
+}
+
 impl RbdPool {
     pub(super) async fn text(&self, command: &[&str]) -> Result<String> {
         Ok(String::from_utf8_lossy(&self.client.run(command, &[]).await?).into_owned())
@@ -242,18 +250,17 @@ impl RbdPool {
         Ok(self.json::<Info>(&["rbd", "info", image]).await?.size)
     }
 
-    /// Reads the space that an image takes with its snapshots.
-    pub(super) async fn measure_one(&self, image: &Image) -> Result<()> {
+    pub(super) async fn usage(&self, image: &Image) -> Result<Vec<Used>> {
         #[derive(Deserialize)]
         struct Usage {
             images: Vec<Used>,
         }
-        #[derive(Deserialize)]
-        struct Used {
-            used_size: ByteSize,
-        }
-        let usage: Usage = self.json(&["rbd", "du", &image.to_string()]).await?;
-        let mut used: ByteSize = usage.images.iter().map(|part| part.used_size).sum();
+        Ok(self.json::<Usage>(&["rbd", "du", &image.to_string()]).await?.images)
+    }
+
+    /// Reads the space that an image takes with its snapshots.
+    pub(super) async fn measure_one(&self, image: &Image) -> Result<()> {
+        let mut used: ByteSize = self.usage(image).await?.iter().map(|part| part.used_size).sum();
         // A data disk that continues in a clone would look empty, and so safe to delete.
         if image.disk().is_some_and(|which| which.name().is_some()) {
             let extents: Vec<Extent> = self.json(&["rbd", "diff", "--whole-object", &image.to_string()]).await?;

@@ -199,6 +199,7 @@ impl Node {
             frozen: false,
             disks: prepared.disks.clone(),
             incomplete: false,
+            note: String::new(),
         };
         self.pools.capture(&prepared, &snapshot).await?;
         self.pools.finish_snapshot(prepared, &snapshot, Some(number.to_string().into())).await?;

@@ -26,6 +26,8 @@ async fn any_snapshot_is_restored_with_its_disks_and_sizes() {
         vm.spec.disk = mib(number + 1);
         node.ensure(&vm).await.unwrap();
     }
+    let sizes = node.pools.snapshot_sizes(vm.id, &node.pools.snapshots(vm.id).await.unwrap()).await.unwrap();
+    assert!(sizes.len() == 3 && sizes.values().all(|size| size.as_bytes() > 0), "{sizes:?}");
     assert_eq!(node.restore(&mut vm, 1).await, [IMAGE, 1, 0, 0]);
     assert_eq!(vm.spec.disk, mib(1));
     assert_eq!(node.pools.waiting_variables(vm.id, vm.disk_life).await.unwrap().unwrap(), b"1");

@@ -59,16 +59,16 @@ fn appliance_of_vmware_keeps_its_default_hardware() {
 fn export_of_virtualbox_keeps_its_card_and_firmware() {
     let files = wiki();
     expect![[r#"
-        name        wiki
-        node        n1
-        cpus        1
-        memory      768 MiB
-        firmware    bios
-        disk bus    sata
-        card model  virtio
-        root disk   disk1, 4 MiB, from wiki-disk001.vmdk in wiki.ova
-        networks    the cluster's, on a new card
-                    br0, with the address 08:00:27:a1:b2:c3
+        name         wiki
+        node         n1
+        cpus         1
+        memory       768 MiB
+        firmware     bios
+        disk bus     sata
+        card model   virtio
+        root disk    disk1, 4 MiB, from wiki-disk001.vmdk in wiki.ova
+        networks     the cluster's, on a new card
+                     br0, with the address 08:00:27:a1:b2:c3
     "#]]
     .assert_eq(&files.shown(&files.send("wiki.ova", &GivenDisks::new(), on_bridge()).unwrap()));
     files.write("efi.ovf", VIRTUALBOX.replace("<Network>", "<Firmware type=\"EFI\"/><Network>"));

@@ -1,7 +1,7 @@
 //! Single disks in all formats, and the guess at their firmware.
 
 use super::{Choices, DiskFormat, Files, GivenDisks, MIB};
-use crate::import::firmware::guess;
+use crate::firmware::guess;
 use expect_test::expect;
 use waifud_model::hardware::{DiskBus, Firmware};
 

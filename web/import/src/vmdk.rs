@@ -9,6 +9,7 @@ use super::{
     little_endian,
     span::{Span, Visit},
 };
+use crate::package::Package;
 use encoding_rs::Encoding;
 use std::{io::Read as _, path::Path};
 use waifud_api::import::DiskFormat;
@@ -116,17 +117,16 @@ pub(super) fn extents(file: &Span, open: &mut dyn FnMut(&str) -> Result<Span>) -
 }
 
 /// The controller that a single file's descriptor names. That of `web-flat.vmdk` is `web.vmdk`.
-pub(super) fn controller(path: &Path, file: &Span, content: &Content) -> Result<Device<DiskBus>> {
-    let flat = path.to_str().and_then(|path| path.strip_suffix("-flat.vmdk")).map(|stem| format!("{stem}.vmdk"));
+pub(super) fn controller(path: &Path, file: &Span, content: &Content, package: &Package) -> Result<Device<DiskBus>> {
+    let stem = path.file_name().and_then(|name| name.to_str()?.strip_suffix("-flat.vmdk"));
+    let flat = stem.map(|stem| package.find(&format!("{stem}.vmdk")));
     let descriptor = match (content, flat) {
         (Content::Extents(_), _) => file.text()?,
         (Content::File(_, DiskFormat::Vmdk, _), _) => {
             let (at, len) = Sparse::open(file)?.descriptor;
             file.part(at, len)?.text()?
         }
-        (_, Some(beside)) if Path::new(&beside).is_file() => {
-            String::from_utf8_lossy(&Span::open(beside.as_ref())?.head()?).into_owned()
-        }
+        (_, Some(Ok(Some(beside)))) => String::from_utf8_lossy(&beside.head()?).into_owned(),
         (_, Some(_)) => String::new(),
         (_, None) => return Ok(Device::Unknown),
     };
@@ -142,11 +142,11 @@ pub(super) fn controller(path: &Path, file: &Span, content: &Content) -> Result<
 }
 
 /// A file beside `path` that VMware would have created for a snapshot of it.
-pub(super) fn later_snapshot(path: &Path) -> Option<String> {
+pub(super) fn later_snapshot(path: &Path, package: &Package) -> Option<String> {
     let stem = path.file_name()?.to_str()?.strip_suffix(".vmdk")?;
     let stem = stem.strip_suffix("-flat").unwrap_or(stem);
     let mut names = (1..100).map(|number| format!("{stem}-{number:06}.vmdk"));
-    names.find(|name| path.with_file_name(name).exists())
+    names.find(|name| !matches!(package.find(name), Ok(None)))
 }
 
 fn value<'a>(descriptor: &'a str, key: &str) -> Option<&'a str> {

@@ -27,18 +27,18 @@ mod vma;
 mod vmdk;
 mod xml;
 
-pub(crate) use plan::{Choices, Plan};
-pub(crate) use send::{Progress, blocks};
+pub use plan::Plan;
+pub use send::{Progress, blocks};
 
-use crate::exit::Failure;
 use disk::{Content, Disk};
 use package::Package;
 use span::Span;
 use std::{
     collections::BTreeMap,
+    fs::File,
+    io,
     path::{Path, PathBuf},
 };
-use waifud_api::exit::Exit;
 use waifud_model::{
     hardware::{CardModel, Firmware},
     name::DiskName,
@@ -47,16 +47,30 @@ use waifud_model::{
     vm::Mac,
 };
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A file is damaged, or describes what cannot be imported.
+    #[error("{message}")]
+    Refused { message: String, remedy: String },
+    /// The user's choices do not fit the files.
+    #[error("{0}")]
+    Usage(String),
+    #[error("{path}: {source}")]
+    File { path: String, source: io::Error },
+    #[error("the blocks are no longer read")]
+    Closed,
+}
 
 /// The files that the user has named for disks. A disk without one is left out.
-pub(crate) type GivenDisks = BTreeMap<DiskName, Option<PathBuf>>;
+pub type GivenDisks = BTreeMap<DiskName, Option<PathBuf>>;
 
 const TPM: &str = "the TPM is not kept: a guest with BitLocker asks for its recovery key";
 
 /// What the files say about a VM.
 #[derive(Debug, Default)]
-pub(crate) struct Machine {
+pub struct Machine {
     name: String,
     cpus: Option<u32>,
     memory: Option<ByteSize>,
@@ -91,19 +105,43 @@ enum Device<T> {
 }
 
 /// Reads `path` and the files that it names, except the data of disks. The digests of a manifest are checked.
-pub(crate) fn read(path: &Path, given: &GivenDisks) -> Result<Machine> {
+pub fn read(path: &Path, given: &GivenDisks) -> Result<Machine> {
     let file = Span::open(path)?;
+    read_from(path, file, Package::beside(path)?, given)
+}
+
+/// The same for files that a user has uploaded, with their names. Nothing else is opened.
+pub fn read_uploads(files: Vec<(String, File)>, without: &[DiskName]) -> Result<Machine> {
+    let spans = files.into_iter().map(|(name, file)| Ok((PathBuf::from(&name), Span::of(name, file)?)));
+    let files: BTreeMap<_, _> = spans.collect::<Result<_>>()?;
+    // What describes the VM comes before its disks. Of the files of a vmdk, the descriptor is the smallest.
+    let kinds = [".ova", ".ovf", ".vma", ".vma.zst", ".vma.gz", ".conf", ".vmdk"];
+    let rank =
+        |file: &Span| kinds.iter().position(|end| file.name.to_lowercase().ends_with(end)).unwrap_or(kinds.len());
+    let first = files.iter().min_by_key(|(_, file)| (rank(file), file.len));
+    let (path, file) =
+        first.map(|(path, file)| (path.clone(), file.clone())).ok_or_else(|| Error::Usage("name a file".to_owned()))?;
+    let all: Vec<_> = files.values().cloned().collect();
+    let given = without.iter().map(|disk| (disk.clone(), None)).collect();
+    let mut machine = read_from(&path, file, Package::Archive { name: "the upload".to_owned(), files }, &given)?;
+    let unread =
+        all.iter().filter(|file| !file.is_in_use() && !file.name.ends_with(".mf") && Path::new(&file.name) != path);
+    machine.notes.extend(unread.map(|file| format!("{} is not imported as a disk", file.name)));
+    Ok(machine)
+}
+
+fn read_from(path: &Path, file: Span, package: Package, given: &GivenDisks) -> Result<Machine> {
     let mut machine = if vma::is_backup(&file)? {
         proxmox::from_backup(file, given)?
     } else {
-        read_unpacked(path, file.unpacked()?, given)?
+        read_unpacked(path, file.unpacked()?, package, given)?
     };
     for (name, path) in given {
         match (path, machine.disks.iter().position(|disk| disk.name == *name)) {
             (Some(path), None) => machine.disks.push(Disk::given(name.clone(), path, Device::Unknown)?),
             (Some(_), Some(_)) => {}
             (None, Some(at)) => machine.notes.push(format!("disk {} is left out", machine.disks.remove(at).name)),
-            (None, None) => return Err(Failure::Usage(format!("there is no disk {name} to leave out"))),
+            (None, None) => return Err(Error::Usage(format!("there is no disk {name} to leave out"))),
         }
     }
     if machine.name.is_empty() {
@@ -112,21 +150,21 @@ pub(crate) fn read(path: &Path, given: &GivenDisks) -> Result<Machine> {
     Ok(machine)
 }
 
-fn read_unpacked(path: &Path, file: Span, given: &GivenDisks) -> Result<Machine> {
+fn read_unpacked(path: &Path, file: Span, package: Package, given: &GivenDisks) -> Result<Machine> {
     let extension = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
     match extension.as_str() {
-        "conf" => proxmox::from_config(&file, &Package::beside(path)?, given),
-        "ovf" => ovf::read(Package::beside(path)?, &file.name, &file, given),
+        "conf" => proxmox::from_config(&file, &package, given),
+        "ovf" => ovf::read(package, &file.name, &file, given),
         _ if extension == "ova" || Package::is_archive(&file)? => {
             let (package, name, descriptor) = Package::archive(&file)?;
             ovf::read(package, &name, &descriptor, given)
         }
-        _ => one_disk(path, file, given),
+        _ => one_disk(path, file, &package, given),
     }
 }
 
 /// The refusal of a file that has no disk. Two kinds of text are common.
-fn no_disk(file: &Span) -> Result<Failure> {
+fn no_disk(file: &Span) -> Result<Error> {
     let head = file.head()?;
     let text = String::from_utf8_lossy(&head);
     let mut disks =
@@ -147,8 +185,8 @@ fn no_disk(file: &Span) -> Result<Failure> {
     })
 }
 
-fn one_disk(path: &Path, file: Span, given: &GivenDisks) -> Result<Machine> {
-    let content = Content::given(path, file.clone())?;
+fn one_disk(path: &Path, file: Span, package: &Package, given: &GivenDisks) -> Result<Machine> {
+    let content = Content::given(path, file.clone(), package)?;
     if content.is_raw() {
         // The first volume descriptor of ISO 9660 (ECMA-119, 8.1).
         if file.has_at(0x8001, b"CD001")? {
@@ -158,10 +196,10 @@ fn one_disk(path: &Path, file: Span, given: &GivenDisks) -> Result<Machine> {
             return Err(no_disk(&file)?);
         }
     }
-    let notes = vmdk::later_snapshot(path).map(|snapshot| {
+    let notes = vmdk::later_snapshot(path, package).map(|snapshot| {
         format!("{snapshot} looks like a snapshot of this disk; what the guest wrote since then is not imported")
     });
-    let disk = Disk::chosen(numbered(1)?, given, vmdk::controller(path, &file, &content)?, || Ok(content))?;
+    let disk = Disk::chosen(numbered(1)?, given, vmdk::controller(path, &file, &content, package)?, || Ok(content))?;
     Ok(Machine { disks: vec![disk], notes: notes.into_iter().collect(), ..Machine::default() })
 }
 
@@ -172,7 +210,7 @@ fn has(list: &str, word: &str) -> bool {
 
 /// The name of a disk that has none, counted from one.
 fn numbered(number: usize) -> Result<DiskName> {
-    DiskName::new(format!("disk{number}")).map_err(|error| Failure::Usage(error.to_string()))
+    DiskName::new(format!("disk{number}")).map_err(|error| Error::Usage(error.to_string()))
 }
 
 /// The name of a file without the extensions of its format and its compression.
@@ -182,11 +220,11 @@ fn stem(path: &Path) -> String {
     name.rsplit_once('.').map_or(name, |(stem, _)| stem).to_owned()
 }
 
-fn refuse(file: &str, why: impl std::fmt::Display, hint: impl Into<String>) -> Failure {
-    Failure::ended(Exit::Failed, format!("{file}: {why}"), hint)
+fn refuse(file: &str, why: impl std::fmt::Display, hint: impl Into<String>) -> Error {
+    Error::Refused { message: format!("{file}: {why}"), remedy: hint.into() }
 }
 
-fn damaged(file: &str, why: impl std::fmt::Display) -> Failure {
+fn damaged(file: &str, why: impl std::fmt::Display) -> Error {
     refuse(file, why, "copy or export it again")
 }
 

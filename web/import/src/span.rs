@@ -1,7 +1,7 @@
 //! A file, or a part of one such as a member of an archive. Every read beyond its end is an error.
 
 use super::{Result, damaged, refuse};
-use crate::exit::Failure;
+use crate::Error;
 use rustix::{fs::SeekFrom, io::Errno};
 use std::{
     fmt::Display,
@@ -35,6 +35,13 @@ pub(super) fn is_zero(block: &[u8]) -> bool {
     block.chunks(BLOCK).all(|part| ZEROS.starts_with(part))
 }
 
+/// A small file can unpack to any size, and must not fill the file system of a node's state.
+fn keep_room(file: &File) -> io::Result<()> {
+    let room = rustix::fs::fstatvfs(file)?;
+    let is_low = room.f_bavail < room.f_blocks / 20 && room.f_bavail.saturating_mul(room.f_frsize) < 2 << 30;
+    if is_low { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+}
+
 impl Span {
     pub(super) fn open(path: &Path) -> Result<Self> {
         let name = path.display().to_string();
@@ -42,12 +49,21 @@ impl Span {
             if !facts.is_file() && !facts.file_type().is_block_device() {
                 return Err(io::Error::other("it is neither a file nor a block device"));
             }
-            let mut file = File::open(path)?;
-            // The metadata of a device has no length.
-            Ok((file.seek(io::SeekFrom::End(0))?, file))
+            File::open(path)
         });
-        let (len, file) = opened.map_err(|source| Failure::File { path: name.clone(), source })?;
+        let file = opened.map_err(|source| Error::File { path: name.clone(), source })?;
+        Self::of(name, file)
+    }
+
+    pub(super) fn of(name: String, mut file: File) -> Result<Self> {
+        // The metadata of a device has no length.
+        let len = file.seek(io::SeekFrom::End(0)).map_err(|source| Error::File { path: name.clone(), source })?;
         Ok(Self { name, file: Arc::new(file), start: 0, len })
+    }
+
+    /// Whether another span is of the same file.
+    pub(super) fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.file) > 1
     }
 
     /// Copies data into a sparse temporary file, which has no name and so ends with the process.
@@ -69,17 +85,17 @@ impl Span {
                 return Ok(Self { name: name.to_owned(), file: Arc::new(file), start: 0, len });
             }
             if !is_zero(&block) {
-                file.write_all_at(&block, len).map_err(no_room)?;
+                keep_room(&file).and_then(|()| file.write_all_at(&block, len)).map_err(no_room)?;
             }
             len += block.len() as u64;
         }
     }
 
-    pub(super) fn refuse(&self, why: impl Display, hint: impl Into<String>) -> Failure {
+    pub(super) fn refuse(&self, why: impl Display, hint: impl Into<String>) -> Error {
         refuse(&self.name, why, hint)
     }
 
-    pub(super) fn damaged(&self, why: impl Display) -> Failure {
+    pub(super) fn damaged(&self, why: impl Display) -> Error {
         damaged(&self.name, why)
     }
 
@@ -108,7 +124,7 @@ impl Span {
         let part = self.part(at, len)?;
         let mut bytes = vec![0; len as usize];
         let read = self.file.read_exact_at(&mut bytes, part.start);
-        read.map(|()| bytes).map_err(|source| Failure::File { path: self.name.clone(), source })
+        read.map(|()| bytes).map_err(|source| Error::File { path: self.name.clone(), source })
     }
 
     /// Its first block, which is shorter in a short file.

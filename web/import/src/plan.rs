@@ -1,14 +1,13 @@
 //! Decides what the new VM gets: what the user chose, or else what the files say, or else a guess with its reason.
 
 use super::{Device, Machine, Result, disk::Content, firmware, refuse};
-use crate::{exit::Failure, output::Details};
+use crate::Error;
 use std::collections::BTreeMap;
-use waifud_api::import::{DiskFile, DiskFormat, NamedDiskFile, VmImport};
+use waifud_api::import::{DiskFile, DiskFormat, ImportChoices as Choices, NamedDiskFile, VmImport};
 use waifud_model::{
-    hardware::{CardMacs, CardModel, CpuModel, DiskBus, Firmware},
+    hardware::{CardModel, CpuModel, DiskBus, Firmware},
     import::SOCKETS,
-    labels::Labels,
-    name::{BridgeName, DiskName, NodeName, PoolName, VmName},
+    name::VmName,
     node::Arch,
     size::ByteSize,
     storage::ZFS_BLOCK,
@@ -21,26 +20,9 @@ const MEMORY: ByteSize = ByteSize::gib(2);
 const NOT_STATED: &str = "not in the files";
 const MIB: u64 = 1 << 20;
 
-#[derive(Debug, Default)]
-pub(crate) struct Choices {
-    pub(crate) name: Option<VmName>,
-    pub(crate) cpus: Option<u32>,
-    pub(crate) memory: Option<ByteSize>,
-    pub(crate) firmware: Option<Firmware>,
-    pub(crate) disk_bus: Option<DiskBus>,
-    pub(crate) card_model: Option<CardModel>,
-    pub(crate) boot_disk: Option<DiskName>,
-    pub(crate) node: Option<NodeName>,
-    pub(crate) pool: PoolName,
-    pub(crate) bridges: Vec<BridgeName>,
-    pub(crate) macs: Option<CardMacs>,
-    pub(crate) labels: Labels,
-    pub(crate) stopped: bool,
-}
-
 #[derive(Debug, serde::Serialize)]
-pub(crate) struct Plan {
-    pub(crate) vm: VmImport,
+pub struct Plan {
+    pub vm: VmImport,
     /// The reason for each setting that was guessed.
     guessed: BTreeMap<&'static str, String>,
     /// What cannot be kept, and what else the user should know.
@@ -52,11 +34,11 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// Also puts the disks of `machine` into the order of the request.
-    pub(crate) fn new(machine: &mut Machine, choices: Choices) -> Result<Self> {
+    pub fn new(machine: &mut Machine, choices: Choices) -> Result<Self> {
         if let Some(name) = &choices.boot_disk {
             let Some(boot) = machine.disks.iter().position(|disk| disk.name == *name) else {
                 let names: Vec<_> = machine.disks.iter().map(|disk| disk.name.as_str()).collect();
-                return Err(Failure::Usage(format!("there is no disk {name}, only {}", names.join(", "))));
+                return Err(Error::Usage(format!("there is no disk {name}, only {}", names.join(", "))));
             };
             machine.disks[..=boot].rotate_right(1);
         }
@@ -98,7 +80,7 @@ impl Plan {
         };
         let macs = machine.cards.iter().take(choices.bridges.len()).map(|card| card.mac);
         let macs = choices.macs.unwrap_or_else(|| macs.collect());
-        let no_name = || Failure::Usage(format!("{:?} gives no name: use --name", machine.name));
+        let no_name = || Error::Usage(format!("{:?} gives no name: use --name", machine.name));
         let vm = vm_value! {
             VmImport {
                 name: choices.name.or_else(|| VmName::like(&machine.name)).ok_or_else(no_name)?,
@@ -126,38 +108,41 @@ impl Plan {
     }
 
     /// Gives up what a cluster takes only from feature level 3 on.
-    pub(crate) fn keep_to_second_level(&mut self) {
+    pub fn keep_to_second_level(&mut self) {
         (self.vm.local_clock, self.vm.hyperv) = (false, false);
         let note =
             "its clock shows UTC, and it lacks Hyper-V's interfaces; to keep both, first run waifuctl cluster upgrade";
         self.notes.push(note.to_owned());
     }
 
-    pub(crate) fn details(&self, place: &str) -> Details {
+    /// The plan for people: titles, each with any number of lines.
+    pub fn lines(&self, place: &str) -> Vec<(&'static str, Vec<String>)> {
         let vm = &self.vm;
         let setting = |key: &str, value: &dyn std::fmt::Display| match self.guessed.get(key) {
-            Some(why) => format!("{value} (guessed: {why})"),
-            None => value.to_string(),
+            Some(why) => vec![format!("{value} (guessed: {why})")],
+            None => vec![value.to_string()],
         };
         let bridges = vm.bridges.iter().enumerate().map(|(card, bridge)| match vm.macs.of(card) {
             Some(mac) => format!("{bridge}, with the address {mac}"),
             None => format!("{bridge}, with a new address"),
         });
-        Details::default()
-            .with("name", &vm.name)
-            .with("node", place)
-            .with_some("pool", Some(&vm.pool).filter(|pool| !pool.is_default()))
-            .with("cpus", setting("cpus", &vm.cpus))
-            .with("memory", setting("memory", &vm.memory))
-            .with("firmware", setting("firmware", &vm.firmware))
-            .with("disk bus", setting("disk_bus", &vm.disk_bus))
-            .with("card model", setting("card_model", &vm.card_model))
-            .with_some("clock", vm.local_clock.then_some("the node's local time"))
-            .with_some("Hyper-V", vm.hyperv.then_some("its basic interfaces, for Windows"))
-            .with_each("root disk", self.disks.iter().take(1))
-            .with_each("other disks", self.disks.iter().skip(1))
-            .with_each("networks", std::iter::once("the cluster's, on a new card".to_owned()).chain(bridges))
-            .with_each("notes", &self.notes)
+        let only_if = |condition: bool, text: &str| Vec::from_iter(condition.then(|| text.to_owned()));
+        vec![
+            ("name", vec![vm.name.to_string()]),
+            ("node", vec![place.to_owned()]),
+            ("pool", only_if(!vm.pool.is_default(), vm.pool.as_str())),
+            ("cpus", setting("cpus", &vm.cpus)),
+            ("memory", setting("memory", &vm.memory)),
+            ("firmware", setting("firmware", &vm.firmware)),
+            ("disk bus", setting("disk_bus", &vm.disk_bus)),
+            ("card model", setting("card_model", &vm.card_model)),
+            ("clock", only_if(vm.local_clock, "the node's local time")),
+            ("Hyper-V", only_if(vm.hyperv, "its basic interfaces, for Windows")),
+            ("root disk", self.disks.iter().take(1).cloned().collect()),
+            ("other disks", self.disks.iter().skip(1).cloned().collect()),
+            ("networks", std::iter::once("the cluster's, on a new card".to_owned()).chain(bridges).collect()),
+            ("notes", self.notes.clone()),
+        ]
     }
 }
 

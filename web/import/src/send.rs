@@ -6,7 +6,7 @@ use super::{
     span::{BLOCK, is_zero},
     vma,
 };
-use crate::exit::Failure;
+use crate::Error;
 use bytes::Bytes;
 use futures::{
     StreamExt as _,
@@ -26,7 +26,7 @@ const QUEUE: usize = 8;
 /// A node waits half a minute for the next block, and reading zeros may take longer.
 const SEND_EVERY: Duration = Duration::from_secs(5);
 
-pub(crate) trait Progress: Send + Sync + 'static {
+pub trait Progress: Send + Sync + 'static {
     /// So many bytes of all are read, including the holes.
     fn read(&self, done: u64, all: u64);
     /// Everything is read, or a file has failed. In that case, the blocks lack their end.
@@ -47,7 +47,7 @@ struct Sender<'a> {
 }
 
 /// The blocks of all disks, and then their end.
-pub(crate) fn blocks(machine: Arc<Machine>, progress: Arc<dyn Progress>) -> BoxStream<'static, io::Result<Bytes>> {
+pub fn blocks(machine: Arc<Machine>, progress: Arc<dyn Progress>) -> BoxStream<'static, io::Result<Bytes>> {
     let (queue, mut blocks) = mpsc::channel(QUEUE);
     std::thread::spawn(move || {
         let mut sender = Sender {
@@ -61,7 +61,7 @@ pub(crate) fn blocks(machine: Arc<Machine>, progress: Arc<dyn Progress>) -> BoxS
         };
         match sender.send_all(&machine) {
             // The request has ended, and reports why.
-            Err(Failure::Closed) => {}
+            Err(Error::Closed) => {}
             result => progress.ended(result),
         }
     });
@@ -122,7 +122,7 @@ impl Sender<'_> {
     }
 
     fn send(&mut self, bytes: Vec<u8>) -> Result<()> {
-        self.queue.blocking_send(bytes.into()).map_err(|_| Failure::Closed)?;
+        self.queue.blocking_send(bytes.into()).map_err(|_| Error::Closed)?;
         self.sent_at = Instant::now();
         Ok(())
     }

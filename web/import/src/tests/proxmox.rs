@@ -237,29 +237,29 @@ fn plan_names_all_that_is_not_understood() {
     let sent = files.import("1.conf");
     assert!(sent.plan.vm.local_clock && sent.plan.vm.hyperv);
     expect![[r#"
-        name        buro-pc
-        node        n1
-        cpus        4
-        memory      512 MiB
-        firmware    bios
-        disk bus    sata
-        card model  e1000
-        clock       the node's local time
-        Hyper-V     its basic interfaces, for Windows
-        root disk   sata0, 4 MiB, from disk.raw
-        networks    the cluster's, on a new card
-        notes       it boots from hostpci0, a device of the host; the root disk is guessed, and may have no system
-                    pending changes are not imported
-                    the setting "bios: OVMF" is not kept
-                    the setting "future: 7" is not kept
-                    PCI devices of the host are not kept
-                    link_down=1 of net0 is not kept
-                    the line "nonsense" is not understood
-                    serial=A of sata0 is not kept
-                    ro=1 of sata0 is not kept
-                    the setting "serial0: /dev/ttyUSB0" is not kept
-                    network card 1 (02:00:00:00:00:01) is not kept: each --bridge keeps one
-                    each CPU is a socket of its own; Windows Home uses only one, and Windows Pro two
+        name         buro-pc
+        node         n1
+        cpus         4
+        memory       512 MiB
+        firmware     bios
+        disk bus     sata
+        card model   e1000
+        clock        the node's local time
+        Hyper-V      its basic interfaces, for Windows
+        root disk    sata0, 4 MiB, from disk.raw
+        networks     the cluster's, on a new card
+        notes        it boots from hostpci0, a device of the host; the root disk is guessed, and may have no system
+                     pending changes are not imported
+                     the setting "bios: OVMF" is not kept
+                     the setting "future: 7" is not kept
+                     PCI devices of the host are not kept
+                     link_down=1 of net0 is not kept
+                     the line "nonsense" is not understood
+                     serial=A of sata0 is not kept
+                     ro=1 of sata0 is not kept
+                     the setting "serial0: /dev/ttyUSB0" is not kept
+                     network card 1 (02:00:00:00:00:01) is not kept: each --bridge keeps one
+                     each CPU is a socket of its own; Windows Home uses only one, and Windows Pro two
     "#]]
     .assert_eq(&files.shown(&sent));
     files.write("1.conf", format!("lock: suspended\n{config}"));

@@ -2,7 +2,7 @@
 //! read in place, so no name in it is ever created.
 
 use super::{Result, refuse, span::Span};
-use crate::exit::Failure;
+use crate::Error;
 use std::{
     collections::BTreeMap,
     io,
@@ -29,7 +29,7 @@ fn has_extension(path: &Path, wanted: &str) -> bool {
         && path.file_name().is_some_and(|name| !name.as_encoded_bytes().starts_with(b"._"))
 }
 
-fn outside(name: impl AsRef<Path>, place: &str) -> Failure {
+fn outside(name: impl AsRef<Path>, place: &str) -> Error {
     let name = name.as_ref().display().to_string();
     refuse(
         &name,
@@ -43,7 +43,7 @@ impl Package {
         let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         dir.canonicalize()
             .map(Self::Directory)
-            .map_err(|source| Failure::File { path: dir.display().to_string(), source })
+            .map_err(|source| Error::File { path: dir.display().to_string(), source })
     }
 
     pub(super) fn is_archive(file: &Span) -> Result<bool> {
@@ -89,7 +89,7 @@ impl Package {
             Self::Directory(dir) => dir,
         };
         let real = waifud_common::files::if_exists(dir.join(path).canonicalize());
-        match real.map_err(|source| Failure::File { path: name.to_owned(), source })? {
+        match real.map_err(|source| Error::File { path: name.to_owned(), source })? {
             // An unpacked archive may contain links and devices. Below the directory may be a user's own files.
             Some(real) if real.parent() != Some(dir) => Err(outside(name, &self.name())),
             Some(real) if real.is_file() => Ok(Some(Span::open(&real)?.named(name.to_owned()))),
@@ -109,7 +109,7 @@ impl Package {
         self.find(name)?.ok_or_else(|| self.missing(name))
     }
 
-    pub(super) fn missing(&self, name: &str) -> Failure {
+    pub(super) fn missing(&self, name: &str) -> Error {
         refuse(name, format!("there is no such regular file in {}", self.name()), "copy all files of the VM")
     }
 }

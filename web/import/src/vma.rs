@@ -106,7 +106,7 @@ fn has_checksum(header: &[u8], at: usize) -> bool {
 }
 
 impl Reader<'_> {
-    fn unreadable(&self, error: &io::Error) -> crate::exit::Failure {
+    fn unreadable(&self, error: &io::Error) -> crate::Error {
         match error.kind() {
             io::ErrorKind::UnexpectedEof => self.file.damaged("the backup is cut off"),
             _ => self.file.damaged(format!("could not read the backup: {error}")),

@@ -7,7 +7,6 @@ use super::{
     span::{Span, Visit},
     vmdk::{self, Extent, Sparse},
 };
-use crate::private_key;
 use std::path::Path;
 use waifud_api::import::DiskFormat;
 use waifud_model::{hardware::DiskBus, name::DiskName};
@@ -69,16 +68,16 @@ impl Disk {
 
     /// A disk from a file or device that the user has named.
     pub(super) fn given(name: DiskName, path: &Path, controller: Device<DiskBus>) -> Result<Self> {
-        private_key::refuse_file(path)?;
-        let file = Span::open(path)?;
-        let file = if is_always_raw(path) { file } else { file.unpacked()? };
-        Ok(Self::new(name, Content::given(path, file)?, controller))
+        let (file, package) = (Span::open(path)?, Package::beside(path)?);
+        let file = if is_always_raw(path, &package) { file } else { file.unpacked()? };
+        Ok(Self::new(name, Content::given(path, file, &package)?, controller))
     }
 }
 
 /// A guest can write the header of any format to a raw disk, so the content of these decides nothing.
-fn is_always_raw(path: &Path) -> bool {
-    !path.is_file() || path.extension().is_some_and(|extension| extension == "raw")
+fn is_always_raw(path: &Path, package: &Package) -> bool {
+    let is_device = matches!(package, Package::Directory(_)) && !path.is_file();
+    is_device || path.extension().is_some_and(|extension| extension == "raw")
 }
 
 impl Content {
@@ -88,11 +87,10 @@ impl Content {
     }
 
     /// The content of a file that the user has named.
-    pub(super) fn given(path: &Path, file: Span) -> Result<Self> {
-        if is_always_raw(path) {
+    pub(super) fn given(path: &Path, file: Span, package: &Package) -> Result<Self> {
+        if is_always_raw(path, package) {
             return Ok(Self::raw(file));
         }
-        let package = Package::beside(path)?;
         let found = Self::detect(&file, &mut |name| package.open(name))?;
         match path.extension().filter(|extension| *extension == "qcow2") {
             Some(_) if found.is_none() => Err(file.damaged("it does not begin like a qcow2 file")),

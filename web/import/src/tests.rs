@@ -4,7 +4,7 @@ mod disks;
 mod ovf;
 mod proxmox;
 
-use super::{Choices, GivenDisks, Plan, Progress, Result, blocks, read};
+use super::{GivenDisks, Plan, Progress, Result, blocks, read};
 use futures::executor::block_on_stream;
 use std::{
     fs,
@@ -13,7 +13,7 @@ use std::{
     process::Command,
     sync::{Arc, mpsc},
 };
-use waifud_api::import::{BlockHeader, DiskFormat};
+use waifud_api::import::{BlockHeader, DiskFormat, ImportChoices as Choices};
 
 const MIB: u64 = 1 << 20;
 
@@ -106,7 +106,15 @@ impl Files {
     }
 
     fn shown(&self, sent: &Sent) -> String {
-        sent.plan.details("n1").render().replace(&format!("{}/", self.dir.display()), "")
+        let lines = sent
+            .plan
+            .lines("n1")
+            .into_iter()
+            .flat_map(|(title, all)| [title].into_iter().chain(std::iter::repeat("")).zip(all));
+        lines
+            .map(|(title, line)| format!("{title:11}  {line}\n"))
+            .collect::<String>()
+            .replace(&format!("{}/", self.dir.display()), "")
     }
 }
 
