@@ -35,7 +35,7 @@ async function planAll(vms) {
       const plan = await send("POST", `/vms/${vm.id}/failover?dry_run=true`);
       plans.push({ vm, plan });
       const isLossless = plan.owner_answers || (plan.on_ceph && !plan.still_runs);
-      lines.push([{ text: vm.name, shape: isLossless ? "running" : "paused" }, failoverText(plan, store.now)]);
+      lines.push([{ text: vm.name, shape: isLossless ? "running" : "warn" }, failoverText(plan, store.now)]);
     } catch (error) {
       lines.push([{ text: vm.name, shape: "failed" }, sentence(failureText(error))]);
     }

@@ -20,7 +20,7 @@ export async function saveSchedule(path, schedule, now) {
   let warning = "";
   await send("PUT", path, schedule, { vmId, onWarning: (text) => (warning = text) });
   await send("POST", `${path}/now`, schedule, { vmId }).catch((error) => {
-    if (warning) hooks.warned(warning, vmId);
+    if (warning) hooks.warned(warning, vmId, `PUT ${path}`);
     throw error;
   });
 }

@@ -4,14 +4,11 @@ import { query } from "../logic/addresses.js";
 import { sentence, sizeOf } from "../logic/format.js";
 import { enqueue } from "../store/queue.js";
 import { store, whyNoChange } from "../store/store.js";
-import { ask } from "../ui/dialog.js";
+import { ask, optionsOf } from "../ui/dialog.js";
 
 /** @param {Api.TemplateVersion} version */
-const added = (version) =>
+export const added = (version) =>
   [`Added version ${version.version.slice(0, 8)}.`, ...(version.warnings ?? []).map(sentence)].join(" ");
-
-/** @param {string} name @param {string} rest of the path */
-const pathOf = (name, rest) => `/templates/${encodeURIComponent(name)}/${rest}`;
 
 /** @param {Api.CatalogEntry} entry @returns {Action} */
 export function addFromCatalog({ name, arch, usable }) {
@@ -21,14 +18,14 @@ export function addFromCatalog({ name, arch, usable }) {
     label: "Add",
     name: `Add ${name}`,
     reason: whyNoChange("operator") || obstacle,
-    run: () => enqueue(`Add ${name}`, () => send("POST", pathOf(name, "from-catalog"), { arch }).then(added)),
+    run: () => enqueue(`Add ${name}`, () => send("POST", `/templates/${name}/from-catalog`, { arch }).then(added)),
   };
 }
 
 /** @param {Api.Template} template @returns {Action} */
 export function refreshTemplate({ name, upstream }) {
   async function refresh() {
-    const { changed, newest } = await send("POST", pathOf(name, "refresh"));
+    const { changed, newest } = await send("POST", `/templates/${name}/refresh`);
     return changed ? added(newest) : "It is up to date.";
   }
   return {
@@ -39,11 +36,11 @@ export function refreshTemplate({ name, upstream }) {
   };
 }
 
-/** Runs a long request in the queue, while its dialog stays open to show a refusal. @param {string} title @param {(job: import("../store/queue.js").Job) => Promise<Api.TemplateVersion>} run */
-function queued(title, run) {
+/** Runs a long request in the queue, while its dialog stays open to show a refusal. @param {string} title @param {(job: import("../store/queue.js").Job) => Promise<string>} run */
+export function queued(title, run) {
   return new Promise((resolve, reject) => {
     enqueue(title, (job) => {
-      const result = run(job).then(added);
+      const result = run(job);
       result.then(resolve, reject);
       return result;
     });
@@ -51,7 +48,7 @@ function queued(title, run) {
 }
 
 /** @param {string} value @returns {Field} */
-const nameField = (value) => ({
+export const nameField = (value) => ({
   name: "name",
   label: "Template",
   value,
@@ -60,11 +57,42 @@ const nameField = (value) => ({
 });
 /** @type {Field} */
 const CHECKSUM = {
-  name: "sha256",
-  label: "SHA-256",
+  name: "checksum",
+  label: "SHA-256 or SHA-512",
   hint: "Optional. The image is refused if it has another checksum.",
 };
-const MAY_CLOSE = "It continues in the task strip if you close this dialog.";
+/** @type {Field} */
+export const SUMS = {
+  name: "sums",
+  label: "File of checksums",
+  hint: "Optional: its URL, or its name beside the image, such as SHA256SUMS.",
+};
+
+/** The field of the API for a checksum. @param {string} digits */
+function checksumOf(digits) {
+  if (!/^([0-9a-f]{64}){0,2}$/i.test(digits)) throw new Error("a SHA-256 has 64 hex digits, and a SHA-512 has 128");
+  return digits ? { [digits.length > 64 ? "sha512" : "sha256"]: digits } : {};
+}
+
+/** What can be recorded about the system in an image. @param {Partial<Api.TemplateVersion>} [known] @returns {Field[]} */
+export function systemFields(known) {
+  /** @param {"arch" | "firmware" | "least_cpu"} name @param {string} label @param {string[]} values @returns {Field} */
+  const select = (name, label, values) => {
+    const options = [{ value: "", label: "As its name suggests" }, ...optionsOf(values)];
+    return { name, kind: "select", label, options, value: known?.[name], isRare: !known };
+  };
+  return [
+    { name: "user", label: "Default user", value: known?.user, isRare: !known },
+    select("arch", "Instruction set", ["x86_64", "aarch64"]),
+    select("firmware", "Firmware", ["bios", "uefi"]),
+    select("least_cpu", "Least CPU", ["x86-64-v2", "x86-64-v3", "x86-64-v4"]),
+  ];
+}
+
+/** @param {Record<string, string>} values */
+export const filled = (values) => Object.fromEntries(Object.entries(values).filter(([, text]) => text));
+
+export const MAY_CLOSE = "It continues in the task strip if you close this dialog.";
 
 /** Browsers do not read a refusal while they are still sending, so the name is checked first. @param {string} name */
 async function checkName(name) {
@@ -85,20 +113,21 @@ export function uploadImage(template = "") {
       { name: "file", kind: "file", label: "Image", required: true, hint: "A qcow2, raw or ISO file." },
       nameField(template),
       CHECKSUM,
+      ...systemFields(),
     ],
     submit: "Upload",
     cancel: "Close",
     isQueued: true,
-    async run({ name, sha256 }, form) {
+    async run({ name, checksum, file: _, ...system }, form) {
       await checkName(name);
-      if (!/^([0-9a-f]{64})?$/i.test(sha256)) throw new Error("a SHA-256 has 64 hex digits");
+      const target = query({ ...checksumOf(checksum), ...system });
       const file = /** @type {File} */ (form.get("file"));
       return queued(`Upload ${name}`, (job) => {
         const cancelling = new AbortController();
         job.cancel = () => cancelling.abort();
         /** @param {number} sent */
         const report = (sent) => Object.assign(job, { progress: sent / file.size, detail: sizeOf(sent, file.size) });
-        return upload(pathOf(name, `versions${query({ sha256 })}`), file, report, cancelling.signal);
+        return upload("POST", `/templates/${name}/versions${target}`, file, report, cancelling.signal).then(added);
       });
     },
   };
@@ -115,12 +144,18 @@ export function downloadImage() {
       { name: "url", label: "URL", required: true, hint: "Without a checksum, it must begin with https." },
       nameField(""),
       CHECKSUM,
+      SUMS,
+      ...systemFields(),
     ],
     submit: "Download",
     cancel: "Close",
     isQueued: true,
-    run: ({ name, url, sha256 }) =>
-      queued(`Add ${name}`, () => send("POST", pathOf(name, "versions"), { url, sha256: sha256 || undefined })),
+    run({ name, checksum, ...rest }) {
+      const body = { ...filled(rest), ...checksumOf(checksum) };
+      return queued(`Add ${name}`, () =>
+        send("POST", `/templates/${encodeURIComponent(name)}/versions`, body).then(added),
+      );
+    },
   };
   return { label: "Add from a URL…", reason: whyNoChange("operator"), run: () => ask(dialog) };
 }

@@ -4,9 +4,16 @@ import { count, size } from "../logic/format.js";
 import { enqueue } from "../store/queue.js";
 import { putVm, store, whyNoChange, whyNotAllowed } from "../store/store.js";
 
-/** @param {Vm} vm @param {string} verb `start`, `stop`, `reboot`, `pause` or `resume`, with an optional query */
-export async function power(vm, verb) {
-  putVm(await send("POST", `/vms/${vm.id}/${verb}`));
+/** @param {Vm} vm @param {string} label `Start`, `Stop`, `Reboot`, `Pause` or `Resume` */
+export async function power(vm, label, query = "") {
+  const verb = label.toLowerCase();
+  putVm(await send("POST", `/vms/${vm.id}/${verb}${query}`));
+}
+
+/** Asks first if guests would go down. @param {readonly Vm[]} vms @param {string} label @param {(query: string) => unknown} run */
+export function confirmed(vms, label, run) {
+  if (label !== "Stop" && label !== "Reboot") return { label, run: () => run("") };
+  return { label: `${label}…`, run: async () => (await import("./power-dialog.js")).askFirst(vms, label, run) };
 }
 
 /** Changes fields of a VM. @param {Vm} vm @param {object} patch @returns {Promise<Vm>} */

@@ -13,7 +13,7 @@ let lastWrite = 0;
 export const hooks = {
   changed() {},
   signedOut() {},
-  warned(/** @type {string} */ _text, /** @type {string | undefined} */ _vmId) {},
+  warned(/** @type {string} */ _text, /** @type {string | undefined} */ _vmId, /** @type {string} */ _request) {},
 };
 
 export class ApiError extends Error {
@@ -37,13 +37,14 @@ function noAnswer(isChange) {
 }
 
 /** @param {number} status @param {string} body */
-function refusal(status, body) {
+function refusal(status, body, isChange = true) {
   try {
     const problem = JSON.parse(body);
     if (typeof problem.detail === "string") return new ApiError({ ...problem, status });
   } catch {
     // A proxy in front of the node answers with pages of its own. The status is reported below.
   }
+  if (status === 502 || status === 504) return noAnswer(isChange);
   return new ApiError({ code: "", status, detail: `the server answered with status ${status}` });
 }
 
@@ -62,12 +63,13 @@ export async function request(path, init, vmId = vmIdIn(path)) {
   // Without this header, a VM whose name looks like the id would get the request.
   if (vmId) headers["waifu-vm-id"] = vmId;
   if (lastWrite) headers["waifu-index"] = String(lastWrite);
+  const isChange = Boolean(init.method) && !path.includes("dry_run");
   const response = await fetch(`/api/v1${path}`, { ...init, headers, cache: "no-store" }).catch(() => {
-    throw noAnswer(Boolean(init.method) && !path.includes("dry_run"));
+    throw noAnswer(isChange);
   });
   if (response.ok) return response;
   if (response.status === 401 && path !== "/session") hooks.signedOut();
-  throw refusal(response.status, await response.text());
+  throw refusal(response.status, await response.text(), isChange);
 }
 
 /** Reads a document, with the answer's headers. @param {string} path */
@@ -103,7 +105,7 @@ export async function send(method, path, body, { vmId = vmIdIn(path), onWarning 
       if (!isDryRun) hooks.changed();
       const warning = response.headers.get("waifu-warning");
       if (warning && onWarning) onWarning(warning);
-      else if (warning && !isDryRun) hooks.warned(warning, vmId);
+      else if (warning && !isDryRun) hooks.warned(warning, vmId, `${method} ${path}`);
       return response.status === 204 ? undefined : await response.json();
     } catch (error) {
       if (attempt === ATTEMPTS || !REPEATABLE.has(problemOf(error).code)) throw error;
@@ -113,25 +115,27 @@ export async function send(method, path, body, { vmId = vmIdIn(path), onWarning 
 }
 
 /**
- * Uploads an image. Unlike fetch, XMLHttpRequest reports the progress of a request's body.
- * @param {string} path @param {File} file @param {(sent: number) => void} onProgress @param {AbortSignal} signal
- * @returns {Promise<Api.TemplateVersion>}
+ * Uploads a file. Unlike fetch, XMLHttpRequest reports the progress of a request's body.
+ * @param {string} method @param {string} path @param {File} file
+ * @param {(sent: number) => void} [onProgress] @param {AbortSignal} [signal] @returns {ReturnType<typeof send>}
  */
-export function upload(path, file, onProgress, signal) {
+export function upload(method, path, file, onProgress, signal) {
   return new Promise((resolve, reject) => {
     const xhr = new XMLHttpRequest();
-    xhr.open("POST", `/api/v1${path}`);
+    xhr.open(method, `/api/v1${path}`);
+    const vmId = vmIdIn(path);
+    if (vmId) xhr.setRequestHeader("waifu-vm-id", vmId);
     xhr.setRequestHeader("content-type", "application/octet-stream");
     xhr.setRequestHeader("waifu-file-name", file.name.replace(/[^ -~]/g, "_"));
-    xhr.upload.onprogress = (event) => onProgress(event.loaded);
+    xhr.upload.onprogress = (event) => onProgress?.(event.loaded);
     xhr.onerror = () => reject(new Error("the node closed the connection during the upload; its log has the reason"));
     xhr.onabort = () => reject(new Error("the upload was cancelled"));
     xhr.onload = () => {
       hooks.changed();
-      if (xhr.status < 300) resolve(JSON.parse(xhr.responseText));
+      if (xhr.status < 300) resolve(xhr.responseText && JSON.parse(xhr.responseText));
       else reject(refusal(xhr.status, xhr.responseText));
     };
-    signal.addEventListener("abort", () => xhr.abort());
+    signal?.addEventListener("abort", () => xhr.abort());
     xhr.send(file);
   });
 }

@@ -1,11 +1,13 @@
 // What the serial console and the screen share: the status line, and a WebSocket that connects again.
-import { problemOf, read } from "../api/client.js";
+import { problemOf, read, request } from "../api/client.js";
 import { completeVm } from "../logic/defaults.js";
 import { sentence } from "../logic/format.js";
 import { vmReason, vmState } from "../logic/states.js";
 import { applyTheme } from "../store/preferences.js";
 
 const RETRY_AFTER = 2000;
+/** A browser does not notice a silent WebSocket, so the frame asks for its VM this often. */
+const CHECK_EVERY = 5000;
 /** The close code for a viewer who is not, or no longer, allowed. */
 const NOT_ALLOWED = 1008;
 
@@ -37,10 +39,29 @@ async function whyClosed() {
 export function stayConnected(endpoint, protocols, use) {
   const socket = new WebSocket(`${location.origin.replace(/^http/, "ws")}/api/v1${vmPath}/${endpoint}`, protocols);
   socket.binaryType = "arraybuffer";
-  socket.addEventListener("close", async ({ code, reason }) => {
-    if (code === NOT_ALLOWED) return setStatus(sentence(reason || "you may not use this console"));
-    setStatus(`${await whyClosed()} Waiting to connect…`);
+  let isOver = false;
+  /** @param {() => Promise<string>} why */
+  async function connectAgain(why) {
+    if (isOver) return;
+    isOver = true;
+    socket.close();
+    setStatus(`${await why()} Waiting to connect…`);
     setTimeout(() => stayConnected(endpoint, protocols, use), RETRY_AFTER);
+  }
+  async function check() {
+    if (isOver || socket.readyState === WebSocket.CLOSED) return;
+    const signal = AbortSignal.timeout(2 * CHECK_EVERY);
+    const isLost = await request(vmPath, { signal }).then(
+      async (response) => Boolean((await response.json()).status?.silent),
+      (error) => problemOf(error).code === "no_answer",
+    );
+    if (isLost) connectAgain(async () => "The connection is lost.");
+    else setTimeout(check, CHECK_EVERY);
+  }
+  setTimeout(check, CHECK_EVERY);
+  socket.addEventListener("close", ({ code, reason }) => {
+    if (code === NOT_ALLOWED) setStatus(sentence(reason || "you may not use this console"));
+    else connectAgain(whyClosed);
   });
   use(socket);
 }

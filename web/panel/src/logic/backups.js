@@ -6,8 +6,8 @@ import { labelsText } from "./labels.js";
 /** @type {Record<string, Piece>} */
 const STATES = {
   ok: { shape: "running", text: "Fine" },
-  unproven: { shape: "paused", text: "Not verified" },
-  overdue: { shape: "paused", text: "Overdue" },
+  unproven: { shape: "warn", text: "Not verified" },
+  overdue: { shape: "warn", text: "Overdue" },
   none: { shape: "off", text: "No backup" },
 };
 

@@ -9,7 +9,8 @@ export function completeVm(vm) {
     phase: vm.phase ?? "live",
     generation: vm.generation ?? 0,
     status: { ...vm.status, pending: vm.status?.pending ?? false, state: vm.status?.state ?? "unknown" },
-    template: vm.template ?? { name: "", version: "" },
+    // A VM without a template has a version of zeros.
+    template: vm.template && !/^0+$/.test(vm.template.version) ? vm.template : { name: "", version: "" },
     labels: vm.labels ?? {},
     disks: vm.disks ?? {},
     bridges: vm.bridges ?? [],

@@ -1,5 +1,6 @@
 // The filter language for VMs, as in `filter.rs` of waifud-api. It runs in the page, so that the list follows each key
-// and still works while the node is unreachable. In addition, a word of digits and dots matches the start of an address.
+// and still works while the node is unreachable. In addition, a word of digits and dots matches the start of an address,
+// names match in any case, and a label needs no `label.` before it.
 
 const STATES = "pending fetching preparing running paused stopping stopped crashed failed deleting unknown".split(" ");
 
@@ -43,14 +44,13 @@ function hasLabels(text, labels) {
 function term(word) {
   const at = word.indexOf("=");
   if (at < 0 && /^\d+\.[\d.]*$/.test(word)) return (vm) => vm.ip?.startsWith(word) ?? false;
-  if (at < 0) return (vm) => matchesName(word, vm.name);
+  if (at < 0) return (vm) => matchesName(word.toLowerCase(), vm.name);
   const key = word.slice(0, at);
   const value = word.slice(at + 1);
   if (key === "node") return (vm) => vm.node === value;
   if (key === "template") return (vm) => vm.template.name === value;
   if (key.startsWith("label.")) return (vm) => hasLabels(word.slice("label.".length), vm.labels);
-  if (key !== "status")
-    throw new Error(`"${key}" cannot be filtered by; there are node, status, template and label.<key>`);
+  if (key !== "status") return (vm) => hasLabels(word, vm.labels);
   if (!STATES.includes(value)) throw new Error(`"${value}" is not a status; there are ${STATES.join(", ")}`);
   return (vm) => filterState(vm) === value;
 }

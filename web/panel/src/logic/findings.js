@@ -1,12 +1,25 @@
 // What is wrong now: failed VMs, the cluster's advice, and the nodes' checks, as `waifuctl doctor` reports them.
+import { vmsWith } from "./addresses.js";
 import { backupFindings } from "./coverage.js";
 import { capitalized, count, localTimes, sentence } from "./format.js";
 import { hasFailed, vmReason } from "./states.js";
 
-/** @typedef {{level: "bad" | "warn", title: Cell, text: string, remedy?: string, link?: Piece}} Finding */
+/**
+ * @typedef {object} Finding
+ * @property {"bad" | "warn"} level
+ * @property {Cell} title
+ * @property {string} text
+ * @property {string} [remedy]
+ * @property {Piece} [link]
+ * @property {string} [cause] the silent node that it follows from
+ * @property {string} [silentNode] the silent node that it reports
+ * @property {Cell[]} [details]
+ * @property {{name: string, nodes: string[]}} [check] the check, if its warning can be acknowledged
+ */
 
 /** More failed VMs than this are one finding, so that they do not hide the others. */
 const FAILED_VMS_MAX = 3;
+const LINKED_VMS_MAX = 8;
 
 /** @param {readonly Vm[]} vms @returns {Finding[]} */
 function ofVms(vms) {
@@ -32,10 +45,11 @@ function ofVms(vms) {
 
 /** @param {Api.ClusterStatus | undefined} cluster @returns {Finding[]} */
 function ofAdvice(cluster) {
-  return (cluster?.advice ?? []).map(({ code, message, remedy }) => {
+  return (cluster?.advice ?? []).map(({ code, message, remedy, silent_node }) => {
     const [, title, rest] = /^(.*?)(?:[;.] (.*))?$/s.exec(localTimes(message, Date.now())) ?? [];
     return {
-      level: code === "no_quorum" ? "bad" : "warn",
+      [code === "node_silent" ? "silentNode" : "cause"]: silent_node,
+      level: code === "no_quorum" || code === "node_silent" ? "bad" : "warn",
       title: capitalized(title),
       text: rest ? sentence(rest) : "",
       remedy,
@@ -50,7 +64,7 @@ function ofChecks(reports) {
   for (const { node, findings } of reports) {
     // The cluster's advice already covers the quorum, and `backupFindings` the coverage.
     const own = findings.filter((f) => f.check !== "quorum" && f.topic !== "backup coverage");
-    for (const check of own.filter((f) => ["warning", "wrong"].includes(f.verdict))) {
+    for (const check of own.filter((f) => ["warning", "wrong"].includes(f.verdict) && !f.acknowledged)) {
       const key = `${check.check} ${check.seen}`;
       groups.set(key, { check, nodes: [...(groups.get(key)?.nodes ?? []), node] });
     }
@@ -63,7 +77,29 @@ function ofChecks(reports) {
     ],
     text: check.means ? sentence(check.means) : "",
     remedy: check.remedy,
+    cause: check.silent_node,
+    check: check.verdict === "warning" ? { name: check.topic ?? check.check, nodes } : undefined,
   }));
+}
+
+/** @param {readonly Vm[]} vms @param {string} node @returns {Cell[]} */
+function vmsOn(vms, node) {
+  const its = vms.filter((vm) => vm.node === node);
+  const links = its
+    .slice(0, LINKED_VMS_MAX)
+    .map(({ name }, at) => [at ? ", " : "", { text: name, href: `/vms/${name}` }]);
+  const more = { text: `${its.length - LINKED_VMS_MAX} more`, href: vmsWith("node", node) };
+  return its.length ? [["On it: ", links, its.length > LINKED_VMS_MAX ? [" and ", more] : ""]] : [];
+}
+
+/** Makes a silent node one entry, with its VMs and what follows from it. @param {Finding[]} all @param {readonly Vm[]} vms */
+function byCause(all, vms) {
+  const alone = all.filter(({ cause }) => !cause || !all.some(({ silentNode }) => silentNode === cause));
+  return alone.map((finding) => {
+    if (!finding.silentNode) return finding;
+    const consequences = all.filter(({ cause }) => cause === finding.silentNode).map(({ title }) => title);
+    return { ...finding, details: [...vmsOn(vms, finding.silentNode), ...consequences] };
+  });
 }
 
 /**
@@ -73,5 +109,5 @@ function ofChecks(reports) {
  */
 export function findings(vms, cluster, reports, backups = []) {
   const all = [...ofAdvice(cluster), ...ofVms(vms), ...ofChecks(reports), ...backupFindings(backups, vms)];
-  return all.sort((a, b) => Number(b.level === "bad") - Number(a.level === "bad"));
+  return byCause(all, vms).sort((a, b) => Number(b.level === "bad") - Number(a.level === "bad"));
 }

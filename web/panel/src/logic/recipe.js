@@ -18,6 +18,7 @@
  * @property {Record<string, string>} [labels]
  * @property {string[]} [ssh_keys]
  * @property {string} [user_data]
+ * @property {string} [network_config]
  * @property {boolean} start
  */
 
@@ -28,8 +29,22 @@ export const shellWord = (text) =>
 /** `--option=VALUE` keeps a value that begins with a dash from being read as an option. @param {string} name @param {string} value */
 const option = (name, value) => `${name}${value.startsWith("-") ? "=" : " "}${shellWord(value)}`;
 
-/** The command needs bash or zsh if it has SSH keys, because waifuctl reads them from a file. @param {VmRequest} vm */
-export function asCommand(vm) {
+/** The fields that `asCommand` writes by name. Every other one has an option of its own name, or is one of `FLAGS`. */
+const WRITTEN =
+  /^(name|template|cpus|memory|disks?|node|node_labels|spread|address|pool|cd|bridges|labels|ssh_keys|user_data|network_config|start)$/;
+/** @type {Record<string, string>} */
+const FLAGS = { protected: "--protect", autostart: "--no-autostart" };
+
+/** @param {[string, unknown]} field */
+function otherOption([name, value]) {
+  if (value === undefined || WRITTEN.test(name)) return [];
+  if (name === "machine") throw new Error("only a file can set the machine type");
+  const flag = FLAGS[name] ?? `--${name.replaceAll("_", "-")}`;
+  return [typeof value === "boolean" ? flag : option(flag, String(value))];
+}
+
+/** The command needs bash or zsh if it has SSH keys or a network-config, because waifuctl reads them from files. @param {VmRequest} vm */
+export function asCommand(vm, count = 1) {
   /** @param {Record<string, string | undefined>} options */
   const given = (options) => Object.entries(options).flatMap(([name, value]) => (value ? [option(name, value)] : []));
   /** @param {string} name @param {Record<string, string>} values */
@@ -42,7 +57,10 @@ export function asCommand(vm) {
     ...pairs("--add-disk", vm.disks),
     ...(vm.bridges ?? []).map((bridge) => option("--bridge", bridge)),
     ...pairs("--label", vm.labels),
+    ...Object.entries(vm).flatMap(otherOption),
+    ...(count > 1 ? [`--count ${count}`] : []),
   ];
+  if (vm.network_config) parts.push(`--network-config <(printf %s ${shellWord(vm.network_config)})`);
   if (vm.ssh_keys?.length) parts.push(`--ssh-key <(printf '%s\\n' ${vm.ssh_keys.map(shellWord).join(" ")})`);
   if (!vm.start) parts.push("--no-start");
   if (!vm.user_data) return parts.join(" \\\n  ");
@@ -68,16 +86,17 @@ function block(text) {
   return `|${text.endsWith("\n") ? "" : "-"}\n${rows.map((row) => row && `  ${row}`).join("\n")}`;
 }
 
-/** @param {VmRequest} vm */
-export function asFile({ start, user_data, ...fields }) {
+/** @param {{start: boolean}} vm with the fields of a request */
+export function asFile({ start, ...fields }) {
   const rows = ["kind: vm"];
   for (const [key, value] of Object.entries(fields)) {
-    if (typeof value === "number") rows.push(`${key}: ${value}`);
+    if (typeof value === "number" || typeof value === "boolean") rows.push(`${key}: ${value}`);
+    else if (typeof value === "string" && /^(user_data|network_config)$/.test(key))
+      rows.push(`${key}: ${block(value)}`);
     else if (typeof value === "string") rows.push(`${key}: ${scalar(value)}`);
     else if (Array.isArray(value)) rows.push(`${key}:`, ...value.map((item) => `  - ${scalar(item)}`));
     else if (value) rows.push(`${key}:`, ...Object.entries(value).map(([k, v]) => `  ${scalar(k)}: ${scalar(v)}`));
   }
   if (!start) rows.push("running: false");
-  if (user_data) rows.push(`user_data: ${block(user_data)}`);
   return `${rows.join("\n")}\n`;
 }

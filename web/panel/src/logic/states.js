@@ -73,8 +73,8 @@ export function nodeState(node, now) {
   if (!node.alive) return { shape: "silent", text: node.since ? `Silent for ${age(node.since, now)}` : "Silent" };
   if (node.needs_version) return { shape: "failed", text: "Needs an upgrade" };
   if (node.witness) return { shape: "running", text: "Witness" };
-  if (node.evacuated) return { shape: "paused", text: node.vms ? "Evacuating" : "Evacuated" };
-  return node.cordoned ? { shape: "paused", text: "Cordoned" } : { shape: "running", text: "Online" };
+  if (node.evacuated) return { shape: "off", text: node.vms ? "Evacuating" : "Evacuated" };
+  return node.cordoned ? { shape: "off", text: "Cordoned" } : { shape: "running", text: "Online" };
 }
 
 /** @param {readonly ClusterNode[]} nodes */

@@ -6,7 +6,7 @@ import { actorText, effectText } from "../logic/history.js";
 import { labelsText, lines, parseLabels } from "../logic/labels.js";
 import { missingRight } from "../logic/rights.js";
 import { resource } from "../store/resource.js";
-import { route } from "../store/route.js";
+import { go, route } from "../store/route.js";
 import { store, whyNoChange } from "../store/store.js";
 import { ask } from "../ui/dialog.js";
 import { table } from "../ui/table.js";
@@ -45,14 +45,15 @@ const TOKEN_FIELDS = [
     label: "Scope",
     hint: "Optional. One KEY=VALUE on each line: the token sees only VMs with all these labels.",
   },
-  { name: "max_vms", kind: "number", label: "Most VMs in the scope", hint: "Optional, like the next three." },
+  { name: "max_vms", kind: "number", label: "Most VMs in the scope", hint: "Optional, like the next ones." },
   { name: "max_cpus", kind: "number", label: "Most CPUs in the scope" },
   { name: "max_memory", label: "Most memory in the scope" },
   { name: "max_disk", label: "Most disk space in the scope" },
+  { name: "bridges", label: "Bridges for the VMs in the scope", hint: "Separated by commas." },
 ];
 
 /** @param {Record<string, string>} values */
-async function createToken({ description, role, valid, scope, max_vms, max_cpus, max_memory, max_disk }) {
+async function createToken({ description, role, valid, scope, max_vms, max_cpus, max_memory, max_disk, bridges }) {
   const number = (/** @type {string} */ text) => (text ? Number(text) : undefined);
   const { token } = await send("POST", "/tokens", {
     description,
@@ -63,6 +64,7 @@ async function createToken({ description, role, valid, scope, max_vms, max_cpus,
     max_cpus: number(max_cpus),
     max_memory: max_memory || undefined,
     max_disk: max_disk || undefined,
+    bridges: bridges ? lines(bridges.replaceAll(",", "\n")) : undefined,
   });
   ask({
     title: "Your new token",
@@ -72,14 +74,14 @@ async function createToken({ description, role, valid, scope, max_vms, max_cpus,
 }
 
 /** @param {Api.ApiToken} token */
-function scopeText({ scope = {}, max_vms, max_cpus, max_memory, max_disk }) {
+function scopeText({ scope = {}, bridges = [], max_vms, max_cpus, max_memory, max_disk }) {
   const limits = [
     max_vms != null && count(max_vms, "VM"),
     max_cpus != null && count(max_cpus, "CPU"),
     max_memory != null && `${size(max_memory)} of memory`,
     max_disk != null && `${size(max_disk)} of disk`,
   ].filter(Boolean);
-  return `${labelsText(scope, ", ") || "All VMs"}${limits.length ? `; at most ${limits.join(", ")}` : ""}`;
+  return `${labelsText(scope, ", ") || "All VMs"}${limits.length ? `; at most ${limits.join(", ")}` : ""}${bridges.length ? `; bridges ${bridges.join(", ")}` : ""}`;
 }
 
 /** @param {Api.ApiToken} token */
@@ -106,7 +108,8 @@ function revoke({ id, description }) {
 
 export default view(html, (life) => {
   const refusal = missingRight(store.session, "admin");
-  const auditQuery = () => query({ actor: route.query.actor, before: route.query.before, limit: String(AUDIT_PAGE) });
+  const filter = () => ({ actor: route.query.actor, subject: route.query.subject, since: route.query.since });
+  const auditQuery = () => query({ ...filter(), before: route.query.before, limit: String(AUDIT_PAGE) });
   /** @type {import("../store/resource.js").Resource<Api.ApiToken[]>} */
   const tokens = resource(life, () => (refusal ? "" : "/tokens"));
   /** @type {import("../store/resource.js").Resource<Api.AuditEntry[]>} */
@@ -124,10 +127,26 @@ export default view(html, (life) => {
       reason: whyNoChange("admin"),
       run: () => ask({ title: "Create a token", fields: TOKEN_FIELDS, submit: "Create the token", run: createToken }),
     }),
+    filter: () => ({
+      label: "Filter…",
+      run: () =>
+        ask({
+          title: "Filter the audit log",
+          fields: [
+            {
+              name: "subject",
+              label: "About",
+              value: route.query.subject,
+              hint: "For example vm/web-1, node or token.",
+            },
+            { name: "since", label: "Since", value: route.query.since, hint: "A time such as 2026-03-01T12:00:00Z." },
+          ],
+          submit: "Filter",
+          run: (values) => go(`/access${query({ ...filter(), ...values })}`),
+        }),
+    }),
     older: () =>
-      audit.value?.length === AUDIT_PAGE
-        ? `/access${query({ actor: route.query.actor, before: `${audit.value[0].index}.0` })}`
-        : "",
+      audit.value?.length === AUDIT_PAGE ? `/access${query({ ...filter(), before: `${audit.value[0].index}.0` })}` : "",
     tokenTable: table({
       caption: "Tokens",
       empty: "There are no tokens.",
@@ -156,7 +175,8 @@ export default view(html, (life) => {
         { title: "Command", class: "mid nowrap", cell: (entry) => word(entry.command).replace(/\bvm\b/, "VM") },
         {
           title: "Effect",
-          cell: ({ effects = [] }) => effects.map((effect, index) => [index ? "; " : "", effectText(effect)]),
+          cell: ({ effects = [] }) =>
+            effects.map((effect, index) => [index ? "; " : "", effectText(effect, store.tokenNames)]),
         },
       ],
     }),

@@ -1,8 +1,9 @@
 // One node: its checks, pools and facts.
 import { restoreLost } from "../actions/backups/lost.js";
+import { acknowledge } from "../actions/checks.js";
 import { canFailOver, failOver } from "../actions/failover.js";
 import { cordon, evacuation, removeNode } from "../actions/nodes.js";
-import { send } from "../api/client.js";
+import { read, send } from "../api/client.js";
 import { onNode, vmsWith } from "../logic/addresses.js";
 import { count, moment, sentence, sizeOf, word } from "../logic/format.js";
 import { labelPatch, labelsText, parseLabels } from "../logic/labels.js";
@@ -10,7 +11,8 @@ import { memo } from "../logic/memo.js";
 import { nodeState } from "../logic/states.js";
 import { resource } from "../store/resource.js";
 import { route } from "../store/route.js";
-import { store, whyNoChange } from "../store/store.js";
+import { store, whyNoChange, whyNotAllowed } from "../store/store.js";
+import { charts } from "../ui/charts.js";
 import { ask } from "../ui/dialog.js";
 import { factList } from "../ui/lists.js";
 import { poolUse } from "../ui/node-table.js";
@@ -22,11 +24,12 @@ import html from "./node.html";
 const VERDICTS = {
   well: { shape: "running", text: "Fine" },
   unknown: { shape: "off", text: "Not checked" },
-  warning: { shape: "paused", text: "Warning" },
+  warning: { shape: "warn", text: "Warning" },
+  acknowledged: { shape: "off", text: "Acknowledged" },
   wrong: { shape: "failed", text: "Failed" },
 };
 /** @type {Record<string, string>} */
-const POOL_SHAPES = { ok: "running", degraded: "paused", low: "paused", full: "failed", unavailable: "failed" };
+const POOL_SHAPES = { ok: "running", degraded: "warn", low: "warn", full: "failed", unavailable: "failed" };
 
 const node = memo(
   () => [store.nodes, route.parts[1]],
@@ -105,6 +108,11 @@ export default view(html, (life) => {
       ...(shown.witness ? [] : [cordon(shown), evacuation(shown)]),
       removeNode(shown),
     ],
+    charts: charts(() => ({
+      path: `/nodes/${route.parts[1]}/usage`,
+      cpus: node()?.threads,
+      note: "Disk and network are the sums of its guests.",
+    })),
     facts: factList(() => facts(node())),
     pools: table({
       caption: "Pools",
@@ -132,13 +140,25 @@ export default view(html, (life) => {
       key: ({ check, topic, seen }) => `${check} ${topic} ${seen}`,
       columns: [
         { title: "Check", cell: ({ check, topic }) => topic ?? check },
-        { title: "Result", class: "lead", cell: ({ verdict }) => VERDICTS[verdict] ?? verdict },
+        {
+          title: "Result",
+          class: "lead",
+          cell: ({ verdict, acknowledged }) => VERDICTS[acknowledged ? "acknowledged" : verdict] ?? verdict,
+        },
         {
           title: "Details",
           cell: ({ seen, means, remedy }) =>
             [seen, means, remedy && `Remedy: ${remedy}`].flatMap((text) => (text ? [sentence(text)] : [])).join(" "),
         },
       ],
+      actions({ check, topic, verdict, acknowledged }) {
+        async function run() {
+          await acknowledge(route.parts[1], topic ?? check, !acknowledged);
+          report.value = await read(`/nodes/${route.parts[1]}/doctor`);
+        }
+        const label = acknowledged ? "Count it again" : "Acknowledge";
+        return verdict === "warning" ? [{ label, reason: whyNotAllowed("admin"), run }] : [];
+      },
     }),
   };
 });

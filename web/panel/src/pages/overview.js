@@ -1,17 +1,21 @@
 // The overview: what is wrong now and what to do about it, then nodes, VMs and recent events.
 import Alpine from "@alpinejs/csp";
+import { restoreLost } from "../actions/backups/lost.js";
+import { acknowledge } from "../actions/checks.js";
+import { canFailOver, failOver } from "../actions/failover.js";
 import { problemOf, read } from "../api/client.js";
 import { vmsWith } from "../logic/addresses.js";
 import { coverageSummary } from "../logic/coverage.js";
 import { filterState } from "../logic/filter.js";
 import { findings } from "../logic/findings.js";
-import { count, word } from "../logic/format.js";
+import { count, sentence, word } from "../logic/format.js";
 import { memo } from "../logic/memo.js";
 import { hasScope } from "../logic/rights.js";
 import { quorumText, stateShape } from "../logic/states.js";
 import { coalesce } from "../store/coalesce.js";
 import { resource } from "../store/resource.js";
-import { store } from "../store/store.js";
+import { store, whyNotAllowed } from "../store/store.js";
+import { ask } from "../ui/dialog.js";
 import { eventList } from "../ui/lists.js";
 import { nodeTable } from "../ui/node-table.js";
 import { svg } from "../ui/render.js";
@@ -69,6 +73,21 @@ function stateBar() {
   });
 }
 
+/** @param {import("../logic/findings.js").Finding} finding @returns {Action[]} */
+function actionsFor({ silentNode, check, remedy = "" }) {
+  if (check) {
+    const run = () => Promise.all(check.nodes.map((node) => acknowledge(node, check.name, true))).then(checkNodes);
+    return [{ label: "Acknowledge", name: `Acknowledge ${check.name}`, reason: whyNotAllowed("admin"), run }];
+  }
+  if (!silentNode) return [];
+  const vms = store.vms.filter((vm) => vm.node === silentNode);
+  return [
+    { label: "What to check…", run: () => ask({ title: `${silentNode} is silent`, text: sentence(remedy) }) },
+    ...(vms.some(canFailOver) ? [failOver(vms)] : []),
+    ...(vms.length ? [restoreLost(silentNode)] : []),
+  ];
+}
+
 function headline() {
   const number = found().length;
   if (number) return `${number === 1 ? "One thing needs" : `${number} things need`} your attention.`;
@@ -93,6 +112,7 @@ export default view(html, (life) => {
   return {
     found,
     headline,
+    actionsFor,
     states,
     events,
     coverage: memo(() => [statuses.value, targets.value, store.vms], coverageSummary),

@@ -16,7 +16,7 @@ const HTML = `<h1>Tasks</h1><div x-view="taskList"></div>
 </div>`;
 
 /** @type {Record<string, string>} */
-const SHAPES = { done: "running", failed: "failed", interrupted: "paused" };
+const SHAPES = { done: "running", failed: "failed", interrupted: "warn" };
 
 /** @param {Api.Task} task */
 const showLog = (task) =>

@@ -1,5 +1,5 @@
 // One template: its versions, the VMs that use them, and its settings.
-import { refreshTemplate, uploadImage } from "../actions/templates.js";
+import { filled, refreshTemplate, systemFields, uploadImage } from "../actions/templates.js";
 import { send } from "../api/client.js";
 import { count, moment, size } from "../logic/format.js";
 import { go, route } from "../store/route.js";
@@ -55,6 +55,19 @@ function makeNewest({ name }, { version }) {
   };
 }
 
+/** @param {Api.TemplateVersion} version @returns {Action} */
+function editSystem(version) {
+  /** @type {Dialog} */
+  const dialog = {
+    title: `The system in version ${version.version.slice(0, 8)}`,
+    text: "An empty field stays as it is.",
+    fields: systemFields(version),
+    submit: "Save",
+    run: (values) => send("PATCH", `/templates/${version.template}`, { ...filled(values), version: version.version }),
+  };
+  return { label: "System…", name: dialog.title, reason: whyNoChange("operator"), run: () => ask(dialog) };
+}
+
 /** @param {Api.Template} template @returns {Action} */
 function editSettings({ name, keep, manual_refresh }) {
   /** @type {Dialog} */
@@ -85,7 +98,6 @@ export default view(html, () => ({
   template,
   editSettings,
   actions: (/** @type {Api.Template} */ shown) => [refreshTemplate(shown), uploadImage(shown.name), remove(shown)],
-  isBootable: () => template()?.versions[0]?.format !== "iso",
   versions: table({
     caption: "Versions",
     rows: () => template()?.versions,
@@ -102,6 +114,7 @@ export default view(html, () => ({
       if (!shown) return [];
       return [
         ...(shown.versions[0].version === version.version ? [] : [makeNewest(shown, version)]),
+        editSystem(version),
         remove(shown, version),
       ];
     },
@@ -111,6 +124,9 @@ export default view(html, () => ({
     ["Refreshed", template()?.upstream ? (template()?.manual_refresh ? "On request" : "Automatically") : ""],
     ["Versions kept", template()?.keep ?? "All"],
     ["Format", template()?.versions[0]?.format],
-    ["Smallest disk", size(template()?.versions[0]?.virtual_size)],
+    ["Smallest disk", template()?.versions[0]?.format === "iso" ? "" : size(template()?.versions[0]?.virtual_size)],
+    ["Default user", template()?.versions[0]?.user ?? ""],
+    ["Instruction set", template()?.versions[0]?.arch ?? ""],
+    ["Firmware", template()?.versions[0]?.firmware?.toUpperCase() ?? ""],
   ]),
 }));

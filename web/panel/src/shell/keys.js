@@ -11,7 +11,7 @@ export function showHelp() {
     title: "Keys and search",
     text: "A VM is listed if it matches all words of the search.",
     lines: [
-      [typed("/"), "Search VMs"],
+      [typed("/ or Ctrl+K"), "Search VMs"],
       [typed("?"), "Show this help"],
       [typed("Esc"), "Close a dialog"],
       [typed("web"), "Part of the name"],
@@ -19,7 +19,7 @@ export function showHelp() {
       [typed("10.77.1."), "Start of the address"],
       [typed("node=n1 status=running"), "Node and state"],
       [typed("template=debian-13"), "Template"],
-      [typed('label.team="web shop"'), "Label"],
+      [typed('team="web shop"'), "Label"],
     ],
   });
 }
@@ -36,10 +36,10 @@ export function listenForKeys() {
     const [target] = event.composedPath();
     const isTyping =
       target instanceof Element && target.closest("input:not([type=checkbox]), textarea, select, [contenteditable]");
-    if (isTyping || event.ctrlKey || event.metaKey || openDialog() || !store.session) return;
-    if (event.key !== "/" && event.key !== "?") return;
+    const isWanted = event.ctrlKey || event.metaKey ? event.key === "k" : !isTyping && "/?".includes(event.key);
+    if (!isWanted || openDialog() || !store.session) return;
     event.preventDefault();
-    if (event.key === "/") focusSearch();
-    else showHelp();
+    if (event.key === "?") showHelp();
+    else focusSearch();
   });
 }

@@ -11,11 +11,10 @@ import { resumeSession } from "../store/session.js";
 import { store } from "../store/store.js";
 import { ESSENTIAL } from "../store/sync.js";
 import { warnBeforeClosing } from "../store/unsaved.js";
-import { openDialog } from "../ui/dialog.js";
+import { openDialog, perform } from "../ui/dialog.js";
 import { runningTasks, taskList, taskSummary } from "../ui/task-list.js";
 import { view } from "../ui/view.js";
 import { listenForKeys } from "./keys.js";
-import { showAccount, showMore } from "./menus.js";
 import { PLACES, pageOf, preloadPages } from "./pages.js";
 import html from "./shell.html";
 
@@ -63,7 +62,7 @@ function banner() {
   if (store.connection === "lost") {
     return {
       title: `${node} does not answer.`,
-      text: "Its VMs most likely keep running. This page shows the last known state and keeps trying to connect.",
+      text: "Its VMs most likely keep running. This page shows the last known state and keeps trying to connect. Another node asks you to sign in, with a token or through waifuctl panel.",
     };
   }
   if (store.cluster?.quorum === false) {
@@ -93,6 +92,11 @@ function limitation() {
   return store.session ? missingRight(store.session, "operator") : "";
 }
 
+const loadMenus = () => import("./menus.js");
+
+/** @param {"showAccount" | "showMore"} name */
+const fromMenus = (name) => perform({ label: "Menu", run: async () => (await loadMenus())[name]() });
+
 const taskCount = () => runningTasks().length + queue.jobs.filter(isUnfinished).length;
 
 export const shell = view(html, (life) => {
@@ -106,7 +110,7 @@ export const shell = view(html, (life) => {
   );
   life.watch(
     () => store.isLoaded,
-    (isLoaded) => isLoaded && preloadPages(),
+    (isLoaded) => isLoaded && Promise.allSettled([preloadPages(), loadMenus(), import("../actions/power-dialog.js")]),
   );
   // A page that replaces the focused link must not leave the keyboard at the top of the document.
   life.watch(
@@ -127,8 +131,8 @@ export const shell = view(html, (life) => {
     places: PLACES,
     dockPlaces: PLACES.filter((place) => place.icon),
     openDialog,
-    showAccount,
-    showMore,
+    showAccount: () => fromMenus("showAccount"),
+    showMore: () => fromMenus("showMore"),
     connection,
     banner,
     otherNodes,
@@ -141,7 +145,10 @@ export const shell = view(html, (life) => {
     hasStrip: () => Boolean(store.session) && route.parts[0] !== "tasks",
     reload: () => location.reload(),
     /** @param {string} href */
-    current: (href) => (href === `/${route.parts[0] === "create" ? "vms" : (route.parts[0] ?? "")}` ? "page" : null),
+    current: (href) =>
+      href === `/${["create", "import", "snapshots"].includes(route.parts[0]) ? "vms" : (route.parts[0] ?? "")}`
+        ? "page"
+        : null,
     votesText: () => `${votes(store.nodes).alive} of ${count(votes(store.nodes).all, "vote")}`,
     tasksText: () => (taskCount() ? count(taskCount(), "task") : "No tasks"),
     firstTasks: () => runningTasks().slice(0, 2).map(taskSummary),

@@ -72,10 +72,25 @@ export function report(result) {
 /** @param {string} title @param {unknown} error */
 export const reportFailure = (title, error) => report({ title, state: "failed", detail: failureText(error) });
 
-hooks.warned = (detail, vmId) => {
-  const vm = store.vms.find(({ id }) => id === vmId);
-  report({ title: `A change was made${vm ? ` to ${vm.name}` : ""}`, state: "warning", detail });
+/** What a request has done, by a part of its method and path. @type {[RegExp, string][]} */
+const DEEDS = [
+  [/schedules/, "Change a schedule of"],
+  [/^POST .*\/snapshots(\?|$)/, "Snapshot"],
+  [/\/(start|resume)/, "Start"],
+  [/\/stop/, "Stop"],
+  [/\/pause/, "Pause"],
+  [/^DELETE \/vms\/[^/]+$/, "Delete"],
+];
+
+hooks.warned = (detail, vmId, request) => {
+  const deed = DEEDS.find(([pattern]) => pattern.test(request))?.[1] ?? "Change";
+  const what = store.vms.find(({ id }) => id === vmId)?.name ?? "the cluster";
+  report({ title: `${deed} ${what}`, state: "warning", detail });
 };
+
+export function cancelWaiting() {
+  for (const job of queue.jobs) if (job.state === "waiting") job.cancel?.();
+}
 
 export function clearFinished() {
   queue.jobs = queue.jobs.filter(isUnfinished);

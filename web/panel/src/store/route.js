@@ -16,6 +16,9 @@ function current() {
 /** `visit` grows when the address changes, unless it only follows a renamed VM. */
 export const route = Alpine.reactive({ ...current(), visit: 0 });
 
+/** While this is true, Back stays on the page: it would discard what was typed into a dialog. */
+export const guard = { holdsPage: false };
+
 function navigated() {
   const next = current();
   Object.assign(route, next, { visit: route.visit + Number(next.page !== route.page) });
@@ -25,7 +28,10 @@ function navigated() {
 export function go(page, { replace = false, vmId } = {}) {
   const pathBefore = location.pathname;
   if (replace || page === route.page) history.replaceState({ vmId }, "", page);
-  else history.pushState({ vmId }, "", page);
+  else {
+    history.replaceState({ ...history.state, top: scrollY }, "");
+    history.pushState({ vmId }, "", page);
+  }
   navigated();
   if (location.pathname !== pathBefore) scrollTo(0, 0);
 }
@@ -42,8 +48,18 @@ export function followVm({ id, name }) {
   Object.assign(route, current());
 }
 
+/** The browser tries this too, but before the page has its height. @param {number} top */
+function scrollBack(top, frames = 60) {
+  if (document.documentElement.scrollHeight >= top + innerHeight - 1) scrollTo(0, top);
+  else if (frames) requestAnimationFrame(() => scrollBack(top, frames - 1));
+}
+
 export function followLinks() {
-  addEventListener("popstate", navigated);
+  addEventListener("popstate", ({ state }) => {
+    if (guard.holdsPage) return history.pushState({ vmId: route.vmId }, "", route.page);
+    navigated();
+    if (state?.top) setTimeout(() => scrollBack(state.top), 50);
+  });
   document.addEventListener("click", (event) => {
     const link = event.target instanceof Element ? event.target.closest("a") : null;
     const isPlainClick = !(event.defaultPrevented || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey);

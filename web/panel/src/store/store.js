@@ -11,6 +11,8 @@ export const store = Alpine.reactive({
   vms: /** @type {readonly Vm[]} */ ([]),
   nodes: /** @type {readonly ClusterNode[]} */ ([]),
   templates: /** @type {readonly Api.Template[]} */ ([]),
+  /** The plain settings of VMs that the cluster supports. */
+  settings: /** @type {readonly Api.VmSetting[]} */ ([]),
   tasks: /** @type {readonly Api.Task[]} */ ([]),
   /** The nodes whose tasks are missing, separated by commas. */
   missingTasks: /** @type {string | null} */ (null),

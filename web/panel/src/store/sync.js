@@ -34,11 +34,18 @@ const READERS = {
   },
   async cluster() {
     const { body, headers } = await readWithHeaders("/cluster");
+    const isUpgraded = body.feature_level !== store.cluster?.feature_level;
     store.cluster = body;
+    if (isUpgraded) refresh(["settings"]);
     store.stale = headers.get("waifu-stale") ?? "";
   },
   async templates() {
     store.templates = await read("/templates");
+  },
+  async settings() {
+    /** @type {Api.VmSetting[]} */
+    const all = await read("/schema/vm-settings");
+    store.settings = Object.freeze(all.filter(({ since }) => since <= (store.cluster?.feature_level ?? 1)));
   },
   async net() {
     store.net = await read("/net");

@@ -2,7 +2,7 @@
 import Alpine from "@alpinejs/csp";
 import { problemOf } from "../api/client.js";
 import { reportFailure } from "../store/queue.js";
-import { route } from "../store/route.js";
+import { guard, route } from "../store/route.js";
 import html from "./dialog.html";
 import { view } from "./view.js";
 
@@ -15,9 +15,11 @@ export const openDialog = () => state.shown;
 export function ask(dialog) {
   const shown = view(html, (life) => {
     const element = /** @type {HTMLDialogElement} */ (life.root.querySelector("dialog"));
-    const fields = dialog.fields ?? [];
-    const form = Alpine.reactive({ typed: "", isBusy: false, problem: dialog.problem });
+    const fields = [...(dialog.fields ?? [])].sort((a, b) => Number(a.isRare ?? 0) - Number(b.isRare ?? 0));
+    const form = Alpine.reactive({ typed: "", isBusy: false, showsRare: false, problem: dialog.problem });
     const isUnconfirmed = () => dialog.confirm !== undefined && form.typed.trim() !== dialog.confirm;
+    /** @param {Field} field */
+    const isInvalid = (field) => form.problem?.errors?.some((error) => error.field === field.name) ?? false;
     const openedAt = route.visit;
 
     function close() {
@@ -27,10 +29,20 @@ export function ask(dialog) {
 
     life.watch(
       () => route.visit,
-      (visit) => (visit === openedAt ? element.showModal() : close()),
+      (visit) => {
+        if (visit !== openedAt) return close();
+        element.showModal();
+        // The focus may be in a field at the end of a long dialog.
+        element.scrollTop = 0;
+      },
     );
+    element.addEventListener("input", () => Object.assign(guard, { holdsPage: true }));
     // Closing, rather than only removing it, returns the focus to the button that opened it.
-    life.signal.addEventListener("abort", () => element.close());
+    life.signal.addEventListener("abort", () => {
+      guard.holdsPage = false;
+      element.close();
+      dialog.closed?.();
+    });
 
     async function submit() {
       if (form.isBusy || isUnconfirmed()) return;
@@ -42,6 +54,8 @@ export function ask(dialog) {
         close();
       } catch (error) {
         form.problem = problemOf(error);
+        form.showsRare ||= fields.some((field) => field.isRare && isInvalid(field));
+        requestAnimationFrame(() => element.querySelector("[role=alert]")?.scrollIntoView({ block: "nearest" }));
         // The user may have closed the dialog while the request was running.
         if (state.shown !== shown && !dialog.isQueued) reportFailure(dialog.title, error);
       }
@@ -55,8 +69,8 @@ export function ask(dialog) {
       close,
       submit,
       isUnconfirmed,
-      /** @param {Field} field */
-      isInvalid: (field) => form.problem?.errors?.some((error) => error.field === field.name) ?? false,
+      isInvalid,
+      hasFolded: () => !form.showsRare && fields.some((field) => field.isRare),
       /** A menu closes when one of its entries has run. @param {Action} action @returns {Action} */
       entry: (action) => ({ ...action, run: () => Promise.resolve(action.run()).then(close) }),
     };

@@ -2,10 +2,9 @@
 import { read, send } from "../api/client.js";
 import { objectPage, query } from "../logic/addresses.js";
 import { age, fraction, moment, percent, sentence, sizeOf, word } from "../logic/format.js";
-import { effectText, newestFirst } from "../logic/history.js";
 import { memo } from "../logic/memo.js";
 import { vmState } from "../logic/states.js";
-import { clearFinished, isUnfinished, queue } from "../store/queue.js";
+import { cancelWaiting, clearFinished, isUnfinished, queue } from "../store/queue.js";
 import { store, whyNotAllowed } from "../store/store.js";
 import { ask } from "./dialog.js";
 import { table } from "./table.js";
@@ -73,7 +72,11 @@ export function taskSummary({ title, done, total }) {
 
 /** @param {Running} task */
 async function showLog(task) {
-  const events = newestFirst(await read(`/history/${task.object}${query({ limit: "20" })}`));
+  const { effectText } = await import("../logic/history.js");
+  const [kind, name] = task.object.split("/");
+  /** @type {Api.History} */
+  const history = await read(`/history/${kind}/${name}${query({ limit: "20" })}`);
+  const events = history.objects.flatMap((object) => (object.deleted_at ? [] : object.events)).reverse();
   const since = events.filter((event) => !task.started_at || Date.parse(event.at) >= Date.parse(task.started_at));
   ask({
     title: task.title,
@@ -98,12 +101,14 @@ function taskActions(task) {
  */
 const progress = (share, text) => (share === undefined ? text : { text, bar: { allocated: share }, class: "progress" });
 
-const JOB_SHAPES = { waiting: "off", running: "busy", done: "running", failed: "failed", warning: "paused" };
+const JOB_SHAPES = { waiting: "off", running: "busy", done: "running", failed: "failed", warning: "warn" };
 
 export const taskList = view(html, () => ({
   store,
   queue,
   clear: { label: "Clear finished", run: clearFinished },
+  cancelAll: { label: "Cancel all that wait", run: cancelWaiting },
+  hasWaiting: () => queue.jobs.some(({ state }) => state === "waiting"),
   hasFinished: () => !queue.jobs.every(isUnfinished),
   running: table({
     caption: "Running in the cluster",

@@ -6,7 +6,7 @@ type Cell = string | number | undefined | Piece | Cell[];
 interface Piece {
   text?: string;
   href?: string;
-  /** The shape of a state: `running`, `off`, `busy`, `paused`, `silent` or `failed`. */
+  /** The shape of a state: `running`, `off`, `busy`, `paused`, `warn`, `silent` or `failed`. */
   shape?: string;
   /** Fractions from 0 to 1. */
   bar?: { used?: number; allocated?: number };
@@ -33,6 +33,9 @@ interface Field {
   options?: { value: string; label: string }[];
   hint?: string;
   required?: boolean;
+  /** It is folded away at first. */
+  isRare?: boolean;
+  isMultiple?: boolean;
 }
 
 interface Dialog {
@@ -40,6 +43,8 @@ interface Dialog {
   text?: string;
   problem?: Problem;
   lines?: [Cell, Cell][];
+  /** The lines are titles with long texts. */
+  isPlan?: boolean;
   fields?: Field[];
   /** Texts to copy, each with a noun for its button. */
   copies?: { what: string; text: string }[];
@@ -54,6 +59,7 @@ interface Dialog {
   risk?: boolean;
   /** True if `run` uses the queue, which then reports a failure even after the dialog was closed. */
   isQueued?: boolean;
+  closed?(): void;
   /** The dialog stays open and shows the problem if this fails. */
   run?(values: Record<string, string>, form: FormData): unknown;
 }

@@ -110,7 +110,9 @@ const steps = {
       const requests = cluster.answers["/vms"]
         .filter(({ name }) => name.startsWith("dns-"))
         .map(({ id }) => page.waitForRequest(`**/vms/${id}/${path}`));
-      await Promise.all([button(page, label).click(), ...requests]);
+      const asks = ["stop", "reboot"].includes(path);
+      if (asks) await button(page, `${label}…`).click();
+      await Promise.all([button(page, asks ? `${label} 2 VMs` : label).click(), ...requests]);
     }
     await button(page, "Delete…").click();
     await sees(dialog(page), "dns-2");
@@ -170,6 +172,19 @@ const steps = {
       button(page, "Keep auto-1").click(),
     ]);
     await closeDialog(page);
+  },
+
+  async "a dead node is one finding, with its VMs and what can be done"(page, cluster) {
+    await open(page, cluster, inventCluster(300), "/");
+    await sees(page, "there is no KVM");
+    const about = page
+      .getByRole("main")
+      .locator(".finding")
+      .filter({ hasText: /\bume\b/ });
+    await sees(about, "ume does not answer");
+    assert.equal(await about.count(), 1);
+    await sees(about, "15 more");
+    await button(about, "Fail over…").waitFor();
   },
 
   ...backupSteps,

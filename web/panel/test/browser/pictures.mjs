@@ -1,4 +1,4 @@
-// Takes a picture of every page in three widths and both themes, with the invented cluster. They go to pictures/.
+// Takes a picture of every page in three widths and both themes, with 300 invented VMs. They go to pictures/.
 // An argument selects the pictures whose names match it: `npm run pictures -- 'vms-.*-dark'`.
 import { inventCluster } from "./invented/data.mjs";
 import { DIALOGS, PAGES } from "./invented/pages.mjs";
@@ -11,7 +11,7 @@ const SIZES = [
   { width: 390, height: 844 },
 ];
 const wanted = new RegExp(process.argv[2] ?? "");
-const cluster = await serve(inventCluster());
+const cluster = await serve(inventCluster(300));
 const browser = await launch();
 
 try {

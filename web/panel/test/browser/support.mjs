@@ -68,6 +68,11 @@ export const row = (page, name) =>
 
 /** Opens a page as a link does, without loading the document again. */
 export async function visit(page, path, text) {
+  // A dialog with typed text holds the page.
+  if (await dialog(page).count()) {
+    await page.keyboard.press("Escape");
+    await closed(page);
+  }
   await page.evaluate((to) => {
     history.pushState(null, "", to);
     dispatchEvent(new PopStateEvent("popstate"));

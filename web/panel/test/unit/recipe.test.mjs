@@ -2,7 +2,9 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
+import { compareSync } from "bcryptjs";
 import { parse } from "yaml";
+import { hashOf } from "../../src/logic/password.js";
 import { asCommand, asFile } from "../../src/logic/recipe.js";
 import { emptyDraft, requestOf } from "../../src/pages/create/draft.js";
 
@@ -71,8 +73,29 @@ test("the file is read back as the request", () => {
 });
 
 test("a size too small for the template is left out", () => {
-  assert.equal(requestOf(emptyDraft(), 2 ** 30).disk, "10G");
-  assert.equal(requestOf(emptyDraft(), 40 * 2 ** 30).disk, undefined);
+  assert.equal(requestOf(emptyDraft(), 2 ** 30, []).disk, "10G");
+  assert.equal(requestOf(emptyDraft(), 40 * 2 ** 30, []).disk, undefined);
+});
+
+test("a setting that the panel has never heard of becomes part of the request", () => {
+  const settings = [
+    { name: "turbo", default: false, choices: [] },
+    { name: "colour", default: "red", choices: ["red", "blue"] },
+  ];
+  const { turbo, colour } = requestOf({ ...emptyDraft(), settings: { turbo: "yes", colour: "red" } }, 0, settings);
+  assert.deepEqual([turbo, colour], [true, undefined]);
+});
+
+test("only the hash of a password joins the user's cloud-config", async () => {
+  const hash = await hashOf("pässword");
+  assert.ok(hash.startsWith("$2y$") && compareSync("pässword", hash));
+  const draft = { ...emptyDraft(), password: "pässword", hash, text: "#cloud-config\npackages: [git]" };
+  assert.deepEqual(parse(requestOf(draft, 0, []).user_data), {
+    packages: ["git"],
+    password: hash,
+    chpasswd: { expire: false },
+  });
+  assert.throws(() => requestOf({ ...draft, text: "#!/bin/sh\n" }, 0, []), /cannot be added/);
 });
 
 test("a private key never becomes part of a request", () => {

@@ -35,12 +35,13 @@ test("a VM must match every term of the filter", () => {
     "template=debian": "db",
     'label.env=prod,team="a, b"': "web-10",
     "10.77.2": "web-2",
+    'env=prod,team="a, b"': "web-10",
+    WEB: "web-10 web-2",
   };
   for (const [text, wanted] of Object.entries(expected)) assert.equal(matching(text), wanted, text);
 });
 
 test("mistakes in a filter are explained", () => {
-  assert.match(filterVms(VMS, "env=prod").mistake, /label\.<key>/);
   assert.match(filterVms(VMS, "status=up").mistake, /not a status/);
   assert.match(filterVms(VMS, 'label.a="b').mistake, /is missing/);
 });

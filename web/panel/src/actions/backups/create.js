@@ -1,10 +1,35 @@
 // Backing up a VM or the cluster's state now.
-import { send } from "../../api/client.js";
+
+import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { shortId, subjectOf } from "../../logic/backups.js";
 import { size } from "../../logic/format.js";
 import { ask } from "../../ui/dialog.js";
+import { nameOrCount } from "../vms.js";
 import { enqueueLong, targetField, whyNoTarget, whyNotFor } from "./rights-and-fields.js";
+
+/** @param {Vm | undefined} vm @param {string} target */
+async function create(vm, target) {
+  /** @type {Api.Backup} */
+  const backup = await (vm
+    ? send("POST", `/vms/${vm.id}/backups${query({ target })}`)
+    : send("POST", `/cluster/backups${query({ target })}`));
+  return `Backup ${shortId(backup)} added ${size(backup.added)} to ${backup.target}.`;
+}
+
+/** @param {readonly Vm[]} vms */
+export async function askToBackUp(vms) {
+  const targets = await read("/backup-targets");
+  if (!targets.length) throw new Error(whyNoTarget(targets));
+  ask({
+    title: `Back up ${nameOrCount(vms)}`,
+    fields: [targetField(targets)],
+    submit: "Back up",
+    run({ target }) {
+      for (const vm of vms) enqueueLong(`Back up ${vm.name}`, () => create(vm, target));
+    },
+  });
+}
 
 /**
  * It asks only if there are several targets.
@@ -13,13 +38,7 @@ import { enqueueLong, targetField, whyNoTarget, whyNotFor } from "./rights-and-f
  */
 export function backUp(vm, targets, obstacle) {
   const title = `Back up ${vm?.name ?? "the cluster's state"}`;
-  /** @param {Record<string, string>} values */
-  const start = ({ target }) =>
-    enqueueLong(title, async () => {
-      /** @type {Api.Backup} */
-      const backup = await send("POST", `${vm ? `/vms/${vm.id}` : "/cluster"}/backups${query({ target })}`);
-      return `Backup ${shortId(backup)} added ${size(backup.added)} to ${backup.target}.`;
-    });
+  const start = (/** @type {Record<string, string>} */ { target }) => enqueueLong(title, () => create(vm, target));
   const all = targets ?? [];
   return {
     label: all.length > 1 ? "Back up now…" : "Back up now",

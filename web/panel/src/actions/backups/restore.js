@@ -13,7 +13,7 @@ const post = (backup, options) => send("POST", `/backups/${backup.id}/restore${q
 
 /** @param {Api.Backup} backup @param {Record<string, string>} options @param {Api.Restored} plan */
 function askToConfirm(backup, options, { vm, replaced, notes }) {
-  const loss = `The present ${vm.name} is switched off and renamed, and keeps its disks. The restored VM has nothing that was written after the backup.`;
+  const loss = `The present ${vm.name} is switched off and renamed, and keeps its disks and snapshots. Its labels and its address pass to the restored VM, which has nothing that was written after the backup.`;
   /** @type {[Cell, Cell][]} */
   const lines = [
     ["Backup", `${shortId(backup)}, made ${madeAt(backup, store.now)}`],

@@ -51,7 +51,7 @@ function targetActions(target) {
 function targetState({ problem, pruning, sheet_confirmed }) {
   if (pruning) return { shape: "busy", text: `Pruning on ${pruning}` };
   if (problem) return { shape: "failed", text: "Pruning failed" };
-  return sheet_confirmed ? { shape: "running", text: "Fine" } : { shape: "paused", text: "Sheet not confirmed" };
+  return sheet_confirmed ? { shape: "running", text: "Fine" } : { shape: "warn", text: "Sheet not confirmed" };
 }
 
 /** @param {() => readonly Api.BackupTarget[] | undefined} rows */

@@ -4,12 +4,17 @@ import { problemOf, send } from "../../api/client.js";
 import { count, moment, sentence, size } from "../../logic/format.js";
 import { labelsText } from "../../logic/labels.js";
 import { isAboutUserData, userDataNotes } from "../../logic/notes.js";
+import { hashOf } from "../../logic/password.js";
 import { asCommand, asFile } from "../../logic/recipe.js";
+import { settingField } from "../../logic/settings.js";
+import { isIso, templateLabel } from "../../logic/templates.js";
 import { recall, remember } from "../../store/preferences.js";
+import { enqueue } from "../../store/queue.js";
 import { go, route } from "../../store/route.js";
 import { hosts, putVm, store, whyNoChange } from "../../store/store.js";
 import { trial } from "../../store/trial.js";
 import { warnBeforeClosing } from "../../store/unsaved.js";
+import { cloudInitFields } from "../../ui/cloud-init-fields.js";
 import { cloudConfigEditor, focusEditor } from "../../ui/editor.js";
 import { view } from "../../ui/view.js";
 import html from "./create.html";
@@ -20,12 +25,45 @@ const PICKS_MAX = 4;
 
 /** It outlives the page, so that a visit to another page loses nothing. It may hold secrets, so it is never stored. */
 const draft = Alpine.reactive(emptyDraft());
-warnBeforeClosing(() => draft.text.trim() !== "");
+/** The fields that the page fills in by itself are no loss. */
+const typed = (/** @type {object} */ fields) => JSON.stringify({ ...fields, template: "", keys: "", labels: "" });
+warnBeforeClosing(() => typed(draft) !== typed(emptyDraft()));
 
-const isIso = (/** @type {Api.Template} */ template) => template.versions[0]?.format === "iso";
-const templates = () => store.templates.filter((template) => !isIso(template));
-const newest = () => store.templates.find(({ name }) => name === draft.template)?.versions[0];
-const request = () => requestOf(draft, newest()?.virtual_size ?? 0);
+/** These have fields further up. */
+const PLACED = ["node_labels", "spread", "pool"];
+const COUNT_MAX = 100;
+
+const templates = () => [...store.templates].sort((a, b) => Number(isIso(a)) - Number(isIso(b)));
+const chosen = () => store.templates.find(({ name }) => name === draft.template);
+const installs = () => store.templates.some((template) => template.name === draft.template && isIso(template));
+const number = () => Number(draft.count);
+
+function request() {
+  if (!Number.isInteger(number()) || number() < 1 || number() > COUNT_MAX)
+    throw new Error(`the number of VMs must be from 1 to ${COUNT_MAX}`);
+  // An installer reads no cloud-init data.
+  const given = installs() ? { ...draft, keys: "", password: "", cd: "" } : draft;
+  return requestOf(given, installs() ? 0 : (chosen()?.versions[0]?.virtual_size ?? 0), store.settings);
+}
+
+/** Queues several VMs, which are named as by `create --count`. @param {ReturnType<typeof request>} vm */
+function createMany(vm) {
+  for (let index = 1; index <= number(); index++) {
+    const name = vm.name && `${vm.name}-${index}`;
+    enqueue(`Create ${name ?? "a VM"}`, async () => {
+      const created = await send("POST", "/vms", { ...vm, name });
+      return `${created.vm.name} is on ${created.vm.node}.`;
+    });
+  }
+  return "/vms";
+}
+
+/** @param {ReturnType<typeof request>} wanted */
+async function createOne(wanted) {
+  const { vm } = await send("POST", "/vms", wanted);
+  putVm(vm);
+  return `/vms/${vm.name}${installs() && wanted.start ? "/screen" : ""}`;
+}
 
 /** The request as a text, or the mistake in the form as a comment. */
 function preview(/** @type {(vm: ReturnType<typeof request>) => string} */ write) {
@@ -56,6 +94,23 @@ export default view(html, (life) => {
   life.watch(templates, (all) => {
     if (!all.some(({ name }) => name === draft.template)) draft.template = all[0]?.name ?? "";
   });
+  life.watch(chosen, (template) => {
+    if (!template?.versions.some(({ version }) => version === draft.version)) draft.version = "";
+  });
+  /** @type {import("../../store/resource.js").Resource<string>} */
+  const hashing = trial(
+    life,
+    () => draft.password,
+    () => hashOf(draft.password),
+  );
+  life.watch(
+    () => draft.password,
+    () => Object.assign(draft, { hash: "" }),
+  );
+  life.watch(
+    () => hashing.value,
+    (hash = "") => Object.assign(draft, { hash }),
+  );
 
   const key = () => (draft.template && !whyNoChange("vm") ? JSON.stringify(draft) : "");
   /** @type {import("../../store/resource.js").Resource<{placement: Api.Placement, warnings?: string[]}>} */
@@ -69,11 +124,11 @@ export default view(html, (life) => {
     if (sending.isBusy || obstacle()) return;
     sending.isBusy = true;
     try {
-      const { vm } = await send("POST", "/vms", request());
+      if (draft.password) draft.hash ||= await hashOf(draft.password);
+      const page = number() > 1 ? createMany(request()) : await createOne(request());
       remember("ssh-keys", draft.keys);
       Object.assign(draft, emptyDraft());
-      putVm(vm);
-      go(`/vms/${vm.name}`);
+      go(page);
     } catch (error) {
       sending.problem = problemOf(error);
       if (notes().some((note) => note.isError)) focusEditor(life.root);
@@ -105,8 +160,33 @@ export default view(html, (life) => {
         (name) => name && name !== "default",
       ),
     bridges: () => [...new Set([...offered((node) => node.bridges), ...draft.bridges])],
-    templateText: (/** @type {Api.Template} */ { versions: [version] }) =>
-      `${moment(version?.added_at, store.now)}, on ${count(version?.nodes?.length ?? 0, "node")}`,
+    installs,
+    templateLabel,
+    rare: cloudInitFields(draft),
+    olderVersions: () => chosen()?.versions.slice(1) ?? [],
+    versionText: (/** @type {Api.TemplateVersion} */ { version, added_at }) =>
+      `${version.slice(0, 8)}, ${moment(added_at, store.now)}`,
+    settings: () =>
+      store.settings
+        .filter(({ name }) => !PLACED.includes(name))
+        .map((setting) =>
+          settingField(setting, setting.choices.length || setting.default === true ? setting.default : ""),
+        ),
+    textOf: (/** @type {Field} */ { name, value }) => draft.settings[name] ?? value,
+    /** @param {string} name @param {HTMLInputElement} input */
+    setSetting(name, { type, checked, value }) {
+      draft.settings[name] = type === "checkbox" ? (checked ? "yes" : "") : value;
+    },
+    loginWarning: () =>
+      installs() || draft.keys.trim() || draft.password || /ssh_authorized_keys|ssh_import_id|passw/.test(draft.text)
+        ? ""
+        : "There is no SSH key and no password. Unless the image or the cluster's defaults have one, you cannot log in.",
+    /** @param {Api.Template} template */
+    templateText(template) {
+      const [version] = template.versions;
+      if (isIso(template)) return "Installer (ISO)";
+      return `${moment(version?.added_at, store.now)}, on ${count(version?.nodes?.length ?? 0, "node")}`;
+    },
     nameHint: () =>
       draft.name.trim()
         ? `Other guests reach it as ${draft.name.trim()}.${store.net?.domain ?? ""}`
@@ -117,10 +197,11 @@ export default view(html, (life) => {
         .map(({ field, message }) => `${field}: ${message}`)
         .join("; "),
     warnings: () => (check.value?.warnings ?? []).filter((warning) => !isAboutUserData(warning)),
-    placementReason: () => sentence(check.value?.placement.reason ?? ""),
+    placementReason: () =>
+      sentence(check.value?.placement.reason.replace(/first by name.*/, "no other node fits better") ?? ""),
     candidates: () => candidates(check.value?.placement),
-    command: () => preview(asCommand),
-    file: () => preview((vm) => asFile({ ...vm, name: vm.name ?? "my-vm" })),
+    command: () => preview((vm) => asCommand(vm, number())),
+    file: () => preview((vm) => asFile(Object.assign(vm, { name: vm.name ?? "my-vm" }))),
     addDisk: () =>
       draft.disks.push({ name: draft.disks.length ? `data${draft.disks.length + 1}` : "data", size: "10G" }),
   };

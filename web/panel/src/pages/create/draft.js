@@ -1,6 +1,8 @@
 // What the user has entered for a new VM, and the request that follows from it.
 import { publicKeys } from "../../logic/keys.js";
 import { parseLabels } from "../../logic/labels.js";
+import { withPassword } from "../../logic/password.js";
+import { settingValue } from "../../logic/settings.js";
 
 export const SIZES = [
   { id: "small", title: "Small", text: "1 CPU, 1 GiB, 10 GiB", cpus: 1, memory: "1G", disk: 10 },
@@ -12,11 +14,22 @@ export function emptyDraft() {
   return {
     name: "",
     template: "",
+    version: "",
+    count: "1",
     size: "small",
     cpus: "1",
     memory: "1G",
     disk: "",
     keys: "",
+    password: "",
+    /** The hash of the password; empty while it is computed. */
+    hash: "",
+    /** The texts of the plain settings that the user has changed. */
+    settings: /** @type {Record<string, string>} */ ({}),
+    memoryMax: "",
+    network: "",
+    datasource: "no_cloud",
+    imds: "any",
     node: "",
     nodeLabels: "",
     spread: "",
@@ -35,9 +48,10 @@ export function emptyDraft() {
 /**
  * Throws if the draft has a mistake that the server could not report.
  * @param {ReturnType<typeof emptyDraft>} draft @param {number} leastDisk the template's size in bytes
+ * @param {readonly Api.VmSetting[]} settings
  * @returns {import("../../logic/recipe.js").VmRequest}
  */
-export function requestOf(draft, leastDisk) {
+export function requestOf(draft, leastDisk, settings) {
   const preset = SIZES.find(({ id }) => id === draft.size);
   const keys = publicKeys(draft.keys);
   const labels = parseLabels(draft.labels);
@@ -45,9 +59,19 @@ export function requestOf(draft, leastDisk) {
   if (Object.keys(disks).length < draft.disks.length) throw new Error("two disks have the same name");
   // Without a size, the server chooses one that is large enough for the template.
   const presetDisk = preset && preset.disk * 2 ** 30 >= leastDisk ? `${preset.disk}G` : "";
+  const text = withPassword(draft.text, draft.password, draft.hash);
+  const changed = settings
+    .filter(({ name }) => name in draft.settings)
+    .flatMap((setting) => {
+      const given = draft.settings[setting.name].trim();
+      const value = settingValue(setting, given);
+      // The cluster chooses some texts by itself, so one that was typed counts even if it is the default.
+      const isTyped = given && typeof value === "string" && !setting.choices.length;
+      return isTyped || value !== setting.default ? [[setting.name, value]] : [];
+    });
   return {
     name: draft.name.trim() || undefined,
-    template: draft.template,
+    template: draft.template + (draft.version && `@${draft.version.slice(0, 12)}`),
     cpus: preset?.cpus ?? Number(draft.cpus),
     memory: preset?.memory ?? draft.memory.trim(),
     disk: (preset ? presetDisk : draft.disk.trim()) || undefined,
@@ -61,7 +85,12 @@ export function requestOf(draft, leastDisk) {
     bridges: draft.bridges.length ? [...draft.bridges] : undefined,
     labels: Object.keys(labels).length ? labels : undefined,
     ssh_keys: keys.length ? keys : undefined,
-    user_data: draft.text.trim() ? draft.text : undefined,
+    memory_max: draft.memoryMax.trim() || undefined,
+    ...Object.fromEntries(changed),
+    datasource: draft.datasource === "no_cloud" ? undefined : draft.datasource,
+    imds: draft.imds === "any" ? undefined : draft.imds,
+    network_config: draft.network.trim() ? draft.network : undefined,
+    user_data: text.trim() ? text : undefined,
     start: draft.start,
   };
 }

@@ -9,11 +9,12 @@ import { resource } from "../../store/resource.js";
 import { store, whyNoChange } from "../../store/store.js";
 import { trial } from "../../store/trial.js";
 import { warnBeforeClosing } from "../../store/unsaved.js";
+import { cloudInitFields } from "../../ui/cloud-init-fields.js";
 import { cloudConfigEditor, focusEditor } from "../../ui/editor.js";
 import { view } from "../../ui/view.js";
 import html from "./cloud-config.html";
 
-/** `base` is the stored document from which the edit began. @typedef {{text: string, keys: string, base?: Api.CloudInit}} Draft */
+/** `base` is the stored document from which the edit began. @typedef {{text: string, keys: string, network: string, datasource: string, imds: string, base?: Api.CloudInit}} Draft */
 
 /** By the VM's id. They outlive the tab, so that no text is lost. @type {Map<string, Draft>} */
 const drafts = new Map();
@@ -22,9 +23,14 @@ const drafts = new Map();
 const fieldsOf = (stored) => ({
   text: typeof stored?.user_data === "string" ? stored.user_data : "",
   keys: (stored?.ssh_keys ?? []).join("\n"),
+  network: typeof stored?.network_config === "string" ? stored.network_config : "",
+  datasource: stored?.datasource ?? "no_cloud",
+  imds: stored?.imds ?? "any",
 });
 /** @param {Draft} draft */
-const isEdited = ({ text, keys, base }) => text !== fieldsOf(base).text || keys !== fieldsOf(base).keys;
+const edited = ({ text, keys, network, datasource, imds }) => JSON.stringify({ text, keys, network, datasource, imds });
+/** @param {Draft} draft */
+const isEdited = (draft) => edited(draft) !== edited(fieldsOf(draft.base));
 /** @param {Draft} draft */
 const isBinary = ({ base }) => typeof base?.user_data === "object" && base.user_data !== null;
 
@@ -33,7 +39,14 @@ warnBeforeClosing(() => [...drafts.values()].some(isEdited));
 /** The whole document, because PUT replaces it. @param {Draft} draft */
 function documentOf(draft) {
   const text = draft.text.trim() ? draft.text : undefined;
-  return { ...draft.base, user_data: isBinary(draft) ? draft.base?.user_data : text, ssh_keys: publicKeys(draft.keys) };
+  const isSameNetwork = draft.network === fieldsOf(draft.base).network;
+  return {
+    user_data: isBinary(draft) ? draft.base?.user_data : text,
+    network_config: isSameNetwork ? draft.base?.network_config : draft.network.trim() ? draft.network : undefined,
+    ssh_keys: publicKeys(draft.keys),
+    datasource: draft.datasource,
+    imds: draft.imds,
+  };
 }
 
 /** @param {() => Vm} vm */
@@ -42,7 +55,7 @@ export function cloudConfigTab(vm) {
     const refusal = missingRight(store.session, "vm");
     const path = () => `/vms/${vm().id}/cloud-init`;
     /** @type {Draft} */
-    const draft = drafts.get(vm().id) ?? Alpine.reactive({ text: "", keys: "" });
+    const draft = drafts.get(vm().id) ?? Alpine.reactive(fieldsOf(undefined));
     drafts.set(vm().id, draft);
     const form = Alpine.reactive({
       rerun: false,
@@ -59,9 +72,11 @@ export function cloudConfigTab(vm) {
       () => JSON.stringify(stored.value),
       () => stored.value && !isEdited(draft) && beginFrom(stored.value),
     );
-    const key = () => (draft.base && !whyNoChange("vm") ? JSON.stringify([draft.text, draft.keys]) : "");
+    const key = () => (draft.base && !whyNoChange("vm") ? edited(draft) : "");
     /** @type {import("../../store/resource.js").Resource<{warnings?: string[]}>} */
-    const check = trial(life, key, async () => send("PUT", `${path()}?dry_run=true`, documentOf(draft)));
+    const check = trial(life, key, async () =>
+      send("PUT", `/vms/${vm().id}/cloud-init?dry_run=true`, documentOf(draft)),
+    );
     life.watch(key, () => Object.assign(form, { problem: undefined }));
     const notes = () => userDataNotes(check.value?.warnings ?? [], form.problem ?? check.problem);
 
@@ -99,6 +114,7 @@ export function cloudConfigTab(vm) {
     return {
       refusal,
       draft,
+      rare: cloudInitFields(draft),
       form,
       stored,
       submit,

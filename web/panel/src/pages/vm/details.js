@@ -2,8 +2,9 @@
 import { canFailOver, failOver } from "../../actions/failover.js";
 import { query } from "../../logic/addresses.js";
 import { completeVm } from "../../logic/defaults.js";
-import { age, word } from "../../logic/format.js";
+import { age, capitalized } from "../../logic/format.js";
 import { memo } from "../../logic/memo.js";
+import { settingName } from "../../logic/settings.js";
 import { vmReason, vmState } from "../../logic/states.js";
 import { resource } from "../../store/resource.js";
 import { route } from "../../store/route.js";
@@ -12,6 +13,7 @@ import { perform } from "../../ui/dialog.js";
 import { lazy } from "../../ui/lazy.js";
 import { view } from "../../ui/view.js";
 import html from "./details.html";
+import { takeBack } from "./edit.js";
 import { powerActions, reboot } from "./power.js";
 import { summaryTab } from "./summary.js";
 
@@ -77,9 +79,11 @@ export function details(first) {
         return Object.entries(texts).flatMap(([what, text]) => (text ? [{ what, text }] : []));
       },
       changes: () => (["", "hardware", "cloud-config"].includes(currentTab().id) && vm().status.changes) || [],
-      fieldName: (/** @type {string} */ field) => (field === "cpus" ? "CPUs" : word(field)),
+      fieldName: (/** @type {string} */ field) => capitalized(settingName(field)),
       power: () => [...(vm().status.silent && canFailOver(vm()) ? [failOver([vm()])] : []), ...powerActions(vm())],
-      rebootNow: () => ({ ...reboot(vm()), label: "Reboot now" }),
+      rebootNow: () => ({ ...reboot(vm()), label: "Reboot now…" }),
+      takeBack: () => takeBack(vm()),
+      why: (/** @type {string} */ text) => text.replace("--memory-max", "Resize"),
       showMenu: () => perform({ label: "More actions", run: async () => (await loadMenu()).showMenu(vm) }),
     };
   });

@@ -3,11 +3,12 @@
 import { isOnCeph } from "../../actions/failover.js";
 import { changeVm, power } from "../../actions/vms.js";
 import { read } from "../../api/client.js";
-import { sizeInput } from "../../logic/format.js";
+import { sizeInput, sizeValue } from "../../logic/format.js";
 import { labelPatch, labelsText, parseLabels } from "../../logic/labels.js";
+import { settingField, settingValue, valueIn } from "../../logic/settings.js";
 import { enqueue } from "../../store/queue.js";
-import { ask, optionsOf } from "../../ui/dialog.js";
-import { RESTART_POLICIES } from "./edit.js";
+import { store } from "../../store/store.js";
+import { ask } from "../../ui/dialog.js";
 
 /** How often the owner is asked whether it has applied a change, a second apart. */
 const POLLS_MAX = 120;
@@ -23,18 +24,6 @@ const WHEN = {
   ],
 };
 
-/** @type {Field} */
-const FAILOVER = {
-  name: "failover",
-  kind: "select",
-  label: "Failover",
-  options: [
-    { value: "manual", label: "Manual" },
-    { value: "automatic", label: "Automatic" },
-  ],
-  hint: "If automatic, another node starts the VM when its node is lost. That needs three nodes that vote.",
-};
-
 /** Only the owner knows whether the guest could apply a change. @param {Vm} changed */
 async function rebootIfNeeded(changed) {
   for (let poll = 0; poll < POLLS_MAX; poll++) {
@@ -42,7 +31,7 @@ async function rebootIfNeeded(changed) {
     const vm = await read(`/vms/${changed.id}`);
     if (!vm.status.pending) {
       if (!vm.status.waits?.length) return "Applied without a reboot.";
-      await power(vm, "reboot");
+      await power(vm, "Reboot");
       return "It is being rebooted to apply the change.";
     }
     await new Promise((resolve) => setTimeout(resolve, 1000));
@@ -81,70 +70,55 @@ export function askToResize(vm) {
       label: "Memory",
       value: sizeInput(vm.memory),
       required: true,
-      hint: `For example 512M or 4G.${limit}`,
+      hint: `For example 512M, 4G or +1G.${limit}`,
     },
     {
       name: "disk",
       label: "Root disk",
       value: sizeInput(vm.disk),
       required: true,
-      hint: "Disks can grow, but not shrink.",
+      hint: "Disks can grow, but not shrink. +5G adds to it.",
+    },
+    {
+      name: "memory_max",
+      label: "Memory can grow to",
+      value: sizeInput(vm.memory_max),
+      hint: "While the guest runs. This much is allocated. Empty means its memory.",
+      isRare: true,
     },
   ];
-  askToEdit(vm, { title: `Resize ${vm.name}`, submit: "Resize", fields }, { cpus: Number });
+  askToEdit(
+    vm,
+    { title: `Resize ${vm.name}`, submit: "Resize", fields },
+    {
+      cpus: Number,
+      memory: (text) => sizeValue(text, vm.memory),
+      disk: (text) => sizeValue(text, vm.disk),
+      memory_max: (text) => sizeValue(text, vm.memory_max ?? vm.memory) || null,
+    },
+  );
 }
 
 /** @param {Vm} vm */
 export function askForSettings(vm) {
-  /** @type {Field[]} */
-  const fields = [
-    { name: "description", kind: "lines", label: "Description", value: vm.description },
-    {
-      name: "labels",
-      kind: "lines",
-      label: "Labels",
-      value: labelsText(vm.labels),
-      hint: "One KEY=VALUE on each line.",
-    },
-    {
-      name: "node_labels",
-      label: "Its node must have",
-      value: vm.node_labels,
-      hint: "For example disk=nvme,room=a. A change does not move the VM.",
-    },
-    {
-      name: "spread",
-      label: "Spread by",
-      value: vm.spread,
-      hint: "The key of a label. VMs with the same value go to different nodes.",
-    },
-    {
-      name: "restart",
-      kind: "select",
-      label: "Restart it",
-      options: RESTART_POLICIES,
-      value: vm.restart ?? "on_failure",
-    },
-    ...(vm.failover || isOnCeph(vm) ? [{ ...FAILOVER, value: vm.failover ?? "manual" }] : []),
-    {
-      name: "firmware",
-      kind: "select",
-      label: "Firmware",
-      options: optionsOf(["bios", "uefi"]),
-      value: vm.firmware ?? "bios",
-    },
-    {
-      name: "autostart",
-      kind: "check",
-      label: "Start it when its node starts",
-      value: vm.autostart === false ? "" : "yes",
-    },
-    { name: "protected", kind: "check", label: "Protect it from deletion", value: vm.protected ? "yes" : "" },
-  ];
-  const parsers = {
-    labels: (/** @type {string} */ text) => labelPatch(vm.labels, parseLabels(text)),
-    autostart: Boolean,
-    protected: Boolean,
-  };
+  const fields = store.settings.map((setting) => settingField(setting, valueIn(setting, vm)));
+  for (const field of fields) if (field.name === "failover") field.isRare = !isOnCeph(vm);
+  const hint = "One KEY=VALUE on each line.";
+  fields.splice(1, 0, { name: "labels", kind: "lines", label: "Labels", value: labelsText(vm.labels), hint });
+  /** @type {Record<string, (text: string) => unknown>} */
+  const parsers = { labels: (text) => labelPatch(vm.labels, parseLabels(text)) };
+  for (const setting of store.settings) parsers[setting.name] = (text) => settingValue(setting, text);
   askToEdit(vm, { title: `Settings of ${vm.name}`, submit: "Save", fields }, parsers);
+}
+
+/** Sets what waits for the next start to what the running guest has. @param {Vm} vm */
+export async function takeBack(vm) {
+  const isPlain = (/** @type {string} */ field) => store.settings.some(({ name }) => name === field);
+  const changes = vm.status.changes ?? [];
+  const possible = changes.filter(({ field }) => isPlain(field) || /^(cpus|memory|memory_max)$/.test(field));
+  if (!possible.length) throw new Error("changes of disks, cards and cloud-init cannot be taken back here");
+  await changeVm(
+    vm,
+    Object.fromEntries(possible.map(({ field, now }) => [field, field === "cpus" ? Number(now) : now])),
+  );
 }

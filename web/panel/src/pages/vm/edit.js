@@ -1,12 +1,6 @@
 // The buttons that resize a VM and edit its settings. Their dialogs are loaded when they are first needed.
 import { whyNoChange } from "../../store/store.js";
 
-export const RESTART_POLICIES = [
-  { value: "on_failure", label: "After a crash" },
-  { value: "always", label: "Whenever it stops" },
-  { value: "never", label: "Never" },
-];
-
 const load = () => import("./edit-dialogs.js");
 
 /** @param {Vm} vm @returns {Action} */
@@ -21,4 +15,11 @@ export const editSettings = (vm) => ({
   label: "Edit settings…",
   reason: whyNoChange("vm"),
   run: async () => (await load()).askForSettings(vm),
+});
+
+/** @param {Vm} vm @returns {Action} */
+export const takeBack = (vm) => ({
+  label: "Take back",
+  reason: whyNoChange("vm"),
+  run: async () => (await load()).takeBack(vm),
 });

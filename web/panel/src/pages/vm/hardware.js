@@ -1,14 +1,20 @@
 // The hardware of a VM: disks, the CD drive, network cards, and the machine.
 import { changeVm } from "../../actions/vms.js";
-import { size, sizeInput } from "../../logic/format.js";
+import { read, send } from "../../api/client.js";
+import { query } from "../../logic/addresses.js";
+import { size, sizeInput, sizeValue } from "../../logic/format.js";
+import { hasScope } from "../../logic/rights.js";
+import { settingFact } from "../../logic/settings.js";
+import { isIso, NO_ISO } from "../../logic/templates.js";
 import { resource } from "../../store/resource.js";
-import { store, whyNoChange } from "../../store/store.js";
+import { putVm, store, whyNoChange } from "../../store/store.js";
 import { ask, optionsOf } from "../../ui/dialog.js";
 import { factList } from "../../ui/lists.js";
 import { table } from "../../ui/table.js";
 import { view } from "../../ui/view.js";
-import { resize } from "./edit.js";
+import { editSettings, resize } from "./edit.js";
 import html from "./hardware.html";
+import { bootFromCd } from "./menu.js";
 
 /** The root disk has an empty name. @typedef {{name: string, size?: number, pool: string}} Disk */
 
@@ -16,6 +22,9 @@ import html from "./hardware.html";
 const ownerOf = (vm) => store.nodes.find(({ name }) => name === vm.node);
 /** @param {Vm} vm */
 const poolsOf = (vm) => ownerOf(vm)?.pools.map(({ name }) => name) ?? [];
+
+/** The name of the disk in a file of a node. @param {string} file */
+const diskNameOf = (file) => /\.data\d+-([^.]+)/.exec(file)?.[1] ?? "";
 
 /** An action that opens a dialog. @param {string} label @param {Dialog} dialog @param {string} [obstacle] @returns {Action} */
 const asking = (label, dialog, obstacle = "") => ({
@@ -47,11 +56,14 @@ function diskActions(vm, disk) {
         label: "New size",
         value: sizeInput(disk.size),
         required: true,
-        hint: "Disks cannot shrink again.",
+        hint: "+5G adds to it. Disks cannot shrink again.",
       },
     ],
     submit: "Grow",
-    run: (values) => changeVm(vm, name ? { disks: { [name]: values.size } } : { disk: values.size }),
+    run(values) {
+      const wanted = sizeValue(values.size, disk.size);
+      return changeVm(vm, name ? { disks: { [name]: wanted } } : { disk: wanted });
+    },
   });
   const move = asking(
     "Move…",
@@ -76,7 +88,41 @@ function diskActions(vm, disk) {
     },
     vm.protected ? "The VM is protected." : "",
   );
-  return name ? [grow, move, remove] : [grow, move];
+  const detach = asking("Detach…", {
+    title: `Detach ${title}`,
+    text: "The guest loses the disk, so unmount it first. Its data is kept, and an admin can attach it again.",
+    submit: `Detach ${name}`,
+    run: async () => putVm(await send("POST", `/vms/${vm.id}/disks/${name}/detach`)),
+  });
+  return name ? [grow, move, detach, remove] : [grow, move];
+}
+
+/** @param {Vm} vm @returns {Action} */
+function attachDisk(vm) {
+  async function run() {
+    /** @type {Api.HostDisks} */
+    const { disks } = await read("/disks");
+    const unused = disks.filter(({ node, standing }) => node === vm.node && standing === "unclaimed");
+    if (!unused.length) throw new Error(`${vm.node} has no unused disk`);
+    const options = unused.map((disk) => ({
+      value: disk.file,
+      label: `${diskNameOf(disk.file) || "root"} of ${disk.vm ?? "a deleted VM"}, ${size(disk.size)} used (${disk.file})`,
+    }));
+    ask({
+      title: "Attach an unused disk",
+      fields: [
+        { name: "file", kind: "select", label: "Disk", options },
+        { name: "disk", label: "Name", required: true, hint: "The guest finds it at /dev/disk/by-id/virtio-NAME." },
+      ],
+      submit: "Attach",
+      async run({ file, disk }) {
+        const target = query({ vm: vm.id, disk });
+        const name = encodeURIComponent(file);
+        putVm(await send("POST", `/disks/${vm.node}/${name}/attach${target}`, undefined, { vmId: vm.id }));
+      },
+    });
+  }
+  return { label: "Attach a disk…", reason: whyNoChange("admin"), run };
 }
 
 /** @param {Vm} vm */
@@ -106,7 +152,7 @@ function addDisk(vm) {
 /** @param {Vm} vm @returns {Action} */
 function changeCd(vm) {
   if (vm.cd) return { label: "Eject", reason: whyNoChange("vm"), run: () => changeVm(vm, { cd: null }) };
-  const isos = store.templates.filter(({ versions }) => versions[0]?.format === "iso").map(({ name }) => name);
+  const isos = store.templates.filter(isIso).map(({ name }) => name);
   return asking(
     "Insert a CD…",
     {
@@ -115,7 +161,7 @@ function changeCd(vm) {
       submit: "Insert",
       run: ({ cd }) => changeVm(vm, { cd }),
     },
-    isos.length ? "" : "No template is an ISO image. Upload one on the page Templates.",
+    isos.length ? "" : NO_ISO,
   );
 }
 
@@ -153,6 +199,21 @@ export function hardwareTab(vm) {
   return view(html, (life) => {
     /** @type {import("../../store/resource.js").Resource<{disks: {name?: string, pool: string}[], problem?: string}>} */
     const actual = resource(life, () => `/vms/${vm().id}/disks`, { seconds: 5 });
+    /** @type {import("../../store/resource.js").Resource<Api.HostDisks>} */
+    const files = resource(life, () => (hasScope(store.session) ? "" : "/disks"), {
+      seconds: 120,
+      followsChanges: false,
+    });
+    /** @param {Disk} disk */
+    const used = ({ name }) =>
+      files.value?.disks.find(
+        (file) =>
+          file.vm_id === vm().id &&
+          file.node === vm().node &&
+          file.standing === "used" &&
+          file.file.endsWith(".qcow2") &&
+          diskNameOf(file.file) === name,
+      )?.size;
     /** @param {Disk} disk */
     function poolText({ name, pool }) {
       const now = actual.value?.disks.find((disk) => (disk.name ?? "") === name)?.pool ?? pool;
@@ -161,6 +222,9 @@ export function hardwareTab(vm) {
     return {
       diskProblem: () => (actual.value?.problem ? { detail: actual.value.problem } : actual.problem),
       addDisk: () => addDisk(vm()),
+      attachDisk: () => attachDisk(vm()),
+      bootFromCd: () => bootFromCd(vm()),
+      editSettings: () => editSettings(vm()),
       addCard: () => addCard(vm()),
       changeCd: () => changeCd(vm()),
       resize: () => resize(vm()),
@@ -173,6 +237,7 @@ export function hardwareTab(vm) {
           { title: "Name", cell: (disk) => disk.name || "root" },
           { title: "Pool", isLabelled: true, cell: poolText },
           { title: "Size", class: "num", cell: (disk) => size(disk.size) },
+          { title: "Used", class: "num", isLabelled: true, cell: (disk) => size(used(disk)) },
         ],
         actions: (disk) => diskActions(vm(), disk),
       }),
@@ -191,9 +256,7 @@ export function hardwareTab(vm) {
         ["CPUs", vm().cpus],
         ["Memory", size(vm().memory)],
         ["Memory can grow to", size(vm().memory_max ?? vm().memory)],
-        ["CPU model", vm().cpu_model],
-        ["Machine type", vm().machine ?? "newest"],
-        ["Firmware", vm().firmware?.toUpperCase()],
+        ...store.settings.filter(({ waits }) => waits).map((setting) => settingFact(setting, vm())),
       ]),
     };
   });

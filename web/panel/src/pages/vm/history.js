@@ -1,9 +1,8 @@
-// All events of a VM's name, newest first, a page at a time.
+// All events of a VM, newest first, a page at a time.
 import Alpine from "@alpinejs/csp";
 import { query } from "../../logic/addresses.js";
-import { newestFirst } from "../../logic/history.js";
 import { resource } from "../../store/resource.js";
-import { eventList } from "../../ui/lists.js";
+import { eventList, eventsOf } from "../../ui/lists.js";
 import { view } from "../../ui/view.js";
 
 const HTML = `<div class="mild below" x-problem="history.problem"></div>
@@ -19,11 +18,16 @@ export function historyTab(vm) {
     const page = Alpine.reactive({ before: "" });
     /** @type {import("../../store/resource.js").Resource<Api.History>} */
     const history = resource(life, () => `/history/vm/${vm().name}${query(page)}`);
+    const events = () => eventsOf(history.value, vm().id);
     return {
       page,
       history,
-      older: () => history.value?.more ?? "",
-      events: eventList(() => history.value && newestFirst(history.value)),
+      // Before its creation there are only the events of other VMs with its name.
+      older: () =>
+        events()?.some(({ kind, changes }) => kind === "created" && !changes.some(({ field }) => field === "undeleted"))
+          ? ""
+          : (history.value?.more ?? ""),
+      events: eventList(events),
     };
   });
 }

@@ -1,13 +1,16 @@
 // The menu of the rarer actions of a VM.
 import { askToDelete } from "../../actions/delete-vms.js";
 import { replicaActions } from "../../actions/replicas.js";
-import { moveVms, power, whyNoPower, whyNotAtOwner } from "../../actions/vms.js";
+import { changeVm, moveVms, power, whyNoPower, whyNotAtOwner } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
+import { isIso, NO_ISO, templateLabel } from "../../logic/templates.js";
 import { go } from "../../store/route.js";
-import { putVm, store, whyNoChange } from "../../store/store.js";
+import { putVm, store, whyNoChange, whyNotAllowed } from "../../store/store.js";
 import { ask, optionsOf } from "../../ui/dialog.js";
+import { askToDownload, askToRun, askToUpload } from "./agent.js";
 import { editSettings, resize } from "./edit.js";
+import { askForTemplate, askToRelease, showFile } from "./leaving.js";
 import { powerAction, whyDeleting } from "./power.js";
 
 /** @param {Vm} vm */
@@ -17,7 +20,7 @@ function askToForceOff(vm) {
     text: "This is like pulling the plug. The guest loses everything that it has not written to its disks.",
     submit: "Force off",
     risk: true,
-    run: () => power(vm, "stop?grace=0"),
+    run: () => power(vm, "Stop", "?grace=0"),
   });
 }
 
@@ -58,20 +61,82 @@ export function askToCopy(vm, snapshot) {
 
 /** @param {Vm} vm */
 function askToRecreate(vm) {
-  const names = store.templates.filter(({ versions }) => versions[0]?.format !== "iso").map(({ name }) => name);
+  const own = store.templates.some(({ name }) => name === vm.template.name);
+  const options = store.templates.map((template) => ({ value: template.name, label: templateLabel(template) }));
   ask({
     title: `Recreate ${vm.name}?`,
-    text: "Its root disk is replaced by a new one from the template. Its name, address and data disks stay.",
+    text: "Its root disk is replaced by a new one from the template, or by an empty one for an ISO. Its name, address and data disks stay.",
     fields: [
-      { name: "template", kind: "select", label: "Template", options: optionsOf(names), value: vm.template.name },
+      {
+        name: "template",
+        kind: "select",
+        label: "Template",
+        options: own ? options : [{ value: "", label: "Choose one" }, ...options],
+        value: own ? vm.template.name : "",
+      },
     ],
     confirm: vm.name,
     submit: `Recreate ${vm.name}`,
     cancel: "Keep it",
     risk: true,
-    run: async ({ template }) => putVm(await send("POST", `/vms/${vm.id}/reinit${query({ template })}`)),
+    async run({ template }) {
+      if (!template) throw new Error("choose a template");
+      if (store.templates.some((one) => one.name === template && isIso(one))) await changeVm(vm, { cd: template });
+      putVm(await send("POST", `/vms/${vm.id}/reinit${query({ template })}`));
+    },
   });
 }
+
+/** @param {Vm} vm @returns {Action} */
+export function bootFromCd(vm) {
+  const isos = store.templates.filter(isIso).map(({ name }) => name);
+  const isOn = vm.desired !== "stopped";
+  /** @type {Field} */
+  const force = { name: "force", kind: "check", label: "Power the guest off, without waiting for it to shut down" };
+  /** @type {Dialog} */
+  const dialog = {
+    title: `Boot ${vm.name} from a CD?`,
+    text: `The VM ${isOn ? "reboots" : "starts"} from the CD once. Later boots follow its boot order again.`,
+    fields: [
+      { name: "cd", kind: "select", label: "Image", options: optionsOf(isos), value: vm.cd?.name },
+      ...(isOn ? [force] : []),
+    ],
+    submit: "Boot from the CD",
+    risk: isOn,
+    async run({ cd, force }) {
+      if (cd !== vm.cd?.name) await changeVm(vm, { cd });
+      putVm(await send("POST", `/vms/${vm.id}/boot-cd${force ? "?grace=0" : ""}`));
+      go(`/vms/${vm.name}/screen`);
+    },
+  };
+  const reason = whyNoChange("vm") || whyDeleting(vm) || (isos.length ? "" : NO_ISO);
+  return { label: "Boot from a CD…", reason, run: () => ask(dialog) };
+}
+
+/** A menu that the first one opens. @param {string} label @param {() => Action[]} menu @returns {Action} */
+const submenu = (label, menu) => ({ label: `${label}…`, run: () => ask({ title: label, menu }) });
+
+/** @param {Vm} vm @returns {Action[]} */
+function inGuest(vm) {
+  const isAnswering = vm.status.state === "running" && vm.status.agent?.answers;
+  const reason = whyNotAtOwner(vm) || (isAnswering ? "" : "No guest agent answers in this VM.");
+  return [
+    { label: "Run a command…", reason, run: () => askToRun(vm) },
+    { label: "Download a file…", reason, run: () => askToDownload(vm) },
+    { label: "Upload a file…", reason, run: () => askToUpload(vm) },
+  ];
+}
+
+/** @param {Vm} vm @returns {Action[]} */
+const exports = (vm) => [
+  { label: "Make a template…", reason: whyNoChange("operator") || whyNotAtOwner(vm), run: () => askForTemplate(vm) },
+  {
+    label: "Show it as a file…",
+    reason: whyNotAllowed("vm") || (vm.template.name ? "" : "A file needs a template, and this VM has none."),
+    run: () => showFile(vm),
+  },
+  { label: "Give it back to libvirt…", risk: true, reason: whyNoChange("admin"), run: () => askToRelease(vm) },
+];
 
 /** @param {Vm} vm @returns {Action[]} */
 function entries(vm) {
@@ -83,10 +148,13 @@ function entries(vm) {
     editSettings(vm),
     ...(vm.desired === "running" ? [powerAction(vm, "Pause", whyOff)] : []),
     { label: "Force off…", reason: whyNoPower([vm]) || whyOff, run: () => askToForceOff(vm) },
+    bootFromCd(vm),
+    submenu("Commands and files", () => inGuest(vm)),
     { label: "Rename…", reason: whyNot, run: () => askToRename(vm) },
     { label: "Copy…", reason: whyNot || whyNotAtOwner(vm), run: () => askToCopy(vm) },
     moveVms([vm], whyNot || whyNotAtOwner(vm)),
     ...replicaActions([vm], whyNot),
+    submenu("Export", () => exports(vm)),
     { label: "Recreate…", risk: true, reason: whyKept, run: () => askToRecreate(vm) },
     { label: "Delete…", risk: true, reason: whyKept, run: () => askToDelete([vm], () => go("/vms")) },
   ];

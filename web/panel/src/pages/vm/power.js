@@ -1,12 +1,13 @@
 // The power buttons of a VM.
-import { power, whyNoPower } from "../../actions/vms.js";
+import { confirmed, power, whyNoPower } from "../../actions/vms.js";
 
 /** @param {Vm} vm */
 export const whyDeleting = (vm) => (vm.phase === "deleting" ? "The VM is being deleted." : "");
 
 /** @param {Vm} vm @param {string} label @param {string} [obstacle] @returns {Action} */
 export function powerAction(vm, label, obstacle = "") {
-  return { label, reason: whyNoPower([vm]) || whyDeleting(vm) || obstacle, run: () => power(vm, label.toLowerCase()) };
+  const reason = whyNoPower([vm]) || whyDeleting(vm) || obstacle;
+  return { ...confirmed([vm], label, (query) => power(vm, label, query)), reason };
 }
 
 /** @param {Vm} vm */

@@ -1,16 +1,18 @@
 // The snapshots of a VM, and the schedules that apply to it.
-import { AT_ONCE, saveSchedule } from "../../actions/retention.js";
+import { askForSchedule } from "../../actions/snapshot-schedule.js";
 import { whyNotAtOwner } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { snapshotRestoreText } from "../../logic/consequences.js";
-import { age, word } from "../../logic/format.js";
+import { age, size, word } from "../../logic/format.js";
 import { labelsText } from "../../logic/labels.js";
+import { reportFailure } from "../../store/queue.js";
 import { resource } from "../../store/resource.js";
 import { putVm, store, whyNoChange } from "../../store/store.js";
 import { ask } from "../../ui/dialog.js";
 import { table } from "../../ui/table.js";
 import { view } from "../../ui/view.js";
+import { askForTemplate } from "./leaving.js";
 import { askToCopy } from "./menu.js";
 import html from "./snapshots.html";
 
@@ -21,21 +23,31 @@ function consistency({ complete, live, frozen }) {
   return frozen ? "file systems frozen" : "like after a power cut";
 }
 
+/** @param {Vm} vm @param {string} name @param {string} note */
+const setNote = (vm, name, note) =>
+  send("PUT", `/vms/${vm.id}/snapshots/${name}/note${query({ note: note.replaceAll("\r", "") })}`);
+
 /** @param {Vm} vm */
 function askToTake(vm) {
   ask({
     title: `Take a snapshot of ${vm.name}`,
     text: "It contains all disks, but not the memory. The guest keeps running.",
-    fields: [{ name: "snapshot", label: "Name", hint: "Optional. By default the name contains the time." }],
+    fields: [
+      { name: "snapshot", label: "Name", hint: "Optional. By default the name contains the time." },
+      { name: "note", kind: "lines", label: "Note" },
+    ],
     submit: "Take the snapshot",
-    run: ({ snapshot }) => send("POST", `/vms/${vm.id}/snapshots${query({ snapshot })}`),
+    async run({ snapshot, note }) {
+      const { name } = await send("POST", `/vms/${vm.id}/snapshots${query({ snapshot })}`);
+      // The dialog closes anyway, so that a second try does not take another snapshot.
+      if (note) await setNote(vm, name, note).catch((error) => reportFailure(`Note for ${name}`, error));
+    },
   });
 }
 
 /** @param {Vm} vm @param {Api.Snapshot} snapshot @returns {Action[]} */
 function snapshotActions(vm, snapshot) {
   const { name, complete, kind } = snapshot;
-  const path = `/vms/${vm.id}/snapshots/${name}`;
   const reason =
     whyNoChange("vm") || whyNotAtOwner(vm) || (complete ? "" : "One of its disks is in no available pool.");
   /** @type {Dialog} */
@@ -43,7 +55,7 @@ function snapshotActions(vm, snapshot) {
     title: `Restore ${name}?`,
     text: snapshotRestoreText(vm, snapshot),
     submit: "Restore",
-    run: async () => putVm(await send("POST", `${path}/restore`)),
+    run: async () => putVm(await send("POST", `/vms/${vm.id}/snapshots/${name}/restore`)),
   };
   /** @type {Dialog} */
   const remove = {
@@ -53,42 +65,33 @@ function snapshotActions(vm, snapshot) {
     submit: "Delete the snapshot",
     cancel: "Keep it",
     risk: true,
-    run: () => send("DELETE", path),
+    run: () => send("DELETE", `/vms/${vm.id}/snapshots/${name}`),
   };
   const keep = {
     label: "Keep",
     name: `Keep ${name}`,
     reason: whyNotAtOwner(vm),
-    run: () => send("POST", `${path}/keep`),
+    run: () => send("POST", `/vms/${vm.id}/snapshots/${name}/keep`),
   };
+  /** @type {Dialog} */
+  const note = {
+    title: `Note for ${name}`,
+    fields: [{ name: "note", kind: "lines", label: "Note", value: snapshot.note }],
+    submit: "Save",
+    run: (values) => setNote(vm, name, values.note),
+  };
+  const menu = () => [
+    { label: "Edit the note…", reason: whyNotAtOwner(vm), run: () => ask(note) },
+    { label: "Copy to a new VM…", reason, run: () => askToCopy(vm, name) },
+    { label: "Make a template…", reason: reason || whyNoChange("operator"), run: () => askForTemplate(vm, name) },
+  ];
   const whyInUse = kind === "temporary" ? "It belongs to a running job, which deletes it at its end." : "";
   return [
     { label: "Restore…", name: `Restore ${name}`, reason, run: () => ask(restore) },
-    { label: "Copy…", name: `Copy ${name}`, reason, run: () => askToCopy(vm, name) },
     ...(["scheduled", "safety"].includes(kind) ? [keep] : []),
     { label: "Delete…", name: `Delete ${name}`, reason: whyNotAtOwner(vm) || whyInUse, run: () => ask(remove) },
+    { label: "More…", name: `More for ${name}`, run: () => ask({ title: name, menu }) },
   ];
-}
-
-/** @param {Vm} vm @param {Api.Schedule | undefined} own */
-function askForSchedule(vm, own) {
-  ask({
-    title: `Schedule snapshots of ${vm.name}`,
-    text: "Empty both fields to end the schedule.",
-    fields: [
-      { name: "every", label: "Take one every", value: own?.every ?? "1d", hint: "For example 1h, 1d or 1w." },
-      {
-        name: "keep",
-        label: "Keep",
-        value: own?.keep ?? "7d",
-        hint: "24h,7d keeps one for each of the last 24 hours and 7 days.",
-      },
-      AT_ONCE,
-    ],
-    submit: "Save the schedule",
-    run: ({ every, keep, now }) =>
-      saveSchedule("/snapshot-schedules", { vm: vm.id, every: every || undefined, keep: keep || undefined }, now),
-  });
 }
 
 /** @param {() => Vm} vm */
@@ -129,7 +132,9 @@ export function snapshotsTab(vm) {
           { title: "Name", cell: (snapshot) => snapshot.name },
           { title: "Taken", cell: (snapshot) => `${age(snapshot.created_at, store.now)} ago` },
           { title: "Kind", cell: (snapshot) => word(snapshot.kind) },
+          { title: "Size", class: "num", cell: (snapshot) => size(snapshot.size) },
           { title: "State of the disks", class: "soft", cell: consistency },
+          { title: "Note", cell: ({ note = "" }) => ({ text: note, class: "written" }) },
         ],
         actions: (snapshot) => snapshotActions(vm(), snapshot),
       }),

@@ -2,6 +2,7 @@
 import { query } from "../../logic/addresses.js";
 import { filterVms } from "../../logic/filter.js";
 import { memo } from "../../logic/memo.js";
+import { sortVms } from "../../logic/order.js";
 import { vmState } from "../../logic/states.js";
 import { followVm, route, setQuery } from "../../store/route.js";
 import { store, vmIdOf } from "../../store/store.js";
@@ -17,7 +18,8 @@ const current = () => store.vms.find((vm) => (route.vmId ? vm.id === route.vmId 
 const rail = memo(
   () => [store.vms, route.query.q ?? "", route.parts[1]],
   (all, filter, name) => {
-    const { vms, mistake } = filterVms(all, filter);
+    const { vms: matching, mistake } = filterVms(all, filter);
+    const vms = sortVms(matching, "name");
     const first = Math.max(0, Math.min(vms.findIndex((vm) => vm.name === name) - RAIL_MAX / 2, vms.length - RAIL_MAX));
     const note = vms.length > RAIL_MAX ? `${vms.length - RAIL_MAX} more match. Narrow the filter to see them.` : "";
     return { vms: vms.slice(first, first + RAIL_MAX), note: mistake || note };
@@ -31,6 +33,14 @@ export default view(html, (life) => {
       const vm = current();
       // This view can still exist for a moment after the user has left for another page.
       if (vm && route.parts[0] === "vms" && route.parts[1]) followVm(vm);
+      requestAnimationFrame(() => {
+        const entry = life.root.querySelector(".rail [aria-current]");
+        if (!(entry instanceof HTMLElement) || !entry.parentElement) return;
+        const list = entry.parentElement;
+        const offset = entry.offsetTop - list.scrollTop;
+        if (offset < 0 || offset > list.clientHeight - entry.offsetHeight)
+          list.scrollTop += offset - list.clientHeight / 2;
+      });
     },
   );
   return {

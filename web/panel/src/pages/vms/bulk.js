@@ -1,5 +1,5 @@
 // The actions for the selected VMs. Each VM becomes one job in the queue, with a result of its own.
-import { changeVm, forEach, moveVms, power, whyNoPower } from "../../actions/vms.js";
+import { changeVm, confirmed, forEach, moveVms, power, whyNoPower } from "../../actions/vms.js";
 import { send } from "../../api/client.js";
 import { count } from "../../logic/format.js";
 import { lines, parseLabels } from "../../logic/labels.js";
@@ -8,12 +8,12 @@ import { ask } from "../../ui/dialog.js";
 
 /** @param {readonly Vm[]} vms @param {string} label @returns {Action} */
 function powerAction(vms, label) {
-  /** @param {Vm} vm */
-  async function run(vm) {
-    await power(vm, label.toLowerCase());
+  /** @param {Vm} vm @param {string} query */
+  async function run(vm, query) {
+    await power(vm, label, query);
     return vm.status.silent ? `Accepted; it takes effect when ${vm.node} is back.` : "Accepted.";
   }
-  return { label, reason: whyNoPower(vms), run: () => forEach(vms, label, run) };
+  return { ...confirmed(vms, label, (query) => forEach(vms, label, (vm) => run(vm, query))), reason: whyNoPower(vms) };
 }
 
 /** @param {readonly Vm[]} vms */
@@ -38,9 +38,16 @@ async function snapshot(vm) {
   return `Took ${(await send("POST", `/vms/${vm.id}/snapshots`)).name}.`;
 }
 
-/** Narrow screens show `more` in place of `further`. @param {readonly Vm[]} vms @param {() => void} selectNone @param {() => void} selectAll */
+/** @param {readonly Vm[]} vms @param {string} label @returns {Action} */
+function protection(vms, label) {
+  const run = (/** @type {Vm} */ vm) => changeVm(vm, { protected: label === "Protect" }).then(() => "Done.");
+  return { label, reason: whyNoChange("vm"), run: () => forEach(vms, label, run) };
+}
+
+/** Narrow screens have `further` only in the menu `more`. @param {readonly Vm[]} vms @param {() => void} selectNone @param {() => void} selectAll */
 export function bulkActions(vms, selectNone, selectAll) {
   const remove = async () => (await import("../../actions/delete-vms.js")).askToDelete(vms, selectNone);
+  const backUp = async () => (await import("../../actions/backups/create.js")).askToBackUp(vms);
   /** @type {Action[]} */
   const further = [
     { label: "Snapshot", reason: whyNotAllowed("vm"), run: () => forEach(vms, "Snapshot", snapshot) },
@@ -57,7 +64,13 @@ export function bulkActions(vms, selectNone, selectAll) {
       run: () =>
         ask({
           title: count(vms.length, "selected VM"),
-          menu: () => [{ label: "Select all listed VMs", run: selectAll }, ...further],
+          menu: () => [
+            { label: "Select all listed VMs", run: selectAll },
+            ...["Pause", "Resume"].map((label) => powerAction(vms, label)),
+            ...["Protect", "Unprotect"].map((label) => protection(vms, label)),
+            { label: "Back up…", reason: whyNoChange("operator"), run: backUp },
+            ...further,
+          ],
         }),
     },
   };

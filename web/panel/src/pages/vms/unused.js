@@ -9,7 +9,7 @@ import { diskSection } from "./disk-section.js";
 
 /** @param {Api.HostDisk} disk @returns {Action[]} */
 function diskActions({ node, file, vm_id, size: bytes }) {
-  const path = `/disks/${node}/${encodeURIComponent(file)}`;
+  const name = encodeURIComponent(file);
   const reason = whyNoChange("admin");
   const vms = store.vms.filter((vm) => vm.node === node && vm.phase !== "deleting");
   /** @type {Dialog} */
@@ -28,7 +28,8 @@ function diskActions({ node, file, vm_id, size: bytes }) {
       { name: "disk", label: "Name", required: true, hint: "The guest finds it at /dev/disk/by-id/virtio-NAME." },
     ],
     submit: "Attach",
-    run: async (values) => putVm(await send("POST", `${path}/attach${query(values)}`, undefined, { vmId: values.vm })),
+    run: async (values) =>
+      putVm(await send("POST", `/disks/${node}/${name}/attach${query(values)}`, undefined, { vmId: values.vm })),
   };
   /** @type {Dialog} */
   const remove = {
@@ -39,7 +40,7 @@ function diskActions({ node, file, vm_id, size: bytes }) {
     submit: "Delete the disk",
     cancel: "Keep it",
     risk: true,
-    run: () => send("DELETE", path),
+    run: () => send("DELETE", `/disks/${node}/${name}`),
   };
   const whyNoVm = vms.length ? "" : `${node} has no VM.`;
   return [

@@ -9,10 +9,9 @@ import { replicaText } from "../../logic/replicas.js";
 import { vmReason, vmState } from "../../logic/states.js";
 import { route, setQuery } from "../../store/route.js";
 import { store } from "../../store/store.js";
+import { lazy } from "../../ui/lazy.js";
 import { view } from "../../ui/view.js";
 import { bulkActions, bulkNote } from "./bulk.js";
-import { deletedVms } from "./deleted.js";
-import { unusedDisks } from "./unused.js";
 import html from "./vms.html";
 import { windowed } from "./windowed.js";
 
@@ -71,6 +70,7 @@ function note(vm) {
 
 export default view(html, (life) => {
   const ticked = Alpine.reactive({ ids: /** @type {ReadonlySet<string>} */ (new Set()) });
+  let lastClicked = "";
   let before = { key: "", vms: /** @type {readonly Vm[]} */ ([]) };
   const shown = memo(
     () => [store.vms, filter(), sort()],
@@ -105,11 +105,16 @@ export default view(html, (life) => {
     ticked,
     columns: COLUMNS,
     rows: windowed(life, () => shown().vms),
-    deleted: deletedVms,
-    unused: unusedDisks,
+    sections: lazy(async () => (await import("./sections.js")).sections),
     search: (/** @type {string} */ q) => setQuery({ q }),
-    toggle: (/** @type {Vm} */ vm) =>
-      select(ticked.ids.has(vm.id) ? selected().filter(({ id }) => id !== vm.id) : [...selected(), vm]),
+    /** @param {Vm} vm @param {boolean} isRange from the VM that was clicked before */
+    toggle(vm, isRange) {
+      const { vms } = shown();
+      const ends = [isRange ? lastClicked : vm.id, vm.id].map((id) => vms.findIndex((other) => other.id === id));
+      const range = ends[0] < 0 ? [vm] : vms.slice(Math.min(...ends), Math.max(...ends) + 1);
+      lastClicked = vm.id;
+      select(ticked.ids.has(vm.id) ? selected().filter((other) => !range.includes(other)) : [...selected(), ...range]);
+    },
     toggleAll: () => select(selected().length === shown().vms.length ? [] : shown().vms),
     selectNone: () => select([]),
     bulk: () =>

@@ -101,7 +101,7 @@ function inventEvents() {
     id: `${9000 - minutes}.0`,
     at: ago(minutes),
     actor,
-    subject: { kind: "vm", name },
+    subject: { kind: "vm", id: `id-${NAMES.indexOf(name)}`, name },
     kind,
     changes,
   });
@@ -121,8 +121,8 @@ function inventEvents() {
 }
 
 /** In a path, `*` stands for a name or an id. */
-export function inventCluster() {
-  const vms = NAMES.map(inventVm);
+export function inventCluster(count = NAMES.length) {
+  const vms = Array.from({ length: count }, (_, index) => inventVm(NAMES[index] ?? `worker-${index}`, index));
   const shown = vms.find(({ name }) => name === "shop-web-1");
   Object.assign(shown, {
     disks: { uploads: 200 * GIB },
@@ -155,17 +155,35 @@ export function inventCluster() {
     frozen: true,
     complete: true,
     disks: [{}],
+    size: minutes * 2 ** 20,
+    note: kind === "manual" ? "Before nginx 1.28.\nDelete it in March." : undefined,
+  });
+  const setting = (name, usual, choices = []) => ({
+    name,
+    help: `What ${name} means.`,
+    default: usual,
+    choices,
+    since: 1,
   });
   const check = (name, seen) => ({ check: name, verdict: "well", seen });
   const silence = {
     code: "node_silent",
     message: `node ${SILENT} is silent since ${ago(26)}; it has 2 VMs, and what they do is not known`,
     remedy: `check the power and the network of ${SILENT}`,
+    silent_node: SILENT,
   };
   const mesh = (index) => ({ key: `${"A".repeat(43)}=`, endpoint: `192.0.2.${index + 1}:7444` });
   return {
     "/session": { name: "admin", role: "admin", scope: {}, cookie: true },
-    "/cluster": { answered_by: "yuzu", quorum: true, advice: [silence] },
+    "/cluster": { answered_by: "yuzu", quorum: true, feature_level: 3, advice: [silence] },
+    "/schema/vm-settings": [
+      setting("description", ""),
+      setting("restart", "on_failure", ["on_failure", "always", "never"]),
+      setting("failover", "manual", ["manual", "automatic"]),
+      setting("protected", false),
+      { ...setting("firmware", "bios", ["bios", "uefi"]), waits: true },
+      { ...setting("boot_order", "disk,cd"), waits: true },
+    ],
     "/vms": vms,
     "/nodes": NODES.map((name, index) => inventNode(name, index, vms)),
     "/nodes/*/doctor": {
@@ -173,7 +191,8 @@ export function inventCluster() {
       findings: [
         check("clock", "the clocks agree"),
         check("libvirt", "libvirt 9.0 answers"),
-        check("kvm", "guests use KVM"),
+        { check: "kvm", verdict: "warning", seen: "there is no KVM", means: "guests are emulated" },
+        { check: "peers", verdict: "warning", seen: `${SILENT} does not answer`, silent_node: SILENT },
       ],
     },
     "/templates": [template("alpine-3.23", 180, 5), template("debian-13", 418, 22)],
@@ -260,6 +279,22 @@ export function inventCluster() {
     },
     "/snapshot-schedules": [{ vm: shown.name, every: "1d", keep: "7d" }],
     "/vms/*/usage": inventUsage(),
+    "/nodes/*/usage": inventUsage(),
+    "/domains": [
+      {
+        name: "Old_Mail",
+        vm: "old-mail",
+        node: "kaki",
+        uuid: "u1",
+        running: false,
+        cpus: 2,
+        memory: 4 * GIB,
+        disks: ["/var/lib/libvirt/images/mail.qcow2, 40 GiB"],
+        changes: ["its first network card joins the guests' network"],
+        losses: ["its sound card"],
+        obstacles: [],
+      },
+    ],
     "/vms/*/disks": { disks: [] },
     "POST /vms/*/migrate": { to: "ume", mode: "live", bytes: 42e9, seconds: 380, left_behind: [], obstacles: [] },
     "/vms/*/snapshots": [snapshot("auto-1", 2 * DAY, "scheduled"), snapshot("before-upgrade", 130, "manual")],

@@ -14,7 +14,7 @@ export const PAGES = [
   ["vm-backups", `${VM}/backups`, "Damaged"],
   ["vm-cloud-config", `${VM}/cloud-config`, "packages"],
   ["vm-logs", `${VM}/logs`, "login:"],
-  ["vm-history", `${VM}/history`, "was changed"],
+  ["vm-history", `${VM}/history`, "had its"],
   ["templates", "/templates", "Fedora 43"],
   ["template", "/templates/debian-13", "Versions kept"],
   ["nodes", "/nodes", "A cordoned node"],
@@ -23,11 +23,18 @@ export const PAGES = [
   ["backups-all", "/backups/all", "Damaged"],
   ["tasks", "/tasks", "Running in the cluster"],
   ["network", "/network", "laptop"],
-  ["access", "/access", "was changed"],
+  ["access", "/access", "had its"],
+  ["import", "/import", "Old_Mail"],
+  ["snapshots", "/snapshots", "shop-web-1"],
 ];
 
-/** The dialogs for backups, moves and replicas: a name, a path, and the buttons that lead there. */
+/** Dialogs: a name, a path, and the buttons that lead there. */
 export const DIALOGS = [
+  ["vm-stop", VM, "Stop…"],
+  ["vm-settings", VM, "Edit settings…"],
+  ["import-plan", "/import", "Import Old_Mail"],
+  ["import-upload", "/import", "Upload…"],
+  ["template-url", "/templates", "Add from a URL…"],
   ["backups-add", "/backups", "Add a target…"],
   ["backups-add-s3", "/backups", "Add a target…", "An S3 bucket…"],
   ["backups-sheet", "/backups", "Sheet of offsite"],

@@ -35,6 +35,8 @@ export const clusterSteps = {
     await sees(page, MARKUP);
     await row(page, "libvirt").waitFor();
     await inspect(page);
+    await button(row(page, "kvm"), "Acknowledge").click();
+    await sees(row(page, "kvm"), "Acknowledged");
   },
 
   async "a laptop gets a configuration, and its key stays here"(page) {
@@ -72,7 +74,7 @@ export const clusterSteps = {
     await signIn(viewer, token);
     await sees(viewer.getByRole("main"), "This needs the role operator");
     // By keyboard, because a click would wait for the button to be enabled.
-    await button(viewer, "Stop").press("Enter");
+    await button(viewer, "Stop…").press("Enter");
     await sees(dialog(viewer), "This needs the role operator");
     await inspect(viewer);
     await closeDialog(viewer);

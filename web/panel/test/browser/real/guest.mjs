@@ -175,8 +175,9 @@ export const guestSteps = {
     await inspect(page);
     await tab(page, "Snapshots");
     await button(page, "Take a snapshot…").click();
-    await submit(page, "Take the snapshot", { Name: "first" });
-    await row(page, "first").waitFor();
+    await submit(page, "Take the snapshot", { Name: "first", Note: MARKUP });
+    await sees(row(page, "first"), MARKUP);
+    await sees(row(page, "first"), /\d [KM]iB/);
     await button(page, "Edit the schedule…").click();
     await submit(page, "Save the schedule");
     await sees(page, /^Every 1d/);

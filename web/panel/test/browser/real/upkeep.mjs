@@ -31,19 +31,19 @@ async function confirm(page, label, values) {
 export const upkeepSteps = {
   async "downloads are listed, cancelled and refreshed"(page, { ownAddress }) {
     const origin = `http://${ownAddress}:${(await serveImages(ownAddress)).address().port}`;
-    // The panel has no form for entries of the catalog.
-    await page.evaluate(
-      (entry) =>
-        fetch("/api/v1/catalog/tools", {
-          method: "PUT",
-          headers: { "content-type": "application/json" },
-          body: JSON.stringify(entry),
-        }),
-      { url: `${origin}/tools.iso`, sums: "SHA256SUMS" },
-    );
     await visit(page, "/templates");
+    await button(page, "Add an entry…").click();
+    await confirm(page, "Add the entry", {
+      Name: "tools",
+      URL: `${origin}/tools.iso`,
+      "File of checksums": "SHA256SUMS",
+    });
     await button(page, "Add from a URL…").click();
-    await submit(page, "Download", { URL: `${origin}/stalls.iso`, Template: "stalls", "SHA-256": "0".repeat(64) });
+    await submit(page, "Download", {
+      URL: `${origin}/stalls.iso`,
+      Template: "stalls",
+      "SHA-256 or SHA-512": "0".repeat(64),
+    });
     await button(dialog(page), "Close").click();
     await sees(row(page, "Downloading stalls"), "browser");
     await inspect(page);
@@ -78,6 +78,13 @@ export const upkeepSteps = {
     await button(page, "Grow the disk data").click();
     await confirm(page, "Grow", { "New size": "11G" });
     await sees(row(page, "data"), "11 GiB");
+    await button(page, "Detach the disk data").click();
+    await confirm(page, "Detach data");
+    await row(page, "data").waitFor({ state: "detached" });
+    await isInState(page, "Stopped");
+    await button(page, "Attach a disk…").click();
+    await confirm(page, "Attach", { Name: "data" });
+    await sees(row(page, "data"), "11 GiB");
     await button(page, "Delete the disk data").click();
     await confirm(page, "Delete data", { confirm: "data" });
     await row(page, "data").waitFor({ state: "detached" });
@@ -105,6 +112,37 @@ export const upkeepSteps = {
     await confirm(page, "Copy", { "Name of the new VM": "old-2", "Leave it stopped": true });
     await page.getByRole("heading", { name: "old-2" }).waitFor();
     await isInState(page, "Stopped");
+  },
+
+  async "an installer gets an empty disk"(page) {
+    await visit(page, "/create?template=tools", "gets an empty disk");
+    await field(page, "Name").fill("fresh");
+    await field(page, "Start it at once").uncheck();
+    await sees(page, "It would run on");
+    await button(page, "Create VM").click();
+    await isInState(page, "Stopped");
+    await tab(page, "Hardware");
+    await button(page, "Eject").waitFor();
+  },
+
+  async "a disk is uploaded, and imported after its plan"(page, { image }) {
+    await visit(page, "/import", "no other domains");
+    await button(page, "Upload…").click();
+    await field(dialog(page), "Files").setInputFiles(image);
+    await submit(page, "Upload");
+    await button(dialog(page), "Change…").click();
+    await submit(page, "Show the plan", { Name: "brought", "Leave it stopped": true });
+    await sees(dialog(page), "Import brought?");
+    await inspect(page);
+    await confirm(page, "Import");
+    await sees(row(page, "Import brought"), /brought is on n\d/);
+    await button(page, "Clear finished").click();
+    for (const name of ["brought", "fresh"]) {
+      await visit(page, `/vms/${name}`);
+      await isInState(page, "Stopped");
+      await vmMenu(page, "Delete…");
+      await confirm(page, `Delete ${name}`, { confirm: name, "Erase the disks at once; this cannot be undone": true });
+    }
   },
 
   async "VMs move, and a node is emptied and restored"(page) {

@@ -1,14 +1,22 @@
-// The charts of a VM's last hour. Pointing at one shows the values of that moment in all four.
+// The charts of a VM's or a node's last hour, day or week. Pointing at one shows the values of that moment in all four.
 import Alpine from "@alpinejs/csp";
-import { paths, scaleTop, WIDTH } from "../../logic/chart.js";
-import { clock, count, percent, size, UNKNOWN } from "../../logic/format.js";
-import { memo } from "../../logic/memo.js";
-import { resource } from "../../store/resource.js";
-import { store } from "../../store/store.js";
-import { view } from "../../ui/view.js";
+import { paths, scaleTop, WIDTH } from "../logic/chart.js";
+import { clock, count, percent, size, UNKNOWN, word } from "../logic/format.js";
+import { memo } from "../logic/memo.js";
+import { resource } from "../store/resource.js";
+import { store } from "../store/store.js";
 import html from "./charts.html";
+import { view } from "./view.js";
 
-const HOUR = 3_600_000;
+/** @type {Record<string, number>} */
+const HOURS = { hour: 1, day: 24, week: 168 };
+
+/** It stays while the user goes from one VM to the next. */
+const chosen = Alpine.reactive({ span: "hour" });
+const length = () => HOURS[chosen.span] * 3_600_000;
+
+/** @param {number} time */
+const when = (time) => (chosen.span === "hour" ? "" : `${new Date(time).toDateString().slice(0, 3)} `) + clock(time);
 
 /** @typedef {Exclude<keyof Api.UsageSample, "at">} Series */
 /** @typedef {{title: string, series: Series[], names?: string[], format(value?: number): string, top?: number, scale?: string}} Chart */
@@ -19,7 +27,7 @@ const rate = (bytes) => (bytes == null ? UNKNOWN : `${size(bytes)}/s`);
 /** @param {number} [cpus] @param {number} [memory] @returns {Chart[]} */
 const chartsOf = (cpus = 1, memory = undefined) => [
   { title: "CPU", series: ["cpu"], format: percent, top: 100, scale: `of ${count(cpus, "CPU")}` },
-  { title: "Memory", series: ["memory"], format: size, top: memory, scale: `of ${size(memory)}` },
+  { title: "Memory", series: ["memory"], format: size, top: memory, scale: memory ? `of ${size(memory)}` : undefined },
   { title: "Disk", series: ["disk_write", "disk_read"], names: ["write", "read"], format: rate },
   { title: "Network", series: ["net_out", "net_in"], names: ["out", "in"], format: rate },
 ];
@@ -32,7 +40,7 @@ function draw(chart, samples, span) {
   const values = points.flat().map(({ value }) => value);
   const top = chart.top ?? scaleTop(values);
   const [first, second] = points.map((series) => paths(series, { ...span, top }));
-  const label = `${chart.title} in the last hour: ${values.length ? `at most ${chart.format(Math.max(...values))}` : "not measured"}`;
+  const label = `${chart.title} in the last ${chosen.span}: ${values.length ? `at most ${chart.format(Math.max(...values))}` : "not measured"}`;
   return Object.freeze({
     ...chart,
     ...first,
@@ -42,17 +50,17 @@ function draw(chart, samples, span) {
   });
 }
 
-/** @param {() => Vm} vm */
-export function charts(vm) {
+/** @param {() => {path: string, cpus?: number, memory?: number, note?: string}} subject */
+export function charts(subject) {
   return view(html, (life) => {
-    /** @type {import("../../store/resource.js").Resource<{interval_seconds: number, samples: Api.UsageSample[]}>} */
-    const usage = resource(life, () => `/vms/${vm().id}/usage`, { seconds: 15, followsChanges: false });
+    /** @type {import("../store/resource.js").Resource<{interval_seconds: number, samples: Api.UsageSample[]}>} */
+    const usage = resource(life, () => `${subject().path}?span=${chosen.span}`, { seconds: 15, followsChanges: false });
     const pointer = Alpine.reactive({ x: /** @type {number | undefined} */ (undefined) });
     const span = memo(
-      () => [usage.value],
-      (value) => ({ from: store.now - HOUR, to: store.now, gap: (value?.interval_seconds ?? 30) * 2500 }),
+      () => [usage.value, length()],
+      (value, shown) => ({ from: store.now - shown, to: store.now, gap: (value?.interval_seconds ?? 30) * 2500 }),
     );
-    const timeAt = () => span().from + ((pointer.x ?? WIDTH) / WIDTH) * HOUR;
+    const timeAt = () => span().from + ((pointer.x ?? WIDTH) / WIDTH) * length();
 
     /** The sample under the pointer or the newest one, unless it is too far away to stand for that moment. */
     function sample() {
@@ -64,14 +72,19 @@ export function charts(vm) {
 
     return {
       usage,
+      chosen,
+      spans: Object.keys(HOURS),
+      word,
+      note: () => subject().note ?? "",
+      isEmpty: () => !usage.value?.samples.length,
       pointer,
       drawn: memo(
-        () => [usage.value, vm().cpus, vm().memory],
-        (value, cpus, memory) => chartsOf(cpus, memory).map((chart) => draw(chart, value?.samples ?? [], span())),
+        () => [usage.value, subject().cpus, subject().memory, span()],
+        (value, cpus, memory, shown) => chartsOf(cpus, memory).map((chart) => draw(chart, value?.samples ?? [], shown)),
       ),
-      heading: () => (pointer.x === undefined ? "Last hour" : `Last hour, at ${clock(timeAt())}`),
-      from: () => clock(span().from),
-      to: () => clock(span().to),
+      heading: () => `Last ${chosen.span}${pointer.x === undefined ? "" : `, at ${when(timeAt())}`}`,
+      from: () => when(span().from),
+      to: () => when(span().to),
       value: (/** @type {Chart} */ chart, /** @type {number} */ index) => chart.format(sample()?.[chart.series[index]]),
       /** @param {PointerEvent} event */
       point(event) {

@@ -1,0 +1,39 @@
+// The dialog for a schedule of snapshots.
+import { labelsText, parseLabels } from "../logic/labels.js";
+import { ask } from "../ui/dialog.js";
+import { AT_ONCE, saveSchedule } from "./retention.js";
+
+/** @param {Vm | undefined} vm without one, the schedule is for labels @param {Api.Schedule | undefined} own */
+export function askForSchedule(vm, own) {
+  /** @type {Field} */
+  const labels = {
+    name: "labels",
+    kind: "lines",
+    label: "For all VMs with the labels",
+    hint: "One KEY=VALUE on each line.",
+  };
+  ask({
+    title: `Schedule snapshots${vm ? ` of ${vm.name}` : own?.labels ? ` for ${labelsText(own.labels, ", ")}` : ""}`,
+    text: "Empty both fields to end the schedule.",
+    fields: [
+      ...(vm || own ? [] : [labels]),
+      { name: "every", label: "Take one every", value: own?.every ?? "1d", hint: "For example 1h, 1d or 1w." },
+      {
+        name: "keep",
+        label: "Keep",
+        value: own?.keep ?? "7d",
+        hint: "24h,7d keeps one for each of the last 24 hours and 7 days.",
+      },
+      AT_ONCE,
+    ],
+    submit: "Save the schedule",
+    run({ every, keep, now, labels = "" }) {
+      const target = vm ? { vm: vm.id } : { labels: own?.labels ?? parseLabels(labels) };
+      return saveSchedule(
+        "/snapshot-schedules",
+        { ...target, every: every || undefined, keep: keep || undefined },
+        now,
+      );
+    },
+  });
+}
