@@ -28,10 +28,12 @@ pub enum Planted {
     SilentGap,
     /// The owner forgets what has changed before the replica has answered.
     EarlyCheckpoint,
+    /// After a restore, the changes are sent as if the disk had gone on from the last round.
+    KeptBase,
 }
 
 impl Planted {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::EarlyAck,
         Self::Divergence,
         Self::ForeignOwner,
@@ -43,6 +45,7 @@ impl Planted {
         Self::EarlyResume,
         Self::SilentGap,
         Self::EarlyCheckpoint,
+        Self::KeptBase,
     ];
 
     /// How the fake files show it, if it is a bug of replicas.
@@ -50,6 +53,7 @@ impl Planted {
         match self {
             Self::SilentGap => Some(Flaw::MissesWrite),
             Self::EarlyCheckpoint => Some(Flaw::ForgetsRanges),
+            Self::KeptBase => Some(Flaw::KeepsBase),
             _ => None,
         }
     }
@@ -69,6 +73,7 @@ impl Planted {
             Self::EarlyResume => "early-resume",
             Self::SilentGap => "silent-gap",
             Self::EarlyCheckpoint => "early-checkpoint",
+            Self::KeptBase => "kept-base",
         }
     }
 }

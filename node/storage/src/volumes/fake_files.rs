@@ -23,7 +23,10 @@ use std::{
     fs::{self, File},
     io,
     ops::{Deref, Range},
-    os::unix::{ffi::OsStrExt as _, fs::FileExt as _},
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{DirEntryExt as _, FileExt as _, MetadataExt as _},
+    },
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::Duration,
@@ -104,8 +107,10 @@ pub struct FakeFiles {
     /// How long a copy or a merge takes for each sector, by tokio's clock.
     pub pace: Duration,
     pub flaw: Option<Flaw>,
-    /// The files that the flaw has reported or received.
+    /// The files that the flaw has reported.
     seen: Arc<Mutex<Vec<PathBuf>>>,
+    /// The files that it has received. They stay open, so that no other file gets their inodes.
+    received: Arc<Mutex<Vec<File>>>,
 }
 
 impl FakeFiles {
@@ -128,6 +133,14 @@ impl FakeFiles {
     fn free(&self, dir: &Path) -> io::Result<u64> {
         let limit = lock(&self.limits).get(dir).copied();
         limit.map_or(Ok(SPACE.as_bytes()), |limit| Ok(limit.saturating_sub(used(dir)?)))
+    }
+
+    /// The present names of the received files in the directory of `beside`, oldest first. A commit renames them.
+    fn received(&self, beside: &Path) -> io::Result<Vec<PathBuf>> {
+        let entries = fs::read_dir(beside.parent().unwrap_or(beside))?;
+        let names: BTreeMap<_, _> =
+            entries.map(|entry| entry.map(|one| (one.ino(), one.path()))).collect::<io::Result<_>>()?;
+        Ok(lock(&self.received).iter().filter_map(|file| names.get(&file.metadata().ok()?.ino()).cloned()).collect())
     }
 
     /// Opens a file and those below it.
@@ -329,7 +342,8 @@ impl Tool for FakeFiles {
         if let (Some(Flaw::KeepsBase), Some(base)) = (self.flaw, &below) {
             let is_above =
                 |top: &&PathBuf| self.open_chain(top, false).is_ok_and(|chain| chain.paths().any(|one| one == base));
-            below = lock(&self.seen).iter().rfind(is_above).cloned().or(below);
+            let received = self.received(base).map_err(at("list the files beside", base))?;
+            below = received.iter().rfind(is_above).cloned().or(below);
         }
         self.change_closed(vm, file, |layer| *layer = Layer { size, below, sectors: Sectors::new() })
     }
@@ -355,7 +369,7 @@ impl Tool for FakeFiles {
 
     async fn open(&self, source: &Source, writable: bool) -> Result<Box<dyn OpenDisk>> {
         if writable && self.flaw == Some(Flaw::KeepsBase) {
-            lock(&self.seen).push(source.chain[0].clone());
+            lock(&self.received).push(File::open(&source.chain[0]).map_err(at("open", &source.chain[0]))?);
         }
         Ok(Box::new(self.open_chain(&source.chain[0], writable).map_err(at("open", &source.chain[0]))?))
     }
