@@ -27,6 +27,7 @@ use waifud_model::{
     ids::Generation,
     name::{DiskName, NameError, VmName},
     size::ByteSize,
+    template::ImageFormat,
 };
 
 #[derive(Debug)]
@@ -245,7 +246,8 @@ fn refuse_root(Vm { name, hardware, .. }: &Vm, disk: &DiskName) -> Result<(), Fa
     if disk.as_str() != "root" || hardware.disks.contains_key(disk) {
         return Ok(());
     }
-    let hint = format!("waifuctl reinit {name} replaces it, and waifuctl delete {name} deletes it with the VM");
+    let hint =
+        format!("waifuctl reinit {name} -t TEMPLATE replaces it, and waifuctl delete {name} deletes it with the VM");
     Err(Failure::ended(
         Exit::NotFound,
         format!("{name} has no data disk root, and cannot be without its root disk"),
@@ -319,6 +321,13 @@ pub(crate) async fn reinit(context: &Context, args: &ReinitArgs) -> Result<(), F
         preview.node, preview.disk
     );
     confirm::agree(context, &question).await?;
+    let versions = context.value(context.client.template(&preview.template.name).await?).versions;
+    if versions.iter().any(|one| one.version == preview.template.version && one.format == ImageFormat::Iso) {
+        // Its new disk is empty, so it needs the installer.
+        let cd = template.cloned().unwrap_or_else(|| preview.template.name.clone().into());
+        let update = VmUpdate { cd: Some(Some(cd)), ..VmUpdate::default() };
+        wait::accepted(context.client.update_vm(name, &update, None, &IdempotencyKey::random())).await?;
+    }
     let vm = context.value(wait::accepted(context.client.reinit_vm(name, template, false)).await?);
     if !context.wait {
         context.hint(&Goal::Settled.follow(name));

@@ -130,7 +130,9 @@ async fn replicated_on(context: &Context, node: &NodeName) -> Result<Vec<VmWord>
     let (with, without): (Vec<_>, Vec<_>) =
         vms.into_iter().partition(|vm| vm.status.replica.is_some() || vm.hardware.is_on_ceph(&owner));
     for Vm { name, .. } in without {
-        context.hint(&format!("{name} has no replica; if {node} is lost:  waifuctl backup restore {name}"));
+        context.hint(&format!(
+            "{name} has no replica; if {node} is lost, and {name} has a backup:  waifuctl backup restore {name}"
+        ));
     }
     if with.is_empty() {
         return Err(Failure::ended(

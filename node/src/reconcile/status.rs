@@ -85,8 +85,8 @@ impl VmStatus {
     }
 }
 
-const UNSEEN: &str = "the guest does not answer at its address: it may still be booting, have another address or MAC address in its \
-                      own settings, or have crashed; see its console (waifuctl console)";
+const UNSEEN: &str = "the guest does not answer at its address: it may still be booting or installing, have another address or MAC \
+                      address in its own settings, or have crashed; see its console or screen (waifuctl console, waifuctl vnc)";
 
 /// An error that is being retried.
 #[derive(Debug, Clone, PartialEq, Eq)]

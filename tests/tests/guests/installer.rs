@@ -22,13 +22,13 @@ async fn booted(cluster: &Cluster, guest: &Guest, boots: usize, is_live: bool) -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn installed_system_boots_unless_the_cd_is_chosen() -> Result<()> {
-    let cluster = one_with_tiny(Lab::new(1)?).await?;
+    let cluster = one_with_tiny(Lab::new(2)?).await?;
     let (iso, disk) = (live_image()?.display().to_string(), tiny_image()?.display().to_string());
     ctl(&cluster, 1, &["template", "add", "live", "--file", &iso])?;
     refused(&cluster, 1, &["template", "add", "tiny", "--file", &iso], "this is an ISO, and tiny has disk images")?;
     refused(&cluster, 1, &["template", "add", "live", "--file", &disk], "this is a disk image, and live has ISOs")?;
 
-    let hints = says(&cluster, &["create", "-t", "live", "-n", "desk", "-m", "256M"])?;
+    let hints = says(&cluster, &["create", "-t", "live", "-n", "desk", "-m", "256M", "-N", "n1"])?;
     assert!(hints.contains("waifuctl vnc desk") && !hints.contains("booted"), "{hints}");
     let guest = Guest::named(&cluster, "desk")?;
     let restart = "(sleep 1; reboot -f) & true";
@@ -46,5 +46,19 @@ async fn installed_system_boots_unless_the_cd_is_chosen() -> Result<()> {
 
     assert!(says(&cluster, &["set", "desk", "--boot-order", "cd,disk"])?.contains("boot_order"), "it is pending");
     ctl(&cluster, 1, &["reboot", "desk", "--force"])?;
-    booted(&cluster, &guest, 5, true).await.map(drop)
+    booted(&cluster, &guest, 5, true).await?;
+
+    // A move gives the guest a new QEMU.
+    ctl(&cluster, 1, &["set", "desk", "--boot-order", "disk,cd"])?;
+    ctl(&cluster, 1, &["cd", "boot", "desk", "--force"])?;
+    booted(&cluster, &guest, 6, true).await?;
+    ctl(&cluster, 1, &["migrate", "desk", "--to", "n2"])?;
+    let guest = Guest::named(&cluster, "desk")?;
+    let before = guest.boots(&cluster);
+    Shell::open(&cluster, &guest)?.run(restart)?;
+    booted(&cluster, &guest, before + 1, false).await?;
+
+    ctl(&cluster, 1, &["cd", "eject", "desk"])?;
+    ctl(&cluster, 1, &["reinit", "desk", "--yes"])?;
+    booted(&cluster, &guest, before + 2, true).await.map(drop)
 }

@@ -53,6 +53,9 @@ fn remedy(all: &[(NodeName, NodeRejection)]) -> String {
     {
         return format!("{}; waifuctl node list -o wide shows the labels", label_node(name, key, value));
     }
+    if all.iter().any(|(_, why)| matches!(why, NodeRejection::Bridge { .. })) {
+        return "choose another bridge, or add it to bridges below [network] in a node's waifud.toml".to_owned();
+    }
     "waifuctl node list shows the state of the nodes".to_owned()
 }
 

@@ -94,13 +94,28 @@ pub(super) async fn unacknowledge(
 async fn replace(app: &App, check: &str, findings: Vec<Finding>) -> Result<Response, Failure> {
     let mut all = acknowledged(app).await;
     all.retain(|(other, _)| other != check);
-    all.extend(findings.into_iter().map(|finding| (finding.name(), finding.seen)));
+    all.extend(findings.into_iter().map(|finding| (finding.name(), without_amounts(&finding.seen))));
     app.doctor.acknowledge(all).await.map_err(|error| Failure::Conflict {
         code: ProblemCode::Internal,
         detail: format!("{} could not store that: {error}", app.name),
         remedy: "waifuctl doctor".to_owned(),
     })?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Sizes and times differ in each examination. A warning with other ones is still the same warning.
+fn without_amounts(text: &str) -> String {
+    let is_unit = |word: &str| {
+        let word = word.trim_end_matches([',', ';', ':', ')']);
+        word.ends_with("iB") || ["B", "%", "ms", "s", "min", "h", "days"].contains(&word)
+    };
+    let mut words = Vec::new();
+    for word in text.split(' ') {
+        if !is_unit(word) || words.pop().is_none() {
+            words.push(word);
+        }
+    }
+    words.join(" ")
 }
 
 /// Without them, all warnings count.
@@ -124,8 +139,8 @@ async fn examine(app: &App, caller: &Caller, record: &Node) -> Result<Vec<Findin
     let mut silent = app.consensus.read(|view| view.nodes()).await?;
     silent.retain(|node| node.id != app.node && observed.alive(node.id).is_none());
     for finding in findings.iter_mut().filter(|finding| finding.verdict >= Verdict::Warning) {
-        finding.acknowledged =
-            finding.verdict == Verdict::Warning && acknowledged.contains(&(finding.name(), finding.seen.clone()));
+        finding.acknowledged = finding.verdict == Verdict::Warning
+            && acknowledged.contains(&(finding.name(), without_amounts(&finding.seen)));
         // Checks know nothing of each other. One that names a silent node has found a consequence of that.
         let words = || finding.seen.split(|c: char| !c.is_alphanumeric() && c != '-');
         finding.silent_node =
@@ -158,4 +173,16 @@ fn may_see(caller: &Caller, finding: &Finding) -> bool {
         return !matches!(finding.check, Check::Other | Check::Dns);
     }
     caller.role == Role::Admin || finding.topic.as_deref() != Some("domains")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_amounts_may_change_in_an_acknowledged_warning() {
+        let pool = |name, free| without_amounts(&format!("pool {name} has {free} free (9 %), for 2 VMs"));
+        assert_eq!(pool("a", "1.2 GiB"), pool("a", "980 MiB"));
+        assert_ne!(pool("a", "1.2 GiB"), pool("b", "1.2 GiB"));
+    }
 }

@@ -100,7 +100,10 @@ pub(super) async fn plan(
     let (_, plan) = read(&app, &caller, body).await?;
     let placed = vm_import::plan(&app, &caller, &plan.vm).await.map(|planned| planned.placement);
     let place = placed.as_ref().map_or_else(|_| "none".to_owned(), |placement| placement.node.to_string());
-    let parts = plan.lines(&place).into_iter().map(|(title, lines)| PlanPart { title: title.to_owned(), lines });
+    let parts = plan.lines(&place).into_iter().map(|(title, lines)| PlanPart {
+        title: title.to_owned(),
+        lines: lines.into_iter().map(without_options).collect(),
+    });
     let parts = parts.filter(|part| !part.lines.is_empty()).collect();
     Ok(Json(ImportPlan { vm: plan.vm, parts, obstacle: placed.err().map(|failure| failure.problem()) }))
 }
@@ -154,10 +157,29 @@ async fn read(app: &App, caller: &Caller, wanted: UploadImport) -> Result<(Machi
     Ok((machine, plan))
 }
 
+/// The reader's advice names options of `waifuctl import`. These texts replace it from the given words on.
+const ADVICE: [(&str, &str); 8] = [
+    ("copy the disk there", "upload it together with its disks"),
+    ("name the file: --disk", "upload it together with its disks"),
+    ("add one with --disk", "upload it together with its disks"),
+    ("leave it out with --without-disk", "name it among the disks to leave out"),
+    ("give its disk: waifuctl", "upload its vmdk"),
+    ("waifuctl template add", "add it as a template, and create a VM from that"),
+    ("use --name", "choose one"),
+    ("each --bridge", "each bridge that you choose keeps one"),
+];
+
+fn without_options(text: String) -> String {
+    let found = ADVICE.iter().find_map(|(words, other)| Some(text.split_once(words)?.0.to_owned() + other));
+    found.unwrap_or(text)
+}
+
 fn refused(error: Error) -> Failure {
-    let detail = error.to_string();
+    let detail = without_options(error.to_string());
     match error {
-        Error::Refused { remedy, .. } => Failure::Conflict { code: ProblemCode::BadImage, detail, remedy },
+        Error::Refused { remedy, .. } => {
+            Failure::Conflict { code: ProblemCode::BadImage, detail, remedy: without_options(remedy) }
+        }
         _ => Failure::Field { field: "choices", why: detail },
     }
 }

@@ -176,7 +176,7 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, (vms, has_replicas): (u32, 
     };
     let restore = match vms {
         0 => String::new(),
-        _ => format!(" To restore its VMs from backups: waifuctl backup restore --from-node {name}."),
+        _ => format!(" To restore its VMs from backups: waifuctl backup restore --lost --from-node {name}."),
     };
     let when = if quorum { "" } else { ", once there is a quorum again" };
     Advice {

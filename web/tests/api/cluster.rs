@@ -132,7 +132,7 @@ async fn reads_work_and_writes_fail_without_quorum() {
           {
             "code": "node_silent",
             "message": "node n3 is silent since 2025-10-09T08:53:15.000Z; it has 1 VM, and what they do is not known",
-            "remedy": "see that the machine is on and its network cable is plugged in, that waifud runs there, that no firewall blocks UDP 7443 between the nodes, and that its address is still 192.0.2.3 (a new one: waifuctl node find ADDRESS). To restore its VMs from backups: waifuctl backup restore --from-node n3. Only if it will never come back, once there is a quorum again: waifuctl node remove n3 --force, which gives up 1 VM with all disks",
+            "remedy": "see that the machine is on and its network cable is plugged in, that waifud runs there, that no firewall blocks UDP 7443 between the nodes, and that its address is still 192.0.2.3 (a new one: waifuctl node find ADDRESS). To restore its VMs from backups: waifuctl backup restore --lost --from-node n3. Only if it will never come back, once there is a quorum again: waifuctl node remove n3 --force, which gives up 1 VM with all disks",
             "silent_node": "n3"
           }
         ]"#]]

@@ -85,6 +85,7 @@ async fn uploaded_files_are_planned_and_name_no_other_file() {
     for ids in [&[&outside], &[&config]] {
         assert_eq!(post("plan", ids).await.json()["code"], "bad_image");
     }
+    assert_eq!(post("plan", &[&config]).await.json()["remedy"], "upload it together with its disks");
     for length in [1, 3] {
         assert!(upload(node, "a.raw", b"ab", length).await.status.is_client_error());
     }

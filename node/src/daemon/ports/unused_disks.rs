@@ -140,7 +140,10 @@ fn judge(unused: &[(String, ByteSize)]) -> Finding {
     let more = if more == 0 { String::new() } else { format!(", and {more} more") };
     Finding::warning(
         Check::Other,
-        format!("{} disks that no VM of this node uses take {total}: {}{more}", unused.len(), shown.join(", ")),
+        match unused.len() {
+            1 => format!("1 disk that no VM of this node uses takes {total}: {}", shown.join(", ")),
+            count => format!("{count} disks that no VM of this node uses take {total}: {}{more}", shown.join(", ")),
+        },
         "no user asked for their deletion, so waifud keeps them: they may hold the only copy of a VM's data",
         if unused.iter().any(|(disk, _)| disk.contains(ADOPT)) {
             ADOPT

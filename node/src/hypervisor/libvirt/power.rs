@@ -51,10 +51,7 @@ impl Session {
             {
                 return Err(refused(error));
             }
-            // The guest runs either way, and its next start from outside follows its order.
-            if let Some(Err(error)) = (before.is_cd_first && !self.mock).then(|| put_cd_last(&handle)) {
-                tracing::warn!(%vm, %error, "a reboot from inside the guest will start its CD again");
-            }
+            self.end_cd_boot(vm, &handle);
         }
         if mark == before || !persistent {
             return Ok(());
@@ -64,6 +61,15 @@ impl Session {
             vm,
             source: cause(&e),
         })
+    }
+
+    /// A failure is only logged: the guest runs either way, and its next start from outside follows its order.
+    fn end_cd_boot(&self, vm: VmId, handle: &Handle) {
+        let started = self.read_mark(vm, handle, sys::VIR_DOMAIN_AFFECT_LIVE).map_err(|e| cause(&e));
+        let is_needed = started.map(|mark| mark.is_some_and(|mark| mark.is_cd_first) && !self.mock);
+        if let Err(error) = is_needed.and_then(|is_needed| if is_needed { put_cd_last(handle) } else { Ok(()) }) {
+            tracing::warn!(%vm, %error, "a reboot from inside the guest may start its CD again");
+        }
     }
 
     /// True if that was not recorded before.
@@ -98,10 +104,14 @@ impl Session {
             return Ok(false);
         }
         // Another tool may have resumed the guest first.
-        match handle.resume() {
-            Err(_) if seen(&handle).is_ok_and(|state| state == DomainState::Running) => Ok(true),
-            other => other.map(|()| true).map_err(refused),
+        if let Err(error) = handle.resume()
+            && !seen(&handle).is_ok_and(|state| state == DomainState::Running)
+        {
+            return Err(refused(error));
         }
+        // A guest that has moved here has a new QEMU, with the order of its first boot.
+        self.end_cd_boot(vm, &handle);
+        Ok(true)
     }
 
     /// Sets the guest's clock to the host's time; false if no agent runs in the guest.

@@ -356,7 +356,7 @@ impl Session {
         Ok(self.read_mark(vm, handle, which)?.map(|mark| Marked { mark, persistent }))
     }
 
-    fn read_mark(&self, vm: VmId, handle: &Handle, which: u32) -> std::result::Result<Option<Mark>, Error> {
+    pub(super) fn read_mark(&self, vm: VmId, handle: &Handle, which: u32) -> std::result::Result<Option<Mark>, Error> {
         match handle.metadata(sys::VIR_DOMAIN_METADATA_ELEMENT.cast_signed(), Some(NAMESPACE), which) {
             Ok(xml) => Ok(Mark::parse(&xml).ok().filter(|mark| mark.cluster == self.cluster && mark.vm == vm)),
             Err(e) if is(&e, ErrorNumber::NoDomainMetadata) => Ok(None),

@@ -6,6 +6,8 @@ const ENTER = 0xff0d;
 const TAB = 0xff09;
 const SHIFT = 0xffe1;
 
+const CONNECTED = "Connected. Click the screen to type.";
+
 /** A guest's keyboard buffers only 16 bytes. */
 const KEY_PAUSE = 30;
 
@@ -21,7 +23,7 @@ stayConnected("vnc", ["binary"], (socket) => {
   rfb.background = "none";
   rfb.addEventListener("connect", () => {
     screen = rfb;
-    setStatus("Connected. Click the screen to type.");
+    setStatus(CONNECTED);
   });
   rfb.addEventListener("disconnect", () => {
     if (screen === rfb) screen = undefined;
@@ -59,6 +61,7 @@ byId("type").onsubmit = (event) => {
       return setStatus("Nothing was typed: only the characters of a US keyboard can be.");
     if (!event.submitter?.hasAttribute("name")) field.value += "\n";
     isTyping = true;
+    setStatus(CONNECTED);
     while (field.value && screen === rfb) {
       press(rfb, field.value[0]);
       field.value = field.value.slice(1);

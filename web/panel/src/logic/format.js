@@ -83,7 +83,9 @@ export function sentence(text) {
 }
 
 /** True if a remedy is a command alone, which can be copied as it is. @param {string} remedy */
-export const isCommand = (remedy) => /^(waifuctl|waifud|systemctl|journalctl|apt|timedatectl) [^,;]*$/.test(remedy);
+export const isCommand = (remedy) =>
+  /^(waifuctl|waifud|systemctl|journalctl|apt|timedatectl) [^,;]*$/.test(remedy) &&
+  !/ (shows|names|lists|says) /.test(remedy);
 
 /** A size as the API takes it. With a plus before it, it is added to the present one. @param {string} text @param {number} [present] */
 export function sizeValue(text, present = 0) {

@@ -72,7 +72,7 @@ const PHRASES = {
   name: (_, { name }) => `was renamed; it was called ${name.old}`,
   snapshot: (name, { snapshot }) => (name ? `got the snapshot ${name}` : `had its snapshot ${snapshot.old} deleted`),
   detached: (disk, { detached }) =>
-    disk ? `had its disk ${disk} detached` : `no longer keeps its detached disk ${detached.old}`,
+    disk ? `had its disk ${disk} detached` : `gave up its detached disk ${detached.old}`,
   storage: (text) => `reported: ${text}`,
   retention: (rule) => `got a retention rule for ${rule}`,
   schedule: schedule("snapshots"),
@@ -109,11 +109,13 @@ function changeText({ field, old, new: value }) {
   if (group === "disks" && (old == null || value == null))
     return value ? `got the disk ${member} of ${value}` : `had its disk ${member} deleted`;
   if (field === "cd") return value === "none" ? "had its CD ejected" : `got the CD ${plain(value)}`;
+  if (field === "image" && !value) return "no longer has a template";
   if (field === "protected") return value === "true" ? "was protected" : "is no longer protected";
   const name = member ? `${group === "disks" ? "disk" : "pool of the disk"} ${member}` : settingName(field);
   if (!value) return `had its ${name} removed`;
   if (/user_data|vendor_data|network_config|ssh_keys|description/.test(field)) return `had its ${name} changed`;
-  const words = (/** @type {string} */ text) => ({ true: "yes", false: "no" })[text] ?? plain(text);
+  const words = (/** @type {string} */ text) =>
+    ({ true: "yes", false: "no", on_failure: "after a crash" })[text] ?? plain(text);
   return `had its ${name} changed ${old ? `from ${words(old)} ` : ""}to ${words(value)}`;
 }
 

@@ -20,5 +20,7 @@ export function withPassword(text, password, hash) {
   const own = text.trim() ? text.replace(/\n?$/, "\n") : "#cloud-config\n";
   if (!/^#cloud-config\s/.test(own) || /^(password:|chpasswd:|\{|\.\.\.)/m.test(own))
     throw new Error("the password cannot be added to this user-data; empty the field, and set it there");
+  if (/^users:/m.test(own) && !/(^\s*-|[[,])\s*["']?default\b/m.test(own))
+    throw new Error("the password is for the default user; add default to the list users in the cloud-config");
   return `${own}password: "${hash}"\nchpasswd: {expire: false}\n`;
 }

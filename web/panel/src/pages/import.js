@@ -6,21 +6,26 @@ import { capitalized, size, sizeOf } from "../logic/format.js";
 import { lines, parseLabels } from "../logic/labels.js";
 import { missingRight } from "../logic/rights.js";
 import { settingField } from "../logic/settings.js";
+import { recall, remember } from "../store/preferences.js";
 import { enqueue } from "../store/queue.js";
 import { resource } from "../store/resource.js";
 import { route } from "../store/route.js";
 import { hosts, putVm, store, whyNoChange } from "../store/store.js";
-import { warnBeforeClosing } from "../store/unsaved.js";
 import { ask, openDialog, optionsOf, perform } from "../ui/dialog.js";
 import { table } from "../ui/table.js";
 import { view } from "../ui/view.js";
 import html from "./import.html";
 
-/** The files of one VM on the node, and what the user has chosen. @typedef {{names: string, size: number, ids: string[], values: Record<string, string>}} Upload */
+/** The files of one VM on the node, and what the user has chosen. @typedef {{names: string, at: number, size: number, ids: string[], values: Record<string, string>}} Upload */
 
+/** How long the node keeps an upload. */
+const KEPT_FOR = 6 * 3600_000;
+
+/** @type {Upload[]} */
+const earlier = JSON.parse(recall("uploads") || "[]");
 /** It outlives the page, because uploads take long. */
-const state = Alpine.reactive({ node: "", uploads: /** @type {Upload[]} */ ([]) });
-warnBeforeClosing(() => state.uploads.length > 0);
+const state = Alpine.reactive({ node: "", uploads: earlier.filter(({ at }) => Date.now() - at < KEPT_FOR) });
+Alpine.effect(() => remember("uploads", JSON.stringify(state.uploads)));
 
 /** @param {string} title @param {readonly string[]} texts @param {string} [shape] @returns {[Cell, Cell][]} */
 const titled = (title, texts, shape) => texts.map((text, index) => [index ? "" : { text: title, shape }, text]);
@@ -113,7 +118,7 @@ function sendFiles(chosen) {
     const cancelling = new AbortController();
     job.cancel = () => cancelling.abort();
     /** @type {Upload} */
-    const files = Alpine.reactive({ names, size: 0, ids: [], values: {} });
+    const files = Alpine.reactive({ names, at: Date.now(), size: 0, ids: [], values: {} });
     try {
       for (const file of chosen) {
         const report = (/** @type {number} */ sent) =>

@@ -1,9 +1,9 @@
-// What the browser remembers: the theme and public SSH keys. Nothing secret belongs here.
+// What the browser remembers: the theme, public SSH keys, and uploads that wait for their import. Nothing secret belongs here.
 
 /** Takes the place of the storage where the browser's settings forbid it. @type {Map<string, string>} */
 const unsaved = new Map();
 
-/** @param {"theme" | "ssh-keys"} name */
+/** @param {"theme" | "ssh-keys" | "uploads"} name */
 export function recall(name) {
   try {
     return unsaved.get(name) ?? localStorage.getItem(name) ?? "";
@@ -12,7 +12,7 @@ export function recall(name) {
   }
 }
 
-/** @param {"theme" | "ssh-keys"} name @param {string} value */
+/** @param {"theme" | "ssh-keys" | "uploads"} name @param {string} value */
 export function remember(name, value) {
   try {
     localStorage.setItem(name, value);

@@ -16,7 +16,13 @@ const chosen = Alpine.reactive({ span: "hour" });
 const length = () => HOURS[chosen.span] * 3_600_000;
 
 /** @param {number} time */
-const when = (time) => (chosen.span === "hour" ? "" : `${new Date(time).toDateString().slice(0, 3)} `) + clock(time);
+function when(time) {
+  const [weekday, month, day] = new Date(time).toDateString().split(" ");
+  return `${{ day: `${weekday} `, week: `${Number(day)} ${month} ` }[chosen.span] ?? ""}${clock(time)}`;
+}
+
+/** An end of the axis, which has no room for both a date and a time. @param {number} time */
+const end = (time) => (chosen.span === "week" ? when(time).replace(/ [^ ]+$/, "") : when(time));
 
 /** @typedef {Exclude<keyof Api.UsageSample, "at">} Series */
 /** @typedef {{title: string, series: Series[], names?: string[], format(value?: number): string, top?: number, scale?: string}} Chart */
@@ -83,8 +89,8 @@ export function charts(subject) {
         (value, cpus, memory, shown) => chartsOf(cpus, memory).map((chart) => draw(chart, value?.samples ?? [], shown)),
       ),
       heading: () => `Last ${chosen.span}${pointer.x === undefined ? "" : `, at ${when(timeAt())}`}`,
-      from: () => when(span().from),
-      to: () => when(span().to),
+      from: () => end(span().from),
+      to: () => end(span().to),
       value: (/** @type {Chart} */ chart, /** @type {number} */ index) => chart.format(sample()?.[chart.series[index]]),
       /** @param {PointerEvent} event */
       point(event) {

@@ -96,6 +96,8 @@ test("only the hash of a password joins the user's cloud-config", async () => {
     chpasswd: { expire: false },
   });
   assert.throws(() => requestOf({ ...draft, text: "#!/bin/sh\n" }, 0, []), /cannot be added/);
+  assert.throws(() => requestOf({ ...draft, text: "#cloud-config\nusers:\n- name: bob" }, 0, []), /add default/);
+  assert.ok(requestOf({ ...draft, text: "#cloud-config\nusers:\n- name: bob\n- default" }, 0, []));
 });
 
 test("a private key never becomes part of a request", () => {

@@ -34,7 +34,7 @@ export async function askToRestoreLost(node) {
   const lost = lostOn(statuses, node);
   const ids = new Map(store.vms.map(({ name, id }) => [name, id]));
   const title = `Restore the VMs of ${node}`;
-  const without = statuses.filter((status) => status.node === node && status.lost && !status.newest);
+  const without = statuses.filter((status) => status.node === node && !status.newest);
   const missing = without.length ? ` These have no backup: ${without.map(({ vm }) => vm).join(", ")}.` : "";
   if (!lost.length) return ask({ title, text: `No VM of ${node} is both lost and backed up.${missing}` });
   ask({

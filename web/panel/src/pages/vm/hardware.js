@@ -112,7 +112,12 @@ function attachDisk(vm) {
       title: "Attach an unused disk",
       fields: [
         { name: "file", kind: "select", label: "Disk", options },
-        { name: "disk", label: "Name", required: true, hint: "The guest finds it at /dev/disk/by-id/virtio-NAME." },
+        {
+          name: "disk",
+          label: "Name",
+          required: true,
+          hint: "With virtio, the guest finds it at /dev/disk/by-id/virtio-NAME.",
+        },
       ],
       submit: "Attach",
       async run({ file, disk }) {
@@ -136,7 +141,12 @@ function addDisk(vm) {
   return asking("Add a disk…", {
     title: "Add a disk",
     fields: [
-      { name: "name", label: "Name", required: true, hint: "The guest finds it at /dev/disk/by-id/virtio-NAME." },
+      {
+        name: "name",
+        label: "Name",
+        required: true,
+        hint: "With virtio, the guest finds it at /dev/disk/by-id/virtio-NAME.",
+      },
       { name: "size", label: "Size", value: "10G", required: true },
       ...poolField,
     ],

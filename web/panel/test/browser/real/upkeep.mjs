@@ -130,7 +130,9 @@ export const upkeepSteps = {
     await button(page, "Upload…").click();
     await field(dialog(page), "Files").setInputFiles(image);
     await submit(page, "Upload");
-    await button(dialog(page), "Change…").click();
+    await button(dialog(page), "Change…").waitFor();
+    await page.reload();
+    await button(page, "Choices…").click();
     await submit(page, "Show the plan", { Name: "brought", "Leave it stopped": true });
     await sees(dialog(page), "Import brought?");
     await inspect(page);
