@@ -67,6 +67,10 @@ pub(super) fn missing(missing: &Missing) -> Problem {
             Problem::new(ProblemCode::NoSuchNode, format!("no node \"{name}\"{}", meant(similar.as_ref())))
                 .with_remedy("waifuctl node list")
         }
+        Missing::Template { name, .. } if *name == waifud_model::name::TemplateName::none() => {
+            Problem::new(ProblemCode::NoSuchTemplate, format!("{name} marks a VM without a template"))
+                .with_remedy("name a template, or copy the VM with its disks: waifuctl copy VM NEW")
+        }
         Missing::Template { name, similar } => {
             Problem::new(ProblemCode::NoSuchTemplate, format!("no template \"{name}\"{}", meant(similar.as_ref())))
                 .with_remedy(format!("waifuctl template list, or add it: waifuctl template add {name} [--file IMAGE]"))

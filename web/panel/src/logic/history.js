@@ -29,7 +29,7 @@ const CONSOLES = {
   screen: "had its screen opened",
   command: "ran a command through its guest agent",
   "file (read)": "had a file read through its guest agent",
-  "file (written)": "had a file written through its guest agent",
+  "file (written)": "had a file sent to it through its guest agent",
   ssh: "had a shell opened over SSH",
 };
 
@@ -107,8 +107,8 @@ function changeText({ field, old, new: value }) {
   const member = rest.join(".");
   if (group === "labels") return value == null ? `lost the label ${member}` : `got the label ${member}=${plain(value)}`;
   if (group === "disks" && (old == null || value == null))
-    return value ? `got the disk ${member} of ${value}` : `had its disk ${member} deleted`;
-  if (field === "cd") return value === "none" ? "had its CD ejected" : `got the CD ${plain(value)}`;
+    return value ? `got a disk named ${member} (${value})` : `had its disk ${member} deleted`;
+  if (field === "cd") return value === "none" ? "had its CD ejected" : `had the CD ${plain(value)} inserted`;
   if (field === "image" && !value) return "no longer has a template";
   if (field === "protected") return value === "true" ? "was protected" : "is no longer protected";
   const name = member ? `${group === "disks" ? "disk" : "pool of the disk"} ${member}` : settingName(field);
@@ -145,7 +145,7 @@ function phrase(subject, kind, changes) {
   if (kind === "created") return createdPhrase(subject, fields);
   const texts = changes.filter(({ field }) => !SILENT.test(field)).map(changeText);
   if (fields.instance) texts.push("was set to run cloud-init again");
-  return texts.join(", and ") || "got a command that changed nothing";
+  return new Intl.ListFormat("en").format(texts) || "got a command that changed nothing";
 }
 
 /** @param {Flat<Api.Actor>} actor @param {ReadonlyMap<string, string>} [tokenNames] descriptions by token id */

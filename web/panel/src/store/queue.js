@@ -7,7 +7,7 @@ import { store } from "./store.js";
  * @typedef {object} Job
  * @property {number} id
  * @property {string} title
- * @property {"waiting" | "running" | "done" | "failed" | "warning"} state
+ * @property {"waiting" | "running" | "done" | "failed" | "warning" | "cancelled"} state
  * @property {string} detail the progress, the result or the problem
  * @property {number} [progress] from 0 to 1
  * @property {() => void} [cancel]
@@ -44,7 +44,7 @@ async function work(lane) {
 export function enqueue(title, run, lane = MAIN_LANE) {
   /** @type {Job} */
   const job = Alpine.reactive({ id: ++lastId, title, state: "waiting", detail: "" });
-  job.cancel = () => Object.assign(job, { state: "done", detail: "Cancelled before it began.", cancel: undefined });
+  job.cancel = () => Object.assign(job, { state: "cancelled", detail: "It had not begun.", cancel: undefined });
   queue.jobs.push(job);
   queue.isOpen = true;
   lane.waiting.push(async () => {

@@ -101,7 +101,14 @@ function taskActions(task) {
  */
 const progress = (share, text) => (share === undefined ? text : { text, bar: { allocated: share }, class: "progress" });
 
-const JOB_SHAPES = { waiting: "off", running: "busy", done: "running", failed: "failed", warning: "warn" };
+const JOB_SHAPES = {
+  waiting: "off",
+  running: "busy",
+  done: "running",
+  failed: "failed",
+  warning: "warn",
+  cancelled: "off",
+};
 
 export const taskList = view(html, () => ({
   store,
