@@ -59,7 +59,7 @@ ceph() {
 
 stock_inputs=(node/{Cargo.toml,package,storage/src,templates} node/src/{hypervisor,jobs} tests/lab/{stock,stock.sh} "${machine[@]}")
 suite stock_12 slow 20 "${stock_inputs[@]}"
-stock_12() { tests/lab/stock.sh bookworm short; }
+stock_12() { tests/lab/stock.sh bookworm short access check; }
 
 suite stock_13 slow 20 "${stock_inputs[@]}"
 stock_13() { tests/lab/stock.sh trixie short failing_merge check; }

@@ -10,7 +10,7 @@ use waifud_model::{
 };
 
 #[test]
-fn request_for_the_cd_ends_with_a_start_stop_or_reboot() {
+fn request_for_the_cd_ends_with_a_start_or_stop() {
     let mut bench = at_third_level();
     let reboot = |from_cd| Command::RebootVm { vm: vm_id(0), grace: None, expect: None, from_cd };
     let stop = Command::SetPower { vm: vm_id(0), desired: Desired::Stopped, grace: None, expect: None, asked: None };
@@ -24,10 +24,10 @@ fn request_for_the_cd_ends_with_a_start_stop_or_reboot() {
         change: Box::new(VmChange { cd, ..VmChange::default() }),
         expect: None,
     });
-    for end in [stop, reboot(false)] {
+    for (next, stays) in [(stop, false), (reboot(false), true)] {
         bench.done(reboot(true));
-        bench.done(end);
-        assert_eq!(asked(&bench), None);
+        bench.done(next);
+        assert_eq!(asked(&bench).is_some(), stays);
     }
     bench.done(reboot(true));
     let generation = asked(&bench).unwrap().0;

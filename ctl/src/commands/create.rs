@@ -170,8 +170,12 @@ async fn ready(context: &Context, vm: Vm, until: Option<Goal>, options: &SshOpti
     let vm = wait::until(context, vm, Goal::Running, |vm| steps.report(vm)).await?;
     // An installer waits in its menu, and takes no address.
     if until.is_none() && vm.hardware.cd.as_ref() == Some(&vm.template) {
-        steps.phase.step("running", "from its CD");
+        steps.phase.step("running", "with its CD");
         drop(steps);
+        if !vm.hardware.boot_order.to_string().contains("cd") {
+            context.hint(&format!("its boot order has no CD; to install:  waifuctl cd boot {} --force", vm.name));
+            return Ok(vm);
+        }
         if vm.memory < ByteSize::gib(1) {
             context.hint(&format!(
                 "most installers need more than {} of memory:  waifuctl resize {} -m 2G",

@@ -82,7 +82,8 @@ pub(super) fn reboot(
     vm.grace = grace;
     vm.power_at = power_time(work, &vm, None);
     vm.generation = vm.generation.next();
-    vm.cd_boot = from_cd.then_some(vm.generation);
+    // A second reboot hurries one that waits for the guest.
+    vm.cd_boot = (from_cd || vm.cd_boot.is_some()).then_some(vm.generation);
     rows::vm::update(work.db, &vm, allocation)?;
     let changes =
         Changes::none().diff("reboots", &before, &vm.reboots).diff("desired", &desired.word(), &vm.desired.word());

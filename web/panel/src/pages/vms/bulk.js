@@ -10,6 +10,7 @@ import { ask } from "../../ui/dialog.js";
 function powerAction(vms, label) {
   /** @param {Vm} vm @param {string} query */
   async function run(vm, query) {
+    if (label === "Reboot" && vm.desired === "stopped") return "It is off, and stays off.";
     await power(vm, label, query);
     return vm.status.silent ? `Accepted; it takes effect when ${vm.node} is back.` : "Accepted.";
   }
