@@ -61,5 +61,5 @@ async fn every_stock_layout_is_checked_and_can_be_added() -> Result<()> {
 
     refused(cluster, &["template", "add", "debain-13"], &["did you mean \"debian-13\""])?;
     server.publish("find . -path '*trixie*' -name '*.qcow2' -delete")?;
-    refused(cluster, &["template", "catalog", "debian", "--check"], &["1 of 3 entries failed"])
+    refused(cluster, &["template", "catalog", "debian", "--check"], &["1 of 5 entries failed"])
 }
