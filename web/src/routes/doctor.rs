@@ -10,6 +10,7 @@ use crate::{
     request::{
         extract::{Pair, Path},
         forward::at_node,
+        idempotency::Keyed,
         lookup::look_up,
     },
     view,
@@ -64,6 +65,7 @@ pub(super) async fn acknowledge(
     Admin(caller): Admin,
     request: OwnerRequest,
     Pair((name, check)): Pair<NodeName, String>,
+    _: Keyed,
 ) -> Result<Response, Failure> {
     let who = caller.clone();
     let work = async move |app: App| {
@@ -86,6 +88,7 @@ pub(super) async fn unacknowledge(
     Admin(caller): Admin,
     request: OwnerRequest,
     Pair((name, check)): Pair<NodeName, String>,
+    _: Keyed,
 ) -> Result<Response, Failure> {
     request.answer_on(&caller, Some(name), async move |app| replace(&app, &check, Vec::new()).await).await
 }

@@ -11,7 +11,7 @@ use crate::{
     problem::Failure,
     request::{
         extract::{Path, Query},
-        idempotency::KeyedJson,
+        idempotency::{Keyed, KeyedJson},
         upload::upload,
     },
 };
@@ -50,13 +50,14 @@ pub(super) async fn add(
     Operator(caller): Operator,
     State(app): State<App>,
     Query(UploadQuery { file: name, length }): Query<UploadQuery>,
+    _: Keyed,
     request: Request,
 ) -> Result<Response, Failure> {
     if !is_bytes(request.headers()) {
         return Err(Failure::MediaType { wanted: OCTET_STREAM });
     }
     let not_kept = |why: &dyn std::fmt::Display| Failure::Conflict {
-        code: ProblemCode::DiskFull,
+        code: ProblemCode::TooLarge,
         detail: format!("{} cannot keep {name}: {why}", app.name),
         remedy: "open the panel of another node, or use waifuctl import, which needs no copy of the file".to_owned(),
     };
@@ -84,7 +85,12 @@ pub(super) async fn add(
 /// Delete an uploaded file.
 #[utoipa::path(delete, path = "/api/v1/imports/uploads/{id}", tag = "vms", operation_id = "delete_upload",
     params(("id" = String, Path)), responses((status = 204)))]
-pub(super) async fn delete(Operator(caller): Operator, State(app): State<App>, Path(id): Path<String>) -> StatusCode {
+pub(super) async fn delete(
+    Operator(caller): Operator,
+    State(app): State<App>,
+    Path(id): Path<String>,
+    _: Keyed,
+) -> StatusCode {
     app.uploads.remove(&id, &caller.actor);
     StatusCode::NO_CONTENT
 }
