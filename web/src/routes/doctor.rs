@@ -90,6 +90,9 @@ pub(super) async fn unacknowledge(
     Pair((name, check)): Pair<NodeName, String>,
     _: Keyed,
 ) -> Result<Response, Failure> {
+    if check.contains(',') {
+        return Err(Failure::Field { field: "check", why: "must name one check".to_owned() });
+    }
     request.answer_on(&caller, Some(name), async move |app| replace(&app, &check, Vec::new()).await).await
 }
 

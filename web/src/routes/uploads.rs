@@ -90,9 +90,10 @@ pub(super) async fn delete(
     State(app): State<App>,
     Path(id): Path<String>,
     _: Keyed,
-) -> StatusCode {
+) -> Result<StatusCode, Failure> {
+    hex::decode(&id).map_err(|_| Failure::Field { field: "id", why: "is not the id of an upload".to_owned() })?;
     app.uploads.remove(&id, &caller.actor);
-    StatusCode::NO_CONTENT
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Show what an import of uploaded files would create, and what it would lose.
