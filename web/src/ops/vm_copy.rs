@@ -64,6 +64,7 @@ pub(crate) async fn to_vm(
         // These may name the addresses of the original.
         spec.cloud_init.network_config = None;
         spec.hardware.macs = CardMacs::default();
+        spec.hardware.devices = Default::default();
         spec.hardware.neutral_uuid = true;
         spec.hardware.imported = None;
         spec.hardware.installed =
@@ -107,6 +108,7 @@ pub(crate) async fn to_template(
     let system = GuestSystem {
         arch: app.consensus.read(move |view| view.node(owner)).await?.map(|node| node.capacity.arch),
         firmware: Some(disks.firmware).filter(|firmware| *firmware == Firmware::Uefi),
+        os: Some(vm.spec.hardware.os).filter(|os| !os.is_other()),
         ..version.map(|version| version.guest()).unwrap_or_default()
     };
     let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), "to a template", author.person());
