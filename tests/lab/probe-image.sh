@@ -44,7 +44,7 @@ cp tree/usr/lib/shim/shimx64.efi.signed disk/EFI/BOOT/BOOTX64.EFI
 [ "${1:-}" != --2023 ] || sbattach --signum 1 --remove disk/EFI/BOOT/BOOTX64.EFI
 cp tree/usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed disk/EFI/BOOT/grubx64.efi
 options="console=ttyS0 loglevel=1 nowatchdog $(grep -v '^#' "$here/kernel-options" | xargs)"
-printf 'linux /vmlinuz %s\ninitrd /initrd\nboot\n' "$options" > disk/EFI/debian/grub.cfg
+printf 'linux /vmlinuz %s loglevel=7\ninitrd /initrd\nboot\n' "$options" > disk/EFI/debian/grub.cfg
 printf 'DEFAULT probe\nLABEL probe\n  LINUX /vmlinuz\n  INITRD /initrd\n  APPEND %s\n' "$options" > disk/syslinux.cfg
 
 truncate -s 48M disk.raw

@@ -104,8 +104,8 @@ async fn secret_opens_after_moves_a_failover_and_a_release() -> Result<()> {
     on(&cluster, "stop win --force")?;
     on(&cluster, "release win --yes")?;
     assert!(virsh(cluster.host(1), &["dumpxml", "win"])?.contains("<tpm"));
-    cluster.host(1).exec("ip", ["link", "add", "virbr0", "up", "type", "bridge"])?;
     on(&cluster, "import libvirt win -N n1 --yes")?;
+    on(&cluster, "set win --no-bridge")?;
     let shown = on(&cluster, "show win -o json")?;
     assert!(["\"tpm\": true", "\"secure_boot\": true"].iter().all(|field| shown.contains(field)), "{shown}");
     on(&cluster, "start win --no-wait")?;

@@ -4,7 +4,7 @@ use super::{super::view::View, RuleError, bad, nodes};
 use waifud_model::{
     host::{DeviceSource, NODE_DEVICES_MAX},
     ids::NodeId,
-    name::DeviceName,
+    name::{DeviceName, Names},
     node::Node,
 };
 
@@ -40,7 +40,9 @@ pub(in crate::state) fn may_remove(view: View<'_>, id: NodeId, name: &DeviceName
 fn is_unused(view: View<'_>, node: &Node, name: &DeviceName) -> Result<(), RuleError> {
     match view.device_holders(node.id)?.iter().find(|vm| vm.spec.hardware.devices.contains(name)) {
         Some(vm) => {
-            Ok(bad("device", format!("{0} has {name}; first take it away with waifuctl set {0} --device", vm.name))?)
+            let (vm, all) = (&vm.name, &vm.spec.hardware.devices);
+            let others: Names<_> = all.iter().filter(|other| *other != name).cloned().collect();
+            Ok(bad("device", format!("{vm} has {name}; first take it away: waifuctl set {vm} --device '{others}'"))?)
         }
         None => Ok(()),
     }
