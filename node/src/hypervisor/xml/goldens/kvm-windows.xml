@@ -143,6 +143,7 @@
     <disk type="file" device="cdrom">
       <driver name="qemu" type="raw"/>
       <source file="/volumes/a.seed"/>
+      <backingStore/>
       <target dev="sdab" bus="sata"/>
       <readonly/>
       <address type="drive" controller="0" bus="0" target="0" unit="3"/>
