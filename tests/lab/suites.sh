@@ -68,9 +68,6 @@ device_inputs=(node/{package,templates} node/src/{devices,hypervisor,net/vlans.r
 suite devices_12 slow 25 "${device_inputs[@]}"
 devices_12() { tests/lab/stock.sh bookworm-devices; }
 
-suite windows slow 15 node/src/{hypervisor,jobs/firmware,jobs/firmware.rs} node/templates tests/lab/{probe,probe-image.sh} tests/tests/guests/windows.rs
-windows() { cargo_test --test guests windows:: -- --skip ceph::; }
-
 suite libvirt slow 15 node/src/{hypervisor,net,reconcile} node/{storage/src,templates,tests} tests/lab/{contract.sh,hosts.sh,'tiny*'}
 libvirt() { tests/lab/contract.sh libvirt; }
 
@@ -119,6 +116,9 @@ whole_stock_12() { tests/lab/stock.sh bookworm; }
 
 suite whole_stock_13 release 90
 whole_stock_13() { tests/lab/stock.sh trixie; }
+
+suite windows release 15
+windows() { cargo_test --test guests windows::; }
 
 suite devices_13 release 25
 devices_13() { tests/lab/stock.sh trixie-devices; }

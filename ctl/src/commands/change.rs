@@ -123,6 +123,9 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         drivers_cd: args.drivers_cd.map(|cd| cd.0),
         ..args.hardware.into()
     };
+    if has.tpm && update.secure_boot.is_some_and(|wanted| wanted != has.secure_boot) {
+        context.hint("warning: this switches Secure Boot, so BitLocker will ask for its recovery key");
+    }
     let change = Change { update, expect: None, dry_run: args.dry_run };
     make(context, &args.name, &change, "changing", ("is changed", "")).await
 }

@@ -33,7 +33,7 @@ pub(crate) struct HardwareArgs {
     #[arg(long, value_name = "SIZE", group = "what", value_parser = limit)]
     disk_rate: Option<OptionalSize>,
     /// Most operations per second of all its disks, or 0 for no limit
-    #[arg(long, value_name = "COUNT", group = "what")]
+    #[arg(long, value_name = "COUNT", group = "what", value_parser = |text: &str| if text == "none" { Ok(0) } else { text.parse::<u32>() })]
     disk_iops: Option<u32>,
     /// Most bytes per second of each network card in each direction, such as 10M, or none
     #[arg(long, value_name = "SIZE", group = "what", value_parser = limit)]

@@ -174,7 +174,11 @@ async fn in_use(context: &Context, template: &TemplateSelector, mut problem: Box
     }
     if let Some(first) = drives.first() {
         context.hint(&format!("{template} is in the CD drive of {}", drives.join(", ")));
-        problem.remedy = Some(format!("waifuctl cd eject {first}"));
+        let is_in_first_drive = vms.iter().any(|vm| vm.name.as_str() == *first && vm.hardware.cd.iter().any(is_this));
+        problem.remedy = Some(match is_in_first_drive {
+            true => format!("waifuctl cd eject {first}"),
+            false => format!("waifuctl set {first} --drivers-cd none"),
+        });
     }
     ClientError::Problem(problem).into()
 }

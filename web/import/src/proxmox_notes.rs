@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// The settings that are read, that matter only to Proxmox, or that every VM has in some form.
 const HARMLESS: &str = "name description cores sockets vcpus memory arch boot bootdisk scsihw ostype localtime machine meta \
-    digest parent vmgenid agent onboot hotplug tablet rng keyboard template shares vmstatestorage tpmstate startup";
+    digest parent vmgenid agent hotplug tablet rng keyboard template shares vmstatestorage tpmstate";
 /// The same for the options of drives and of cards.
 const OF_DRIVES: &str =
     "file volume size format media discard iothread ssd cache aio backup replicate shared detect_zeroes queues";
@@ -82,8 +82,11 @@ fn is_harmless(kind: &str, value: &str) -> bool {
         "efidisk" => true,
         "bios" => has("seabios ovmf", value),
         "serial" => value == "socket",
-        "kvm" | "acpi" => !is_off(value),
-        "vga" => main_option(value, "type").is_none_or(|model| has("std serial0 none", model)),
+        "kvm" | "acpi" | "onboot" => !is_off(value),
+        "startup" => !value.contains("up=") && !value.contains("down="),
+        "vga" => {
+            !value.contains("memory=") && main_option(value, "type").is_none_or(|model| has("std serial0 none", model))
+        }
         // The manual says that every VM gets the cluster's CPU model, and a new UUID.
         "cpu" | "smbios" => !value.contains(','),
         _ => has(HARMLESS, kind) || has(CLOUD_INIT, kind) || is_off(value),

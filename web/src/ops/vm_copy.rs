@@ -117,7 +117,14 @@ pub(crate) async fn to_template(
         let image =
             task.cancellable(app.images.import(disk, None)).await.map_err(|end| failure_of(vm)(end.into()))??;
         let new = NewImage { image, source: Source::Upload, file_name: String::new(), system };
-        template_add::record(app, author, name, new).await
+        let (bus, model) = (vm.spec.hardware.disk_bus, vm.spec.hardware.card_model);
+        let warning = (!bus.is_virtio() || !model.is_virtio()).then(|| {
+            format!("VMs from it get virtio; if its system lacks those drivers, create them with --disk-bus {bus} --card-model {model}")
+        });
+        Ok(template_add::record(app, author, name, new).await?.map(|mut version| {
+            version.warnings.extend(warning);
+            version
+        }))
     };
     propose::as_task(&task, work).await
 }
