@@ -58,7 +58,16 @@ impl Row for ApiToken {
             if self.description.is_empty() { "-".into() } else { self.description.as_str().into() },
             end(self.expires_at, style),
             style.since(Some(self.created_at)).into(),
-            self.bridges.as_ref().map_or_else(|| "all".to_owned(), |bridges| style.words(bridges)).into(),
+            self.bridges
+                .as_ref()
+                .map_or_else(
+                    || "all".to_owned(),
+                    |bridges| {
+                        let vlans = self.vlans.iter().map(|(bridge, vlans)| format!("{bridge}:{vlans}"));
+                        style.words(bridges.iter().map(ToString::to_string).chain(vlans))
+                    },
+                )
+                .into(),
             style.words(limits(self, style)).into(),
         ]
     }

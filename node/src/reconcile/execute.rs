@@ -3,19 +3,21 @@
 use super::{
     disk_jobs::{DiskJobError, DiskJobs},
     domain_spec::{self, DomainDefaults, Files},
-    plan::{Adjust, Observed, Step, missing_disk},
+    plan::{Adjust, Observed, SeenDevices, Step, missing_disk},
     ports::{DesiredVm, Intent},
     reserved::Reserved,
 };
 use crate::{
+    devices,
     hypervisor::{Adjustment, Cause, Drive, ExtraDisk, Hypervisor, HypervisorError, StartMode},
     net::{GuestNetwork, NetworkError},
 };
-use std::{net::Ipv4Addr, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::Ipv4Addr, path::PathBuf, sync::Arc, time::Duration};
 use waifud_model::{
     hardware::DataDisk,
+    host::DeviceSource,
     ids::VmId,
-    name::DiskName,
+    name::{DeviceName, DiskName, Names},
     template::{ImageFormat, TemplateVersion},
     vm::{Desired, ImageRef, Phase, Vm},
 };
@@ -99,7 +101,12 @@ impl Executor {
             desired.and_then(|desired| roots.get(&desired.vm.disk_life)).is_some_and(|root| is_on_ceph(root));
         let mut seen = Observed { domain, roots: roots.into_keys().collect(), disks, named, ..Observed::default() };
         match (desired, &seen.domain) {
-            (Some(DesiredVm { vm, image, cd, .. }), _) => {
+            (Some(DesiredVm { vm, image, cd, devices, .. }), _) => {
+                if !vm.spec.hardware.devices.is_empty() {
+                    let (names, sources) = (vm.spec.hardware.devices.clone(), devices.clone());
+                    let look = tokio::task::spawn_blocking(move || look_at_devices(&names, sources));
+                    seen.devices = look.await.map_err(|error| StepError::Job(error.into()))?;
+                }
                 let stands_on_nothing =
                     vm.spec.image.is_none() || image.as_ref().is_some_and(|image| image.format == ImageFormat::Iso);
                 let stored = image.as_ref().map_or(vm.spec.image.version, |image| image.image());
@@ -162,7 +169,7 @@ impl Executor {
                 }
             }
             (Step::EnsureImage, Some(desired)) => drop(self.images.ensure(image(desired)?).await?),
-            (Step::EnsureCd, Some(desired)) => drop(self.cd(desired).await?),
+            (Step::EnsureCd, Some(desired)) => drop((self.cd(desired).await?, self.drivers_cd(desired).await?)),
             (Step::EnsureRoot, Some(desired)) => {
                 let is_here = seen.roots.contains(&desired.vm.disk_life);
                 // If there is a domain, the planner has already checked for a missing disk.
@@ -307,7 +314,8 @@ impl Executor {
         } else {
             Drive::Virtio
         };
-        let files = Files { root, disks, cd: self.cd(desired).await?, drive, seed };
+        let (cd, drivers_cd) = (self.cd(desired).await?, self.drivers_cd(desired).await?);
+        let files = Files { root, disks, cd, drive, seed, drivers_cd, devices: desired.devices.clone() };
         self.hypervisor.define(&self.domain_defaults.domain(vm, files, self.network.attachment())).await?;
         Ok(())
     }
@@ -338,6 +346,10 @@ impl Executor {
                 if there { Adjustment::MoveCard(card) } else { Adjustment::AttachCard(card) }
             }
             Adjust::DetachCard(mac) => Adjustment::DetachCard(mac),
+            Adjust::DiskLimit(limit) => Adjustment::DiskLimit(limit),
+            Adjust::NetRate(rate) => Adjustment::NetRate(rate),
+            Adjust::AttachUsb(plug) => Adjustment::AttachUsb(plug),
+            Adjust::DetachUsb(plug) => Adjustment::DetachUsb(plug),
         }))
     }
 
@@ -348,12 +360,40 @@ impl Executor {
 
     /// The path of the image for the CD drive, if the VM has one. Fetches the image if necessary.
     async fn cd(&self, desired: &DesiredVm) -> Result<Option<PathBuf>, StepError> {
-        match (&desired.cd, &desired.vm.spec.hardware.cd) {
+        self.iso(desired.cd.as_ref(), desired.vm.spec.hardware.cd.as_ref()).await
+    }
+
+    async fn drivers_cd(&self, desired: &DesiredVm) -> Result<Option<PathBuf>, StepError> {
+        self.iso(desired.drivers_cd.as_ref(), desired.vm.spec.hardware.drivers_cd.as_ref()).await
+    }
+
+    async fn iso(
+        &self,
+        version: Option<&TemplateVersion>,
+        named: Option<&ImageRef>,
+    ) -> Result<Option<PathBuf>, StepError> {
+        match (version, named) {
             (Some(version), _) => Ok(Some(self.images.ensure(version).await?)),
             (None, Some(image)) => Err(StepError::NoTemplate(image.clone())),
             (None, None) => Ok(None),
         }
     }
+}
+
+/// Looks at the machine, and so blocks.
+fn look_at_devices(names: &Names<DeviceName>, sources: BTreeMap<DeviceName, DeviceSource>) -> SeenDevices {
+    let obstacle = names.iter().find_map(|name| {
+        let why =
+            sources.get(name).map_or_else(|| Some("this node has none of that name".to_owned()), devices::obstacle)?;
+        Some(format!("it does not start, because of its device {name}: {why}"))
+    });
+    let usb = sources.iter().filter_map(|(name, source)| match source {
+        DeviceSource::Usb { id, serial, port } => {
+            Some((name.clone(), devices::plug(id, serial.as_deref(), port.as_deref())))
+        }
+        _ => None,
+    });
+    SeenDevices { obstacle, usb: usb.collect(), sources }
 }
 
 /// False if the slot holds one of our disks that no user removed or detached.

@@ -86,6 +86,7 @@ pub(super) fn spec(stage: &dyn Stage, seed: u8, generation: u64) -> DomainSpec {
         drive: Drive::Plain,
         cards: Vec::new(),
         boot: Boot { reboots: 4, disk_life: 2 },
+        extras: Default::default(),
     }
 }
 

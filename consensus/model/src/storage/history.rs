@@ -35,6 +35,11 @@ pub struct DiskSet {
     pub data_pools: BTreeMap<DiskName, PoolName>,
     /// The generation of the data disks that a restore has created. All others were added by a user.
     pub restored: Option<Generation>,
+    /// Since feature level 3, as the next one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secure_boot: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tpm: bool,
 }
 
 impl DiskSet {
@@ -50,6 +55,8 @@ impl DiskSet {
             data: hardware.disks.clone(),
             data_pools: hardware.disk_pools.clone(),
             restored: vm.history.restore.map(|restore| restore.born),
+            secure_boot: hardware.secure_boot,
+            tpm: hardware.tpm,
         }
     }
 
@@ -66,6 +73,8 @@ impl DiskSet {
         spec.image = image;
         spec.disk = root;
         spec.hardware.firmware = firmware;
+        spec.hardware.secure_boot = self.secure_boot;
+        spec.hardware.tpm |= self.tpm;
         spec.hardware.pool = pool;
         spec.hardware.disks = data.into_iter().map(|disk| DataDisk { born, ..disk }).collect();
         spec.hardware.disk_pools = data_pools;

@@ -42,6 +42,7 @@ pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template
     document.disks = other(disks, &BTreeMap::new());
     document.disk_pools = other(hardware.disk_pools.clone(), &BTreeMap::new());
     document.cd = hardware.cd.as_ref().map(|cd| Some(selector(cd, templates)));
+    document.drivers_cd = hardware.drivers_cd.as_ref().map(|cd| Some(selector(cd, templates)));
     document.bridges = other(hardware.bridges.clone(), &Vec::new());
     vm_setting_names! { (export_plain) { document, hardware } hardware }
     // A new VM without a model gets the one that all nodes of its cluster have.
