@@ -68,6 +68,13 @@ device_inputs=(node/{package,templates} node/src/{devices,hypervisor,net/vlans.r
 suite devices_12 slow 25 "${device_inputs[@]}"
 devices_12() { tests/lab/stock.sh bookworm-devices; }
 
+suite definitions slow 12 node/src/hypervisor/xml/goldens tests/lab/definitions.sh "${machine[@]}"
+definitions() { tests/lab/definitions.sh; }
+
+suite windows slow 20 node/src/{hypervisor,jobs/firmware.rs} node/templates web/src/ops/{import_firmware,windows}.rs \
+	tests/lab/{probe,probe-image.sh} 'tests/tests/guests/windows*'
+windows() { cargo_test --test guests windows::; }
+
 suite libvirt slow 15 node/src/{hypervisor,net,reconcile} node/{storage/src,templates,tests} tests/lab/{contract.sh,hosts.sh,'tiny*'}
 libvirt() { tests/lab/contract.sh libvirt; }
 
@@ -116,9 +123,6 @@ whole_stock_12() { tests/lab/stock.sh bookworm; }
 
 suite whole_stock_13 release 90
 whole_stock_13() { tests/lab/stock.sh trixie; }
-
-suite windows release 15
-windows() { cargo_test --test guests windows::; }
 
 suite devices_13 release 25
 devices_13() { tests/lab/stock.sh trixie-devices; }

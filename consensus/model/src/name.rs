@@ -250,7 +250,11 @@ impl BridgeName {
             _ => Err(NameError::Character {
                 kind: "bridge",
                 name: name.chars().take(80).collect(),
-                why: "at most 15 letters, digits, '-', '_' and '.' are allowed",
+                why: if name.contains(':') {
+                    "a name has no ':'; in documents and the API, a VLAN is in the field vlans"
+                } else {
+                    "at most 15 letters, digits, '-', '_' and '.' are allowed"
+                },
             }),
         }
     }

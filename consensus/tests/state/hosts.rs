@@ -97,7 +97,7 @@ fn only_a_directory_is_given_to_two_vms() {
 }
 
 #[test]
-fn vlans_need_the_node_and_the_token() {
+fn settings_need_the_node_and_the_token() {
     let mut bench = bench();
     refused(&mut bench, admin(), change(0, "tpm=true"), "swtpm");
     refused(&mut bench, admin(), change(0, "bridges=lan vlans=20+21"), "does not carry VLAN 21");
@@ -107,9 +107,11 @@ fn vlans_need_the_node_and_the_token() {
 
     let limits = Some(TokenLimits { bridges: ["lan".parse().unwrap()].into(), ..TokenLimits::default() });
     bench.done(Command::CreateApiToken(Box::new(ApiToken { scope: scope(), limits, ..api_token(60, Role::Operator) })));
-    for line in ["bridges=lan vlans=20", "devices=media"] {
+    bench.done(Command::CreateVm(Box::new(vm(2, 0))));
+    for line in ["bridges=lan vlans=20", "devices=media", &format!("start_after={}", vm(2, 0).name)] {
         refused(&mut bench, Actor::Token(token_id(60)), change(1, line), "the token cannot");
     }
+    bench.by(Actor::Token(token_id(60)), change(1, &format!("start_after={}", vm(0, 0).name))).unwrap();
 }
 
 #[test]

@@ -37,6 +37,12 @@ pub(in crate::state) fn allow(
     if let Some(name) = after.hardware.devices.difference(&had.devices).find(|name| !limits.devices.contains(*name)) {
         super::bad("devices", format!("the token cannot give {name} to a VM; an administrator can"))?;
     }
+    // Otherwise the VM would follow the renames of a hidden one, and delay its shutdown.
+    for name in after.start_after.iter().filter(|name| before.is_none_or(|spec| !spec.start_after.contains(*name))) {
+        if view.vm_by_name(name)?.is_some_and(|first| !scope.has(&first.spec.labels)) {
+            super::bad("start_after", format!("the token cannot make a VM wait for {name}; an administrator can"))?;
+        }
+    }
     // With a chosen address, a guest could receive the traffic of another machine on the bridge.
     if after
         .hardware

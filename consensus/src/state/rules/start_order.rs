@@ -8,10 +8,14 @@ use waifud_model::{level, name::VmName, vm::VmSpec};
 pub(super) fn has_no_cycle(view: View<'_>, name: &VmName, spec: &VmSpec) -> Result<(), RuleError> {
     let mut seen = BTreeSet::new();
     for first in spec.start_after.iter() {
+        if first == name {
+            return Ok(bad("start_after", format!("{name} would wait for itself"))?);
+        }
         let mut left = vec![first.clone()];
         while let Some(next) = left.pop() {
             if next == *name {
-                return Ok(bad("start_after", format!("by way of {first}, {name} would wait for itself"))?);
+                let why = format!("by way of {first}, {name} would wait for itself; first change the order of {first}");
+                return Ok(bad("start_after", why)?);
             }
             if seen.insert(next.clone()) {
                 left.extend(view.vm_by_name(&next)?.iter().flat_map(|vm| vm.spec.start_after.iter().cloned()));
