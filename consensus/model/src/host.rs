@@ -49,6 +49,7 @@ pub enum Ability {
     SecureBoot,
     Nested,
     SharedDirs,
+    NetRate,
 }
 
 /// What a device's name stands for on one node, with enough to tell it from a device that has taken its place.
@@ -115,6 +116,7 @@ impl Ability {
             }
             Self::Nested => ("nested", "has nested virtualisation off: load kvm_intel or kvm_amd with nested=1"),
             Self::SharedDirs => ("devices", "cannot share directories: install virtiofsd"),
+            Self::NetRate => ("net_rate", "cannot limit the rate of a network card: its kernel has no sch_sfq"),
         }
     }
 }
@@ -137,6 +139,7 @@ impl Host {
             Ability::SecureBoot => hardware.secure_boot,
             Ability::Nested => hardware.nested,
             Ability::SharedDirs => self.devices_of(spec).any(|(_, source)| source.is_shared()),
+            Ability::NetRate => hardware.net_rate.get().is_some(),
         };
         let lacking = self.abilities.lacks.iter().filter(needs).map(|ability| ability.misfit());
         let lacking = lacking.map(|(field, why)| (field, why.to_owned()));

@@ -97,6 +97,17 @@ fn only_a_directory_is_given_to_two_vms() {
 }
 
 #[test]
+fn undelete_gives_no_other_device_of_the_same_name() {
+    let mut bench = bench();
+    bench.done(change(0, "devices=stick,media"));
+    bench.done(Command::DeleteVm { vm: vm_id(0), expect: None, now: false });
+    let deleted = bench.view().vm(vm_id(0)).unwrap().unwrap();
+    let other = DeviceSource::Dir("/home".to_owned());
+    bench.done(Command::Host(HostCommand::AddDevice(node_id(0), "media".parse().unwrap(), other)));
+    assert_eq!(bench.view().comeback(deleted).unwrap().spec.hardware.devices.to_string(), "stick");
+}
+
+#[test]
 fn settings_need_the_node_and_the_token() {
     let mut bench = bench();
     refused(&mut bench, admin(), change(0, "tpm=true"), "swtpm");
@@ -107,7 +118,9 @@ fn settings_need_the_node_and_the_token() {
 
     let limits = Some(TokenLimits { bridges: ["lan".parse().unwrap()].into(), ..TokenLimits::default() });
     bench.done(Command::CreateApiToken(Box::new(ApiToken { scope: scope(), limits, ..api_token(60, Role::Operator) })));
-    bench.done(Command::CreateVm(Box::new(vm(2, 0))));
+    let mut hidden = vm(2, 0);
+    hidden.spec.labels = labels(&[]);
+    bench.done(Command::CreateVm(Box::new(hidden)));
     for line in ["bridges=lan vlans=20", "devices=media", &format!("start_after={}", vm(2, 0).name)] {
         refused(&mut bench, Actor::Token(token_id(60)), change(1, line), "the token cannot");
     }

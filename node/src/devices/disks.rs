@@ -31,6 +31,19 @@ pub(super) fn obstacle(link: &str) -> Option<String> {
     place(Path::new(link)).map_or_else(|| Some(format!("{link} is not there")), |place| used_by_node(&place))
 }
 
+/// Whether a QEMU of this machine has the disk or one of its partitions open. QEMU's own locks do not prevent a second one, because
+/// libvirt gives each its own device files.
+pub(crate) fn is_in_a_guest(link: &str) -> bool {
+    let Some(disk) = place(Path::new(link)) else { return false };
+    let is_qemu =
+        |process: &PathBuf| text(process.join("comm")).is_some_and(|name| name.starts_with("qemu") || name == "kvm");
+    let files = entries("/proc").into_iter().filter(is_qemu).flat_map(|process| entries(process.join("fd")));
+    files
+        .filter_map(|file| file.read_link().ok().filter(|path| path.starts_with("/dev")))
+        .filter_map(|path| Path::new("/sys/class/block").join(name_of(&path)).canonicalize().ok())
+        .any(|open| open.starts_with(&disk))
+}
+
 /// How the node uses the disk or partition with this directory in sysfs.
 pub(super) fn usage(place: &Path) -> Option<String> {
     let (name, number) = (name_of(place), text(place.join("dev"))?);

@@ -10,6 +10,7 @@ mod probe;
 mod usb;
 
 pub(crate) use abilities::{abilities, secure_variables};
+pub(crate) use disks::is_in_a_guest;
 pub(crate) use probe::DevicesProbe;
 pub(crate) use usb::plug;
 

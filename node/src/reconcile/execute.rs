@@ -53,6 +53,8 @@ pub(super) enum StepError {
     Missing(Option<DiskName>),
     #[error("its address {0} is in use by another guest of this node, VM {1}; it starts when that one is off")]
     SharedAddress(Ipv4Addr, VmId),
+    #[error("another guest of this node still has its device {0}; it starts when that one is off or has started again")]
+    SharedDisk(DeviceName),
     #[error("nothing changed although it was done")]
     NoEffect,
     #[error("it was not done within {} s, and is given up for now; does the node's disk answer?", .0.as_secs())]
@@ -203,10 +205,11 @@ impl Executor {
                     self.jobs.install_variables(&desired.vm).await?;
                 }
             }
-            (Step::Start, Some(DesiredVm { vm, .. })) => {
-                let mut is_fenced = false;
+            (Step::Start, Some(DesiredVm { vm, devices, .. })) => {
+                let (mut is_fenced, mut _turn) = (false, None);
                 if !seen.domain.as_ref().is_some_and(|domain| domain.state.is_active()) {
                     self.refuse_shared_address(vm).await?;
+                    _turn = refuse_shared_disks(devices).await?;
                     is_fenced = self.jobs.fence(vm).await?;
                     if let Err(error) = self.domain_defaults.logs().begin(id) {
                         // A missing start marker in the log is no reason to leave the guest off.
@@ -378,6 +381,26 @@ impl Executor {
             (None, None) => Ok(None),
         }
     }
+}
+
+/// Refuses to start a guest with a disk of the host that another one has open. That one may have lost the disk only in its record,
+/// or be no VM of this cluster. No other guest with such a disk starts until the result is dropped.
+async fn refuse_shared_disks(
+    devices: &BTreeMap<DeviceName, DeviceSource>,
+) -> Result<Option<tokio::sync::MutexGuard<'static, ()>>, StepError> {
+    static STARTS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let mut turn = None;
+    for (name, source) in devices {
+        let DeviceSource::Disk(link) = source.clone() else { continue };
+        if turn.is_none() {
+            turn = Some(STARTS.lock().await);
+        }
+        let look = tokio::task::spawn_blocking(move || devices::is_in_a_guest(&link));
+        if look.await.map_err(|error| StepError::Job(error.into()))? {
+            return Err(StepError::SharedDisk(name.clone()));
+        }
+    }
+    Ok(turn)
 }
 
 /// Looks at the machine, and so blocks.

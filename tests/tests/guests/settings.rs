@@ -1,4 +1,4 @@
-//! The start order across nodes, limits on disks, and a guest's addresses on a bridge.
+//! The start order across nodes, limits on disks, a guest's addresses on a bridge, and the export of a VM for Windows.
 
 use super::{
     guest::Guest,
@@ -51,5 +51,14 @@ async fn guests_start_in_order_and_keep_their_limits() -> Result<()> {
     )?;
     let address = wait("its address", async || ctl(&cluster, 3, &["ip", "app", "--lan"]).ok()).await?;
     assert_eq!(address.trim(), "198.51.100.7");
+
+    // An older Windows, which has nothing of what a new VM for Windows gets.
+    on(&cluster, "create -t tiny -n old -m 64M --stopped")?;
+    on(&cluster, "set old --os windows --time-zone=")?;
+    let (exported, file) = (ctl(&cluster, 1, &["export", "vm/old"])?, tempfile::NamedTempFile::with_suffix(".yaml")?);
+    std::fs::write(&file, &exported)?;
+    on(&cluster, "delete old --yes --now")?;
+    on(&cluster, &format!("apply -f {}", file.path().display()))?;
+    assert_eq!(ctl(&cluster, 1, &["export", "vm/old"])?, exported);
     Ok(())
 }

@@ -65,6 +65,10 @@ pub(crate) async fn to_vm(
         spec.cloud_init.network_config = None;
         spec.hardware.macs = CardMacs::default();
         spec.hardware.devices = Default::default();
+        // It may name VMs that the caller cannot see.
+        if !caller.scope.is_whole() {
+            spec.start_after = Default::default();
+        }
         spec.hardware.neutral_uuid = true;
         spec.hardware.imported = None;
         spec.hardware.installed =

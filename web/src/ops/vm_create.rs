@@ -266,7 +266,7 @@ fn plan(
 ) -> Result<Plan, Failure> {
     let (image, installs) = (image_of(version), version.format == ImageFormat::Iso);
     let is_windows = [Some(request.os), version.system.os].contains(&Some(GuestOs::Windows));
-    let usual_disk = if is_windows { windows::DISK } else { VmCreate::default_disk() };
+    let usual_disk = if is_windows && installs { windows::DISK } else { VmCreate::default_disk() };
     let disk = request.disk.unwrap_or_else(|| usual_disk.max(version.least_disk()));
     // A VM that is created from an installer gets it as its CD.
     let cd = cd.as_ref().or(installs.then_some(version));

@@ -73,7 +73,7 @@ pub(crate) async fn run(
     let create = app.consensus.read(move |view| view.comeback(was)).await?;
     let lost: Vec<_> = had.difference(&create.spec.hardware.devices).map(ToString::to_string).collect();
     let warning = (!lost.is_empty())
-        .then(|| format!("it comes back without the devices that are gone or in use: {}", lost.join(", ")));
+        .then(|| format!("it comes back without the devices that are gone, replaced or in use: {}", lost.join(", ")));
     match author.try_propose(&app.consensus, Command::CreateVm(Box::new(create))).await? {
         Ok(committed) => {
             Ok(with_warning(warning, vm_changed(StatusCode::CREATED, shown(app, expect(committed, vm_of)?).await?)))

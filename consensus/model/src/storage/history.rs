@@ -4,9 +4,10 @@ use super::Schedule;
 use crate::{
     backup::BackupSchedule,
     hardware::{DataDisk, Firmware},
+    host::DeviceSource,
     ids::{Generation, NodeId, SnapshotId, VmId},
     labels::Labels,
-    name::{DiskName, PoolName, VmName},
+    name::{DeviceName, DiskName, PoolName, VmName},
     size::ByteSize,
     vm::{ImageRef, Mac, Vm, VmSpec},
 };
@@ -108,6 +109,9 @@ pub struct Deletion {
     pub name: VmName,
     pub schedule: Option<Schedule>,
     pub backup_schedules: Vec<BackupSchedule>,
+    /// What the names of its devices stood for. They may be given to other devices meanwhile.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub devices: BTreeMap<DeviceName, DeviceSource>,
 }
 
 /// The detached disks of a VM that was deleted. They still count in the quotas of its labels. Since feature level 3.

@@ -26,6 +26,9 @@ pub(in crate::state) fn allow(
     match limits.forbidden_card(&had, &after.hardware) {
         None => {}
         Some((bridge, None)) => {
+            if let Some(vlans) = limits.vlans.get(bridge) {
+                super::bad("vlans", format!("the token cannot use {bridge} without a VLAN; its VLANs there: {vlans}"))?;
+            }
             let allowed = limits.bridges.iter().cloned().collect();
             return Err(Reject::BridgeNotAllowed { bridge: bridge.clone(), allowed }.into());
         }

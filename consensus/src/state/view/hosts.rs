@@ -42,11 +42,14 @@ impl View<'_> {
         Ok(None)
     }
 
-    /// The devices that a deleted VM gets back: those that its node still has, and has not given away.
+    /// The devices that a deleted VM gets back: those that its node still has under their names, and has not given away.
     pub(super) fn devices_left_for(&self, vm: &Vm) -> Result<Names<DeviceName>, ReadError> {
         let Some(node) = self.node(vm.node)? else { return Ok(Names::default()) };
         let if_free = |name: &DeviceName| Ok((!self.is_taken(&node, name, Some(vm.id))?).then(|| name.clone()));
-        node.host.devices_of(&vm.spec).filter_map(|(name, _)| if_free(name).transpose()).collect()
+        let is_same =
+            |name, source| vm.history.deletion.as_ref().is_none_or(|was| was.devices.get(name) == Some(source));
+        let same = node.host.devices_of(&vm.spec).filter(|(name, source)| is_same(*name, *source));
+        same.filter_map(|(name, _)| if_free(name).transpose()).collect()
     }
 
     fn is_taken(&self, node: &Node, name: &DeviceName, except: Option<VmId>) -> Result<bool, ReadError> {

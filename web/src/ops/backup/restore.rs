@@ -171,6 +171,10 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
             "{why}, so cloud-init takes it for a new machine: new host keys, and the user-data runs again"
         ));
     }
+    if !vm.spec.hardware.devices.is_empty() {
+        let from = if holder.is_some() { ", and the present VM loses them" } else { "" };
+        notes.push(format!("it gets the devices that {} calls {}{from}", decision.name, vm.spec.hardware.devices));
+    }
     if holder.is_none() && query.to.is_none() && vm.ip != was.ip {
         notes.push(format!("it gets the address {}, because it cannot have {} again", vm.ip, was.ip));
     }
