@@ -28,11 +28,10 @@ pub(crate) fn secure_variables() -> Option<PathBuf> {
         .find_map(|firmware| Some(firmware["mapping"]["nvram-template"]["filename"].as_str()?.into()))
 }
 
-/// Whether the running kernel has this module, or can load it.
-fn has_module(name: &str) -> bool {
-    let dir = Path::new("/lib/modules").join(text("/proc/sys/kernel/osrelease").unwrap_or_default());
-    let lists = |file| text(dir.join(file)).is_some_and(|list| list.contains(&format!("/{name}.ko")));
-    Path::new("/sys/module").join(name).exists() || lists("modules.builtin") || lists("modules.dep")
+/// Whether the running kernel is known to be built without this option. waifud's unit hides the modules themselves.
+fn kernel_lacks(option: &str) -> bool {
+    let path = format!("/boot/config-{}", text("/proc/sys/kernel/osrelease").unwrap_or_default());
+    text(path).is_some_and(|config| !config.contains(&format!("{option}=")))
 }
 
 pub(crate) fn abilities(capacity: &Capacity) -> Abilities {
@@ -47,7 +46,7 @@ pub(crate) fn abilities(capacity: &Capacity) -> Abilities {
         // QEMU's emulator has AMD's virtualisation.
         (Ability::Nested, is_x86 && (!capacity.kvm || nests("kvm_intel") || nests("kvm_amd"))),
         (Ability::SharedDirs, descriptors("vhost-user").any(|helper| helper["type"] == "fs")),
-        (Ability::NetRate, has_module("sch_sfq")),
+        (Ability::NetRate, !kernel_lacks("CONFIG_NET_SCH_SFQ")),
     ];
     let carried = entries("/sys/class/net").into_iter().filter_map(|interface| {
         let bridge = BridgeName::new(name_of(&interface)).ok()?;
