@@ -6,7 +6,6 @@ mod cluster;
 pub mod config;
 pub mod console;
 pub mod daemon;
-mod devices;
 mod doctor;
 pub mod facts;
 mod guests;

@@ -11,7 +11,6 @@ use crate::{
     cloud_init::{CloudDefaults, CloudInit, UserData},
     digest::{Blake3, Fingerprint},
     event::EventKind,
-    host::HostCommand,
     ids::{ClusterId, Generation, NodeId, TokenId, VmId},
     labels::LabelPatch,
     mesh::{MeshEnd, MeshKey, NetPeer},
@@ -270,7 +269,6 @@ pub enum Command {
     Session(SessionCommand),
     Backup(BackupCommand),
     Migration(MigrationCommand),
-    Host(HostCommand),
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -31,7 +31,6 @@ pub mod digest;
 pub mod event;
 pub mod failover;
 pub mod hardware;
-pub mod host;
 pub mod ids;
 pub mod import;
 pub mod invariant;

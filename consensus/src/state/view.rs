@@ -1,7 +1,6 @@
 //! Reads the state. Every list is sorted, so that all nodes show the same.
 
 mod backups;
-mod hosts;
 mod migrations;
 mod storage;
 mod templates;

@@ -38,15 +38,13 @@ pub(crate) enum FirmwareArg {
     Bios,
     /// UEFI, without Secure Boot
     Uefi,
-    /// UEFI with Secure Boot
-    Secure,
 }
 
 impl From<FirmwareArg> for Firmware {
     fn from(word: FirmwareArg) -> Self {
         match word {
             FirmwareArg::Bios => Self::Bios,
-            FirmwareArg::Uefi | FirmwareArg::Secure => Self::Uefi,
+            FirmwareArg::Uefi => Self::Uefi,
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use crate::output::{Cell, Column, Row, Style};
 use serde::Serialize;
-use std::net::IpAddr;
+use std::net::Ipv4Addr;
 use waifud_model::name::VmName;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Address<'a> {
     pub(crate) name: &'a VmName,
-    pub(crate) ip: IpAddr,
+    pub(crate) ip: Ipv4Addr,
 }
 
 impl Row for Address<'_> {

@@ -3,12 +3,11 @@
 
 use super::{
     error::Cause,
-    extras::Extras,
     live::{Boot, Live},
 };
 use std::{net::Ipv4Addr, path::PathBuf};
 use waifud_model::{
-    hardware::{BootOrder, CardModel, CpuModel, DiskBus, Firmware, Q35, Vlans},
+    hardware::{BootOrder, CardModel, CpuModel, DiskBus, Firmware, Q35},
     ids::{Generation, VmId},
     import::Inherited,
     name::{BridgeName, DiskName, VmName},
@@ -64,7 +63,6 @@ pub struct DomainSpec {
     pub cards: Vec<Card>,
     /// Which start of the guest this definition is for; stored in the domain's mark.
     pub boot: Boot,
-    pub extras: Extras,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,9 +134,6 @@ pub struct ExtraDisk {
 pub struct Card {
     pub mac: Mac,
     pub bridge: BridgeName,
-    pub vlans: Option<Vlans>,
-    /// See [`Extras::net_rate`].
-    pub rate: u64,
 }
 
 /// Whether a guest's disk goes through the host's page cache. Both modes honour the guest's flushes.

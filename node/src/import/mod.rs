@@ -2,7 +2,6 @@
 
 mod cards;
 mod disks;
-mod extras;
 mod losses;
 mod plain;
 mod read;

@@ -16,7 +16,6 @@
 mod access;
 mod attention;
 mod fencing;
-mod firmware;
 mod freeze;
 mod migration;
 mod ownership;
@@ -32,7 +31,6 @@ mod takeover;
 mod transfers;
 mod upkeep;
 
-pub(crate) use firmware::Pair;
 pub use migration::{Link, Links};
 pub(crate) use migration::{Migrator, Passages};
 pub(crate) use queue::Problem;

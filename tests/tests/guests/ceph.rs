@@ -1,7 +1,6 @@
 //! VMs on a real Ceph: all that other pools can do, moves without a copy, and a Ceph that hangs.
 
 mod failover;
-mod firmware;
 
 use super::{
     cells::{expect, snapshots, write},

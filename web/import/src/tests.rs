@@ -86,9 +86,7 @@ impl Files {
                 BlockHeader::END => has_end = true,
                 BlockHeader { file, length, offset } => {
                     assert!(length as usize == bytes.len() && length <= BlockHeader::LENGTH_MAX && !has_end);
-                    if file < BlockHeader::VARIABLES {
-                        files[file as usize].push((offset, bytes.to_vec()));
-                    }
+                    files[file as usize].push((offset, bytes.to_vec()));
                 }
             }
         }

@@ -11,7 +11,6 @@ mod cas;
 mod changes;
 mod cloud_init;
 mod cluster;
-mod hosts;
 mod imports;
 mod migrations;
 mod net_peers;
@@ -168,7 +167,6 @@ fn dispatch(work: &mut Work<'_>, actor: &Actor, command: &Command) -> Result<Rep
         Command::Storage(command) => storage::apply(work, command),
         Command::Backup(command) => backups::apply(work, command),
         Command::Migration(command) => migrations::apply(work, command),
-        Command::Host(command) => hosts::apply(work, command),
         Command::Template(command) => upstreams::apply(work, command),
         Command::DeleteTemplate { template, version } => templates::delete(work, template, *version),
         Command::ReportVmEvents(reports) => reports::report(work, reports),

@@ -66,7 +66,6 @@ impl Reference {
             labels: Labels::default(),
             cordoned: false,
             evacuation: None,
-            host: Default::default(),
             capacity: new.capacity.clone(),
             subnet: format!("10.77.0.{}/28", subnet * 16).parse().unwrap(),
             mesh: None,

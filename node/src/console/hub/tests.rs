@@ -114,7 +114,6 @@ fn spec() -> DomainSpec {
         drive: Drive::Plain,
         cards: Vec::new(),
         boot: Boot::default(),
-        extras: Default::default(),
     }
 }
 

@@ -2,9 +2,7 @@
 //! elements.
 
 use super::{NOT_ABSOLUTE, absolute};
-use crate::hypervisor::{
-    Card, Cause, Disk, DiskCache, DiskLimit, DomainSpec, Drive, ExtraDisk, HypervisorError, Machine,
-};
+use crate::hypervisor::{Card, Cause, Disk, DiskCache, DomainSpec, Drive, ExtraDisk, HypervisorError, Machine};
 use askama::Template;
 use std::path::Path;
 use waifud_model::{
@@ -18,9 +16,6 @@ use waifud_storage::volumes::{CephAccess, Remote};
 
 /// libvirt's name for the CD drive if the disks' names begin with `sd` too.
 const DRIVE_AFTER_DISKS: &str = "sdz";
-/// The same for the drives of Windows' drivers and of its answer file. libvirt boots from the drive whose name comes first.
-pub(crate) const DRIVERS_DRIVE: &str = "sdaa";
-pub(crate) const ANSWERS_DRIVE: &str = "sdab";
 const SATA_PORTS: u8 = 6;
 /// libvirt's name for cloud-init's seed disk. It sorts after those of all data disks.
 pub(crate) const SEED: &str = "vdz";
@@ -104,14 +99,9 @@ pub(super) struct DiskXml<'a> {
     bus: DiskBus,
     address: Option<(u8, u8)>,
     serial: Option<&'a DiskName>,
-    limit: DiskLimit,
 }
 
 impl<'a> DiskXml<'a> {
-    pub(super) fn with_limit(self, limit: DiskLimit) -> Self {
-        Self { limit, ..self }
-    }
-
     pub(super) fn root(vm: VmId, disk: &'a Disk, bus: DiskBus) -> Result<Self, HypervisorError> {
         Self::new(vm, "the disk", disk, (bus, 'a'), None)
     }
@@ -151,7 +141,6 @@ impl<'a> DiskXml<'a> {
             target,
             bus,
             serial,
-            limit: DiskLimit::default(),
         })
     }
 }
@@ -166,19 +155,9 @@ pub(super) struct CdXml<'a> {
 }
 
 impl<'a> CdXml<'a> {
-    pub(super) fn all(spec: &'a DomainSpec) -> Result<Vec<Self>, HypervisorError> {
+    pub(super) fn of(spec: &'a DomainSpec) -> Result<Self, HypervisorError> {
         let (target, bus) = drive(spec);
-        let mut drives = vec![Self::new(spec.vm, spec.cd.as_deref(), target, bus)?];
-        let answers = spec.seed.as_deref().filter(|_| spec.extras.has_answers);
-        // Their places follow those of the root disk, the first drive, and the data disks on SATA.
-        let last = spec.disks.iter().map(|extra| extra.slot + 1).max().filter(|_| spec.disk_bus == DiskBus::Sata);
-        let others = [(spec.extras.drivers_cd.as_deref(), DRIVERS_DRIVE), (answers, ANSWERS_DRIVE)];
-        for (place, (image, target)) in (2 + last.unwrap_or(0)..).zip(others).filter(|(_, (image, _))| image.is_some())
-        {
-            let address = Some((place / SATA_PORTS, place % SATA_PORTS));
-            drives.push(Self { address, ..Self::new(spec.vm, image, target, "sata")? });
-        }
-        Ok(drives)
+        Self::new(spec.vm, spec.cd.as_deref(), target, bus)
     }
 
     fn new(vm: VmId, cd: Option<&'a Path>, target: &'a str, bus: &'a str) -> Result<Self, HypervisorError> {
@@ -195,13 +174,12 @@ pub(super) struct CardXml<'a> {
     filter: &'static str,
     /// The name of the host's end, if the firewall cannot recognise the card by its address.
     tap: Option<String>,
-    is_up: bool,
 }
 
 impl<'a> CardXml<'a> {
-    pub(super) fn new(card: &'a Card, model: CardModel, is_up: bool) -> Self {
+    pub(super) fn new(card: &'a Card, model: CardModel) -> Self {
         let tap = (!is_bridge_mac(card.mac)).then(|| format!("{CARD_TAP}{}", card.mac.to_string().replace(':', "")));
-        Self { card, model, filter: LAN_FILTER, tap, is_up }
+        Self { card, model, filter: LAN_FILTER, tap }
     }
 }
 
@@ -209,8 +187,8 @@ pub(crate) fn data_disk_xml(vm: VmId, extra: &ExtraDisk, bus: DiskBus) -> Result
     render(vm, &DiskXml::data(vm, extra, bus)?)
 }
 
-pub(crate) fn card_xml(vm: VmId, card: &Card, model: CardModel, is_up: bool) -> Result<String, HypervisorError> {
-    render(vm, &CardXml::new(card, model, is_up))
+pub(crate) fn card_xml(vm: VmId, card: &Card, model: CardModel) -> Result<String, HypervisorError> {
+    render(vm, &CardXml::new(card, model))
 }
 
 /// The XML to change the image in the CD drive with this name and bus.

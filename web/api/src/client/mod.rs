@@ -22,7 +22,6 @@ mod backups;
 mod calls;
 mod cloud_init;
 mod console;
-mod devices;
 mod disks;
 mod doctor;
 mod domains;
