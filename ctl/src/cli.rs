@@ -2,8 +2,8 @@
 
 use crate::{
     commands::{
-        self, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit,
-        events, exec, export, failover, file, history, import, inventory, list, login, logs, migrate, net, node,
+        self, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, device, doctor,
+        edit, events, exec, export, failover, file, history, import, inventory, list, login, logs, migrate, net, node,
         notify, panel, pool, power, release, replicate, shell, show, snapshot, ssh, task, template, token, top,
         undelete, vnc, wait,
     },
@@ -173,6 +173,9 @@ pub(crate) enum Command {
     /// List the pools that hold disks
     #[command(subcommand)]
     Pool(pool::Command),
+    /// Name USB and PCI devices, disks and directories of nodes for VMs
+    #[command(subcommand)]
+    Device(device::Command),
     /// Show subnets, and manage WireGuard peers that reach the VMs from outside
     #[command(subcommand)]
     Net(net::Command),

@@ -3,10 +3,10 @@
 use crate::{
     cli::{Cli, Command},
     commands::{
-        Selection, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, doctor, edit,
-        events, exec, export, failover, file, history, import, inventory, list, local, login, logs, migrate, net, node,
-        notify, panel, pool, power, release, replicate, shell, show, snapshot, ssh, task, template, token, top,
-        undelete, vnc, wait,
+        Selection, adopt, apply, backup, change, cluster, config, console, context, copy, create, delete, device,
+        doctor, edit, events, exec, export, failover, file, history, import, inventory, list, local, login, logs,
+        migrate, net, node, notify, panel, pool, power, release, replicate, shell, show, snapshot, ssh, task, template,
+        token, top, undelete, vnc, wait,
     },
     context::{Context, Ui},
     exit::{self, Failure},
@@ -96,6 +96,7 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal, shared: Option<&Context>) 
         Command::Wait(args) => wait::run(context()?, &args).await,
         Command::Template(command) => template::run(context()?, command).await,
         Command::Task(command) => task::run(context()?, command).await,
+        Command::Device(command) => device::run(context()?, command).await,
         Command::Pool(command) => pool::run(context()?, command).await,
         Command::Net(command) => net::run(context()?, command).await,
         Command::Node(command) => node::run(context()?, command).await,

@@ -24,7 +24,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Access a VM", &["ssh", "shell", "exec", "file", "console", "vnc", "logs"]),
     ("Backups and replicas", &["backup", "replicate", "failover"]),
     ("Configuration as files", &["apply", "export", "inventory"]),
-    ("Cluster", &["template", "task", "node", "pool", "net", "cluster", "token", "panel"]),
+    ("Cluster", &["template", "task", "node", "pool", "device", "net", "cluster", "token", "panel"]),
     ("Events and diagnosis", &["top", "events", "history", "audit", "doctor", "notify"]),
     ("waifuctl", &["help", "login", "context", "config", "completions", "manpage", "version"]),
 ];

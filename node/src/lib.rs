@@ -6,6 +6,7 @@ mod cluster;
 pub mod config;
 pub mod console;
 pub mod daemon;
+mod devices;
 mod doctor;
 pub mod facts;
 mod guests;

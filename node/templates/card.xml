@@ -6,4 +6,9 @@
       {%- endif %}
       <model type="{{ model }}"/>
       <filterref filter="{{ filter }}"/>
+      {%- if !is_up %}
+      <link state="down"/>
+      {%- endif %}
+      {%- let rate = card.rate %}
+      {%- include "bandwidth.xml" %}
     </interface>

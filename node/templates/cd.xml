@@ -2,6 +2,10 @@
       <driver name="qemu" type="raw"/>
       {%- if let Some(path) = path %}
       <source file="{{ path }}"/>
+      {#- As for the seed in domain.xml. #}
+      {%- if path.ends_with(".seed") %}
+      <backingStore/>
+      {%- endif %}
       {%- endif %}
       <target dev="{{ target }}" bus="{{ bus }}"/>
       <readonly/>

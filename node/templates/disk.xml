@@ -11,6 +11,13 @@
       <source {{ kind.1 }}="{{ path }}"/>
       {%- endif %}
       <target dev="{{ target }}" bus="{{ bus }}"/>
+      {%- if !limit.is_none() %}
+      <iotune>
+        <total_bytes_sec>{{ limit.bytes }}</total_bytes_sec>
+        <total_iops_sec>{{ limit.operations }}</total_iops_sec>
+        <group_name>{{ DiskLimit::GROUP }}</group_name>
+      </iotune>
+      {%- endif %}
       {%- if let Some(serial) = serial %}
       <serial>{{ serial }}</serial>
       {%- endif %}

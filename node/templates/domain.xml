@@ -9,6 +9,13 @@
   {%- endif %}
   <memory unit="KiB">{{ spec.memory.most.as_kib() }}</memory>
   <currentMemory unit="KiB">{{ spec.memory.current.as_kib() }}</currentMemory>
+  {%- if !host_devices.dirs.is_empty() %}
+  {#- virtiofsd reads and writes the guest's memory. #}
+  <memoryBacking>
+    <source type="memfd"/>
+    <access mode="shared"/>
+  </memoryBacking>
+  {%- endif %}
   <vcpu placement="static" current="{{ spec.cpus.current }}">{{ spec.cpus.most }}</vcpu>
   {%- if x86 %}
   {#- All but the first can be taken away while the guest runs, not only those that came later. #}
@@ -37,8 +44,9 @@
     {%- endif %}
     {%- else if uefi %}
     <firmware>
-      <feature enabled="no" name="enrolled-keys"/>
-      <feature enabled="no" name="secure-boot"/>
+      {%- for feature in ["enrolled-keys", "secure-boot"] %}
+      <feature enabled="{% if spec.extras.secure_boot %}yes{% else %}no{% endif %}" name="{{ feature }}"/>
+      {%- endfor %}
     </firmware>
     {%- endif %}
     {%- for device in boot %}
@@ -61,20 +69,43 @@
       <relaxed state="on"/>
       <vapic state="on"/>
       <spinlocks state="on" retries="8191"/>
+      {%- if spec.extras.windows %}
+      {#- None of these depends on the CPU's maker, so the guest can move. #}
+      {%- for feature in ["vpindex", "runtime", "synic", "frequencies", "tlbflush", "ipi"] %}
+      <{{ feature }} state="on"/>
+      {%- endfor %}
+      <stimer state="on">
+        <direct state="on"/>
+      </stimer>
+      {%- endif %}
     </hyperv>
     {%- endif %}
   </features>
+  {%- let is_one_socket = x86 && spec.extras.one_socket %}
   {%- if let Some(model) = cpu_model %}
   <cpu mode="custom" match="exact">
     <model fallback="forbid">{{ model }}</model>
+    {%- if is_one_socket %}
+    <topology sockets="1" cores="{{ spec.cpus.most }}" threads="1"/>
+    {%- endif %}
     {%- for feature in cpu_features %}
     <feature policy="{{ feature.policy }}" name="{{ feature.name }}"/>
     {%- endfor %}
   </cpu>
   {%- else if let Some(mode) = cpu_mode %}
+  {%- if is_one_socket %}
+  <cpu mode="{{ mode }}">
+    <topology sockets="1" cores="{{ spec.cpus.most }}" threads="1"/>
+  </cpu>
+  {%- else %}
   <cpu mode="{{ mode }}"/>
   {%- endif %}
+  {%- endif %}
+  {%- if !spec.extras.time_zone.is_none() %}
+  <clock offset="timezone" timezone="{{ spec.extras.time_zone }}">
+  {%- else %}
   <clock offset="{% if spec.inherited.local_clock %}localtime{% else %}utc{% endif %}">
+  {%- endif %}
     {%- if hyperv %}
     <timer name="hypervclock" present="yes"/>
     {%- endif %}
@@ -117,7 +148,15 @@
     {%- if scsi %}
     <controller type="scsi" index="0" model="virtio-scsi"/>
     {%- endif %}
+    {%- for cd in cds %}
     {{ cd|safe }}
+    {%- endfor %}
+    {{- host_devices|safe }}
+    {%- if spec.extras.tpm %}
+    <tpm model="tpm-crb">
+      <backend type="emulator" version="2.0"/>
+    </tpm>
+    {%- endif %}
     {%- if !trial %}
     {%- if bridges_first %}
     {%- for card in cards %}
@@ -132,6 +171,8 @@
       <filterref filter="{{ spec.nic.filter }}">
         <parameter name="IP" value="{{ spec.nic.ip }}"/>
       </filterref>
+      {%- let rate = spec.extras.net_rate %}
+      {%- include "bandwidth.xml" %}
     </interface>
     {%- if !bridges_first %}
     {%- for card in cards %}
@@ -163,7 +204,13 @@
       <listen type="none"/>
     </graphics>
     <video>
-      <model type="{% if x86 %}vga{% else %}virtio{% endif %}"/>
+      {%- if !x86 %}
+      <model type="virtio"/>
+      {%- else if let Some(size) = spec.extras.video_memory.get() %}
+      <model type="vga" vram="{{ size.as_kib() }}"/>
+      {%- else %}
+      <model type="vga"/>
+      {%- endif %}
     </video>
     {#- It does not give back by itself what it was told to take: who made a guest smaller would never see it stay so. #}
     <memballoon model="virtio" freePageReporting="on">

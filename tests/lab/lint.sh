@@ -10,7 +10,7 @@ cargo_deny_version=0.19.0
 # Without hints: strings in single quotes are meant for other shells.
 scripts() {
 	find . \( -path ./target -o -name node_modules \) -prune -o \( -name '*.sh' -o -path ./.ci/run -o -path '*/stock/run' -o -path '*/stock/pair' \
-		-o -path '*/stock/on-ceph' -o -path ./ctl/ansible/inventory \) -print0 |
+		-o -path '*/stock/on-ceph' -o -path '*/devices/run' -o -path '*/probe/secret' -o -path ./ctl/ansible/inventory \) -print0 |
 		xargs -0 shellcheck --severity=warning --external-sources --source-path=tests/lab:tests/lab/stock
 }
 

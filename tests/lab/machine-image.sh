@@ -2,7 +2,8 @@
 # machine-image.sh KIND: builds a Debian for machine.sh, and prints the directory with its kernel, its initramfs and its disk. Root.
 #
 #   bookworm, trixie   Debian 12 or 13 with what the package waifud depends on, AppArmor, UEFI for guests and the client of Ceph
-#   zfs                Debian 12 with ZFS in place of these three. DKMS compiles it, which takes most of the time
+#   RELEASE-devices    the same without Ceph, with a kernel that has drivers for real hardware, a TPM for guests, and virtiofsd
+#   zfs                Debian 12 with ZFS in place of all that. DKMS compiles it, which takes most of the time
 #
 # The result is cached by the hash of its recipe.
 set -euo pipefail
@@ -10,7 +11,7 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 . "$here/cache.sh"
 kind=${1:-}
-release=$kind
+release=${kind%-devices}
 
 die() { echo "machine-image: $*" >&2 && exit 1; }
 
@@ -21,12 +22,17 @@ packages+=(linux-image-cloud-amd64 initramfs-tools systemd-sysv udev dbus iprout
 hooks=()
 case "$kind" in
 bookworm | trixie) packages+=(apparmor ovmf curl ceph-common qemu-block-extra) ;;
+bookworm-devices | trixie-devices)
+	packages=("${packages[@]/-cloud/}" apparmor ovmf curl swtpm swtpm-tools tzdata busybox)
+	# In Debian 12, it is part of QEMU.
+	[ "$release" = bookworm ] || packages+=(virtiofsd)
+	;;
 zfs)
 	release=bookworm
 	packages+=(linux-headers-cloud-amd64 zfs-dkms zfsutils-linux libvirt-clients)
 	hooks=(--customize-hook='ls "$1"/lib/modules/*/updates/dkms/zfs.ko && rm -rf "$1"/usr/src/* "$1"/usr/lib/gcc')
 	;;
-*) die "bookworm, trixie or zfs?" ;;
+*) die "bookworm, trixie, one of them with -devices, or zfs?" ;;
 esac
 
 PATH=$PATH:/usr/sbin:/sbin
@@ -54,7 +60,7 @@ if [ ! -d "$image" ]; then
 	cp "$work"/root/boot/vmlinuz-* "$work/image/vmlinuz"
 	cp "$work"/root/boot/initrd.img-* "$work/image/initrd"
 	mke2fs -q -t ext4 -L root -d "$work/root" "$work/image/disk.raw" 16G > /dev/null
-	rm -rf "$images/machine-$kind"-* # earlier recipes
+	rm -rf "$images/machine-$kind"-???????????????? # earlier recipes
 	mv "$work/image" "$image"
 fi
 echo "$image"

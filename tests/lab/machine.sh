@@ -5,6 +5,7 @@
 # If DIRECTORY has debian/systemd-init as `init`, the script runs as a service, and again after it has rebooted the machine. With
 # WAIFUD_MACHINE_SHELL=SOCKET, such a machine stays on afterwards, and has a root shell on that UNIX socket.
 # With WAIFUD_MACHINE_WIRE='OWN OTHER', it has a network card, whose cable is this pair of UNIX sockets.
+# If DIRECTORY has the file `hardware`, its words are further options for QEMU.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -32,6 +33,7 @@ if [ -n "${WAIFUD_MACHINE_WIRE:-}" ]; then
 	more+=(-netdev "dgram,id=wire,local.type=unix,local.path=$own,remote.type=unix,remote.path=$other"
 		-device "virtio-net-pci,netdev=wire,romfile=,mac=52:54:00:00:00:0${own: -1}") options+=' net.ifnames=0'
 fi
+[ ! -e "$2/hardware" ] || mapfile -t -O ${#more[@]} more < <(grep -v '^#' "$2/hardware" | xargs -n 1)
 status=0
 timeout --foreground "$patience" qemu-system-x86_64 -accel tcg -cpu Westmere -m 3072 -nodefaults -display none \
 	-serial stdio "${more[@]}" -device virtio-rng-pci -kernel "$image/vmlinuz" -initrd "$image/initrd" -append "$options" \

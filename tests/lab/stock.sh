@@ -7,6 +7,7 @@
 #
 # stock.sh bookworm+trixie|zfs+zfs: makes a cluster of two such machines instead, and moves a VM between them (stock/pair).
 # stock.sh bookworm+trixie ceph: the same with its disks on a Ceph that runs beside the machines (stock/on-ceph). Only as root.
+# stock.sh bookworm-devices|trixie-devices: gives a VM the devices and VLANs of a machine with an IOMMU (devices/run).
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -19,6 +20,11 @@ payload=$work/payload
 mkdir "$payload"
 cp "$here"/stock/{run,steps.sh,on-ceph} "$payload"
 [[ $1 != *+* ]] || cp "$here/stock/pair" "$payload/run"
+if [[ $1 == *-devices ]]; then
+	cp "$here/devices/run" "$payload" && cp "$("$here/probe-image.sh")" "$payload/probe.qcow2"
+	sed "s|MONITOR|$work/monitor|" "$here/devices/hardware" > "$payload/hardware"
+	mkfifo "$work/monitor.in" && ln -s /dev/null "$work/monitor.out"
+fi
 cp "$here/debian/systemd-init" "$payload/init"
 echo "${*:2}" > "$payload/parts"
 
@@ -63,7 +69,7 @@ if [[ $1 == *+* ]]; then
 	wait $! || { cat "$work/second.log" && failed=1; }
 	exit "${failed:-0}"
 fi
-if [[ $# = 1 || " $* " == *" upgrade "* ]]; then
+if [[ ($# = 1 && $1 != *-devices) || " $* " == *" upgrade "* ]]; then
 	strip -o "$work/waifud/usr/bin/waifud" "$("$here/released.sh" $stuck)/waifud"
 	git -C "$here" show $stuck:node/package/waifud.service > "$(find "$work/waifud" -name waifud.service)"
 	sed -i 's/^Version: .*/Version: 0.2.0/' "$work/waifud/DEBIAN/control"

@@ -34,7 +34,7 @@ sample() {
 }
 
 suite guests always 20
-guests() { cargo_test --test guests -- --skip life:: --skip ceph:: --skip datasources:: --skip panel::; }
+guests() { cargo_test --test guests -- --skip life:: --skip ceph:: --skip datasources:: --skip panel:: --skip windows::; }
 
 suite daemons always 10
 daemons() { cargo_test --test daemons -- --skip creates:: --skip openapi::; }
@@ -63,6 +63,17 @@ stock_12() { tests/lab/stock.sh bookworm short access check; }
 
 suite stock_13 slow 20 "${stock_inputs[@]}"
 stock_13() { tests/lab/stock.sh trixie short failing_merge check; }
+
+device_inputs=(node/{package,templates} node/src/{devices,hypervisor,net/vlans.rs} tests/lab/{devices,probe,probe-image.sh,stock.sh} "${machine[@]}")
+suite devices_12 slow 25 "${device_inputs[@]}"
+devices_12() { tests/lab/stock.sh bookworm-devices; }
+
+suite definitions slow 12 node/src/hypervisor/xml/goldens tests/lab/definitions.sh "${machine[@]}"
+definitions() { tests/lab/definitions.sh; }
+
+suite windows slow 20 node/src/{hypervisor,jobs/firmware.rs} node/templates web/src/ops/{import_firmware,windows}.rs \
+	tests/lab/{probe,probe-image.sh} 'tests/tests/guests/windows*'
+windows() { cargo_test --test guests windows::; }
 
 suite libvirt slow 15 node/src/{hypervisor,net,reconcile} node/{storage/src,templates,tests} tests/lab/{contract.sh,hosts.sh,'tiny*'}
 libvirt() { tests/lab/contract.sh libvirt; }
@@ -112,6 +123,9 @@ whole_stock_12() { tests/lab/stock.sh bookworm; }
 
 suite whole_stock_13 release 90
 whole_stock_13() { tests/lab/stock.sh trixie; }
+
+suite devices_13 release 25
+devices_13() { tests/lab/stock.sh trixie-devices; }
 
 suite moves release 70
 moves() {

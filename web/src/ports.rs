@@ -11,7 +11,8 @@ pub(crate) mod consoles;
 mod domains;
 mod downloads;
 pub(crate) mod finder;
-pub(crate) mod host_readings;
+pub(crate) mod hardware;
+mod host_readings;
 mod images;
 mod notifier;
 mod storage;
@@ -25,6 +26,7 @@ pub use ca_generator::{CaGenerator, GenerateCaError};
 pub use consoles::{Attached, ConsoleError, Consoles, FromViewer, Line, Log, ToViewer, Viewer};
 pub use domains::{Domains, OwnDomain};
 pub use downloads::Downloads;
+pub use hardware::HostHardware;
 pub use host_readings::{DiskSpace, GuestCounters, HostReadings};
 pub use images::{Copying, ImageCopies, Images, ImportError, Imported, Upload};
 pub use notifier::{Notice, Notifier};
@@ -141,6 +143,8 @@ pub struct NodeSeen {
     pub usage: BTreeMap<VmId, VmUsage>,
     /// The moment that each replica on it has.
     pub replicas: BTreeMap<VmId, Timestamp>,
+    /// The addresses that its guests use on bridges.
+    pub lan: BTreeMap<VmId, Vec<std::net::IpAddr>>,
     pub images: BTreeSet<Blake3>,
 }
 

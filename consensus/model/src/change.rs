@@ -2,7 +2,8 @@
 //! functions are pure, so that apply and a dry run give the same result.
 
 use crate::{
-    hardware::{BRIDGES_MAX, DISKS_MAX, DataDisk, DiskBus},
+    hardware::{BRIDGES_MAX, DISKS_MAX, DataDisk, DiskBus, Firmware},
+    host::DEVICES_MAX,
     import::NEEDS_A_POOL,
     labels::{self, LabelPatch},
     level,
@@ -13,10 +14,15 @@ use crate::{
     vm::{ImageRef, Vm, VmSpec},
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::RangeInclusive};
 
 /// Longest description, in bytes: one paragraph.
 pub const DESCRIPTION_MAX: usize = 1024;
+/// Most VMs after which one starts.
+pub const AFTER_MAX: usize = 16;
+const VIDEO_MEMORY: RangeInclusive<ByteSize> = ByteSize::mib(16)..=ByteSize::mib(256);
+/// A lower rate is most likely a number without its unit, and would make the guest seem to hang.
+const RATES: RangeInclusive<ByteSize> = ByteSize::bytes(64 << 10)..=ByteSize::gib(100);
 
 /// A change to an optional value. `Option<Option<T>>` would not do: some encodings cannot tell its two empty cases
 /// apart.
@@ -29,6 +35,10 @@ pub enum Patch<T> {
 }
 
 impl<T: Clone> Patch<T> {
+    pub const fn is_keep(&self) -> bool {
+        matches!(self, Self::Keep)
+    }
+
     pub fn applied(&self, before: Option<T>) -> Option<T> {
         match self {
             Self::Keep => before,
@@ -74,11 +84,15 @@ crate::vm_struct! {
             /// The pools of data disks that are added or moved. Since feature level 2.
             #[serde(skip_serializing_if = "BTreeMap::is_empty")]
             pub disk_pools: BTreeMap<DiskName, PoolName>,
+            /// Since feature level 3.
+            #[serde(skip_serializing_if = "Patch::is_keep")]
+            pub drivers_cd: Patch<ImageRef>,
         }
     }
 }
 
 /// Sets the plain settings of `$to` that `$change` contains.
+#[macro_export]
 macro_rules! set_plain {
     ({ $change:expr, $to:expr } $($name:ident)*) => {
         $(if let Some(value) = &$change.$name {
@@ -115,7 +129,11 @@ impl VmChange {
         crate::vm_setting_names! { (set_plain) { self, hardware } hardware }
         hardware.memory_max = self.memory_max.applied(hardware.memory_max);
         hardware.cd = self.cd.applied(hardware.cd.take());
+        hardware.drivers_cd = self.drivers_cd.applied(hardware.drivers_cd.take());
         if let Some(bridges) = &self.bridges {
+            if self.vlans.is_none() {
+                hardware.vlans = hardware.vlans.following(&hardware.bridges, bridges);
+            }
             if self.macs.is_none() {
                 hardware.macs = hardware.macs.following(&hardware.bridges, bridges);
             }
@@ -145,7 +163,7 @@ impl VmChange {
         let pools = (!self.disk_pools.is_empty()).then_some("disk_pools");
         names
             .into_iter()
-            .chain([pools])
+            .chain([pools, (!self.drivers_cd.is_keep()).then_some("drivers_cd")])
             .flatten()
             .filter_map(settings::find)
             .map(|setting| setting.since)
@@ -256,7 +274,34 @@ pub fn check(spec: &VmSpec) -> Result<(), Reject> {
     if hardware.bridges.len() > BRIDGES_MAX {
         return bad("bridges", format!("{} given; at most {BRIDGES_MAX}", hardware.bridges.len()));
     }
-    hardware.macs.flaw(hardware.bridges.len()).map_or(Ok(()), |why| bad("macs", why))
+    hardware.macs.flaw(hardware.bridges.len()).map_or(Ok(()), |why| bad("macs", why))?;
+    hardware.vlans.excess(hardware.bridges.len()).map_or(Ok(()), |why| bad("vlans", why))?;
+    if hardware.secure_boot && hardware.firmware != Firmware::Uefi {
+        return bad("firmware", "Secure Boot needs uefi; for a BIOS, switch secure_boot off too");
+    }
+    if hardware.secure_boot && hardware.disk_bus == DiskBus::Ide {
+        return bad("disk_bus", "the chipset for ide has no Secure Boot; use sata");
+    }
+    if hardware.secure_boot && hardware.inherited.loader.as_ref().is_some_and(|loader| !loader.secure) {
+        return bad("secure_boot", "the build of UEFI that it was imported with has no Secure Boot");
+    }
+    let is_video = |size: ByteSize| size.as_bytes().is_power_of_two() && VIDEO_MEMORY.contains(&size);
+    if !hardware.video_memory.get().is_none_or(is_video) {
+        return bad("video_memory", "give 16M, 32M, 64M, 128M or 256M");
+    }
+    for (field, rate) in [("disk_rate", hardware.disk_rate), ("net_rate", hardware.net_rate)] {
+        if rate.get().is_some_and(|rate| !RATES.contains(&rate) || !rate.as_bytes().is_multiple_of(1024)) {
+            return bad(field, format!("{rate} given; from 64K to 100G in a second, in whole KiB"));
+        }
+    }
+    for (field, count, most) in
+        [("devices", hardware.devices.len(), DEVICES_MAX), ("start_after", spec.start_after.len(), AFTER_MAX)]
+    {
+        if count > most {
+            return bad(field, format!("{count} given; at most {most}"));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

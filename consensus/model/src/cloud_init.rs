@@ -34,6 +34,13 @@ pub struct Contradiction {
 }
 
 impl CloudInit {
+    /// The user-data, if it is an answer file for Windows Setup, in UTF-8 or UTF-16.
+    pub fn answer_file(&self) -> Option<&[u8]> {
+        let bytes = self.user_data.as_ref()?.as_bytes();
+        let text: String = bytes.iter().filter(|byte| byte.is_ascii_graphic()).map(|byte| char::from(*byte)).collect();
+        (text.starts_with('<') && text.contains("<unattend")).then_some(bytes)
+    }
+
     /// Checks that the settings fit together.
     pub fn check(&self) -> Result<(), Contradiction> {
         let datasource = self.datasource;

@@ -11,6 +11,7 @@ use crate::{
     cloud_init::{CloudDefaults, CloudInit, UserData},
     digest::{Blake3, Fingerprint},
     event::EventKind,
+    host::HostCommand,
     ids::{ClusterId, Generation, NodeId, TokenId, VmId},
     labels::LabelPatch,
     mesh::{MeshEnd, MeshKey, NetPeer},
@@ -269,6 +270,7 @@ pub enum Command {
     Session(SessionCommand),
     Backup(BackupCommand),
     Migration(MigrationCommand),
+    Host(HostCommand),
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

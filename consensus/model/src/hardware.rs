@@ -1,17 +1,22 @@
-//! A VM's hardware apart from CPUs, memory and root disk: firmware, CPU model, machine type, data disks, a CD drive,
-//! network cards on bridges of the host.
+//! A VM's hardware apart from CPUs, memory and root disk: firmware, CPU model, machine type, data disks, CD drives,
+//! network cards on bridges of the host, and devices.
 
 mod boot;
 mod cpu;
 mod devices;
 mod machine;
 mod macs;
+mod per_card;
+mod system;
+mod vlans;
 
 pub use boot::{BootDevice, BootOrder};
 pub use cpu::{Baseline, CpuModel, CpuModelError};
 pub use devices::{CardModel, DeviceError, DiskBus};
 pub use machine::{MachineType, MachineTypeError, Q35};
 pub use macs::{CardMacs, is_bridge_mac};
+pub use system::{GuestOs, TimeZone};
+pub use vlans::{CardVlans, VlanError, VlanSet, Vlans};
 
 use crate::{
     ids::Generation,
@@ -58,6 +63,13 @@ crate::vm_struct! {
             /// What it keeps of that domain's hardware. Since feature level 2.
             #[serde(default, skip_serializing_if = "Inherited::is_empty")]
             pub inherited: Inherited,
+            /// The image in its second CD drive. Since feature level 3.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub drivers_cd: Option<ImageRef>,
+            /// Whether its CPUs are the cores of one socket. True for VMs created since feature level 3; in older ones,
+            /// each is a socket.
+            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+            pub one_socket: bool,
         }
     }
 }
@@ -68,12 +80,23 @@ impl Default for Hardware {
             Self {
                 memory_max: None, disks: Vec::new(), cd: None, bridges: Vec::new(), neutral_uuid: false,
                 disk_pools: BTreeMap::new(), installed: false, imported: None, inherited: Inherited::default(),
+                drivers_cd: None, one_socket: false,
             } default hardware
         }
     }
 }
 
 impl Hardware {
+    /// The bridge and the VLANs of each card.
+    pub fn cards(&self) -> impl Iterator<Item = (&BridgeName, Option<Vlans>)> {
+        self.bridges.iter().enumerate().map(|(card, bridge)| (bridge, self.vlans.of(card)))
+    }
+
+    /// The images in its CD drives.
+    pub fn cds(&self) -> impl Iterator<Item = &ImageRef> {
+        self.cd.iter().chain(&self.drivers_cd)
+    }
+
     pub fn disk(&self, name: &DiskName) -> Option<&DataDisk> {
         self.disks.iter().find(|disk| disk.name == *name)
     }

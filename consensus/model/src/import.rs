@@ -58,9 +58,6 @@ pub struct UserDisk {
     pub cached: bool,
 }
 
-/// What the plan of an import says if the guest had several cores in a socket.
-pub const SOCKETS: &str = "each CPU is a socket of its own; Windows Home uses only one, and Windows Pro two";
-
 /// What a guest from elsewhere is used to, and that has no setting. Copies of the VM have it too.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Inherited {

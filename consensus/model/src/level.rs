@@ -7,6 +7,7 @@
 use crate::{
     backup::BackupCommand,
     command::Command,
+    limits::TokenLimits,
     settings,
     storage::{PoolKind, StorageCommand},
     vm::Console,
@@ -32,6 +33,8 @@ impl Command {
                 StorageCommand::ReportAhead(_) | StorageCommand::ForgetAhead(_) | StorageCommand::Adopt(_),
             )
             | Self::Migration(_)
+            // Node.host is only set by it.
+            | Self::Host(_)
             | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..) | BackupCommand::ChangeAlerts(_)) => {
                 THIRD
             }
@@ -67,7 +70,20 @@ impl Command {
             Self::CreateVm(create) if create.beside_at_most.is_some() => THIRD,
             // CreateVm.address
             Self::CreateVm(create) if create.address.is_some() => THIRD,
+            // GuestSystem.os
+            Self::AddTemplateVersion(version) if version.system.os.is_some() => THIRD,
+            Self::ChangeTemplateVersion(change) if change.system.os.is_some() => THIRD,
+            Self::Template(command) if command.names_os() => THIRD,
+            // TokenLimits.vlans
+            // TokenLimits.devices
+            Self::CreateApiToken(token) if token.limits.as_ref().is_some_and(TokenLimits::names_hardware) => THIRD,
+            // Hardware.one_socket,
+            // Hardware.drivers_cd,
+            // VmChange.drivers_cd,
+            // DiskSet.secure_boot and
+            // DiskSet.tpm go with the settings.
             Self::CreateVm(create) if settings::level_of(&create.spec) == THIRD => THIRD,
+            Self::Storage(StorageCommand::Import(create)) if settings::level_of(&create.spec) == THIRD => THIRD,
             Self::Backup(BackupCommand::Restore(vm)) if settings::level_of(&vm.create.spec) == THIRD => THIRD,
             Self::SetPower { asked: Some(_), .. }
             | Self::DeleteVm { now: true, .. }

@@ -31,6 +31,7 @@ pub mod digest;
 pub mod event;
 pub mod failover;
 pub mod hardware;
+pub mod host;
 pub mod ids;
 pub mod import;
 pub mod invariant;

@@ -1,9 +1,18 @@
-//! The limits of a token with a scope: the bridges to which its holder may connect VMs, and a quota for all VMs in the
+//! The limits of a token with a scope: the bridges, VLANs and devices that its holder may give to VMs, and a quota for all VMs in the
 //! scope. Pure.
 
-use crate::{name::BridgeName, size::ByteSize, vm::VmSpec};
+use crate::{
+    hardware::{Hardware, VlanSet, Vlans},
+    name::{BridgeName, DeviceName},
+    size::ByteSize,
+    vm::VmSpec,
+};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, fmt, iter::Sum};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    iter::Sum,
+};
 
 /// What the holder of a token may use.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -13,14 +22,33 @@ pub struct TokenLimits {
     pub bridges: BTreeSet<BridgeName>,
     /// What all VMs in the token's scope may use together.
     pub quota: Quota,
+    /// The VLANs that the holder may use on bridges. Since feature level 3, as the next one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub vlans: BTreeMap<BridgeName, VlanSet>,
+    /// The devices that the holder may give to VMs.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub devices: BTreeSet<DeviceName>,
 }
 
 impl TokenLimits {
-    /// The first bridge to which a VM would get a new network card without permission. Cards that it already has may
-    /// stay, because somebody else has added them.
-    pub fn forbidden_bridge<'a>(&self, before: &[BridgeName], after: &'a [BridgeName]) -> Option<&'a BridgeName> {
-        let cards = |list: &[BridgeName], bridge: &BridgeName| list.iter().filter(|other| *other == bridge).count();
-        after.iter().find(|bridge| !self.bridges.contains(*bridge) && cards(after, bridge) > cards(before, bridge))
+    pub(crate) fn names_hardware(&self) -> bool {
+        !self.vlans.is_empty() || !self.devices.is_empty()
+    }
+
+    /// The first new network card that a VM would get without permission. Cards that it already has may stay, because
+    /// somebody else has added them.
+    pub fn forbidden_card<'a>(
+        &self,
+        before: &Hardware,
+        after: &'a Hardware,
+    ) -> Option<(&'a BridgeName, Option<Vlans>)> {
+        let is_allowed = |(bridge, vlans): &(&BridgeName, Option<Vlans>)| match vlans {
+            None => self.bridges.contains(*bridge),
+            Some(vlans) => self.vlans.get(*bridge).is_some_and(|allowed| vlans.all().first_outside(allowed).is_none()),
+        };
+        let count =
+            |of: &Hardware, card: &(&BridgeName, Option<Vlans>)| of.cards().filter(|other| other == card).count();
+        after.cards().find(|card| !is_allowed(card) && count(after, card) > count(before, card))
     }
 }
 
@@ -166,20 +194,28 @@ impl fmt::Display for Excess {
 mod tests {
     use super::*;
 
-    fn bridges(names: &[&str]) -> Vec<BridgeName> {
-        names.iter().map(|name| BridgeName::new(*name).unwrap()).collect()
+    fn cards(words: &[&str]) -> Hardware {
+        let split = |word: &&str| {
+            word.split_once(':').map_or((word.to_string(), None), |(at, ids)| (at.into(), ids.parse().ok()))
+        };
+        let (bridges, vlans): (Vec<String>, Vec<_>) = words.iter().map(split).unzip();
+        let bridges = bridges.iter().map(|name| name.parse().unwrap()).collect();
+        Hardware { bridges, vlans: vlans.into_iter().collect(), ..Hardware::default() }
     }
 
     #[test]
-    fn only_new_cards_need_a_permitted_bridge() {
-        let limits = TokenLimits { bridges: bridges(&["lan"]).into_iter().collect(), ..TokenLimits::default() };
+    fn only_new_cards_need_a_permitted_bridge_and_vlan() {
+        let limits: TokenLimits = serde_json::from_str(r#"{"bridges": ["lan"], "vlans": {"dmz": "20-29"}}"#).unwrap();
         let forbidden = |before: &[&str], after: &[&str]| {
-            limits.forbidden_bridge(&bridges(before), &bridges(after)).map(ToString::to_string)
+            limits.forbidden_card(&cards(before), &cards(after)).map(|(bridge, _)| bridge.to_string())
         };
-        assert_eq!(forbidden(&[], &["lan", "lan"]), None);
+        assert_eq!(forbidden(&[], &["lan", "lan", "dmz:20+21-29"]), None);
         assert_eq!(forbidden(&["dmz"], &["lan", "dmz"]), None);
         assert_eq!(forbidden(&["dmz"], &["dmz", "dmz"]).as_deref(), Some("dmz"));
         assert_eq!(forbidden(&["dmz"], &["wan"]).as_deref(), Some("wan"));
+        for (before, after) in [("lan", "lan:20"), ("dmz:20", "dmz"), ("dmz:20", "dmz:20+30")] {
+            assert!(forbidden(&[before], &[after]).is_some(), "{after}");
+        }
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Names that users give. Only the constructor creates them, so a value of these types is always valid.
 
 use crate::ids::VmId;
-use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
-use std::{borrow::Borrow, fmt, str::FromStr};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use std::{borrow::Borrow, collections::BTreeSet, fmt, ops::Deref, str::FromStr};
 
 /// A DNS label (RFC 1123) has at most 63 octets.
 pub const LABEL_MAX: usize = 63;
@@ -148,6 +148,61 @@ name!(
     TargetName, "target", dots = false
 );
 
+name!(
+    /// The name of a device: one DNS label, unique on its node.
+    DeviceName, "device", dots = false
+);
+
+/// A set of names as a setting has it: separated by commas.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Names<T>(BTreeSet<T>);
+
+impl<T> Default for Names<T> {
+    fn default() -> Self {
+        Self(BTreeSet::new())
+    }
+}
+
+impl<T> Deref for Names<T> {
+    type Target = BTreeSet<T>;
+
+    fn deref(&self) -> &BTreeSet<T> {
+        &self.0
+    }
+}
+
+impl<T: Ord> FromIterator<T> for Names<T> {
+    fn from_iter<I: IntoIterator<Item = T>>(names: I) -> Self {
+        Self(names.into_iter().collect())
+    }
+}
+
+impl<T: Ord + FromStr> FromStr for Names<T> {
+    type Err = T::Err;
+
+    fn from_str(text: &str) -> Result<Self, T::Err> {
+        text.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::parse).collect()
+    }
+}
+
+impl<T: AsRef<str>> fmt::Display for Names<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0.iter().map(T::as_ref).collect::<Vec<_>>().join(","))
+    }
+}
+
+impl<T: AsRef<str>> Serialize for Names<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de, T: Ord + FromStr<Err = NameError>> Deserialize<'de> for Names<T> {
+    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        String::deserialize(d)?.parse().map_err(D::Error::custom)
+    }
+}
+
 impl PoolName {
     const DEFAULT: &str = "default";
     const OUTSIDE: &str = "outside";
@@ -195,7 +250,11 @@ impl BridgeName {
             _ => Err(NameError::Character {
                 kind: "bridge",
                 name: name.chars().take(80).collect(),
-                why: "at most 15 letters, digits, '-', '_' and '.' are allowed",
+                why: if name.contains(':') {
+                    "a name has no ':'; in documents and the API, a VLAN is in the field vlans"
+                } else {
+                    "at most 15 letters, digits, '-', '_' and '.' are allowed"
+                },
             }),
         }
     }

@@ -3,6 +3,7 @@
 use crate::{
     digest::Fingerprint,
     hardware::{CpuModel, MachineType},
+    host::Host,
     ids::NodeId,
     labels::Labels,
     mesh::MeshEnd,
@@ -46,6 +47,9 @@ pub struct Node {
     /// Set while it moves its VMs away, and afterwards. Since feature level 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evacuation: Option<Evacuation>,
+    /// Since feature level 3.
+    #[serde(default, skip_serializing_if = "Host::is_empty")]
+    pub host: Host,
 }
 
 impl Node {

@@ -127,8 +127,8 @@ pub struct Candidate {
     pub has_template: bool,
     /// Number of its VMs that belong to the request's group.
     pub group_count: u32,
-    /// Why its pools cannot hold the VM's disks.
-    pub pool_misfit: Option<String>,
+    /// Why it lacks the pools, devices or VLANs of the VM.
+    pub misfit: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -198,7 +198,7 @@ pub enum NodeRejection {
     },
     /// It does not have enough unallocated capacity.
     Short(Vec<Shortage>),
-    /// Its pools cannot hold the VM's disks, for this reason.
+    /// It lacks the pools, devices or VLANs of the VM, for this reason.
     Pool(String),
 }
 
@@ -336,7 +336,7 @@ pub fn obstacles(request: &Request, candidate: &Candidate) -> Vec<NodeRejection>
         (request.cpus > capacity.threads)
             .then_some(NodeRejection::Threads { has: capacity.threads, wanted: request.cpus }),
         (!short.is_empty()).then_some(NodeRejection::Short(short)),
-        candidate.pool_misfit.clone().map(NodeRejection::Pool),
+        candidate.misfit.clone().map(NodeRejection::Pool),
     ];
     all.into_iter().flatten().collect()
 }

@@ -78,6 +78,7 @@ impl Command {
             | Self::RevokeApiToken(_)
             | Self::Session(_)
             | Self::Backup(_)
+            | Self::Host(_)
             | Self::SetNodeLabels { .. }
             | Self::SetCloudDefaults(_)
             | Self::AddNetPeer { .. }

@@ -78,6 +78,13 @@ macro_rules! vm_settings {
                     missing: "waifud_model::settings::default::failover",
                     omitted: "waifud_model::failover::FailoverPolicy::is_manual", since: $crate::level::THIRD,
                 }
+                /// Names of VMs, separated by commas. While one of them is starting, it waits for at most five minutes.
+                start_after {
+                    type: $crate::name::Names<$crate::name::VmName>, json: String,
+                    default: Default::default(), takes: AtOnce,
+                    missing: "waifud_model::settings::default::start_after",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::THIRD,
+                }
             }
             // A group of its own, because stored records have it before the others, and events after them.
             restart {
@@ -142,6 +149,82 @@ macro_rules! vm_settings {
                     type: $crate::hardware::BootOrder, json: String, default: $crate::hardware::BootOrder::default(),
                     takes: NextStart, missing: "waifud_model::settings::default::boot_order",
                     omitted: "waifud_model::hardware::BootOrder::is_usual", since: $crate::level::THIRD,
+                }
+                /// `windows` gives the guest Hyper-V's interfaces and a clock in local time. A new VM also gets Secure Boot
+                /// and a TPM. The default is `other`.
+                os {
+                    type: $crate::hardware::GuestOs, json: String,
+                    default: Default::default(), takes: NextStart,
+                    missing: "waifud_model::settings::default::os",
+                    omitted: "waifud_model::hardware::GuestOs::is_other", since: $crate::level::THIRD,
+                }
+                /// Whether UEFI starts only what is signed with Microsoft's keys. It needs the firmware `uefi`.
+                secure_boot {
+                    type: bool, json: bool, default: false, takes: NextStart,
+                    missing: "waifud_model::settings::default::secure_boot", omitted: "std::ops::Not::not",
+                    since: $crate::level::THIRD,
+                }
+                /// Whether the guest has a TPM 2.0. Its contents are kept while this is off.
+                tpm {
+                    type: bool, json: bool, default: false, takes: NextStart,
+                    missing: "waifud_model::settings::default::tpm", omitted: "std::ops::Not::not",
+                    since: $crate::level::THIRD,
+                }
+                /// The time zone of the guest's hardware clock, such as `Europe/Berlin`. Without one, it shows UTC.
+                time_zone {
+                    type: $crate::hardware::TimeZone, json: String,
+                    default: Default::default(), takes: NextStart,
+                    missing: "waifud_model::settings::default::time_zone",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::THIRD,
+                }
+                /// Whether the guest can run VMs itself. In place of a baseline, it then sees its host's CPU.
+                nested {
+                    type: bool, json: bool, default: false, takes: NextStart,
+                    missing: "waifud_model::settings::default::nested", omitted: "std::ops::Not::not",
+                    since: $crate::level::THIRD,
+                }
+                /// The memory of the video card: `16M` (the default), `32M` for a 4K screen, and so on up to `256M`.
+                video_memory {
+                    type: $crate::size::OptionalSize, json: String,
+                    default: Default::default(), takes: NextStart,
+                    missing: "waifud_model::settings::default::video_memory",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::THIRD,
+                }
+                /// The most bytes that all its disks read and write in a second, such as `100M`.
+                disk_rate {
+                    type: $crate::size::OptionalSize, json: String,
+                    default: Default::default(), takes: LiveOrNextStart,
+                    missing: "waifud_model::settings::default::disk_rate",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::THIRD,
+                }
+                /// The most operations of all its disks in a second; 0 means no limit.
+                disk_iops {
+                    type: u32, json: u32,
+                    default: 0, takes: LiveOrNextStart,
+                    missing: "waifud_model::settings::default::disk_iops",
+                    omitted: "waifud_model::settings::is_zero", since: $crate::level::THIRD,
+                }
+                /// The most bytes that each network card sends, and receives, in a second, such as `10M`.
+                net_rate {
+                    type: $crate::size::OptionalSize, json: String,
+                    default: Default::default(), takes: LiveOrNextStart,
+                    missing: "waifud_model::settings::default::net_rate",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::THIRD,
+                }
+                /// The VLANs of the network cards on bridges, in their order and separated by commas: `20` is untagged,
+                /// `+30-39` are tagged, `20+30-39` is both, and `none` stands for a card without.
+                vlans {
+                    type: $crate::hardware::CardVlans, json: String,
+                    default: Default::default(), takes: LiveOrNextStart,
+                    missing: "waifud_model::settings::default::vlans",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::THIRD,
+                }
+                /// Names of devices of its node, separated by commas.
+                devices {
+                    type: $crate::name::Names<$crate::name::DeviceName>, json: String,
+                    default: Default::default(), takes: LiveOrNextStart,
+                    missing: "waifud_model::settings::default::devices",
+                    omitted: "waifud_model::settings::is_blank", since: $crate::level::THIRD,
                 }
             }
         }
@@ -278,6 +361,10 @@ macro_rules! lists {
                 ..one(stringify!($h), TakesEffect::$h_takes, |spec| DisplayValue::text(&spec.hardware.$h))
             },)*
             one("cd", TakesEffect::LiveOrNextStart, |spec| DisplayValue::optional(spec.hardware.cd.as_ref().map(image))),
+            Setting {
+                since: level::THIRD,
+                ..one("drivers_cd", TakesEffect::NextStart, |spec| DisplayValue::optional(spec.hardware.drivers_cd.as_ref().map(image)))
+            },
             one("bridges", TakesEffect::LiveOrNextStart, bridges),
             named("disks", TakesEffect::LiveOrNextStart, disks),
             Setting { since: level::SECOND, ..named("disk_pools", TakesEffect::AtOnce, disk_pools) },
@@ -329,7 +416,7 @@ impl Setting {
 pub fn level_of(spec: &VmSpec) -> u32 {
     let plain = VmSpec::new(spec.cpus, spec.memory, spec.disk, spec.image.clone());
     let levels = SETTINGS.iter().filter(|setting| setting.differs(&plain, spec)).map(|setting| setting.since);
-    levels.fold(level::FIRST, u32::max)
+    levels.fold(if spec.hardware.one_socket { level::THIRD } else { level::FIRST }, u32::max)
 }
 
 /// The setting with that name. A named value, such as `disks.data`, belongs to the setting before the point.
@@ -341,6 +428,11 @@ pub fn find(field: &str) -> Option<&'static Setting> {
 /// For settings that requests always contain.
 pub const fn never<T>(_: &T) -> bool {
     false
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it with a reference")]
+pub const fn is_zero(value: &u32) -> bool {
+    *value == 0
 }
 
 /// True if the value's text is empty, so that answers leave it out.

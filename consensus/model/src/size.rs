@@ -128,6 +128,40 @@ impl fmt::Display for ByteSize {
     }
 }
 
+/// A size as a setting has it: an exact text such as `100M`, which is empty for none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct OptionalSize(Option<ByteSize>);
+
+impl OptionalSize {
+    /// Zero means none.
+    pub fn new(size: ByteSize) -> Self {
+        Self(Some(size).filter(|size| *size != ByteSize::ZERO))
+    }
+
+    pub const fn get(self) -> Option<ByteSize> {
+        self.0
+    }
+}
+
+impl FromStr for OptionalSize {
+    type Err = SizeError;
+
+    fn from_str(text: &str) -> Result<Self, SizeError> {
+        if matches!(text, "" | "none") { Ok(Self(None)) } else { text.parse().map(Self::new) }
+    }
+}
+
+impl fmt::Display for OptionalSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(ByteSize(bytes)) = self.0 else { return f.pad("") };
+        let (unit, size) = UNITS.into_iter().find(|(_, size)| bytes.is_multiple_of(*size)).unwrap_or(("B", 1));
+        f.pad(&format!("{}{}", bytes / size, &unit[..1]))
+    }
+}
+
+crate::stored_as_text!(OptionalSize);
+
 impl fmt::Debug for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -3,6 +3,7 @@
 
 use crate::{
     command::Command,
+    host::HostCommand,
     storage::{StorageCommand, StorageEvent},
     template::TemplateCommand,
     token::SessionCommand,
@@ -58,6 +59,9 @@ impl Command {
             Self::Storage(StorageCommand::Record { event: StorageEvent::Notice(_), .. }) => "report_storage",
             Self::Backup(command) => command.verb(),
             Self::Migration(command) => command.verb(),
+            Self::Host(HostCommand::Report(..)) => "report_host",
+            Self::Host(HostCommand::AddDevice(..)) => "add_device",
+            Self::Host(HostCommand::RemoveDevice(..)) => "remove_device",
             Self::Storage(StorageCommand::Import(_)) => "import_vm",
             Self::Storage(StorageCommand::Release { .. }) => "release_vm",
             Self::Storage(StorageCommand::DeleteWithUserDisks { .. }) => "delete_vm",

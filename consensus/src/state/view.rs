@@ -1,6 +1,7 @@
 //! Reads the state. Every list is sorted, so that all nodes show the same.
 
 mod backups;
+mod hosts;
 mod migrations;
 mod storage;
 mod templates;

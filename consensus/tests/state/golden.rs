@@ -56,6 +56,7 @@ fn name(command: &Command) -> &'static str {
         Command::Session(_) => "Session",
         Command::Backup(_) => "Backup",
         Command::Migration(_) => "Migration",
+        Command::Host(_) => "Host",
         Command::DeleteTemplate { .. } => "DeleteTemplate",
         Command::ReportVmEvents(_) => "ReportVmEvents",
         Command::RaiseFeatureLevel(_) => "RaiseFeatureLevel",
@@ -167,6 +168,7 @@ fn envelopes() -> Vec<Envelope> {
         crate::migrations::one_of_each(),
         crate::replicas::one_of_each(),
         crate::takeovers::one_of_each(),
+        crate::hosts::one_of_each(),
     ]
     .concat();
     let later = later.into_iter().map(|command| (local(), command));
@@ -188,7 +190,7 @@ fn envelopes() -> Vec<Envelope> {
 fn log_entries_keep_their_bytes() {
     let envelopes = envelopes();
     let names: std::collections::BTreeSet<&str> = envelopes.iter().map(|e| name(&e.command)).collect();
-    assert_eq!(names.len(), 39, "a variant is missing: {names:?}");
+    assert_eq!(names.len(), 40, "a variant is missing: {names:?}");
     let mut lines = String::new();
     for envelope in &envelopes {
         let bytes = rmp_serde::to_vec_named(envelope).unwrap();
@@ -202,7 +204,12 @@ fn log_entries_keep_their_bytes() {
 #[test]
 fn token_with_limits_keeps_its_bytes() {
     let quota = Quota { vms: Some(20), cpus: Some(8), memory: Some(ByteSize::gib(32)), disk: Some(ByteSize::gib(500)) };
-    let limits = Some(TokenLimits { bridges: [BridgeName::new("lan").unwrap()].into(), quota });
+    let limits = Some(TokenLimits {
+        bridges: [BridgeName::new("lan").unwrap()].into(),
+        quota,
+        devices: Default::default(),
+        vlans: Default::default(),
+    });
     let token = ApiToken { scope: scope(), limits, ..api_token(3, Role::Operator) };
     let bytes = rmp_serde::to_vec_named(&token).unwrap();
     assert_eq!(rmp_serde::from_slice::<ApiToken>(&bytes).unwrap(), token);
@@ -215,7 +222,7 @@ fn token_with_limits_keeps_its_bytes() {
 fn states_keep_their_digest() {
     let mut bench = Bench::empty();
     let outcomes: Vec<bool> = envelopes().iter().map(|envelope| bench.apply(envelope).unwrap().is_ok()).collect();
-    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 49, "{outcomes:?}");
+    assert_eq!(outcomes.iter().filter(|accepted| !**accepted).count(), 55, "{outcomes:?}");
     expect!["627769ad60dfd18d173d2f28b28371faa32e9d64033d178db1b0f5810336819f"]
         .assert_eq(&bench.view().digest().unwrap().to_string());
 }

@@ -14,6 +14,7 @@ mod dry_run;
 mod fixture;
 mod golden;
 mod history;
+mod hosts;
 mod imports;
 mod limits;
 mod migrations;

@@ -225,6 +225,12 @@ impl Finder {
             self.field("cd", have.cd.as_ref().map(selector), shown(wanted.as_ref()));
             self.difference.update.cd = Some(wanted.clone());
         }
+        if let Some(wanted) = &document.drivers_cd
+            && !same_cd(wanted.as_ref(), have.drivers_cd.as_ref())
+        {
+            self.field("drivers_cd", have.drivers_cd.as_ref().map(selector), shown(wanted.as_ref()));
+            self.difference.update.drivers_cd = Some(wanted.clone());
+        }
         if let Some(wanted) = document.bridges.as_ref().filter(|wanted| **wanted != have.bridges) {
             self.field("bridges", listed(&have.bridges), listed(wanted));
             self.difference.update.bridges = Some(wanted.clone());
@@ -348,15 +354,6 @@ pub(crate) fn cloud_init(document: &VmDocument, now: CloudInit) -> CloudInit {
     }
 }
 
-/// Sets the plain settings that the document contains.
-macro_rules! set_plain {
-    ({ $create:expr, $document:expr } $($name:ident)*) => {
-        $(if let Some(value) = $document.$name {
-            $create.$name = value;
-        })*
-    };
-}
-
 pub(crate) fn create(document: &VmDocument) -> VmCreate {
     let base = VmCreate::from_template(document.template.clone());
     let document = document.clone();
@@ -379,11 +376,12 @@ pub(crate) fn create(document: &VmDocument) -> VmCreate {
         disk_pools: document.disk_pools.unwrap_or_default(),
         disks: document.disks.unwrap_or_default().into_iter().map(|(name, size)| (name, size.0)).collect(),
         cd: document.cd.flatten(),
+        drivers_cd: document.drivers_cd.flatten(),
         bridges: document.bridges.unwrap_or_default(),
         start: document.running.unwrap_or(base.start),
         ..base
     };
-    vm_setting_names! { (set_plain) { create, document } all }
+    vm_setting_names! { (waifud_model::set_plain) { document, create } all }
     create
 }
 

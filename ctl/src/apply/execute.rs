@@ -154,6 +154,9 @@ async fn add(context: &Context, wanted: WantedTemplate) -> Result<(), Failure> {
 }
 
 async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Result<Option<(Vm, Goal)>, Failure> {
+    // The operating system brings settings with it. What the document says otherwise is put right before the first start.
+    let (has_os, starts) = (wanted.document.os.is_some(), request.start);
+    let request = &VmCreate { start: starts && !has_os, ..request.clone() };
     let mut life = 0;
     let (created, vm) = loop {
         let key = if life < LIVES { key(&("create", life, request))? } else { IdempotencyKey::random() };
@@ -172,7 +175,12 @@ async fn create(context: &Context, wanted: &WantedVm, request: &VmCreate) -> Res
         }
     };
     context.progress.done(&format!("vm {} is on {}", vm.name, vm.node), &reasons(&created.placement));
-    if let Some(Some(query)) = compare(&wanted.document, &vm).replica {
+    let mut difference = compare(&wanted.document, &vm);
+    if has_os {
+        difference.running = starts.then_some(true);
+        return change(context, wanted, vm, &difference, None).await;
+    }
+    if let Some(Some(query)) = difference.replica {
         context.value(wait::accepted(context.client.replicate_vm(&vm.name, &query)).await?);
     }
     Ok((vm.desired == Desired::Running).then_some((vm, Goal::Running)))

@@ -19,7 +19,7 @@ pub(crate) fn template(template: &Template) -> Option<TemplateDocument> {
     let url = newest.url.clone()?;
     // What the template's name and the URL show is left out, so that clusters of feature level 1 accept the document.
     let implied = GuestSystem::of_names(template.name.as_str(), &url);
-    let GuestSystem { user, arch, least_cpu, firmware } = newest.system().without(&implied);
+    let GuestSystem { user, arch, least_cpu, firmware, os } = newest.system().without(&implied);
     Some(TemplateDocument {
         name: template.name.clone(),
         url: Some(url),
@@ -30,6 +30,7 @@ pub(crate) fn template(template: &Template) -> Option<TemplateDocument> {
         arch,
         least_cpu,
         firmware,
+        os,
     })
 }
 

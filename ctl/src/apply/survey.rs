@@ -149,7 +149,7 @@ async fn new(context: &Context, wanted: WantedVm, coming: &Coming) -> Result<Ste
         return Ok(Step { object, action, notes: Vec::new() });
     }
     let request = Box::new(compare::create(&wanted.document));
-    let waits = [Some(&request.template), request.cd.as_ref()]
+    let waits = [Some(&request.template), request.cd.as_ref(), request.drivers_cd.as_ref()]
         .into_iter()
         .flatten()
         .find(|t| coming.templates.contains(&t.name));

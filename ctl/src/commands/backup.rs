@@ -277,6 +277,9 @@ async fn create(context: &Context, vm: Option<&VmName>, query: &BackupQuery) -> 
     let unfrozen = if backup.guest == "running" { "; not frozen by a guest agent, so like a power cut" } else { "" };
     let detail = format!("{} in {}, {} new{unfrozen}", backup.short_id(), backup.target, backup.added);
     phase.done(&format!("{what} is backed up"), &detail);
+    if let Some(vm) = vm {
+        super::left_out::warn(context, vm).await?;
+    }
     Ok(vec![backup])
 }
 

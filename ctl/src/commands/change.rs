@@ -9,8 +9,9 @@ pub(crate) use super::change_args::{
 
 use super::{
     change_args::OrNone,
-    host_disks,
+    hardware_args, host_disks,
     selection::Selection,
+    shared_args::FirmwareArg,
     shared_args::{LabelChange, patch, required_labels},
 };
 use crate::{
@@ -96,6 +97,13 @@ fn resize_warnings(update: &VmUpdate, vm: &Vm) -> Vec<String> {
 }
 
 pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure> {
+    let sets_cards = args.no_bridge || !args.bridge.is_empty();
+    let (bridges, vlans) = hardware_args::split(args.bridge);
+    // Older clusters refuse these two fields, so they are sent only for a VM that has or gets them.
+    let has = match sets_cards || args.firmware.is_some() {
+        true => context.client.vm(&args.name).await?.value.hardware,
+        false => Default::default(),
+    };
     let update = VmUpdate {
         description: args.description,
         autostart: args.autostart,
@@ -109,9 +117,15 @@ pub(crate) async fn set(context: &Context, args: SetArgs) -> Result<(), Failure>
         card_model: args.card_model,
         boot_order: args.boot_order,
         macs: args.macs,
-        bridges: (args.no_bridge || !args.bridge.is_empty()).then_some(args.bridge),
-        ..VmUpdate::default()
+        bridges: sets_cards.then_some(bridges),
+        vlans: (sets_cards && !(vlans.is_empty() && has.vlans.is_empty())).then_some(vlans),
+        secure_boot: args.firmware.map(|word| word == FirmwareArg::Secure).filter(|is| *is || has.secure_boot),
+        drivers_cd: args.drivers_cd.map(|cd| cd.0),
+        ..args.hardware.into()
     };
+    if has.tpm && update.secure_boot.is_some_and(|wanted| wanted != has.secure_boot) {
+        context.hint("warning: this switches Secure Boot, so BitLocker will ask for its recovery key");
+    }
     let change = Change { update, expect: None, dry_run: args.dry_run };
     make(context, &args.name, &change, "changing", ("is changed", "")).await
 }

@@ -1,6 +1,7 @@
 //! The arguments of the commands that change a VM.
 
 use super::{
+    hardware_args::{CardArg, HardwareArgs},
     selection::{Selection, VmWord},
     shared_args::{FirmwareArg, LabelChange, NewName, Restart},
 };
@@ -14,7 +15,7 @@ use waifud_model::{
     failover::FailoverPolicy,
     hardware::{BootOrder, CardMacs, CardModel, CpuModel, DiskBus},
     labels::Label,
-    name::{BridgeName, DiskName, PoolName, VmName},
+    name::{DiskName, PoolName, VmName},
     size::ByteSize,
 };
 
@@ -93,9 +94,14 @@ pub(crate) struct SetArgs {
     /// Where the guest looks for a system to start: some of disk, cd and network
     #[arg(long, value_name = "DEVICE,…", group = "what")]
     pub(super) boot_order: Option<BootOrder>,
-    /// Bridge on its node to connect an additional network card to; list all that the VM should have
+    #[command(flatten)]
+    pub(super) hardware: HardwareArgs,
+    /// ISO image for a second CD drive, or none
+    #[arg(long, value_name = "TEMPLATE", group = "what", value_parser = or_none::<TemplateSelector>)]
+    pub(super) drivers_cd: Option<OrNone<TemplateSelector>>,
+    /// Bridge on its node for an additional network card, with VLANs as br0:20 or br0:20+30-39; list all that the VM should have
     #[arg(long, value_name = "BRIDGE", group = "what")]
-    pub(super) bridge: Vec<BridgeName>,
+    pub(super) bridge: Vec<CardArg>,
     /// Remove all network cards except the cluster's own
     #[arg(long, group = "what", conflicts_with = "bridge")]
     pub(super) no_bridge: bool,

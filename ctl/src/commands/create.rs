@@ -23,7 +23,7 @@ use waifud_api::{
     problem::ProblemCode,
     vm::{Fetching, Vm, VmCreate},
 };
-use waifud_model::{name::VmName, observed::VmState, size::ByteSize, vm};
+use waifud_model::{hardware::BootDevice, name::VmName, observed::VmState, size::ByteSize, vm};
 
 /// How long to wait for a guest to become reachable without `--timeout`: a stock image on emulated CPUs takes a minute or two.
 const GUEST: Duration = Duration::from_secs(180);
@@ -172,7 +172,7 @@ async fn ready(context: &Context, vm: Vm, until: Option<Goal>, options: &SshOpti
     if until.is_none() && vm.hardware.cd.as_ref() == Some(&vm.template) {
         steps.phase.step("running", "with its CD");
         drop(steps);
-        if !vm.hardware.boot_order.to_string().contains("cd") {
+        if !vm.hardware.boot_order.devices().any(|device| device == BootDevice::Cd) {
             context.hint(&format!("its boot order has no CD; to install:  waifuctl cd boot {} --force", vm.name));
             return Ok(vm);
         }

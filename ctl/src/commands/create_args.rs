@@ -1,6 +1,9 @@
 //! The arguments of `create`, and how they become API requests.
 
-use super::shared_args::{FirmwareArg, Restart, required_labels};
+use super::{
+    hardware_args::{self, CardArg, HardwareArgs},
+    shared_args::{FirmwareArg, Restart, required_labels},
+};
 use crate::{
     complete,
     documents::{DatasourceArg, ImdsArg, Sources, ssh_keys},
@@ -10,13 +13,16 @@ use crate::{
     wait::Goal,
 };
 use std::{collections::BTreeMap, net::Ipv4Addr, path::PathBuf};
-use waifud_api::{exit::Exit, template::TemplateSelector, vm::VmCreate};
+use waifud_api::{exit::Exit, template::TemplateSelector, vm::VmCreate, vm_change::VmUpdate};
 use waifud_model::{
+    cloud_init::CloudInit,
     failover::FailoverPolicy,
     hardware::{BootOrder, CardMacs, CardModel, CpuModel, DiskBus},
     labels::{Label, Labels},
-    name::{BridgeName, DiskName, NameError, NodeName, PoolName, VmName},
+    name::{DiskName, NameError, NodeName, PoolName, VmName},
+    set_plain,
     size::ByteSize,
+    vm_setting_names,
 };
 
 const STATES: [(Goal, &str); 4] = [
@@ -33,7 +39,9 @@ const STATES: [(Goal, &str); 4] = [
   waifuctl create -t debian-12 --ssh-key ~/.ssh/id_ed25519.pub --wait cloud-init --timeout 15m
   waifuctl create -t debian-12 -n gw -u - --network-config net.yaml --imds v2 < cloud-config.yaml
   waifuctl create -t debian-installer -n desk -m 2G -d 20G
+  waifuctl create -t win11 -n office --os windows --unattend autounattend.xml
   waifuctl create -t debian-12 -m 64G --dry-run")]
+#[command(group(clap::ArgGroup::new("what").multiple(true)))]
 pub(crate) struct Args {
     /// Template for the root disk, or one of its versions (NAME@VERSION). With an ISO, the disk is empty and the installer starts
     #[arg(short, long, value_name = "TEMPLATE[@VERSION]", add = complete::templates())]
@@ -45,10 +53,11 @@ pub(crate) struct Args {
     first_word: Option<VmName>,
     /// Memory: 512M, 4G
     #[arg(short, long, value_name = "SIZE", value_parser = size, default_value_t = VmCreate::default_memory(), hide_default_value = true)]
-    #[arg(help = "Memory: 512M, 4G [default: 512M]")]
+    #[arg(help = "Memory: 512M, 4G [default: 512M, with --os windows 4G]", default_value_if("os", "windows", "4G"))]
     memory: ByteSize,
     /// Virtual CPUs
     #[arg(short, long, value_name = "COUNT", default_value_t = VmCreate::default_cpus(), value_parser = one_or_more)]
+    #[arg(default_value_if("os", "windows", "2"))]
     cpus: u32,
     /// Size of the root disk [default: 10G, or the template's size if that is larger]
     #[arg(short, long, value_name = "SIZE", value_parser = size)]
@@ -71,6 +80,9 @@ pub(crate) struct Args {
     /// File with cloud-init user-data, passed on unchanged; - is stdin
     #[arg(short, long, value_name = "FILE")]
     user_data: Option<PathBuf>,
+    /// Answer file for the installer of Windows. It takes the place of the user-data, and the guest gets it on a CD
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["user_data", "network_config"])]
+    unattend: Option<PathBuf>,
     /// File with cloud-init network-config, passed on unchanged [default: the guest uses DHCP]
     #[arg(long, value_name = "FILE")]
     network_config: Option<PathBuf>,
@@ -131,9 +143,14 @@ pub(crate) struct Args {
     /// ISO image for the CD drive: a template that is an ISO
     #[arg(long, value_name = "TEMPLATE", add = complete::templates())]
     cd: Option<TemplateSelector>,
-    /// Bridge on its node to connect an additional network card to; may be given several times
+    /// ISO image for a second CD drive [default: virtio-win for an installer of Windows, if there is that template]
+    #[arg(long, value_name = "TEMPLATE", add = complete::templates())]
+    drivers_cd: Option<TemplateSelector>,
+    #[command(flatten)]
+    hardware: HardwareArgs,
+    /// Bridge on its node for an additional network card, with VLANs as br0:20 or br0:20+30-39; may be given several times
     #[arg(long, value_name = "BRIDGE")]
-    bridge: Vec<BridgeName>,
+    bridge: Vec<CardArg>,
     /// MAC addresses of the cards on bridges, in their order; auto lets waifud assign one
     #[arg(long, value_name = "MAC,…", requires = "bridge")]
     macs: Option<CardMacs>,
@@ -193,7 +210,8 @@ impl Args {
         let disks: BTreeMap<_, _> = self.add_disk.into_iter().map(|NewDisk(name, size)| (name, size)).collect();
         let mut sources = Sources::default();
         let mut document = |field, path: Option<PathBuf>| path.map(|path| sources.read(field, &path)).transpose();
-        let request = VmCreate {
+        let ((bridges, vlans), is_unattended) = (hardware_args::split(self.bridge), self.unattend.is_some());
+        let mut request = VmCreate {
             name: self.name.or(self.first_word),
             cpus: self.cpus,
             memory: self.memory,
@@ -203,7 +221,7 @@ impl Args {
             spread: self.spread.unwrap_or_default(),
             failover: self.failover.unwrap_or_default(),
             address: self.address,
-            user_data: document("user_data", self.user_data)?,
+            user_data: document("user_data", self.user_data.or(self.unattend))?,
             network_config: document("network_config", self.network_config)?,
             ssh_keys: ssh_keys(&self.ssh_key)?,
             datasource: self.datasource.map(Into::into).unwrap_or_default(),
@@ -223,10 +241,19 @@ impl Args {
             cd: self.cd,
             pool: self.pool.unwrap_or_default(),
             macs: self.macs.unwrap_or_default(),
-            bridges: self.bridge,
+            bridges,
+            vlans,
+            drivers_cd: self.drivers_cd,
+            secure_boot: self.firmware == FirmwareArg::Secure,
             start: !self.no_start,
             ..VmCreate::from_template(self.template)
         };
+        let given = VmUpdate::from(self.hardware);
+        vm_setting_names! { (set_plain) { given, request } all }
+        let user_data = request.user_data.clone().map(|data| data.0);
+        if is_unattended && (CloudInit { user_data, ..CloudInit::default() }).answer_file().is_none() {
+            return Err(Failure::Usage("--unattend needs an answer file of Windows: XML with <unattend>".to_owned()));
+        }
         let requests = (1..=self.count).map(|number| numbered(&request, number, self.count)).collect::<Result<_, _>>();
         Ok((requests?, sources))
     }

@@ -73,6 +73,7 @@ async fn variables(context: &Context, vm: &Vm, options: &SshOptions) -> Result<V
         "ansible_host": vm.ip,
         "ansible_ssh_common_args": literal(words.join(" ")),
         "waifud_id": vm.id,
+        "waifud_lan_addresses": vm.status.lan_addresses,
         "waifud_node": vm.node,
         "waifud_state": vm.status.state.to_string(),
         "waifud_description": literal(&vm.description),

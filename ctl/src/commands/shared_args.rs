@@ -38,13 +38,15 @@ pub(crate) enum FirmwareArg {
     Bios,
     /// UEFI, without Secure Boot
     Uefi,
+    /// UEFI with Secure Boot
+    Secure,
 }
 
 impl From<FirmwareArg> for Firmware {
     fn from(word: FirmwareArg) -> Self {
         match word {
             FirmwareArg::Bios => Self::Bios,
-            FirmwareArg::Uefi => Self::Uefi,
+            FirmwareArg::Uefi | FirmwareArg::Secure => Self::Uefi,
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::{
     wait,
     watch::{self, Snapshot},
 };
+use waifud_api::exit::Exit;
 use waifud_api::vm::Vm;
 use waifud_model::name::VmName;
 
@@ -39,6 +40,9 @@ pub(crate) struct IpArgs {
     /// Wait until the VM runs and its guest is reachable: it has a DHCP lease, answers ARP, or has requested its metadata
     #[arg(long)]
     wait: bool,
+    /// Print its first address on a bridge instead
+    #[arg(long, conflicts_with = "wait")]
+    lan: bool,
 }
 
 pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
@@ -80,5 +84,18 @@ pub(crate) async fn ip(context: &Context, args: &IpArgs) -> Result<(), Failure> 
     if args.wait {
         vm = wait::until_reachable(context, vm).await?;
     }
-    context.out.word(&Address { name: &vm.name, ip: vm.ip }, &vm.ip.to_string())
+    let lan = &vm.status.lan_addresses;
+    let Some(&ip) = (if args.lan { lan.first() } else { Some(&vm.ip.into()) }) else {
+        let message = format!("{} has not been seen with an address on a bridge", vm.name);
+        return Err(Failure::ended(
+            Exit::NotFound,
+            message,
+            "it appears within seconds of the guest's first packets there",
+        ));
+    };
+    if context.terminal.out && !args.lan && !lan.is_empty() {
+        context
+            .hint(&format!("on its bridges:  {}", lan.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")));
+    }
+    context.out.word(&Address { name: &vm.name, ip }, &ip.to_string())
 }

@@ -164,14 +164,21 @@ async fn in_use(context: &Context, template: &TemplateSelector, mut problem: Box
     // The error is useful without the list too.
     let vms = context.client.vms(&Filter::default()).await.map(|answer| answer.value).unwrap_or_default();
     let made: Vec<_> = vms.iter().filter(|vm| is_this(&vm.template)).map(|vm| vm.name.as_str()).collect();
-    let drives: Vec<_> =
-        vms.iter().filter(|vm| vm.hardware.cd.as_ref().is_some_and(is_this)).map(|vm| vm.name.as_str()).collect();
+    let drives: Vec<_> = vms
+        .iter()
+        .filter(|vm| vm.hardware.cd.iter().chain(&vm.hardware.drivers_cd).any(is_this))
+        .map(|vm| vm.name.as_str())
+        .collect();
     if !made.is_empty() {
         context.hint(&format!("{template} is used by {}", made.join(", ")));
     }
     if let Some(first) = drives.first() {
         context.hint(&format!("{template} is in the CD drive of {}", drives.join(", ")));
-        problem.remedy = Some(format!("waifuctl cd eject {first}"));
+        let is_in_first_drive = vms.iter().any(|vm| vm.name.as_str() == *first && vm.hardware.cd.iter().any(is_this));
+        problem.remedy = Some(match is_in_first_drive {
+            true => format!("waifuctl cd eject {first}"),
+            false => format!("waifuctl set {first} --drivers-cd none"),
+        });
     }
     ClientError::Problem(problem).into()
 }

@@ -1,13 +1,15 @@
 //! `token`: manages API tokens.
 
+use super::hardware_args::CardArg;
 use super::revoke::would_revoke;
 use crate::{complete, context::Context, exit::Failure, output::Select, time::parse_validity, typed::size, wait};
 use std::{collections::BTreeMap, time::Duration};
 use waifud_api::token::LimitedTokenCreate;
 use waifud_model::{
+    hardware::VlanSet,
     ids::TokenId,
     labels::{Label, Labels},
-    name::BridgeName,
+    name::DeviceName,
     size::ByteSize,
     token::Role,
 };
@@ -59,9 +61,12 @@ pub(crate) enum Command {
 /// What the holder of a token with a scope may use.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Limits {
-    /// Bridge to which the token can connect VMs; may be given several times [default: none]
+    /// Bridge to which the token can connect VMs, or VLANs on it: br0:20+30-39; may be given several times [default: none]
     #[arg(long, value_name = "BRIDGE", requires = "scope")]
-    bridge: Vec<BridgeName>,
+    bridge: Vec<CardArg>,
+    /// Device that the token can give to VMs; may be given several times [default: none]
+    #[arg(long, value_name = "DEVICE", requires = "scope", value_delimiter = ',')]
+    device: Vec<DeviceName>,
     /// Maximum number of VMs in the scope, including those created by others [default: no limit]
     #[arg(long, value_name = "NUMBER", requires = "scope")]
     max_vms: Option<u64>,
@@ -96,7 +101,17 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 RoleArg::Admin => Role::Admin,
             };
             let valid_seconds = valid.map(|valid| valid.as_secs());
-            let Limits { bridge: bridges, max_vms, max_cpus, max_memory, max_disk } = limits;
+            let Limits { bridge: cards, device: devices, max_vms, max_cpus, max_memory, max_disk } = limits;
+            let (mut bridges, mut vlans) = (Vec::new(), BTreeMap::<_, VlanSet>::new());
+            for card in cards {
+                match card.vlans {
+                    None => bridges.push(card.bridge),
+                    Some(more) => {
+                        let allowed = vlans.entry(card.bridge).or_default();
+                        *allowed = allowed.ranges().chain(more.all().ranges()).collect();
+                    }
+                }
+            }
             let scope = labels(scope)?;
             let request = LimitedTokenCreate {
                 role,
@@ -104,6 +119,8 @@ pub(crate) async fn run(context: &Context, command: Command) -> Result<(), Failu
                 valid_seconds,
                 scope,
                 bridges,
+                vlans,
+                devices,
                 max_vms,
                 max_cpus,
                 max_memory,

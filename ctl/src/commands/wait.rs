@@ -61,5 +61,5 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
             inside(context, &phase, &vm, &args.options, goal, limit).await?;
         }
     }
-    context.out.word(&Address { name: &vm.name, ip: vm.ip }, &vm.ip.to_string())
+    context.out.word(&Address { name: &vm.name, ip: vm.ip.into() }, &vm.ip.to_string())
 }

@@ -2,13 +2,13 @@
 
 use crate::output::{Cell, Column, Row, Style};
 use serde::Serialize;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use waifud_model::name::VmName;
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Address<'a> {
     pub(crate) name: &'a VmName,
-    pub(crate) ip: Ipv4Addr,
+    pub(crate) ip: IpAddr,
 }
 
 impl Row for Address<'_> {

@@ -19,7 +19,7 @@ impl Row for CatalogEntry {
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
-        let [user, arch, least_cpu, firmware] = self.system().fields().map(|(_, value)| Cell::or_dash(value));
+        let [user, arch, least_cpu, firmware, _] = self.system().fields().map(|(_, value)| Cell::or_dash(value));
         let disk = Cell::or_dash(self.least_disk.map(|size| style.size(size)));
         let title = Cell::or_dash(Some(&self.title).filter(|title| !title.is_empty()));
         vec![

@@ -6,6 +6,7 @@ pub(crate) mod catalog;
 pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod deleted;
+pub(crate) mod device;
 pub(crate) mod disk;
 pub(crate) mod doctor;
 mod domain;

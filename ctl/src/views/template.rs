@@ -79,6 +79,7 @@ impl Row for VersionRow {
         Column::wide("ARCH"),
         Column::wide("LEAST_CPU"),
         Column::wide("FIRMWARE"),
+        Column::wide("OS"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -165,8 +166,8 @@ mod tests {
         let wide = out(Some(Format::Wide)).list_text(&templates).unwrap();
         assert!(wide.contains("  qcow2   24 MiB  all"), "the remedy for a CD that is no ISO names this column: {wide}");
         expect![[r#"
-            VERSION         SIZE    DISK  FORMAT  VMS  NODES  ADDED  SOURCE  SHA256                                                            USER  ARCH  LEAST_CPU  FIRMWARE
-            9f3c21ab01cd  12 MiB  64 MiB  qcow2     2  n1,n3  1h     upload  00000000000000000000000000000000000000000000000000000000000000ff  -     -     -          -
+            VERSION         SIZE    DISK  FORMAT  VMS  NODES  ADDED  SOURCE  SHA256                                                            USER  ARCH  LEAST_CPU  FIRMWARE  OS
+            9f3c21ab01cd  12 MiB  64 MiB  qcow2     2  n1,n3  1h     upload  00000000000000000000000000000000000000000000000000000000000000ff  -     -     -          -         -
         "#]].assert_eq(&out(Some(Format::Wide)).list_text(&[VersionRow(version())]).unwrap());
     }
 }

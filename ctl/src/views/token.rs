@@ -58,7 +58,16 @@ impl Row for ApiToken {
             if self.description.is_empty() { "-".into() } else { self.description.as_str().into() },
             end(self.expires_at, style),
             style.since(Some(self.created_at)).into(),
-            self.bridges.as_ref().map_or_else(|| "all".to_owned(), |bridges| style.words(bridges)).into(),
+            self.bridges
+                .as_ref()
+                .map_or_else(
+                    || "all".to_owned(),
+                    |bridges| {
+                        let vlans = self.vlans.iter().map(|(bridge, vlans)| format!("{bridge}:{vlans}"));
+                        style.words(bridges.iter().map(ToString::to_string).chain(vlans))
+                    },
+                )
+                .into(),
             style.words(limits(self, style)).into(),
         ]
     }
@@ -68,7 +77,7 @@ impl Row for ApiToken {
     }
 }
 
-/// What all VMs in the token's scope may have together, such as `cpus=8`.
+/// What all VMs in the token's scope may have together, such as `cpus=8`, and the devices that they may be given.
 fn limits(token: &ApiToken, style: &Style) -> impl Iterator<Item = String> {
     let limits = [
         ("vms", token.max_vms.map(|most| most.to_string())),
@@ -76,7 +85,8 @@ fn limits(token: &ApiToken, style: &Style) -> impl Iterator<Item = String> {
         ("memory", token.max_memory.map(|most| style.size(most))),
         ("disk", token.max_disk.map(|most| style.size(most))),
     ];
-    limits.into_iter().filter_map(|(name, most)| Some(format!("{name}={}", most?)))
+    let devices = token.devices.iter().map(|name| format!("device={name}"));
+    limits.into_iter().filter_map(|(name, most)| Some(format!("{name}={}", most?))).chain(devices)
 }
 
 /// A new token, with its secret, which is shown only once.

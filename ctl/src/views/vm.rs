@@ -39,7 +39,7 @@ impl Row for Vm {
             self.node.to_string().into(),
             busy(self, style).into(),
             memory(self, style).into(),
-            self.ip.to_string().into(),
+            addresses(self, style).into(),
             style.since(self.status.since.filter(|_| runs(self))).into(),
             self.cpus.to_string().into(),
             Cell::or_dash(self.status.memory_used.map(|used| style.size(used))),
@@ -56,6 +56,12 @@ impl Row for Vm {
     fn name(&self) -> String {
         self.name.to_string()
     }
+}
+
+/// Its address; on a terminal also the first one that it has on a bridge.
+fn addresses(vm: &Vm, style: &Style) -> String {
+    let lan = vm.status.lan_addresses.first().filter(|_| style.human);
+    lan.map_or_else(|| vm.ip.to_string(), |lan| format!("{} {lan}", vm.ip))
 }
 
 /// CPU usage in percent of all its CPUs.
@@ -111,7 +117,13 @@ fn status(vm: &Vm, style: &Style) -> Cell {
         (_, Desired::Running, VmState::Stopped) if vm.status.pending => Some("to be started"),
         _ => None,
     };
-    let moving = vm.status.migration.as_ref().map(migration::short);
+    let waits = state == VmState::Pending && vm.desired == Desired::Running && !vm.start_after.is_empty();
+    let moving = vm
+        .status
+        .migration
+        .as_ref()
+        .map(migration::short)
+        .or(waits.then(|| format!("starts after {}", vm.start_after)));
     match moving.as_deref().or(on_its_way) {
         Some("deleting") if !style.human => Cell { text: VmState::Deleting.to_string(), tone: Tone::Warn },
         Some(what) if style.human => Cell { text: format!("{state} ({what})"), tone: Tone::Warn },
@@ -183,6 +195,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with("node", &vm.node)
         .with_some("replica", vm.status.replica.as_ref().map(|of| replica::details(of, style)))
         .with("ip", address(vm))
+        .with_each("on bridges", &vm.status.lan_addresses)
         .with_some("cloud-init", vm.status.cloud_init_done.then_some("done, as reported by its guest"))
         .with_some("agent", vm.status.agent.as_ref().map(agent))
         .with("cpus", vm.cpus)
@@ -195,6 +208,10 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         .with_some("pool", Some(&vm.hardware.pool).filter(|pool| !pool.is_default()))
         .with_each("disk pools", vm.hardware.disk_pools.iter().map(|(name, pool)| format!("{name}: {pool}")))
         .with_some("cd", vm.hardware.cd.as_ref().map(|cd| format!("{}@{}", cd.name, style.digest(cd.version))))
+        .with_some(
+            "drivers cd",
+            vm.hardware.drivers_cd.as_ref().map(|cd| format!("{}@{}", cd.name, style.digest(cd.version))),
+        )
         .with("firmware", vm.hardware.firmware)
         .with("cpu model", &vm.hardware.cpu_model)
         .with_some("machine", Some(vm.hardware.machine).filter(|machine| !machine.is_newest()))
@@ -242,7 +259,16 @@ pub(crate) fn pending(change: &PendingChange) -> String {
 /// The plain settings that have no line of their own in [`details`].
 fn others(vm: &Vm) -> impl Iterator<Item = (String, String)> {
     let is_set = |(name, text): &(&str, String)| !text.is_empty() && (*name != "failover" || !vm.failover.is_manual());
-    let settings = vm.settings().into_iter().filter(is_set);
+    let defaults = waifud_api::vm::Hardware::default().settings();
+    let has_line = |name| {
+        matches!(
+            name,
+            "firmware" | "cpu_model" | "machine" | "pool" | "macs" | "disk_bus" | "card_model" | "boot_order"
+        )
+    };
+    let hardware =
+        vm.hardware.settings().into_iter().filter(move |setting| !defaults.contains(setting) && !has_line(setting.0));
+    let settings = vm.settings().into_iter().filter(is_set).chain(hardware);
     settings.filter(|(name, _)| !matches!(*name, "description" | "protected" | "restart")).map(|(name, text)| {
         let text = match text.as_str() {
             "true" => "yes".to_owned(),

@@ -57,9 +57,16 @@ const REQUIRED: [&str; 2] = ["meta-data", "user-data"];
 
 /// Creates the image. The same documents give the same bytes.
 pub fn image(documents: &Documents) -> Vec<u8> {
-    let found = NAMES.iter().filter_map(|&(name, iso)| Some((name, iso, documents.nocloud(name)?.bytes())));
-    let files: Vec<_> = found.filter(|(name, _, bytes)| !bytes.is_empty() || REQUIRED.contains(name)).collect();
+    let found = NAMES.iter().filter_map(|&(name, iso)| Some((name, iso, &**documents.nocloud(name)?.bytes())));
+    with_files(LABEL, found.filter(|(name, _, bytes)| !bytes.is_empty() || REQUIRED.contains(name)))
+}
 
+/// The CD on which Windows Setup finds its answer file.
+pub fn answers(file: &[u8]) -> Vec<u8> {
+    with_files("ANSWERS", [("autounattend.xml", "AUTOUNATTEND.XML;1", file)])
+}
+
+fn with_files<'a>(label: &str, files: impl IntoIterator<Item = (&'a str, &'a str, &'a [u8])>) -> Vec<u8> {
     let mut image = vec![0; FILES * SECTOR];
     let mut folder = folder_records();
     for (name, iso, bytes) in files {
@@ -75,7 +82,7 @@ pub fn image(documents: &Documents) -> Vec<u8> {
     put(&mut image, PATHS_BIG, &path_table(u32::to_be_bytes, u16::to_be_bytes));
     put(&mut image, VOLUMES_END, b"\xffCD001\x01");
     image.resize(image.len().next_multiple_of(SIZE), 0);
-    let volume = volume(image.len() / SECTOR);
+    let volume = volume(label, image.len() / SECTOR);
     put(&mut image, VOLUME, &volume);
     image
 }
@@ -87,11 +94,11 @@ fn put(image: &mut [u8], sector: usize, bytes: &[u8]) {
 }
 
 /// The primary volume descriptor (ECMA-119 8.4).
-fn volume(sectors: usize) -> Vec<u8> {
+fn volume(label: &str, sectors: usize) -> Vec<u8> {
     let mut out = b"\x01CD001\x01\0".to_vec();
     let text = |out: &mut Vec<u8>, text: &str, len: usize| out.extend(format!("{text:len$}").bytes());
     text(&mut out, "", 32);
-    text(&mut out, LABEL, 32);
+    text(&mut out, label, 32);
     out.extend([0; 8]);
     out.extend(both32(sectors));
     out.extend([0; 32]);

@@ -18,6 +18,8 @@ pub(super) const DOCUMENT: &str = "vm.json";
 pub(super) const MANIFEST: &str = "waifud.json";
 /// The UEFI variables, if the guest has any.
 pub(super) const VARIABLES: &str = "uefi-variables.fd";
+/// The state of its TPM, as swtpm keeps it, if it has one.
+pub(super) const TPM: &str = "tpm2-00.permall";
 /// The cluster's state, as `waifuctl cluster backup` writes it, with the password of the repository.
 pub(super) const STATE: &str = "cluster.age";
 /// restic's host for backups of that state. No VM has a dot in its name.

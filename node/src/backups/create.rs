@@ -5,7 +5,10 @@ use super::{
     catalog::{self, Label, Manifest},
     control::controlled,
 };
-use crate::{jobs::Moment, reconcile::ProposeFailure};
+use crate::{
+    jobs::{Moment, Pair},
+    reconcile::ProposeFailure,
+};
 use std::{io, time::Duration};
 use waifud_backup::{BackupError, NewBackup, NewFile, ReadAt, Stored};
 use waifud_common::{
@@ -87,7 +90,10 @@ impl Backups {
         let document = json(&waifud_web::apply_document(&vm, self.node.name.clone()))?;
         new.files.push(NewFile::of_bytes(catalog::DOCUMENT, document));
         new.files.push(NewFile::of_bytes(catalog::MANIFEST, json(&Manifest::new(self.node.domains.arch, vm))?));
-        new.files.extend((!variables.is_empty()).then(|| NewFile::of_bytes(catalog::VARIABLES, variables)));
+        let Pair { variables, tpm } = Pair::unpack(&variables);
+        let parts =
+            [(catalog::VARIABLES, variables), (catalog::TPM, tpm)].into_iter().filter(|(_, part)| !part.is_empty());
+        new.files.extend(parts.map(|(name, part)| NewFile::of_bytes(name, part)));
         controlled(task, target.rate, move |control| {
             for (name, mut disk) in disks {
                 let unread = |error| BackupError::Source(format!("could not find the data of {name}: {error}"));

@@ -8,6 +8,7 @@ use super::{
     catalog::{self, Manifest},
     control::controlled,
 };
+use crate::jobs::Pair;
 use std::{fs, path::Path, time::Duration};
 use waifud_backup::BackupError;
 use waifud_common::{causes::chain, files, mutex::lock};
@@ -95,8 +96,13 @@ impl Backups {
             self.noting_damage(backup, written).await?;
         }
         let id = backup.id.to_string();
-        if let Some(variables) = blocking(move || repository.read(&id, catalog::VARIABLES)).await? {
-            pools.set_waiting_variables(vm.id, 1, Some(variables)).await?;
+        let read = move || {
+            let part = |name| repository.read(&id, name).map(Option::unwrap_or_default);
+            Ok(Pair { variables: part(catalog::VARIABLES)?, tpm: part(catalog::TPM)? }.pack())
+        };
+        let packed = blocking(read).await?;
+        if !packed.is_empty() {
+            pools.set_waiting_variables(vm.id, 1, Some(packed)).await?;
         }
         Ok(())
     }

@@ -46,7 +46,15 @@ impl Backups {
             let volume = jobs.pools.find_data(vm.id, &disk.into()).await?.ok_or_else(missing)?;
             disks.push(ExtraDisk { slot: disk.slot, serial: disk.name.clone(), disk: volume.into() });
         }
-        let files = Files { root, disks, cd: None, drive: Drive::Virtio, seed: None };
+        let files = Files {
+            root,
+            disks,
+            cd: None,
+            drive: Drive::Virtio,
+            seed: None,
+            drivers_cd: None,
+            devices: Default::default(),
+        };
         let unconnected = Attachment { network: String::new(), filter: String::new(), mtu: 0 };
         let spec = self.node.domains.domain(vm, files, unconnected);
         let log = spec.serial_log.clone();

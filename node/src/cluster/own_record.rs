@@ -10,6 +10,7 @@ use super::{
     proposer::NodeProposer,
 };
 use crate::{
+    devices,
     facts::Facts,
     host::random,
     reconcile::{ProposeFailure, Proposer as _},
@@ -27,13 +28,21 @@ use waifud_gossip::{
     identity::{Ca, CertificateError, DirError, Identity, IdentityDir, IdentityError},
     membership::Gossip,
 };
-use waifud_model::{command::Command, ids::NodeId, level, node::Node, reject::Reject};
-use waifud_tasks::{Next, Periodic};
+use waifud_model::{
+    command::Command,
+    host::HostCommand,
+    ids::NodeId,
+    level,
+    node::{Capacity, Node},
+    reject::Reject,
+};
+use waifud_tasks::{Next, Periodic, RoundError};
 
 /// Delay after a failed attempt.
 const AGAIN: Duration = Duration::from_secs(5);
 /// How often at most to compare the record with the address that other nodes observe.
 const LOOK_AT_RECORD: Duration = Duration::from_secs(5);
+const LOOK_AT_ABILITIES: Duration = Duration::from_secs(30);
 /// Delay after a refusal, and its maximum. Every attempt adds an entry to every node's log, and only another change makes the next succeed.
 const REFUSED: Duration = Duration::from_secs(30);
 const REFUSED_MAX: Duration = Duration::from_secs(10 * 60);
@@ -91,6 +100,24 @@ pub(crate) async fn maintain(
         Ok(if must_ask { Next::After(LOOK_AT_RECORD) } else { Next::WhenWoken })
     };
     work.run(round).await;
+}
+
+/// Keeps the programs, firmware and VLANs of `me` in its record. Nothing announces that they have changed. Never returns.
+pub(crate) async fn report_abilities(me: NodeId, consensus: Handle, capacity: Capacity, periodic: Periodic) {
+    let work =
+        periodic.work("node abilities", LOOK_AT_ABILITIES).woken_by(consensus.applied()).at_most_every(LOOK_AT_RECORD);
+    work.run(move || update_abilities(me, consensus.clone(), capacity.clone())).await;
+}
+
+async fn update_abilities(me: NodeId, consensus: Handle, capacity: Capacity) -> Result<Next, RoundError> {
+    if consensus.applied().borrow().level < level::THIRD {
+        return Ok(Next::WhenWoken);
+    }
+    let found = tokio::task::spawn_blocking(move || devices::abilities(&capacity)).await?;
+    let lacks =
+        |known: &Node| (known.host.abilities != found).then(|| Command::Host(HostCommand::Report(me, found.clone())));
+    complete_record(me, &consensus, "abilities", lacks).await?;
+    Ok(Next::Interval)
 }
 
 /// The address that the record should have if it now has `known`.

@@ -4,6 +4,7 @@ pub(crate) mod cache;
 pub(crate) mod documents;
 pub(crate) mod host_registration;
 pub(crate) mod instance;
+pub(crate) mod lan;
 pub(crate) mod mesh;
 pub(crate) mod mesh_probe;
 pub(crate) mod stop_guests;

@@ -22,14 +22,14 @@ use crate::{
     jobs::Passages,
 };
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
     time::Duration,
 };
 use tokio::time::{Instant, timeout};
 use waifud_gossip::identity::{DirError, IdentityDir};
-use waifud_model::ids::VmId;
+use waifud_model::{ids::VmId, name::VmName};
 
 /// A guest that was still booting may have missed the shutdown request, so it is repeated after this time.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
@@ -37,6 +37,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for a hypervisor that does not answer. It should be running, because the host stops it only after this command.
 const SILENCE: Duration = Duration::from_secs(30);
+/// A little less than `TimeoutStopSec` of `waifud-guests.service`. The order is given up when it would take longer.
+const UNIT_LIMIT: Duration = Duration::from_mins(14);
 
 #[derive(Debug, thiserror::Error)]
 pub enum StopGuestsError {
@@ -81,7 +83,32 @@ pub(crate) async fn stop_guests(config: &Config) -> Result<StoppedGuests, StopGu
             hypervisor.force_stop(vm).await?;
         }
     }
-    stop_all(&hypervisor, config.hypervisor.shutdown_grace).await
+    stop_in_order(&hypervisor, config.hypervisor.shutdown_grace).await
+}
+
+/// Stops the guests in the reverse of their start order. Those that no other one needs go together, and have the whole `grace`.
+async fn stop_in_order(hypervisor: &dyn Hypervisor, grace: Duration) -> Result<StoppedGuests, StopGuestsError> {
+    let (begun, mut orders, mut stopped) = (Instant::now(), BTreeMap::new(), StoppedGuests::default());
+    for vm in running(hypervisor).await? {
+        let order = hypervisor.start_order(vm).await;
+        let order = order.inspect_err(|error| tracing::warn!(%vm, %error, "could not read a guest's start order"));
+        orders.insert(vm, order.unwrap_or_default());
+    }
+    loop {
+        let needed: BTreeSet<_> = orders.values().flat_map(|(_, after)| after.iter().map(VmName::as_str)).collect();
+        let mut later: BTreeSet<_> =
+            orders.iter().filter(|(_, (name, _))| needed.contains(name.as_str())).map(|(vm, _)| *vm).collect();
+        if later.len() == orders.len() || begun.elapsed() + grace * 2 > UNIT_LIMIT {
+            later.clear();
+        }
+        let StoppedGuests { shut_down, switched_off } = stop_all(hypervisor, grace, &later).await?;
+        stopped.shut_down.extend(shut_down);
+        stopped.switched_off.extend(switched_off);
+        if later.is_empty() {
+            return Ok(stopped);
+        }
+        orders.retain(|vm, _| later.contains(vm));
+    }
 }
 
 fn refuse_beside_daemon(socket: &Path) -> Result<(), StopGuestsError> {
@@ -91,13 +118,18 @@ fn refuse_beside_daemon(socket: &Path) -> Result<(), StopGuestsError> {
     }
 }
 
-async fn stop_all(hypervisor: &dyn Hypervisor, grace: Duration) -> Result<StoppedGuests, StopGuestsError> {
+async fn stop_all(
+    hypervisor: &dyn Hypervisor,
+    grace: Duration,
+    except: &BTreeSet<VmId>,
+) -> Result<StoppedGuests, StopGuestsError> {
     let mut events = hypervisor.events();
     let begun = Instant::now();
     let mut asked_at: Option<Instant> = None;
     let mut stopped = StoppedGuests::default();
     loop {
-        let running = running(hypervisor).await?;
+        let mut running = running(hypervisor).await?;
+        running.retain(|vm| !except.contains(vm));
         stopped.shut_down.retain(|vm| !running.contains(vm));
         if running.is_empty() {
             return Ok(stopped);
@@ -170,7 +202,7 @@ mod tests {
         let hypervisor = host(&[1, 2, 3]);
         hypervisor.add_foreign(vm(9));
         let begun = Instant::now();
-        let stopped = stop_all(&hypervisor, GRACE).await.unwrap();
+        let stopped = stop_in_order(&hypervisor, GRACE).await.unwrap();
         assert_eq!(stopped.shut_down, BTreeSet::from([vm(1), vm(2), vm(3)]));
         assert!(stopped.switched_off.is_empty());
         assert!(hypervisor.active().is_empty());
@@ -179,10 +211,28 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn guest_runs_until_those_that_start_after_it_are_off() {
+        let hypervisor = host(&[]);
+        for (seed, name, after) in [(1, "nas", ""), (2, "app", "nas")] {
+            let mut spec = crate::hypervisor::xml::tests::spec();
+            (spec.vm, spec.title, spec.extras.start_after) = (vm(seed), name.parse().unwrap(), after.parse().unwrap());
+            hypervisor.define(&spec).await.unwrap();
+            hypervisor.start(spec.vm, spec.generation, Default::default()).await.unwrap();
+        }
+        hypervisor.ignore_shutdown(vm(2));
+        let halfway = async {
+            tokio::time::sleep(GRACE / 2).await;
+            hypervisor.state(vm(1))
+        };
+        let (stopped, halfway) = tokio::join!(stop_in_order(&hypervisor, GRACE), halfway);
+        assert_eq!((stopped.unwrap().shut_down, halfway), (BTreeSet::from([vm(1)]), Some(DomainState::Running)));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn paused_guest_can_shut_down() {
         let hypervisor = host(&[1]);
         hypervisor.pause(vm(1), PauseReason::Asked);
-        assert_eq!(stop_all(&hypervisor, GRACE).await.unwrap().shut_down, BTreeSet::from([vm(1)]));
+        assert_eq!(stop_in_order(&hypervisor, GRACE).await.unwrap().shut_down, BTreeSet::from([vm(1)]));
     }
 
     #[tokio::test(start_paused = true)]
@@ -191,7 +241,7 @@ mod tests {
         hypervisor.ignore_shutdown(vm(2));
         hypervisor.lose_events(true);
         let begun = Instant::now();
-        let stopped = stop_all(&hypervisor, GRACE).await.unwrap();
+        let stopped = stop_in_order(&hypervisor, GRACE).await.unwrap();
         assert_eq!((stopped.shut_down, stopped.switched_off), (BTreeSet::from([vm(1)]), BTreeSet::from([vm(2)])));
         assert!(hypervisor.active().is_empty());
         assert!((GRACE..GRACE + CHECK_INTERVAL * 2).contains(&begun.elapsed()), "{:?}", begun.elapsed());
@@ -202,7 +252,7 @@ mod tests {
         let hypervisor = host(&[1]);
         hypervisor.set_down(true);
         let begun = Instant::now();
-        let gave_up = stop_all(&hypervisor, GRACE).await;
+        let gave_up = stop_in_order(&hypervisor, GRACE).await;
         assert!(matches!(gave_up, Err(StopGuestsError::Hypervisor(_))), "{gave_up:?}");
         assert!(begun.elapsed() < SILENCE * 2, "{:?}", begun.elapsed());
 
@@ -211,7 +261,7 @@ mod tests {
             tokio::time::sleep(SILENCE / 2).await;
             back.set_down(false);
         });
-        assert_eq!(stop_all(&hypervisor, GRACE).await.unwrap().shut_down, BTreeSet::from([vm(1)]));
+        assert_eq!(stop_in_order(&hypervisor, GRACE).await.unwrap().shut_down, BTreeSet::from([vm(1)]));
     }
 
     #[test]

@@ -3,11 +3,12 @@
 
 use super::{
     error::Cause,
+    extras::Extras,
     live::{Boot, Live},
 };
 use std::{net::Ipv4Addr, path::PathBuf};
 use waifud_model::{
-    hardware::{BootOrder, CardModel, CpuModel, DiskBus, Firmware, Q35},
+    hardware::{BootOrder, CardModel, CpuModel, DiskBus, Firmware, Q35, Vlans},
     ids::{Generation, VmId},
     import::Inherited,
     name::{BridgeName, DiskName, VmName},
@@ -63,6 +64,7 @@ pub struct DomainSpec {
     pub cards: Vec<Card>,
     /// Which start of the guest this definition is for; stored in the domain's mark.
     pub boot: Boot,
+    pub extras: Extras,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,6 +136,9 @@ pub struct ExtraDisk {
 pub struct Card {
     pub mac: Mac,
     pub bridge: BridgeName,
+    pub vlans: Option<Vlans>,
+    /// See [`Extras::net_rate`].
+    pub rate: u64,
 }
 
 /// Whether a guest's disk goes through the host's page cache. Both modes honour the guest's flushes.

@@ -13,8 +13,8 @@ mod migration;
 mod outside;
 
 use super::{
-    Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, ForeignDomain,
-    Health, Hypervisor, HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
+    Adjustment, AgentError, Cause, Domain, DomainEvent, DomainEventKind, DomainSpec, DomainState, FirmwareFiles,
+    ForeignDomain, Health, Hypervisor, HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
 };
 use agent::Agents;
 use async_trait::async_trait;
@@ -34,6 +34,7 @@ use waifud_common::clock::Clock;
 use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{Generation, VmId},
+    name::{Names, VmName},
     size::ByteSize,
 };
 use waifud_storage::{
@@ -404,6 +405,13 @@ impl Hypervisor for FakeHypervisor {
         };
         match self.with(vm, running) {
             Ok(()) => {
+                let FirmwareFiles { variables, tpm } = self.firmware_of(vm);
+                let removed = [variables, tpm].iter().try_for_each(|file| waifud_common::files::remove(file).map(drop));
+                removed.map_err(|error| HypervisorError::Refused {
+                    what: "undefine",
+                    vm,
+                    source: Cause::new(error.to_string()),
+                })?;
                 lock(&self.world).guests.remove(&vm);
                 self.emit(Some(vm), DomainEventKind::Definition);
                 Ok(())
@@ -411,6 +419,11 @@ impl Hypervisor for FakeHypervisor {
             Err(HypervisorError::NoDomain(_)) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+
+    async fn start_order(&self, vm: VmId) -> Result<(String, Names<VmName>), HypervisorError> {
+        let order = |spec: &DomainSpec| (spec.title.to_string(), spec.extras.start_after.clone());
+        self.with(vm, |guest| Ok(guest.spec.as_ref().map(order).unwrap_or_default()))
     }
 
     async fn console(&self, vm: VmId) -> Result<Option<Box<dyn Line>>, HypervisorError> {

@@ -34,13 +34,24 @@ pub trait BlockJobs {
     /// Ends the merge or copy of a guest, if it has one. With `pivot` the guest changes to its target, if it may write there.
     async fn end_block_job(&self, vm: VmId, pivot: bool) -> Result<()>;
 
-    /// The file for the UEFI variables of a domain. It exists from the first start on.
-    async fn variables_file(&self, vm: VmId) -> Result<PathBuf>;
+    async fn firmware_files(&self, vm: VmId) -> Result<FirmwareFiles>;
 
     /// Lets guests log in to Ceph with the key in the text of this keyring.
     async fn add_ceph_key(&self, _access: &CephAccess, _keyring: &str) -> Result<()> {
         Ok(())
     }
+}
+
+/// Where a domain keeps its UEFI variables and the state of its TPM. Each file exists from the first start with it on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FirmwareFiles {
+    pub variables: PathBuf,
+    pub tpm: PathBuf,
+}
+
+/// The file in which swtpm keeps the TPM 2.0 of the domain with this UUID.
+pub fn tpm_file(uuid: impl std::fmt::Display) -> PathBuf {
+    format!("/var/lib/libvirt/swtpm/{uuid}/tpm2/tpm2-00.permall").into()
 }
 
 /// A merge or copy that a guest is running.

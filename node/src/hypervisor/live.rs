@@ -1,7 +1,10 @@
 //! A running guest as plain data: what it was started with, what it has now, and which changes can be applied without
 //! a restart. Nothing here depends on libvirt.
 
-use super::domain::{Card, Cpus, ExtraDisk, Memory, Smbios};
+use super::{
+    domain::{Card, Cpus, ExtraDisk, Memory, Smbios},
+    extras::{DiskLimit, LiveExtras, UsbPlug},
+};
 use std::path::PathBuf;
 use waifud_model::{
     hardware::{BootOrder, CardModel, CpuModel, DiskBus, Firmware, MachineType},
@@ -55,6 +58,7 @@ pub struct Live {
     /// The SMBIOS data that its firmware reports.
     pub smbios: Smbios,
     pub seed: bool,
+    pub extras: LiveExtras,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +75,8 @@ pub struct LiveCard {
     pub mac: Mac,
     /// The host's name of the bridge that the card is connected to.
     pub bridge: String,
+    /// The text of its VLANs; empty if it has none, and another word if it waits for them.
+    pub vlans: String,
 }
 
 /// A change that can be applied to a running guest. Each may be repeated: a change that is already in effect is not
@@ -93,10 +99,15 @@ pub enum Adjustment {
     /// Change the image in the CD drive, or remove it.
     Cd(Option<PathBuf>),
     AttachCard(Card),
-    /// Connect the network card with this MAC address to another bridge. The guest keeps the card, as if its cable
+    /// Connect the network card with this MAC address to another bridge or other VLANs. The guest keeps the card, as if its cable
     /// were moved.
     MoveCard(Card),
     DetachCard(Mac),
+    DiskLimit(DiskLimit),
+    /// See [`Extras::net_rate`](super::Extras::net_rate).
+    NetRate(u64),
+    AttachUsb(UsbPlug),
+    DetachUsb(UsbPlug),
 }
 
 impl Adjustment {
@@ -109,6 +120,8 @@ impl Adjustment {
             Self::Attach(_) | Self::Detach { .. } => "disks",
             Self::Cd(_) => "CD",
             Self::AttachCard(_) | Self::MoveCard(_) | Self::DetachCard(_) => "network cards",
+            Self::DiskLimit(_) | Self::NetRate(_) => "limits",
+            Self::AttachUsb(_) | Self::DetachUsb(_) => "USB devices",
         }
     }
 }

@@ -8,6 +8,7 @@ use quick_xml::{
     events::{BytesStart, Event},
 };
 use std::{
+    collections::BTreeMap,
     fmt::{self, Write as _},
     net::Ipv4Addr,
     str::FromStr,
@@ -16,6 +17,7 @@ use waifud_model::{
     digest::Blake3,
     hardware::{BootOrder, CpuModel, Firmware},
     ids::{ClusterId, Generation, VmId},
+    name::{Names, VmName},
     time::Timestamp,
 };
 
@@ -58,6 +60,13 @@ pub struct Mark {
     pub ip: Ipv4Addr,
     /// Whether it has a disk on Ceph. While that hangs, libvirt gives the mark, but not the domain's XML.
     pub on_ceph: bool,
+    /// See [`Extras::fixed`](super::Extras::fixed).
+    pub fixed: BTreeMap<String, String>,
+    /// The VLANs of its cards, by MAC address.
+    pub vlans: BTreeMap<String, String>,
+    pub start_after: Names<VmName>,
+    /// Whether its first start, and one from the CD, is of an installer that waits for a key.
+    pub needs_key: bool,
 }
 
 impl Mark {
@@ -100,6 +109,17 @@ impl Mark {
         if self.on_ceph {
             put("ceph", &true);
         }
+        for (name, pairs) in
+            [("fixed", &self.fixed), ("vlans", &self.vlans)].into_iter().filter(|(_, pairs)| !pairs.is_empty())
+        {
+            put(name, &pairs.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" "));
+        }
+        if !self.start_after.is_empty() {
+            put("after", &self.start_after);
+        }
+        if self.needs_key {
+            put("key", &true);
+        }
         xml.push_str("/>");
         xml
     }
@@ -133,6 +153,11 @@ impl Mark {
             }
         };
         let uefi = attribute::<String>(tag, "firmware").is_some_and(|name| name == Firmware::Uefi.to_string());
+        let pairs = |name| {
+            let text: String = attribute(tag, name).unwrap_or_default();
+            let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+            pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        };
         let need = |name: &'static str| Cause::new(format!("the mark has no valid {name}"));
         Ok(Self {
             cluster: attribute(tag, "cluster").ok_or_else(|| need("cluster"))?,
@@ -150,6 +175,10 @@ impl Mark {
             cloud_init_done: attribute(tag, "cloud-init-done"),
             ip: attribute(tag, "ip").ok_or_else(|| need("ip"))?,
             on_ceph: attribute(tag, "ceph").unwrap_or_default(),
+            fixed: pairs("fixed"),
+            vlans: pairs("vlans"),
+            start_after: attribute(tag, "after").unwrap_or_default(),
+            needs_key: attribute(tag, "key").unwrap_or_default(),
         })
     }
 }
@@ -166,6 +195,10 @@ mod tests {
     fn mark() -> Mark {
         Mark {
             on_ceph: false,
+            fixed: BTreeMap::new(),
+            vlans: BTreeMap::new(),
+            start_after: Names::default(),
+            needs_key: false,
             boot_order: Default::default(),
             is_cd_first: false,
             cluster: ClusterId::from_random([1; 16]),

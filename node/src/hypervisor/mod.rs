@@ -15,6 +15,7 @@ pub mod agent;
 mod domain;
 mod element;
 mod error;
+mod extras;
 pub mod fake;
 mod for_jobs;
 mod hanging;
@@ -24,7 +25,7 @@ mod mark;
 mod migration;
 mod oom;
 mod pty;
-mod xml;
+pub(crate) mod xml;
 
 pub use agent::AgentError;
 pub use domain::{
@@ -33,9 +34,10 @@ pub use domain::{
 };
 pub use element::Element;
 pub use error::{Cause, HypervisorError};
+pub use extras::{DiskLimit, Extras, LiveExtras, UsbPlug};
 pub use for_jobs::{
-    BlockJob, BlockJobs, DomainDetails, ForeignChange, ForeignDomain, ForeignDomains, FullHypervisor, TrialState,
-    Trials,
+    BlockJob, BlockJobs, DomainDetails, FirmwareFiles, ForeignChange, ForeignDomain, ForeignDomains, FullHypervisor,
+    TrialState, Trials, tpm_file,
 };
 pub use hanging::switch_off_hanging;
 pub(crate) use libvirt::read_only_rules;
@@ -50,7 +52,10 @@ pub use xml::{DomainType, domain_xml};
 use async_trait::async_trait;
 use std::{fmt::Debug, net::Ipv4Addr};
 use tokio::sync::{broadcast, watch};
-use waifud_model::ids::{Generation, VmId};
+use waifud_model::{
+    ids::{Generation, VmId},
+    name::{Names, VmName},
+};
 
 /// Runs guests on this node.
 ///
@@ -113,9 +118,14 @@ pub trait Hypervisor: Send + Sync + Debug {
     /// run. A domain that is off or does not exist is not an error.
     async fn force_stop(&self, vm: VmId) -> Result<(), HypervisorError>;
 
-    /// Removes the definition and everything that the hypervisor stores with it: saved memory, firmware variables,
-    /// snapshot records. The disks are kept. A running guest is an error; a domain that does not exist is not.
+    /// Removes the definition and everything that the hypervisor stores with it: saved memory, firmware variables, the
+    /// TPM, snapshot records. The disks are kept. A running guest is an error; a domain that does not exist is not.
     async fn undefine(&self, vm: VmId) -> Result<(), HypervisorError>;
+
+    /// The name of a domain's VM, and the VMs after which it starts.
+    async fn start_order(&self, _vm: VmId) -> Result<(String, Names<VmName>), HypervisorError> {
+        Ok(Default::default())
+    }
 
     /// Opens the host's end of the guest's serial port; none if the guest is off. While nobody has it open, the
     /// guest's output goes only to the log. Open it once at a time: two readers would each get some of the bytes.

@@ -2,17 +2,22 @@
 //! template engine escapes every value; characters that XML cannot represent are rejected here.
 
 mod devices;
+mod host_devices;
 
 pub(crate) use devices::CARD_TAP;
-pub(super) use devices::{SEED, card_xml, cd_xml, ceph_secret, data_disk_xml, disk_place, mirror_xml};
+pub(super) use devices::{
+    ANSWERS_DRIVE, DRIVERS_DRIVE, SEED, card_xml, cd_xml, ceph_secret, data_disk_xml, disk_place, mirror_xml,
+};
+pub(super) use host_devices::usb_xml;
 
 use super::{
-    domain::{Accel, DomainSpec, Machine},
+    domain::{Accel, DomainSpec, Drive, Machine},
     error::HypervisorError,
     mark::Mark,
 };
 use askama::Template;
 use devices::{CardXml, CdXml, DiskXml, SCSI, drive, path, render};
+use host_devices::HostDevicesXml;
 use std::path::Path;
 use waifud_model::{
     hardware::{BootDevice, CpuModel, DiskBus, Firmware},
@@ -81,7 +86,9 @@ struct DomainXml<'a> {
     ports: usize,
     root: DiskXml<'a>,
     disks: Vec<DiskXml<'a>>,
-    cd: CdXml<'a>,
+    /// The first one is that to boot from.
+    cds: Vec<CdXml<'a>>,
+    host_devices: HostDevicesXml<'a>,
     /// Whether the disks or the CD drive are on a virtio SCSI controller.
     scsi: bool,
     cards: Vec<CardXml<'a>>,
@@ -98,9 +105,16 @@ struct CpuFeature {
 
 /// libvirt's name for a CPU model, and the features to add. libvirt knows no baselines, so they are made from a model
 /// that every x86-64 CPU has.
-fn cpu(model: &CpuModel) -> (Option<&str>, Vec<CpuFeature>) {
-    let Some(baseline) = model.baseline() else { return (model.named(), Vec::new()) };
+fn cpu(model: &CpuModel, is_nested: bool) -> (Option<&str>, Vec<CpuFeature>) {
     let all = |policy| move |name| CpuFeature { policy, name };
+    let baseline = match model.baseline() {
+        // QEMU takes the parts of Intel's virtualisation, such as EPT, from the model, and that of a baseline has none.
+        Some(_) if is_nested => return (None, Vec::new()),
+        Some(baseline) => baseline,
+        None => {
+            return (model.named(), ["vmx", "svm"].into_iter().filter(|_| is_nested).map(all("optional")).collect());
+        }
+    };
     // libvirt's model has AMD's virtualisation, which Intel's CPUs lack.
     let mut features = vec![CpuFeature { policy: "disable", name: "svm" }];
     features.extend(baseline.features().map(all("require")));
@@ -154,7 +168,12 @@ fn template<'a>(
     }
     let from_cd = spec.boots_from_cd && before.is_none_or(|mark| mark.booted.reboots < spec.boot.reboots);
     let order = if from_cd { spec.boot_order.with_cd_first() } else { spec.boot_order.clone() };
+    let vlans = spec.cards.iter().filter_map(|card| Some((card.mac.to_string(), card.vlans.as_ref()?.to_string())));
     let mark = Mark {
+        fixed: spec.extras.fixed.clone(),
+        vlans: vlans.collect(),
+        start_after: spec.extras.start_after.clone(),
+        needs_key: spec.extras.windows && spec.cd.is_some() && (spec.drive == Drive::Plain || from_cd),
         boot_order: spec.boot_order.clone(),
         is_cd_first: order != spec.boot_order,
         cluster,
@@ -171,8 +190,11 @@ fn template<'a>(
         ip: spec.nic.ip,
         on_ceph: spec.disks.iter().map(|extra| &extra.disk).chain([&spec.disk]).any(|disk| disk.remote.is_some()),
     };
-    let (cpu_model, cpu_features) = if kind == DomainType::Test { (None, Vec::new()) } else { cpu(&spec.cpu_model) };
+    let (cpu_model, cpu_features) =
+        if kind == DomainType::Test { (None, Vec::new()) } else { cpu(&spec.cpu_model, spec.extras.nested) };
     let uefi = spec.firmware == Firmware::Uefi || spec.arch == Arch::Aarch64;
+    let (host_devices, limit) = (HostDevicesXml::of(spec)?, spec.extras.disk_limit);
+    let disks = spec.disks.iter().map(|extra| Ok(DiskXml::data(vm, extra, spec.disk_bus)?.with_limit(limit)));
     Ok(DomainXml {
         spec,
         trial: false,
@@ -197,24 +219,25 @@ fn template<'a>(
         x86: spec.arch == Arch::X86_64,
         uefi,
         loader: spec.inherited.loader.as_ref().filter(|_| uefi),
-        hyperv: spec.inherited.hyperv && kind == DomainType::Kvm,
+        hyperv: (spec.inherited.hyperv || spec.extras.windows) && kind == DomainType::Kvm,
         boot: order.devices().map(boot_device).collect(),
         bridges_first: !spec.inherited.bridges.is_empty(),
-        ports: ports(spec),
-        root: DiskXml::root(vm, &spec.disk, spec.disk_bus)?,
-        disks: spec.disks.iter().map(|extra| DiskXml::data(vm, extra, spec.disk_bus)).collect::<Result<_, _>>()?,
-        cd: CdXml::of(spec)?,
+        ports: ports(spec, host_devices.count()),
+        host_devices,
+        root: DiskXml::root(vm, &spec.disk, spec.disk_bus)?.with_limit(limit),
+        disks: disks.collect::<Result<_, HypervisorError>>()?,
+        cds: CdXml::all(spec)?,
         scsi: scsi(spec),
-        cards: spec.cards.iter().map(|card| CardXml::new(card, spec.card_model)).collect(),
+        cards: spec.cards.iter().map(|card| CardXml::new(card, spec.card_model, card.vlans.is_none())).collect(),
         seed_target: SEED,
-        seed,
+        seed: seed.filter(|_| !spec.extras.has_answers),
         serial_log,
     })
 }
 
 /// The number of PCI Express ports that a domain needs: libvirt adds ports for the devices that are defined, but none
 /// for later hotplug.
-fn ports(spec: &DomainSpec) -> usize {
+fn ports(spec: &DomainSpec, host_devices: usize) -> usize {
     let chipset = match spec.machine {
         // Plain PCI has slots and needs no ports.
         Machine::Pc => return 0,
@@ -225,7 +248,7 @@ fn ports(spec: &DomainSpec) -> usize {
     };
     let cards = 1 + spec.cards.len();
     let disks = 1 + spec.disks.len() + usize::from(spec.seed.is_some());
-    chipset + usize::from(scsi(spec)) + usize::from(spec.agent) + cards + disks + SPARE_PORTS
+    chipset + usize::from(scsi(spec)) + usize::from(spec.agent) + cards + disks + host_devices + SPARE_PORTS
 }
 
 const fn boot_device(device: BootDevice) -> &'static str {
@@ -256,4 +279,4 @@ fn absolute(path: &Path) -> Option<&str> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

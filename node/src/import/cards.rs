@@ -7,7 +7,8 @@ use crate::{
     net::NETWORK,
 };
 use waifud_model::{
-    hardware::{BRIDGES_MAX, CardModel, Hardware, is_bridge_mac},
+    hardware::{BRIDGES_MAX, CardModel, Hardware, VlanSet, Vlans, is_bridge_mac},
+    level,
     name::BridgeName,
     vm::Mac,
 };
@@ -15,21 +16,21 @@ use waifud_model::{
 pub(super) fn read(
     devices: &Element,
     details: &DomainDetails,
-    host: Host,
+    host: Host<'_>,
     hardware: &mut Hardware,
     found: &mut Findings,
 ) {
     // Without a model, QEMU emulates this one.
     let model = |card: &Element| card.get("model@type").unwrap_or("rtl8139").to_owned();
-    let first_kept = devices.all("interface").find(|card| bridge(card, details).is_ok());
+    let first_kept = devices.all("interface").find(|card| bridge(card, details, host).is_ok());
     hardware.card_model = match first_kept.or(devices.find("interface")).map(model) {
         Some(model) if !model.starts_with("virtio") => model.parse().unwrap_or(CardModel::E1000),
         _ => CardModel::Virtio,
     };
-    let mut macs = Vec::new();
+    let (mut macs, mut tags) = (Vec::new(), Vec::new());
     for card in devices.all("interface") {
         let name = card.get("mac@address").unwrap_or_default();
-        let bridge = match bridge(card, details) {
+        let bridge = match bridge(card, details, host) {
             Ok(_) if macs.len() == BRIDGES_MAX => Err(format!("is one more than {BRIDGES_MAX}")),
             other => other,
         };
@@ -46,6 +47,7 @@ pub(super) fn read(
             found.changes.push(format!("its card {name} gets another MAC address, because waifud assigns this one"));
         }
         macs.push(mac);
+        tags.push(vlans(card));
         if !model(card).starts_with("virtio") || !hardware.card_model.is_virtio() {
             let changed = Some(model(card)).filter(|had| *had != hardware.card_model.to_string());
             found
@@ -57,6 +59,7 @@ pub(super) fn read(
         }
     }
     hardware.macs = macs.into_iter().collect();
+    hardware.vlans = tags.into_iter().collect();
     hardware.inherited.bridges.clone_from(&hardware.bridges);
     found.changes.push("it gets one more network card, in the cluster's network".to_owned());
     if !hardware.bridges.is_empty() {
@@ -66,9 +69,20 @@ pub(super) fn read(
     }
 }
 
+/// A single tag is untagged, unless the port is a trunk.
+fn vlans(card: &Element) -> Option<Vlans> {
+    let vlan = card.find("vlan")?;
+    let is_trunk = vlan.get("@trunk") == Some("yes") || vlan.all("tag").count() > 1;
+    let is_untagged = |tag: &&Element| !is_trunk || tag.get("@nativeMode") == Some("untagged");
+    let untagged = vlan.all("tag").find(is_untagged).and_then(|tag| tag.get("@id")).unwrap_or_default();
+    let ids: Vec<_> = vlan.all("tag").filter_map(|tag| tag.get("@id")).collect();
+    format!("{untagged}+{}", ids.join("+").parse::<VlanSet>().ok()?).parse().ok()
+}
+
 /// The error continues "its network card, which".
-fn bridge(card: &Element, details: &DomainDetails) -> Result<BridgeName, String> {
-    if card.find("virtualport").is_some() || card.find("vlan").is_some() {
+fn bridge(card: &Element, details: &DomainDetails, host: Host<'_>) -> Result<BridgeName, String> {
+    let loses_tags = card.find("vlan").is_some() && (host.feature_level < level::THIRD || vlans(card).is_none());
+    if card.find("virtualport").is_some() || loses_tags {
         return Err("needs Open vSwitch or a VLAN tag".to_owned());
     }
     if card.get("link@state") == Some("down") {

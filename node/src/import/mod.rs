@@ -2,6 +2,7 @@
 
 mod cards;
 mod disks;
+mod extras;
 mod losses;
 mod plain;
 mod read;

@@ -97,10 +97,16 @@ pub(crate) fn hardware_summary(spec: &VmSpec) -> String {
         hardware.card_model.to_string(),
         hardware.macs.to_string(),
     ];
+    // These are empty for a VM of feature level 2, whose text must stay the same.
+    let flags = [("tpm", hardware.tpm), ("secure_boot", hardware.secure_boot), ("windows", !hardware.os.is_other())];
+    let flags = flags.into_iter().filter(|(_, is_on)| *is_on).map(|(name, _)| name);
+    let later =
+        [flags.collect(), hardware.vlans.to_string(), hardware.time_zone.to_string(), hardware.devices.to_string()];
     plain
         .into_iter()
         .chain(hardware.bridges.iter().map(ToString::to_string))
         .chain(disks)
+        .chain(later.into_iter().filter(|text| !text.is_empty()))
         .collect::<Vec<_>>()
         .join("\n")
 }

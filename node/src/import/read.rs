@@ -1,11 +1,12 @@
 //! Makes the specification of a VM from a foreign domain, and finds what it cannot keep.
 
-use super::{Findings, cards, disks, losses};
+use super::{Findings, cards, disks, extras, losses};
 use crate::hypervisor::{DomainDetails, DomainState, Element, ForeignDomain};
 use waifud_model::{
     change::DESCRIPTION_MAX,
     hardware::{Firmware, Hardware, MachineType, Q35},
-    import::{Loader, SOCKETS},
+    import::Loader,
+    level,
     name::VmName,
     node::Arch,
     size::ByteSize,
@@ -14,11 +15,13 @@ use waifud_model::{
 
 /// What a node can give to a guest.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Host {
+pub(crate) struct Host<'a> {
     pub(crate) arch: Arch,
     pub(crate) threads: u32,
     /// The cluster's network. The MAC addresses that belong to it are reserved.
     pub(crate) cidr: ipnet::Ipv4Net,
+    pub(crate) name: &'a str,
+    pub(crate) feature_level: u32,
 }
 
 /// The VM that a domain would become.
@@ -31,11 +34,15 @@ pub(crate) struct Reading {
     pub(crate) findings: Findings,
 }
 
-pub(crate) fn read(domain: &ForeignDomain, details: &DomainDetails, host: Host) -> Reading {
-    let xml = &domain.xml;
-    let mut found = Findings::default();
+pub(crate) fn read(domain: &ForeignDomain, details: &DomainDetails, host: Host<'_>) -> Reading {
+    let (mut xml, mut found) = (domain.xml.clone(), Findings::default());
     state(domain, details, &mut found);
-    let mut spec = VmSpec::new(cpus(xml, host, &mut found), ByteSize::ZERO, ByteSize::ZERO, ImageRef::none());
+    let mut spec = VmSpec::new(0, ByteSize::ZERO, ByteSize::ZERO, ImageRef::none());
+    if host.feature_level >= level::THIRD {
+        extras::take(&mut xml, host.name, &mut spec.hardware, &mut found);
+    }
+    let xml = &xml;
+    spec.cpus = cpus(xml, host, &mut found);
     // libvirt reports KiB.
     let memory = |name| Some(ByteSize::mib(xml.text(name)?.trim().parse::<u64>().ok()?.div_ceil(1024)));
     spec.memory = memory("currentMemory").or(memory("memory")).unwrap_or_default();
@@ -83,7 +90,7 @@ fn state(domain: &ForeignDomain, details: &DomainDetails, found: &mut Findings) 
     }
 }
 
-fn cpus(xml: &Element, host: Host, found: &mut Findings) -> u32 {
+fn cpus(xml: &Element, host: Host<'_>, found: &mut Findings) -> u32 {
     let most = xml.text("vcpu");
     let cpus = xml.get("vcpu@current").or(most.as_deref()).and_then(|count| count.trim().parse().ok()).unwrap_or(1);
     if cpus > host.threads {
@@ -93,12 +100,14 @@ fn cpus(xml: &Element, host: Host, found: &mut Findings) -> u32 {
         found.changes.push(format!("its CPU model is host instead of {model}"));
     }
     if xml.find("cpu/topology").is_some() && cpus > 1 {
-        found.changes.push(SOCKETS.to_owned());
+        found
+            .changes
+            .push("each CPU is a socket of its own; Windows Home uses only one, and Windows Pro two".to_owned());
     }
     cpus.min(host.threads)
 }
 
-fn machine(xml: &Element, host: Host, hardware: &mut Hardware, found: &mut Findings) {
+fn machine(xml: &Element, host: Host<'_>, hardware: &mut Hardware, found: &mut Findings) {
     let arch = xml.get("os/type@arch").unwrap_or_default();
     let machine = xml.get("os/type@machine").unwrap_or_default();
     if arch != host.arch.to_string() && (arch, host.arch) != ("i686", Arch::X86_64) {
@@ -138,7 +147,7 @@ fn firmware(xml: &Element, hardware: &mut Hardware, found: &mut Findings) {
     let secure = xml.get("os/loader@secure") == Some("yes");
     let template = xml.get("os/nvram@template").map(str::to_owned);
     hardware.inherited.loader = code.map(|code| Loader { code, template, secure });
-    if hardware.inherited.loader.is_none() {
+    if hardware.inherited.loader.is_none() && !hardware.secure_boot {
         found.changes.push("its definition names no build of UEFI, so it gets one without Secure Boot".to_owned());
     }
 }

@@ -35,7 +35,17 @@ pub(crate) fn reading(domain: &ForeignDomain) -> Reading {
         bridges: [("default".to_owned(), "virbr0".to_owned())].into(),
         snapshots: 0,
     };
-    read(domain, &details, Host { arch: Arch::X86_64, threads: 4, cidr: "10.77.0.0/16".parse().unwrap() })
+    read(
+        domain,
+        &details,
+        Host {
+            arch: Arch::X86_64,
+            threads: 4,
+            name: "n1",
+            feature_level: waifud_model::level::NEWEST,
+            cidr: "10.77.0.0/16".parse().unwrap(),
+        },
+    )
 }
 
 pub(crate) fn spec(xml: &str) -> VmSpec {

@@ -65,7 +65,6 @@ fn unknown_elements_are_named_as_losses() {
         its qxl video card; it gets the one that all VMs have
         the host's pci device that it boots from; its disks may have no system
         <smbios>, <acpi> in its <os>
-        <synic> in its <hyperv>
         <kvm> in its <features>
         <wwn>, <iotune> of its disk vda"#]]
     .assert_eq(&reading(&domain(&xml)).findings.losses.join("\n"));

@@ -7,9 +7,8 @@ use super::{
 use crate::reconcile::{DesiredVm, DiskAccess, DiskJobError, DiskJobs, Obstacle};
 use async_trait::async_trait;
 use std::{collections::BTreeSet, time::Duration};
-use waifud_common::{causes::chain, files, mutex::lock};
+use waifud_common::{causes::chain, mutex::lock};
 use waifud_model::{
-    hardware::Firmware,
     ids::VmId,
     storage::{DiskSet, PoolHealth},
     vm::{Desired, Phase, Vm},
@@ -158,21 +157,7 @@ impl DiskJobs for Jobs {
     }
 
     async fn install_variables(&self, vm: &Vm) -> std::result::Result<(), DiskJobError> {
-        let Some(variables) = self.pools.waiting_variables(vm.id, vm.disk_life).await? else { return Ok(()) };
-        if vm.spec.hardware.firmware == Firmware::Uefi || !variables.is_empty() {
-            let path = self.hypervisor.variables_file(vm.id).await?;
-            // A guest that was never started had none, and libvirt creates the file again from its template.
-            let write = move || {
-                let written = if variables.is_empty() {
-                    files::remove(&path).map(drop)
-                } else {
-                    files::replace(&path, &variables)
-                };
-                written.map_err(|error| JobError::File(path, error))
-            };
-            tokio::task::spawn_blocking(write).await??;
-        }
-        Ok(self.pools.set_waiting_variables(vm.id, vm.disk_life, None).await?)
+        Ok(self.install_firmware(vm).await?)
     }
 
     async fn fence(&self, vm: &Vm) -> std::result::Result<bool, DiskJobError> {

@@ -3,7 +3,10 @@
 //! [`Pools::fence`]: waifud_storage::volumes::Pools::fence
 
 use super::{Jobs, Result, on_file};
-use crate::reconcile::{Obstacle, cards};
+use crate::{
+    hypervisor::FirmwareFiles,
+    reconcile::{Obstacle, cards},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -29,12 +32,13 @@ const SILENT_AFTER: Duration = Duration::from_secs(20);
 pub(super) struct Shared {
     /// The disks whose clients are registered.
     registered: BTreeSet<PathBuf>,
-    /// The file with its UEFI variables, and when that was written.
-    variables: Option<(PathBuf, Option<SystemTime>)>,
+    /// The files with its UEFI variables and its TPM, and when they were written.
+    variables: Option<(FirmwareFiles, [Option<SystemTime>; 2])>,
 }
 
-async fn written_at(path: PathBuf) -> Result<Option<SystemTime>> {
-    on_file(path, |path| files::if_exists(path.metadata().and_then(|file| file.modified()))).await
+async fn written_at(FirmwareFiles { variables, tpm }: FirmwareFiles) -> Result<[Option<SystemTime>; 2]> {
+    let of = |path| on_file(path, |path| files::if_exists(path.metadata().and_then(|file| file.modified())));
+    Ok([of(variables).await?, of(tpm).await?])
 }
 
 impl Jobs {
@@ -78,10 +82,10 @@ impl Jobs {
 
     async fn share_variables(&self, vm: &Vm) -> Result<()> {
         let is_uefi = vm.spec.hardware.firmware == Firmware::Uefi || cfg!(target_arch = "aarch64");
-        if !is_uefi || !self.pools.is_shared(&vm.spec.hardware.pool) {
+        if !(is_uefi || vm.spec.hardware.tpm) || !self.pools.is_shared(&vm.spec.hardware.pool) {
             return Ok(());
         }
-        let path = self.hypervisor.variables_file(vm.id).await?;
+        let path = self.hypervisor.firmware_files(vm.id).await?;
         let now = Some((path.clone(), written_at(path).await?));
         if self.queue(vm.id).state().shared.variables != now {
             self.pools.share_variables(vm, &self.variables(vm.id, vm.disk_life).await?).await?;

@@ -77,13 +77,14 @@ impl Jobs {
     }
 
     /// Runs `work` while the guest is paused. If it fails, reconcile resumes the guest as soon as that is safe.
-    pub(super) async fn paused(&self, vm: VmId, work: impl Future<Output = Result<()>>) -> Result<()> {
+    pub(super) async fn paused<T>(&self, vm: VmId, work: impl Future<Output = Result<T>>) -> Result<T> {
         let runs = self.hypervisor.find(vm).await?.is_some_and(|domain| domain.state == DomainState::Running);
         if !runs {
             return work.await;
         }
         self.hypervisor.suspend(vm).await?;
-        work.await?;
-        Ok(self.hypervisor.resume(vm).await?)
+        let done = work.await?;
+        self.hypervisor.resume(vm).await?;
+        Ok(done)
     }
 }

@@ -16,6 +16,7 @@
 mod access;
 mod attention;
 mod fencing;
+mod firmware;
 mod freeze;
 mod migration;
 mod ownership;
@@ -31,6 +32,7 @@ mod takeover;
 mod transfers;
 mod upkeep;
 
+pub(crate) use firmware::Pair;
 pub use migration::{Link, Links};
 pub(crate) use migration::{Migrator, Passages};
 pub(crate) use queue::Problem;

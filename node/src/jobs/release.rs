@@ -4,14 +4,14 @@
 //!   note the new XML and the UEFI variables ─► undefine ours ─► take the disks out of the pools ─► define ─► start
 //! ```
 
-use super::{JobError, Jobs, Result, on_file};
+use super::{JobError, Jobs, Pair, Result};
 use crate::{
-    hypervisor::{Element, ForeignChange, HypervisorError},
+    hypervisor::{Element, ForeignChange, HypervisorError, tpm_file},
     import::{self, Place, PlainDomain},
 };
 use std::path::Path;
 use uuid::Uuid;
-use waifud_common::{causes::chain, files};
+use waifud_common::causes::chain;
 use waifud_model::{
     storage::DiskSet,
     vm::{Desired, Vm},
@@ -122,6 +122,14 @@ impl Jobs {
                     true => format!("its network card moves to libvirt's network {network}"),
                     false => "it loses its card in the cluster's network".to_owned(),
                 });
+                for (bridge, vlans) in hardware.cards().filter_map(|(bridge, vlans)| Some((bridge, vlans?))) {
+                    changes.push(format!(
+                        "its card on {bridge}:{vlans} is disconnected; give it its VLANs, and set its link up"
+                    ));
+                }
+                changes.extend(
+                    (!hardware.devices.is_empty()).then(|| "it keeps its devices, except those on USB".to_owned()),
+                );
                 // Debian defines this network, but does not start it.
                 if keeps_card && !self.hypervisor.is_network_active(network).await? {
                     changes.push(format!(
@@ -182,10 +190,10 @@ impl Jobs {
                 import::disk_paths(&there).into_iter().eq(places.iter().map(|(_, place)| place.path.as_str()));
             return if is_ours { Ok(()) } else { Err(JobError::DomainInTheWay(there.name)) };
         }
-        let variables =
-            self.pools.waiting_variables(vm.id, vm.disk_life).await?.filter(|variables| !variables.is_empty());
-        if let Some((path, variables)) = import::variables_file(&xml).zip(variables) {
-            on_file(path, move |path| files::replace(path, &variables)).await?;
+        if let Some(packed) =
+            self.pools.waiting_variables(vm.id, vm.disk_life).await?.filter(|packed| !packed.is_empty())
+        {
+            Pair::unpack(&packed).write(import::variables_file(&xml), tpm_file(identity(vm).1)).await?;
         }
         Ok(self.hypervisor.define_foreign(xml.to_string()).await?)
     }

@@ -18,7 +18,7 @@ impl Jobs {
         }
     }
 
-    /// Keeps the UEFI variables for the case that the deletion is undone. libvirt deletes them with the domain.
+    /// Keeps the UEFI variables and the TPM for the case that the deletion is undone. libvirt deletes them with the domain.
     async fn keep_variables(&self, vm: &Vm) -> Result<()> {
         if self.hypervisor.find(vm.id).await?.is_none() {
             return Ok(());

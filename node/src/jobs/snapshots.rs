@@ -6,10 +6,7 @@ use super::{
 };
 use std::time::Duration;
 use tokio::time::Instant;
-use waifud_common::{
-    clock::{Clock as _, SystemClock},
-    files,
-};
+use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_model::{
     ids::{SnapshotId, VmId},
     name::SnapshotName,
@@ -145,23 +142,16 @@ impl Jobs {
         // A change of the firmware may still wait for the next start.
         if let Some(live) = self.hypervisor.find(vm).await?.and_then(|domain| domain.live) {
             snapshot.disks.firmware = live.firmware;
+            snapshot.disks.secure_boot = live.extras.fixed.contains_key("secure_boot");
         }
-        let variables = self.variables(vm, snapshot.disks.disk_life).await?;
-        let taken = self.switch(vm, &mut snapshot, variables).await;
+        let taken = self.switch(vm, &mut snapshot).await;
         if taken.is_err() {
             self.pools.delete_snapshot(vm, snapshot.id).await?;
         }
         taken.map(|()| snapshot)
     }
 
-    /// The UEFI variables that belong to a root disk; empty if there are none.
-    pub(super) async fn variables(&self, vm: VmId, life: u32) -> Result<Vec<u8>> {
-        let path = self.hypervisor.variables_file(vm).await?;
-        let variables = files::if_exists(tokio::fs::read(&path).await).map_err(|error| JobError::File(path, error))?;
-        Ok(self.pools.waiting_variables(vm, life).await?.or(variables).unwrap_or_default())
-    }
-
-    async fn switch(&self, vm: VmId, snapshot: &mut Snapshot, variables: Vec<u8>) -> Result<()> {
+    async fn switch(&self, vm: VmId, snapshot: &mut Snapshot) -> Result<()> {
         let mut prepared = self.pools.prepare_snapshot(vm, snapshot.disks.clone()).await?;
         // This is the last point before the guest itself is sent.
         if snapshot.live && snapshot.is_point() && self.passages.of(vm).is_some_and(|passage| passage.is_live) {
@@ -176,11 +166,13 @@ impl Jobs {
             if let Some(step) = prepared.step().filter(|_| snapshot.live) {
                 self.hypervisor.begin_step(vm, step).await?;
             }
-            Ok(self.pools.capture(&prepared, snapshot).await?)
+            self.pools.capture(&prepared, snapshot).await?;
+            // After the disks, so that the TPM has every key that they need.
+            self.variables(vm, snapshot.disks.disk_life).await
         };
         let moment = async { if prepared.needs_pause() { self.paused(vm, moment).await } else { moment.await } };
         let (taken, frozen) = self.then_thaw(vm, until, moment).await;
-        taken?;
+        let variables = taken?;
         if !snapshot.is_point() {
             tracing::info!(%vm, name = %snapshot.name, frozen, pause_ms = began.elapsed().as_millis(), "took a snapshot");
         }

@@ -5,17 +5,18 @@
 //!   shut the guest down ─► note its XML and UEFI variables ─► undefine ─► note the disks ─► note that it is done
 //! ```
 
-use super::{JobError, Jobs, Result, queue::Queue};
+use super::{JobError, Jobs, Pair, Result, queue::Queue};
 use crate::{
-    hypervisor::{DomainState, ForeignChange, ForeignDomain, PauseReason},
+    hypervisor::{DomainState, ForeignChange, ForeignDomain, PauseReason, tpm_file},
     import::{self, Host, Reading},
 };
 use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
-use waifud_common::{causes::chain, files};
+use waifud_common::causes::chain;
 use waifud_model::{
     import::{Imported, UserDisk},
     node::Node,
+    state::ClusterInfo,
     template::ImageFormat,
     vm::Vm,
 };
@@ -89,21 +90,25 @@ impl Jobs {
     }
 
     async fn note_domain(&self, vm: &Vm, domain: &ForeignDomain) -> Result<()> {
-        if let Some(path) = import::variables_file(&domain.xml) {
-            // A guest that was never started has none.
-            let variables =
-                files::if_exists(tokio::fs::read(&path).await).map_err(|error| JobError::File(path, error))?;
-            if let Some(variables) = variables {
-                self.pools.keep_variables(vm.id, 1, variables).await?;
-            }
+        // A guest that was never started has neither part.
+        let pair = Pair::read(import::variables_file(&domain.xml), tpm_file(domain.uuid)).await?;
+        if pair != Pair::default() {
+            self.pools.keep_variables(vm.id, 1, pair.pack()).await?;
         }
         Ok(self.pools.set_domain_note(vm.id, DomainNote::Original, domain.xml.to_string()).await?)
     }
 
     /// The foreign domains of this node, or only the one with this UUID, each with the VM that it would become.
     pub(crate) async fn importable(&self, node: &Node, only: Option<&str>) -> Result<Vec<(ForeignDomain, Reading)>> {
-        let cidr = self.consensus.read(|view| view.cluster()).await?.ok_or(JobError::NotReady)?.cidr;
-        let host = Host { arch: node.capacity.arch, threads: node.capacity.threads, cidr };
+        let ClusterInfo { cidr, feature_level, .. } =
+            self.consensus.read(|view| view.cluster()).await?.ok_or(JobError::NotReady)?;
+        let host = Host {
+            arch: node.capacity.arch,
+            threads: node.capacity.threads,
+            cidr,
+            name: node.name.as_str(),
+            feature_level,
+        };
         let mut domains = self.hypervisor.foreign_domains().await?;
         let mut users = BTreeMap::<_, Vec<_>>::new();
         for domain in &domains {

@@ -219,7 +219,6 @@ table bridge waifud {
 		type filter hook forward priority filter; policy accept;
 		iifname "vnet*" ether saddr 52:54:01:00:00:00-52:54:ff:ff:ff:ff arp saddr ip {{ cluster }} drop
 	}
-{%- if !cards.is_empty() %}
 	set cards {
 		type ether_addr
 		flags interval
@@ -230,11 +229,22 @@ table bridge waifud {
 		iifname "vnet*" ether saddr @cards goto guest_to_lan
 		iifname "{{ crate::hypervisor::CARD_TAP }}*" goto guest_to_lan
 	}
+{%- for family in [4, 6] %}
+	set senders{{ family }} {
+		type ether_addr . ipv{{ family }}_addr
+		size 16384
+		flags dynamic,timeout
+		timeout {{ super::senders::KEPT_S }}s
+	}
+{%- endfor %}
 	chain guest_to_lan {
+		arp saddr ip != 0.0.0.0 update @senders4 { ether saddr . arp saddr ip }
+		icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 saddr != { ::, fe80::/10 } update @senders6 { ether saddr . ip6 saddr }
+{%- if !guest_routers %}
 		udp dport { 68, 546 } drop
 		icmpv6 type nd-router-advert drop
-	}
 {%- endif %}
+	}
 }
 "#
 )]
@@ -263,6 +273,8 @@ struct Ruleset<'a> {
     /// The MAC addresses of guests' cards on bridges of the host, as ranges. libvirt's filter makes sure that a guest
     /// uses no other.
     cards: Vec<String>,
+    /// Whether they may be DHCP servers and IPv6 routers there.
+    guest_routers: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -313,7 +325,8 @@ fn ruleset(layout: &NetworkLayout, access: &Access, nodes: &BTreeSet<Ipv4Addr>) 
         nodes: nodes.iter().copied().collect(),
         closed: access.closed.iter().map(Ipv4Net::trunc).collect(),
         tailscale: access.tailscale.then_some(TAILSCALE),
-        cards: if access.guest_routers { Vec::new() } else { card_ranges() },
+        cards: card_ranges(),
+        guest_routers: access.guest_routers,
     };
     // Rendering into memory cannot fail.
     ruleset.render().unwrap_or_default()

@@ -125,6 +125,7 @@ mod tests {
             labels: Labels::default(),
             cordoned: false,
             evacuation: None,
+            host: Default::default(),
             capacity: Capacity {
                 cpus: 1,
                 threads: 1,

@@ -23,8 +23,10 @@ mod ports;
 mod resolved;
 mod router;
 mod routes;
+mod senders;
 mod tailscale;
 mod upkeep;
+pub(crate) mod vlans;
 mod xml;
 
 pub use addresses::{reach_by, switch_ports};
@@ -34,6 +36,7 @@ pub use mesh::{Members, OwnNetwork};
 pub use other_firewalls::OtherFirewall;
 pub use resolved::{Registered, Registration, Resolved, ResolvedError};
 pub use routes::{UsedNetwork, conflicting, conflicts, refuse_overlap};
+pub(crate) use senders::lan_senders;
 pub use tailscale::{Advertised, SOCKET as TAILSCALE_SOCKET, Tailscale, TailscaleError};
 
 use async_trait::async_trait;

@@ -42,7 +42,8 @@ pub trait DiskJobs: Send + Sync + Debug {
         Ok(())
     }
 
-    /// Gives the domain the UEFI variables of the snapshot that its root disk was created from, once. Its guest is off.
+    /// Gives the domain the UEFI variables and the TPM that came with its root disk, once, and switches Secure Boot in them. Its
+    /// guest is off.
     async fn install_variables(&self, _vm: &Vm) -> Result<(), DiskJobError> {
         Ok(())
     }

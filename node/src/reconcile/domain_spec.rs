@@ -2,14 +2,19 @@
 
 use crate::{
     console::SerialLogs,
-    hypervisor::{Accel, Boot, Card, Cpus, DomainSpec, Drive, ExtraDisk, Machine, Memory, Nic, Smbios},
+    hypervisor::{
+        Accel, Boot, Card, Cpus, DiskLimit, DomainSpec, Drive, ExtraDisk, Extras, Machine, Memory, Nic, Smbios,
+    },
     net::Attachment,
 };
-use std::path::PathBuf;
+use std::{collections::BTreeMap, path::PathBuf};
 use waifud_model::{
     cloud_init::{CloudInit, Datasource},
-    hardware::{DiskBus, bridge_mac},
+    hardware::{DiskBus, GuestOs, Hardware, bridge_mac},
+    host::DeviceSource,
+    name::DeviceName,
     node::Arch,
+    size::ByteSize,
     vm::Vm,
 };
 use waifud_storage::volumes::Volume;
@@ -32,6 +37,8 @@ pub struct Files {
     pub cd: Option<PathBuf>,
     pub drive: Drive,
     pub seed: Option<PathBuf>,
+    pub drivers_cd: Option<PathBuf>,
+    pub devices: BTreeMap<DeviceName, DeviceSource>,
 }
 
 /// The serial number that selects NoCloud with a seed on the network. Without `dsmode`, cloud-init before 23.2 would
@@ -78,15 +85,67 @@ pub(super) fn is_same_source(smbios: &Smbios, vm: &Vm) -> bool {
 
 /// The network cards of a VM on its host's bridges, in order.
 pub(crate) fn cards(vm: &Vm) -> Vec<Card> {
-    let bridges = (0..).zip(&vm.spec.hardware.bridges);
+    let (cards, rate) = ((0..).zip(vm.spec.hardware.cards()), net_rate(vm));
     let mac = |number: u8| vm.spec.hardware.macs.of(number.into()).unwrap_or(bridge_mac(vm.mac.last_octets(), number));
-    bridges.map(|(number, bridge)| Card { mac: mac(number), bridge: bridge.clone() }).collect()
+    cards.map(|(number, (bridge, vlans))| Card { mac: mac(number), bridge: bridge.clone(), vlans, rate }).collect()
+}
+
+pub(super) fn net_rate(vm: &Vm) -> u64 {
+    vm.spec.hardware.net_rate.get().map_or(0, ByteSize::as_bytes)
+}
+
+pub(super) fn disk_limit(vm: &Vm) -> DiskLimit {
+    let hardware = &vm.spec.hardware;
+    DiskLimit { bytes: hardware.disk_rate.get().map_or(0, ByteSize::as_bytes), operations: hardware.disk_iops.into() }
+}
+
+/// The answer file that a guest gets on a CD, in the place of cloud-init's seed.
+pub(crate) fn answer_file(vm: &Vm) -> Option<&[u8]> {
+    vm.spec.cloud_init.answer_file().filter(|_| vm.spec.hardware.os == GuestOs::Windows)
+}
+
+/// See [`Extras::fixed`].
+pub(super) fn fixed(vm: &Vm, devices: &BTreeMap<DeviceName, DeviceSource>) -> BTreeMap<String, String> {
+    let texts = |of: &Hardware| {
+        [
+            ("os", of.os.to_string()),
+            ("secure_boot", of.secure_boot.to_string()),
+            ("tpm", of.tpm.to_string()),
+            ("time_zone", of.time_zone.to_string()),
+            ("nested", of.nested.to_string()),
+            ("video_memory", of.video_memory.to_string()),
+            ("drivers_cd", of.drivers_cd.iter().map(|cd| format!("{}@{}", cd.template, cd.version.short())).collect()),
+        ]
+    };
+    let plugged = devices.iter().filter(|(_, source)| !matches!(source, DeviceSource::Usb { .. }));
+    let names: Vec<_> = plugged.map(|(name, _)| name.as_str()).collect();
+    let defaults = texts(&Hardware::default());
+    let others = texts(&vm.spec.hardware).into_iter().filter(|text| !defaults.contains(text));
+    let all = others.chain((!names.is_empty()).then(|| ("devices", names.join(","))));
+    all.map(|(field, text)| (field.to_owned(), text)).collect()
 }
 
 impl DomainDefaults {
     pub fn domain(&self, vm: &Vm, files: Files, attachment: Attachment) -> DomainSpec {
-        let current = vm.spec.cpus;
+        let (current, hardware) = (vm.spec.cpus, &vm.spec.hardware);
+        let windows = hardware.os == GuestOs::Windows;
         DomainSpec {
+            extras: Extras {
+                windows,
+                secure_boot: hardware.secure_boot,
+                tpm: hardware.tpm,
+                time_zone: hardware.time_zone.clone(),
+                one_socket: hardware.one_socket || windows,
+                nested: hardware.nested,
+                video_memory: hardware.video_memory,
+                disk_limit: disk_limit(vm),
+                net_rate: net_rate(vm),
+                fixed: fixed(vm, &files.devices),
+                devices: files.devices,
+                drivers_cd: files.drivers_cd,
+                has_answers: answer_file(vm).is_some(),
+                start_after: vm.spec.start_after.clone(),
+            },
             vm: vm.id,
             generation: vm.generation,
             title: vm.name.clone(),

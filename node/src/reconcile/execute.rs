@@ -3,19 +3,21 @@
 use super::{
     disk_jobs::{DiskJobError, DiskJobs},
     domain_spec::{self, DomainDefaults, Files},
-    plan::{Adjust, Observed, Step, missing_disk},
+    plan::{Adjust, Observed, SeenDevices, Step, missing_disk},
     ports::{DesiredVm, Intent},
     reserved::Reserved,
 };
 use crate::{
+    devices,
     hypervisor::{Adjustment, Cause, Drive, ExtraDisk, Hypervisor, HypervisorError, StartMode},
     net::{GuestNetwork, NetworkError},
 };
-use std::{net::Ipv4Addr, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::Ipv4Addr, path::PathBuf, sync::Arc, time::Duration};
 use waifud_model::{
     hardware::DataDisk,
+    host::DeviceSource,
     ids::VmId,
-    name::DiskName,
+    name::{DeviceName, DiskName, Names},
     template::{ImageFormat, TemplateVersion},
     vm::{Desired, ImageRef, Phase, Vm},
 };
@@ -51,6 +53,8 @@ pub(super) enum StepError {
     Missing(Option<DiskName>),
     #[error("its address {0} is in use by another guest of this node, VM {1}; it starts when that one is off")]
     SharedAddress(Ipv4Addr, VmId),
+    #[error("another guest of this node still has its device {0}; it starts when that one is off or has started again")]
+    SharedDisk(DeviceName),
     #[error("nothing changed although it was done")]
     NoEffect,
     #[error("it was not done within {} s, and is given up for now; does the node's disk answer?", .0.as_secs())]
@@ -99,7 +103,12 @@ impl Executor {
             desired.and_then(|desired| roots.get(&desired.vm.disk_life)).is_some_and(|root| is_on_ceph(root));
         let mut seen = Observed { domain, roots: roots.into_keys().collect(), disks, named, ..Observed::default() };
         match (desired, &seen.domain) {
-            (Some(DesiredVm { vm, image, cd, .. }), _) => {
+            (Some(DesiredVm { vm, image, cd, devices, .. }), _) => {
+                if !vm.spec.hardware.devices.is_empty() {
+                    let (names, sources) = (vm.spec.hardware.devices.clone(), devices.clone());
+                    let look = tokio::task::spawn_blocking(move || look_at_devices(&names, sources));
+                    seen.devices = look.await.map_err(|error| StepError::Job(error.into()))?;
+                }
                 let stands_on_nothing =
                     vm.spec.image.is_none() || image.as_ref().is_some_and(|image| image.format == ImageFormat::Iso);
                 let stored = image.as_ref().map_or(vm.spec.image.version, |image| image.image());
@@ -162,7 +171,7 @@ impl Executor {
                 }
             }
             (Step::EnsureImage, Some(desired)) => drop(self.images.ensure(image(desired)?).await?),
-            (Step::EnsureCd, Some(desired)) => drop(self.cd(desired).await?),
+            (Step::EnsureCd, Some(desired)) => drop((self.cd(desired).await?, self.drivers_cd(desired).await?)),
             (Step::EnsureRoot, Some(desired)) => {
                 let is_here = seen.roots.contains(&desired.vm.disk_life);
                 // If there is a domain, the planner has already checked for a missing disk.
@@ -196,10 +205,11 @@ impl Executor {
                     self.jobs.install_variables(&desired.vm).await?;
                 }
             }
-            (Step::Start, Some(DesiredVm { vm, .. })) => {
-                let mut is_fenced = false;
+            (Step::Start, Some(DesiredVm { vm, devices, .. })) => {
+                let (mut is_fenced, mut _turn) = (false, None);
                 if !seen.domain.as_ref().is_some_and(|domain| domain.state.is_active()) {
                     self.refuse_shared_address(vm).await?;
+                    _turn = refuse_shared_disks(devices).await?;
                     is_fenced = self.jobs.fence(vm).await?;
                     if let Err(error) = self.domain_defaults.logs().begin(id) {
                         // A missing start marker in the log is no reason to leave the guest off.
@@ -307,7 +317,8 @@ impl Executor {
         } else {
             Drive::Virtio
         };
-        let files = Files { root, disks, cd: self.cd(desired).await?, drive, seed };
+        let (cd, drivers_cd) = (self.cd(desired).await?, self.drivers_cd(desired).await?);
+        let files = Files { root, disks, cd, drive, seed, drivers_cd, devices: desired.devices.clone() };
         self.hypervisor.define(&self.domain_defaults.domain(vm, files, self.network.attachment())).await?;
         Ok(())
     }
@@ -338,6 +349,10 @@ impl Executor {
                 if there { Adjustment::MoveCard(card) } else { Adjustment::AttachCard(card) }
             }
             Adjust::DetachCard(mac) => Adjustment::DetachCard(mac),
+            Adjust::DiskLimit(limit) => Adjustment::DiskLimit(limit),
+            Adjust::NetRate(rate) => Adjustment::NetRate(rate),
+            Adjust::AttachUsb(plug) => Adjustment::AttachUsb(plug),
+            Adjust::DetachUsb(plug) => Adjustment::DetachUsb(plug),
         }))
     }
 
@@ -348,12 +363,60 @@ impl Executor {
 
     /// The path of the image for the CD drive, if the VM has one. Fetches the image if necessary.
     async fn cd(&self, desired: &DesiredVm) -> Result<Option<PathBuf>, StepError> {
-        match (&desired.cd, &desired.vm.spec.hardware.cd) {
+        self.iso(desired.cd.as_ref(), desired.vm.spec.hardware.cd.as_ref()).await
+    }
+
+    async fn drivers_cd(&self, desired: &DesiredVm) -> Result<Option<PathBuf>, StepError> {
+        self.iso(desired.drivers_cd.as_ref(), desired.vm.spec.hardware.drivers_cd.as_ref()).await
+    }
+
+    async fn iso(
+        &self,
+        version: Option<&TemplateVersion>,
+        named: Option<&ImageRef>,
+    ) -> Result<Option<PathBuf>, StepError> {
+        match (version, named) {
             (Some(version), _) => Ok(Some(self.images.ensure(version).await?)),
             (None, Some(image)) => Err(StepError::NoTemplate(image.clone())),
             (None, None) => Ok(None),
         }
     }
+}
+
+/// Refuses to start a guest with a disk of the host that another one has open. That one may have lost the disk only in its record,
+/// or be no VM of this cluster. No other guest with such a disk starts until the result is dropped.
+async fn refuse_shared_disks(
+    devices: &BTreeMap<DeviceName, DeviceSource>,
+) -> Result<Option<tokio::sync::MutexGuard<'static, ()>>, StepError> {
+    static STARTS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let mut turn = None;
+    for (name, source) in devices {
+        let DeviceSource::Disk(link) = source.clone() else { continue };
+        if turn.is_none() {
+            turn = Some(STARTS.lock().await);
+        }
+        let look = tokio::task::spawn_blocking(move || devices::is_in_a_guest(&link));
+        if look.await.map_err(|error| StepError::Job(error.into()))? {
+            return Err(StepError::SharedDisk(name.clone()));
+        }
+    }
+    Ok(turn)
+}
+
+/// Looks at the machine, and so blocks.
+fn look_at_devices(names: &Names<DeviceName>, sources: BTreeMap<DeviceName, DeviceSource>) -> SeenDevices {
+    let obstacle = names.iter().find_map(|name| {
+        let why =
+            sources.get(name).map_or_else(|| Some("this node has none of that name".to_owned()), devices::obstacle)?;
+        Some(format!("it does not start, because of its device {name}: {why}"))
+    });
+    let usb = sources.iter().filter_map(|(name, source)| match source {
+        DeviceSource::Usb { id, serial, port } => {
+            Some((name.clone(), devices::plug(id, serial.as_deref(), port.as_deref())))
+        }
+        _ => None,
+    });
+    SeenDevices { obstacle, usb: usb.collect(), sources }
 }
 
 /// False if the slot holds one of our disks that no user removed or detached.

@@ -39,8 +39,8 @@ mod tests;
 
 pub use backoff::Backoff;
 pub use disk_jobs::{DiskAccess, DiskJobError, DiskJobs, NoDiskJobs};
-pub(crate) use domain_spec::cards;
 pub use domain_spec::{DomainDefaults, Files};
+pub(crate) use domain_spec::{answer_file, cards};
 pub use plan::{
     Adjust, Attempt, Difference, GuestTimeouts, Hold, MoveAttempt, MoveStep, Observed, Obstacle, Pending, Plan, Recent,
     Step, TargetGuest, Way, differences, plan, plan_move,
@@ -48,6 +48,7 @@ pub use plan::{
 pub use ports::{DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, VmLocation};
 pub use settings::Settings;
 pub use status::{StepFailure, VmStatus};
+pub(crate) use task::START_AFTER_AT_MOST;
 pub use waifud_common::clock::{Clock, SystemClock};
 
 use crate::{

@@ -253,6 +253,8 @@ mod tests {
             image: None,
             cd: None,
             overridden_at: None,
+            devices: Default::default(),
+            drivers_cd: Default::default(),
         };
         overrides.give(record.id, STOP).await.unwrap();
         let over = overrides.apply_to(desired(Generation(3)));

@@ -2,10 +2,17 @@
 //! implements them with consensus and gossip, simulations with plain maps.
 
 use async_trait::async_trait;
-use std::{fmt::Debug, sync::Arc};
+use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 use tokio::sync::watch;
 use waifud_model::{
-    command::Command, ids::VmId, observed::VmObservation, reject::Reject, template::TemplateVersion, time::Timestamp,
+    command::Command,
+    host::DeviceSource,
+    ids::VmId,
+    name::{DeviceName, VmName},
+    observed::VmObservation,
+    reject::Reject,
+    template::TemplateVersion,
+    time::Timestamp,
     vm::Vm,
 };
 use waifud_storage::volumes::DataVolume;
@@ -18,6 +25,10 @@ pub struct DesiredVm {
     pub image: Option<TemplateVersion>,
     /// The image for its CD drive; none if the drive is empty or the replicated state lacks the image.
     pub cd: Option<TemplateVersion>,
+    /// The same for its second CD drive.
+    pub drivers_cd: Option<TemplateVersion>,
+    /// What the names of its devices stand for on this node.
+    pub devices: BTreeMap<DeviceName, DeviceSource>,
     /// Set if the desired power state in `vm` is a local override, given on this node at this time without the cluster: either the
     /// record differs, or it had the same state before another override was given here.
     pub overridden_at: Option<Timestamp>,
@@ -44,6 +55,12 @@ pub trait Intent: Send + Sync + Debug {
     /// The contents of the small disk that gives `vm`'s cloud-init the data it needs before it has a network; none if the VM needs no
     /// such disk.
     async fn seed(&self, vm: &Vm) -> Result<Option<Vec<u8>>, IntentError>;
+
+    /// The VMs of `vm`'s start order that should run, and are not up yet. Those of silent nodes count only `after_boot` of this
+    /// host, because their hosts may be booting too.
+    async fn awaited(&self, _vm: &Vm, _after_boot: bool) -> Result<Vec<VmName>, IntentError> {
+        Ok(Vec::new())
+    }
 
     /// What happened to a VM that exists on this node but is not assigned to it by the replica. Called before anything of the VM is
     /// removed, so the answer must be *linearizable*: a stale replica may not know a VM that was just created. Fails without

@@ -12,7 +12,7 @@ use super::{
     status::{Guest, Statuses},
     step_limits::StepLimits,
 };
-use crate::hypervisor::{DomainState, HypervisorError};
+use crate::hypervisor::{DomainState, HypervisorError, OffReason};
 use std::{ops::ControlFlow, sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
@@ -26,6 +26,9 @@ use waifud_model::{
     observed::VmState,
     vm::Desired,
 };
+
+/// How long a guest waits for those that start before it.
+pub(crate) const START_AFTER_AT_MOST: Duration = Duration::from_mins(5);
 
 /// What the replica says about a VM on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +74,8 @@ pub(super) struct Task {
     notifier: Arc<Notifier>,
     history: VmHistory,
     failures: u32,
+    /// Since when its guest should start, if it has a start order.
+    waits_since: Option<Instant>,
     /// The target and the steps of the last pass, if all succeeded. If the next plan for the same target has the same
     /// steps, they had no effect.
     taken: Option<(Target, Vec<Step>)>,
@@ -86,7 +91,16 @@ enum Wait {
 
 impl Task {
     pub(super) fn new(id: VmId, shared: Arc<Shared>, target: watch::Receiver<Target>, notifier: Arc<Notifier>) -> Self {
-        Self { id, shared, target, notifier, history: VmHistory::default(), failures: 0, taken: None }
+        Self {
+            id,
+            shared,
+            target,
+            notifier,
+            history: VmHistory::default(),
+            failures: 0,
+            waits_since: None,
+            taken: None,
+        }
     }
 
     /// Runs until the VM is not assigned to this node and nothing of it is left here.
@@ -160,6 +174,10 @@ impl Task {
         let is_current = self.shared.intent.is_current();
         let recent = Recent { overridden_at, is_current, ..self.history.recent(&self.shared.settings, Instant::now()) };
         let plan = plan(desired.map(|desired| &desired.vm), &seen, &recent, &self.shared.settings.timeouts);
+        let plan = match self.in_start_order(plan, desired, &seen).await {
+            Ok(plan) => plan,
+            Err(error) => return self.failed(None, &error.into(), desired),
+        };
         self.show(desired, &seen, &plan);
         self.history.record_plan(&plan, Instant::now());
         if plan.steps.is_empty() {
@@ -189,6 +207,29 @@ impl Task {
         self.shared.statuses.doing(self.id, None);
         self.taken = Some((target, plan.steps));
         ControlFlow::Continue(Wait::No)
+    }
+
+    /// Holds a start back while the VMs that come first are starting.
+    async fn in_start_order(
+        &mut self,
+        plan: Plan,
+        desired: Option<&DesiredVm>,
+        seen: &Observed,
+    ) -> Result<Plan, IntentError> {
+        let Some(DesiredVm { vm, .. }) =
+            desired.filter(|desired| !desired.vm.spec.start_after.is_empty() && plan.starts_guest(seen))
+        else {
+            self.waits_since = None;
+            return Ok(plan);
+        };
+        if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= START_AFTER_AT_MOST {
+            return Ok(plan);
+        }
+        let after_boot = seen.domain.as_ref().is_some_and(|domain| {
+            domain.state == DomainState::Off(OffReason::Unknown) && domain.started == Some(vm.generation)
+        });
+        let awaited = self.shared.intent.awaited(vm, after_boot).await?;
+        Ok(if awaited.is_empty() { plan } else { Plan::after(awaited) })
     }
 
     /// Executes a step. Returns false if it was abandoned because the target changed.

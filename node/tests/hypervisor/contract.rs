@@ -86,6 +86,7 @@ pub(super) fn spec(stage: &dyn Stage, seed: u8, generation: u64) -> DomainSpec {
         drive: Drive::Plain,
         cards: Vec::new(),
         boot: Boot { reboots: 4, disk_life: 2 },
+        extras: Default::default(),
     }
 }
 
@@ -436,7 +437,7 @@ async fn hanging_libvirt_blocks_a_bounded_number_of_threads() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("sock");
     // Connections stay in the backlog and are never answered.
-    let _listener = UnixListener::bind(&socket).unwrap();
+    let listener = UnixListener::bind(&socket).unwrap();
     let deadline = Duration::from_millis(200);
     let uri = format!("qemu+unix:///system?socket={}", socket.display());
     let config = LibvirtConfig { look: deadline, change: deadline, ..config(&uri, ClusterId::default()) };
@@ -449,11 +450,10 @@ async fn hanging_libvirt_blocks_a_bounded_number_of_threads() {
         }
     }
     assert!(matches!(&*libvirt.health().borrow(), Health::Hung { .. }));
-    let threads = std::fs::read_dir("/proc/self/task").unwrap().filter(|task| {
-        let name = std::fs::read_to_string(task.as_ref().unwrap().path().join("comm")).unwrap_or_default();
-        name.starts_with("libvirt-look")
-    });
-    assert!((1..=5).contains(&threads.count()), "the number of hanging threads is bounded");
+    // Each thread has connected once: at most five for these calls, and one for each of the three other lanes.
+    listener.set_nonblocking(true).unwrap();
+    let threads = listener.incoming().map_while(Result::ok).count();
+    assert!((1..=8).contains(&threads), "{threads} threads hang");
 }
 
 #[tokio::test]

@@ -103,6 +103,7 @@ impl Stage {
             drive: Drive::Virtio,
             cards: Vec::new(),
             boot: Boot { reboots: 1, disk_life: 3 },
+            extras: Default::default(),
         }
     }
 
@@ -364,13 +365,18 @@ fn iso(name: &str) -> Vec<u8> {
 async fn cards(stage: &Stage, vm: VmId, shell: &mut Shell) {
     run("ip", &["link", "add", BRIDGE, "type", "bridge"]);
     run("ip", &["link", "set", BRIDGE, "up"]);
-    let card = |n| Card { mac: Mac([0x56, 0x54, 10, 77, 1, n]), bridge: BRIDGE.parse().unwrap() };
+    let card = |n| Card {
+        mac: Mac([0x56, 0x54, 10, 77, 1, n]),
+        bridge: BRIDGE.parse().unwrap(),
+        rate: Default::default(),
+        vlans: Default::default(),
+    };
     for _ in 0..2 {
         stage.adjust(vm, Adjustment::AttachCard(card(1))).await;
     }
     let seen = format!("grep -l {} /sys/class/net/*/address | wc -l", card(1).mac);
     shell.until(&seen, "1").await;
-    let on = |bridge: &str| [LiveCard { mac: card(1).mac, bridge: bridge.to_owned() }];
+    let on = |bridge: &str| [LiveCard { mac: card(1).mac, bridge: bridge.to_owned(), vlans: Default::default() }];
     assert_eq!(stage.live(vm).await.cards, on(BRIDGE));
     assert!(run("ip", &["-o", "link", "show", "master", BRIDGE]).contains("vnet"));
     // Moved to another bridge and back; the guest keeps the same card.

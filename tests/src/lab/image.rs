@@ -22,6 +22,11 @@ pub fn live_image() -> Result<PathBuf> {
     built("live-image.sh", &[])
 }
 
+/// The path of the tiny guest with Debian's signed loader and a TPM's tools: see `tests/lab/probe-image.sh`.
+pub fn probe_image(options: &[&str]) -> Result<PathBuf> {
+    built("probe-image.sh", options)
+}
+
 /// The path of an image of Debian 12 with its cloud-init, which is built first if necessary. The build takes a minute or two. The
 /// guest detects its datasource like standard images, and cloud-init writes `Cloud-init … finished` to the serial port. The
 /// build needs root, apt's downloads, and the tools from `tests/lab/install.sh --for test`.

@@ -44,7 +44,7 @@ pub use clock::ShiftedClock;
 pub use deadline::eventually;
 pub(crate) use deadline::{pause, promptly};
 pub use host::Host;
-pub use image::{debian_13_image, debian_image, live_image, tiny_image};
+pub use image::{debian_13_image, debian_image, live_image, probe_image, tiny_image};
 pub use latency::AddedLatency;
 pub use process::{Process, program};
 pub use redis::Redis;

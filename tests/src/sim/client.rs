@@ -263,7 +263,7 @@ async fn placed(wanted: Spec, access: &NodeAccess) -> Option<(NodeId, VmSpec)> {
         bridges: Vec::new(),
     };
     let candidate = |node: &waifud_model::node::Node| Candidate {
-        pool_misfit: None,
+        misfit: None,
         id: node.id,
         name: node.name.clone(),
         alive: access.alive_nodes.contains(&node.id),

@@ -66,7 +66,14 @@ impl Intent for WantsAllVms {
             let mut all = Vec::new();
             for vm in view.vms()? {
                 let image = view.template_version(&vm.spec.image.template, vm.spec.image.version)?;
-                all.push(Arc::new(DesiredVm { vm, image, cd: None, overridden_at: None }));
+                all.push(Arc::new(DesiredVm {
+                    vm,
+                    image,
+                    cd: None,
+                    overridden_at: None,
+                    devices: Default::default(),
+                    drivers_cd: Default::default(),
+                }));
             }
             Ok(all)
         });

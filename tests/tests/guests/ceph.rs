@@ -1,6 +1,7 @@
 //! VMs on a real Ceph: all that other pools can do, moves without a copy, and a Ceph that hangs.
 
 mod failover;
+mod firmware;
 
 use super::{
     cells::{expect, snapshots, write},

@@ -98,6 +98,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
             #[schema(value_type = Option<String>)]
             pub cd: Option<Option<TemplateSelector>>,
+            /// The same for its second CD drive, which usually has the drivers for Windows.
+            #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "given")]
+            #[schema(value_type = Option<String>)]
+            pub drivers_cd: Option<Option<TemplateSelector>>,
             /// All host bridges to which it is connected, in addition to the cluster's network.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<Vec<String>>)]
@@ -164,6 +168,7 @@ impl VmDocument {
                 disks: None,
                 disk_pools: None,
                 cd: None,
+                drivers_cd: None,
                 bridges: None,
                 labels: None,
                 ssh_keys: None,

@@ -58,12 +58,13 @@ vm_struct! {
             /// Whether to leave it stopped.
             #[serde(default)]
             pub stopped: bool,
-            /// Whether its hardware clock shows the host's local time, as Windows expects. Since feature level 3.
+            /// Whether it gets the time zone of the node, as Windows expects. Since feature level 3, as the next one.
             #[serde(default, skip_serializing_if = "std::ops::Not::not")]
             pub local_clock: bool,
-            /// Whether it gets Hyper-V's interfaces, with which Windows runs faster. Since feature level 3.
-            #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-            pub hyperv: bool,
+            /// Its place in a start order. It gets the label `start-order` with this number, and starts after the VMs with
+            /// the next lower one.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub start_order: Option<u32>,
         }
         requested(hardware)
     }
@@ -147,6 +148,10 @@ pub struct ImportChoices {
     /// Other MAC addresses for those cards.
     #[schema(value_type = Option<String>)]
     pub macs: Option<hardware::CardMacs>,
+    /// Other VLANs for those cards.
+    #[schema(value_type = Option<String>)]
+    pub vlans: Option<hardware::CardVlans>,
+    pub secure_boot: Option<bool>,
     #[schema(value_type = std::collections::BTreeMap<String, String>)]
     pub labels: Labels,
     pub stopped: bool,
@@ -203,7 +208,7 @@ pub struct PlanPart {
 /// What precedes the bytes of a block: its three numbers in this order, with the highest byte first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlockHeader {
-    /// Its file, as a position in [`VmImport::files`].
+    /// Its file, as a position in [`VmImport::files`], or [`Self::VARIABLES`] or [`Self::TPM`].
     pub file: u32,
     /// How many bytes follow, at most [`Self::LENGTH_MAX`]. An empty block shows that the sender is still there.
     pub length: u32,
@@ -212,6 +217,10 @@ pub struct BlockHeader {
 }
 
 impl BlockHeader {
+    /// The number for Proxmox's volume with the UEFI variables. Since feature level 3, as the next one.
+    pub const VARIABLES: u32 = 1000;
+    /// The number for its volume with the TPM's state.
+    pub const TPM: u32 = 1001;
     pub const SIZE: usize = 16;
     pub const LENGTH_MAX: u32 = 1 << 20;
     /// The sender has read all files without an error. All its bits are set.

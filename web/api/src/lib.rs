@@ -17,6 +17,7 @@ pub mod client;
 pub mod cloud_init;
 pub mod cluster;
 pub mod console;
+pub mod device;
 pub mod disk;
 pub mod doctor;
 pub mod document;

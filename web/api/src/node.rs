@@ -83,6 +83,9 @@ pub struct Node {
     /// Its pools.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pools: Vec<Pool>,
+    /// Its devices that have names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<crate::device::Device>,
     /// Labels, for filters.
     #[schema(value_type = std::collections::BTreeMap<String, String>)]
     pub labels: Labels,

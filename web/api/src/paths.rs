@@ -156,6 +156,10 @@ pub const DISK_ATTACH: &str = "/api/v1/disks/{node}/{file}/attach";
 pub const DISK_DETACH: &str = "/api/v1/vms/{name}/disks/{disk}/detach";
 /// `GET` gives a list of [`Domain`](crate::domain::Domain).
 pub const DOMAINS: &str = "/api/v1/domains";
+/// `GET`: the devices in a node's machine.
+pub const NODE_DEVICES: &str = "/api/v1/nodes/{name}/devices";
+/// `POST` names a device, `DELETE` takes the name away.
+pub const NODE_DEVICE: &str = "/api/v1/nodes/{name}/devices/{device}";
 /// `POST` takes over a domain and gives the [`Vm`](crate::vm::Vm).
 pub const DOMAIN_IMPORT: &str = "/api/v1/domains/{node}/{uuid}/import";
 /// `POST` gives a VM back to libvirt, with the answer [`Release`](crate::domain::Release).

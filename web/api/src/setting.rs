@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 use waifud_model::{
     failover::FailoverPolicy,
-    hardware::{CardModel, DiskBus, Firmware},
+    hardware::{CardModel, DiskBus, Firmware, GuestOs},
     settings::{self, TakesEffect},
     vm::RestartPolicy,
     vm_settings,
@@ -18,7 +18,7 @@ pub struct VmSetting {
     pub name: String,
     /// What it means.
     pub help: String,
-    /// The value of a VM that lacks the field: a text, or true or false.
+    /// The value of a VM that lacks the field: a text, a number, or true or false.
     pub default: Value,
     /// All its values, if there are only a few.
     pub choices: Vec<String>,
@@ -37,6 +37,7 @@ fn choices(name: &str) -> Vec<String> {
         "failover" => texts([FailoverPolicy::Manual, FailoverPolicy::Automatic]),
         "restart" => texts([RestartPolicy::OnFailure, RestartPolicy::Always, RestartPolicy::Never]),
         "firmware" => texts([Firmware::Bios, Firmware::Uefi]),
+        "os" => texts(GuestOs::ALL),
         "disk_bus" => texts(DiskBus::ALL),
         "card_model" => texts(CardModel::ALL),
         _ => Vec::new(),

@@ -2,9 +2,12 @@
 
 use crate::{schema, time::Time};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
-use waifud_model::{ids::TokenId, labels::Labels, name::BridgeName, size::ByteSize, token::Role};
+use waifud_model::{
+    hardware::VlanSet, ids::TokenId, labels::Labels, name::BridgeName, name::DeviceName, size::ByteSize, token::Role,
+};
 
 /// A join token to create, with which machines can join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -109,6 +112,14 @@ pub struct LimitedTokenCreate {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     pub bridges: Vec<BridgeName>,
+    /// The VLANs that the token can use, by bridge, such as `20+30-39`. `bridges` allows only cards without VLANs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub vlans: BTreeMap<BridgeName, VlanSet>,
+    /// The devices that the token can give to VMs. This and `vlans` need feature level 3.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub devices: Vec<DeviceName>,
     /// How many VMs there may be in the scope, whoever created them. The token cannot exceed this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_vms: Option<u64>,
@@ -134,6 +145,8 @@ impl From<ApiTokenCreate> for LimitedTokenCreate {
             valid_seconds,
             scope,
             bridges: Vec::new(),
+            vlans: BTreeMap::new(),
+            devices: Vec::new(),
             max_vms: None,
             max_cpus: None,
             max_memory: None,
@@ -181,6 +194,14 @@ pub struct ApiToken {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>)]
     pub bridges: Option<Vec<BridgeName>>,
+    /// The VLANs that it can use, by bridge, if it has a list of bridges.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, String>)]
+    pub vlans: BTreeMap<BridgeName, VlanSet>,
+    /// The devices that it can give to VMs, if it has a list of bridges.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub devices: Vec<DeviceName>,
     /// How many VMs there may be in its scope. Absent if there is no limit, as in the fields below.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_vms: Option<u64>,

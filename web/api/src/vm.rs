@@ -134,6 +134,9 @@ vm_struct! {
             /// The image in its CD drive.
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub cd: Option<TemplateRef>,
+            /// The image in its second CD drive.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub drivers_cd: Option<TemplateRef>,
             /// Host bridges to which it is connected, in addition to the cluster's network.
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             #[schema(value_type = Vec<String>)]
@@ -151,7 +154,7 @@ vm_struct! {
 impl Default for Hardware {
     fn default() -> Self {
         vm_value! {
-            Self { memory_max: None, disks: BTreeMap::new(), disk_pools: BTreeMap::new(), cd: None, bridges: Vec::new(), imported_from: None, default_user: None, } default hardware
+            Self { memory_max: None, disks: BTreeMap::new(), disk_pools: BTreeMap::new(), cd: None, drivers_cd: None, bridges: Vec::new(), imported_from: None, default_user: None, } default hardware
         }
     }
 }
@@ -244,6 +247,7 @@ pub(crate) mod tests {
                 cloud_init_done: true,
                 silent: None,
                 last_error: None,
+                lan_addresses: Default::default(),
             },
             desired: Desired::Running,
             phase: Phase::Live,
@@ -271,6 +275,7 @@ pub(crate) mod tests {
             instance_id: "i-78707070707070706".to_owned(),
             generation: Generation::FIRST,
             created_at: Time(Timestamp(1_760_000_000_000)),
+            start_after: Default::default(),
         }
     }
 
@@ -318,6 +323,11 @@ pub(crate) mod tests {
               "disk_bus": "virtio",
               "card_model": "virtio",
               "boot_order": "disk,cd",
+              "os": "other",
+              "secure_boot": false,
+              "tpm": false,
+              "nested": false,
+              "disk_iops": 0,
               "ssh_keys": [
                 "ssh-ed25519 AAAA me"
               ],

@@ -82,6 +82,7 @@ fn node_json_is_stable() {
         version: Some("0.1.0".to_owned()),
         needs_version: None,
         joined_at: at(0),
+        devices: Default::default(),
     };
     check(
         &node,
@@ -140,6 +141,7 @@ fn template_json_is_stable() {
         vms: 3,
         added_at: at(0),
         warnings: Vec::new(),
+        os: Default::default(),
     };
     check(
         &Template { name: debian(), versions: vec![version], upstream: None, keep: None, manual_refresh: false },
@@ -270,6 +272,8 @@ fn token_json_is_stable() {
         max_cpus: Some(8),
         max_memory: Some(ByteSize::gib(32)),
         max_disk: None,
+        devices: Default::default(),
+        vlans: Default::default(),
     };
     let made = ApiTokenCreated { token: "secret".to_owned(), info };
     assert!(!format!("{made:?}").contains("secret"));
@@ -371,6 +375,7 @@ fn event_json_is_stable() {
             attempts: Some(3),
             next_try: Some(at(15)),
         }),
+        lan_addresses: Default::default(),
     };
     let seen =
         Observed::Vm { id: VmId::from_random([7; 16]), name: VmName::new("web-1").unwrap(), status: Box::new(status) };

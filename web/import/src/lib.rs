@@ -40,7 +40,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use waifud_model::{
-    hardware::{CardModel, Firmware},
+    hardware::{BootOrder, CardModel, Firmware, Vlans},
     name::DiskName,
     node::Arch,
     size::ByteSize,
@@ -66,7 +66,8 @@ pub enum Error {
 /// The files that the user has named for disks. A disk without one is left out.
 pub type GivenDisks = BTreeMap<DiskName, Option<PathBuf>>;
 
-const TPM: &str = "the TPM is not kept: a guest with BitLocker asks for its recovery key";
+const TPM: &str =
+    "the files lack the state of its TPM, so it gets an empty one: a guest with BitLocker asks for its recovery key";
 
 /// What the files say about a VM.
 #[derive(Debug, Default)]
@@ -79,6 +80,12 @@ pub struct Machine {
     is_windows: bool,
     /// Whether its hardware clock shows local time. By default, that of Windows does.
     local_clock: Option<bool>,
+    secure_boot: bool,
+    tpm: bool,
+    /// The volumes with its UEFI variables and its TPM's state, by their numbers in blocks.
+    firmware_volumes: BTreeMap<u32, disk::Content>,
+    boot_order: BootOrder,
+    start_order: Option<u32>,
     /// The boot disk comes first.
     disks: Vec<Disk>,
     cards: Vec<Card>,
@@ -92,6 +99,7 @@ pub struct Machine {
 struct Card {
     model: Device<CardModel>,
     mac: Option<Mac>,
+    vlans: Option<Vlans>,
 }
 
 /// The controller of a disk, or the model of a card.

@@ -55,6 +55,14 @@ pub(super) fn read(package: Package, path: &str, file: &Span, given: &GivenDisks
         arch: Some(arch(system)),
         is_windows: is_windows(system),
         local_clock: system.all("RTC").first().and_then(|clock| clock.attribute("localOrUTC")).map(|is| is != "UTC"),
+        secure_boot: ["bootOptions.efiSecureBootEnabled", "uefi.secureBoot.enabled"]
+            .iter()
+            .any(|key| is_true(setting(system, key))),
+        tpm: items.iter().any(|item| subtype(item) == "vmware.vtpm")
+            || system
+                .all("TrustedPlatformModule")
+                .iter()
+                .any(|module| module.attribute("type").is_some_and(|kind| kind != "None")),
         disks: disks(file, &document, &items, given, &mut files)?,
         cards: cards(system, &items),
         notes: ovf_notes::of(&document, system, &items),
@@ -148,7 +156,7 @@ fn cards(system: &Element, items: &[&Element]) -> Vec<Card> {
             }
         };
         let digits = mac.unwrap_or_default().replace([':', '-'], "");
-        Card { model, mac: hex::decode(digits).ok().and_then(|bytes| bytes.try_into().ok()).map(Mac) }
+        Card { model, mac: hex::decode(digits).ok().and_then(|bytes| bytes.try_into().ok()).map(Mac), vlans: None }
     };
     // Only its own section has the addresses and the real models of VirtualBox.
     let adapters = system.all("Adapter").into_iter().filter(|adapter| is_true(adapter.attribute("enabled")));

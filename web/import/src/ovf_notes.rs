@@ -1,17 +1,13 @@
 //! What an OVF descriptor says that the VM will not have. It knows what is harmless, and names all else.
 
-use super::{
-    TPM, has,
-    ovf::{is_true, subtype},
-    xml::Element,
-};
+use super::{has, ovf::subtype, xml::Element};
 
 /// The parts of the envelope and of the VM that are read, or that only describe it.
 const SECTIONS: &str = "Info Name References Strings VirtualSystem DiskSection NetworkSection DeploymentOptionSection \
     OperatingSystemSection VirtualHardwareSection ProductSection AnnotationSection EulaSection BootOrderSection Machine \
     StorageGroupSection StorageSection IpAssignmentSection";
 /// The beginnings of VMware's settings that are read, or that matter only to VMware.
-const SETTINGS: &str = "firmware bootOptions. tools. powerOpInfo. cpuHot memoryHot nvram svga. pciBridge uuid. sched. \
+const SETTINGS: &str = "firmware bootOptions. tools. powerOpInfo. cpuHot memoryHot nvram svga. uefi.secureBoot pciBridge uuid. sched. \
     migrate. vmotion. softPowerOff cleanShutdown hpet0. flags. virtualICH7M virtualSMC vmware.tools. ethernet scsi sata";
 /// The parts of VirtualBox's hardware that are read, or that every VM has in some form.
 const VIRTUALBOX: &str = "CPU Memory HID Boot Display BIOS Firmware Network RTC Chipset Paravirt Platform HPET IO Clipboard \
@@ -20,16 +16,8 @@ const VIRTUALBOX: &str = "CPU Memory HID Boot Display BIOS Firmware Network RTC 
 pub(super) fn of(document: &Element, system: &Element, items: &[&Element]) -> Vec<String> {
     let settings: Vec<_> =
         items.iter().filter_map(|item| Some((item.attribute("key")?, item.attribute("value")?))).collect();
-    let has_tpm = |module: &&Element| module.attribute("type").is_some_and(|kind| kind != "None");
-    let known = [
-        (
-            settings.iter().any(|(key, value)| key.ends_with("efiSecureBootEnabled") && is_true(Some(value))),
-            "Secure Boot is not kept",
-        ),
-        (system.all("TrustedPlatformModule").iter().any(has_tpm), TPM),
-        (!system.all("Property").is_empty(), "the guest does not get the appliance's OVF properties"),
-    ];
-    let known = known.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned());
+    let properties = (!system.all("Property").is_empty())
+        .then(|| "the guest does not get the appliance's OVF properties".to_owned());
 
     let parts = document.children.iter().chain([system]).flat_map(|parent| &parent.children);
     let sections = parts.map(|part| part.name.as_str()).filter(|name| !has(SECTIONS, name));
@@ -42,7 +30,7 @@ pub(super) fn of(document: &Element, system: &Element, items: &[&Element]) -> Ve
     let unknown = (!unknown.is_empty()).then(|| format!("these settings are not kept: {}", unknown.join(", ")));
 
     let mut seen = std::collections::BTreeSet::new();
-    let notes = known.chain(items.iter().filter_map(|item| device(item))).chain(unknown);
+    let notes = properties.into_iter().chain(items.iter().filter_map(|item| device(item))).chain(unknown);
     notes.filter(|note| seen.insert(note.clone())).collect()
 }
 
@@ -50,7 +38,7 @@ pub(super) fn of(document: &Element, system: &Element, items: &[&Element]) -> Ve
 fn device(item: &Element) -> Option<String> {
     let subtype = subtype(item);
     match (item.text_of("ResourceType")?, subtype.as_str()) {
-        (_, "vmware.vtpm") => Some(TPM.to_owned()),
+        (_, "vmware.vtpm") => None,
         ("14" | "15" | "16", _) => {
             item.text_of("HostResource").map(|_| "images of CDs and floppy disks are not imported".to_owned())
         }

@@ -1,12 +1,11 @@
 //! Decides what the new VM gets: what the user chose, or else what the files say, or else a guess with its reason.
 
-use super::{Device, Machine, Result, disk::Content, firmware, refuse};
+use super::{Device, Machine, Result, TPM, disk::Content, firmware, refuse};
 use crate::Error;
 use std::collections::BTreeMap;
-use waifud_api::import::{DiskFile, DiskFormat, ImportChoices as Choices, NamedDiskFile, VmImport};
+use waifud_api::import::{BlockHeader, DiskFile, DiskFormat, ImportChoices as Choices, NamedDiskFile, VmImport};
 use waifud_model::{
-    hardware::{CardModel, CpuModel, DiskBus, Firmware},
-    import::SOCKETS,
+    hardware::{CardModel, CpuModel, DiskBus, Firmware, GuestOs},
     name::VmName,
     node::Arch,
     size::ByteSize,
@@ -80,6 +79,13 @@ impl Plan {
         };
         let macs = machine.cards.iter().take(choices.bridges.len()).map(|card| card.mac);
         let macs = choices.macs.unwrap_or_else(|| macs.collect());
+        let vlans = machine.cards.iter().take(choices.bridges.len()).map(|card| card.vlans.clone());
+        let vlans = choices.vlans.unwrap_or_else(|| vlans.collect());
+        // The chipset for IDE has no Secure Boot.
+        let secure_boot = choices.secure_boot.unwrap_or(machine.secure_boot && disk_bus != DiskBus::Ide)
+            && firmware == Firmware::Uefi;
+        let os =
+            if machine.is_windows && machine.arch == Some(Arch::X86_64) { GuestOs::Windows } else { GuestOs::Other };
         let no_name = || Error::Usage(format!("{:?} gives no name: use --name", machine.name));
         let vm = vm_value! {
             VmImport {
@@ -94,11 +100,12 @@ impl Plan {
                 bridges: choices.bridges,
                 stopped: choices.stopped,
                 local_clock: machine.local_clock.unwrap_or(machine.is_windows),
-                hyperv: machine.is_windows && machine.arch == Some(Arch::X86_64),
+                start_order: machine.start_order,
             } default hardware
         };
         let cpu_model = CpuModel::unspecified();
         let vm = VmImport { firmware, disk_bus, card_model, macs, cpu_model, pool: choices.pool, ..vm };
+        let vm = VmImport { os, secure_boot, tpm: machine.tpm, vlans, boot_order: machine.boot_order.clone(), ..vm };
         let disks = machine.disks.iter().zip(vm.files()).map(|(disk, file)| match &disk.content {
             Content::File(source, ..) => format!("{}, {}, from {}", disk.name, file.size, source.name),
             Content::Empty => format!("{}, {}, empty", disk.name, file.size),
@@ -107,11 +114,31 @@ impl Plan {
         Ok(Self { notes: notes(machine, &vm), disks: disks.collect(), guessed, vm })
     }
 
-    /// Gives up what a cluster takes only from feature level 3 on.
-    pub fn keep_to_second_level(&mut self) {
-        (self.vm.local_clock, self.vm.hyperv) = (false, false);
-        let note =
-            "its clock shows UTC, and it lacks Hyper-V's interfaces; to keep both, first run waifuctl cluster upgrade";
+    /// The request without what a cluster takes only from feature level 3 on.
+    fn of_second_level(&self) -> VmImport {
+        let (os, vlans, boot_order) = Default::default();
+        VmImport {
+            local_clock: false,
+            start_order: None,
+            secure_boot: false,
+            tpm: false,
+            os,
+            vlans,
+            boot_order,
+            ..self.vm.clone()
+        }
+    }
+
+    pub fn needs_third_level(&self, machine: &Machine) -> bool {
+        self.vm != self.of_second_level() || !machine.firmware_volumes.is_empty()
+    }
+
+    /// A card that has VLANs keeps them, so that the cluster refuses it: the guest must not get into the untagged LAN.
+    pub fn keep_to_second_level(&mut self, machine: &mut Machine) {
+        self.vm = VmImport { vlans: self.vm.vlans.clone(), ..self.of_second_level() };
+        machine.firmware_volumes.clear();
+        let note = "its clock shows UTC, and it keeps no Hyper-V interfaces, TPM, UEFI variables, Secure Boot, boot order or start \
+                    order; to keep them, first run waifuctl cluster upgrade";
         self.notes.push(note.to_owned());
     }
 
@@ -122,9 +149,11 @@ impl Plan {
             Some(why) => vec![format!("{value} (guessed: {why})")],
             None => vec![value.to_string()],
         };
-        let bridges = vm.bridges.iter().enumerate().map(|(card, bridge)| match vm.macs.of(card) {
-            Some(mac) => format!("{bridge}, with the address {mac}"),
-            None => format!("{bridge}, with a new address"),
+        let bridges = vm.bridges.iter().enumerate().map(|(card, bridge)| {
+            let vlans = vm.vlans.of(card).map(|vlans| format!(":{vlans}")).unwrap_or_default();
+            let address =
+                vm.macs.of(card).map_or_else(|| "a new address".to_owned(), |mac| format!("the address {mac}"));
+            format!("{bridge}{vlans}, with {address}")
         });
         let only_if = |condition: bool, text: &str| Vec::from_iter(condition.then(|| text.to_owned()));
         vec![
@@ -137,7 +166,16 @@ impl Plan {
             ("disk bus", setting("disk_bus", &vm.disk_bus)),
             ("card model", setting("card_model", &vm.card_model)),
             ("clock", only_if(vm.local_clock, "the node's local time")),
-            ("Hyper-V", only_if(vm.hyperv, "its basic interfaces, for Windows")),
+            ("system", only_if(!vm.os.is_other(), "Windows, with Hyper-V's interfaces")),
+            ("security", [only_if(vm.secure_boot, "Secure Boot"), only_if(vm.tpm, "a TPM 2.0")].concat()),
+            ("boot order", only_if(!vm.boot_order.is_usual(), &vm.boot_order.to_string())),
+            (
+                "start order",
+                Vec::from_iter(
+                    vm.start_order
+                        .map(|place| format!("{place}, after the VMs that were imported with a lower number")),
+                ),
+            ),
             ("root disk", self.disks.iter().take(1).cloned().collect()),
             ("other disks", self.disks.iter().skip(1).cloned().collect()),
             ("networks", std::iter::once("the cluster's, on a new card".to_owned()).chain(bridges).collect()),
@@ -181,10 +219,13 @@ fn notes(machine: &Machine, vm: &VmImport) -> Vec<String> {
     if machine.disks.iter().any(|disk| disk.controller != machine.disks[0].controller) {
         notes.push("all disks get the same bus, so the guest may see some under other names".to_owned());
     }
-    if machine.is_windows && vm.cpus > 1 {
-        notes.push(SOCKETS.to_owned());
+    if vm.tpm && !machine.firmware_volumes.contains_key(&BlockHeader::TPM) {
+        notes.push(TPM.to_owned());
     }
-    if vm.firmware == Firmware::Uefi {
+    if machine.secure_boot && !vm.secure_boot {
+        notes.push("Secure Boot is not kept".to_owned());
+    }
+    if vm.firmware == Firmware::Uefi && !machine.firmware_volumes.contains_key(&BlockHeader::VARIABLES) {
         notes.push("UEFI's boot entries are not kept: the disk needs a boot loader in EFI/BOOT".to_owned());
     }
     notes

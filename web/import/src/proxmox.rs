@@ -9,7 +9,7 @@ use super::{
     vma,
 };
 use std::collections::BTreeMap;
-use waifud_api::import::DiskFormat;
+use waifud_api::import::{BlockHeader, DiskFormat};
 use waifud_model::{
     hardware::{DiskBus, Firmware},
     name::DiskName,
@@ -56,6 +56,13 @@ pub(super) fn from_config(file: &Span, package: &Package, given: &GivenDisks) ->
         }
         machine.disks.push(disk);
     }
+    for (number, drive) in config.firmware_drives() {
+        // Only a raw file is read, and only if no other volume could be meant.
+        let found = || config.refuse_namesake(file, &drive).and_then(|()| drive.find(file, package));
+        if let Ok(Disk { content: content @ Content::File(_, DiskFormat::Raw, _), .. }) = drive.disk(given, found) {
+            machine.firmware_volumes.insert(number, content);
+        }
+    }
     Ok(machine)
 }
 
@@ -72,6 +79,11 @@ pub(super) fn from_backup(file: Span, given: &GivenDisks) -> Result<Machine> {
         } else {
             machine.notes.push(format!("disk {name} is not in the backup; add it with --disk {name}=FILE"));
         }
+    }
+    for (number, Drive { name, .. }) in config.firmware_drives() {
+        let device =
+            [format!("drive-{name}"), format!("drive-{name}-backup")].iter().find_map(|name| header.devices.get(name));
+        machine.firmware_volumes.extend(device.map(|&(id, size)| (number, Content::Backup(id, size))));
     }
     Ok(Machine { backup: Some(file), ..machine })
 }
@@ -154,6 +166,10 @@ impl<'a> Config<'a> {
             // The names of all versions of Windows begin like this, and no others.
             is_windows: self.get("ostype").is_some_and(|name| name.starts_with('w')),
             local_clock: self.get("localtime").map(|is| !proxmox_notes::is_off(is)),
+            secure_boot: self.get("efidisk0").and_then(|disk| option(disk, "pre-enrolled-keys")) == Some("1"),
+            tpm: self.get("tpmstate0").is_some(),
+            boot_order: self.boot_kinds().join(",").parse().unwrap_or_default(),
+            start_order: self.get("startup").and_then(|startup| main_option(startup, "order")?.parse().ok()),
             notes: proxmox_notes::of(self),
             ..Machine::default()
         })
@@ -178,6 +194,27 @@ impl<'a> Config<'a> {
 
     pub(super) fn boot_order(&self) -> impl Iterator<Item = &'a str> {
         self.get("boot").and_then(|boot| option(boot, "order")).or(self.get("bootdisk")).unwrap_or_default().split(';')
+    }
+
+    /// Its CDs are not imported, but one may be inserted later.
+    fn boot_kinds(&self) -> Vec<&'static str> {
+        let kinds = self.boot_order().filter_map(|key| match (kind(key), option(self.get(key)?, "media")) {
+            ("net", _) => Some("network"),
+            (_, Some("cdrom")) => Some("cd"),
+            _ => Some("disk"),
+        });
+        kinds.chain(["disk", "cd"]).collect()
+    }
+
+    /// The volumes of UEFI and the TPM that fit the versions here, with their numbers in blocks.
+    fn firmware_drives(&self) -> Vec<(u32, Drive<'a>)> {
+        let kinds =
+            [(BlockHeader::VARIABLES, "efidisk0", "efitype", "4m"), (BlockHeader::TPM, "tpmstate0", "version", "v2.0")];
+        let drive = |(number, key, setting, fitting)| {
+            let value = self.get(key).filter(|value| option(value, setting) == Some(fitting))?;
+            Some((number, Drive { name: DiskName::new(key).ok()?, value, controller: Device::Unknown }))
+        };
+        kinds.into_iter().filter_map(drive).collect()
     }
 
     /// The drives with disks, the boot disk first.
@@ -209,6 +246,10 @@ fn card(value: &str) -> Card {
     Card {
         model: model.map_or(Device::Unknown, |model| known(model).map_or(Device::Other(model.into()), Device::Same)),
         mac: with_mac.map(|(_, mac)| mac),
+        vlans: match (option(value, "tag"), option(value, "trunks")) {
+            (tag, Some(trunks)) => format!("{}+{}", tag.unwrap_or("1"), trunks.replace(';', "+")).parse().ok(),
+            (tag, None) => tag.and_then(|tag| tag.parse().ok()),
+        },
     }
 }
 
@@ -240,8 +281,9 @@ impl Drive<'_> {
         }
         let name = &self.name;
         if volume.starts_with("/dev/") {
-            let hint =
-                format!("leave it out with --without-disk {name}, or copy it into the VM: --disk {name}={volume}");
+            let hint = format!(
+                "leave it out with --without-disk {name}, or copy it into the VM: --disk {name}={volume}. To pass it through afterwards: waifuctl device add {name} --node NODE --disk {volume}"
+            );
             return Err(config.refuse(format!("{name} is a disk of the host"), hint));
         }
         Err(config.refuse(

@@ -1,18 +1,18 @@
 //! What a configuration of Proxmox says that the VM will not have. It knows what is harmless, and names all else.
 
 use super::{
-    TPM, has,
+    has,
     proxmox::{Config, DRIVES, kind, main_option, option, volume},
 };
 use std::collections::BTreeSet;
 
 /// The settings that are read, that matter only to Proxmox, or that every VM has in some form.
 const HARMLESS: &str = "name description cores sockets vcpus memory arch boot bootdisk scsihw ostype localtime machine meta \
-    digest parent vmgenid agent onboot hotplug tablet rng keyboard template shares vmstatestorage";
+    digest parent vmgenid agent hotplug tablet rng keyboard template shares vmstatestorage tpmstate";
 /// The same for the options of drives and of cards.
 const OF_DRIVES: &str =
     "file volume size format media discard iothread ssd cache aio backup replicate shared detect_zeroes queues";
-const OF_CARDS: &str = "model macaddr bridge queues";
+const OF_CARDS: &str = "model macaddr bridge queues tag trunks";
 /// The data of the cloud-init drive, which has a note of its own. Some are secrets.
 const CLOUD_INIT: &str = "citype ciuser cipassword cicustom ciupgrade sshkeys ipconfig nameserver searchdomain";
 
@@ -46,13 +46,12 @@ pub(super) fn of(config: &Config<'_>) -> Vec<String> {
 
 fn setting(key: &str, value: &str) -> Vec<String> {
     let note = match kind(key) {
-        "hostpci" => "PCI devices of the host are not kept",
-        "usb" => "USB devices are not kept",
-        "virtiofs" => "directories that the host shares are not kept",
+        "hostpci" => return vec![device(key, "pci", main_option(value, "host").and_then(|all| all.split(';').next()))],
+        "usb" if main_option(value, "host") == Some("spice") => "USB devices of a SPICE viewer are not kept",
+        "usb" => return vec![device(key, "usb", main_option(value, "host"))],
+        "virtiofs" => return vec![device(key, "dir", None)],
         "unused" => "unused disks are not imported",
-        "tpmstate" => TPM,
         "args" => "the arguments for QEMU are not kept",
-        "efidisk" if option(value, "pre-enrolled-keys") == Some("1") => "Secure Boot is not kept",
         "net" => return options(key, value, OF_CARDS),
         kind if DRIVES.contains(&kind) => match volume(value) {
             name if name.contains("cloudinit") => {
@@ -68,13 +67,26 @@ fn setting(key: &str, value: &str) -> Vec<String> {
     vec![note.to_owned()]
 }
 
+/// A mapping of Proxmox has no id in the configuration. An id that is not plain must not get into a command.
+fn device(key: &str, kind: &str, id: Option<&str>) -> String {
+    let id =
+        id.filter(|id| id.chars().all(|c| c.is_ascii_hexdigit() || ":.-x".contains(c))).map(|id| id.replace("0x", ""));
+    let id = id.unwrap_or_else(|| if kind == "dir" { "PATH" } else { "ID" }.to_owned());
+    format!(
+        "{key} is a device of the host; name it, and give it with set --device: waifuctl device add {key} --node NODE --{kind} {id}"
+    )
+}
+
 fn is_harmless(kind: &str, value: &str) -> bool {
     match kind {
         "efidisk" => true,
         "bios" => has("seabios ovmf", value),
         "serial" => value == "socket",
-        "kvm" | "acpi" => !is_off(value),
-        "vga" => main_option(value, "type").is_none_or(|model| has("std serial0 none", model)),
+        "kvm" | "acpi" | "onboot" => !is_off(value),
+        "startup" => !value.contains("up=") && !value.contains("down="),
+        "vga" => {
+            !value.contains("memory=") && main_option(value, "type").is_none_or(|model| has("std serial0 none", model))
+        }
         // The manual says that every VM gets the cluster's CPU model, and a new UUID.
         "cpu" | "smbios" => !value.contains(','),
         _ => has(HARMLESS, kind) || has(CLOUD_INIT, kind) || is_off(value),
@@ -86,9 +98,5 @@ fn options(key: &str, list: &str, harmless: &str) -> Vec<String> {
     // The model of a card is the key of its address.
     let is_address = |value: &str| value.parse::<waifud_model::vm::Mac>().is_ok();
     let lost = pairs.filter(|(name, value)| !has(harmless, name) && !is_off(value) && !is_address(value));
-    let note = |(name, value)| match name {
-        "tag" => format!("the VLAN tag {value} of {key} is not kept: use a bridge in that VLAN"),
-        _ => format!("{name}={value} of {key} is not kept"),
-    };
-    lost.map(note).collect()
+    lost.map(|(name, value)| format!("{name}={value} of {key} is not kept")).collect()
 }

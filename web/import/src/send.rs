@@ -71,11 +71,12 @@ pub fn blocks(machine: Arc<Machine>, progress: Arc<dyn Progress>) -> BoxStream<'
 impl Sender<'_> {
     fn send_all(&mut self, machine: &Machine) -> Result<()> {
         let mut devices = BTreeMap::new();
-        for (file, disk) in (0..).zip(&machine.disks) {
-            if let Content::Backup(id, _) = disk.content {
-                devices.insert(id, file);
+        let disks = (0..).zip(machine.disks.iter().map(|disk| &disk.content));
+        for (file, content) in disks.chain(machine.firmware_volumes.iter().map(|(file, content)| (*file, content))) {
+            if let Content::Backup(id, _) = content {
+                devices.insert(*id, file);
             }
-            disk.content.visit(&mut |at, data| self.add(file, at, data))?;
+            content.visit(&mut |at, data| self.add(file, at, data))?;
         }
         if let Some(backup) = &machine.backup {
             vma::visit(backup, |id, at, data| match devices.get(&id) {

@@ -86,7 +86,9 @@ impl Files {
                 BlockHeader::END => has_end = true,
                 BlockHeader { file, length, offset } => {
                     assert!(length as usize == bytes.len() && length <= BlockHeader::LENGTH_MAX && !has_end);
-                    files[file as usize].push((offset, bytes.to_vec()));
+                    if file < BlockHeader::VARIABLES {
+                        files[file as usize].push((offset, bytes.to_vec()));
+                    }
                 }
             }
         }

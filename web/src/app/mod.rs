@@ -17,7 +17,7 @@ use crate::{
     caller::Caller,
     ports::{
         Backups, CaGenerator, Clock, Consoles, Disks, Doctor, Domains, Downloads, ForwardError, Forwarder, GuestAgents,
-        Images, JoinTokens, NodeSeen, Observed, Observer, Random, Reconciler, Storage,
+        HostHardware, Images, JoinTokens, NodeSeen, Observed, Observer, Random, Reconciler, Storage,
     },
 };
 use axum::body::Body;
@@ -52,6 +52,7 @@ pub struct App {
     pub backups: Arc<dyn Backups>,
     /// This node's libvirt domains that are no VMs.
     pub domains: Arc<dyn Domains>,
+    pub hardware: Arc<dyn HostHardware>,
     pub reconciler: Arc<dyn Reconciler>,
     /// This node's running and finished tasks.
     pub tasks: Tasks,

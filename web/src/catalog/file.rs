@@ -8,7 +8,7 @@ use toml::Spanned;
 use waifud_common::text::{decode, false_space_near, unix_lines};
 use waifud_model::{
     digest::Sha256,
-    hardware::{Baseline, Firmware},
+    hardware::{Baseline, Firmware, GuestOs},
     name::TemplateName,
     node::Arch,
     size::ByteSize,
@@ -35,6 +35,7 @@ struct Image {
     least_cpu: Option<Baseline>,
     least_disk: Option<ByteSize>,
     firmware: Option<Firmware>,
+    os: Option<GuestOs>,
     #[serde(alias = "amd64")]
     x86_64: Option<Place>,
     #[serde(alias = "arm64")]
@@ -83,8 +84,13 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<CatalogEntry>, String> {
                 return Err(wrong("it is in the file twice"));
             }
             let least_cpu = image.least_cpu.filter(|_| arch == Arch::X86_64);
-            let system =
-                GuestSystem { user: image.user.clone(), arch: Some(arch), least_cpu, firmware: image.firmware };
+            let system = GuestSystem {
+                user: image.user.clone(),
+                arch: Some(arch),
+                least_cpu,
+                firmware: image.firmware,
+                os: image.os,
+            };
             entries.push(CatalogEntry {
                 name: name.clone(),
                 arch,
@@ -110,7 +116,8 @@ mod tests {
         assert!(entries.iter().any(|entry| entry.name.as_str() == "debian-13"));
         for CatalogEntry { location, arch, .. } in entries {
             assert_eq!(location::protection(&location), Ok(None), "{location:?}");
-            assert_eq!(GuestSystem::of_names("", &location.url).arch, Some(arch), "{location:?}");
+            let named = GuestSystem::of_names("", &location.url).arch;
+            assert!(named == Some(arch) || location.url.contains("virtio-win"), "{location:?}");
         }
     }
 

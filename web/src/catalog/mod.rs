@@ -67,7 +67,7 @@ pub(crate) async fn own_arch(app: &App) -> Result<Arch, Failure> {
 
 pub(crate) fn show(entry: CatalogEntry, origin: &str, nodes: &[Node]) -> wire::CatalogEntry {
     let CatalogEntry { name, arch, title, location: Location { url, sums, sha256 }, system, least_disk } = entry;
-    let GuestSystem { user, least_cpu, firmware, .. } = system;
+    let GuestSystem { user, least_cpu, firmware, os, .. } = system;
     let usable = nodes.iter().any(|node| node.capacity.arch == arch);
     wire::CatalogEntry {
         name,
@@ -82,5 +82,6 @@ pub(crate) fn show(entry: CatalogEntry, origin: &str, nodes: &[Node]) -> wire::C
         arch: Some(arch),
         least_cpu,
         firmware,
+        os,
     }
 }

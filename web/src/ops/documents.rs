@@ -37,7 +37,8 @@ pub(super) fn of_vm(
         Err(Failure::Document { field, why, .. }) if unchecked || is_stored => Ok(vec![format!("{field}: {why}")]),
         other => other,
     };
-    let checked = examine("user_data", user_data.as_ref(), user, CHECK_REMEDY);
+    let checked =
+        examine("user_data", user_data.as_ref().filter(|_| settings.answer_file().is_none()), user, CHECK_REMEDY);
     let mut warnings = tolerate(checked, stored.is_some_and(|stored| stored.user_data == *user_data))?;
     let checked = examine("network_config", network_config.as_ref(), check_network_config, CHECK_REMEDY);
     warnings.extend(tolerate(checked, stored.is_some_and(|stored| stored.network_config == *network_config))?);

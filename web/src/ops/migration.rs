@@ -132,7 +132,7 @@ pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQue
             rejections.iter().map(|why| (format!("{name} {why}"), for_migration(vm, name, why))).collect();
         (migration.to, migration.to_name) = (candidate.id, name.clone());
         let can_answer = candidate.alive && !candidate.capacity.is_witness();
-        if can_answer && candidate.pool_misfit.is_none() && (found.is_empty() || query.to.is_some()) {
+        if can_answer && candidate.misfit.is_none() && (found.is_empty() || query.to.is_some()) {
             let survey = app.storage.survey(vm, &migration, query.dry_run).await.map_err(failure_of(vm))?;
             let live = if survey.is_on && !query.restart { live_obstacles(app, vm, &survey) } else { Vec::new() };
             migration.mode = match (survey.is_on, query.restart || (query.restart_if_needed && !live.is_empty())) {

@@ -19,6 +19,7 @@ pub(crate) mod evacuation;
 pub(crate) mod failover;
 mod hardware;
 pub(crate) mod https_ca_change;
+mod import_firmware;
 pub(crate) mod join_token_create;
 pub(crate) mod level_raise;
 pub(crate) mod migration;
@@ -49,5 +50,6 @@ pub(crate) mod vm_import;
 pub(crate) mod vm_power;
 pub(crate) mod vm_undelete;
 mod vm_with_disks;
+mod windows;
 
 pub(crate) use propose::{Author, Done};

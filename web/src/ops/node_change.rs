@@ -65,7 +65,7 @@ pub(crate) async fn update(
     change(app, author, name, expect, |node| Command::SetNodeLabels { node, labels }).await
 }
 
-async fn change(
+pub(crate) async fn change(
     app: &App,
     author: &Author,
     name: NodeName,

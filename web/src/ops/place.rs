@@ -70,12 +70,12 @@ impl ClusterNodes {
             labels: node.labels.clone(),
             has_template: observed.seen(node.id).is_some_and(|seen| seen.images.contains(&version)),
             group_count: 0,
-            pool_misfit: None,
+            misfit: None,
         };
         self.nodes.iter().map(candidate).collect()
     }
 
-    /// Adds what depends on the VM: whether a node's pools can hold its disks, and how many VMs of its group the node
+    /// Adds what depends on the VM: whether a node has its pools, devices and VLANs, and how many VMs of its group the node
     /// has, apart from the one that it `replaces`.
     pub(crate) async fn fit_to(
         &self,
@@ -93,6 +93,7 @@ impl ClusterNodes {
             }
         }
         let is_plain = spec.failover.is_manual() && spec.disks().all(|(pool, _)| pool.is_default());
+        let has_devices = !spec.hardware.devices.is_empty();
         for (node, candidate) in self.nodes.iter().zip(candidates) {
             let id = node.id;
             candidate.group_count = members.get(&id).copied().unwrap_or_default();
@@ -101,6 +102,13 @@ impl ClusterNodes {
                 let (node, spec) = (node.clone(), spec.clone());
                 misfit = app.consensus.read(move |view| view.pool_misfit(&node, replaces, None, &spec)).await?;
             }
+            let lacking = if has_devices {
+                let (node, spec) = (node.clone(), spec.clone());
+                app.consensus.read(move |view| view.host_misfit(&node, replaces, None, &spec)).await?
+            } else {
+                node.host.misfits(spec).into_iter().next()
+            };
+            let misfit = misfit.or(lacking.map(|lacking| lacking.why));
             // A VM that is on Ceph already needs no more room there.
             let readings = app.observer.pools(id);
             let is_there = |pool: &PoolName| {
@@ -111,7 +119,7 @@ impl ClusterNodes {
             // A pool that has never worked is missing in the node's record.
             let unrecorded = spec.disks().map(|(pool, _)| pool).filter(|pool| !node.pools.contains_key(*pool));
             let misfit = unhealthy_pool(app, id, unrecorded).or(misfit);
-            candidate.pool_misfit = misfit.or_else(|| unhealthy_pool(app, id, pools));
+            candidate.misfit = misfit.or_else(|| unhealthy_pool(app, id, pools));
         }
         Ok(())
     }
@@ -244,7 +252,7 @@ mod tests {
 
     fn candidate(id: NodeId, has_template: bool) -> Candidate {
         Candidate {
-            pool_misfit: None,
+            misfit: None,
             id,
             name: NodeName::new("n").unwrap(),
             alive: true,

@@ -68,6 +68,8 @@ pub(crate) async fn create(
 fn limits(request: &LimitedTokenCreate, feature_level: u32) -> Option<TokenLimits> {
     let limits = TokenLimits {
         bridges: request.bridges.iter().cloned().collect(),
+        vlans: request.vlans.clone(),
+        devices: request.devices.iter().cloned().collect(),
         quota: Quota {
             vms: request.max_vms,
             cpus: request.max_cpus,

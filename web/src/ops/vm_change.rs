@@ -8,6 +8,7 @@ use super::{
     hardware,
     propose::{self, Author, Done},
     vm_create::image_of,
+    windows,
 };
 use crate::{
     app::App,
@@ -25,6 +26,8 @@ use waifud_api::{
 use waifud_model::{
     change::{Patch, VmChange},
     command::{Command, Reply},
+    hardware::Firmware,
+    host::DeviceSource,
     ids::VmId,
     labels::Labels,
     level,
@@ -192,8 +195,7 @@ pub(crate) async fn update(
     let mut change = Box::new(resolved(app, update).await?);
     let committed = match find(app, &author.scope, name).await? {
         Ok((vm, _)) => {
-            hardware::check_change(app, &vm, &change).await?;
-            fit_memory_max(app, &mut change, &vm);
+            complete(app, &mut change, &vm).await?;
             author.propose(&app.consensus, Command::ChangeVm { vm: vm.id, change, expect: expect.0 }).await?
         }
         Err(missing) => author.replay_or(&app.consensus, Failure::Missing(missing)).await?,
@@ -201,11 +203,27 @@ pub(crate) async fn update(
     shown(app, propose::expect(committed, vm_of)?).await
 }
 
-/// Since feature level 2 the cluster chooses a maximum memory for new VMs, which must not limit later changes.
-fn fit_memory_max(app: &App, change: &mut VmChange, vm: &Vm) {
+/// Checks a change, and adds what follows from it.
+async fn complete(app: &App, change: &mut VmChange, vm: &Vm) -> Result<(), Failure> {
+    if change.secure_boot == Some(true) {
+        change.firmware.get_or_insert(Firmware::Uefi);
+    }
+    windows::complete_change(app, &vm.spec.hardware, change);
+    change.time_zone.iter_mut().try_for_each(|zone| windows::spell_zone(app, zone))?;
+    hardware::check_change(app, vm, change).await?;
+    // A guest with a PCI device holds all of its maximum memory.
+    if let Some(names) = change.devices.clone().filter(|_| change.memory_max.is_keep()) {
+        let (owner, had) = (vm.node, &vm.spec.hardware.devices);
+        let host = app.consensus.read(move |view| view.node(owner)).await?.map(|node| node.host).unwrap_or_default();
+        if names.difference(had).any(|name| matches!(host.devices.get(name), Some(DeviceSource::Pci(_)))) {
+            change.memory_max = Patch::Clear;
+        }
+    }
+    // Since feature level 2 the cluster chooses a maximum memory for new VMs, which must not limit later changes.
     if app.consensus.applied().borrow().level >= level::SECOND {
         change.outgrow_memory_max(&vm.spec);
     }
+    Ok(())
 }
 
 /// Shows what [`update`] would change, using this node's copy of the state.
@@ -219,8 +237,7 @@ pub(crate) async fn preview_update(
     let scope = &caller.scope;
     let mut change = resolved(app, update).await?;
     let (vm, node) = find(app, scope, name).await?.map_err(Failure::Missing)?;
-    hardware::check_change(app, &vm, &change).await?;
-    fit_memory_max(app, &mut change, &vm);
+    complete(app, &mut change, &vm).await?;
     let (id, before) = (vm.id, vm.spec);
     let level = change.level();
     let tried = propose::dry_run(&app.consensus, scope, level, move |view| view.try_change(id, &change, expect.0));
@@ -233,14 +250,12 @@ pub(crate) async fn preview_update(
 
 /// The update with its templates resolved to versions.
 async fn resolved(app: &App, update: VmUpdate) -> Result<VmChange, Failure> {
-    let cd = match update.cd {
-        None => Patch::Keep,
-        Some(None) => Patch::Clear,
-        Some(Some(selector)) => {
-            let version = look_up(app, move |view| view::resolve_template(view, &selector)).await??;
-            Patch::Set(image_of(&version))
-        }
+    let resolve = async |given: Option<Option<TemplateSelector>>| {
+        let Some(Some(selector)) = given else { return Ok(if given.is_some() { Patch::Clear } else { Patch::Keep }) };
+        let version = look_up(app, move |view| view::resolve_template(view, &selector)).await??;
+        Ok::<_, Failure>(Patch::Set(image_of(&version)))
     };
+    let (cd, drivers_cd) = (resolve(update.cd).await?, resolve(update.drivers_cd).await?);
     Ok(vm_value! {
         VmChange {
             cpus: update.cpus,
@@ -251,6 +266,7 @@ async fn resolved(app: &App, update: VmUpdate) -> Result<VmChange, Failure> {
             disks: update.disks,
             disk_pools: update.disk_pools,
             cd,
+            drivers_cd,
             bridges: update.bridges,
         } copied all from update
     })

@@ -64,6 +64,11 @@ pub(crate) async fn to_vm(
         // These may name the addresses of the original.
         spec.cloud_init.network_config = None;
         spec.hardware.macs = CardMacs::default();
+        spec.hardware.devices = Default::default();
+        // It may name VMs that the caller cannot see.
+        if !caller.scope.is_whole() {
+            spec.start_after = Default::default();
+        }
         spec.hardware.neutral_uuid = true;
         spec.hardware.imported = None;
         spec.hardware.installed =
@@ -107,6 +112,7 @@ pub(crate) async fn to_template(
     let system = GuestSystem {
         arch: app.consensus.read(move |view| view.node(owner)).await?.map(|node| node.capacity.arch),
         firmware: Some(disks.firmware).filter(|firmware| *firmware == Firmware::Uefi),
+        os: Some(vm.spec.hardware.os).filter(|os| !os.is_other()),
         ..version.map(|version| version.guest()).unwrap_or_default()
     };
     let task = app.tasks.begin(Kind::Copy, Object::Vm(vm.id), "to a template", author.person());
@@ -115,7 +121,14 @@ pub(crate) async fn to_template(
         let image =
             task.cancellable(app.images.import(disk, None)).await.map_err(|end| failure_of(vm)(end.into()))??;
         let new = NewImage { image, source: Source::Upload, file_name: String::new(), system };
-        template_add::record(app, author, name, new).await
+        let (bus, model) = (vm.spec.hardware.disk_bus, vm.spec.hardware.card_model);
+        let warning = (!bus.is_virtio() || !model.is_virtio()).then(|| {
+            format!("VMs from it get virtio; if its system lacks those drivers, create them with --disk-bus {bus} --card-model {model}")
+        });
+        Ok(template_add::record(app, author, name, new).await?.map(|mut version| {
+            version.warnings.extend(warning);
+            version
+        }))
     };
     propose::as_task(&task, work).await
 }

@@ -14,6 +14,7 @@ use super::{
     place::{self, ClusterNodes},
     propose::{self, Author, Done},
     vm_change::{owner_name, vm_of, within, within_limits},
+    windows,
 };
 use crate::{
     app::{App, placing::Turn},
@@ -29,7 +30,7 @@ use waifud_model::{
     change,
     cloud_init::CloudInit,
     command::{Actor, Command, CreateVm},
-    hardware::{Baseline, CpuModel, DISKS_MAX, DataDisk, Firmware, Hardware},
+    hardware::{Baseline, CpuModel, DISKS_MAX, DataDisk, Firmware, GuestOs, Hardware},
     ids::{Generation, NodeId, VmId},
     level,
     name::VmName,
@@ -68,6 +69,7 @@ pub(crate) async fn run(
                 return replayed(app, done, &observed, warnings).await;
             }
         };
+        let warnings = [warnings.clone(), plan.warnings].concat();
         if wants_newest_machine {
             plan.spec.hardware.machine = request.machine;
         }
@@ -122,7 +124,7 @@ pub(crate) async fn preview(
         placement: place::wire(&decision),
         template: TemplateRef { name: template, version },
         disk,
-        warnings,
+        warnings: [warnings, plan.warnings].concat(),
     })
 }
 
@@ -165,16 +167,19 @@ async fn decide(
     request: &VmCreate,
     turn: &Turn<'_>,
 ) -> Result<(Plan, Decision), Failure> {
-    let (selector, cd) = (request.template.clone(), request.cd.clone());
+    let (selector, cds) = (request.template.clone(), [request.cd.clone(), request.drivers_cd.clone()]);
     let found = look_up(app, move |view| {
         let nodes = ClusterNodes::read(view)?;
-        let cd = cd.as_ref().map(|cd| view::resolve_template(view, cd)).transpose()?;
-        Ok(view::resolve_template(view, &selector)?.and_then(|version| Ok((version, cd.transpose()?, nodes))))
+        let [cd, drivers] = cds.each_ref().map(|cd| cd.as_ref().map(|cd| view::resolve_template(view, cd)).transpose());
+        let (cd, drivers) = (cd?.transpose(), drivers?.transpose());
+        let usual_drivers = windows::DRIVERS.parse().ok().map(|name| view.newest_version(&name)).transpose()?.flatten();
+        Ok(view::resolve_template(view, &selector)?
+            .and_then(|version| Ok((version, [cd?, drivers?, usual_drivers], nodes))))
     });
-    let (version, cd, nodes) = found.await??;
+    let (version, cds, nodes) = found.await??;
     let common = nodes.common_platform();
     hardware::check_model(app, &request.cpu_model, &version)?;
-    let mut plan = plan(request, &version, cd.as_ref())?;
+    let mut plan = plan(app, request, &version, cds)?;
     let needed = if request.address.is_some() { level::THIRD } else { settings::level_of(&plan.spec) };
     app.consensus.check_level(needed).map_err(Failure::Propose)?;
     let level = app.consensus.applied().borrow().level;
@@ -218,8 +223,11 @@ fn complete(plan: &mut Plan, request: &VmCreate, chosen: &Candidate, common: &Pl
     }
     let spec = &mut plan.spec;
     spec.hardware.neutral_uuid = true;
+    spec.hardware.one_socket = feature_level >= level::THIRD;
     // Installers and Windows often lack the balloon driver, so they would keep all of the maximum.
-    if spec.hardware.memory_max.is_none() && spec.hardware.cd.is_none() {
+    // So would a guest with a PCI device.
+    let Hardware { memory_max, cd, os, devices, .. } = &spec.hardware;
+    if memory_max.is_none() && cd.is_none() && os.is_other() && devices.is_empty() {
         spec.hardware.memory_max = placement::default_memory_max(spec.memory, &chosen.capacity, &chosen.reserved);
     }
     choose_platform(&mut spec.hardware, &request.cpu_model, plan.placement.cpu, chosen, common);
@@ -246,18 +254,30 @@ pub(super) fn choose_platform(
 struct Plan {
     spec: VmSpec,
     placement: placement::Request,
+    warnings: Vec<String>,
 }
 
-fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersion>) -> Result<Plan, Failure> {
-    let image = image_of(version);
-    let disk = request.disk.unwrap_or_else(|| VmCreate::default_disk().max(version.least_disk()));
+/// `usual_drivers` is the cluster's CD with the drivers for Windows.
+fn plan(
+    app: &App,
+    request: &VmCreate,
+    version: &TemplateVersion,
+    [cd, drivers, usual_drivers]: [Option<TemplateVersion>; 3],
+) -> Result<Plan, Failure> {
+    let (image, installs) = (image_of(version), version.format == ImageFormat::Iso);
+    let is_windows = [Some(request.os), version.system.os].contains(&Some(GuestOs::Windows));
+    let usual_disk = if is_windows && installs { windows::DISK } else { VmCreate::default_disk() };
+    let disk = request.disk.unwrap_or_else(|| usual_disk.max(version.least_disk()));
     // A VM that is created from an installer gets it as its CD.
-    let cd = cd.or((version.format == ImageFormat::Iso).then_some(version));
+    let cd = cd.as_ref().or(installs.then_some(version));
+    let drivers = drivers.or(usual_drivers.filter(|_| is_windows && installs));
     let mut hardware = vm_value! {
         Hardware {
             memory_max: request.memory_max,
             disks: Vec::new(),
             cd: cd.map(image_of),
+            drivers_cd: drivers.as_ref().map(image_of),
+            one_socket: false,
             bridges: request.bridges.clone(),
             neutral_uuid: false,
             disk_pools: request.disks.keys().map(|name| (name.clone(), request.pool.clone())).collect(),
@@ -269,7 +289,7 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
     if hardware.cpu_model.is_unspecified() {
         hardware.cpu_model = CpuModel::default();
     }
-    if hardware::needs_uefi(version) {
+    if hardware::needs_uefi(version) || hardware.secure_boot {
         hardware.firmware = Firmware::Uefi;
     }
     for (name, size) in &request.disks {
@@ -290,6 +310,12 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
             hardware,
         } copied general from request
     };
+    windows::spell_zone(app, &mut spec.hardware.time_zone)?;
+    let warnings = if is_windows { windows::equip(app, &mut spec, installs) } else { Vec::new() };
+    if spec.cloud_init.answer_file().is_some() && !is_windows {
+        let why = "it is an answer file, which only Windows reads; add --os windows".to_owned();
+        return Err(Failure::Field { field: "user_data", why });
+    }
     change::assign_pools(&mut spec, &request.disk_pools)
         .and_then(|()| change::check(&spec))
         .map_err(Failure::rejected)?;
@@ -299,7 +325,7 @@ fn plan(request: &VmCreate, version: &TemplateVersion, cd: Option<&TemplateVersi
         pin: request.node.clone(),
         ..placement::Request::of(&spec)
     };
-    Ok(Plan { spec, placement })
+    Ok(Plan { spec, placement, warnings })
 }
 
 pub(super) fn image_of(version: &TemplateVersion) -> ImageRef {

@@ -1,39 +1,50 @@
 //! Creates a VM from the disk files of another hypervisor.
 
 use super::{
+    import_firmware::FirmwareVolumes,
     place::{self, ClusterNodes},
     propose::{self, Author, Done},
     vm_change::{shown, vm_of, within_limits},
     vm_create::choose_platform,
-    vm_with_disks,
+    vm_with_disks, windows,
 };
 use crate::{
     app::App,
     caller::Caller,
-    ports::{DiskBlocks, draw},
+    ports::{DiskBlock, DiskBlocks, StorageError, draw},
     problem::Failure,
 };
 use futures::{StreamExt as _, TryStreamExt as _};
 use std::net::Ipv4Addr;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
 use waifud_api::{
     import::{DiskFile, VmImport},
     vm as wire,
 };
+use waifud_common::mutex::lock;
+use waifud_consensus::state::VmBrief;
 use waifud_model::{
     change,
     command::{Command, CreateVm},
     hardware::{CpuModel, DataDisk, Hardware},
     ids::{Generation, VmId},
-    import::Inherited,
     level,
     node::Node,
     placement,
+    reject::Reject,
+    settings,
     size::ByteSize,
     storage::DiskSet,
     vm::{Desired, ImageRef, VmSpec},
     vm_value,
 };
 use waifud_tasks::{Kind, Object};
+
+/// The label with the place that a VM had in the start order of its former host.
+const ORDER_LABEL: &str = "start-order";
 
 /// A VM that the cluster would accept now.
 #[derive(Debug)]
@@ -54,9 +65,17 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
     // A missing quorum is better reported before the upload than after it.
     app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
     // An older node would refuse the request when it is passed on.
-    let needed = if import.local_clock || import.hyperv { level::THIRD } else { level::SECOND };
-    app.consensus.check_level(needed).map_err(Failure::Propose)?;
     let mut spec = spec_of(import)?;
+    let needed = if import.local_clock || import.start_order.is_some() { level::THIRD } else { level::SECOND };
+    app.consensus.check_level(needed.max(settings::level_of(&spec))).map_err(Failure::Propose)?;
+    spec.hardware.one_socket = app.consensus.check_level(level::THIRD).is_ok();
+    windows::spell_zone(app, &mut spec.hardware.time_zone)?;
+    if import.local_clock && spec.hardware.time_zone.is_none() {
+        spec.hardware.time_zone = app.hardware.time_zone();
+    }
+    if let Some(place) = import.start_order {
+        put_in_order(app, caller, &mut spec, place).await?;
+    }
     let request = placement::Request { arch: import.arch, pin: import.node.clone(), ..placement::Request::of(&spec) };
     let nodes = app.consensus.read(ClusterNodes::read).await?;
     let mut candidates = nodes.candidates(app.node, &app.observed(), spec.image.version);
@@ -87,6 +106,22 @@ pub(crate) async fn plan(app: &App, caller: &Caller, import: &VmImport) -> Resul
     Ok(Plan { create, owner, placement: place::wire(&decision) })
 }
 
+/// Lets a VM start after the imported ones with the next lower number.
+async fn put_in_order(app: &App, caller: &Caller, spec: &mut VmSpec, place: u32) -> Result<(), Failure> {
+    let mut earlier = BTreeMap::<u32, Vec<_>>::new();
+    for VmBrief { vm, .. } in app.consensus.read(|view| view.vms_brief()).await? {
+        let other = vm.spec.labels.get(ORDER_LABEL).and_then(|other| other.parse().ok());
+        if let Some(other) = other.filter(|other| *other < place && caller.scope.has(&vm.spec.labels)) {
+            earlier.entry(other).or_default().push(vm.name);
+        }
+    }
+    spec.start_after = earlier.pop_last().into_iter().flat_map(|(_, names)| names).take(change::AFTER_MAX).collect();
+    let labels = spec.labels.iter().map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let labels: BTreeMap<_, _> = labels.chain([(ORDER_LABEL.to_owned(), place.to_string())]).collect();
+    spec.labels = labels.try_into().map_err(|error| Failure::rejected(Reject::from(error)))?;
+    Ok(())
+}
+
 /// The VM gets no room to grow its memory: a guest without the balloon driver would keep all of it.
 fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
     let disks = import.disks.iter().enumerate().map(|(slot, disk)| DataDisk {
@@ -105,7 +140,9 @@ fn spec_of(import: &VmImport) -> Result<VmSpec, Failure> {
             disk_pools: import.disks.iter().map(|disk| (disk.name.clone(), import.pool.clone())).collect(),
             installed: false,
             imported: None,
-            inherited: Inherited { local_clock: import.local_clock, hyperv: import.hyperv, ..Inherited::default() },
+            inherited: Default::default(),
+            drivers_cd: None,
+            one_socket: false,
         } copied hardware from import
     };
     if hardware.cpu_model.is_unspecified() {
@@ -135,8 +172,22 @@ pub(crate) async fn run(
         received += block.bytes.len() as u64;
         counted.progress(ByteSize::bytes(received), None);
     });
+    let firmware = Arc::new(Mutex::new(FirmwareVolumes::default()));
+    let sorter = Arc::clone(&firmware);
+    // An empty block in the place of one that is taken out shows that the sender is still there.
+    let blocks = blocks
+        .map_ok(move |block| lock(&sorter).sort(block).unwrap_or(DiskBlock { file: 0, offset: 0, bytes: Vec::new() }));
     let write_disks = async {
-        let import = app.storage.import(planned.id, DiskSet::of(&planned), files, blocks.boxed());
+        let import = async {
+            app.storage.import(planned.id, DiskSet::of(&planned), files, blocks.boxed()).await?;
+            let files = std::mem::take(&mut *lock(&firmware)).files();
+            let kept = match files {
+                Ok((variables, tpm)) if variables.is_empty() && tpm.is_empty() => Ok(()),
+                Ok((variables, tpm)) => app.storage.import_firmware(planned.id, variables, tpm).await,
+                Err(why) => Err(StorageError::BadFile(why)),
+            };
+            if kept.is_err() { app.storage.discard(planned.id).await.and(kept) } else { kept }
+        };
         let imported = match task.cancellable(import).await {
             Ok(imported) => imported,
             Err(cancelled) => app.storage.discard(planned.id).await.and(Err(cancelled.into())),

@@ -1,7 +1,7 @@
 //! Restores a deleted VM. Its node keeps the disks and the record for a while, and creates the VM again as it was.
 
 use super::{
-    answer::vm_changed,
+    answer::{vm_changed, with_warning},
     owner::WORK_WITHIN,
     propose::{self, Author, expect},
     vm_change::{shown, vm_of},
@@ -69,9 +69,15 @@ pub(crate) async fn run(
         return Err(Failure::NotKept { name, silent });
     };
     let was = Vm { name: to.unwrap_or(name), node: node.id, ..was };
+    let had = was.spec.hardware.devices.clone();
     let create = app.consensus.read(move |view| view.comeback(was)).await?;
+    let lost: Vec<_> = had.difference(&create.spec.hardware.devices).map(ToString::to_string).collect();
+    let warning = (!lost.is_empty())
+        .then(|| format!("it comes back without the devices that are gone, replaced or in use: {}", lost.join(", ")));
     match author.try_propose(&app.consensus, Command::CreateVm(Box::new(create))).await? {
-        Ok(committed) => Ok(vm_changed(StatusCode::CREATED, shown(app, expect(committed, vm_of)?).await?)),
+        Ok(committed) => {
+            Ok(with_warning(warning, vm_changed(StatusCode::CREATED, shown(app, expect(committed, vm_of)?).await?)))
+        }
         Err(Reject::VmNameTaken { name, .. }) => Err(Failure::Conflict {
             code: ProblemCode::NameTaken,
             detail: format!("there is a VM \"{name}\" already"),

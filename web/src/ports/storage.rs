@@ -76,6 +76,9 @@ pub trait Storage: Send + Sync + fmt::Debug {
         blocks: DiskBlocks,
     ) -> Result<(), StorageError>;
 
+    /// Gives those disks the UEFI variables and the TPM's state of their guest. Either may be empty.
+    async fn import_firmware(&self, vm: VmId, variables: Vec<u8>, tpm: Vec<u8>) -> Result<(), StorageError>;
+
     /// Deletes those disks, because the cluster has refused the VM.
     async fn discard(&self, copy: VmId) -> Result<(), StorageError>;
 

@@ -61,6 +61,8 @@ fn remedy(all: &[(NodeName, NodeRejection)]) -> String {
 
 /// The remedy for a node that cannot take a VM that exists.
 pub(crate) fn for_migration(Vm { name: vm, spec, .. }: &Vm, node: &NodeName, why: &NodeRejection) -> String {
+    let has = &spec.hardware;
+    let needs_host = has.tpm || has.secure_boot || has.nested || !has.devices.is_empty() || !has.vlans.is_empty();
     match why {
         // This also ends a plain cordon.
         NodeRejection::Cordoned => format!("waifuctl node restore {node}"),
@@ -75,6 +77,11 @@ pub(crate) fn for_migration(Vm { name: vm, spec, .. }: &Vm, node: &NodeName, why
             format!("upgrade QEMU on {node}, or give the VM an older machine type with waifuctl set")
         }
         NodeRejection::Cpu { .. } => "give the VM a lower CPU model with waifuctl set, and reboot it".to_owned(),
+        NodeRejection::Pool(_) if needs_host => {
+            format!(
+                "give {node} what it lacks, or take that from {vm} with waifuctl set; for a pool, add --pool default"
+            )
+        }
         NodeRejection::Pool(_) if !spec.failover.is_manual() => {
             format!("keep {vm} on Ceph, or first: waifuctl set {vm} --failover manual")
         }

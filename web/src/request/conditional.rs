@@ -124,6 +124,11 @@ fn short(bytes: &[u8]) -> String {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct IfRevision(Option<Vec<Revision>>);
 
+impl IfRevision {
+    /// For a change without `If-Match`.
+    pub(crate) const ANY: Self = Self(None);
+}
+
 impl<S: Sync> FromRequestParts<S> for IfRevision {
     type Rejection = Failure;
 

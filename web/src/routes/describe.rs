@@ -13,7 +13,8 @@ use serde_json::{Map, Value, json};
 const PUBLIC: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Routes that report live data instead of replicated state.
-const LIVE: [&str; 15] = [
+const LIVE: [&str; 16] = [
+    "/api/v1/nodes/{name}/devices",
     "/api/v1/backups/{id}",
     "/api/v1/backups/{id}/directory",
     "/api/v1/backup-targets/{name}/sheet",
@@ -35,7 +36,8 @@ const LIVE: [&str; 15] = [
 const IN_GUEST: [&str; 3] = ["/api/v1/vms/{name}/shell", "/api/v1/vms/{name}/exec", "/api/v1/vms/{name}/file"];
 
 /// Routes without `If-Match`: they create an object, or change what no `ETag` covers.
-const UNSEEN: [&str; 18] = [
+const UNSEEN: [&str; 19] = [
+    "/api/v1/nodes/{name}/devices/{device}",
     "/api/v1/nodes/{name}/acknowledged/{check}",
     "/api/v1/vms/{name}/backups",
     "/api/v1/backup-targets/{name}",
@@ -110,7 +112,10 @@ impl Operation<'_> {
             404 => self.writes || self.path.contains('{') || self.path.ends_with("/domains"),
             409 | 502 if self.path.starts_with("/api/v1/backups/") => true,
             409 | 502 => {
-                self.writes || ["/snapshots", "/disks", "/usage", "/domains"].iter().any(|end| self.path.ends_with(end))
+                self.writes
+                    || ["/snapshots", "/disks", "/usage", "/domains", "/devices"]
+                        .iter()
+                        .any(|end| self.path.ends_with(end))
             }
             412 => self.changes_one(),
             408 | 413 | 415 => self.has_body,

@@ -120,6 +120,6 @@ pub(super) async fn detach(
     Ok(vm_changed(StatusCode::OK, domains::detach(&app, &Author::new(caller, key), disk, expect).await?))
 }
 
-fn path_of(uri: &Uri) -> String {
+pub(super) fn path_of(uri: &Uri) -> String {
     uri.path_and_query().map_or_else(|| uri.path().to_owned(), ToString::to_string)
 }

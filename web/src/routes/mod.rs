@@ -12,6 +12,7 @@ mod cluster;
 pub(crate) mod cluster_metrics;
 mod console;
 mod describe;
+mod devices;
 mod discovery;
 mod disks;
 mod doctor;
@@ -150,6 +151,8 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(disks::attach))
         .routes(routes!(disks::undelete))
         .routes(routes!(disks::adopt))
+        .routes(routes!(devices::scan))
+        .routes(routes!(devices::add, devices::remove))
         .routes(routes!(domains::list))
         .routes(routes!(domains::import))
         .routes(routes!(domains::release))

@@ -5,10 +5,13 @@ use crate::{
     problem::{Failure, Missing},
     request::conditional::Revision,
 };
+use waifud_api::device::Device;
 use waifud_api::node::{self as wire, Resources};
 use waifud_common::nearest::nearest;
 use waifud_consensus::state::{ReadError, View};
 use waifud_model::{
+    host::DeviceSource,
+    name::DeviceName,
     name::NodeName,
     node::{Node, Platform},
     placement::Reserved,
@@ -50,6 +53,10 @@ pub(crate) fn panel_url(app: &App, node: &Node) -> String {
     format!("https://{}", app.observer.panel_authority(node.id).unwrap_or_else(|| node.advertise.to_string()))
 }
 
+fn device((name, source): (&DeviceName, &DeviceSource)) -> Device {
+    Device { name: name.clone(), kind: source.kind().to_owned(), source: source.to_string() }
+}
+
 fn pools(app: &App, view: &View<'_>, node: &Node, reserved: &Reserved) -> Result<Vec<wire::Pool>, ReadError> {
     let allocated = if node.pools.keys().all(|pool| pool.is_default()) {
         Default::default()
@@ -88,6 +95,7 @@ fn show(app: &App, view: &View<'_>, node: &Node) -> Result<wire::Node, ReadError
     let Platform { cpu_model, machine } = node.platform.clone().unwrap_or_default();
     Ok(wire::Node {
         pools: pools(app, view, node, &reserved)?,
+        devices: node.host.devices.iter().map(device).collect(),
         used: observed.alive(node.id).and_then(|_| app.observer.node_usage(node.id)),
         panel: Some(panel_url(app, node)),
         name: node.name.clone(),

@@ -54,7 +54,7 @@ impl Context {
         let mut nodes: Vec<NodeName> =
             self.nodes.iter().filter(|(id, _)| holds(id)).map(|(_, name)| name.clone()).collect();
         nodes.sort();
-        let GuestSystem { user, arch, least_cpu, firmware } = version.guest();
+        let GuestSystem { user, arch, least_cpu, firmware, os } = version.guest();
         wire::TemplateVersion {
             template: version.template.clone(),
             version: version.version,
@@ -75,6 +75,7 @@ impl Context {
             arch,
             least_cpu,
             firmware,
+            os,
             reserved_until: version.reserved_until.map(Into::into),
         }
     }

@@ -41,6 +41,8 @@ pub(crate) fn api_token(token: &ApiToken) -> wire::ApiToken {
         created_at: token.created_at.into(),
         scope: token.scope.labels().clone(),
         bridges: limits.map(|limits| limits.bridges.iter().cloned().collect()),
+        vlans: limits.map(|limits| limits.vlans.clone()).unwrap_or_default(),
+        devices: limits.iter().flat_map(|limits| limits.devices.iter().cloned()).collect(),
         max_vms: quota.vms,
         max_cpus: quota.cpus,
         max_memory: quota.memory,

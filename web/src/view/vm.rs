@@ -132,6 +132,7 @@ fn hardware(hardware: &Hardware) -> WireHardware {
             disks: hardware.disks.iter().map(|disk| (disk.name.clone(), disk.size)).collect(),
             disk_pools: pooled.map(|disk| (disk.name.clone(), hardware.pool_of(&disk.name).clone())).collect(),
             cd: hardware.cd.as_ref().map(image),
+            drivers_cd: hardware.drivers_cd.as_ref().map(image),
             bridges: hardware.bridges.clone(),
             default_user: hardware.inherited.user.as_ref().map(ToString::to_string),
             imported_from: hardware.imported.as_ref().map(|imported| imported.domain.clone()),
@@ -196,6 +197,7 @@ fn owners_status(vm: &Vm, owner: Option<&NodeSeen>) -> VmStatus {
         cpu_percent: usage.cpu,
         memory_used: usage.memory,
         met: report.map(|report| report.sightings.iter().collect()).unwrap_or_default(),
+        lan_addresses: owner.filter(|_| runs).and_then(|owner| owner.lan.get(&vm.id)).cloned().unwrap_or_default(),
         unseen: runs && report.is_some_and(|report| report.unseen),
         // A report about an older generation may be from before the VM was recreated.
         cloud_init_done: report.is_some_and(|report| report.cloud_init_done && report.generation >= vm.generation),

@@ -132,6 +132,7 @@ async fn all_json_endpoints_support_if_none_match() {
             "/api/v1/catalog/{name}/check",
             "/api/v1/disks",
             "/api/v1/domains",
+            "/api/v1/nodes/{name}/devices",
             "/api/v1/nodes/{name}/doctor",
             "/api/v1/nodes/{name}/usage",
             "/api/v1/session",

@@ -76,7 +76,7 @@ async fn uploaded_files_are_planned_and_name_no_other_file() {
     );
     let notes = plan.json()["parts"].as_array().unwrap().last().unwrap().to_string();
     assert!(
-        notes.contains("USB") && notes.contains("other.raw is not imported") && !notes.contains("disk-0"),
+        notes.contains("--usb 1a86:55d4") && notes.contains("other.raw is not imported") && !notes.contains("disk-0"),
         "{notes}"
     );
     assert_eq!(post("import", &[&disk, &config]).await.json()["detail"], "shop: pool default is full");

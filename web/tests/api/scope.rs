@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 140] = [
+const OPERATIONS: [(&str, &str, Rule); 143] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -163,6 +163,9 @@ const OPERATIONS: [(&str, &str, Rule); 140] = [
     ("post", "/api/v1/vms/{name}/release", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/disks/{disk}/detach", Rule::Forbidden),
     ("get", "/api/v1/domains", Rule::Forbidden),
+    ("get", "/api/v1/nodes/{name}/devices", Rule::Forbidden),
+    ("post", "/api/v1/nodes/{name}/devices/{device}", Rule::Forbidden),
+    ("delete", "/api/v1/nodes/{name}/devices/{device}", Rule::Forbidden),
     ("post", "/api/v1/domains/{node}/{uuid}/import", Rule::Forbidden),
     ("get", "/api/v1/cluster/cloud-init", Rule::Forbidden),
     ("put", "/api/v1/cluster/cloud-init", Rule::Forbidden),

@@ -48,6 +48,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             "desired": "running",
             "disk": 10737418240,
             "disk_bus": "virtio",
+            "disk_iops": 0,
             "failover": "manual",
             "firmware": "bios",
             "generation": 1,
@@ -61,11 +62,14 @@ async fn vm_lifecycle_from_creation_to_deletion() {
             "mac": "52:54:0a:4d:00:02",
             "memory": 1073741824,
             "name": "web-1",
+            "nested": false,
             "node": "n1",
+            "os": "other",
             "phase": "live",
             "pool": "default",
             "protected": false,
             "restart": "on_failure",
+            "secure_boot": false,
             "ssh_keys": [],
             "status": {
               "pending": true,
@@ -76,6 +80,7 @@ async fn vm_lifecycle_from_creation_to_deletion() {
               "name": "tiny",
               "version": "b6e5e04734605702cde343adf496cf5f0703018615b2a6805bf42db982d77a1f"
             },
+            "tpm": false,
             "user_data": {
               "digest": "44a7aa615851ed828929d5a31adb55d30d53c0ae1cd151fbd5e17f68300f66d6",
               "size": 30

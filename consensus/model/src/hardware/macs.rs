@@ -1,48 +1,28 @@
 //! MAC addresses that users choose for network cards on bridges, such as those that a VM had elsewhere.
 
-use super::{BRIDGES_MAX, bridge_mac};
-use crate::{
-    name::BridgeName,
-    vm::{Mac, MacError},
+use super::{
+    BRIDGES_MAX, bridge_mac,
+    per_card::{OfCard, PerCard},
 };
-use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr};
-
-const AUTO: &str = "auto";
+use crate::vm::{Mac, MacError};
 
 /// For each card, in the order of the bridges, its address or `auto`: `auto,52:54:00:12:34:56`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct CardMacs(Vec<Option<Mac>>);
+pub type CardMacs = PerCard<Mac>;
+
+impl OfCard for Mac {
+    const NONE: &'static str = "auto";
+
+    /// Also accepts addresses as Windows writes them, with hyphens.
+    fn read(word: &str) -> Result<Self, MacError> {
+        word.replace('-', ":").parse()
+    }
+}
 
 impl CardMacs {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The chosen address of a card.
-    pub fn of(&self, card: usize) -> Option<Mac> {
-        *self.0.get(card)?
-    }
-
-    pub fn chosen(&self) -> impl Iterator<Item = Mac> {
-        self.0.iter().flatten().copied()
-    }
-
-    /// The addresses after a change of the bridges. Each stays with its bridge, or with its card if no card is added or
-    /// removed.
-    pub fn following(&self, before: &[BridgeName], after: &[BridgeName]) -> Self {
-        if before.len() == after.len() {
-            return self.clone();
-        }
-        let mut cards: Vec<_> = before.iter().zip(&self.0).collect();
-        after.iter().map(|bridge| *cards.remove(cards.iter().position(|(old, _)| *old == bridge)?).1).collect()
-    }
-
     /// Why a VM with this many cards cannot have these addresses.
     pub(crate) fn flaw(&self, cards: usize) -> Option<String> {
-        if self.0.len() > cards {
-            return Some(format!("{} given, for {cards} network cards on bridges", self.0.len()));
+        if let Some(why) = self.excess(cards) {
+            return Some(why);
         }
         self.chosen().find_map(|mac| {
             let why = match mac {
@@ -61,36 +41,6 @@ impl CardMacs {
 pub fn is_bridge_mac(mac: Mac) -> bool {
     (0..).take(BRIDGES_MAX).any(|card| bridge_mac(mac.last_octets(), card) == mac)
 }
-
-impl FromIterator<Option<Mac>> for CardMacs {
-    fn from_iter<T: IntoIterator<Item = Option<Mac>>>(macs: T) -> Self {
-        let mut macs = Vec::from_iter(macs);
-        while macs.pop_if(|mac| mac.is_none()).is_some() {}
-        Self(macs)
-    }
-}
-
-impl FromStr for CardMacs {
-    type Err = MacError;
-
-    /// Also accepts addresses as Windows writes them, with hyphens.
-    fn from_str(text: &str) -> Result<Self, MacError> {
-        let one = |word: &str| match word.trim() {
-            "" | AUTO => Ok(None),
-            mac => mac.replace('-', ":").parse().map(Some),
-        };
-        text.split(',').map(one).collect()
-    }
-}
-
-impl fmt::Display for CardMacs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words: Vec<_> = self.0.iter().map(|mac| mac.map_or_else(|| AUTO.to_owned(), String::from)).collect();
-        f.pad(&words.join(","))
-    }
-}
-
-crate::stored_as_text!(CardMacs);
 
 #[cfg(test)]
 mod tests {

@@ -73,6 +73,8 @@ impl Vm {
     pub fn with_disks_of(mut self, other: &Self) -> Self {
         let (hardware, theirs) = (&mut self.spec.hardware, other.spec.hardware.clone());
         hardware.firmware = theirs.firmware;
+        hardware.secure_boot = theirs.secure_boot;
+        hardware.tpm |= theirs.tpm;
         hardware.pool = theirs.pool;
         hardware.disks = theirs.disks;
         hardware.disk_pools = theirs.disk_pools;

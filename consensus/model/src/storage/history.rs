@@ -4,9 +4,10 @@ use super::Schedule;
 use crate::{
     backup::BackupSchedule,
     hardware::{DataDisk, Firmware},
+    host::DeviceSource,
     ids::{Generation, NodeId, SnapshotId, VmId},
     labels::Labels,
-    name::{DiskName, PoolName, VmName},
+    name::{DeviceName, DiskName, PoolName, VmName},
     size::ByteSize,
     vm::{ImageRef, Mac, Vm, VmSpec},
 };
@@ -35,6 +36,11 @@ pub struct DiskSet {
     pub data_pools: BTreeMap<DiskName, PoolName>,
     /// The generation of the data disks that a restore has created. All others were added by a user.
     pub restored: Option<Generation>,
+    /// Since feature level 3, as the next one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secure_boot: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tpm: bool,
 }
 
 impl DiskSet {
@@ -50,6 +56,8 @@ impl DiskSet {
             data: hardware.disks.clone(),
             data_pools: hardware.disk_pools.clone(),
             restored: vm.history.restore.map(|restore| restore.born),
+            secure_boot: hardware.secure_boot,
+            tpm: hardware.tpm,
         }
     }
 
@@ -66,6 +74,8 @@ impl DiskSet {
         spec.image = image;
         spec.disk = root;
         spec.hardware.firmware = firmware;
+        spec.hardware.secure_boot = self.secure_boot;
+        spec.hardware.tpm |= self.tpm;
         spec.hardware.pool = pool;
         spec.hardware.disks = data.into_iter().map(|disk| DataDisk { born, ..disk }).collect();
         spec.hardware.disk_pools = data_pools;
@@ -99,6 +109,9 @@ pub struct Deletion {
     pub name: VmName,
     pub schedule: Option<Schedule>,
     pub backup_schedules: Vec<BackupSchedule>,
+    /// What the names of its devices stood for. They may be given to other devices meanwhile.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub devices: BTreeMap<DeviceName, DeviceSource>,
 }
 
 /// The detached disks of a VM that was deleted. They still count in the quotas of its labels. Since feature level 3.

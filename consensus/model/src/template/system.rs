@@ -2,7 +2,7 @@
 //! state it; otherwise it is derived from the names of the image's file and of its template.
 
 use crate::{
-    hardware::{Baseline, Firmware},
+    hardware::{Baseline, Firmware, GuestOs},
     node::Arch,
 };
 use serde::{Deserialize, Serialize};
@@ -19,12 +19,15 @@ pub struct GuestSystem {
     pub least_cpu: Option<Baseline>,
     /// `Uefi` if it does not start with a BIOS.
     pub firmware: Option<Firmware>,
+    /// Since feature level 3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub os: Option<GuestOs>,
 }
 
 impl GuestSystem {
     /// What the name of a file, a directory or a template shows of the CPU.
     pub fn cpu_in(name: &str) -> Self {
-        Self { user: None, arch: arch_in(name), least_cpu: least_cpu_in(name), firmware: None }
+        Self { arch: arch_in(name), least_cpu: least_cpu_in(name), ..Self::default() }
     }
 
     /// What the name of an image's file shows.
@@ -52,6 +55,7 @@ impl GuestSystem {
             arch: self.arch.or(other.arch),
             least_cpu: self.least_cpu.or(other.least_cpu),
             firmware: self.firmware.or(other.firmware),
+            os: self.os.or(other.os),
         }
     }
 
@@ -63,6 +67,7 @@ impl GuestSystem {
             arch: self.arch.filter(|arch| other.arch != Some(*arch)),
             least_cpu: self.least_cpu.filter(|cpu| other.least_cpu != Some(*cpu)),
             firmware: self.firmware.filter(|firmware| other.firmware != Some(*firmware)),
+            os: self.os.filter(|os| other.os != Some(*os)),
         }
     }
 
@@ -71,12 +76,13 @@ impl GuestSystem {
     }
 
     /// The names of the fields, and their values as texts.
-    pub fn fields(&self) -> [(&'static str, Option<String>); 4] {
+    pub fn fields(&self) -> [(&'static str, Option<String>); 5] {
         [
             ("user", self.user.as_ref().map(UserName::to_string)),
             ("arch", self.arch.map(|arch| arch.to_string())),
             ("least_cpu", self.least_cpu.map(|cpu| cpu.name().to_owned())),
             ("firmware", self.firmware.map(|firmware| firmware.to_string())),
+            ("os", self.os.map(|os| os.to_string())),
         ]
     }
 }

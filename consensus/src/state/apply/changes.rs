@@ -49,6 +49,10 @@ pub(super) fn rename(work: &mut Work<'_>, id: VmId, name: &VmName, expect: Optio
     work.caller.at_least(Role::Operator)?;
     let edit = rules::vms::may_rename(work.view, id, name, expect)?;
     super::vms::free_name(work, name)?;
+    for follower in rules::start_order::after_rename(work.view, &edit)? {
+        let changes = diff(&follower.before.spec, &follower.after.spec);
+        write(work, follower, changes)?;
+    }
     let changes = Changes::none().diff("name", &edit.before.name, &edit.after.name);
     write(work, edit, changes)
 }

@@ -11,6 +11,7 @@ mod cas;
 mod changes;
 mod cloud_init;
 mod cluster;
+mod hosts;
 mod imports;
 mod migrations;
 mod net_peers;
@@ -167,6 +168,7 @@ fn dispatch(work: &mut Work<'_>, actor: &Actor, command: &Command) -> Result<Rep
         Command::Storage(command) => storage::apply(work, command),
         Command::Backup(command) => backups::apply(work, command),
         Command::Migration(command) => migrations::apply(work, command),
+        Command::Host(command) => hosts::apply(work, command),
         Command::Template(command) => upstreams::apply(work, command),
         Command::DeleteTemplate { template, version } => templates::delete(work, template, *version),
         Command::ReportVmEvents(reports) => reports::report(work, reports),

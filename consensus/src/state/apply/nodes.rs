@@ -59,6 +59,7 @@ pub(super) fn insert(work: &mut Work<'_>, new: &NewNode, subnet: Ipv4Net) -> Res
         platform: None,
         pools: Default::default(),
         evacuation: None,
+        host: Default::default(),
     };
     rows::node::insert(work.db, &node)?;
     let capacity = &node.capacity;

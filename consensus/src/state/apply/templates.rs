@@ -154,7 +154,7 @@ pub(super) fn reserve_for(work: &Work<'_>, vm: &Vm) -> Result<(), Stop> {
     if work.level < level::SECOND || vm.delete_now {
         return Ok(());
     }
-    for image in iter::once(&vm.spec.image).chain(&vm.spec.hardware.cd) {
+    for image in iter::once(&vm.spec.image).chain(vm.spec.hardware.cds()) {
         if let Some(version) = work.view.template_version(&image.template, image.version)? {
             let reserved_until = Some(work.now.plus(RESERVED_FOR));
             rows::template::update(work.db, &TemplateVersion { reserved_until, ..version }, None)?;

@@ -50,9 +50,14 @@ fn limit_changes(limits: &TokenLimits) -> Changes {
     let bridges: Vec<_> = limits.bridges.iter().map(BridgeName::as_str).collect();
     let bridges = if bridges.is_empty() { "none".to_owned() } else { bridges.join(" ") };
     let quota = limits.quota.limits();
-    quota.fold(Changes::none().set("bridges", bridges), |changes, (quantity, limit)| {
-        changes.set(&format!("quota.{quantity}"), quantity.text(limit))
-    })
+    let mut changes = Changes::none().set("bridges", bridges);
+    for (bridge, vlans) in &limits.vlans {
+        changes = changes.set(&format!("vlans.{bridge}"), vlans);
+    }
+    for device in &limits.devices {
+        changes = changes.set(&format!("devices.{device}"), true);
+    }
+    quota.fold(changes, |changes, (quantity, limit)| changes.set(&format!("quota.{quantity}"), quantity.text(limit)))
 }
 
 pub(super) fn revoke_join(work: &mut Work<'_>, id: TokenId) -> Result<Reply, Stop> {

@@ -132,7 +132,9 @@ fn belongings(work: &Work<'_>, vm: &Vm) -> Result<Deletion, Stop> {
         backup_schedules.extend(rows::named::one::<BackupSchedule>(work.view, &name)?);
     }
     let schedule = rows::named::one(work.view, &vm.id.to_string())?;
-    Ok(Deletion { name: vm.last_name().clone(), schedule, backup_schedules })
+    let mut devices = work.view.node(vm.node)?.map(|node| node.host.devices).unwrap_or_default();
+    devices.retain(|name, _| vm.spec.hardware.devices.contains(name));
+    Ok(Deletion { name: vm.last_name().clone(), schedule, backup_schedules, devices })
 }
 
 /// Gives a VM these schedules, except those whose target was removed.

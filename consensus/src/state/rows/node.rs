@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
 use waifud_model::{
     digest::Fingerprint,
+    host::Host,
     ids::NodeId,
     labels::Labels,
     mesh::{MeshEnd, MeshKey},
@@ -33,6 +34,8 @@ struct More {
     pools: NodePools,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     evacuation: Option<Evacuation>,
+    #[serde(default, skip_serializing_if = "Host::is_empty")]
+    host: Host,
 }
 
 /// The stored number of a node's id. Apply accepts only ids for which it is positive.
@@ -52,7 +55,7 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<Node, ReadError> {
     let (key, port): (Option<[u8; 32]>, Option<u16>) = (cells.plain()?, cells.plain()?);
     let mesh = key.zip(port).map(|(key, port)| MeshEnd { key: MeshKey(key), port });
     let joined_at = cells.time()?;
-    let More { labels, arch, kvm, bridges, platform, pools, evacuation } = cells.packed()?;
+    let More { labels, arch, kvm, bridges, platform, pools, evacuation, host } = cells.packed()?;
     let capacity = Capacity { cpus, threads, memory, disk, arch, kvm, bridges };
     Ok(Node {
         id,
@@ -68,6 +71,7 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<Node, ReadError> {
         platform,
         pools,
         evacuation,
+        host,
     })
 }
 
@@ -100,6 +104,7 @@ fn write(db: &Connection, node: &Node, sql: &str) -> Result<(), Stop> {
         platform: node.platform.clone(),
         pools: node.pools.clone(),
         evacuation: node.evacuation,
+        host: node.host.clone(),
     };
     db.prepare_cached(sql)?.execute(params![
         key(node.id),

@@ -114,6 +114,12 @@ pub(in crate::state) fn may_restore(
     if !create.spec.hardware.macs.is_empty() {
         after.spec.hardware.macs = CardMacs::default();
     }
+    // The restored VM takes over the devices.
+    let (wanted, held) = (&create.spec.hardware.devices, &before.spec.hardware.devices);
+    if create.node == before.node {
+        probe.spec.hardware.devices = wanted.difference(held).cloned().collect();
+    }
+    after.spec.hardware.devices = held.difference(wanted).cloned().collect();
     imports::may_create(view, &probe)?;
     let mut new = Vm { name: create.name.clone(), spec: create.spec.clone(), ..vms::may_add(view, &probe, now)? };
     // They may have changed while the disks were written.

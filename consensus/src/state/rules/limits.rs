@@ -1,4 +1,4 @@
-//! Rules for the limits of a token with a scope: which bridges its holder may connect VMs to, and how much all VMs in
+//! Rules for the limits of a token with a scope: which bridges, VLANs and devices its holder may use, and how much all VMs in
 //! the scope may use together, whoever created them.
 
 use super::{super::view::View, RuleError};
@@ -22,10 +22,29 @@ pub(in crate::state) fn allow(
     after: &VmSpec,
     detached: ByteSize,
 ) -> Result<(), RuleError> {
-    let cards = before.map_or(&[][..], |spec| spec.hardware.bridges.as_slice());
-    if let Some(bridge) = limits.forbidden_bridge(cards, &after.hardware.bridges) {
-        let allowed = limits.bridges.iter().cloned().collect();
-        return Err(Reject::BridgeNotAllowed { bridge: bridge.clone(), allowed }.into());
+    let had = before.map(|spec| spec.hardware.clone()).unwrap_or_default();
+    match limits.forbidden_card(&had, &after.hardware) {
+        None => {}
+        Some((bridge, None)) => {
+            if let Some(vlans) = limits.vlans.get(bridge) {
+                super::bad("vlans", format!("the token cannot use {bridge} without a VLAN; its VLANs there: {vlans}"))?;
+            }
+            let allowed = limits.bridges.iter().cloned().collect();
+            return Err(Reject::BridgeNotAllowed { bridge: bridge.clone(), allowed }.into());
+        }
+        Some((bridge, Some(vlans))) => {
+            let allowed = limits.vlans.get(bridge).map_or_else(|| "none".to_owned(), ToString::to_string);
+            super::bad("vlans", format!("the token cannot use {bridge}:{vlans}; its VLANs there: {allowed}"))?;
+        }
+    }
+    if let Some(name) = after.hardware.devices.difference(&had.devices).find(|name| !limits.devices.contains(*name)) {
+        super::bad("devices", format!("the token cannot give {name} to a VM; an administrator can"))?;
+    }
+    // Otherwise the VM would follow the renames of a hidden one, and delay its shutdown.
+    for name in after.start_after.iter().filter(|name| before.is_none_or(|spec| !spec.start_after.contains(*name))) {
+        if view.vm_by_name(name)?.is_some_and(|first| !scope.has(&first.spec.labels)) {
+            super::bad("start_after", format!("the token cannot make a VM wait for {name}; an administrator can"))?;
+        }
     }
     // With a chosen address, a guest could receive the traffic of another machine on the bridge.
     if after

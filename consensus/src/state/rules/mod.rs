@@ -11,6 +11,7 @@ pub(super) mod backups;
 pub(super) mod cas;
 pub(super) mod cloud_init;
 pub(super) mod cluster;
+pub(super) mod hosts;
 pub(super) mod imports;
 pub(super) mod limits;
 pub(super) mod migrations;
@@ -23,6 +24,7 @@ pub(super) mod reports;
 pub(super) mod scope;
 pub(super) mod sessions;
 mod specification;
+pub(super) mod start_order;
 pub(super) mod storage;
 pub(super) mod takeovers;
 pub(super) mod templates;
@@ -65,7 +67,7 @@ impl From<RuleError> for Stop {
 }
 
 /// Refuses a value. `why` names the limit.
-fn bad<T>(field: &str, why: impl Into<String>) -> Result<T, Reject> {
+pub(super) fn bad<T>(field: &str, why: impl Into<String>) -> Result<T, Reject> {
     Err(Reject::BadSpec { field: field.to_owned(), why: why.into() })
 }
 

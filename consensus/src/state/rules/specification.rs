@@ -4,6 +4,7 @@
 use super::{super::view::View, RuleError, SECTOR, bad, nodes, replicas};
 use waifud_model::{
     cloud_init::{CloudInit, Contradiction},
+    host::Misfit,
     ids::VmId,
     level,
     name::PoolName,
@@ -60,6 +61,9 @@ pub(super) fn fits_on(
     }
     if let Some(why) = view.pool_misfit(node, Some(id), before, spec)? {
         return Ok(bad("pool", format!("{} {why}", node.name))?);
+    }
+    if let Some(Misfit { field, why }) = view.host_misfit(node, Some(id), before, spec)? {
+        return Ok(bad(field, format!("{} {why}", node.name))?);
     }
     super::takeovers::may_ask(view, id, spec)?;
     has_capacity(view, node, spec, desired, before)
@@ -119,7 +123,7 @@ pub(super) fn check_cloud_init(cloud_init: &CloudInit) -> Result<(), Reject> {
     Ok(())
 }
 
-/// Whether the images for the root disk and the CD drive exist and have the right format.
+/// Whether the images for the root disk and the CD drives exist and have the right format.
 pub(super) fn images_exist(view: View<'_>, spec: &VmSpec) -> Result<(), RuleError> {
     let least = if spec.image.is_none() && view.level()? >= level::SECOND {
         ByteSize::ZERO
@@ -129,10 +133,11 @@ pub(super) fn images_exist(view: View<'_>, spec: &VmSpec) -> Result<(), RuleErro
     if spec.disk < least {
         return Err(Reject::DiskTooSmall { wanted: spec.disk, least }.into());
     }
-    let Some(cd) = &spec.hardware.cd else { return Ok(()) };
-    if image(view, cd)?.format != ImageFormat::Iso {
-        let wanted = "a CD (ISO 9660)".to_owned();
-        return Err(Reject::WrongFormat { template: cd.template.clone(), wanted }.into());
+    for cd in spec.hardware.cds() {
+        if image(view, cd)?.format != ImageFormat::Iso {
+            let wanted = "a CD (ISO 9660)".to_owned();
+            return Err(Reject::WrongFormat { template: cd.template.clone(), wanted }.into());
+        }
     }
     Ok(())
 }

@@ -114,5 +114,5 @@ pub(in crate::state) fn installed_from(
         return Ok(Vec::new());
     }
     let is_one = |image: &ImageRef| image.template == *template && cds.iter().any(|cd| cd.version == image.version);
-    Ok(view.vms()?.into_iter().filter(|vm| is_one(&vm.spec.image) && !vm.spec.hardware.cd.iter().any(is_one)).collect())
+    Ok(view.vms()?.into_iter().filter(|vm| is_one(&vm.spec.image) && !vm.spec.hardware.cds().any(is_one)).collect())
 }

@@ -72,8 +72,9 @@ fn check_limits(token: &ApiToken) -> Result<(), Reject> {
     if token.scope.is_whole() {
         return bad("scope", "a token with bridges or a quota needs one");
     }
-    let count = limits.bridges.len();
-    if count > BRIDGES_MAX { bad("bridges", format!("{count} given; at most {BRIDGES_MAX}")) } else { Ok(()) }
+    let counts = [("bridges", limits.bridges.len()), ("vlans", limits.vlans.len()), ("devices", limits.devices.len())];
+    let excess = counts.into_iter().find(|(_, count)| *count > BRIDGES_MAX);
+    excess.map_or(Ok(()), |(field, count)| bad(field, format!("{count} given; at most {BRIDGES_MAX}")))
 }
 
 fn check_id(id: TokenId) -> Result<(), Reject> {

@@ -4,7 +4,7 @@ use super::{
     super::view::View,
     RuleError,
     ahead::{unless_ahead, unless_elsewhere},
-    bad, imports, next, specification,
+    bad, imports, next, specification, start_order,
 };
 use std::{collections::BTreeSet, net::Ipv4Addr};
 use waifud_model::{
@@ -78,6 +78,7 @@ pub(super) fn may_add(view: View<'_>, create: &CreateVm, now: Timestamp) -> Resu
     }
     // For changes, this check is part of applying the change.
     change::check(&create.spec)?;
+    start_order::has_no_cycle(view, &create.name, &create.spec)?;
     specification::fits(view, &node, create.id, &create.spec, create.desired, None)?;
     let mut vm = create.record(free_address(view, &node, create)?, now);
     vm.history.deletion = None;
@@ -145,6 +146,9 @@ pub(in crate::state) fn may_change(
 ) -> Result<Edit, RuleError> {
     let before = find_changeable(view, id, expect)?;
     let spec = change.applied(&before)?;
+    if spec.start_after != before.spec.start_after {
+        start_order::has_no_cycle(view, &before.name, &spec)?;
+    }
     let node = view.node(before.node)?.ok_or(Reject::NoSuchNode(before.node))?;
     specification::fits(view, &node, id, &spec, before.desired, Some(&before.spec))?;
     unless_ahead(view, Edit { after: Vm { spec, ..before.clone() }, before })
@@ -158,6 +162,7 @@ pub(in crate::state) fn may_rename(
 ) -> Result<Edit, RuleError> {
     let before = find_changeable(view, id, expect)?;
     name_is_free(view, name, Some(id))?;
+    start_order::has_no_cycle(view, name, &before.spec)?;
     Ok(Edit { after: Vm { name: name.clone(), ..before.clone() }, before })
 }
 

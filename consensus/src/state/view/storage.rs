@@ -49,8 +49,10 @@ impl View<'_> {
             spec.hardware.installed |= spec.hardware.cd.as_ref() == Some(&spec.image);
             spec.image = ImageRef::none();
         }
-        if spec.hardware.cd.as_ref().map(is_gone).transpose()? == Some(true) {
-            spec.hardware.cd = None;
+        for cd in [&mut spec.hardware.cd, &mut spec.hardware.drivers_cd] {
+            if cd.as_ref().map(is_gone).transpose()? == Some(true) {
+                *cd = None;
+            }
         }
         Ok(vm)
     }
@@ -90,6 +92,7 @@ impl View<'_> {
         if level < level::THIRD {
             was.moves.epoch = 0;
         }
+        was.spec.hardware.devices = self.devices_left_for(&was)?;
         let past = Some(PreservedState::from(&was));
         Ok(CreateVm {
             id: was.id,

@@ -4,7 +4,7 @@ use super::View;
 use crate::state::{
     BySubject, EventQuery,
     read::ReadError,
-    rows::{Cells, named, template},
+    rows::{Cells, named, template, vm},
 };
 use rusqlite::{Row, params};
 use waifud_model::{
@@ -14,6 +14,7 @@ use waifud_model::{
     name::TemplateName,
     template::{CatalogEntry, Claim, TemplateSettings, TemplateVersion},
     time::Timestamp,
+    vm::ImageRef,
 };
 
 impl View<'_> {
@@ -65,7 +66,15 @@ impl View<'_> {
                 count,
             ),
         }?;
-        Ok(found.unwrap_or(0))
+        // The second CD has no column. Its field is only stored if there is one, so few rows have to be decoded.
+        let sql = format!("SELECT {} FROM vms WHERE instr(more, CAST('drivers_cd' AS BLOB))", vm::BRIEF_COLUMNS);
+        let is_it =
+            |image: &ImageRef| image.template == *name && version.is_none_or(|version| image.version == version);
+        let only_there = self.many(&sql, [], vm::read_brief)?.into_iter().filter(|brief| {
+            let spec = &brief.vm.spec;
+            spec.hardware.drivers_cd.iter().any(is_it) && !is_it(&spec.image) && !spec.hardware.cd.iter().any(is_it)
+        });
+        Ok(only_there.fold(found.unwrap_or(0), |count, _| count + 1))
     }
 
     /// The settings of a template; the defaults if none are recorded.

@@ -312,7 +312,9 @@ impl Reference {
             }
             Command::Template(command) => self.template_command(&who, command),
             Command::Storage(command) => self.storage_command(command),
-            Command::Backup(_) | Command::Migration(_) => unreachable!("backups.rs and migrations.rs test these"),
+            Command::Backup(_) | Command::Migration(_) | Command::Host(_) => {
+                unreachable!("files of their own test these")
+            }
             Command::ChangeTemplateVersion(change) => self.change_version(change),
             Command::DeleteTemplate { template, version } => self.delete_template(template, *version),
             Command::ReportVmEvents(reports) => self.reports(who, reports),
@@ -334,7 +336,11 @@ impl Reference {
     /// The permissions as one table.
     fn may(&self, who: &Who, command: &Command) -> Result<(), Reject> {
         let (role, owner) = match command {
-            Command::InitCluster(_) | Command::Session(_) | Command::Backup(_) | Command::Migration(_) => return Ok(()),
+            Command::InitCluster(_)
+            | Command::Session(_)
+            | Command::Backup(_)
+            | Command::Migration(_)
+            | Command::Host(_) => return Ok(()),
             Command::Template(_) if !self.is_second_level() => return Err(bad("template")),
             Command::Template(command) => upstreams::permission(who, command),
             Command::Storage(command) => self.storage_permission(who, command)?,

@@ -66,6 +66,7 @@ impl Reference {
             labels: Labels::default(),
             cordoned: false,
             evacuation: None,
+            host: Default::default(),
             capacity: new.capacity.clone(),
             subnet: format!("10.77.0.{}/28", subnet * 16).parse().unwrap(),
             mesh: None,

@@ -38,12 +38,27 @@ pub(super) fn mend(tree: &mut Tree, path: &[String], why: &str) -> Option<Mended
     Some(Mended::Refused(message))
 }
 
-/// Lets `null` clear the settings for placement, and `node_labels` be a mapping, as `labels` is.
+/// Lets `null` clear the settings that are texts, `node_labels` be a mapping as `labels` is, and others be lists or numbers.
 pub(super) fn placement_as_text(tree: &mut Tree) {
-    for field in ["node_labels", "spread"] {
+    for field in [
+        "node_labels",
+        "spread",
+        "start_after",
+        "devices",
+        "vlans",
+        "time_zone",
+        "disk_rate",
+        "net_rate",
+        "video_memory",
+    ] {
         let Some(value) = tree.value.get_mut(field) else { continue };
         let pairs: Option<Vec<_>> = match &*value {
             Value::Null => Some(Vec::new()),
+            Value::Number(number) if field != "spread" => Some(vec![number.to_string()]),
+            Value::Array(items) if matches!(field, "start_after" | "devices" | "vlans") => items
+                .iter()
+                .map(|item| item.as_str().map(str::to_owned).or(item.as_u64().map(|id| id.to_string())))
+                .collect(),
             Value::Object(labels) => {
                 labels.iter().map(|(key, value)| Some(format!("{key}={}", value.as_str()?))).collect()
             }

@@ -1,6 +1,7 @@
 //! `import FILE`: creates a VM from the files of another hypervisor.
 
 use crate::{
+    commands::hardware_args::{self, CardArg},
     commands::shared_args::FirmwareArg,
     complete, confirm,
     context::Context,
@@ -30,7 +31,7 @@ use waifud_model::{
     hardware::{CardMacs, CardModel, DiskBus},
     labels::{Label, Labels},
     level::THIRD,
-    name::{BridgeName, DiskName, NameError, NodeName, PoolName, VmName},
+    name::{DiskName, NameError, NodeName, PoolName, VmName},
     size::ByteSize,
 };
 
@@ -70,9 +71,9 @@ pub(super) struct Args {
     /// Disk to boot from [default: from the files, or the first]
     #[arg(long, value_name = "DISK")]
     boot_disk: Option<DiskName>,
-    /// Bridge for its next network card, which keeps its MAC address; may be given several times
+    /// Bridge for its next network card, which keeps its MAC address, and its VLANs unless you give br0:20 or br0:none; may be given several times
     #[arg(long, value_name = "BRIDGE")]
-    bridge: Vec<BridgeName>,
+    bridge: Vec<CardArg>,
     /// Other MAC addresses for the cards on bridges, in their order; auto lets waifud assign one
     #[arg(long, value_name = "MAC,…", requires = "bridge")]
     macs: Option<CardMacs>,
@@ -142,6 +143,8 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
         }
     }
     let labels: BTreeMap<_, _> = args.label.into_iter().map(|label| (label.key, label.value)).collect();
+    let names_vlans = args.bridge.iter().any(|card| card.has_colon);
+    let (bridges, vlans) = hardware_args::split(args.bridge);
     let choices = ImportChoices {
         name: args.name,
         cpus: args.cpus,
@@ -152,7 +155,9 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
         boot_disk: args.boot_disk,
         node: args.node,
         pool: args.pool.unwrap_or_default(),
-        bridges: args.bridge,
+        bridges,
+        vlans: names_vlans.then_some(vlans),
+        secure_boot: args.firmware.map(|word| word == FirmwareArg::Secure),
         macs: args.macs,
         labels: Labels::try_from(labels).map_err(|error| Failure::Usage(error.to_string()))?,
         stopped: args.no_start,
@@ -161,8 +166,8 @@ pub(super) async fn run(context: &Context, file: &Path, args: Args) -> Result<()
     let mut machine = import::read(file, &given)?;
     let mut plan = Plan::new(&mut machine, choices)?;
     drop(reading);
-    if (plan.vm.local_clock || plan.vm.hyperv) && context.value(context.client.cluster().await?).feature_level < THIRD {
-        plan.keep_to_second_level();
+    if plan.needs_third_level(&machine) && context.value(context.client.cluster().await?).feature_level < THIRD {
+        plan.keep_to_second_level(&mut machine);
     }
     let preview = context.client.preview_import(&plan.vm).await.inspect_err(|error| {
         if error.problem().is_some_and(|problem| problem.code == ProblemCode::NoNodeFits) {

@@ -105,6 +105,8 @@ fn plan(domain: &Domain, vm: &Vm) -> Vec<String> {
     let cards = vm.hardware.bridges.iter().enumerate();
     kept.extend(cards.filter_map(|(at, bridge)| Some(format!("the card {} on {bridge}", vm.hardware.macs.of(at)?))));
     kept.push(format!("its firmware, {}", vm.hardware.firmware));
+    let parts = [(vm.hardware.secure_boot, "Secure Boot"), (vm.hardware.tpm, "its TPM, with its state")];
+    kept.extend(parts.into_iter().filter(|(has, _)| *has).map(|(_, part)| part.to_owned()));
     for (title, lines) in [("keeps", &kept), ("changes", &domain.changes), ("loses", &domain.losses)] {
         for (at, line) in lines.iter().enumerate() {
             text.push(format!("  {:9}{line}", if at == 0 { title } else { "" }));

@@ -19,7 +19,7 @@ use waifud_api::{
 };
 use waifud_model::{
     checksum::Checksum,
-    hardware::Baseline,
+    hardware::{Baseline, GuestOs},
     name::TemplateName,
     node::Arch,
     template::{GuestSystem, UserName},
@@ -65,7 +65,7 @@ pub(crate) struct Add {
 
 /// The arguments of `template set`.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["user", "arch", "least_cpu", "firmware", "newest", "keep", "auto_refresh"]))]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["user", "arch", "least_cpu", "firmware", "os", "newest", "keep", "auto_refresh"]))]
 pub(crate) struct Set {
     /// A version; the template's name alone means the newest
     #[arg(value_name = "NAME[@VERSION]", add = complete::templates())]
@@ -94,11 +94,14 @@ pub(super) struct System {
     /// uefi if the image does not start with a BIOS; its VMs then get UEFI
     #[arg(long, value_enum)]
     firmware: Option<FirmwareArg>,
+    /// windows gives its VMs what Windows needs
+    #[arg(long, value_name = "windows|other")]
+    os: Option<GuestOs>,
 }
 
 impl From<System> for GuestSystem {
-    fn from(System { user, arch, least_cpu, firmware }: System) -> Self {
-        Self { user, arch, least_cpu, firmware: firmware.map(Into::into) }
+    fn from(System { user, arch, least_cpu, firmware, os }: System) -> Self {
+        Self { user, arch, least_cpu, firmware: firmware.map(Into::into), os }
     }
 }
 

@@ -218,6 +218,11 @@ fn vm_details_and_yaml() {
           disk_bus: virtio
           card_model: virtio
           boot_order: disk,cd
+          os: other
+          secure_boot: false
+          tpm: false
+          nested: false
+          disk_iops: 0
           ssh_keys:
           - ssh-ed25519 AAAA me
           - ssh-rsa BBBB you

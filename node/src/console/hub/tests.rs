@@ -114,6 +114,7 @@ fn spec() -> DomainSpec {
         drive: Drive::Plain,
         cards: Vec::new(),
         boot: Boot::default(),
+        extras: Default::default(),
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod backups;
 pub(crate) mod consoles;
 pub(crate) mod disks;
 pub(crate) mod domains;
+pub(crate) mod hardware;
 pub(crate) mod links;
 pub(crate) mod observer;
 pub(crate) mod reconcile;

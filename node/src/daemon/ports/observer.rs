@@ -11,7 +11,10 @@ use crate::{
         keys::{APPLIED, HALTED, IMAGE_ROOM, LEVEL, STARTED, VERSION},
         pool_monitor::POOLS,
     },
-    guests::usage::{History, NODE_USAGE},
+    guests::{
+        lan::LAN,
+        usage::{History, NODE_USAGE},
+    },
     host::clock,
     listeners::https::PANEL,
 };
@@ -212,6 +215,9 @@ fn seen(
     let replicas = published.into_iter().flat_map(|p| p.with_prefix(Replica::KEYS));
     let replica =
         |(key, at): (&str, &str)| Some((key[Replica::KEYS.len()..].parse().ok()?, Timestamp(at.parse().ok()?)));
+    let addresses = |(key, words): (&str, &str)| {
+        Some((key[LAN.len()..].parse().ok()?, words.split(' ').filter_map(|word| word.parse().ok()).collect()))
+    };
     NodeSeen {
         alive: member.alive,
         since: started.filter(|_| member.alive).unwrap_or_else(|| anchor.wall(member.since)),
@@ -228,6 +234,7 @@ fn seen(
         vms: vms.filter_map(|(key, value)| Some((VmObservation::vm_of_key(key)?, value.parse().ok()?))).collect(),
         usage: uses.flat_map(|(_, value)| VmUsage::unpack(value)).collect(),
         replicas: replicas.filter_map(replica).collect(),
+        lan: published.into_iter().flat_map(|p| p.with_prefix(LAN)).filter_map(addresses).collect(),
         images: images.filter_map(|(key, _)| version_of(key)).collect::<BTreeSet<_>>(),
     }
 }

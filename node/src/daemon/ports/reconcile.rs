@@ -7,7 +7,8 @@ use crate::{
     guests::instance,
     host::clock,
     reconcile::{
-        DesiredVm, Intent, IntentError, Observations, Reconciler, VmLocation, VmStatus,
+        DesiredVm, Intent, IntentError, Observations, Reconciler, START_AFTER_AT_MOST, VmLocation, VmStatus,
+        answer_file,
         overrides::{Override, Overrides},
     },
 };
@@ -32,10 +33,11 @@ use waifud_consensus::{
 use waifud_gossip::membership::Gossip;
 use waifud_model::{
     ids::{NodeId, VmId},
-    observed::VmObservation,
+    name::VmName,
+    observed::{VmObservation, VmState},
     replica::Replica,
     time::Timestamp,
-    vm::{Desired, ImageRef, Vm},
+    vm::{Desired, ImageRef, Phase, Vm},
 };
 use waifud_storage::volumes::DataVolume;
 use waifud_web::ports::{self, OwnerDetails, PowerError};
@@ -59,6 +61,7 @@ pub struct ReplicaIntent {
     changed: watch::Receiver<u64>,
     caught_up: OnceCell<()>,
     copy_check: Option<CopyCheck>,
+    gossip: Option<Gossip>,
     notes: Option<Arc<Notes>>,
     /// VMs whose kept disks were logged already.
     kept: Mutex<BTreeSet<VmId>>,
@@ -71,7 +74,18 @@ impl ReplicaIntent {
         let (sender, changed) = watch::channel(0);
         tokio::spawn(pass_on(consensus.applied(), overrides.changed(), sender));
         let kept = Mutex::default();
-        Self { me, mtu, consensus, overrides, changed, caught_up: OnceCell::new(), copy_check: None, notes: None, kept }
+        Self {
+            me,
+            mtu,
+            consensus,
+            overrides,
+            changed,
+            caught_up: OnceCell::new(),
+            copy_check: None,
+            gossip: None,
+            notes: None,
+            kept,
+        }
     }
 
     async fn read<T: Send + 'static>(
@@ -81,10 +95,10 @@ impl ReplicaIntent {
         self.consensus.read(work).await.map_err(|error| IntentError::Unreadable(error.to_string()))
     }
 
-    /// After a start, acts only if the members in `gossip` do not object.
+    /// After a start, acts only if the members in `gossip` do not object. It also learns there which VMs are up.
     #[must_use]
     pub fn with_copy_check(self, gossip: Option<Gossip>) -> Self {
-        Self { copy_check: gossip.map(CopyCheck::new), ..self }
+        Self { copy_check: gossip.clone().map(CopyCheck::new), gossip, ..self }
     }
 
     /// Notes each record before it is acted on, and keeps what an older state has forgotten.
@@ -160,15 +174,18 @@ impl Intent for ReplicaIntent {
                 }
             }
             let mut images = BTreeMap::new();
-            for image in vms.iter().flat_map(|vm| iter::once(&vm.spec.image).chain(&vm.spec.hardware.cd)) {
+            for image in vms.iter().flat_map(|vm| iter::once(&vm.spec.image).chain(vm.spec.hardware.cds())) {
                 if let Entry::Vacant(unread) = images.entry((image.template.clone(), image.version)) {
                     unread.insert(view.template_version(&image.template, image.version)?);
                 }
             }
+            let host = view.node(me)?.map(|node| node.host).unwrap_or_default();
             let desired = vms.into_iter().map(|vm| {
                 let of = |image: &ImageRef| images.get(&(image.template.clone(), image.version)).cloned().flatten();
                 let (image, cd) = (of(&vm.spec.image), vm.spec.hardware.cd.as_ref().and_then(of));
-                DesiredVm { vm, image, cd, overridden_at: None }
+                let drivers_cd = vm.spec.hardware.drivers_cd.as_ref().and_then(of);
+                let devices = host.devices_of(&vm.spec).map(|(name, source)| (name.clone(), source.clone())).collect();
+                DesiredVm { vm, image, cd, drivers_cd, devices, overridden_at: None }
             });
             Ok(Some((desired.collect::<Vec<_>>(), due)))
         });
@@ -181,6 +198,9 @@ impl Intent for ReplicaIntent {
     }
 
     async fn seed(&self, vm: &Vm) -> Result<Option<Vec<u8>>, IntentError> {
+        if let Some(answers) = answer_file(vm) {
+            return Ok(Some(seed::answers(answers)));
+        }
         if vm.spec.cloud_init.network_config.is_none() {
             return Ok(None);
         }
@@ -188,6 +208,26 @@ impl Intent for ReplicaIntent {
         let read = self.consensus.read(move |view| instance::describe(view, &vm, mtu));
         let instance = read.await.map_err(|error| IntentError::Unreadable(error.to_string()))?;
         Ok(instance.map(|instance| seed::image(&Documents::render(&instance))))
+    }
+
+    async fn awaited(&self, vm: &Vm, after_boot: bool) -> Result<Vec<VmName>, IntentError> {
+        let Some(gossip) = &self.gossip else { return Ok(Vec::new()) };
+        let names = vm.spec.start_after.clone();
+        let mut first: Vec<Vm> =
+            self.read(move |view| names.iter().filter_map(|name| view.vm_by_name(name).transpose()).collect()).await?;
+        let (members, observations) = (gossip.members().borrow().clone(), gossip.observations().borrow().clone());
+        first.retain(|other| {
+            let is_alive = other.node == self.me || members.get(&other.node).is_some_and(|member| member.alive);
+            let seen = observations.get(&other.node).and_then(|of| of.get(&VmObservation::key(other.id))?.parse().ok());
+            // A router or a NAS may never use its address in the cluster's network.
+            let is_up = |seen: VmObservation| {
+                seen.state == VmState::Running
+                    && (!seen.sightings.is_empty() || seen.since.plus(START_AFTER_AT_MOST) < clock::now())
+            };
+            let should_run = other.phase == Phase::Live && other.desired == Desired::Running;
+            should_run && if is_alive { !seen.is_some_and(is_up) } else { after_boot }
+        });
+        Ok(first.into_iter().map(|other| other.name).collect())
     }
 
     async fn locate(&self, vm: VmId) -> Result<VmLocation, IntentError> {

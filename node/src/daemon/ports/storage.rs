@@ -209,6 +209,15 @@ impl Storage for NodeStorage {
         })
     }
 
+    async fn import_firmware(&self, vm: VmId, variables: Vec<u8>, tpm: Vec<u8>) -> Result<(), StorageError> {
+        self.jobs()
+            .await?
+            .pools
+            .keep_variables(vm, 1, crate::jobs::Pair { variables, tpm }.pack())
+            .await
+            .map_err(failed)
+    }
+
     async fn discard(&self, copy: VmId) -> Result<(), StorageError> {
         self.jobs().await?.pools.remove(copy).await.map_err(failed)
     }

@@ -2,18 +2,20 @@
 
 use super::{LocalNode, RunError, end};
 use crate::{
-    cluster::membership::MemberState,
+    cluster::{membership::MemberState, own_record},
     config::Config,
     daemon::{guest_services, vm_service::Started, workload::Workload},
+    devices::DevicesProbe,
     doctor::{NodeDoctor, Probe},
     facts::Facts,
     guests::{
+        lan,
         stop_guests::{StopGuestsError, StoppedGuests, stop_guests},
         usage,
     },
     host::{layout::Layout, systemd},
 };
-use futures::future::LocalBoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -58,6 +60,13 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
     let (workload, machine) =
         Workload::start(config, layout, cluster, record, facts, store, gossip, consensus, observer, periodic).await?;
     let Started { reconciler, notes, probes } = vms.start(config, machine, tracker, stop)?;
+    let me = record.id;
+    let upkeep: [BoxFuture<'static, ()>; 2] = [
+        Box::pin(lan::publish(me, consensus.clone(), workload.hypervisor(), gossip.clone(), periodic.clone())),
+        Box::pin(own_record::report_abilities(me, consensus.clone(), facts.capacity.clone(), periodic.clone())),
+    ];
+    upkeep.into_iter().for_each(|work| drop(tracker.spawn(stop.clone().run_until_cancelled_owned(work))));
+    doctor.add_probe(Arc::new(DevicesProbe { me, consensus: consensus.clone() }));
     tracker.spawn(usage::publish(
         workload.hypervisor(),
         gossip.clone(),

@@ -3,7 +3,7 @@
 use super::jobs::OpenDisks;
 use crate::hypervisor::{
     Adjustment, Boot, Card, Cause, Disk, Domain, DomainSpec, DomainState, ExtraDisk, HypervisorError, Live, LiveCard,
-    LiveDisk, Machine, OffReason,
+    LiveDisk, LiveExtras, Machine, OffReason,
 };
 use std::net::Ipv4Addr;
 use tokio::time::Instant;
@@ -115,6 +115,13 @@ impl Guest {
             card_model: spec.card_model,
             smbios: spec.smbios.clone(),
             seed: spec.seed.is_some(),
+            extras: LiveExtras {
+                fixed: spec.extras.fixed.clone(),
+                disk_limits: vec![spec.extras.disk_limit],
+                net_rates: vec![spec.extras.net_rate],
+                usb: Vec::new(),
+                drivers_cd: spec.extras.drivers_cd.clone(),
+            },
         })
     }
 
@@ -203,6 +210,9 @@ impl Guest {
                 None => return Err(refused(vm, "there is no such card")),
             },
             Adjustment::DetachCard(mac) => spec.cards.retain(|card| card.mac != *mac),
+            Adjustment::DiskLimit(limit) => spec.extras.disk_limit = *limit,
+            Adjustment::NetRate(rate) => spec.extras.net_rate = *rate,
+            Adjustment::AttachUsb(_) | Adjustment::DetachUsb(_) => return Err(not_live("the fake has no USB")),
         }
         Ok(())
     }
@@ -214,7 +224,11 @@ fn live_disk(slot: Option<u8>, disk: &Disk, volumes: Option<&FakeVolumes>) -> Li
 }
 
 fn live_card(card: &Card) -> LiveCard {
-    LiveCard { mac: card.mac, bridge: card.bridge.to_string() }
+    LiveCard {
+        mac: card.mac,
+        bridge: card.bridge.to_string(),
+        vlans: card.vlans.iter().map(ToString::to_string).collect(),
+    }
 }
 
 fn refused(vm: VmId, why: &str) -> HypervisorError {

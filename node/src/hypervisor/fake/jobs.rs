@@ -2,8 +2,9 @@
 
 use super::{FakeHypervisor, Guest, HypervisorOp, off};
 use crate::hypervisor::{
-    Adjustment, BlockJob, BlockJobs, Cause, DomainDetails, DomainSpec, DomainState, Element, ForeignChange,
-    ForeignDomain, ForeignDomains, HypervisorError, OffReason, PauseReason, TrialState, Trials, domain_xml,
+    Adjustment, BlockJob, BlockJobs, Cause, DomainDetails, DomainSpec, DomainState, Element, FirmwareFiles,
+    ForeignChange, ForeignDomain, ForeignDomains, HypervisorError, OffReason, PauseReason, TrialState, Trials,
+    domain_xml,
 };
 use async_trait::async_trait;
 use std::{
@@ -141,6 +142,11 @@ pub(super) fn refused(vm: VmId) -> impl Fn(io::Error) -> HypervisorError {
 
 /// What guests do with their files.
 impl FakeHypervisor {
+    pub fn firmware_of(&self, vm: VmId) -> FirmwareFiles {
+        let dir = &lock(&self.world).variables;
+        FirmwareFiles { variables: dir.join(format!("{vm}_VARS.fd")), tpm: dir.join(format!("swtpm/{vm}/tpm2/state")) }
+    }
+
     /// Makes guests open these files. UEFI variables are in `dir`.
     pub fn connect_files(&self, files: FakeFiles, dir: PathBuf) {
         let world = &mut *lock(&self.world);
@@ -216,9 +222,9 @@ impl BlockJobs for FakeHypervisor {
         self.on_disks(vm, |open| open.end(pivot)).await.map(drop)
     }
 
-    async fn variables_file(&self, vm: VmId) -> Result<PathBuf> {
+    async fn firmware_files(&self, vm: VmId) -> Result<FirmwareFiles> {
         self.meet(HypervisorOp::Find, "look at", Some(vm)).await?;
-        Ok(lock(&self.world).variables.join(format!("{vm}_VARS.fd")))
+        Ok(self.firmware_of(vm))
     }
 }
 

@@ -2,14 +2,15 @@
 //! complete a change itself, the result is an [`Awaited`], and the caller polls [`Session::progress`].
 
 use super::{
+    cards::connect,
     explain::not_live,
     ffi::Handle,
     live::Description,
     session::{Result, Session, refused},
 };
 use crate::hypervisor::{
-    Adjustment, Card, Cause, ExtraDisk, HypervisorError,
-    xml::{card_xml, cd_xml, data_disk_xml},
+    Adjustment, Card, Cause, DiskLimit, ExtraDisk, HypervisorError, UsbPlug,
+    xml::{card_xml, cd_xml, data_disk_xml, usb_xml},
 };
 use std::path::Path;
 use virt::{error::Error, sys};
@@ -26,6 +27,7 @@ pub(super) enum Awaited {
     Disk(u8),
     /// The guest has to release the network card with this MAC address.
     Card(Mac),
+    Usb(UsbPlug),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +63,12 @@ impl Session {
             Adjustment::AttachCard(card) => subject.attach_card(card).map(|()| None),
             Adjustment::MoveCard(card) => subject.move_card(card).map(|()| None),
             Adjustment::DetachCard(mac) => subject.detach_card(*mac),
+            Adjustment::DiskLimit(limit) => subject.limit_disks(*limit).map(|()| None),
+            Adjustment::NetRate(rate) => subject.limit_cards(*rate).map(|()| None),
+            Adjustment::AttachUsb(plug) if subject.guest.usb().contains(plug) => Ok(None),
+            Adjustment::AttachUsb(plug) => subject.plug_in(&usb_xml(*plug)).map(|()| None),
+            Adjustment::DetachUsb(plug) if !subject.guest.usb().contains(plug) => Ok(None),
+            Adjustment::DetachUsb(plug) => subject.unplug(Some(&plug.to_string())).map(|()| Some(Awaited::Usb(*plug))),
         }
     }
 
@@ -75,7 +83,8 @@ impl Session {
             },
             Awaited::Disk(slot) if guest.disk(Some(slot)).is_none() => Progress::Done,
             Awaited::Card(mac) if guest.card(mac).is_none() => Progress::Done,
-            Awaited::Disk(_) | Awaited::Card(_) => Progress::Pending,
+            Awaited::Usb(plug) if !guest.usb().contains(&plug) => Progress::Done,
+            Awaited::Disk(_) | Awaited::Card(_) | Awaited::Usb(_) => Progress::Pending,
         })
     }
 
@@ -171,15 +180,31 @@ impl Subject<'_> {
         if self.guest.card(card.mac).is_some() {
             return Ok(());
         }
-        self.plug_in(&card_xml(self.vm, card, self.guest.card_model())?)
+        self.plug_in(&card_xml(self.vm, card, self.guest.card_model(), card.vlans.is_none())?)?;
+        if card.vlans.is_some() { self.move_card(card) } else { Ok(()) }
     }
 
     fn move_card(&self, card: &Card) -> Result<()> {
-        match self.guest.card(card.mac) {
-            None => Err(self.refuse("it has no such network card")),
-            Some(there) if there.bridge() == card.bridge.as_str() => Ok(()),
-            Some(_) => self.update(&card_xml(self.vm, card, self.guest.card_model())?),
-        }
+        connect(self.vm, &self.handle, card).map_err(|source| HypervisorError::Refused {
+            what: WHAT,
+            vm: self.vm,
+            source,
+        })
+    }
+
+    fn limit_disks(&self, limit: DiskLimit) -> Result<()> {
+        let numbers = [(c"total_bytes_sec", limit.bytes), (c"total_iops_sec", limit.operations)];
+        // libvirt refuses a group without limits.
+        let group = (!limit.is_none()).then_some(DiskLimit::GROUP);
+        let mut disks = self.guest.disks().into_iter();
+        disks
+            .try_for_each(|(_, disk)| self.handle.limit_disk(&disk.target.dev, &numbers, group))
+            .map_err(|e| self.explain(&e))
+    }
+
+    fn limit_cards(&self, rate: u64) -> Result<()> {
+        let kib = u32::try_from(rate / 1024).unwrap_or(u32::MAX);
+        self.guest.taps().try_for_each(|tap| self.handle.limit_card(tap, kib)).map_err(|e| self.explain(&e))
     }
 
     fn detach_card(&self, mac: Mac) -> Result<Option<Awaited>> {

@@ -7,7 +7,7 @@ use super::{
     live::{Description, Source, Target},
     session::{Result, Session, refused},
 };
-use crate::hypervisor::{BlockJob, BlockJobs, Cause, HypervisorError, xml::mirror_xml};
+use crate::hypervisor::{BlockJob, BlockJobs, Cause, FirmwareFiles, HypervisorError, tpm_file, xml::mirror_xml};
 use async_trait::async_trait;
 use quick_xml::escape::escape;
 use serde::Deserialize;
@@ -203,7 +203,7 @@ impl BlockJobs for Libvirt {
             .await
     }
 
-    async fn variables_file(&self, vm: VmId) -> Result<PathBuf> {
+    async fn firmware_files(&self, vm: VmId) -> Result<FirmwareFiles> {
         let read = move |session: &Session| {
             let xml = match session.ours(vm) {
                 Err(HypervisorError::NoDomain(_)) => return Ok(None),
@@ -213,7 +213,8 @@ impl BlockJobs for Libvirt {
         };
         let named = self.lane_of(vm, "look")?.call("look at a domain", self.config.look, read).await?;
         // Before version 9.2, libvirt names the file only while the guest runs.
-        Ok(named.unwrap_or_else(|| format!("/var/lib/libvirt/qemu/nvram/{vm}_VARS.fd").into()))
+        let variables = named.unwrap_or_else(|| format!("/var/lib/libvirt/qemu/nvram/{vm}_VARS.fd").into());
+        Ok(FirmwareFiles { variables, tpm: tpm_file(vm) })
     }
 }
 

@@ -1,9 +1,11 @@
 //! The libvirt calls for which the `virt` crate has no usable wrapper: lifecycle events, lost connections, bulk
 //! statistics (its wrapper leaks every record), a domain's state and a disk's size (its wrappers drop the error), a screen (its wrapper
-//! returns a bare number), block jobs and unplugging (it has none), and closing (its `Drop` panics). All `unsafe`
-//! code for libvirt is in this file, and it makes no decisions.
+//! returns a bare number), block jobs, limits and unplugging (it has none), and closing (its `Drop` panics). All `unsafe`
+//! code for libvirt is in this module, and it makes no decisions.
 
 #![allow(unsafe_code, reason = "libvirt is a C library")]
+
+mod limits;
 
 use std::{
     ffi::{CStr, CString, c_int, c_uint, c_void},

@@ -1,11 +1,14 @@
 //! Reads a running guest's hardware from libvirt's XML description of the domain.
 
 use crate::hypervisor::{
-    Cause, Cpus, LiveCard, Memory, Smbios,
-    xml::{SEED, disk_place},
+    Cause, Cpus, DiskLimit, LiveCard, LiveExtras, Memory, Smbios, UsbPlug,
+    xml::{ANSWERS_DRIVE, DRIVERS_DRIVE, SEED, disk_place},
 };
 use serde::Deserialize;
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 use waifud_model::{
     digest::Blake3,
     hardware::{CardModel, DiskBus, MachineType, Q35},
@@ -103,6 +106,12 @@ struct Devices {
     disk: Vec<DiskDevice>,
     interface: Vec<InterfaceDevice>,
     serial: Vec<SerialDevice>,
+    hostdev: Vec<HostDevice>,
+}
+
+#[derive(Debug, Deserialize)]
+struct HostDevice {
+    alias: Option<Alias>,
 }
 
 /// A serial port. (Disks have an element of the same name, which contains their serial number.)
@@ -125,6 +134,15 @@ pub(super) struct DiskDevice {
     source: Option<Source>,
     pub(super) target: Target,
     alias: Option<Alias>,
+    iotune: Option<IoTune>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct IoTune {
+    total_bytes_sec: u64,
+    total_iops_sec: u64,
+    group_name: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -172,6 +190,26 @@ pub(super) struct InterfaceDevice {
     source: Option<BridgeSource>,
     model: Option<Model>,
     alias: Option<Alias>,
+    target: Option<Target>,
+    link: Option<Link>,
+    bandwidth: Option<Bandwidth>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Link {
+    #[serde(rename = "@state", default)]
+    state: String,
+}
+
+#[derive(Debug, Deserialize)]
+struct Bandwidth {
+    inbound: Option<Average>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Average {
+    #[serde(rename = "@average", default)]
+    kib: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -264,11 +302,43 @@ impl Description {
     }
 
     pub(super) fn has_seed(&self) -> bool {
-        self.devices.disk.iter().any(|disk| disk.target.dev == SEED)
+        self.devices.disk.iter().any(|disk| [SEED, ANSWERS_DRIVE].contains(&disk.target.dev.as_str()))
     }
 
     pub(super) fn drive(&self) -> Option<&DiskDevice> {
-        self.devices.disk.iter().find(|disk| disk.is_drive())
+        let mut drives = self.devices.disk.iter().filter(|disk| disk.is_drive());
+        drives.find(|drive| ![DRIVERS_DRIVE, ANSWERS_DRIVE].contains(&drive.target.dev.as_str()))
+    }
+
+    pub(super) fn usb(&self) -> Vec<UsbPlug> {
+        self.devices.hostdev.iter().filter_map(|device| device.alias.as_ref()?.name.parse().ok()).collect()
+    }
+
+    pub(super) fn taps(&self) -> impl Iterator<Item = &str> {
+        self.devices.interface.iter().filter_map(InterfaceDevice::tap)
+    }
+
+    pub(super) fn extras(&self, fixed: BTreeMap<String, String>) -> LiveExtras {
+        // Limits that other tools have set do not count, and so stay while the VM has none.
+        let limit = |disk: &DiskDevice| {
+            let ours = disk.iotune.as_ref().filter(|tune| tune.group_name == DiskLimit::GROUP);
+            ours.map(|tune| DiskLimit { bytes: tune.total_bytes_sec, operations: tune.total_iops_sec })
+                .unwrap_or_default()
+        };
+        let drivers = self.devices.disk.iter().find(|disk| disk.target.dev == DRIVERS_DRIVE);
+        LiveExtras {
+            fixed,
+            disk_limits: self.disks().into_iter().map(|(_, disk)| limit(disk)).collect(),
+            net_rates: self
+                .devices
+                .interface
+                .iter()
+                .filter(|card| card.tap().is_some())
+                .map(InterfaceDevice::rate)
+                .collect(),
+            usb: self.usb(),
+            drivers_cd: drivers.and_then(DiskDevice::path).map(Path::to_owned),
+        }
     }
 
     /// The path of the pseudo terminal of the first serial port. Only a running guest has one.
@@ -282,9 +352,13 @@ impl Description {
     }
 
     /// The network cards on bridges of the host, in order.
-    pub(super) fn cards(&self) -> Vec<LiveCard> {
+    pub(super) fn cards(&self, vlans: impl Fn(&InterfaceDevice) -> String) -> Vec<LiveCard> {
         let bridged = self.devices.interface.iter().filter(|card| card.kind == "bridge");
-        bridged.filter_map(|card| Some(LiveCard { mac: card.mac.as_ref()?.address, bridge: card.bridge() })).collect()
+        bridged
+            .filter_map(|card| {
+                Some(LiveCard { mac: card.mac.as_ref()?.address, bridge: card.bridge(), vlans: vlans(card) })
+            })
+            .collect()
     }
 
     pub(super) fn card(&self, mac: Mac) -> Option<&InterfaceDevice> {
@@ -307,6 +381,20 @@ impl DiskDevice {
 }
 
 impl InterfaceDevice {
+    /// The name of the host's end.
+    pub(super) fn tap(&self) -> Option<&str> {
+        self.target.as_ref().map(|target| target.dev.as_str())
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        self.link.as_ref().is_none_or(|link| link.state != "down")
+    }
+
+    /// In bytes per second; zero for no limit.
+    pub(super) fn rate(&self) -> u64 {
+        self.bandwidth.as_ref().and_then(|limit| limit.inbound.as_ref()).map_or(0, |rate| rate.kib.saturating_mul(1024))
+    }
+
     /// The bridge that the card is connected to; empty, and so no valid bridge name, if there is none.
     pub(super) fn bridge(&self) -> String {
         self.source.as_ref().map(|source| source.bridge.clone()).unwrap_or_default()
@@ -384,7 +472,10 @@ mod tests {
         let drive = guest.drive().unwrap();
         assert_eq!((drive.target.dev.as_str(), drive.target.bus.as_str(), drive.path()), ("sda", "sata", None));
         let lan: Mac = "56:54:0a:4d:02:0e".parse().unwrap();
-        assert_eq!(guest.cards(), [LiveCard { mac: lan, bridge: "br0".to_owned() }]);
+        assert_eq!(
+            guest.cards(|_| String::new()),
+            [LiveCard { mac: lan, bridge: "br0".to_owned(), vlans: String::new() }]
+        );
         assert_eq!(guest.card(lan).and_then(InterfaceDevice::alias), Some("net1"));
         assert!(guest.disk(Some(0)).is_none() && guest.card(Mac([0; 6])).is_none());
         assert_eq!(guest.serial_port(), path("/dev/pts/7"), "a disk's serial number is no serial port");
@@ -402,7 +493,7 @@ mod tests {
                 && !guest.is_emulated()
                 && guest.disks().is_empty()
                 && guest.drive().is_none()
-                && guest.cards().is_empty()
+                && guest.taps().next().is_none()
                 && guest.serial_port().is_none()
         );
         assert_eq!(guest.cpus(), Cpus { current: 3, most: 3 });

@@ -19,6 +19,7 @@ mod adjust;
 mod agent;
 mod apparmor;
 mod block_jobs;
+mod cards;
 mod ceph;
 mod cpus;
 mod crash_reason;
@@ -57,7 +58,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 use waifud_common::mutex::lock;
-use waifud_model::ids::{ClusterId, Generation, VmId};
+use waifud_model::{
+    ids::{ClusterId, Generation, VmId},
+    name::{Names, VmName},
+};
 
 /// How often to poll a guest while it completes a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -69,6 +73,9 @@ const BALLOON_STUCK: Duration = Duration::from_secs(4);
 /// How long to wait for a balloon that is moving. It continues by itself afterwards, and later queries show its
 /// progress.
 const BALLOON_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// For so many seconds, an installer gets a key. An emulated firmware needs half of them to get to the CD.
+const KEY_PRESSES: u32 = 60;
 
 /// How many events are kept for a receiver that is behind. One that lags further has to check all domains, which
 /// costs one bulk request.
@@ -209,6 +216,21 @@ impl Libvirt {
         });
     }
 
+    /// Answers the installer of Windows, which gives up a few seconds after "Press any key to boot from CD or DVD". Nobody has
+    /// opened the screen by then. The keys end when the installer is loading.
+    fn press_keys(&self, vm: VmId) {
+        let (Ok(lane), within) = (self.lane_of(vm, "console"), self.config.look) else { return };
+        tokio::spawn(async move {
+            for _ in 0..KEY_PRESSES {
+                match lane.call("press a key", within, move |session| session.press_key(vm)).await {
+                    Ok(true) => sleep(Duration::from_secs(1)).await,
+                    Ok(false) => break,
+                    Err(error) => return tracing::warn!(%vm, %error, "could not press a key for an installer"),
+                }
+            }
+        });
+    }
+
     /// Changes something of a guest, on its lane with this name.
     async fn on<T: Send + 'static>(
         &self,
@@ -307,7 +329,10 @@ impl Hypervisor for Libvirt {
 
     async fn start(&self, vm: VmId, generation: Generation, mode: StartMode) -> Result<(), HypervisorError> {
         self.read_ceph_mark(vm).await?;
-        self.on((vm, "change"), "start a guest", move |session| session.start(vm, generation, mode)).await
+        if self.on((vm, "change"), "start a guest", move |session| session.start(vm, generation, mode)).await? {
+            self.press_keys(vm);
+        }
+        Ok(())
     }
 
     async fn note_cloud_init(&self, vm: VmId, instance: u32) -> Result<(), HypervisorError> {
@@ -353,6 +378,10 @@ impl Hypervisor for Libvirt {
 
     async fn undefine(&self, vm: VmId) -> Result<(), HypervisorError> {
         self.on((vm, "stop"), "undefine a domain", move |session| session.undefine(vm)).await
+    }
+
+    async fn start_order(&self, vm: VmId) -> Result<(String, Names<VmName>), HypervisorError> {
+        self.look.call("look at a domain", self.config.look, move |session| session.start_order(vm)).await
     }
 
     async fn console(&self, vm: VmId) -> Result<Option<Box<dyn Line>>, HypervisorError> {

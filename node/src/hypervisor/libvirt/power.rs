@@ -1,24 +1,34 @@
 //! Starts, stops, pauses and resumes guests over one open connection, and records this in their marks.
 
 use super::{
+    cards::connect_all,
     explain::{cause, is},
     ffi::Handle,
     live::Description,
     session::{Marked, Result, Session, has_agent, refused},
     state::domain_state,
 };
-use crate::hypervisor::{Cause, DomainState, HypervisorError, Mark, StartMode};
+use crate::hypervisor::{Cause, DomainState, HypervisorError, Mark, StartMode, tpm_file};
 use std::time::SystemTime;
 use virt::{
     error::{Error, ErrorNumber},
     sys,
 };
-use waifud_common::clock::{Clock as _, SystemClock};
-use waifud_model::ids::{Generation, VmId};
+use waifud_common::{
+    clock::{Clock as _, SystemClock},
+    files,
+};
+use waifud_model::{
+    ids::{Generation, VmId},
+    name::{Names, VmName},
+};
 
 /// How long the agent may take to set the guest's clock, in seconds. It also sets the hardware clock, which takes up
 /// to a second.
 const CLOCK_S: i32 = 5;
+const KEY_SPACE: u32 = 57;
+/// More than the firmware reads of all disks until an installer asks for a key.
+const LOADER_BYTES: i64 = 16 << 20;
 
 /// Lets the guest's next reset try the CD last. libvirt cannot change the boot order of a running guest. QEMU reads it at
 /// each reset (`fw_cfg_machine_reset`), so the present boot keeps its order.
@@ -32,11 +42,15 @@ fn put_cd_last(handle: &Handle) -> std::result::Result<(), Cause> {
 }
 
 impl Session {
-    pub(super) fn start(&self, vm: VmId, generation: Generation, mode: StartMode) -> Result<()> {
+    /// True if an installer has started that needs a key.
+    pub(super) fn start(&self, vm: VmId, generation: Generation, mode: StartMode) -> Result<bool> {
         let (handle, Marked { mark: before, persistent }) = self.ours(vm)?;
         let refused = |e: Error| refused("start", vm, &e);
         let mut mark = Mark { started: Some(generation), ..before.clone() };
-        if !handle.is_active().map_err(refused)? {
+        let is_off = !handle.is_active().map_err(refused)?;
+        let is_new_disk = before.started.is_none() || before.booted.disk_life < before.boot.disk_life;
+        let needs_key = is_off && before.needs_key && (is_new_disk || before.is_cd_first) && !self.mock;
+        if is_off {
             mark.since = Some(SystemClock.now());
             mark.booted = before.boot;
             let started = match mode {
@@ -53,14 +67,31 @@ impl Session {
             }
             self.end_cd_boot(vm, &handle);
         }
-        if mark == before || !persistent {
-            return Ok(());
+        if mark != before && persistent {
+            let unnoted = |e| HypervisorError::Refused { what: "note the start of", vm, source: cause(&e) };
+            self.write_mark(vm, &handle, &mark).map_err(unnoted)?;
         }
-        self.write_mark(vm, &handle, &mark).map_err(|e| HypervisorError::Refused {
-            what: "note the start of",
-            vm,
-            source: cause(&e),
-        })
+        Ok(needs_key)
+    }
+
+    /// Presses the space bar, unless the guest is off or has begun to load a system. True if it was pressed.
+    pub(super) fn press_key(&self, vm: VmId) -> Result<bool> {
+        let what = "press a key in";
+        let Some(handle) = self.active(what, vm)? else { return Ok(false) };
+        let refused = |e: Error| refused(what, vm, &e);
+        if handle.block_stats("").map_err(refused)?.rd_bytes > LOADER_BYTES {
+            return Ok(false);
+        }
+        if seen(&handle).map_err(refused)? == DomainState::Running {
+            handle.send_key(sys::VIR_KEYCODE_SET_LINUX, 0, [KEY_SPACE].as_mut_ptr(), 1, 0).map_err(refused)?;
+        }
+        Ok(true)
+    }
+
+    pub(super) fn start_order(&self, vm: VmId) -> Result<(String, Names<VmName>)> {
+        let (handle, Marked { mark, .. }) = self.ours(vm)?;
+        let title = handle.metadata(sys::VIR_DOMAIN_METADATA_TITLE.cast_signed(), None, 0);
+        Ok((title.map_err(|e| refused("look at", vm, &e))?, mark.start_after))
     }
 
     /// A failure is only logged: the guest runs either way, and its next start from outside follows its order.
@@ -98,11 +129,12 @@ impl Session {
 
     /// True if the guest was paused until now.
     pub(super) fn resume(&self, vm: VmId) -> Result<bool> {
-        let (handle, _) = self.ours(vm)?;
+        let (handle, Marked { mark, .. }) = self.ours(vm)?;
         let refused = |e: Error| refused("resume", vm, &e);
         if seen(&handle).map_err(refused)? == DomainState::Running {
             return Ok(false);
         }
+        connect_all(&handle, &mark).map_err(|source| HypervisorError::Refused { what: "resume", vm, source })?;
         // Another tool may have resumed the guest first.
         if let Err(error) = handle.resume()
             && !seen(&handle).is_ok_and(|state| state == DomainState::Running)
@@ -170,10 +202,12 @@ impl Session {
         }
         let gone = handle.undefine_flags(flags);
         self.forget(vm);
-        match gone {
-            Err(e) if !is(&e, ErrorNumber::NoDomain) => Err(refused(e)),
-            _ => Ok(()),
-        }
+        gone.or_else(|e| if is(&e, ErrorNumber::NoDomain) { Ok(()) } else { Err(refused(e)) })?;
+        // libvirt leaves the state of a TPM that is switched off.
+        let state = tpm_file(vm).ancestors().nth(2).map(|dir| files::if_exists(std::fs::remove_dir_all(dir)));
+        let failed =
+            |e: std::io::Error| HypervisorError::Refused { what: "undefine", vm, source: Cause::new(e.to_string()) };
+        state.transpose().map(drop).map_err(failed)
     }
 }
 

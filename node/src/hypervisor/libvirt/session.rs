@@ -4,6 +4,7 @@
 //! A session must not touch a domain before it has read the domain's mark and checked that it is from this cluster.
 
 use super::{
+    cards,
     ceph::names_ceph,
     crash_reason::crash_reason,
     event_loop,
@@ -228,7 +229,8 @@ impl Session {
             memory: guest.memory(),
             disks,
             cd: guest.drive().and_then(|drive| drive.path()).map(Path::to_owned),
-            cards: guest.cards(),
+            cards: guest.cards(|card| cards::vlans(card, started_from)),
+            extras: guest.extras(started_from.fixed.clone()),
             firmware: started_from.firmware,
             boot_order: started_from.boot_order.clone(),
             cpu_model: started_from.cpu_model.clone(),

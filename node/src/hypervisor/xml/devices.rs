@@ -2,7 +2,9 @@
 //! elements.
 
 use super::{NOT_ABSOLUTE, absolute};
-use crate::hypervisor::{Card, Cause, Disk, DiskCache, DomainSpec, Drive, ExtraDisk, HypervisorError, Machine};
+use crate::hypervisor::{
+    Card, Cause, Disk, DiskCache, DiskLimit, DomainSpec, Drive, ExtraDisk, HypervisorError, Machine,
+};
 use askama::Template;
 use std::path::Path;
 use waifud_model::{
@@ -16,6 +18,9 @@ use waifud_storage::volumes::{CephAccess, Remote};
 
 /// libvirt's name for the CD drive if the disks' names begin with `sd` too.
 const DRIVE_AFTER_DISKS: &str = "sdz";
+/// The same for the drives of Windows' drivers and of its answer file. libvirt boots from the drive whose name comes first.
+pub(crate) const DRIVERS_DRIVE: &str = "sdaa";
+pub(crate) const ANSWERS_DRIVE: &str = "sdab";
 const SATA_PORTS: u8 = 6;
 /// libvirt's name for cloud-init's seed disk. It sorts after those of all data disks.
 pub(crate) const SEED: &str = "vdz";
@@ -99,9 +104,14 @@ pub(super) struct DiskXml<'a> {
     bus: DiskBus,
     address: Option<(u8, u8)>,
     serial: Option<&'a DiskName>,
+    limit: DiskLimit,
 }
 
 impl<'a> DiskXml<'a> {
+    pub(super) fn with_limit(self, limit: DiskLimit) -> Self {
+        Self { limit, ..self }
+    }
+
     pub(super) fn root(vm: VmId, disk: &'a Disk, bus: DiskBus) -> Result<Self, HypervisorError> {
         Self::new(vm, "the disk", disk, (bus, 'a'), None)
     }
@@ -141,6 +151,7 @@ impl<'a> DiskXml<'a> {
             target,
             bus,
             serial,
+            limit: DiskLimit::default(),
         })
     }
 }
@@ -155,9 +166,19 @@ pub(super) struct CdXml<'a> {
 }
 
 impl<'a> CdXml<'a> {
-    pub(super) fn of(spec: &'a DomainSpec) -> Result<Self, HypervisorError> {
+    pub(super) fn all(spec: &'a DomainSpec) -> Result<Vec<Self>, HypervisorError> {
         let (target, bus) = drive(spec);
-        Self::new(spec.vm, spec.cd.as_deref(), target, bus)
+        let mut drives = vec![Self::new(spec.vm, spec.cd.as_deref(), target, bus)?];
+        let answers = spec.seed.as_deref().filter(|_| spec.extras.has_answers);
+        // Their places follow those of the root disk, the first drive, and the data disks on SATA.
+        let last = spec.disks.iter().map(|extra| extra.slot + 1).max().filter(|_| spec.disk_bus == DiskBus::Sata);
+        let others = [(spec.extras.drivers_cd.as_deref(), DRIVERS_DRIVE), (answers, ANSWERS_DRIVE)];
+        for (place, (image, target)) in (2 + last.unwrap_or(0)..).zip(others).filter(|(_, (image, _))| image.is_some())
+        {
+            let address = Some((place / SATA_PORTS, place % SATA_PORTS));
+            drives.push(Self { address, ..Self::new(spec.vm, image, target, "sata")? });
+        }
+        Ok(drives)
     }
 
     fn new(vm: VmId, cd: Option<&'a Path>, target: &'a str, bus: &'a str) -> Result<Self, HypervisorError> {
@@ -174,12 +195,13 @@ pub(super) struct CardXml<'a> {
     filter: &'static str,
     /// The name of the host's end, if the firewall cannot recognise the card by its address.
     tap: Option<String>,
+    is_up: bool,
 }
 
 impl<'a> CardXml<'a> {
-    pub(super) fn new(card: &'a Card, model: CardModel) -> Self {
+    pub(super) fn new(card: &'a Card, model: CardModel, is_up: bool) -> Self {
         let tap = (!is_bridge_mac(card.mac)).then(|| format!("{CARD_TAP}{}", card.mac.to_string().replace(':', "")));
-        Self { card, model, filter: LAN_FILTER, tap }
+        Self { card, model, filter: LAN_FILTER, tap, is_up }
     }
 }
 
@@ -187,8 +209,8 @@ pub(crate) fn data_disk_xml(vm: VmId, extra: &ExtraDisk, bus: DiskBus) -> Result
     render(vm, &DiskXml::data(vm, extra, bus)?)
 }
 
-pub(crate) fn card_xml(vm: VmId, card: &Card, model: CardModel) -> Result<String, HypervisorError> {
-    render(vm, &CardXml::new(card, model))
+pub(crate) fn card_xml(vm: VmId, card: &Card, model: CardModel, is_up: bool) -> Result<String, HypervisorError> {
+    render(vm, &CardXml::new(card, model, is_up))
 }
 
 /// The XML to change the image in the CD drive with this name and bus.

@@ -15,7 +15,7 @@ use waifud_model::{
 };
 use waifud_storage::volumes::{CephAccess, Remote};
 
-fn spec() -> DomainSpec {
+pub(crate) fn spec() -> DomainSpec {
     let ip = Ipv4Addr::new(10, 77, 2, 14);
     DomainSpec {
         vm: VmId::from_random([2; 16]),
@@ -54,6 +54,7 @@ fn spec() -> DomainSpec {
         drive: Drive::Plain,
         cards: Vec::new(),
         boot: Boot::default(),
+        extras: Default::default(),
     }
 }
 
@@ -64,7 +65,12 @@ fn equipped() -> DomainSpec {
         serial: name.parse().unwrap(),
         disk: Disk { path: format!("/volumes/{name}.qcow2").into(), ..spec().disk },
     };
-    let card = |last, bridge: &str| Card { mac: Mac([0x56, 0x54, 10, 77, 2, last]), bridge: bridge.parse().unwrap() };
+    let card = |last, bridge: &str| Card {
+        mac: Mac([0x56, 0x54, 10, 77, 2, last]),
+        bridge: bridge.parse().unwrap(),
+        rate: Default::default(),
+        vlans: Default::default(),
+    };
     DomainSpec {
         seed: Some(PathBuf::from("/volumes/a.seed")),
         firmware: Firmware::Uefi,
@@ -85,6 +91,10 @@ fn xml(spec: &DomainSpec, before: Option<&Mark>) -> String {
 #[test]
 fn kvm_domain() {
     let before = Mark {
+        fixed: Default::default(),
+        vlans: Default::default(),
+        start_after: Default::default(),
+        needs_key: false,
         on_ceph: false,
         boot_order: Default::default(),
         is_cd_first: false,
@@ -120,6 +130,35 @@ fn kvm_domains_on_intel_and_amd() {
 }
 
 #[test]
+fn domain_for_windows_with_devices_of_the_host() {
+    let devices = serde_json::json!({
+        "gpu": { "Pci": { "0000:01:00.0": "10de:2504", "0000:01:00.1": "10de:228e" } },
+        "media": { "Dir": "/srv/a & b" },
+        "stick": { "Usb": { "id": "1a86:55d4", "serial": "1", "port": null } },
+        "tank": { "Disk": "/dev/disk/by-id/ata-1" },
+    });
+    let mut spec = DomainSpec { drive: Drive::Plain, cpu_model: "x86-64-v3".parse().unwrap(), ..equipped() };
+    (spec.cards[0].vlans, spec.cards[0].rate) = ("20+30-39".parse().ok(), 1 << 20);
+    spec.extras = crate::hypervisor::Extras {
+        windows: true,
+        secure_boot: true,
+        tpm: true,
+        time_zone: "Europe/Berlin".parse().unwrap(),
+        one_socket: true,
+        nested: true,
+        video_memory: "32M".parse().unwrap(),
+        disk_limit: crate::hypervisor::DiskLimit { bytes: 1 << 20, operations: 500 },
+        net_rate: 1 << 20,
+        devices: serde_json::from_value(devices).unwrap(),
+        drivers_cd: Some("/images/drivers.iso".into()),
+        has_answers: true,
+        start_after: "dns,nas".parse().unwrap(),
+        fixed: [("os".to_owned(), "windows".to_owned())].into(),
+    };
+    expect_file!["goldens/kvm-windows.xml"].assert_eq(&xml(&spec, None));
+}
+
+#[test]
 fn domain_with_all_devices() {
     expect_file!["goldens/equipped.xml"].assert_eq(&xml(&equipped(), None));
 }
@@ -130,7 +169,7 @@ fn hotplug_xml_matches_domain_xml() {
     let whole = xml(&spec, None);
     let cd = cd_xml(spec.vm, spec.cd.as_deref(), "sda", "scsi").unwrap();
     let disks = spec.disks.iter().map(|extra| data_disk_xml(spec.vm, extra, spec.disk_bus).unwrap());
-    let cards = spec.cards.iter().map(|card| card_xml(spec.vm, card, spec.card_model).unwrap());
+    let cards = spec.cards.iter().map(|card| card_xml(spec.vm, card, spec.card_model, true).unwrap());
     for device in disks.chain(cards).chain([cd]) {
         assert!(whole.contains(&device), "{device}");
     }

@@ -157,7 +157,7 @@ impl Migrator {
             pools.leave_others(vm.id, &Which::of(&passage.disks)).await?;
         }
         if is_on {
-            pools.set_waiting_variables(vm.id, passage.disks.disk_life, None).await?;
+            self.jobs.adopt_firmware(vm.id, passage.disks.disk_life).await?;
         }
         hypervisor.end_migration(vm.id).await?;
         self.jobs.ownership.set(vm.id, Standing::Owner);

@@ -212,7 +212,8 @@ impl Migrator {
         passage: Passage,
         mut images: Vec<PathBuf>,
     ) -> Result<Outgoing> {
-        images.extend(self.jobs.hypervisor.find(vm).await?.and_then(|domain| domain.live?.cd));
+        let live = self.jobs.hypervisor.find(vm).await?.and_then(|domain| domain.live);
+        images.extend(live.into_iter().flat_map(|live| [live.cd, live.extras.drivers_cd]).flatten());
         let sizes = sizes_of(images.iter()).await?;
         let link = self.links.connect(migration.to).await.map_err(VolumeError::Link)?;
         let mut wire = link::open(&*link).await?;

@@ -126,7 +126,9 @@ impl Migrator {
     /// With `measure`, it also sends a few MiB to find the speed.
     pub(crate) async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey> {
         let load = self.load(vm, migration).await?;
-        let is_on = self.jobs.hypervisor.find(vm.id).await?.is_some_and(|domain| domain.state.is_active());
+        let domain = self.jobs.hypervisor.find(vm.id).await?;
+        let is_on = domain.as_ref().is_some_and(|domain| domain.state.is_active());
+        let started_with = domain.and_then(|domain| domain.live?.extras.fixed.remove("devices"));
         let here = self.jobs.hypervisor.host_facts(vm.id).await?;
         let snapshots = u32::try_from(load.cargo.snapshots).unwrap_or(u32::MAX);
         let mut survey = Survey {
@@ -161,6 +163,17 @@ impl Migrator {
                 let remedy = format!("choose another node, or another pool: waifuctl migrate {name} --pool POOL");
                 survey.obstacles.extend(problems.into_iter().map(|why| (format!("{to} {why}"), remedy.clone())));
                 survey.live_obstacles = live_obstacles(vm, &load.nodes, [&here, &host]);
+                let devices = Some(vm.spec.hardware.devices.to_string()).filter(|names| !names.is_empty());
+                survey.live_obstacles.extend(devices.or(started_with).map(|names| {
+                    let why =
+                        format!("the guest has devices of {} ({names}), which cannot follow it", load.nodes[0].name);
+                    (
+                        why,
+                        format!(
+                            "take them away with waifuctl set {name} --device '', and reboot it if that is pending"
+                        ),
+                    )
+                }));
             }
             Err(why) => {
                 survey.obstacles.push((format!("{to} could not be asked: {why}"), "waifuctl doctor".to_owned()))
@@ -173,7 +186,9 @@ impl Migrator {
 /// Why a running guest cannot go from the first host to the second, each with a remedy other than a restart.
 fn live_obstacles(vm: &Vm, [source, target]: &[Node; 2], [here, there]: [&HostFacts; 2]) -> Vec<(String, String)> {
     let (name, to, kvm) = (&vm.name, &target.name, source.capacity.kvm);
-    let has_host_cpu = vm.spec.hardware.cpu_model.named().is_none();
+    let hardware = &vm.spec.hardware;
+    let has_host_cpu =
+        hardware.cpu_model.named().is_none() || (hardware.nested && hardware.cpu_model.baseline().is_some());
     let baseline = format!("waifuctl set {name} --cpu-model x86-64-v2, and reboot it");
     let ((major, minor), other_node) = (there.qemu, "choose another node".to_owned());
     let machine = here.guest_machine.as_ref().filter(|machine| !there.machines.contains(*machine));

@@ -204,7 +204,7 @@ impl Migrator {
     /// Gets the images of the record, and those with these names and sizes. Each is verified by the digest in its name.
     pub(super) async fn fetch(&self, vm: Vm, named: BTreeMap<String, u64>) -> Result<BTreeMap<String, PathBuf>> {
         let recorded = self.jobs.consensus.read(move |view| {
-            let images = iter::once(&vm.spec.image).chain(&vm.spec.hardware.cd);
+            let images = iter::once(&vm.spec.image).chain(vm.spec.hardware.cds());
             images
                 .filter_map(|image| view.template_version(&image.template, image.version).transpose())
                 .collect::<std::result::Result<Vec<_>, _>>()

@@ -101,6 +101,7 @@ async fn https_with(dir: &Path, limits: Limits) -> (SocketAddr, RootCertStore) {
         labels: Default::default(),
         cordoned: false,
         evacuation: None,
+        host: Default::default(),
         capacity: Capacity {
             cpus: 1,
             threads: 1,

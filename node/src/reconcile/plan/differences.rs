@@ -9,10 +9,11 @@ use crate::{
     hypervisor::{Live, LiveDisk},
     reconcile::domain_spec,
 };
-use std::{fmt, time::Duration};
+use std::{collections::BTreeSet, fmt, time::Duration};
 use waifud_model::{
     hardware::DiskBus,
     observed::Waiting,
+    size::ByteSize,
     vm::{ImageRef, Vm},
 };
 
@@ -127,6 +128,7 @@ pub fn differences(vm: &Vm, seen: &Observed, live: &Live) -> Vec<Difference> {
     cd(vm, seen, live, &mut found);
     cards(vm, live, &mut found);
     cloud_init(vm, live, &mut found);
+    extras(vm, seen, live, &mut found);
     found.0
 }
 
@@ -269,19 +271,59 @@ fn cards(vm: &Vm, live: &Live, found: &mut Found) {
         found.add(Waiting::Network, "bridges", &card.bridge, "none", Way::Now(Adjust::DetachCard(card.mac)));
     }
     for (number, card) in (0..).zip(&wanted) {
+        let vlans = card.vlans.as_ref().map(ToString::to_string).unwrap_or_default();
         match live.cards.iter().find(|there| there.mac == card.mac) {
             None => found.add(Waiting::Network, "bridges", "none", &card.bridge, Way::Now(Adjust::AttachCard(number))),
             Some(there) if there.bridge != card.bridge.as_str() => {
                 let way = Way::Now(Adjust::MoveCard(number));
                 found.add(Waiting::Network, "bridges", &there.bridge, &card.bridge, way);
             }
+            Some(there) if there.vlans != vlans => {
+                found.add(
+                    Waiting::Network,
+                    "vlans",
+                    or_none(&there.vlans),
+                    or_none(&vlans),
+                    Way::Now(Adjust::MoveCard(number)),
+                );
+            }
             Some(_) => {}
         }
     }
 }
 
+fn or_none(text: &str) -> &str {
+    if text.is_empty() { "none" } else { text }
+}
+
+fn extras(vm: &Vm, seen: &Observed, live: &Live, found: &mut Found) {
+    let (has, wanted) = (&live.extras.fixed, domain_spec::fixed(vm, &seen.devices.sources));
+    for field in has.keys().chain(wanted.keys()).collect::<BTreeSet<_>>() {
+        let [now, wanted] = [has, &wanted].map(|of| of.get(field).map_or("none", String::as_str));
+        if now != wanted {
+            found.add(Waiting::Hardware, field, now, wanted, at_start("the guest's hardware is set when it starts"));
+        }
+    }
+    let (limit, rate) = (domain_spec::disk_limit(vm), domain_spec::net_rate(vm));
+    if let Some(other) = live.extras.disk_limits.iter().find(|has| **has != limit) {
+        found.add(Waiting::Disks, "disk_rate", other, limit, Way::Now(Adjust::DiskLimit(limit)));
+    }
+    if let Some(other) = live.extras.net_rates.iter().find(|has| **has != rate) {
+        found.add(
+            Waiting::Network,
+            "net_rate",
+            ByteSize::bytes(*other),
+            ByteSize::bytes(rate),
+            Way::Now(Adjust::NetRate(rate)),
+        );
+    }
+    for adjust in seen.devices.usb_changes(live) {
+        found.add(Waiting::Hardware, "devices", "other USB devices", &vm.spec.hardware.devices, Way::Now(adjust));
+    }
+}
+
 fn cloud_init(vm: &Vm, live: &Live, found: &mut Found) {
-    let has_seed = vm.spec.cloud_init.network_config.is_some();
+    let has_seed = vm.spec.cloud_init.network_config.is_some() || domain_spec::answer_file(vm).is_some();
     if domain_spec::is_same_source(&live.smbios, vm) && live.seed == has_seed {
         return;
     }

@@ -15,6 +15,7 @@
 //!
 //! A domain is redefined before every start, which undoes changes by other tools before they take effect.
 
+mod devices;
 mod differences;
 mod migration;
 mod obstacle;
@@ -24,6 +25,7 @@ mod run;
 mod step;
 mod stop;
 
+pub(in crate::reconcile) use devices::SeenDevices;
 pub use differences::{Difference, Pending, Way, differences};
 pub use migration::{MoveAttempt, MoveStep, TargetGuest, plan_move};
 pub use obstacle::Obstacle;
@@ -41,6 +43,7 @@ use std::{
 use stop::keep_stopped;
 use waifud_model::{
     ids::Generation,
+    name::VmName,
     observed::{VmState, Waits},
     size::ByteSize,
     time::Timestamp,
@@ -68,6 +71,7 @@ pub struct Observed {
     pub obstacle: Option<Obstacle>,
     /// Its disks outside the pools, which must not grow.
     pub user_disks: BTreeSet<PathBuf>,
+    pub devices: SeenDevices,
 }
 
 impl Observed {
@@ -170,6 +174,15 @@ impl Plan {
         Self { steps, ..Self::rest(state) }
     }
 
+    /// For a guest that waits for these VMs.
+    pub(in crate::reconcile) fn after(awaited: Vec<VmName>) -> Self {
+        Self::hold(VmState::Pending, Hold::After(awaited.into_iter().collect()))
+    }
+
+    pub(in crate::reconcile) fn starts_guest(&self, seen: &Observed) -> bool {
+        self.steps.contains(&Step::Start) && !seen.domain.as_ref().is_some_and(|domain| domain.state.is_active())
+    }
+
     /// True if the guest is being stopped: it is asked to shut down, or has some time left to do so.
     #[must_use]
     pub fn is_stop(&self) -> bool {
@@ -203,6 +216,7 @@ pub fn plan(desired: Option<&Vm>, seen: &Observed, recent: &Recent, timeouts: &G
         Desired::Running | Desired::Paused => keep_running(vm, seen, recent, timeouts),
         Desired::Stopped => keep_stopped(vm, seen, recent, &timeouts.with(vm)),
     };
+    let plan = devices::restrict(plan, seen);
     migration::restrict(obstacle::restrict(plan, seen, vm.power() == Desired::Stopped), vm, seen)
 }
 

@@ -27,7 +27,7 @@ pub(super) fn prepare(vm: &Vm, seen: &Observed) -> Result<Vec<Step>, Hold> {
     if !seen.image {
         steps.push(Step::EnsureImage);
     }
-    if vm.spec.hardware.cd.is_some() && seen.cd.is_none() {
+    if (vm.spec.hardware.cd.is_some() && seen.cd.is_none()) || vm.spec.hardware.drivers_cd.is_some() {
         steps.push(Step::EnsureCd);
     }
     if vm.history.replaced.iter().any(|replaced| seen.roots.contains(&replaced.disk_life)) {

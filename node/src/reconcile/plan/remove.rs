@@ -19,7 +19,9 @@ pub(super) fn delete(vm: &Vm, seen: &Observed, recent: &Recent, timeouts: &Guest
     if !seen.has_volumes() && seen.named != Default::default() && !vm.delete_now {
         plan.steps.insert(usize::from(plan.steps.first() == Some(&Step::ForceStop)), Step::RemoveVolumes);
     }
-    let has_variables = vm.spec.hardware.firmware == Firmware::Uefi && !vm.delete_now && seen.domain.is_some();
+    let hardware = &vm.spec.hardware;
+    let has_variables =
+        (hardware.firmware == Firmware::Uefi || hardware.tpm) && !vm.delete_now && seen.domain.is_some();
     if vm.removal.is_some() || !vm.history.detached.is_empty() || has_variables {
         // The node has notes of such a VM even if it has no disks. A released one's domain is gone after the hand-over.
         plan.steps.retain(|step| *step != Step::RemoveVolumes && !(vm.is_released() && *step == Step::Undefine));

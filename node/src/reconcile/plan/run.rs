@@ -1,7 +1,7 @@
 //! Plans for guests that have to be on: running or paused.
 
 use super::{
-    GuestTimeouts, Hold, Observed, Plan, Recent, Step,
+    Adjust, GuestTimeouts, Hold, Observed, Plan, Recent, Step,
     differences::{Remedy, remedy},
     needs_restart,
     prepare::{bring_up, lost, missing, needed_again, unwanted_disks},
@@ -112,8 +112,11 @@ fn keep_on(
     }
     let Remedy { adjust, pending, look_again } =
         live.map(|live| remedy(vm, seen, live, recent, timeouts)).unwrap_or_default();
-    steps.extend(adjust.into_iter().map(Step::Adjust));
-    let mut hold = lost.or(look_again.map(Hold::Adjusting));
+    // These can fail for long because of the host, which must not hold the other steps up.
+    let is_late = |adjust: &Adjust| matches!(adjust, Adjust::MoveCard(_) | Adjust::AttachUsb(_) | Adjust::NetRate(_));
+    let (late, early): (Vec<_>, Vec<_>) = adjust.into_iter().partition(is_late);
+    steps.extend(early.into_iter().map(Step::Adjust));
+    let mut hold = lost.or(seen.devices.watch()).or(look_again.map(Hold::Adjusting));
     match (state, vm.desired) {
         (DomainState::Running, Desired::Paused) => steps.push(Step::Suspend),
         (DomainState::Paused(PauseReason::Asked), Desired::Running) => steps.push(Step::Resume),
@@ -127,6 +130,6 @@ fn keep_on(
     if domain.started != Some(vm.generation) {
         steps.push(Step::Start);
     }
-    steps.extend(old_roots(vm, seen));
+    steps.extend(old_roots(vm, seen).into_iter().chain(late.into_iter().map(Step::Adjust)));
     Plan { hold: hold.filter(|_| steps.is_empty()), steps, state: word(state), pending }
 }

@@ -1,5 +1,6 @@
 //! The steps of a plan and the reasons to wait, each with a description for users.
 
+use crate::hypervisor::{DiskLimit, UsbPlug};
 use std::{
     fmt,
     path::{Path, PathBuf},
@@ -7,7 +8,7 @@ use std::{
 };
 use waifud_model::{
     ids::Generation,
-    name::{DiskName, NodeName},
+    name::{DiskName, Names, NodeName, VmName},
     size::ByteSize,
     vm::Mac,
 };
@@ -64,7 +65,7 @@ impl Step {
                 | Self::HandOver
                 | Self::Adjust(Adjust::Grow(..) | Adjust::Attach(_) | Adjust::Detach(_))
                 // libvirt then rewrites the guest's AppArmor rules, without the target of a merge or move.
-                | Self::Adjust(Adjust::Cd)
+                | Self::Adjust(Adjust::Cd | Adjust::AttachUsb(_) | Adjust::DetachUsb(_))
         )
     }
 }
@@ -80,9 +81,13 @@ pub enum Adjust {
     Detach(u8),
     Cd,
     AttachCard(u8),
-    /// Move the network card with this number to its desired bridge.
+    /// Move the network card with this number to its desired bridge and VLANs.
     MoveCard(u8),
     DetachCard(Mac),
+    DiskLimit(DiskLimit),
+    NetRate(u64),
+    AttachUsb(UsbPlug),
+    DetachUsb(UsbPlug),
 }
 
 /// Why a VM that is not as desired has to wait.
@@ -111,7 +116,7 @@ pub enum Hold {
     RootMissing(Option<PathBuf>),
     /// The same for a data disk.
     DiskMissing(DiskName, PathBuf),
-    /// A pool is unavailable or full, as this text explains.
+    /// A pool is unavailable or full, or a device is, as this text explains.
     Storage(String),
     /// The guest may still run in another domain or on another node, as this text explains.
     Waiting(String),
@@ -119,10 +124,17 @@ pub enum Hold {
     Moving(NodeName),
     /// The guest is paused on this node, which is not its owner yet.
     Switching(NodeName),
+    /// These VMs come first in the start order.
+    After(Names<VmName>),
+    /// The guest runs with USB devices. The text names those that it lacks.
+    Usb(String),
 }
 
-/// How often to look at a domain that is being taken over: its events name no VM.
-const IMPORTED_AGAIN: Duration = Duration::from_secs(1);
+/// How often to look at a domain that is being taken over, whose events name no VM, or at VMs that start first.
+const OTHERS_AGAIN: Duration = Duration::from_secs(1);
+
+/// How often to look whether a USB device was plugged in again.
+const USB_AGAIN: Duration = Duration::from_secs(5);
 
 /// How often to look for a missing disk: no event reports that its file system was mounted.
 const MOUNTED_AGAIN: Duration = Duration::from_secs(10);
@@ -137,7 +149,8 @@ impl Hold {
             | Self::Adjusting(after)
             | Self::DiskError(after) => Some(*after),
             Self::RootMissing(_) | Self::DiskMissing(..) | Self::Storage(_) => Some(MOUNTED_AGAIN),
-            Self::Waiting(_) => Some(IMPORTED_AGAIN),
+            Self::Waiting(_) | Self::After(_) => Some(OTHERS_AGAIN),
+            Self::Usb(_) => Some(USB_AGAIN),
             Self::Busy
             | Self::Reported
             | Self::Behind { .. }
@@ -150,7 +163,11 @@ impl Hold {
     /// True if users should see it, because they have to act or to wait for a while.
     #[must_use]
     pub const fn is_worth_showing(&self) -> bool {
-        !matches!(self, Self::Adjusting(_))
+        match self {
+            Self::Adjusting(_) => false,
+            Self::Usb(lacking) => !lacking.is_empty(),
+            _ => true,
+        }
     }
 }
 
@@ -195,6 +212,9 @@ impl fmt::Display for Adjust {
             Self::AttachCard(_) => f.write_str("attaching a network card to the running guest"),
             Self::MoveCard(_) => f.write_str("moving a network card of the running guest to another bridge"),
             Self::DetachCard(_) => f.write_str("detaching a network card from the running guest"),
+            Self::DiskLimit(_) | Self::NetRate(_) => f.write_str("changing a limit of the running guest"),
+            Self::AttachUsb(_) => f.write_str("plugging a USB device into the running guest"),
+            Self::DetachUsb(_) => f.write_str("taking a USB device from the running guest"),
         }
     }
 }
@@ -242,7 +262,8 @@ impl fmt::Display for Hold {
                 f,
                 "the guest has arrived on {node}, and stays paused until the cluster has recorded that, which needs a quorum and {node}"
             ),
-            Self::Storage(why) | Self::Waiting(why) => f.write_str(why),
+            Self::After(names) => write!(f, "it starts when {names} is up, or after five minutes"),
+            Self::Storage(why) | Self::Waiting(why) | Self::Usb(why) => f.write_str(why),
             Self::RootMissing(path) => f.write_str(&missing_disk(None, path.as_deref())),
             Self::DiskMissing(name, path) => f.write_str(&missing_disk(Some(name), Some(path))),
         }

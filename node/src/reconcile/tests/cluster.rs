@@ -126,7 +126,14 @@ impl Intent for Ports {
         }
         let desired = |vm: &Vm| {
             let cd = vm.spec.hardware.cd.is_some().then(samples::cd);
-            Arc::new(DesiredVm { vm: vm.clone(), image: Some(samples::image()), cd, overridden_at: None })
+            Arc::new(DesiredVm {
+                vm: vm.clone(),
+                image: Some(samples::image()),
+                cd,
+                overridden_at: None,
+                devices: Default::default(),
+                drivers_cd: Default::default(),
+            })
         };
         Ok(cluster.vms.values().map(desired).collect())
     }

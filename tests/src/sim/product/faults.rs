@@ -146,7 +146,7 @@ impl User {
         if self.rng.permille(500) {
             cluster.hosts[at].hypervisor.let_jobs_run();
         }
-        self.let_guests_write();
+        self.let_guests_write()?;
         let host = &self.cluster.hosts[at];
         if fault != Crash {
             host.hypervisor.reboot_host();

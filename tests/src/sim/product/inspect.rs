@@ -2,14 +2,14 @@
 
 use super::{
     daemon::KEEP_DELETED,
-    ledger::{Content, Disks, Promised, TEMPLATE, content, host_of},
+    ledger::{Content, Disks, Promised, SEALED, TEMPLATE, content, host_of, sealed},
     stored::{self, Stored},
     user::{InDoubt, User},
 };
 use crate::sim::{clock, panics};
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
-use std::time::Duration;
+use std::{fs, time::Duration};
 use waifud_api::{
     backup::Backup,
     snapshot::{Snapshot, VmDisks},
@@ -26,17 +26,25 @@ pub(super) const SCHEDULES: [&str; 2] = ["snapshot-schedules", "backup-schedules
 const LOOK_AGAIN: Duration = Duration::from_millis(300);
 
 impl User {
-    pub(super) fn let_guests_write(&mut self) {
+    pub(super) fn let_guests_write(&mut self) -> Result<()> {
         for (id, vm) in self.ledger.vms.iter_mut().filter(|(_, vm)| vm.is_settled && vm.deleted.is_none()) {
             let names: Vec<_> = vm.disks().keys().cloned().collect();
             let (disk, sector, mark) =
                 (self.rng.pick(&names).cloned().flatten(), self.rng.within(1..5), self.rng.number());
-            let data = mark.to_be_bytes().repeat(SECTOR / 8);
+            let seals = disk.is_none() && vm.shown.hardware.tpm && sealed(vm.disks()).is_none();
+            let (data, sector) = (mark.to_be_bytes().repeat(SECTOR / 8), if seals { SEALED } else { sector });
             let mut hosts = self.cluster.hosts.iter();
-            if hosts.any(|host| host.hypervisor.write_disk(*id, disk.as_ref(), sector, data.clone())) {
+            if let Some(host) = hosts.find(|host| host.hypervisor.write_disk(*id, disk.as_ref(), sector, data.clone()))
+            {
+                if seals {
+                    let tpm = host.hypervisor.firmware_of(*id).tpm;
+                    tpm.parent().into_iter().try_for_each(fs::create_dir_all)?;
+                    fs::write(tpm, mark.to_be_bytes())?;
+                }
                 vm.change(|disks| disks.entry(disk).or_default().extend([(sector, mark)]));
             }
         }
+        Ok(())
     }
 
     /// Checks that all promised bytes are stored, and that guests read the right ones. It needs no daemon.
@@ -74,6 +82,10 @@ impl User {
                 disks.map(|(name, disk)| (name, content(disk.sectors.iter().map(|(at, data)| (*at, data))))).collect();
             let is_right = !vm.is_settled || read.is_empty() || read == *vm.disks();
             ensure!(is_right, "the guest of VM {id} reads {read:x?}, not {:x?}", vm.disks());
+            if let Some(key) = sealed(&read).filter(|_| vm.is_settled) {
+                let tpm = fs::read(hypervisor.firmware_of(id).tpm).unwrap_or_default();
+                ensure!(tpm == key.to_be_bytes(), "the TPM of VM {id} has {tpm:x?}, and its disk needs {key:x}");
+            }
         }
         Ok(())
     }

@@ -12,6 +12,12 @@ pub(super) type Disks = BTreeMap<Option<DiskName>, Content>;
 
 /// The sector that comes from the template. Guests write the next ones.
 pub(super) const TEMPLATE: u64 = 0;
+/// A guest with a TPM writes this sector of its root disk once. From then on, its TPM must have the same mark.
+pub(super) const SEALED: u64 = 5;
+
+pub(super) fn sealed(disks: &Disks) -> Option<u64> {
+    disks.get(&None)?.get(&SEALED).copied()
+}
 
 pub(super) fn content<'a>(sectors: impl IntoIterator<Item = (u64, &'a Vec<u8>)>) -> Content {
     let marks = sectors.into_iter().filter_map(|(at, data)| Some((at, u64::from_be_bytes(*data.first_chunk()?))));

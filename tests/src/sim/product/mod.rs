@@ -58,7 +58,7 @@ fn all_steps(user: &mut User) -> Result<()> {
             _ => user.save_or_put_back_state()?,
         }
         for _ in 0..user.rng.within(1..4) {
-            user.let_guests_write();
+            user.let_guests_write()?;
             user.check()?;
             let pause = user.rng.millis(10..400);
             user.cluster.run_for(pause);

@@ -20,7 +20,7 @@ pub(super) fn steps(user: &mut User) -> Result<()> {
     user.create()?;
     let id = user.any(&user.ledger.live())?;
     for prepare in [User::add_disk, User::take_snapshot, User::switch_power] {
-        user.let_guests_write();
+        user.let_guests_write()?;
         if user.rng.permille(500) {
             prepare(user, id)?;
             user.settle(id)?;
@@ -69,7 +69,7 @@ impl User {
     }
 
     pub(super) fn watch(&mut self) -> Result<()> {
-        self.let_guests_write();
+        self.let_guests_write()?;
         self.cluster.run_for(LOOK_EVERY);
         self.strike()?;
         self.check()

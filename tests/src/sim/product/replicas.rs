@@ -35,16 +35,16 @@ const VERBS: [Verb; 13] = [
 pub(super) fn steps(user: &mut User) -> Result<()> {
     user.create()?;
     let id = user.any(&user.ledger.live())?;
-    user.let_guests_write();
+    user.let_guests_write()?;
     // So that there is something to restore.
     user.take_snapshot(id)?;
     user.repair()?;
-    user.let_guests_write();
+    user.let_guests_write()?;
     user.insist(&format!("PUT vms/{id}/replica?every=10"), &Null)?;
     let mut promised = user.await_round(id)?;
     for _ in 0..COMMANDS {
         user.cluster.tally.steps += 1;
-        user.let_guests_write();
+        user.let_guests_write()?;
         user.any(&VERBS)?(user, id)?;
         user.repair()?;
         if !user.ledger.live().contains(&id) {
@@ -98,7 +98,7 @@ impl User {
     /// Lets a fault strike either node during a round. The replica must have a whole moment all the time.
     fn disturb_round(&mut self, id: VmId, promised: usize) -> Result<()> {
         let hosts = [self.vm(id)?.host, self.replica_host(id)?];
-        self.let_guests_write();
+        self.let_guests_write()?;
         self.insist(&format!("PUT vms/{id}/replica?compare=true"), &Null)?;
         let host = self.any(&hosts)?;
         self.arm(host);
@@ -113,14 +113,14 @@ impl User {
         self.insist(&format!("POST vms/{id}/start"), &Null)?;
         self.settle(id)?;
         if self.rng.permille(400) {
-            self.let_guests_write();
+            self.let_guests_write()?;
             self.take_snapshot(id)?;
         }
         (0..self.rng.within(0..8)).try_for_each(|_| self.watch())?;
         let (old, new) = (self.vm(id)?.host, self.replica_host(id)?);
         let fault = self.any(&[Fault::Isolation, Fault::Crash, Fault::PowerCut])?;
         self.keep_away(fault, old)?;
-        self.let_guests_write();
+        self.let_guests_write()?;
         // Until its node returns, the old guest may run too.
         self.at_risk = Some(id);
         self.vm(id)?.is_settled = false;
@@ -154,7 +154,7 @@ impl User {
         })?;
         self.at_risk = None;
         self.repair()?;
-        self.let_guests_write();
+        self.let_guests_write()?;
         self.await_round(id).map(drop)
     }
 }

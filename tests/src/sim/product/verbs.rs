@@ -118,7 +118,7 @@ impl User {
 
     pub(super) fn create(&mut self) -> Result<()> {
         let (name, template, (pool, _)) = (self.any_name()?, self.any(&TEMPLATES)?, self.any(&POOLS)?);
-        let mut vm = json!({ "name": name, "template": template, "disk": "64M", "pool": pool });
+        let mut vm = json!({ "name": name, "template": template, "disk": "64M", "pool": pool, "tpm": true });
         // Most VMs share a node, so that they can exchange disks.
         if self.rng.permille(600) {
             vm["node"] = "n2".into();

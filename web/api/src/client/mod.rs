@@ -22,6 +22,7 @@ mod backups;
 mod calls;
 mod cloud_init;
 mod console;
+mod devices;
 mod disks;
 mod doctor;
 mod domains;

@@ -42,8 +42,20 @@ pub fn describe_vm(vm: &Vm, cloud_init: Option<CloudInit>, templates: &[Template
     document.disks = other(disks, &BTreeMap::new());
     document.disk_pools = other(hardware.disk_pools.clone(), &BTreeMap::new());
     document.cd = hardware.cd.as_ref().map(|cd| Some(selector(cd, templates)));
+    document.drivers_cd = hardware.drivers_cd.as_ref().map(|cd| Some(selector(cd, templates)));
     document.bridges = other(hardware.bridges.clone(), &Vec::new());
     vm_setting_names! { (export_plain) { document, hardware } hardware }
+    // Otherwise a new VM would get what Windows needs.
+    let is_for_windows = |known: &Template| {
+        known.name == vm.template.name
+            && known.versions.iter().any(|version| version.system().os.is_some_and(|os| !os.is_other()))
+    };
+    if !hardware.os.is_other() || templates.iter().any(is_for_windows) {
+        (document.os, document.time_zone) = (Some(hardware.os), Some(hardware.time_zone.clone()));
+        (document.firmware, document.secure_boot, document.tpm) =
+            (Some(hardware.firmware), Some(hardware.secure_boot), Some(hardware.tpm));
+        (document.disk_bus, document.card_model) = (Some(hardware.disk_bus), Some(hardware.card_model));
+    }
     // A new VM without a model gets the one that all nodes of its cluster have.
     document.cpu_model = Some(hardware.cpu_model.clone()).filter(|model| !model.is_unspecified());
     // Another cluster may have an older QEMU.

@@ -23,18 +23,22 @@ macro_rules! with_system {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[$described(value_type = Option<String>)]
             pub firmware: Option<waifud_model::hardware::Firmware>,
+            /// `windows` gives VMs from the image what Windows needs. Since feature level 3.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[$described(value_type = Option<String>)]
+            pub os: Option<waifud_model::hardware::GuestOs>,
         }
 
         impl $name {
             pub fn system(&self) -> waifud_model::template::GuestSystem {
-                let Self { user, arch, least_cpu, firmware, .. } = self.clone();
-                waifud_model::template::GuestSystem { user, arch, least_cpu, firmware }
+                let Self { user, arch, least_cpu, firmware, os, .. } = self.clone();
+                waifud_model::template::GuestSystem { user, arch, least_cpu, firmware, os }
             }
 
             #[must_use]
             pub fn with_system(self, system: waifud_model::template::GuestSystem) -> Self {
-                let waifud_model::template::GuestSystem { user, arch, least_cpu, firmware } = system;
-                Self { user, arch, least_cpu, firmware, ..self }
+                let waifud_model::template::GuestSystem { user, arch, least_cpu, firmware, os } = system;
+                Self { user, arch, least_cpu, firmware, os, ..self }
             }
         }
     };

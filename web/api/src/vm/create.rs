@@ -95,6 +95,10 @@ vm_struct! {
             #[serde(default, skip_serializing_if = "Option::is_none")]
             #[schema(value_type = Option<String>)]
             pub cd: Option<TemplateSelector>,
+            /// An ISO image for a second CD drive. An installer of Windows gets the template `virtio-win`, if there is one.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            #[schema(value_type = Option<String>)]
+            pub drivers_cd: Option<TemplateSelector>,
             /// Host bridges to which it is connected, in addition to the cluster's network.
             #[serde(default, skip_serializing_if = "Vec::is_empty")]
             #[schema(value_type = Vec<String>)]
@@ -128,6 +132,7 @@ impl VmCreate {
                 disks: BTreeMap::new(),
                 disk_pools: BTreeMap::new(),
                 cd: None,
+                drivers_cd: None,
                 bridges: Vec::new(),
                 start: Self::default_start(),
             } default all
@@ -220,6 +225,6 @@ mod tests {
     #[test]
     fn unknown_field_is_rejected_by_name() {
         let error = serde_json::from_str::<VmCreate>(r#"{"template":"debian-12","memroy":"4G"}"#).unwrap_err();
-        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `address`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `node_labels`, `spread`, `failover`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `boot_order`, `memory_max`, `disks`, `disk_pools`, `cd`, `bridges`, `start` at line 1 column 32"].assert_eq(&error.to_string());
+        expect!["unknown field `memroy`, expected one of `name`, `template`, `cpus`, `memory`, `disk`, `node`, `address`, `user_data`, `network_config`, `ssh_keys`, `datasource`, `imds`, `labels`, `restart`, `description`, `protected`, `autostart`, `node_labels`, `spread`, `failover`, `start_after`, `firmware`, `cpu_model`, `machine`, `pool`, `macs`, `disk_bus`, `card_model`, `boot_order`, `os`, `secure_boot`, `tpm`, `time_zone`, `nested`, `video_memory`, `disk_rate`, `disk_iops`, `net_rate`, `vlans`, `devices`, `memory_max`, `disks`, `disk_pools`, `cd`, `drivers_cd`, `bridges`, `start` at line 1 column 32"].assert_eq(&error.to_string());
     }
 }

@@ -60,6 +60,10 @@ pub struct VmStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<schema::Sighting>)]
     pub met: Vec<Sighting>,
+    /// The addresses that the guest uses on its cards on bridges. It chooses them, so they prove nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub lan_addresses: Vec<std::net::IpAddr>,
     /// True if the guest runs but has not answered at its address for minutes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unseen: bool,

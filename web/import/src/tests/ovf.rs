@@ -41,15 +41,16 @@ fn appliance_of_vmware_keeps_its_default_hardware() {
         firmware     uefi
         disk bus     sata (guessed: the controller virtualscsi is not available here)
         card model   vmxnet3
+        security     Secure Boot
+                     a TPM 2.0
         root disk    disk1, 4 MiB, from export/shop disk1.vmdk in shop.ova
         other disks  disk2, 2 GiB, from disk2.vmdk.gz
                      disk3, 10 GiB, empty
         networks     the cluster's, on a new card
                      br0, with the address 00:50:56:8a:01:02
-        notes        Secure Boot is not kept
-                     the guest does not get the appliance's OVF properties
-                     the TPM is not kept: a guest with BitLocker asks for its recovery key
+        notes        the guest does not get the appliance's OVF properties
                      network card 2 is not kept: each --bridge keeps one
+                     the files lack the state of its TPM, so it gets an empty one: a guest with BitLocker asks for its recovery key
                      UEFI's boot entries are not kept: the disk needs a boot loader in EFI/BOOT
     "#]]
     .assert_eq(&files.shown(&files.send("shop.ova", &GivenDisks::new(), on_bridge()).unwrap()));
@@ -164,16 +165,16 @@ fn plan_has_the_boot_disk_and_all_that_is_not_understood() {
         disk bus     sata (guessed: not in the files)
         card model   e1000 (guessed: not in the files)
         clock        the node's local time
-        Hyper-V      its basic interfaces, for Windows
+        system       Windows, with Hyper-V's interfaces
+        security     a TPM 2.0
         root disk    disk3, 3 MiB, empty
         other disks  disk1, 1 MiB, empty
                      disk2, 2 MiB, empty
         networks     the cluster's, on a new card
-        notes        the TPM is not kept: a guest with BitLocker asks for its recovery key
-                     the device vmware.pcipassthrough is not kept
+        notes        the device vmware.pcipassthrough is not kept
                      these settings are not kept: StartupSection, Hardware, nestedHVEnabled, SharedFolders
                      there is no manifest, so the files are not checked against digests
-                     each CPU is a socket of its own; Windows Home uses only one, and Windows Pro two
+                     the files lack the state of its TPM, so it gets an empty one: a guest with BitLocker asks for its recovery key
     "#]]
     .assert_eq(&plan(more));
 }

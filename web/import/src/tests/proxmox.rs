@@ -109,6 +109,8 @@ fn configuration_finds_its_disks_beside_it() {
         firmware     uefi
         disk bus     scsi
         card model   virtio
+        security     Secure Boot
+        boot order   cd,disk,network
         root disk    scsi1, 4 MiB, from vm-104-disk-1.qcow2
         other disks  scsi0, 4 MiB, from vm-104-disk-0
                      scsi10, 4 MiB, from disk.raw
@@ -116,12 +118,10 @@ fn configuration_finds_its_disks_beside_it() {
                      br0, with the address bc:24:11:0a:0b:0c
         notes        the chipset changes from i440FX to q35, so the guest may give its cards other names
                      snapshots are not imported
-                     Secure Boot is not kept
-                     PCI devices of the host are not kept
+                     hostpci0 is a device of the host; name it, and give it with set --device: waifuctl device add hostpci0 --node NODE --pci 0000:01:00
                      the cloud-init drive is not kept; the guest gets its data from the cluster
                      CDs are not imported
                      firewall=1 of net0 is not kept
-                     the VLAN tag 20 of net1 is not kept: use a bridge in that VLAN
                      network card 2 (bc:24:11:0a:0b:0d) is not kept: each --bridge keeps one
                      UEFI's boot entries are not kept: the disk needs a boot loader in EFI/BOOT
     "#]]
@@ -235,7 +235,7 @@ fn plan_names_all_that_is_not_understood() {
                   serial0: /dev/ttyUSB0\nserial1: socket\nnuma: 0\ncipassword: secret\nfuture: 7\nnonsense\n[PENDING]\ncores: 2";
     files.write("1.conf", config);
     let sent = files.import("1.conf");
-    assert!(sent.plan.vm.local_clock && sent.plan.vm.hyperv);
+    assert!(sent.plan.vm.local_clock && !sent.plan.vm.os.is_other());
     expect![[r#"
         name         buro-pc
         node         n1
@@ -245,21 +245,20 @@ fn plan_names_all_that_is_not_understood() {
         disk bus     sata
         card model   e1000
         clock        the node's local time
-        Hyper-V      its basic interfaces, for Windows
+        system       Windows, with Hyper-V's interfaces
         root disk    sata0, 4 MiB, from disk.raw
         networks     the cluster's, on a new card
         notes        it boots from hostpci0, a device of the host; the root disk is guessed, and may have no system
                      pending changes are not imported
                      the setting "bios: OVMF" is not kept
                      the setting "future: 7" is not kept
-                     PCI devices of the host are not kept
+                     hostpci0 is a device of the host; name it, and give it with set --device: waifuctl device add hostpci0 --node NODE --pci 02:00
                      link_down=1 of net0 is not kept
                      the line "nonsense" is not understood
                      serial=A of sata0 is not kept
                      ro=1 of sata0 is not kept
                      the setting "serial0: /dev/ttyUSB0" is not kept
                      network card 1 (02:00:00:00:00:01) is not kept: each --bridge keeps one
-                     each CPU is a socket of its own; Windows Home uses only one, and Windows Pro two
     "#]]
     .assert_eq(&files.shown(&sent));
     files.write("1.conf", format!("lock: suspended\n{config}"));

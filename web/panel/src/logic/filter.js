@@ -43,7 +43,8 @@ function hasLabels(text, labels) {
 /** @param {string} word @returns {(vm: Vm) => boolean} */
 function term(word) {
   const at = word.indexOf("=");
-  if (at < 0 && /^\d+\.[\d.]*$/.test(word)) return (vm) => vm.ip?.startsWith(word) ?? false;
+  if (at < 0 && /^\d+\.[\d.]*$/.test(word))
+    return (vm) => [vm.ip, ...(vm.status.lan_addresses ?? [])].some((ip) => ip?.startsWith(word));
   if (at < 0) return (vm) => matchesName(word.toLowerCase(), vm.name);
   const key = word.slice(0, at);
   const value = word.slice(at + 1);

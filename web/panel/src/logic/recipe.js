@@ -1,4 +1,5 @@
 // A request to create a VM, written as a command of waifuctl or as a file for `waifuctl apply`.
+import { cardsOf } from "./cards.js";
 
 /**
  * @typedef {object} VmRequest
@@ -15,6 +16,8 @@
  * @property {string} [cd]
  * @property {Record<string, string>} [disks]
  * @property {string[]} [bridges]
+ * @property {string} [vlans]
+ * @property {boolean} [secure_boot]
  * @property {Record<string, string>} [labels]
  * @property {string[]} [ssh_keys]
  * @property {string} [user_data]
@@ -31,9 +34,9 @@ const option = (name, value) => `${name}${value.startsWith("-") ? "=" : " "}${sh
 
 /** The fields that `asCommand` writes by name. Every other one has an option of its own name, or is one of `FLAGS`. */
 const WRITTEN =
-  /^(name|template|cpus|memory|disks?|node|node_labels|spread|address|pool|cd|bridges|labels|ssh_keys|user_data|network_config|start)$/;
+  /^(name|template|cpus|memory|disks?|node|node_labels|spread|address|pool|cd|bridges|vlans|secure_boot|labels|ssh_keys|user_data|network_config|start)$/;
 /** @type {Record<string, string>} */
-const FLAGS = { protected: "--protect", autostart: "--no-autostart" };
+const FLAGS = { protected: "--protect", autostart: "--no-autostart", devices: "--device" };
 
 /** @param {[string, unknown]} field */
 function otherOption([name, value]) {
@@ -55,9 +58,9 @@ export function asCommand(vm, count = 1) {
     ...given({ "--node": vm.node, "--node-label": vm.node_labels, "--spread": vm.spread }),
     ...given({ "--address": vm.address, "--pool": vm.pool, "--cd": vm.cd }),
     ...pairs("--add-disk", vm.disks),
-    ...(vm.bridges ?? []).map((bridge) => option("--bridge", bridge)),
+    ...cardsOf(vm).map(({ bridge, vlans }) => option("--bridge", vlans ? `${bridge}:${vlans}` : bridge)),
     ...pairs("--label", vm.labels),
-    ...Object.entries(vm).flatMap(otherOption),
+    ...Object.entries(vm.secure_boot ? { ...vm, firmware: "secure" } : vm).flatMap(otherOption),
     ...(count > 1 ? [`--count ${count}`] : []),
   ];
   if (vm.network_config) parts.push(`--network-config <(printf %s ${shellWord(vm.network_config)})`);

@@ -14,6 +14,14 @@ const NAMES = {
   imds: "IMDS",
   advertise: "address",
   restart: "restart policy",
+  os: "operating system",
+  secure_boot: "Secure Boot",
+  tpm: "TPM",
+  nested: "nested virtualisation",
+  disk_iops: "disk operations",
+  net_rate: "network rate",
+  vlans: "VLANs on bridges",
+  drivers_cd: "CD with drivers",
 };
 
 /** Where the name alone would not do as a label. @type {Record<string, string>} */
@@ -39,23 +47,30 @@ export const settingName = (field) => NAMES[field] ?? field.replaceAll("_", " ")
 const labelOf = (name) => LABELS[name] ?? capitalized(settingName(name));
 
 /** @param {string} value */
-const choiceText = (value) => VALUES[value] ?? (/^(never|manual|automatic)$/.test(value) ? word(value) : value);
+const choiceText = (value) =>
+  VALUES[value] ?? (/^(never|manual|automatic|windows|other)$/.test(value) ? word(value) : value);
 
 /** @param {Api.VmSetting} setting @param {object} vm */
 export const valueIn = (setting, vm) => /** @type {Record<string, unknown>} */ (vm)[setting.name] ?? setting.default;
+
+/** @param {Vm} vm @param {string} name */
+export const hasDevice = (vm, name) => vm.devices?.split(",").includes(name) ?? false;
 
 /** @param {Api.VmSetting} setting @param {unknown} value @returns {Field} */
 export function settingField({ name, help, choices, default: usual }, value) {
   const field = { name, label: labelOf(name), hint: help.replaceAll("`", ""), isRare: !COMMON.includes(name) };
   if (typeof usual === "boolean") return { ...field, kind: "check", hint: "", value: value ? "yes" : "" };
   const options = choices.map((choice) => ({ value: choice, label: choiceText(choice) }));
-  const kind = options.length ? "select" : name === "description" ? "lines" : "text";
+  const plain = typeof usual === "number" ? "number" : "text";
+  const kind = options.length ? "select" : name === "description" ? "lines" : plain;
   return { ...field, kind, options, value: String(value) };
 }
 
 /** What the API takes for a field's text. An empty text stands for the default. @param {Api.VmSetting} setting @param {string} text */
-export const settingValue = (setting, text) =>
-  typeof setting.default === "boolean" ? Boolean(text) : text || setting.default;
+export function settingValue({ default: usual }, text) {
+  if (typeof usual === "boolean") return Boolean(text);
+  return typeof usual === "number" ? Number(text) : text || usual;
+}
 
 /** @param {Api.VmSetting} setting @param {object} vm @returns {[string, Cell]} */
 export function settingFact(setting, vm) {

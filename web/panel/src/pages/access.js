@@ -49,11 +49,21 @@ const TOKEN_FIELDS = [
   { name: "max_cpus", kind: "number", label: "Most CPUs in the scope" },
   { name: "max_memory", label: "Most memory in the scope" },
   { name: "max_disk", label: "Most disk space in the scope" },
-  { name: "bridges", label: "Bridges for the VMs in the scope", hint: "Separated by commas." },
+  {
+    name: "bridges",
+    label: "Bridges for the VMs in the scope",
+    hint: "Separated by commas. br0:20+30-39 allows VLANs.",
+  },
+  { name: "devices", label: "Devices for the VMs in the scope", hint: "Separated by commas." },
 ];
 
 /** @param {Record<string, string>} values */
-async function createToken({ description, role, valid, scope, max_vms, max_cpus, max_memory, max_disk, bridges }) {
+async function createToken(values) {
+  const { description, role, valid, scope, max_vms, max_cpus, max_memory, max_disk } = values;
+  const [cards, devices] = [values.bridges, values.devices].map((text) => lines(text.replaceAll(",", "\n")));
+  const tagged = cards.filter((card) => card.includes(":")).map((card) => card.split(":"));
+  const on = (/** @type {string} */ bridge) =>
+    tagged.flatMap(([name, ids]) => (name === bridge ? [ids] : [])).join("+");
   const number = (/** @type {string} */ text) => (text ? Number(text) : undefined);
   const { token } = await send("POST", "/tokens", {
     description,
@@ -64,7 +74,9 @@ async function createToken({ description, role, valid, scope, max_vms, max_cpus,
     max_cpus: number(max_cpus),
     max_memory: max_memory || undefined,
     max_disk: max_disk || undefined,
-    bridges: bridges ? lines(bridges.replaceAll(",", "\n")) : undefined,
+    bridges: cards.length ? cards.filter((card) => !card.includes(":")) : undefined,
+    vlans: tagged.length ? Object.fromEntries(tagged.map(([bridge]) => [bridge, on(bridge)])) : undefined,
+    devices: devices.length ? devices : undefined,
   });
   ask({
     title: "Your new token",
@@ -74,14 +86,18 @@ async function createToken({ description, role, valid, scope, max_vms, max_cpus,
 }
 
 /** @param {Api.ApiToken} token */
-function scopeText({ scope = {}, bridges = [], max_vms, max_cpus, max_memory, max_disk }) {
+function scopeText({ scope = {}, bridges = [], vlans = {}, devices = [], max_vms, max_cpus, max_memory, max_disk }) {
   const limits = [
     max_vms != null && count(max_vms, "VM"),
     max_cpus != null && count(max_cpus, "CPU"),
     max_memory != null && `${size(max_memory)} of memory`,
     max_disk != null && `${size(max_disk)} of disk`,
   ].filter(Boolean);
-  return `${labelsText(scope, ", ") || "All VMs"}${limits.length ? `; at most ${limits.join(", ")}` : ""}${bridges.length ? `; bridges ${bridges.join(", ")}` : ""}`;
+  const cards = [...bridges, ...Object.entries(vlans).map((pair) => pair.join(":"))];
+  const lists = Object.entries({ "at most": limits, bridges: cards, devices }).filter(([, list]) => list.length);
+  return [labelsText(scope, ", ") || "All VMs", ...lists.map(([what, list]) => `${what} ${list.join(", ")}`)].join(
+    "; ",
+  );
 }
 
 /** @param {Api.ApiToken} token */

@@ -1,4 +1,4 @@
-// One node: its checks, pools and facts.
+// One node: its checks, pools, devices and facts.
 import { restoreLost } from "../actions/backups/lost.js";
 import { acknowledge } from "../actions/checks.js";
 import { canFailOver, failOver } from "../actions/failover.js";
@@ -19,6 +19,7 @@ import { poolUse } from "../ui/node-table.js";
 import { table } from "../ui/table.js";
 import { view } from "../ui/view.js";
 import html from "./node.html";
+import { addDevice, deviceTable } from "./node-devices.js";
 
 /** @type {Record<string, Piece>} */
 const VERDICTS = {
@@ -113,6 +114,8 @@ export default view(html, (life) => {
       cpus: node()?.threads,
       note: "Disk and network are the sums of its guests.",
     })),
+    addDevice,
+    devices: deviceTable(node),
     facts: factList(() => facts(node())),
     pools: table({
       caption: "Pools",

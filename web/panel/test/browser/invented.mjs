@@ -143,7 +143,11 @@ const steps = {
       return request.postDataJSON() ?? `${request.method()} ${request.url().replace(cluster.origin, "")}`;
     };
     assert.deepEqual(await sent("Move the disk uploads", "Move"), { disk_pools: { uploads: "fast" } });
-    assert.deepEqual(await sent("Add a card", "Add the card"), { bridges: ["br-old", "br-dmz", "br-lan"] });
+    assert.deepEqual(await sent("Add a card", "Add the card", { VLANs: "20" }), {
+      bridges: ["br-old", "br-dmz", "br-lan"],
+      macs: "auto,02:00:00:00:00:02,auto",
+      vlans: "none,none,20",
+    });
     assert.deepEqual(await sent("Remove the card on br-old", "Remove the card"), {
       bridges: ["br-dmz"],
       macs: "02:00:00:00:00:02",

@@ -49,6 +49,16 @@ test("a value with a dash is not an option", () => {
   assert.deepEqual(received({ ...VM, name: "--help" }).slice(0, 2), ["create", "-n=--help"]);
 });
 
+test("Secure Boot, VLANs and devices have the spellings of the command line", () => {
+  const hardware = { firmware: "uefi", secure_boot: true, devices: "gpu", bridges: ["a", "b"], vlans: "none,20+30" };
+  assert.equal(
+    received({ ...VM, ...hardware })
+      .slice(9)
+      .join(" "),
+    "--bridge a --bridge b:20+30 --firmware secure --device gpu ",
+  );
+});
+
 test("a cloud-config cannot end its here-document", () => {
   for (const text of DOCUMENTS)
     assert.equal(received({ ...VM, user_data: text }).pop(), text.endsWith("\n") ? text : `${text}\n`);

@@ -50,8 +50,13 @@ const BRIDGES: Concession = (
         spec.hardware.bridges.clear();
         spec.hardware.inherited.bridges.clear();
         spec.hardware.macs = CardMacs::default();
+        spec.hardware.vlans = Default::default();
     },
     "it has no network cards on bridges, because no node could give it those; add them with waifuctl set --bridge",
+);
+const DEVICES: Concession = (
+    |spec| spec.hardware.devices = Default::default(),
+    "it has no devices, because no node had its own free; add them with waifuctl set --device",
 );
 
 fn set_pool(spec: &mut VmSpec, pool: &PoolName) {
@@ -74,7 +79,7 @@ pub(super) async fn choose(
     if app.consensus.read(|view| view.nodes()).await?.len() < NODES_MIN {
         spec.failover = FailoverPolicy::Manual;
     }
-    let mut concessions = vec![POOLS, PLATFORM, BRIDGES];
+    let mut concessions = vec![POOLS, PLATFORM, BRIDGES, DEVICES];
     if let Some(pool) = &wishes.pool {
         concessions.remove(0);
         set_pool(&mut spec, pool);

@@ -104,6 +104,8 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
     if !has_cd && spec.hardware.cd.take().is_some() {
         notes.push("its CD drive is empty, because the cluster does not have that image".to_owned());
     }
+    // Drivers are only needed for the installation.
+    spec.hardware.drivers_cd = None;
     let mut wishes = Wishes {
         arch,
         starts: !query.stopped && was.desired != Desired::Stopped,
@@ -127,6 +129,7 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         spec.labels = old.spec.labels.clone();
         (spec.node_labels, spec.spread) = (old.spec.node_labels.clone(), old.spec.spread.clone());
         spec.protected = old.spec.protected;
+        spec.start_after = old.spec.start_after.clone();
         wishes.starts = !query.stopped && old.desired != Desired::Stopped;
         wishes.preferred = Some(owner_name(app, old).await?);
     }
@@ -134,6 +137,9 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         spec.protected = false;
         spec.hardware.imported = None;
         spec.hardware.macs = CardMacs::default();
+        if !std::mem::take(&mut spec.hardware.devices).is_empty() {
+            notes.push("it has none of the original's devices".to_owned());
+        }
         if spec.cloud_init.network_config.take().is_some() {
             notes.push("it has no network-config, because that of the original may name its addresses".to_owned());
         }
@@ -164,6 +170,10 @@ pub(crate) async fn plan(app: &App, backup: Backup, query: &RestoreQuery) -> Res
         notes.push(format!(
             "{why}, so cloud-init takes it for a new machine: new host keys, and the user-data runs again"
         ));
+    }
+    if !vm.spec.hardware.devices.is_empty() {
+        let from = if holder.is_some() { ", and the present VM loses them" } else { "" };
+        notes.push(format!("it gets the devices that {} calls {}{from}", decision.name, vm.spec.hardware.devices));
     }
     if holder.is_none() && query.to.is_none() && vm.ip != was.ip {
         notes.push(format!("it gets the address {}, because it cannot have {} again", vm.ip, was.ip));

@@ -35,6 +35,7 @@ fn live(vm: &Vm) -> Observed {
         boot_order: Default::default(),
         smbios: domain_spec::smbios(vm),
         seed: false,
+        extras: Default::default(),
     };
     let mut seen = Observed { disks: here, ..all(Running, 1, Some(1)) };
     if let Some(domain) = &mut seen.domain {

@@ -2,6 +2,7 @@
 import { changeVm } from "../../actions/vms.js";
 import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
+import { cardsOf, withCards } from "../../logic/cards.js";
 import { size, sizeInput, sizeValue } from "../../logic/format.js";
 import { hasScope } from "../../logic/rights.js";
 import { settingFact } from "../../logic/settings.js";
@@ -177,30 +178,32 @@ function changeCd(vm) {
 
 /** @param {Vm} vm */
 function addCard(vm) {
-  const bridges = (ownerOf(vm)?.bridges ?? []).filter((bridge) => !vm.bridges.includes(bridge));
+  const bridges = ownerOf(vm)?.bridges ?? [];
+  const hint = "Optional. 20 puts the card into that VLAN, and +30-39 passes these with their tags.";
   return asking(
     "Add a card…",
     {
       title: "Add a card",
-      fields: [{ name: "bridge", kind: "select", label: "Bridge", options: optionsOf(bridges) }],
+      fields: [
+        { name: "bridge", kind: "select", label: "Bridge", options: optionsOf(bridges) },
+        { name: "vlans", label: "VLANs", hint },
+      ],
       submit: "Add the card",
-      run: ({ bridge }) => changeVm(vm, { bridges: [...vm.bridges, bridge] }),
+      run: ({ bridge, vlans }) => changeVm(vm, withCards(vm, [...cardsOf(vm), { bridge, vlans }])),
     },
-    bridges.length ? "" : `${vm.node} offers no further bridge.`,
+    bridges.length ? "" : `${vm.node} offers no bridge.`,
   );
 }
 
 /** @param {Vm} vm @param {number} index of the bridge */
 function removeCard(vm, index) {
-  const others = (/** @type {string[]} */ all) => all.filter((_, position) => position !== index);
+  const others = cardsOf(vm).filter((_, position) => position !== index);
   return asking("Remove…", {
     title: `Remove the card on ${vm.bridges[index]}`,
     text: "The guest loses its connections through this card.",
     submit: "Remove the card",
     risk: true,
-    // The MAC addresses are listed in the order of the bridges.
-    run: () =>
-      changeVm(vm, { bridges: others(vm.bridges), macs: vm.macs ? others(vm.macs.split(",")).join(",") : undefined }),
+    run: () => changeVm(vm, withCards(vm, others)),
   });
 }
 
@@ -257,8 +260,9 @@ export function hardwareTab(vm) {
         key: (index) => index,
         columns: [
           { title: "Network", cell: (index) => vm().bridges[index] ?? "Cluster" },
+          { title: "VLANs", isLabelled: true, cell: (index) => cardsOf(vm())[index]?.vlans },
           { title: "Address", cell: (index) => (index < 0 ? vm().ip : "set by that network") },
-          { title: "MAC address", cell: (index) => (index < 0 ? vm().mac : vm().macs?.split(",")[index] || "auto") },
+          { title: "MAC address", cell: (index) => (index < 0 ? vm().mac : (cardsOf(vm())[index]?.mac ?? "auto")) },
         ],
         actions: (index) => (index < 0 ? [] : [removeCard(vm(), index)]),
       }),
@@ -266,6 +270,7 @@ export function hardwareTab(vm) {
         ["CPUs", vm().cpus],
         ["Memory", size(vm().memory)],
         ["Memory can grow to", size(vm().memory_max ?? vm().memory)],
+        ["CD with drivers", vm().drivers_cd?.name ?? ""],
         ...store.settings.filter(({ waits }) => waits).map((setting) => settingFact(setting, vm())),
       ]),
     };

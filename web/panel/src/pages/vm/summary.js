@@ -5,7 +5,7 @@ import { labelLinks } from "../../logic/addresses.js";
 import { moment, size } from "../../logic/format.js";
 import { diskTotal } from "../../logic/order.js";
 import { replicaText } from "../../logic/replicas.js";
-import { settingFact, valueIn } from "../../logic/settings.js";
+import { hasDevice, settingFact, valueIn } from "../../logic/settings.js";
 import { resource } from "../../store/resource.js";
 import { store } from "../../store/store.js";
 import { lazy } from "../../ui/lazy.js";
@@ -13,6 +13,13 @@ import { eventList, eventsOf, factList } from "../../ui/lists.js";
 import { view } from "../../ui/view.js";
 import { editSettings, resize } from "./edit.js";
 import html from "./summary.html";
+
+/** The disks and directories of its node that a VM has. @param {Vm} vm */
+const leftOut = (vm) =>
+  (store.nodes.find(({ name }) => name === vm.node)?.devices ?? [])
+    .filter((device) => ["disk", "dir"].includes(device.kind) && hasDevice(vm, device.name))
+    .map(({ name }) => name)
+    .join(", ");
 
 /** @param {Vm} vm @returns {[string, Cell][]} */
 function facts(vm) {
@@ -24,6 +31,8 @@ function facts(vm) {
   const settings = store.settings.filter((setting) => !setting.waits && isNotable(setting));
   return [
     ...settings.map((setting) => settingFact(setting, vm)),
+    ["In the LAN", vm.status.lan_addresses?.join(", ") ?? ""],
+    ["Not in snapshots and backups", leftOut(vm)],
     ["CPUs", vm.cpus],
     ["Memory", size(vm.memory)],
     ["Disks", size(diskTotal(vm) || undefined)],

@@ -61,10 +61,10 @@ function memory({ status: { memory_used }, memory }) {
   };
 }
 
-/** The line below a row: the reason for the VM's state, and its replica. @param {Vm} vm @returns {Cell} */
+/** The line below a row: the reason for the VM's state, its addresses in the LAN, and its replica. @param {Vm} vm @returns {Cell} */
 function note(vm) {
-  const { replica } = vm.status;
-  const reason = vmReason(vm);
+  const { replica, lan_addresses: lan } = vm.status;
+  const reason = [vmReason(vm), lan && `In the LAN: ${lan.join(", ")}.`].filter(Boolean).join(" ");
   return replica ? [reason && `${reason} `, "Replica ", replicaText(replica, store.now)] : reason;
 }
 

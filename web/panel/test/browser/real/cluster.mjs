@@ -37,6 +37,13 @@ export const clusterSteps = {
     await inspect(page);
     await button(row(page, "kvm"), "Acknowledge").click();
     await sees(row(page, "kvm"), "Acknowledged");
+    await button(page, "Name a device…").click();
+    await submit(page, "Name the device", { Name: "cache", "Path of the directory": "/var/cache" });
+    await closed(page);
+    await sees(row(page, "cache"), "Directory");
+    await inspect(page);
+    await button(page, "Forget cache").click();
+    await sees(page, "No device has a name");
   },
 
   async "a laptop gets a configuration, and its key stays here"(page) {

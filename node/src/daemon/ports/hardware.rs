@@ -1,0 +1,49 @@
+//! Gives the web crate the devices and the time zones of this machine.
+
+use crate::{config::Config, devices};
+use async_trait::async_trait;
+use std::path::PathBuf;
+use tokio::task::spawn_blocking;
+use waifud_api::device::{DeviceChoice, FoundDevice};
+use waifud_model::{
+    hardware::TimeZone,
+    host::{DeviceSource, Host},
+    name::DeviceName,
+    storage::PoolKind,
+};
+use waifud_web::ports::HostHardware;
+
+#[derive(Debug)]
+pub(crate) struct MachineHardware {
+    own_dirs: Vec<PathBuf>,
+}
+
+impl MachineHardware {
+    pub(crate) fn new(config: &Config) -> Self {
+        let pools =
+            config.pools.iter().filter(|pool| pool.kind == PoolKind::Dir).map(|pool| PathBuf::from(&pool.place));
+        Self { own_dirs: pools.chain([config.node.data_dir.clone()]).collect() }
+    }
+}
+
+#[async_trait]
+impl HostHardware for MachineHardware {
+    async fn scan(&self, host: Host) -> Result<Vec<FoundDevice>, String> {
+        spawn_blocking(move || devices::scan(&host)).await.map_err(|error| error.to_string())
+    }
+
+    async fn choose(&self, host: Host, name: DeviceName, choice: DeviceChoice) -> Result<DeviceSource, String> {
+        let own_dirs = self.own_dirs.clone();
+        spawn_blocking(move || devices::choose(&host, &name, &choice, &own_dirs))
+            .await
+            .map_err(|error| error.to_string())?
+    }
+
+    fn time_zone(&self) -> TimeZone {
+        jiff::tz::TimeZone::system().iana_name().unwrap_or("UTC").parse().unwrap_or_default()
+    }
+
+    fn spell_zone(&self, zone: &TimeZone) -> Option<TimeZone> {
+        jiff::tz::TimeZone::get(&zone.to_string()).ok()?.iana_name()?.parse().ok()
+    }
+}

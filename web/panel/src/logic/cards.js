@@ -1,0 +1,17 @@
+// The network cards of a VM on bridges. The API has three lists for them, in the same order.
+
+/** @typedef {{bridge: string, mac?: string, vlans?: string}} Card */
+
+/** @param {{bridges?: string[], macs?: string, vlans?: string}} vm @returns {Card[]} */
+export function cardsOf({ bridges = [], macs = "", vlans = "" }) {
+  /** @param {string} list @param {number} index */
+  const at = (list, index) => list.split(",")[index]?.replace(/^\s*(auto|none)?\s*/, "") || undefined;
+  return bridges.map((bridge, index) => ({ bridge, mac: at(macs, index), vlans: at(vlans, index) }));
+}
+
+/** The change that gives a VM these cards. Older nodes refuse the newer lists, so it has only those that matter. @param {Vm} vm @param {Card[]} cards */
+export const withCards = (vm, cards) => ({
+  bridges: cards.map(({ bridge }) => bridge),
+  macs: vm.macs ? cards.map(({ mac }) => mac ?? "auto").join(",") : undefined,
+  vlans: vm.vlans || cards.some(({ vlans }) => vlans) ? cards.map(({ vlans }) => vlans || "none").join(",") : undefined,
+});

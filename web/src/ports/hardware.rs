@@ -1,0 +1,24 @@
+//! The port to the devices and the time zones of this node's machine.
+
+use async_trait::async_trait;
+use std::fmt;
+use waifud_api::device::{DeviceChoice, FoundDevice};
+use waifud_model::{
+    hardware::TimeZone,
+    host::{DeviceSource, Host},
+    name::DeviceName,
+};
+
+/// No call changes anything. `host` is from this node's record.
+#[async_trait]
+pub trait HostHardware: Send + Sync + fmt::Debug {
+    async fn scan(&self, host: Host) -> Result<Vec<FoundDevice>, String>;
+
+    /// What the name will stand for, or why no VM can have that device.
+    async fn choose(&self, host: Host, name: DeviceName, choice: DeviceChoice) -> Result<DeviceSource, String>;
+
+    fn time_zone(&self) -> TimeZone;
+
+    /// The zone as the machine's database spells it; none if it has no such zone.
+    fn spell_zone(&self, zone: &TimeZone) -> Option<TimeZone>;
+}

@@ -1,0 +1,111 @@
+//! `/nodes/{name}/devices`. Only the node itself can look at its devices, so it gets those requests.
+
+use super::domains::path_of;
+use crate::{
+    app::App,
+    auth::roles::Admin,
+    ops::{Author, node_change},
+    problem::Failure,
+    request::{
+        conditional::IfRevision,
+        extract::{Pair, Path, Query},
+        forward::{WHILE_ALIVE, at_node},
+        idempotency::Keyed,
+        lookup::look_up,
+    },
+    view,
+};
+use axum::{
+    Json,
+    extract::State,
+    response::{IntoResponse as _, Response},
+};
+use http::{HeaderMap, Method, Uri};
+use waifud_api::{
+    device::{DeviceChoice, FoundDevice},
+    node::Node,
+    problem::ProblemCode,
+};
+use waifud_model::{
+    command::Command,
+    host::HostCommand,
+    level,
+    name::{DeviceName, NodeName},
+};
+
+async fn find_host(app: &App, name: NodeName) -> Result<waifud_model::node::Node, Failure> {
+    // Older nodes do not know these routes.
+    app.consensus.check_level(level::THIRD).map_err(Failure::Propose)?;
+    let node = look_up(app, move |view| view::find_node(view, &name)).await?.map_err(Failure::Missing)?;
+    if node.is_witness() {
+        let detail = format!("{} is a witness, which runs no VMs", node.name);
+        return Err(Failure::Conflict { code: ProblemCode::InUse, detail, remedy: "choose another node".to_owned() });
+    }
+    Ok(node)
+}
+
+/// List the PCI devices, USB devices and disks of a node's machine, and why a VM cannot have some of them.
+#[utoipa::path(get, path = "/api/v1/nodes/{name}/devices", tag = "nodes", operation_id = "scan_devices",
+    params(("name" = String, Path)), responses((status = 200, body = Vec<FoundDevice>)))]
+pub(super) async fn scan(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Path(name): Path<NodeName>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, Failure> {
+    let node = find_host(&app, name).await?;
+    if node.id != app.node {
+        return at_node(&app, &caller, &node, Method::GET, path_of(&uri), &headers, WHILE_ALIVE).await;
+    }
+    Ok(Json(app.hardware.scan(node.host).await.map_err(|_| Failure::Panicked)?).into_response())
+}
+
+/// Name a device of a node, so that VMs can ask for it. Devices that are alike may have one name on several nodes.
+#[utoipa::path(post, path = "/api/v1/nodes/{name}/devices/{device}", tag = "nodes", operation_id = "add_device",
+    params(("name" = String, Path), ("device" = String, Path), DeviceChoice), responses((status = 200, body = Node)))]
+pub(super) async fn add(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Pair((name, device)): Pair<NodeName, DeviceName>,
+    Query(choice): Query<DeviceChoice>,
+    uri: Uri,
+    headers: HeaderMap,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let node = find_host(&app, name.clone()).await?;
+    if node.id != app.node {
+        return at_node(&app, &caller, &node, Method::POST, path_of(&uri), &headers, WHILE_ALIVE).await;
+    }
+    // The checks need the node's newest names.
+    app.consensus.linearize(crate::LINEARIZE_WITHIN).await.map_err(Failure::Linearize)?;
+    let host = find_host(&app, name.clone()).await?.host;
+    let (old, may_replace) = (host.devices.get(&device).cloned(), choice.replace);
+    let source = app.hardware.choose(host, device.clone(), choice).await.map_err(|why| Failure::Conflict {
+        code: ProblemCode::InUse,
+        detail: format!("{name} cannot give that to a VM: {why}"),
+        remedy: format!("waifuctl device scan {name}"),
+    })?;
+    if let Some(old) = old.filter(|old| *old != source && !may_replace) {
+        let detail = format!("{name} has a device {device} already: {old}");
+        let remedy = "choose another name, or put this one in its place with --replace".to_owned();
+        return Err(Failure::Conflict { code: ProblemCode::NameTaken, detail, remedy });
+    }
+    let command = |node| Command::Host(HostCommand::AddDevice(node, device, source));
+    let done = node_change::change(&app, &Author::new(caller, key), name, IfRevision::ANY, command).await?;
+    Ok(super::nodes::node_changed(done))
+}
+
+/// Take the name from a device that no VM has. The device and its data stay as they are.
+#[utoipa::path(delete, path = "/api/v1/nodes/{name}/devices/{device}", tag = "nodes", operation_id = "remove_device",
+    params(("name" = String, Path), ("device" = String, Path)), responses((status = 200, body = Node)))]
+pub(super) async fn remove(
+    Admin(caller): Admin,
+    State(app): State<App>,
+    Pair((name, device)): Pair<NodeName, DeviceName>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    let command = |node| Command::Host(HostCommand::RemoveDevice(node, device));
+    let done = node_change::change(&app, &Author::new(caller, key), name, IfRevision::ANY, command).await?;
+    Ok(super::nodes::node_changed(done))
+}
