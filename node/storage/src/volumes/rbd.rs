@@ -210,8 +210,8 @@ impl Pool for RbdPool {
     }
 
     async fn contents(&self, vm: VmId) -> Result<Contents> {
-        let (images, mut snapshots) = (self.live(vm).await?, BTreeMap::new());
-        let parts = try_join_all(images.iter().map(|image| self.parts(vm, image))).await?;
+        let (images, parts): (Vec<_>, Vec<_>) = self.live_with_parts(vm).await?.into_iter().unzip();
+        let mut snapshots = BTreeMap::new();
         for (snapshot, all) in parts.into_iter().flatten().filter_map(|part| part.of) {
             snapshots.entry(snapshot.id).or_insert((snapshot, all, 0)).2 += 1;
         }
@@ -347,8 +347,8 @@ impl Pool for RbdPool {
 
     async fn snapshot_sizes(&self, vm: VmId) -> Result<Vec<(SnapshotId, ByteSize)>> {
         let mut sizes = Vec::new();
-        for image in self.live(vm).await? {
-            let (parts, usage) = (self.parts(vm, &image).await?, self.usage(&image).await?);
+        for (image, parts) in self.live_with_parts(vm).await? {
+            let usage = self.usage(&image).await?;
             let size = |name: &String| usage.iter().find(|used| used.snapshot == *name).map(|used| used.used_size);
             sizes.extend(parts.iter().filter_map(|part| Some((part.of.as_ref()?.0.id, size(&part.name)?))));
         }

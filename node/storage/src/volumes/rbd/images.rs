@@ -92,6 +92,10 @@ pub(super) fn part_name(id: SnapshotId) -> String {
     format!("{OURS}{id}")
 }
 
+fn cannot_open(error: &VolumeError) -> bool {
+    matches!(error, VolumeError::Ceph { message, .. } if message.contains("error opening image"))
+}
+
 /// What was written to an image before one of its snapshots, or after the last.
 #[derive(Deserialize)]
 pub(super) struct Used {
@@ -201,13 +205,26 @@ impl RbdPool {
         Ok(parts)
     }
 
+    /// The images that a VM has, each with its snapshots. Another node may have renamed its own since the last list.
+    pub(super) async fn live_with_parts(&self, vm: VmId) -> Result<Vec<(Image, Vec<Part>)>> {
+        loop {
+            let images = self.live(vm).await?;
+            match try_join_all(images.iter().map(|image| self.parts(vm, image))).await {
+                Err(error) if cannot_open(&error) => {
+                    self.list().await?;
+                    if self.live(vm).await? == images {
+                        return Err(error);
+                    }
+                }
+                parts => return Ok(images.into_iter().zip(parts?).collect()),
+            }
+        }
+    }
+
     /// The images with a part of this snapshot.
     pub(super) async fn with_part(&self, vm: VmId, id: SnapshotId) -> Result<Vec<Image>> {
-        let mut found = Vec::new();
-        for image in self.live(vm).await? {
-            found.extend(self.parts(vm, &image).await?.iter().any(|part| part.name == part_name(id)).then_some(image));
-        }
-        Ok(found)
+        let all = self.live_with_parts(vm).await?.into_iter();
+        Ok(all.filter(|(_, parts)| parts.iter().any(|part| part.name == part_name(id))).map(|(one, _)| one).collect())
     }
 
     /// The name of a disk's part of a snapshot.
@@ -308,7 +325,7 @@ impl RbdPool {
         let name = image.to_string();
         // An image whose removal was interrupted is still listed, but cannot be opened.
         let parts: Vec<Part> = match self.json(&["rbd", "snap", "ls", &name]).await {
-            Err(VolumeError::Ceph { message, .. }) if message.contains("error opening image") => Vec::new(),
+            Err(error) if cannot_open(&error) => Vec::new(),
             parts => parts?,
         };
         let (ours, foreign): (Vec<_>, Vec<_>) = parts.iter().partition(|part| part.name.starts_with(OURS));
@@ -324,5 +341,44 @@ impl RbdPool {
             }
         }
         Ok(foreign.iter().map(|part| format!("{}@{}", self.spec(image), part.name)).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::{CephAccess, client::Client, names::content_of},
+        *,
+    };
+    use crate::volumes::pool::Pool as _;
+    use std::sync::Arc;
+    use waifud_model::ids::NodeId;
+
+    /// A Ceph that lists these names, and can open none of them.
+    #[derive(Debug)]
+    struct Listed(Mutex<Vec<String>>);
+
+    #[async_trait::async_trait]
+    impl Client for Listed {
+        async fn run(&self, command: &[&str], _: &[u8]) -> Result<Vec<u8>> {
+            match command[1] {
+                "ls" => Ok(serde_json::to_vec(&*lock(&self.0)).unwrap()),
+                _ => Err(failed(command, "error opening image".to_owned())),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_image_that_is_still_listed_must_open() {
+        let (vm, [own, other]) = (VmId::from_random([1; 16]), [1, 2].map(NodeId::from_random));
+        let image = Image::new(LIVE, content_of(vm, &Which::Root(0)), 0, other);
+        let ceph = Arc::new(Listed(Mutex::new(vec![image.to_string()])));
+        let access = CephAccess { user: String::new(), config: "".into(), keyring: "".into() };
+        let pool = RbdPool::new("ceph".parse().unwrap(), "vms", access, own, "".into());
+        let pool = RbdPool { client: Arc::clone(&ceph) as Arc<dyn Client>, ..pool };
+        pool.list().await.unwrap();
+        assert!(cannot_open(&pool.contents(vm).await.unwrap_err()));
+        *lock(&ceph.0) = vec![image.on(Shelf::Trash).to_string()];
+        assert!(pool.contents(vm).await.unwrap().disks.is_empty());
     }
 }
