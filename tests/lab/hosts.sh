@@ -196,8 +196,8 @@ discard() {
 		kill -KILL "$pid" 2> /dev/null || true
 		await 60 "the end of $directory" not holder_of "$(basename "$directory")"
 	done
-	# This fails if there are none, or if another lab has left its own.
-	mv --no-target-directory "$lab/n1/$capabilities" "$known_capabilities" 2> /dev/null || true
+	# The known ones are outdated after each installation of a part of QEMU. This fails if there are none.
+	cp --archive --update "$lab/n1/$capabilities/." "$known_capabilities" 2> /dev/null || true
 	rm -rf "$(realpath "$lab")" "$lab"
 	rmdir "$(dirname "$lab")" 2> /dev/null || true # other labs may use it
 }
