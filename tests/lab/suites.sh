@@ -14,7 +14,7 @@ machine=(tests/lab/{machine.sh,machine-image.sh,kernel-options,debian})
 hosts=(tests/lab/hosts.sh tests/src/{lab,cluster.rs})
 
 # These keep all cores busy, so only one of them runs at a time.
-parallel=(unit sample simulation daemons guests incidents)
+parallel=(unit sample simulation daemons guests moving ceph incidents)
 
 # With the whole workspace, because cargo would compile the dependencies again with other features for one crate.
 cargo_test() { cargo test --workspace --locked --no-fail-fast "$@"; }
@@ -33,8 +33,15 @@ sample() {
 	"$(tests/lab/build.sh)/waifud-sim" --seeds 4 --first 1000
 }
 
+# With more tests at once, idle daemons and guests take the CPUs from those that work.
+with_guests() { RUST_TEST_THREADS=$(($(nproc) + 1)) cargo_test --test guests -- "$@"; }
+moving_tests=(moves:: move_faults:: replicas::)
+
 suite guests always 20
-guests() { cargo_test --test guests -- --skip life:: --skip ceph:: --skip datasources:: --skip panel:: --skip windows::; }
+guests() {
+	local others=(life:: ceph:: datasources:: panel:: windows:: "${moving_tests[@]}")
+	with_guests "${others[@]/#/--skip=}"
+}
 
 suite daemons always 10
 daemons() { cargo_test --test daemons -- --skip creates:: --skip openapi::; }
@@ -45,19 +52,24 @@ simulation() { cargo_test --test simulation; }
 suite alerts always 1
 alerts() { tests/lab/contract.sh alerts; }
 
-on_ceph=('node/storage/src/volumes/rbd*' node/storage/src/volumes/pools/sharing.rs)
-suite zfs slow 35 node/storage/src/volumes "${on_ceph[@]/#/:!}" tests/lab/{pools.sh,zfs/prepare.sh} "${machine[@]}"
+suite moving slow 20 {consensus,consensus/model,ctl,gossip,node,node/storage,node/mesh,web,web/api}/src node/templates \
+	tests/lab/'tiny*' tests/tests/guests/{moves,move_faults,replicas}.rs "${hosts[@]}"
+moving() { with_guests "${moving_tests[@]}" --skip datasources::; }
+
+not_ceph=(':!node/storage/src/volumes/rbd*' ':!node/storage/src/volumes/pools/sharing.rs')
+suite zfs slow 35 node/storage/src/volumes "${not_ceph[@]}" tests/lab/{pools.sh,zfs/prepare.sh} "${machine[@]}"
 zfs() { tests/lab/pools.sh zfs --quick; }
 
-suite ceph slow 20 node/storage/src/volumes node/src/{hypervisor,jobs} node/templates web/src/ops/{failover,takeover}.rs \
+suite ceph slow 25 node/storage/src/volumes node/src/{hypervisor,jobs} node/templates web/src/ops/{failover,takeover}.rs \
 	tests/lab/{ceph,pools}.sh 'tests/tests/guests/ceph*'
 ceph() {
 	tests/lab/install.sh --for ceph
 	tests/lab/pools.sh ceph
-	RUST_TEST_THREADS=3 cargo_test --test guests ceph::
+	with_guests ceph::
 }
 
-stock_inputs=(node/{Cargo.toml,package,storage/src,templates} node/src/{hypervisor,jobs} tests/lab/{stock,stock.sh} "${machine[@]}")
+stock_inputs=(node/{Cargo.toml,package,storage/src,templates} node/src/{hypervisor,jobs} "${not_ceph[@]}"
+	tests/lab/{stock,stock.sh} "${machine[@]}")
 suite stock_12 slow 20 "${stock_inputs[@]}"
 stock_12() { tests/lab/stock.sh bookworm short access check; }
 
@@ -75,13 +87,14 @@ suite windows slow 20 node/src/{hypervisor,jobs/firmware.rs} node/templates web/
 	tests/lab/{probe,probe-image.sh} 'tests/tests/guests/windows*'
 windows() { cargo_test --test guests windows::; }
 
-suite libvirt slow 15 node/src/{hypervisor,net,reconcile} node/{storage/src,templates,tests} tests/lab/{contract.sh,hosts.sh,'tiny*'}
+suite libvirt slow 15 node/src/{hypervisor,net,reconcile} node/{storage/src,templates,tests} "${not_ceph[@]}" \
+	tests/lab/{contract.sh,hosts.sh,'tiny*'}
 libvirt() { tests/lab/contract.sh libvirt; }
 
-suite pools slow 5 node/storage/src/volumes tests/lab/pools.sh
+suite pools slow 5 node/storage/src/volumes "${not_ceph[@]}" tests/lab/pools.sh
 pools() { tests/lab/pools.sh files; }
 
-suite upgrade slow 30 consensus/{model/src,src} gossip/src node/{backup,storage}/src "${on_ceph[@]/#/:!}" node/src/backups tests/released \
+suite upgrade slow 30 consensus/{model/src,src} gossip/src node/{backup,storage}/src "${not_ceph[@]}" node/src/backups tests/released \
 	tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases}.rs
 upgrade() { tests/lab/upgrade.sh; }
 

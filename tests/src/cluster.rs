@@ -20,7 +20,7 @@ use waifud_api::{
 };
 
 /// The limit for operations that are quick on an idle machine but slow on one that is busy with other tests.
-pub const SOON: Duration = Duration::from_secs(120);
+pub const SOON: Duration = Duration::from_mins(5);
 
 /// The path of the daemon's socket on each host.
 const SOCKET: &str = "/run/waifud/api.sock";

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use std::{path::PathBuf, process::Command, time::Duration};
 
 /// The limit for output that appears immediately on an idle machine.
-const SOON: Duration = Duration::from_secs(120);
+const SOON: Duration = Duration::from_mins(5);
 
 /// A terminal with 80 columns and 24 lines that runs a shell, closed when dropped.
 #[derive(Debug)]

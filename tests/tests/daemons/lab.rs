@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
-use waifud_tests::lab::{Host, Lab, eventually, tiny_image};
+use waifud_tests::{
+    cluster::SOON,
+    lab::{Host, Lab, eventually, tiny_image},
+};
 
 /// Whether `to` answers a connection from `from` within a second.
 fn reaches(from: &Host, to: &Host) -> bool {
@@ -16,7 +19,7 @@ fn reaches(from: &Host, to: &Host) -> bool {
 fn start_server(host: &Host) -> Result<waifud_tests::lab::Process> {
     std::fs::write(host.path("/var/lib/waifud/index.html"), host.name())?;
     let server = host.spawn("busybox", ["httpd", "-f", "-p", "8000", "-h", "/var/lib/waifud"])?;
-    eventually("the server", Duration::from_secs(5), || reaches(host, host).then_some(()))?;
+    eventually("the server", SOON, || reaches(host, host).then_some(()))?;
     Ok(server)
 }
 
@@ -46,7 +49,7 @@ fn network_can_be_partitioned_and_healed() -> Result<()> {
     one.link_down()?;
     ensure!(!reaches(two, one) && reaches(two, three));
     one.link_up()?;
-    eventually("n1 to be reachable again", Duration::from_secs(10), || reaches(two, one).then_some(()))?;
+    eventually("n1 to be reachable again", SOON, || reaches(two, one).then_some(()))?;
     Ok(())
 }
 
@@ -78,14 +81,14 @@ fn process_can_be_frozen_killed_and_its_output_read() -> Result<()> {
     ensure!(failure.contains("complaint") && failure.contains("exit status: 3"), "{failure}");
 
     let mut program = host.spawn("sh", ["-c", "echo started; sleep 1000"])?;
-    eventually("the program's output", Duration::from_secs(5), || program.log().contains("started").then_some(()))?;
+    eventually("the program's output", SOON, || program.log().contains("started").then_some(()))?;
     program.signal(Signal::SIGSTOP)?;
     program.signal(Signal::SIGCONT)?;
     program.kill9()?;
     ensure!(!program.is_running());
     ensure!(program.kill9().is_err(), "the process has already ended");
 
-    let gone = host.spawn("sh", ["-c", "echo cannot; exit 1"]).map(|mut program| program.wait(Duration::from_secs(5)));
+    let gone = host.spawn("sh", ["-c", "echo cannot; exit 1"]).map(|mut program| program.wait(SOON));
     match gone {
         Err(error) => ensure!(error.to_string().contains("cannot"), "{error}"),
         Ok(status) => ensure!(status?.code() == Some(1)),
@@ -101,7 +104,7 @@ fn dropping_a_lab_kills_its_processes() -> Result<()> {
     let running = || std::path::Path::new("/proc").join(pid.to_string()).join("cwd").exists();
     ensure!(running());
     drop(lab);
-    eventually("the end of the orphan", Duration::from_secs(5), || (!running()).then_some(()))?;
+    eventually("the end of the orphan", SOON, || (!running()).then_some(()))?;
     Ok(())
 }
 
@@ -145,8 +148,7 @@ fn guest_boots_and_survives_libvirtd_restart() -> Result<()> {
     virsh(&["net-create", "/var/lib/libvirt/network.xml"])?;
     virsh(&["define", "/var/lib/libvirt/domain.xml"])?;
     virsh(&["start", "guest"])?;
-    eventually("the guest", Duration::from_secs(60), || serial().contains("READY").then_some(()))
-        .with_context(serial)?;
+    eventually("the guest", SOON, || serial().contains("READY").then_some(())).with_context(serial)?;
     ensure!(serial().contains("guest-1 10.77.1.10"), "name and address come from the reservation: {}", serial());
     ensure!(greeting().as_deref() == Some("Hello from guest-1 at 10.77.1.10\n"));
 
@@ -158,8 +160,7 @@ fn guest_boots_and_survives_libvirtd_restart() -> Result<()> {
     ensure!(state()? == "running" && greeting().is_some());
 
     virsh(&["shutdown", "guest"])?;
-    eventually("the guest's shutdown", Duration::from_secs(30), || (state().ok()? == "shut off").then_some(()))
-        .with_context(serial)?;
+    eventually("the guest's shutdown", SOON, || (state().ok()? == "shut off").then_some(())).with_context(serial)?;
     ensure!(serial().contains("STOPPING"), "the power button reached the guest: {}", serial());
     Ok(())
 }

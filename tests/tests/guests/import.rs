@@ -6,7 +6,6 @@ use super::{
     support::{ctl, refused, says, until},
 };
 use anyhow::{Context as _, Result, ensure};
-use std::fs;
 use waifud_model::observed::VmState;
 use waifud_tests::{
     cluster::{Cluster, WITH_GUESTS, wait},
@@ -159,11 +158,13 @@ async fn running(cluster: &mut Cluster) -> Result<()> {
 /// A domain with UEFI, SATA and an emulated card, whose disks are empty.
 async fn stopped(cluster: &Cluster) -> Result<()> {
     let host = cluster.host(2);
-    let variables = fs::read(host.path(VARIABLES))?;
+    // waifud adds a variable of its own, so only the owners of the keys are compared.
+    let keys = |file: &str| host.exec("grep", ["-aoE", "SnakeOil|Microsoft", file]);
+    let own_keys = keys(VARIABLES)?;
     ctl(cluster, 2, &["import", "libvirt", "office", "--yes"])?;
     let id = until(&cluster.client(1), "office", VmState::Stopped).await?.id.to_string();
-    assert!(fs::read(host.path(&format!("/var/lib/libvirt/qemu/nvram/{id}_VARS.fd")))? == variables);
     ctl(cluster, 1, &["start", "office"])?;
+    assert_eq!(keys(&format!("/var/lib/libvirt/qemu/nvram/{id}_VARS.fd"))?, own_keys);
     let xml = virsh(host, &["dumpxml", &id])?;
     assert!(["bus='sata'", "type='e1000e'", "secure='yes'"].iter().all(|part| xml.contains(part)), "{xml}");
     ctl(cluster, 1, &["stop", "office", "--force"])?;

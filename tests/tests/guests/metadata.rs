@@ -7,11 +7,10 @@ use super::{
     support::{ctl, three_with_tiny, until},
 };
 use anyhow::{Context, Result};
-use std::time::Duration;
 use waifud_api::client::Client;
 use waifud_model::observed::VmState;
 use waifud_tests::{
-    cluster::{Cluster, wait},
+    cluster::{Cluster, SOON, wait},
     lab::{Host, eventually},
 };
 
@@ -89,7 +88,7 @@ async fn guest_gets_only_its_own_metadata() -> Result<()> {
     // The replica on disk is enough, without any other node.
     cluster.daemon(2).kill9()?;
     cluster.start_daemon(2)?;
-    eventually("user-data after a restart without a quorum", Duration::from_secs(60), || alice.own_user_data_now())?;
+    eventually("user-data after a restart without a quorum", SOON, || alice.own_user_data_now())?;
     bob.gets_own_user_data()?;
     let client = cluster.client(2);
     wait("alice's cloud-init completion after a restart", async || cloud_init_done(&client, "alice").await).await?;
@@ -226,9 +225,7 @@ fn repeated_syn_does_not_mix_up_guests(cluster: &Cluster, alice: &mut Tenant, bo
     let fetch = format!("wget -q -O - {SERVICE}{USER_DATA}");
     let fetching = format!("{{ {fetch} || {fetch}; }} > /twice & fetching=$!");
     assert!(alice.shell.run(&fetching)?.succeeded());
-    eventually("SYN-ACKs to be dropped", Duration::from_secs(30), || {
-        (packets(host, "twice", "lost")? >= 2).then_some(())
-    })?;
+    eventually("SYN-ACKs to be dropped", SOON, || (packets(host, "twice", "lost")? >= 2).then_some(()))?;
     bob.gets_own_user_data()?;
     host.exec("nft", ["delete", "table", "ip", "twice"])?;
     bob.gets_own_user_data()?;

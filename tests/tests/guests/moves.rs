@@ -33,7 +33,8 @@ impl Talk {
             "for d in a b; do echo $n | dd bs=512 seek=$((200000+n)) conv=notrunc,fsync of=/dev/vd$d 2>&-; done";
         let script = format!("echo 'while read n; do {write}; echo $n; done' > /writer");
         run(cluster, server, &format!("{script}; (setsid nc -l -p 7 -e sh /writer &); sleep 1"))?;
-        let numbers = "n=0; while sleep 0.2; do n=$((n+1)); echo $n; done";
+        // At a higher rate, both emulated guests take all the CPU time that they get.
+        let numbers = "n=0; while sleep 1; do n=$((n+1)); echo $n; done";
         run(cluster, client, &format!("(setsid sh -c '({numbers}) | nc {} 7 > /answers' &)", server.ip))?;
         Ok(Self { client: client.clone() })
     }

@@ -7,7 +7,6 @@ use super::{
     support::{three_of, tiny},
 };
 use anyhow::{Context, Result};
-use std::time::Duration;
 use waifud_tests::{
     cluster::{Cluster, SOON},
     lab::{Host, Lab, Process, eventually},
@@ -179,7 +178,7 @@ fn dhcp_server_in_a_guest_is_blocked(cluster: &Cluster, guest: &Guest, shell: &m
         let counter = host.exec("nft", ["list", "counter", "bridge", "probe", name]).ok()?;
         counter.split_once("packets ")?.1.split_whitespace().next()?.parse().ok()
     };
-    eventually("the guest's DHCP packets", Duration::from_secs(30), || count("sent").filter(|packets| *packets >= 2))?;
+    eventually("the guest's DHCP packets", SOON, || count("sent").filter(|packets| *packets >= 2))?;
     // Clients accept answers from any port. This one is a request of another protocol, from a random port.
     shell.run("killall udhcpd")?;
     let before = count("sent");

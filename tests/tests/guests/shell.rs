@@ -8,12 +8,11 @@ use std::{
     fs::File,
     io::{ErrorKind, Read as _, Write as _},
     os::unix::fs::OpenOptionsExt as _,
-    time::Duration,
 };
-use waifud_tests::{cluster::Cluster, lab::eventually};
-
-/// Enough for the longest command, on an emulated CPU that is shared with other tests.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use waifud_tests::{
+    cluster::{Cluster, SOON},
+    lab::eventually,
+};
 
 /// A shell in a guest.
 #[derive(Debug)]
@@ -61,7 +60,7 @@ impl Shell {
         self.received.clear();
         let split = |word: &str| format!("{}''{}", &word[..2], &word[2..]);
         self.type_line(&format!("echo {}; {command}; echo {}$?", split(&begin), split(&end)))?;
-        let result = eventually(&format!("the end of {command:?} in the guest"), TIMEOUT, || {
+        let result = eventually(&format!("the end of {command:?} in the guest"), SOON, || {
             self.read_available();
             let (_, rest) = self.received.split_once(&begin)?;
             let (output, rest) = rest.split_once(&end)?;

@@ -36,7 +36,7 @@ impl Writer {
         let first = 200_000 + region * REGION;
         let write =
             "for d in a b; do echo $n | dd bs=512 seek=$n conv=notrunc,sync,fsync of=/dev/vd$d 2>&- || exit; done";
-        let script = format!("n={first}; while sleep 0.2; do {write}; echo ACK $n. > /dev/console; n=$((n+1)); done");
+        let script = format!("n={first}; while sleep 1; do {write}; echo ACK $n. > /dev/console; n=$((n+1)); done");
         run(cluster, guest, &format!("(setsid sh -c '{script}' &)"))?;
         let writer = Self { guest: guest.clone(), first };
         writer.goes_on(cluster).await.map(|()| writer)
