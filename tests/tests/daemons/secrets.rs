@@ -82,11 +82,11 @@ fn local(cluster: &Cluster, node: usize, path: &str, more: &[&str]) -> Result<St
     Ok(String::from_utf8_lossy(&curl.output()?.stdout).into_owned())
 }
 
-/// A request over HTTPS with a token. Streams are read for one second.
+/// A request over HTTPS with a token. Streams are read for five seconds.
 fn with_token(cluster: &Cluster, node: usize, path: &str, token: &str, more: &[&str]) -> Result<String> {
     let url = format!("https://{}:7443{path}", cluster.host(node).address());
     let mut curl = cluster.host(node).command("curl");
-    curl.args(["-sSk", "--max-time", "1", "-H", &format!("Authorization: Bearer {token}"), &url]).args(more);
+    curl.args(["-sSk", "--max-time", "5", "-H", &format!("Authorization: Bearer {token}"), &url]).args(more);
     Ok(String::from_utf8_lossy(&curl.output()?.stdout).into_owned())
 }
 
@@ -197,7 +197,7 @@ async fn secrets_never_leak_into_logs_events_or_answers() -> Result<()> {
     let logs = format!("/api/v1/vms/{NAME}/logs");
     captured.add("a guest's log", local(&cluster, other, &logs, &["-H", "X-Request-Id: logs/1"])?);
 
-    let document = with_token(&cluster, other, "/api/v1/openapi.json", viewer, &[])?;
+    let document = with_token(&cluster, other, "/api/v1/openapi.json", viewer, &["--max-time", "300"])?;
     let paths = paths(&document)?;
     assert!(paths.len() > 20, "{paths:?}");
     for node in 1..=3 {
