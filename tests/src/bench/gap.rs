@@ -10,8 +10,9 @@ use std::{
 };
 use tokio::{sync::mpsc, task::JoinSet};
 
-/// The time between two writes, which is also the resolution of the measurement.
-const EVERY: Duration = Duration::from_millis(5);
+/// The time between two writes, which is also the resolution of the measurement. On a busy machine, a debug build would
+/// never catch up with the higher rate.
+const EVERY: Duration = Duration::from_millis(if cfg!(debug_assertions) { 50 } else { 5 });
 /// The warm-up time before the leader ends.
 const BEFORE: Duration = Duration::from_millis(200);
 /// If no write is acknowledged for this long, the measurement fails.
