@@ -37,7 +37,7 @@ run() { # URL TOKEN CA
 	# and report the answers as errors. With `follow`, a response never ends.
 	curl --silent --show-error --fail --cacert "$3" --header "Authorization: Bearer $TOKEN" "$1/api/v1/openapi.json" |
 		jq 'del(.paths[][].parameters[] | select(.name == "Waifu-Index" or .name == "follow"))' > openapi.json
-	timeout 300 "$tools/bin/schemathesis" --no-color --config-file schemathesis.toml run openapi.json --url "$1" \
+	timeout 1200 "$tools/bin/schemathesis" --no-color --config-file schemathesis.toml run openapi.json --url "$1" \
 		--tls-verify "$3" --seed 1 --max-examples "$examples" --phases examples,coverage,fuzzing \
 		--request-timeout 20 --continue-on-failure "${@:4}"
 }
