@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # bench.sh [ARGS]: installs the benchmark's dependencies, builds optimised programs, runs the benchmark and prints its tables.
-# ARGS are passed to waifud-bench: --only writes,records,guests,images,metadata,names,mesh selects parts.
-# Backups beside restic are an example of their crate. They run first, unless parts are selected; --only backup runs them alone.
+# ARGS are passed to waifud-bench: --only writes,records,guests,backups,images,metadata,names,mesh selects parts.
 #
 #   bench.sh            takes some minutes and needs an otherwise idle machine
 #   bench.sh --smoke    takes one or two minutes with the tests' programs: checks that the benchmark works
@@ -17,16 +16,6 @@ profile=${WAIFUD_BENCH_PROFILE:-fast}
 [[ " $* " != *" --smoke "* ]] || profile=dev
 
 tests/lab/install.sh --for bench
-if [[ " $* " == *" --only backup "* || " $* " != *" --only"* ]]; then
-	if [ "$profile" = dev ]; then
-		# With the whole workspace, so that the dependencies have the features that the tests were built with.
-		cargo build --quiet --locked --workspace --example beside_restic
-		"${CARGO_TARGET_DIR:-target}/debug/examples/beside_restic" --smoke
-	else
-		cargo run --quiet --locked --profile "$profile" --package waifud-backup --example beside_restic
-	fi
-	[[ " $* " != *" --only backup "* ]] || exit 0
-fi
 tests/lab/tiny-image.sh > /dev/null
 if [ "$profile" = dev ]; then
 	programs=$(tests/lab/build.sh)

@@ -52,8 +52,8 @@ simulation() { cargo_test --test simulation; }
 suite alerts always 1
 alerts() { tests/lab/contract.sh alerts; }
 
-suite moving slow 20 {consensus,consensus/model,ctl,gossip,node,node/storage,node/mesh,web,web/api}/src node/templates \
-	tests/lab/'tiny*' tests/tests/guests/{moves,move_faults,replicas}.rs "${hosts[@]}"
+suite moving slow 20 {consensus,consensus/model,ctl,gossip,node,web,web/api}/src node/{backup,mesh,metadata,storage,tasks}/src \
+	node/templates tests/lab/'tiny*' tests/tests/guests/{cells,guest,moves,move_faults,replicas,shell,support}.rs "${hosts[@]}"
 moving() { with_guests "${moving_tests[@]}" --skip datasources::; }
 
 not_ceph=(':!node/storage/src/volumes/rbd*' ':!node/storage/src/volumes/pools/sharing.rs')
@@ -119,7 +119,7 @@ tools() { tests/lab/contract.sh tools; }
 suite packages slow 10 {ctl,node}/Cargo.toml node/{package,docs/waifud.example.toml} node/src/{cli,cluster,daemon,guests,host,listeners} 'tests/lab/package*'
 packages() { tests/lab/package-test.sh; }
 
-suite bench slow 10 node/backup/examples tests/lab/bench.sh tests/src/{bench,bin/waifud-bench.rs} "${hosts[@]}"
+suite bench slow 10 tests/lab/bench.sh tests/src/{bench,bin/waifud-bench.rs} "${hosts[@]}"
 bench() { tests/lab/bench.sh --smoke; }
 
 suite boringtun slow 5 node/mesh

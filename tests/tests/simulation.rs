@@ -43,7 +43,7 @@ fn invariants_hold_under_random_faults() {
 
 #[test]
 fn ledger_of_the_whole_product_holds() {
-    for (scenario, seeds) in [("--ledger", "8"), ("--moves", "16"), ("--replicas", "4")] {
+    for (scenario, seeds) in [("--ledger", "8"), ("--moves", "16"), ("--replicas", "4"), ("--backups", "4")] {
         let output = simulate(&[scenario, "--seeds", seeds]);
         println!("{}", output_text(&output));
         assert!(output.status.success(), "{}", output_text(&output));

@@ -61,7 +61,7 @@ impl Control {
         self.shared.cancelled.store(true, Relaxed);
     }
 
-    /// The bytes done and the bytes in total, without holes. Each operation starts again at zero; pruning reports none.
+    /// The bytes done and the bytes in total, without holes and what is skipped. Each operation starts again at zero; pruning reports none.
     pub fn progress(&self) -> (u64, u64) {
         (self.shared.done.load(Relaxed), self.shared.total.load(Relaxed))
     }

@@ -8,12 +8,14 @@ use std::{
 use waifud_common::mutex::lock;
 
 use crate::{
-    Access, AnyRepository, BackupError, Control, GuestFiles, NewBackup, Pruned, Repositories, Result, Stored, TAG,
-    WriteAt, restic::Id,
+    Access, AnyRepository, BackupError, CORRECTED, Control, GuestFiles, NewBackup, NewFile, Pruned, Repositories,
+    Result, Stored, TAG, WriteAt, parent::Turns, restic::Id,
 };
 
 /// The parts of a file that are no holes, by their offsets.
 pub type Parts = BTreeMap<u64, Vec<u8>>;
+
+type Files = BTreeMap<String, Parts>;
 
 /// Every location leads to it. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -23,8 +25,9 @@ pub struct FakeTarget(Arc<Mutex<State>>);
 struct State {
     /// None until the repository is created.
     password: Option<String>,
-    backups: BTreeMap<String, (Stored, BTreeMap<String, Parts>)>,
+    backups: BTreeMap<String, (Stored, Files)>,
     made: u64,
+    skipped: u64,
     /// What forgotten backups still take.
     unused: u64,
     is_away: bool,
@@ -45,6 +48,16 @@ impl FakeTarget {
         lock(&self.0).backups.get(id).map(|(_, files)| files.clone())
     }
 
+    /// How many parts were taken from earlier backups.
+    pub fn skipped(&self) -> u64 {
+        lock(&self.0).skipped
+    }
+
+    /// Whether a backup has the tag [`CORRECTED`].
+    pub fn has_corrected(&self) -> bool {
+        lock(&self.0).backups.values().any(|(stored, _)| stored.tags.iter().any(|tag| tag == CORRECTED))
+    }
+
     fn reach(&self) -> Result<MutexGuard<'_, State>> {
         Some(lock(&self.0)).filter(|state| !state.is_away).ok_or(BackupError::Unreachable("injected: away".to_owned()))
     }
@@ -53,6 +66,31 @@ impl FakeTarget {
         let state = self.reach()?;
         Ok(state.backups.get(id).ok_or_else(|| BackupError::NoBackup(id.to_owned()))?.1.get(name).cloned())
     }
+}
+
+/// Gives the unchanged parts the parent's bytes, and counts those that a real repository would not have read. Each part stands
+/// for a chunk. Returns none if one differs whose turn it is.
+fn inherit(
+    mut contents: Files,
+    files: &[NewFile],
+    (stored, old): &(Stored, Files),
+    now_ms: u64,
+) -> Option<(Files, u64)> {
+    let (turns, mut skipped) = (Turns::between(stored.time_ms, now_ms), 0);
+    for file in files {
+        let Some((changed, old)) = file.changed.as_ref().zip(old.get(&file.name)) else { continue };
+        for (number, (start, part)) in (0..).zip(contents.get_mut(&file.name)?) {
+            if changed.iter().all(|range| range.end <= *start || range.start >= start + part.len() as u64) {
+                let known = old.get(start).cloned().unwrap_or_else(|| vec![0; part.len()]);
+                if turns.include(number) && *part != known {
+                    return None;
+                }
+                skipped += u64::from(!turns.include(number));
+                *part = known;
+            }
+        }
+    }
+    Some((contents, skipped))
 }
 
 impl Repositories for FakeTarget {
@@ -88,24 +126,31 @@ impl AnyRepository for FakeTarget {
         Ok(all)
     }
 
-    fn store(&self, NewBackup { host, time_ms, mut tags, files }: NewBackup, control: &Control) -> Result<Stored> {
+    fn store(&self, new: NewBackup, control: &Control) -> Result<Stored> {
+        let NewBackup { host, time_ms, mut tags, mut files, parent } = new;
         let mut state = self.reach()?;
         if state.is_full {
             return Err(BackupError::Full("injected: the target".to_owned()));
         }
-        let (mut size, mut added, mut contents) = (0, 0, BTreeMap::new());
-        for mut file in files {
+        let mut contents = BTreeMap::new();
+        for file in &mut files {
             let mut parts = Parts::new();
-            for range in file.data {
+            for range in &file.data {
                 let mut part = vec![0; (range.end - range.start) as usize];
                 let read = file.reader.read_exact_at(&mut part, range.start);
                 read.map_err(|error| BackupError::Source(error.to_string()))?;
-                added += part.len() as u64;
                 parts.insert(range.start, part);
             }
-            size += file.size;
-            contents.insert(file.name, parts);
+            contents.insert(file.name.clone(), parts);
         }
+        if let Some(parent) = parent.and_then(|id| state.backups.get(&id)) {
+            match inherit(contents.clone(), &files, parent, time_ms) {
+                Some((inherited, skipped)) => (contents, state.skipped) = (inherited, state.skipped + skipped),
+                None => tags.push(CORRECTED.to_owned()),
+            }
+        }
+        let size = files.iter().map(|file| file.size).sum();
+        let added = contents.values().flat_map(Parts::values).map(|part| part.len() as u64).sum();
         control.check()?;
         tags.push(TAG.to_owned());
         tags.sort();

@@ -13,6 +13,7 @@ pub mod fake;
 mod guest;
 pub mod notify;
 mod parallel;
+mod parent;
 mod prune;
 mod repository;
 mod restic;
@@ -28,8 +29,9 @@ pub use any::{AnyRepository, Repositories, Restic, WriteAt};
 pub use control::Control;
 pub use error::BackupError;
 pub use guest::{Entry, GuestFiles, Partition};
+pub use parent::COMPARED_WITHIN;
 pub use prune::Pruned;
 pub use repository::{Repository, Stored, TAG};
-pub use store::{NewBackup, NewFile, ReadAt};
+pub use store::{CORRECTED, NewBackup, NewFile, ReadAt};
 
 type Result<T, E = BackupError> = std::result::Result<T, E>;

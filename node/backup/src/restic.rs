@@ -10,7 +10,7 @@ pub(crate) mod lock;
 pub(crate) mod pack;
 pub(crate) mod rustic;
 
-use std::{fmt, sync::LazyLock};
+use std::{collections::BTreeSet, fmt, ops::Range, sync::LazyLock};
 
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -74,6 +74,11 @@ impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::parse(&String::deserialize(deserializer)?).ok_or_else(|| serde::de::Error::custom("not an id"))
     }
+}
+
+/// The numbers of the chunks that these ranges touch.
+pub(crate) fn chunk_numbers(ranges: &[Range<u64>]) -> BTreeSet<u64> {
+    ranges.iter().flat_map(|range| range.start / CHUNK..range.end.div_ceil(CHUNK)).collect()
 }
 
 pub(crate) fn is_zero(data: &[u8]) -> bool {

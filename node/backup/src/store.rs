@@ -1,7 +1,7 @@
 //! Makes a backup. The snapshot file is written last, so a backup either is complete or does not exist.
 //!
-//! Every range that may hold data is read and hashed each time; nothing is skipped because it looks unchanged. Holes are
-//! neither read nor hashed.
+//! Every range that may hold data is read and hashed, unless a [parent](crate::parent) has it. Holes are neither read nor
+//! hashed.
 
 use std::{collections::BTreeSet, fmt, io, mem, ops::Range, os::unix::fs::FileExt, sync::Mutex, time::Duration};
 
@@ -11,8 +11,9 @@ use waifud_common::mutex::lock;
 use crate::{
     BackupError, Control, Repository, Result, Stored,
     parallel::in_order,
+    parent::{Parent, Unchanged},
     restic::{
-        CHUNK, Id, ZEROS,
+        CHUNK, Id, ZEROS, chunk_numbers,
         index::{BlobKind, Index},
         is_zero,
         lock::Lock,
@@ -25,6 +26,9 @@ use crate::{
 /// How long writing the snapshot file may take. It is not cancelled, because the caller must learn whether it exists.
 const SAVING: Duration = Duration::from_secs(90);
 
+/// The tag of a backup that has read everything, because a chunk differed from its parent although it had not changed.
+pub const CORRECTED: &str = "corrected";
+
 #[derive(Debug)]
 pub struct NewBackup {
     /// The name of the VM. restic shows it as the host.
@@ -35,6 +39,8 @@ pub struct NewBackup {
     pub tags: Vec<String>,
     /// They lie at the root of the snapshot.
     pub files: Vec<NewFile>,
+    /// The id of the backup that [`NewFile::changed`] refers to.
+    pub parent: Option<String>,
 }
 
 /// A disk or a document.
@@ -45,6 +51,8 @@ pub struct NewFile {
     pub size: u64,
     /// The sorted ranges that may hold data. All else is stored as zeros and never read: no range means an empty disk.
     pub data: Vec<Range<u64>>,
+    /// The ranges outside which it equals the parent's file with this name, if that is known.
+    pub changed: Option<Vec<Range<u64>>>,
     /// Is asked for at most 4 MiB at a time, by one thread at a time.
     pub reader: Box<dyn ReadAt>,
 }
@@ -71,8 +79,12 @@ impl ReadAt for std::fs::File {
 
 impl NewFile {
     pub fn of_bytes(name: &str, bytes: Vec<u8>) -> Self {
-        let size = bytes.len() as u64;
-        Self { name: name.to_owned(), size, data: std::iter::once(0..size).collect(), reader: Box::new(bytes) }
+        Self::whole(name, bytes.len() as u64, Box::new(bytes))
+    }
+
+    /// A file that has no holes, and is read completely.
+    pub fn whole(name: &str, size: u64, reader: Box<dyn ReadAt>) -> Self {
+        Self { name: name.to_owned(), size, data: std::iter::once(0..size).collect(), changed: None, reader }
     }
 }
 
@@ -89,14 +101,23 @@ impl Repository {
         check(&new.files)?;
         let time = i64::try_from(new.time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let time = time.ok_or_else(|| BackupError::Other("the time of the backup is invalid".to_owned()))?;
-        control.begin(new.files.iter().flat_map(|file| &file.data).map(|range| range.end - range.start).sum());
         self.check_identity(control)?;
         let lock = Lock::shared(self, control)?;
         let index = Index::load(self, control)?;
+        let parent = new.parent.as_ref().map(|id| Parent::load(self, &index, id, new.time_ms, control));
+        let mut parent = parent.transpose()?.flatten();
         let packer = Packer::new(self, &index, &lock);
         let mut pack = || {
-            let sources = mem::take(&mut new.files).into_iter();
-            let files = sources.map(|file| store_file(file, &packer, control)).collect::<Result<Vec<File>>>()?;
+            let mut sources = mem::take(&mut new.files);
+            let files = loop {
+                let unchanged = |file| parent.as_ref().map(|parent| parent.unchanged(file, &index)).unwrap_or_default();
+                let unchanged: Vec<_> = sources.iter().map(unchanged).collect();
+                match store_files(&mut sources, &unchanged, &packer, control)? {
+                    Some(files) => break files,
+                    None => parent = None,
+                }
+                new.tags.push(CORRECTED.to_owned());
+            };
             let tree = rustic::encode_tree(&files, time)?;
             let id = Id::of(&tree);
             packer.add(BlobKind::Tree, id, &tree, &mut Compression::default(), control)?;
@@ -139,11 +160,37 @@ struct Buffers {
     compression: Compression,
 }
 
-fn store_file(file: NewFile, packer: &Packer<'_>, control: &Control) -> Result<File> {
-    let NewFile { name, size, data, reader } = file;
+/// Returns none if a chunk that was compared differs from the parent's.
+fn store_files(
+    sources: &mut [NewFile],
+    unchanged: &[Unchanged],
+    packer: &Packer<'_>,
+    control: &Control,
+) -> Result<Option<Vec<File>>> {
+    control.begin(sources.iter().zip(unchanged).map(|(file, unchanged)| bytes_to_read(file, unchanged)).sum());
+    let mut files = Vec::new();
+    for (source, unchanged) in sources.iter_mut().zip(unchanged) {
+        let file = store_file(source, unchanged, packer, control)?;
+        if unchanged.compared.iter().any(|(number, id)| file.chunks[*number as usize] != *id) {
+            return Ok(None);
+        }
+        files.push(file);
+    }
+    Ok(Some(files))
+}
+
+fn bytes_to_read(file: &NewFile, unchanged: &Unchanged) -> u64 {
+    let pieces = file.data.iter().flat_map(|&Range { start, end }| {
+        let numbers = (start / CHUNK..end.div_ceil(CHUNK)).filter(|number| !unchanged.skipped.contains_key(number));
+        numbers.map(move |number| end.min((number + 1) * CHUNK) - start.max(number * CHUNK))
+    });
+    pieces.sum()
+}
+
+fn store_file(file: &mut NewFile, unchanged: &Unchanged, packer: &Packer<'_>, control: &Control) -> Result<File> {
+    let NewFile { ref name, size, ref data, ref mut reader, .. } = *file;
     let count = size.div_ceil(CHUNK);
-    let mut numbers: BTreeSet<u64> =
-        data.iter().flat_map(|range| range.start / CHUNK..range.end.div_ceil(CHUNK)).collect();
+    let mut numbers = chunk_numbers(data);
     // One hole is stored for all. The last chunk may be shorter, and then has another id.
     numbers.extend((0..count).find(|number| !numbers.contains(number)));
     numbers.extend(count.checked_sub(1));
@@ -155,7 +202,7 @@ fn store_file(file: NewFile, packer: &Packer<'_>, control: &Control) -> Result<F
             *chunk = vec![0; length];
         }
         let chunk = &mut chunk[..length];
-        fill(chunk, span, &data, |buffer, offset| {
+        fill(chunk, span, data, |buffer, offset| {
             control.throttle(buffer.len() as u64)?;
             lock(&reader)
                 .read_exact_at(buffer, offset)
@@ -167,12 +214,16 @@ fn store_file(file: NewFile, packer: &Packer<'_>, control: &Control) -> Result<F
         packer.add(BlobKind::Data, id, chunk, compression, control).map(|()| id)
     };
     let mut chunks = vec![Id::of_zeros(CHUNK); count as usize];
+    for (number, id) in &unchanged.skipped {
+        numbers.remove(number);
+        chunks[*number as usize] = *id;
+    }
     // The other threads go on for about two packs while one of them uploads.
     in_order(&Vec::from_iter(numbers), 8, control, store_chunk, |number, id| {
         chunks[*number as usize] = id;
         Ok(())
     })?;
-    Ok(File { name, size, chunks })
+    Ok(File { name: name.clone(), size, chunks })
 }
 
 /// Fills `chunk` with the bytes of `span`: by `read` within the ranges of `data`, and with zeros elsewhere.

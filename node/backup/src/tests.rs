@@ -5,6 +5,7 @@ mod faults;
 mod guest;
 mod locks;
 mod notify;
+mod parents;
 mod retries;
 mod servers;
 mod sources;
@@ -62,7 +63,7 @@ fn noise(length: usize) -> Vec<u8> {
 }
 
 fn backup_of(files: Vec<NewFile>) -> NewBackup {
-    NewBackup { host: "web".to_owned(), time_ms: 1_700_000_000_123, tags: Vec::new(), files }
+    NewBackup { host: "web".to_owned(), time_ms: 1_700_000_000_123, tags: Vec::new(), files, parent: None }
 }
 
 fn store(repository: &Repository, disk: &[u8]) -> Result<Stored> {

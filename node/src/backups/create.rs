@@ -10,7 +10,7 @@ use crate::{
     reconcile::ProposeFailure,
 };
 use std::{io, time::Duration};
-use waifud_backup::{BackupError, NewBackup, NewFile, ReadAt, Stored};
+use waifud_backup::{BackupError, CORRECTED, NewBackup, NewFile, ReadAt, Stored};
 use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
@@ -24,11 +24,15 @@ use waifud_model::{
     time::Timestamp,
     vm::Vm,
 };
-use waifud_storage::volumes::OpenDisk;
+use waifud_storage::volumes::{OpenDisk, SnapshotDisk};
 use waifud_tasks::{Kind, Object, Task};
 
 /// How often a backup looks whether its target is still being pruned.
 const PRUNED_AGAIN: Duration = Duration::from_secs(1);
+
+/// Why a backup counts as damaged whose successor is [`CORRECTED`].
+const DIFFERS: &str = "it differs from the VM's disks where no write was reported. Either it lacks a write, as may other backups \
+                       of the last week, or the node's storage has changed data. The next backup has read the whole disks";
 
 struct DiskReader(Box<dyn OpenDisk>);
 
@@ -66,7 +70,27 @@ impl Backups {
         let known = self.targets.of(&target.name);
         let _turn = task.cancellable(known.turn.lock()).await?;
         let repository = task.cancellable(self.when_free(target)).await??;
-        let (Moment { vm, snapshot, disks, variables }, _lease) = self.node.jobs.lend(vm, task).await?;
+        let (moment, _lease) = self.node.jobs.lend(vm, &target.name, task).await?;
+        let (name, snapshot, parent) = (moment.vm.name.clone(), moment.snapshot.id, moment.parent);
+        let stored = self.store_moment(task, moment, (target, repository), scheduled).await?;
+        if let Some(parent) = parent.filter(|_| stored.tags.iter().any(|tag| tag == CORRECTED)) {
+            tracing::error!(%vm, backup = %parent, "{DIFFERS}");
+            self.note_damage(parent, Some(&name), &target.name, DIFFERS.to_owned()).await;
+        }
+        let id = stored.id.parse().map_err(|_| Error::Manifest(None))?;
+        if let Err(error) = self.node.jobs.set_checkpoint(vm, snapshot, &target.name, id).await {
+            tracing::info!(%vm, error = chain(&error), "could not keep the snapshot of a backup for the next one");
+        }
+        Ok(stored)
+    }
+
+    async fn store_moment(
+        &self,
+        task: &Task,
+        Moment { vm, snapshot, disks, parent, variables }: Moment,
+        (target, repository): (&Target, Repository),
+        scheduled: bool,
+    ) -> Result<Stored> {
         let vm = Vm {
             spec: snapshot.disks.applied(vm.spec.clone(), Generation::FIRST),
             instance: snapshot.disks.instance,
@@ -77,7 +101,7 @@ impl Backups {
             },
             ..vm
         };
-        let disks: Vec<_> = disks.into_iter().map(|(which, disk)| (catalog::disk_file(which.name()), disk)).collect();
+        let disks: Vec<_> = disks.into_iter().map(|disk| (catalog::disk_file(disk.which.name()), disk)).collect();
         let of = BackedUp {
             vm: vm.id,
             guest: vm.guest_id(),
@@ -85,8 +109,9 @@ impl Backups {
             live: snapshot.live,
             frozen: snapshot.frozen,
         };
-        let sizes = disks.iter().map(|(name, disk)| (name.clone(), disk.size())).collect();
+        let sizes = disks.iter().map(|(name, disk)| (name.clone(), disk.content.size())).collect();
         let mut new = self.describe_new(Some(of), sizes, snapshot.at, scheduled).await?;
+        new.parent = parent.map(|id| id.to_string());
         let document = json(&waifud_web::apply_document(&vm, self.node.name.clone()))?;
         new.files.push(NewFile::of_bytes(catalog::DOCUMENT, document));
         new.files.push(NewFile::of_bytes(catalog::MANIFEST, json(&Manifest::new(self.node.domains.arch, vm))?));
@@ -94,24 +119,24 @@ impl Backups {
         let parts =
             [(catalog::VARIABLES, variables), (catalog::TPM, tpm)].into_iter().filter(|(_, part)| !part.is_empty());
         new.files.extend(parts.map(|(name, part)| NewFile::of_bytes(name, part)));
-        controlled(task, target.rate, move |control| {
-            for (name, mut disk) in disks {
+        let store = controlled(task, target.rate, move |control| {
+            for (name, SnapshotDisk { mut content, changed, .. }) in disks {
                 let unread = |error| BackupError::Source(format!("could not find the data of {name}: {error}"));
-                let data = disk.data_ranges().map_err(unread)?;
-                new.files.push(NewFile { name, size: disk.size(), data, reader: Box::new(DiskReader(disk)) });
+                let (size, data) = (content.size(), content.data_ranges().map_err(unread)?);
+                new.files.push(NewFile { name, size, data, changed, reader: Box::new(DiskReader(content)) });
             }
-            repository.store(new, control)
-        })
-        .await
+            Ok((repository.store(new, control)?, control.progress().0))
+        });
+        let (stored, read) = store.await?;
+        task.log(format!("read {} MiB", read >> 20));
+        Ok(stored)
     }
 
     async fn store_state(&self, task: &Task, target: &Target, scheduled: bool) -> Result<Stored> {
         let repository = task.cancellable(self.when_free(target)).await??;
         let mut new = self.describe_new(None, Vec::new(), SystemClock.now(), scheduled).await?;
         let copy = self.node.consensus.backup(target.access.password.clone()).await?;
-        let data = std::iter::once(0..copy.bytes).collect();
-        let reader = Box::new(copy.file);
-        new.files.push(NewFile { name: catalog::STATE.to_owned(), size: copy.bytes, data, reader });
+        new.files.push(NewFile::whole(catalog::STATE, copy.bytes, Box::new(copy.file)));
         controlled(task, None, move |control| repository.store(new, control)).await
     }
 
@@ -133,7 +158,7 @@ impl Backups {
             of,
             disks,
         };
-        Ok(NewBackup { host: label.host(), time_ms: at.0, tags: label.tags(), files: Vec::new() })
+        Ok(NewBackup { host: label.host(), time_ms: at.0, tags: label.tags(), files: Vec::new(), parent: None })
     }
 
     /// The repository, once no live node prunes it.

@@ -15,6 +15,7 @@ mod control;
 mod create;
 mod files;
 mod notify;
+mod pace;
 mod prune;
 mod restore;
 mod state_file;
@@ -122,6 +123,7 @@ pub(crate) struct Backups {
     /// What an earlier daemon left in [`Node::unfinished`].
     leftovers: Mutex<Vec<VmId>>,
     all_attempts: Mutex<upkeep::AllAttempts>,
+    pub(crate) pace: pace::Pace,
     /// Changes when upkeep has more to do than the state shows.
     due: watch::Sender<()>,
 }
@@ -135,6 +137,7 @@ impl Backups {
             unrecorded: Mutex::default(),
             leftovers,
             all_attempts: Mutex::default(),
+            pace: pace::Pace::default(),
             due: watch::Sender::default(),
         }
     }

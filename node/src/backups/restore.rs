@@ -15,8 +15,9 @@ use waifud_common::{causes::chain, files, mutex::lock};
 use waifud_model::{
     backup::{Backup, BackupCommand, Target, Verdict},
     command::Actor,
+    digest::Sha256,
     ids::VmId,
-    name::PoolName,
+    name::{PoolName, TargetName, VmName},
     node::Arch,
     size::ByteSize,
     storage::DiskSet,
@@ -138,17 +139,20 @@ impl Backups {
     /// Records and notifies if the result shows that the backup is damaged.
     async fn noting_damage<T>(&self, backup: &Backup, result: Result<T>) -> Result<T> {
         if let Err(error @ Error::Repository(BackupError::Damaged(_) | BackupError::NoBackup(_))) = &result {
-            let why = chain(error);
             let id = backup.id;
             // It may have expired meanwhile.
             if self.node.consensus.read(move |view| view.backup(id)).await?.is_some_and(|now| now.is_usable()) {
-                self.notify("is damaged", backup.of.as_ref().map(|of| &of.name), &backup.target, &why).await;
-                if let Err(error) = self.propose(BackupCommand::Verify(id, Verdict::Damaged(why))).await {
-                    tracing::warn!(%id, error = chain(&error), "could not record that a backup is damaged");
-                }
+                self.note_damage(id, backup.of.as_ref().map(|of| &of.name), &backup.target, chain(error)).await;
             }
         }
         result
+    }
+
+    pub(super) async fn note_damage(&self, id: Sha256, vm: Option<&VmName>, target: &TargetName, why: String) {
+        self.notify("is damaged", vm, target, &why).await;
+        if let Err(error) = self.propose(BackupCommand::Verify(id, Verdict::Damaged(why))).await {
+            tracing::warn!(%id, error = chain(&error), "could not record that a backup is damaged");
+        }
     }
 
     async fn note(&self, vm: VmId, is_unfinished: bool) -> Result<()> {

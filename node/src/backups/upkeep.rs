@@ -158,6 +158,7 @@ impl Backups {
         self.record_all().await;
         let mut found = Vec::new();
         if targets.is_empty() {
+            self.pace.update(|_, _| None);
             if leads {
                 self.lineage().await?;
             }
@@ -174,6 +175,11 @@ impl Backups {
         let me = self.node.id;
         let mut vms = consensus.read(move |view| view.vms_on(me)).await?;
         vms.retain(|vm| vm.phase == Phase::Live && vm.moves.current.is_none());
+        let by_id: BTreeMap<_, _> = vms.iter().map(|vm| (vm.id, vm)).collect();
+        self.pace.update(|id, target| {
+            let vm = by_id.get(&id)?;
+            Some((vm.name.clone(), BackupSchedule::combined(schedules, Some(vm)).get(target)?.0))
+        });
         let (seen, unseen): (Vec<_>, Vec<_>) = vms.into_iter().partition(|vm| self.node.jobs.has_seen(vm.id));
         for vm in seen.into_iter().map(Some).chain(leads.then_some(None)) {
             let all = self.known(vm.as_ref().map(Vm::guest_id)).await?;
@@ -253,7 +259,7 @@ impl Backups {
         let guest = vm.map(Vm::guest_id);
         let now = SystemClock.now();
         if backup::is_due(&self.known(guest).await?, &target.name, every, now)
-            && let Err(error) = self.create(vm, target, None).await
+            && let Err(error) = self.create_timed(vm, target, every).await
         {
             let period = every.period(now);
             if !error.is_cancelled() && attempts.reported != Some((period, true)) {
@@ -274,6 +280,13 @@ impl Backups {
             tracing::info!(target = %target.name, error = chain(&error), "expired backups stay in their target for now");
         }
         Ok(())
+    }
+
+    async fn create_timed(&self, vm: Option<&Vm>, target: &Target, every: Interval) -> Result<()> {
+        vm.inspect(|vm| self.pace.begin(vm, &target.name, every, SystemClock.now()));
+        let made = self.create(vm, target, None).await;
+        vm.inspect(|vm| self.pace.end(vm.id, &target.name, made.is_ok(), SystemClock.now()));
+        made.map(drop)
     }
 
     async fn check_weekly(&self, vm: Option<&Vm>, target: &Target) -> Result<()> {

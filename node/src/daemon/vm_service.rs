@@ -281,6 +281,7 @@ impl VmService {
         let probes: Vec<Arc<dyn Probe>> = vec![
             Arc::new(self.disks.unused_disks.clone()),
             monitor,
+            Arc::new(self.backups.clone()),
             Arc::new(notes.clone()),
             Arc::new(DomainsProbe(self.storage.clone())),
         ];

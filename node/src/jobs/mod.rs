@@ -9,12 +9,14 @@
 //!                       ├─► queue ───┤
 //!   timer ──► upkeep ───┘      ▲     └─► transfers (merge, move)
 //!   backups ───► reading ──────┤
+//!          └───► checkpoints ──┤
 //!   other nodes ► migration ───┤
 //!   reconcile ─► access ───────┴─► takeover, removal ─► release
 //! ```
 
 mod access;
 mod attention;
+mod checkpoints;
 mod fencing;
 mod firmware;
 mod freeze;

@@ -6,15 +6,17 @@ use super::{
     snapshots::Wanted,
 };
 use waifud_common::causes::chain;
-use waifud_model::{ids::VmId, vm::Vm};
-use waifud_storage::volumes::{OpenDisk, Snapshot, SnapshotKind, Which};
+use waifud_model::{digest::Sha256, ids::VmId, name::TargetName, vm::Vm};
+use waifud_storage::volumes::{Snapshot, SnapshotDisk, SnapshotKind, Which};
 use waifud_tasks::Task;
 
 #[derive(Debug)]
 pub(crate) struct Moment {
     pub(crate) vm: Vm,
     pub(crate) snapshot: Snapshot,
-    pub(crate) disks: Vec<(Which, Box<dyn OpenDisk>)>,
+    pub(crate) disks: Vec<SnapshotDisk>,
+    /// The backup that the changes of the disks refer to.
+    pub(crate) parent: Option<Sha256>,
     pub(crate) variables: Vec<u8>,
 }
 
@@ -44,10 +46,10 @@ impl Jobs {
     }
 
     /// Takes a temporary snapshot and opens its disks. It stays until the place is dropped.
-    pub(crate) async fn lend(&self, vm: VmId, task: &Task) -> Result<(Moment, Place)> {
+    pub(crate) async fn lend(&self, vm: VmId, target: &TargetName, task: &Task) -> Result<(Moment, Place)> {
         let job = &self.job(vm, task);
         let lease = job.start(Work::Backup).await?;
-        let _turn = job.start(Work::Job).await?;
+        let turn = job.start(Work::Job).await?;
         // Backups that follow each other would otherwise leave no time for this.
         let is_read = job.queue.state().has(Work::Round);
         if !is_read && let Err(error) = self.expire_and_merge(job.vm).await {
@@ -55,12 +57,12 @@ impl Jobs {
         }
         self.check_recorded(job.vm).await?;
         let snapshot = self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await?;
-        let moment = Moment {
-            vm: self.record(job.vm).await?,
-            disks: self.pools.open_snapshot(job.vm, &snapshot).await?,
-            variables: self.pools.snapshot_variables(job.vm, &snapshot).await?,
-            snapshot,
-        };
-        Ok((moment, lease))
+        let record = self.record(vm).await?;
+        let variables = self.pools.snapshot_variables(vm, &snapshot).await?;
+        let (checkpoint, parent) = self.checkpoint(vm, target).await?.unzip();
+        // Finding the changes may take minutes on ZFS and Ceph.
+        drop(turn);
+        let disks = task.cancellable(self.pools.open_snapshot(vm, &snapshot, checkpoint.as_ref())).await??;
+        Ok((Moment { vm: record, snapshot, disks, parent, variables }, lease))
     }
 }

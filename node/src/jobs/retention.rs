@@ -1,12 +1,14 @@
 //! Decides when a schedule takes a snapshot, and which snapshots have expired. Pure. Lists have the oldest first.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
+use waifud_backup::COMPARED_WITHIN;
 use waifud_model::{
+    digest::Blake3,
     ids::SnapshotId,
-    storage::{Interval, Keep},
+    storage::{DiskSet, Interval, Keep},
     time::Timestamp,
 };
-use waifud_storage::volumes::{Snapshot, SnapshotKind};
+use waifud_storage::volumes::{CHAIN_MERGE_FROM, Snapshot, SnapshotKind, Which};
 
 /// How long the state before a restore or recreation is kept.
 pub(crate) const SAFETY_KEPT_FOR: Duration = Duration::from_hours(7 * 24);
@@ -38,22 +40,44 @@ pub(super) fn expired(all: &[Snapshot], now: Timestamp, run_time: u64) -> Vec<Sn
         SnapshotKind::Safety { run_time: then } => {
             now.since(snapshot.at).min(Duration::from_secs(run_time.saturating_sub(then))) >= SAFETY_KEPT_FOR
         }
-        SnapshotKind::Manual | SnapshotKind::Scheduled | SnapshotKind::Point { .. } | SnapshotKind::Stranded => false,
+        SnapshotKind::Manual
+        | SnapshotKind::Scheduled
+        | SnapshotKind::Point { .. }
+        | SnapshotKind::Stranded
+        | SnapshotKind::Checkpoint { .. } => false,
     };
     all.iter().filter(is_over).map(|snapshot| snapshot.id).collect()
 }
 
-/// The safety snapshot that has to go early because it makes a chain too long. The newest one stays.
-pub(super) fn crowded_out<'a>(all: &'a [Snapshot], crowding: &[SnapshotId]) -> Option<&'a Snapshot> {
+/// The newest checkpoint of each target, unless it is too old, or holds a disk that the VM no longer has in that pool.
+pub(super) fn useful_checkpoints(
+    all: &[Snapshot],
+    disks: &DiskSet,
+    targets: &[Blake3],
+    now: Timestamp,
+) -> Vec<SnapshotId> {
+    let places = |disks| BTreeSet::from_iter(Which::all(disks).into_iter().map(|(which, pool, _)| (which, pool)));
+    let newest = |of: &Blake3| {
+        all.iter().rfind(|one| matches!(one.kind, SnapshotKind::Checkpoint { target, .. } if target == *of))
+    };
+    let recent = targets.iter().filter_map(newest).filter(|one| !one.incomplete && now.since(one.at) < COMPARED_WITHIN);
+    recent.filter(|one| places(&one.disks).is_subset(&places(disks))).map(|one| one.id).collect()
+}
+
+/// The snapshot that has to go early because it makes a `chain` of files too long: a checkpoint, or else a safety snapshot
+/// other than the newest. There is room for one checkpoint beside the most snapshots that a user can have.
+pub(super) fn crowded_out<'a>(all: &'a [Snapshot], crowding: &[SnapshotId], chain: usize) -> Option<&'a Snapshot> {
     let safety = all.iter().rev().filter(|snapshot| matches!(snapshot.kind, SnapshotKind::Safety { .. }));
-    safety.skip(1).filter(|snapshot| crowding.contains(&snapshot.id)).last()
+    let safety = safety.skip(1).filter(|snapshot| crowding.contains(&snapshot.id)).last();
+    let checkpoint = all.iter().find(|snapshot| snapshot.is_checkpoint() && crowding.contains(&snapshot.id));
+    checkpoint.filter(|_| safety.is_some() || chain > CHAIN_MERGE_FROM + 1).or(safety)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use SnapshotKind::{Manual, Safety, Scheduled, Temporary};
-    use waifud_model::storage::DiskSet;
+    use waifud_model::digest::Sha256;
 
     const DAY_S: u64 = 86_400;
 
@@ -98,7 +122,31 @@ mod tests {
     fn long_chain_costs_only_older_safety_snapshots() {
         let all = daily(&[Manual, Safety { run_time: 0 }, Safety { run_time: 0 }]);
         let ids: Vec<_> = all.iter().map(|snapshot| snapshot.id).collect();
-        assert_eq!(crowded_out(&all, &ids), Some(&all[1]));
-        assert_eq!([crowded_out(&all, &ids[..1]), crowded_out(&all[..2], &ids)], [None, None]);
+        assert_eq!(crowded_out(&all, &ids, 17), Some(&all[1]));
+        assert_eq!([crowded_out(&all, &ids[..1], 17), crowded_out(&all[..2], &ids, 17)], [None, None]);
+    }
+
+    fn checkpoint(target: u8) -> SnapshotKind {
+        SnapshotKind::Checkpoint { target: Blake3([target; 32]), backup: Sha256([0; 32]) }
+    }
+
+    #[test]
+    fn checkpoint_gives_way_to_other_snapshots() {
+        let all = daily(&[Manual, checkpoint(1), Safety { run_time: 0 }, Safety { run_time: 0 }]);
+        let ids: Vec<_> = all.iter().map(|snapshot| snapshot.id).collect();
+        assert_eq!(crowded_out(&all, &ids, 17), Some(&all[1]));
+        assert_eq!([17, 18].map(|chain| crowded_out(&all[..3], &ids, chain)), [None, Some(&all[1])]);
+    }
+
+    #[test]
+    fn each_target_keeps_its_newest_checkpoint_of_these_disks() {
+        let all = daily(&[checkpoint(1), checkpoint(2), checkpoint(1), checkpoint(3), Manual]);
+        let (disks, targets) = (all[0].disks.clone(), [1, 2].map(|target| Blake3([target; 32])));
+        assert_eq!(useful_checkpoints(&all, &disks, &targets, day(5)), [all[2].id, all[1].id]);
+        assert_eq!(useful_checkpoints(&all, &disks, &targets, day(9)), [all[2].id]);
+        let moved = DiskSet { pool: "fast".parse().unwrap(), ..disks.clone() };
+        for other in [moved, DiskSet { disk_life: disks.disk_life + 1, ..disks }] {
+            assert_eq!(useful_checkpoints(&all, &other, &targets, day(5)), []);
+        }
     }
 }

@@ -42,7 +42,7 @@ impl Wanted {
             SnapshotKind::Manual => "snap",
             SnapshotKind::Scheduled => "auto",
             SnapshotKind::Safety { .. } => "before",
-            SnapshotKind::Temporary => "copy",
+            SnapshotKind::Temporary | SnapshotKind::Checkpoint { .. } => "copy",
             SnapshotKind::Point { .. } => "replica",
             SnapshotKind::Stranded => "lost",
         };
@@ -259,8 +259,9 @@ impl Jobs {
             }
         }
         // With a replica, snapshots make chains even with reflinks. The image, the top file and a point are in each.
+        let checkpoints = others.iter().filter(|other| other.is_checkpoint()).count();
         if others.iter().any(Snapshot::is_point)
-            && self.pools.longest_chain(vm).await? >= CHAINED_SNAPSHOTS_MAX + 3 + expiring
+            && self.pools.longest_chain(vm).await? >= CHAINED_SNAPSHOTS_MAX + 3 + expiring + checkpoints
         {
             return Err(JobError::TooManyForReplica);
         }

@@ -17,6 +17,7 @@ use waifud_common::{
 };
 use waifud_consensus::recover::epoch;
 use waifud_model::{
+    backup::BackupSchedule,
     command::Command,
     ids::{NodeId, SnapshotId, VmId},
     level,
@@ -33,6 +34,9 @@ const ROUND: Duration = Duration::from_secs(60);
 const AFTER_CANCEL: Duration = Duration::from_mins(10);
 /// The schedules of all VMs are due at the same moment, and frozen guests must not wait for each other.
 pub(super) const SCHEDULED_AT_ONCE: usize = 2;
+
+/// Those of backups decide which VMs keep checkpoints.
+type AllSchedules = (Vec<Schedule>, Vec<BackupSchedule>);
 
 impl Jobs {
     /// Runs the upkeep of the VMs of node `me`; never returns.
@@ -54,15 +58,15 @@ impl Jobs {
     }
 
     /// Asks for the upkeep of all VMs with snapshots or schedules: once a round, and when the schedules change.
-    async fn find_due(&self, me: NodeId, last: &mut Option<(Instant, Vec<Schedule>)>) -> Result<Next> {
-        let schedules = self.consensus.read(|view| view.schedules()).await?;
+    async fn find_due(&self, me: NodeId, last: &mut Option<(Instant, AllSchedules)>) -> Result<Next> {
+        let schedules = self.consensus.read(|view| Ok((view.schedules()?, view.backup_schedules()?))).await?;
         if let Some((at, _)) = last.as_ref().filter(|(at, known)| at.elapsed() < ROUND && *known == schedules) {
             return Ok(Next::After(ROUND.saturating_sub(at.elapsed())));
         }
         let with_snapshots = self.pools.inventory().await?.into_iter().filter(|item| item.which.is_none());
         let mut due: BTreeSet<_> = with_snapshots.map(|item| item.vm).collect();
         let vms = self.consensus.read(move |view| view.vms_on(me)).await?;
-        due.extend(vms.iter().filter(|vm| Schedule::combined(&schedules, vm).is_some()).map(|vm| vm.id));
+        due.extend(vms.iter().filter(|vm| Schedule::combined(&schedules.0, vm).is_some()).map(|vm| vm.id));
         lock(&self.queues).retain(|_, queue| queue.state().generation.is_some() || Arc::strong_count(queue) > 1);
         due.into_iter().for_each(|vm| self.queue(vm).need_upkeep());
         *last = Some((Instant::now(), schedules));
@@ -201,6 +205,7 @@ impl Jobs {
         if all.iter().any(Snapshot::is_point) && self.record(vm).await?.moves.replica.is_none() {
             expired.extend(all.iter().filter(|snapshot| snapshot.is_point()).map(|point| point.id));
         }
+        expired.extend(self.expired_checkpoints(vm, &all).await?);
         self.expire(vm, expired).await?;
         loop {
             if self.merge_all(vm, Merging::Usual).await? == Transferred::Interrupted {
@@ -208,11 +213,16 @@ impl Jobs {
             }
             let all = self.pools.snapshots(vm).await?;
             let crowding = self.pools.crowding(vm, &DiskSet::of(&self.record(vm).await?)).await?;
-            let Some(early) = retention::crowded_out(&all, &crowding) else { return Ok(Transferred::Nothing) };
+            let chain = if crowding.is_empty() { 0 } else { self.pools.longest_chain(vm).await? };
+            let Some(early) = retention::crowded_out(&all, &crowding, chain) else { return Ok(Transferred::Nothing) };
             if self.expire(vm, vec![early.id]).await? == 0 {
                 return Ok(Transferred::Nothing);
             }
-            self.report(vm, format!("snapshot {} was deleted early, because a disk has too many files", early.name));
+            let what = match early.is_checkpoint() {
+                true => "its next backup reads the whole disks".to_owned(),
+                false => format!("snapshot {} was deleted early", early.name),
+            };
+            self.report(vm, format!("{what}, because a disk has too many files"));
         }
     }
 

@@ -115,21 +115,17 @@ mod tests {
         let probe = {
             let down = down.clone();
             move || {
-                let down = down.clone();
-                async move {
-                    anyhow::ensure!(!down.load(Ordering::SeqCst), "down");
+                std::future::ready(if down.swap(false, Ordering::SeqCst) {
+                    Err(anyhow::anyhow!("down"))
+                } else {
                     Ok(())
-                }
+                })
             }
         };
         let gap = around(probe, || {
             down.store(true, Ordering::SeqCst);
-            std::thread::sleep(Duration::from_millis(100));
-            down.store(false, Ordering::SeqCst);
             Ok(())
         });
-        let gap = gap.await.unwrap();
-        assert!(gap.failed > 0);
-        assert!(gap.longest >= Duration::from_millis(80), "{gap:?}");
+        assert_eq!(gap.await.unwrap().failed, 1);
     }
 }

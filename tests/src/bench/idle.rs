@@ -41,10 +41,19 @@ pub(super) async fn measure(pids: &[i32], time: Duration) -> Result<Usage> {
 
 /// User and system time of a process so far, in seconds.
 pub(super) fn cpu_seconds(pid: i32) -> Result<f64> {
+    sum_of_times(pid, 2)
+}
+
+/// The same with the children that it has waited for.
+pub(super) fn cpu_with_ended_children(pid: i32) -> Result<f64> {
+    sum_of_times(pid, 4)
+}
+
+fn sum_of_times(pid: i32, count: usize) -> Result<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("the process ended")?;
     // The name in parentheses may contain any character. User and system time are the 12th and 13th field after it.
     let fields = stat.rsplit_once(')').map(|(_, rest)| rest.split_whitespace()).context("unexpected process stat")?;
-    let ticks: f64 = fields.skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
+    let ticks: f64 = fields.skip(11).take(count).filter_map(|field| field.parse::<f64>().ok()).sum();
     Ok(ticks / TICKS)
 }
 

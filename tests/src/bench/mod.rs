@@ -17,12 +17,14 @@
 //!   guests   a real guest, started by waifud and by virsh
 //!   moves    a running guest to another node, by waifud and by virsh
 //!   replicas the same guest with a replica: a round, a move and a failover
+//!   backups  a disk that has not changed, or only a little, by waifud and by restic
 //!   images   one image to four nodes, by waifud and by BitTorrent
 //!   names    from a VM's creation to its name on another node
 //!   mesh     throughput between guests, with waifud's mesh and with other programs (stock)
 //!   stand_in replaces guests in metadata, names and mesh
 //! ```
 
+mod backups;
 mod crowd;
 mod documents;
 mod etcd;
@@ -67,6 +69,7 @@ pub async fn run(scale: &Scale, parts: &BTreeSet<Part>, table: &mut Table, progr
             Part::Guests => guests::measure(scale, table, progress).await?,
             Part::Moves => moves::measure(scale, table, progress).await?,
             Part::Replicas => replicas::measure(scale, table, progress).await?,
+            Part::Backups => backups::measure(scale, table, progress).await?,
             Part::Images => images::measure(scale, table, progress).await?,
             Part::Metadata => metadata::measure(scale, table, progress).await?,
             Part::Names => names::measure(scale, table, progress).await?,

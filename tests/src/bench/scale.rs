@@ -18,6 +18,8 @@ pub enum Part {
     Moves,
     /// A round for a replica, a move to it, and a failover
     Replicas,
+    /// Backing up a disk again
+    Backups,
     /// Copying an image to four nodes
     Images,
     /// The metadata service on 169.254.169.254
@@ -53,6 +55,8 @@ pub struct Scale {
     pub(super) boots: usize,
     /// The size of the image that is copied, and of the data of a guest that moves.
     pub image_mib: u32,
+    /// The size of the disk that is backed up.
+    pub backup_mib: u64,
     /// Guests that request metadata.
     pub(super) askers: usize,
     /// The number of measured names.
@@ -79,6 +83,7 @@ impl Scale {
             crowd: 10_000,
             boots: 5,
             image_mib: 400,
+            backup_mib: 8000,
             // Each guest may send 100 requests a second, and a subnet has at most 253 guests.
             askers: 250,
             names: 100,
@@ -102,6 +107,7 @@ impl Scale {
             crowd: 50,
             boots: 1,
             image_mib: 2,
+            backup_mib: 32,
             askers: 60,
             names: 3,
             bulk: Duration::from_secs(1),

@@ -24,7 +24,7 @@ struct Args {
     /// Use tiny counts, to check that all measurements work
     #[arg(long)]
     smoke: bool,
-    /// The size of the image and of the moved data
+    /// The size of the image, of the moved data and of the disk that is backed up
     #[arg(long)]
     mib: Option<u32>,
     /// Run only these parts
@@ -60,6 +60,7 @@ async fn main() -> Result<()> {
     }
     let mut scale = if args.smoke { Scale::smoke() } else { Scale::full() };
     scale.image_mib = args.mib.unwrap_or(scale.image_mib);
+    scale.backup_mib = args.mib.map_or(scale.backup_mib, u64::from);
     let parts = match args.only.is_empty() {
         true => Part::value_variants().iter().copied().collect(),
         false => args.only.into_iter().collect(),

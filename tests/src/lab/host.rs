@@ -1,5 +1,6 @@
 //! One host of a lab: running programs on it, its files, its libvirtd and its network link.
 
+use serde_json::Value;
 use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -9,6 +10,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use std::{fs, io};
+use waifud_model::ids::VmId;
 
 use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
@@ -102,6 +104,16 @@ impl Host {
         let mut command = self.command("sh");
         command.args(["-c", r#""$@"; exit $?"#, "sh"]).arg(program).args(args);
         Process::start(command, log)
+    }
+
+    /// The files of a VM's first root disk in the default pool, from the one that a guest writes to downwards, without the image.
+    pub fn root_files(&self, vm: VmId) -> Result<Vec<String>> {
+        let (pool, first) = ("/var/lib/waifud/volumes", format!("{vm}.qcow2"));
+        let path = self.path(&format!("{pool}/{vm}.tree.json"));
+        let tree: Value = if path.exists() { serde_json::from_slice(&std::fs::read(path)?)? } else { Value::Null };
+        let top = tree["disks"][&first].as_str().unwrap_or(&first);
+        let chain = std::iter::successors(Some(top), |file| tree["files"][file]["parent"].as_str());
+        Ok(chain.map(|file| format!("{pool}/{file}")).collect())
     }
 
     /// The IPv4 addresses that a name server returns to this host for a name.

@@ -2,11 +2,9 @@
 //! the terminal's size or use raw mode must be tested in a real terminal.
 
 use super::{checked, eventually};
+use crate::cluster::SOON;
 use anyhow::{Context, Result};
-use std::{path::PathBuf, process::Command, time::Duration};
-
-/// The limit for output that appears immediately on an idle machine.
-const SOON: Duration = Duration::from_mins(5);
+use std::{path::PathBuf, process::Command};
 
 /// A terminal with 80 columns and 24 lines that runs a shell, closed when dropped.
 #[derive(Debug)]

@@ -59,15 +59,24 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
+/// The runs of the whole product, with a ledger of its promises.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Product {
+    /// With all commands.
+    Ledger,
+    /// With nothing but moves.
+    Moves,
+    /// With one VM that has a replica.
+    Replicas,
+    /// With one VM that has a schedule of backups.
+    Backups,
+}
+
 pub struct Run {
     /// Determines the whole run.
     pub seed: u64,
-    /// Whether to simulate the whole product, with a ledger of its promises.
-    pub ledger: bool,
-    /// The same with nothing but moves.
-    pub moves: bool,
-    /// The same with one VM that has a replica.
-    pub replicas: bool,
+    /// None for a run of consensus and reconcile alone.
+    pub product: Option<Product>,
     /// A bug that the invariants must find.
     pub planted: Option<Planted>,
     /// The directory for the nodes' files, which are not removed.
@@ -97,12 +106,8 @@ pub struct Outcome {
 pub fn run(run: Run) -> anyhow::Result<Outcome> {
     panics::watch();
     waifud_consensus::seed_this_thread(run.seed);
-    if run.ledger
-        || run.moves
-        || run.replicas
-        || run.planted.is_some_and(|bug| bug == Planted::EarlyResume || bug.flaw().is_some())
-    {
-        return product::play(run);
+    if let Some(scenario) = run.product.or(run.planted.and_then(Planted::product)) {
+        return product::play(run, scenario);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     let outcome = runtime.block_on(scenario::play(run));

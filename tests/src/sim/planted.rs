@@ -1,5 +1,6 @@
 //! Deliberate bugs around the product's ports. They prove that the invariants can fail.
 
+use super::Product;
 use std::{fmt, str::FromStr};
 use waifud_storage::volumes::fake_files::Flaw;
 
@@ -30,10 +31,12 @@ pub enum Planted {
     EarlyCheckpoint,
     /// After a restore, the changes are sent as if the disk had gone on from the last round.
     KeptBase,
+    /// A backup skips a range that was written.
+    SkippedWrite,
 }
 
 impl Planted {
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::EarlyAck,
         Self::Divergence,
         Self::ForeignOwner,
@@ -46,12 +49,23 @@ impl Planted {
         Self::SilentGap,
         Self::EarlyCheckpoint,
         Self::KeptBase,
+        Self::SkippedWrite,
     ];
 
-    /// How the fake files show it, if it is a bug of replicas.
+    /// The run that finds it, if that needs the whole product.
+    pub(super) const fn product(self) -> Option<Product> {
+        match self {
+            Self::EarlyResume => Some(Product::Moves),
+            Self::SilentGap | Self::EarlyCheckpoint | Self::KeptBase => Some(Product::Replicas),
+            Self::SkippedWrite => Some(Product::Backups),
+            _ => None,
+        }
+    }
+
+    /// How the fake files show it, if it is a bug of replicas or backups.
     pub(super) const fn flaw(self) -> Option<Flaw> {
         match self {
-            Self::SilentGap => Some(Flaw::MissesWrite),
+            Self::SilentGap | Self::SkippedWrite => Some(Flaw::MissesWrite),
             Self::EarlyCheckpoint => Some(Flaw::ForgetsRanges),
             Self::KeptBase => Some(Flaw::KeepsBase),
             _ => None,
@@ -74,6 +88,7 @@ impl Planted {
             Self::SilentGap => "silent-gap",
             Self::EarlyCheckpoint => "early-checkpoint",
             Self::KeptBase => "kept-base",
+            Self::SkippedWrite => "skipped-write",
         }
     }
 }

@@ -28,8 +28,13 @@ async fn guest_continues_on_another_node_after_its_own_died() -> Result<()> {
     write(&cluster, &guest, 0, 'a')?;
     ensure!(Shell::open(&cluster, &guest)?.run(WRITER)?.succeeded());
     ctl(&cluster, 1, &["backup", "target", "add", "nas", &targets.text("nas"), "--yes"])?;
-    ctl(&cluster, 3, &["backup", "create", "db"])?;
+    // The second backup reads only the chunks that have changed since the first.
+    ctl(&cluster, 1, &["backup", "schedule", "db", "--every", "6d", "--keep", "2w"])?;
+    merged(&cluster, &guest, 4).await?;
     write(&cluster, &guest, 1, 'b')?;
+    ctl(&cluster, 3, &["backup", "create", "db"])?;
+    ctl(&cluster, 1, &["backup", "schedule", "db", "--off"])?;
+    write(&cluster, &guest, 2, 'c')?;
     merged(&cluster, &guest, 2).await?;
 
     cluster.host(2).cut_power()?;
@@ -41,7 +46,7 @@ async fn guest_continues_on_another_node_after_its_own_died() -> Result<()> {
     assert!(after.id != before.id && after.node != before.node);
     assert_eq!((after.ip, after.mac, &after.instance_id), (before.ip, before.mac, &before.instance_id));
     let restored = Guest::of(&cluster, &after)?;
-    expect(&cluster, &restored, "a").await?;
+    expect(&cluster, &restored, "ab").await?;
     disks_show_one_moment(&cluster, &restored)?;
     network_of_the_old_node_works(&cluster, &restored)?;
 

@@ -127,13 +127,17 @@ impl Snapshot {
         ours(*self.0.tree)
     }
 
+    pub(crate) fn time_ms(&self) -> u64 {
+        self.0.time.timestamp().as_millisecond().try_into().unwrap_or(0)
+    }
+
     /// Returns none for a snapshot that another program made.
     pub(crate) fn describe(&self, id: Id) -> Option<Stored> {
         let summary = self.0.summary.as_ref();
         self.0.tags.contains(TAG).then(|| Stored {
             id: id.to_string(),
             host: self.0.hostname.clone(),
-            time_ms: self.0.time.timestamp().as_millisecond().try_into().unwrap_or(0),
+            time_ms: self.time_ms(),
             tags: self.0.tags.iter().cloned().collect(),
             size: summary.map_or(0, |summary| summary.total_bytes_processed),
             added: summary.map_or(0, |summary| summary.data_added_packed),

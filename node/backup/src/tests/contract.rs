@@ -37,6 +37,17 @@ fn contract(all: &dyn Repositories, access: &Access) {
     assert_fails!(other.verify(&first.id, &control), NoBackup(_));
     assert!(repository.prune(&control).unwrap().freed > 0);
     assert_eq!(other.list().unwrap(), [older]);
+
+    // It is the turn of the first chunk in the first hour of a week. No change is ever reported.
+    let mut parent = None;
+    for (hour, byte, stored_byte, is_corrected) in [(166, 1, 1, false), (167, 2, 1, false), (168, 3, 3, true)] {
+        let disk = NewFile { changed: Some(Vec::new()), ..NewFile::of_bytes("root.raw", vec![byte]) };
+        let new = NewBackup { time_ms: hour * 3_600_000, parent, ..backup_of(vec![disk]) };
+        let Stored { id, tags, .. } = repository.store(new, &control).unwrap();
+        assert_eq!(other.read(&id, "root.raw").unwrap().unwrap(), [stored_byte]);
+        assert_eq!(tags.iter().any(|tag| tag == CORRECTED), is_corrected);
+        parent = Some(id);
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@ impl ReadAt for Ones {
 
 fn sparse(size: u64, data: &[Range<u64>]) -> NewBackup {
     let reader = Box::new(Ones(data.to_vec()));
-    backup_of(vec![NewFile { name: "root.raw".to_owned(), size, data: data.to_vec(), reader }])
+    backup_of(vec![NewFile { name: "root.raw".to_owned(), size, data: data.to_vec(), changed: None, reader }])
 }
 
 #[test]

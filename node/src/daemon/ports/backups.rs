@@ -2,15 +2,22 @@
 
 use crate::{
     backups::{self, Backups, Error},
+    doctor::Probe,
     jobs::JobError,
     reconcile::ProposeFailure,
 };
 use async_trait::async_trait;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
-use waifud_api::backup::{BackupEntry, BackupFileQuery};
+use waifud_api::{
+    backup::{BackupEntry, BackupFileQuery},
+    doctor::Finding,
+};
 use waifud_backup::{BackupError, Repositories};
-use waifud_common::causes::chain;
+use waifud_common::{
+    causes::chain,
+    clock::{Clock as _, SystemClock},
+};
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
     command::Actor,
@@ -52,6 +59,18 @@ impl NodeBackups {
     async fn get(&self) -> Result<&Arc<Backups>, BackupsError> {
         let backups = tokio::time::timeout(READY_WITHIN, self.started.wait()).await;
         backups.map_err(|_| BackupsError::NotNow("this node has not opened its pools yet".to_owned()))
+    }
+}
+
+#[async_trait]
+impl Probe for NodeBackups {
+    fn topic(&self) -> &'static str {
+        "backup schedules"
+    }
+
+    async fn findings(&self) -> Vec<Finding> {
+        let finding = self.started.get().and_then(|backups| backups.pace.finding(SystemClock.now()));
+        finding.into_iter().map(|finding| finding.about(self.topic())).collect()
     }
 }
 

@@ -87,7 +87,7 @@ fn snapshot(Snapshot { id, name, at, kind, live, frozen, disks, note, incomplete
         SnapshotKind::Manual | SnapshotKind::Stranded => ("manual", None),
         SnapshotKind::Scheduled => ("scheduled", None),
         SnapshotKind::Safety { .. } => ("safety", Some(at.plus(SAFETY_KEPT_FOR).into())),
-        SnapshotKind::Temporary | SnapshotKind::Point { .. } => ("temporary", None),
+        SnapshotKind::Temporary | SnapshotKind::Point { .. } | SnapshotKind::Checkpoint { .. } => ("temporary", None),
     };
     let parts = Which::all(&disks).into_iter().map(|(which, pool, size)| wire::Disk {
         name: which.name().cloned(),
@@ -136,7 +136,7 @@ impl Storage for NodeStorage {
         if found.is_empty() {
             pools.check(vm, &pools.places(vm).await.map_err(failed)?.into_values().collect()).await.map_err(failed)?;
         }
-        Ok(found.into_iter().filter(|found| !found.is_point()).map(snapshot).collect())
+        Ok(found.into_iter().filter(|found| !found.is_point() && !found.is_checkpoint()).map(snapshot).collect())
     }
 
     async fn check_all_listed(&self, vm: VmId) -> Result<(), StorageError> {

@@ -140,6 +140,11 @@ impl Header {
         })
     }
 
+    /// Whether it has none of the features that change the meaning of its tables.
+    pub(crate) const fn is_plain(&self) -> bool {
+        self.incompatible == 0
+    }
+
     /// Everything that can be refused without looking at a table.
     pub(crate) fn check(&self, max_virtual: ByteSize) -> Result<(), Refusal> {
         if let Some(name) = &self.backing {

@@ -130,7 +130,9 @@ pub(super) async fn spawn(program: &Path, arguments: &[&str], files: Files<'_>, 
 /// Starts `qemu-nbd` for one client of `listener`. It ends when that client disconnects. Without `files`, it is not confined.
 pub(crate) async fn serve_nbd(arguments: &[&str], files: Option<Files<'_>>, listener: OwnedFd) -> io::Result<Child> {
     // It may not create a socket, so it gets one as from systemd: as descriptor 3 (sd_listen_fds(3)).
-    let script = "LISTEN_PID=$$ LISTEN_FDS=1 exec qemu-nbd \"$@\" 3<&0 < /dev/null";
+    // With these thresholds, malloc reuses the buffer of a request instead of mapping new pages for each (mallopt(3)).
+    let script = "MALLOC_MMAP_THRESHOLD_=33554432 MALLOC_TRIM_THRESHOLD_=67108864 \
+                  LISTEN_PID=$$ LISTEN_FDS=1 exec qemu-nbd \"$@\" 3<&0 < /dev/null";
     let arguments = [&["-c", script, "sh"], arguments].concat();
     let Some(files) = files else {
         let mut call = Command::new("sh");

@@ -1,6 +1,7 @@
 //! A pool of qcow2 files in a directory. A disk is an overlay on its image, so only what a guest changes takes space. A
 //! snapshot is a file that no guest writes to any more.
 
+mod changes;
 mod features;
 mod increments;
 mod layers;
@@ -17,7 +18,7 @@ use super::{
     base::{Base, header},
     deleted::{DELETED, MOVED, remove_if_empty},
     error::at,
-    pool::{Area, Contents, Examined, Item, Origin, Pool},
+    pool::{Area, Changes, Contents, Examined, Item, Origin, Pool},
     shipment::{Holdings, Packed, Piece, Receiver, Sender},
     tool::Tool,
     work::{Result, Source, names_in, on_thread, unlink},
@@ -255,6 +256,14 @@ impl Pool for DirPool {
     async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
         let (_, name) = self.find(vm, which, snapshot).await?;
         Ok(Source::files(ImageFormat::Qcow2, self.chain(vm, self.dir.join(name), None).await?))
+    }
+
+    async fn changes(&self, vm: VmId, which: &Which, snapshots: [SnapshotId; 2]) -> Result<Option<Changes>> {
+        Ok(self.changed_ranges(vm, which, snapshots).await?.map(|ranges| Changes { ranges, data: None }))
+    }
+
+    async fn room_to_delete(&self, vm: VmId, id: SnapshotId) -> Result<ByteSize> {
+        on_thread(&self.files(vm), move |files| files.used_above(id)).await
     }
 
     async fn rename(&self, (vm, which): (VmId, &Which), (to_vm, to): (VmId, &Which)) -> Result<()> {

@@ -88,7 +88,7 @@ impl Layer {
     }
 }
 
-/// A planted bug in the rounds for a replica.
+/// A planted bug in finding or sending the changes of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flaw {
     /// The first range that was written to a file is not reported.

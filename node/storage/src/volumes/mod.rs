@@ -40,7 +40,7 @@ pub use names::Which;
 pub use outside::backing_files;
 pub use pools::{
     Cargo, Departure, DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Move, PoolSettings,
-    PoolStatus, Pools, PreparedSnapshot, Sighting,
+    PoolStatus, Pools, PreparedSnapshot, Sighting, SnapshotDisk,
 };
 pub use rbd::{CephAccess, Remote, Tenure, ceph_path, is_on_ceph};
 pub use shipment::{Holdings, Route, Sender, Stage};

@@ -68,20 +68,33 @@ pub(super) struct NbdDisk {
 
 impl NbdDisk {
     pub(super) async fn open(source: &Source, writable: bool) -> Result<Self> {
-        let Some(remote) = &source.remote else {
-            return Self::open_files(format_name(source.format), &source.chain, writable).await;
+        let Source { chain, remote, .. } = source;
+        let format = format_name(source.format);
+        let opened = match remote {
+            // It needs the network, so it cannot be confined. It only passes raw bytes on.
+            Some(remote) => {
+                Self::serve(&chain[0], &[mode(writable), "--format=raw", &remote.for_qemu()], None, false).await
+            }
+            None if source.is_read_once => match Self::open_chain(format, chain, false, &["--cache=none"]).await {
+                // Some file systems refuse O_DIRECT. Any other error occurs again.
+                Err(_) => Self::open_files(format, chain, false).await,
+                opened => opened,
+            },
+            None => Self::open_files(format, chain, writable).await,
         };
-        // It needs the network, so it cannot be confined. It only passes raw bytes on.
-        let opened =
-            Self::serve(&source.chain[0], &[mode(writable), "--format=raw", &remote.for_qemu()], None, false).await?;
-        Ok(Self { data: source.data.clone().map(joined), ..opened })
+        Ok(Self { data: source.data.clone().map(joined), ..opened? })
     }
 
     /// Opens a file in any format that QEMU knows, with those below it.
     pub(super) async fn open_files(format: &str, chain: &[PathBuf], writable: bool) -> Result<Self> {
+        Self::open_chain(format, chain, writable, &[]).await
+    }
+
+    async fn open_chain(format: &str, chain: &[PathBuf], writable: bool, options: &[&str]) -> Result<Self> {
         let paths: Vec<_> = chain.iter().map(PathBuf::as_path).collect();
         let files = Files { read: &paths, write: &paths[..usize::from(writable)] };
-        Self::serve(&chain[0], &[mode(writable), "--format", format, utf8(&chain[0])?], Some(files), false).await
+        let arguments = [options, &[mode(writable), "--format", format, utf8(&chain[0])?]].concat();
+        Self::serve(&chain[0], &arguments, Some(files), false).await
     }
 
     /// Opens one qcow2 file without those below it.

@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
+    ops::Range,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -51,6 +52,15 @@ pub(super) struct Item {
     pub(super) path: PathBuf,
     pub(super) used: ByteSize,
     pub(super) changed_at: Timestamp,
+}
+
+/// How a disk in one snapshot differs from the same disk in an earlier one.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    /// It is equal outside these ranges, which are in any order.
+    pub(super) ranges: Vec<Range<u64>>,
+    /// See [`Source::data`].
+    pub(super) data: Option<Vec<Range<u64>>>,
 }
 
 /// What a new disk starts from.
@@ -126,6 +136,16 @@ pub(super) trait Pool: Send + Sync + Debug {
 
     /// Makes a closed disk, or its content in a snapshot, readable until the next [`Self::tidy`].
     async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source>;
+
+    /// Compares a disk in an old and a new snapshot, without reading what has not changed. None if that is not possible.
+    async fn changes(&self, _vm: VmId, _which: &Which, _snapshots: [SnapshotId; 2]) -> Result<Option<Changes>> {
+        Ok(None)
+    }
+
+    /// The space that merges may need after this snapshot and all later ones are deleted.
+    async fn room_to_delete(&self, _vm: VmId, _id: SnapshotId) -> Result<ByteSize> {
+        Ok(ByteSize::ZERO)
+    }
 
     /// Gives a disk another name or VM. Its snapshots stay with the first VM.
     async fn rename(&self, from: (VmId, &Which), to: (VmId, &Which)) -> Result<()>;

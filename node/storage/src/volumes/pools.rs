@@ -14,6 +14,7 @@ mod shipping;
 mod snapshots;
 mod status;
 
+pub use contents::SnapshotDisk;
 pub use departure::Departure;
 pub use handover::DomainNote;
 pub use import::{DiskImportError, IncomingBlock, IncomingDisk};

@@ -15,14 +15,14 @@ pub use names::ceph_path;
 use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
-    pool::{Area, Contents, Examined, Item, Origin, Pool},
+    pool::{Area, Changes, Contents, Examined, Item, Origin, Pool},
     work::{Result, Source, names_in, on_thread, unique},
 };
 use crate::room::Room;
 use async_trait::async_trait;
 use client::{Client, Programs, failed, if_exists};
 use futures::future::try_join_all;
-use images::{Extent, Memory, OURS, part_name};
+use images::{Memory, OURS, part_name};
 use names::{Image, LIVE, Shelf, content_of};
 use std::{
     collections::BTreeMap,
@@ -277,11 +277,18 @@ impl Pool for RbdPool {
             None => self.find(vm, which).await?.to_string(),
         };
         // QEMU takes all of a thin clone for data.
-        let extents: Vec<Extent> = self.json(&["rbd", "diff", &name]).await?;
-        let data = extents.iter().map(|extent| extent.offset..extent.offset + extent.length).collect();
+        let data = Some(self.diff(&[&name]).await?);
         let remote = Some(Remote { image: self.spec(&name), access: self.access.clone() }.into());
         let path = format!("rbd:{}", self.spec(&content_of(vm, which))).into();
-        Ok(Source { format: ImageFormat::Raw, chain: vec![path], remote, data: Some(data) })
+        Ok(Source { remote, data, ..Source::files(ImageFormat::Raw, vec![path]) })
+    }
+
+    async fn changes(&self, vm: VmId, which: &Which, [old, new]: [SnapshotId; 2]) -> Result<Option<Changes>> {
+        let (old, new) = (self.find_part(vm, which, old).await?, self.find_part(vm, which, new).await?);
+        match old.split_once('@').filter(|(image, _)| new.starts_with(&format!("{image}@"))) {
+            Some((_, old)) => Ok(Some(Changes { ranges: self.diff(&["--from-snap", old, &new]).await?, data: None })),
+            None => Ok(None),
+        }
     }
 
     async fn rename(&self, (vm, which): (VmId, &Which), (to_vm, to): (VmId, &Which)) -> Result<()> {

@@ -4,6 +4,7 @@ use super::Volume;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use waifud_model::{
+    digest::{Blake3, Sha256},
     ids::{Generation, SnapshotId},
     name::{PoolName, SnapshotName},
     storage::DiskSet,
@@ -61,6 +62,12 @@ pub enum SnapshotKind {
     },
     /// This node had the VM until a failover, and has not handed this snapshot in yet.
     Stranded,
+    /// The moment of a backup. The next one in that target reads only what has changed since. Users do not see it.
+    Checkpoint {
+        /// The digest of the target's name.
+        target: Blake3,
+        backup: Sha256,
+    },
 }
 
 impl Snapshot {
@@ -73,9 +80,13 @@ impl Snapshot {
         matches!(self.kind, SnapshotKind::Point { .. })
     }
 
-    /// Whether it belongs to a user, and not to a job or a replica.
+    pub const fn is_checkpoint(&self) -> bool {
+        matches!(self.kind, SnapshotKind::Checkpoint { .. })
+    }
+
+    /// Whether it belongs to a user, and not to a job, a replica or a backup target.
     pub fn is_lasting(&self) -> bool {
-        self.kind != SnapshotKind::Temporary && !self.is_point()
+        self.kind != SnapshotKind::Temporary && !self.is_point() && !self.is_checkpoint()
     }
 
     /// The newest complete point. After a failover, both nodes may have counted on from the same number.

@@ -67,6 +67,14 @@ pub(super) fn joined(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
     ranges
 }
 
+/// The parts of `0..size` outside these ranges.
+pub(super) fn outside(ranges: Vec<Range<u64>>, size: u64) -> Vec<Range<u64>> {
+    let ranges = joined(ranges);
+    let starts = [0].into_iter().chain(ranges.iter().map(|range| range.end));
+    let ends = ranges.iter().map(|range| range.start.min(size)).chain([size]);
+    starts.zip(ends).map(|(start, end)| start..end).filter(|gap| !gap.is_empty()).collect()
+}
+
 fn contains(ranges: &[Range<u64>], number: u64) -> bool {
     ranges.get(ranges.partition_point(|range| range.end <= number)).is_some_and(|range| range.contains(&number))
 }

@@ -20,11 +20,13 @@ pub(super) struct Source {
     pub(super) remote: Option<Box<Remote>>,
     /// Where it may have other bytes than zeros, if its pool knows that better than QEMU.
     pub(super) data: Option<Vec<Range<u64>>>,
+    /// It is read only once, so it should not fill the host's page cache.
+    pub(super) is_read_once: bool,
 }
 
 impl Source {
     pub(super) const fn files(format: ImageFormat, chain: Vec<PathBuf>) -> Self {
-        Self { format, chain, remote: None, data: None }
+        Self { format, chain, remote: None, data: None, is_read_once: false }
     }
 
     /// For a volume that depends on no other file.

@@ -1,5 +1,6 @@
 //! A pool of thin ZFS volumes. A restored disk is a clone of its snapshot, because a rollback would destroy newer snapshots.
 
+mod changes;
 mod datasets;
 mod streams;
 mod tool;
@@ -9,7 +10,7 @@ pub(super) use streams::Part;
 use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
-    pool::{Area, Contents, Examined, Item, Origin, Pool},
+    pool::{Area, Changes, Contents, Examined, Item, Origin, Pool},
     shipment::{Holdings, Packed, Piece, Receiver, Sender},
     work::{Result, Source, names_in, on_thread, unique},
 };
@@ -228,6 +229,12 @@ impl Pool for ZfsPool {
             self.add_volume(vm, &name, &which.file(vm), Start::Clone(&found.name)).await?;
         }
         Ok(Source::files(ImageFormat::Raw, vec![wait_for_device(&name).await?]))
+    }
+
+    async fn changes(&self, vm: VmId, which: &Which, [old, new]: [SnapshotId; 2]) -> Result<Option<Changes>> {
+        let (old, new) =
+            (self.find(Area::Live, vm, which, Some(old)).await?, self.find(Area::Live, vm, which, Some(new)).await?);
+        if old.volume() == new.volume() { changes::between(&old, &new).await.map(Some) } else { Ok(None) }
     }
 
     async fn rename(&self, (vm, which): (VmId, &Which), (to_vm, to): (VmId, &Which)) -> Result<()> {

@@ -22,7 +22,7 @@ use std::{
     process::ExitCode,
     thread,
 };
-use waifud_tests::sim::{Outcome, Planted, Run, run};
+use waifud_tests::sim::{Outcome, Planted, Product, Run, run};
 
 /// Simulate whole clusters in virtual time: run many seeds, or replay one
 #[derive(Debug, Parser)]
@@ -58,19 +58,28 @@ struct Scenario {
     /// The same with short runs, in which one VM has a replica and loses its node
     #[arg(long)]
     replicas: bool,
+    /// The same with short runs, in which one VM is backed up again and again
+    #[arg(long)]
+    backups: bool,
     /// Plant this bug; fail if the invariants do not find it
     #[arg(long)]
     planted: Option<Planted>,
 }
 
 impl Scenario {
+    fn product(self) -> Option<Product> {
+        let all = [
+            (self.ledger, Product::Ledger),
+            (self.moves, Product::Moves),
+            (self.replicas, Product::Replicas),
+            (self.backups, Product::Backups),
+        ];
+        all.into_iter().find_map(|(is_chosen, product)| is_chosen.then_some(product))
+    }
+
     fn option(self) -> Option<String> {
-        let whole = self
-            .ledger
-            .then_some("--ledger")
-            .or(self.moves.then_some("--moves"))
-            .or(self.replicas.then_some("--replicas"));
-        self.planted.map(|planted| format!("--planted={planted}")).or(whole.map(str::to_owned))
+        let whole = self.product().map(|product| format!("--{product:?}").to_lowercase());
+        self.planted.map(|planted| format!("--planted={planted}")).or(whole)
     }
 }
 
@@ -94,7 +103,7 @@ fn main() -> Result<ExitCode> {
 }
 
 /// Runs one seed, and prints its outcome as JSON.
-fn one(seed: u64, Scenario { ledger, moves, replicas, planted }: Scenario, trace: bool) -> Result<bool> {
+fn one(seed: u64, scenario: Scenario, trace: bool) -> Result<bool> {
     let files = Files::new()?;
     let dir = files.0.clone();
     if trace && let Ok(filter) = tracing_subscriber::EnvFilter::try_from_env("WAIFUD_LOG") {
@@ -105,10 +114,8 @@ fn one(seed: u64, Scenario { ledger, moves, replicas, planted }: Scenario, trace
     let thread = thread::spawn(move || {
         run(Run {
             seed,
-            ledger,
-            moves,
-            replicas,
-            planted,
+            product: scenario.product(),
+            planted: scenario.planted,
             dir,
             echo: trace.then(|| Box::new(io::stdout()) as Box<dyn io::Write + Send>),
         })

@@ -68,6 +68,8 @@ impl User {
             let found = stored::backup(&self.cluster.network.target, id);
             ensure!(found.as_ref() == Some(disks), "backup {id} has {found:x?}, not {disks:x?}");
         }
+        // The comparison would hide a wrong range, because it has everything read.
+        ensure!(!self.cluster.network.target.has_corrected(), "a backup has missed a write");
         Ok(())
     }
 

@@ -9,6 +9,7 @@
 //! It needs `waifud-sim`, which gives the product the simulated wall clock.
 
 mod audit;
+mod backups;
 mod cluster;
 mod daemon;
 mod faults;
@@ -22,7 +23,7 @@ mod stored;
 mod user;
 mod verbs;
 
-use super::{Outcome, Planted, Run};
+use super::{Outcome, Product, Run};
 use anyhow::Result;
 use cluster::Cluster;
 use std::time::Duration;
@@ -30,16 +31,14 @@ use user::User;
 
 const STEPS: u32 = 60;
 
-pub(super) fn play(run: Run) -> Result<Outcome> {
-    let (seed, has_replica) = (run.seed, run.replicas || run.planted.and_then(Planted::flaw).is_some());
-    let steps = if run.ledger {
-        all_steps
-    } else if has_replica {
-        replicas::steps
-    } else {
-        moves::steps
+pub(super) fn play(run: Run, scenario: Product) -> Result<Outcome> {
+    let seed = run.seed;
+    let steps = match scenario {
+        Product::Ledger => all_steps,
+        Product::Moves => moves::steps,
+        Product::Replicas => replicas::steps,
+        Product::Backups => backups::steps,
     };
-
     let mut user = User::new(Cluster::create(run)?)?;
     let violation = steps(&mut user).and_then(|()| user.redeem_all()).err().map(|error| format!("{error:#}"));
     Ok(Outcome { seed, trace: user.cluster.trace.digest(), violation, tally: user.cluster.count() })

@@ -16,7 +16,7 @@ use waifud_storage::volumes::SnapshotKind;
 
 const COMMANDS: u32 = 4;
 
-const VERBS: [Verb; 13] = [
+pub(super) const VERBS: [Verb; 13] = [
     User::take_snapshot,
     User::take_snapshot,
     User::restore_snapshot,
@@ -41,6 +41,9 @@ pub(super) fn steps(user: &mut User) -> Result<()> {
     user.repair()?;
     user.let_guests_write()?;
     user.insist(&format!("PUT vms/{id}/replica?every=10"), &Null)?;
+    if user.rng.permille(300) {
+        user.schedule_backups(id)?;
+    }
     let mut promised = user.await_round(id)?;
     for _ in 0..COMMANDS {
         user.cluster.tally.steps += 1;

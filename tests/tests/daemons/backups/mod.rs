@@ -1,5 +1,6 @@
 //! Backups of a VM that is off, with real disks, real targets and stock restic.
 
+mod changes;
 mod failures;
 mod mixed;
 mod older_state;

@@ -83,10 +83,8 @@ impl DirPool {
             let fresh = || source.chain.get(layers).map_or(Start::Zeros, |image| Start::Image(file_name(image)));
             let (above, start) = shared(&tree, &top, target)
                 .unwrap_or_else(|| (layers, similar(vm, (snapshot, &which), target).unwrap_or_else(fresh)));
-            let mut ranges = Vec::new();
-            for layer in source.chain.iter().take(above).filter(|_| !matches!(start, Start::Similar(..))) {
-                ranges.extend(self.tool.written(layer).await?);
-            }
+            let ranges =
+                self.written(&source.chain[..if matches!(start, Start::Similar(..)) { 0 } else { above }]).await?;
             let (path, disk) = (&source.chain[0], which.file(vm));
             let only = match start {
                 Start::Similar(..) => None,

@@ -1,6 +1,6 @@
 //! Creates, links and merges the qcow2 files of a VM.
 
-use super::{DirPool, tables, tree::Layer, vm_files::VmFiles};
+use super::{DirPool, tables::Tables, tree::Layer, vm_files::VmFiles};
 use crate::volumes::{
     Merge, Snapshot, VolumeError, Which,
     base::{Base, header},
@@ -51,7 +51,7 @@ impl DirPool {
         let mut file = top;
         while !chain.contains(&file) {
             chain.push(file.clone());
-            let read = |file: &PathBuf| header(file).and_then(|header| tables::check(file).map(|()| header.backing));
+            let read = |file: &PathBuf| header(file).and_then(|header| Tables::open(file).map(|_| header.backing));
             let Some(named) = on_thread(&file, read).await?.map(PathBuf::from) else { return Ok(chain) };
             let name = named.file_name().unwrap_or_default();
             let is_layer = name.to_str().and_then(super::vm_files::owner).is_some();

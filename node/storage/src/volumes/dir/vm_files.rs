@@ -266,6 +266,17 @@ impl VmFiles {
         parts.map(|(id, file)| Ok((id, self.item(None, file, &[file])?.used))).collect()
     }
 
+    /// The space of the files that lie between the disks and a snapshot.
+    pub(super) fn used_above(&self, id: SnapshotId) -> Result<ByteSize> {
+        let tree = self.tree()?;
+        let used = |(disk, top): (&String, &String)| {
+            let chain: Vec<_> = tree.chain(top).collect();
+            let above = chain.iter().position(|file| Some(*file) == tree.file(disk, Some(id))).unwrap_or(0);
+            Ok(self.item(None, top, &chain[..above])?.used)
+        };
+        tree.disks.iter().map(used).sum()
+    }
+
     fn item(&self, which: Option<Which>, name: &str, parts: &[&str]) -> Result<Item> {
         let mut item =
             Item { vm: self.vm, which, path: self.path(name), used: ByteSize::ZERO, changed_at: Timestamp(0) };

@@ -39,7 +39,7 @@ impl Pools {
         sender: &mut Sender,
     ) -> Result<bool> {
         let mut ours = self.all_snapshots(vm).await?;
-        ours.retain(|snapshot| snapshot.kind != SnapshotKind::Temporary);
+        ours.retain(|snapshot| snapshot.is_lasting() || snapshot.is_point());
         let twin = |other: &Snapshot| ours.iter().find(|own| own.is(other));
         for other in theirs.complete.iter().filter(|other| !other.is_point()) {
             let Some(own) = twin(other) else {

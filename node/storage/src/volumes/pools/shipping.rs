@@ -52,6 +52,8 @@ impl Pools {
         let mut snapshots = self.snapshots(vm).await?;
         snapshots.retain(|snapshot| !snapshot.incomplete);
         self.check_all_listed(vm, &snapshots).await?;
+        // They would only make the move longer, and may be in a pool that the disks have left.
+        snapshots.retain(|snapshot| !snapshot.is_checkpoint());
         Ok((placed, snapshots))
     }
 
@@ -87,6 +89,7 @@ impl Pools {
         let (mut cargo, disks) = (self.outline(vm, disks).await?, Which::of(disks));
         for item in self.inventory().await?.into_iter().filter(|item| item.vm == vm) {
             let sums = match &item.which {
+                None if cargo.snapshots == 0 && !cargo.has_points => continue,
                 None => &mut cargo.snapshot_bytes,
                 Some(which) if disks.contains(which) => &mut cargo.disk_bytes,
                 Some(_) => continue,

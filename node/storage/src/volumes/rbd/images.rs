@@ -16,6 +16,7 @@ use futures::future::try_join_all;
 use serde::{Deserialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Mutex,
 };
 use tokio::time::Instant;
@@ -79,13 +80,6 @@ pub(super) struct Part {
     /// The VM's snapshot that it belongs to, and how many parts that has in this pool.
     #[serde(skip)]
     pub(super) of: Option<(Snapshot, usize)>,
-}
-
-/// A range of an image that has data.
-#[derive(Deserialize)]
-pub(super) struct Extent {
-    pub(super) offset: u64,
-    pub(super) length: u64,
 }
 
 pub(super) fn part_name(id: SnapshotId) -> String {
@@ -267,6 +261,17 @@ impl RbdPool {
         Ok(self.json::<Info>(&["rbd", "info", image]).await?.size)
     }
 
+    /// The ranges that `rbd diff` lists.
+    pub(super) async fn diff(&self, arguments: &[&str]) -> Result<Vec<Range<u64>>> {
+        #[derive(Deserialize)]
+        struct Extent {
+            offset: u64,
+            length: u64,
+        }
+        let extents: Vec<Extent> = self.json(&[&["rbd", "diff"], arguments].concat()).await?;
+        Ok(extents.iter().map(|extent| extent.offset..extent.offset + extent.length).collect())
+    }
+
     pub(super) async fn usage(&self, image: &Image) -> Result<Vec<Used>> {
         #[derive(Deserialize)]
         struct Usage {
@@ -280,8 +285,8 @@ impl RbdPool {
         let mut used: ByteSize = self.usage(image).await?.iter().map(|part| part.used_size).sum();
         // A data disk that continues in a clone would look empty, and so safe to delete.
         if image.disk().is_some_and(|which| which.name().is_some()) {
-            let extents: Vec<Extent> = self.json(&["rbd", "diff", "--whole-object", &image.to_string()]).await?;
-            used = used.max(ByteSize::bytes(extents.iter().map(|extent| extent.length).sum()));
+            let objects = self.diff(&["--whole-object", &image.to_string()]).await?;
+            used = used.max(ByteSize::bytes(objects.iter().map(|range| range.end - range.start).sum()));
         }
         let mut memory = lock(&self.memory);
         let reading = (memory.now(), used);

@@ -5,7 +5,7 @@
 
 use super::{mib, record};
 use crate::volumes::{
-    CephAccess, NewDisk, PoolSettings, Pools, Snapshot, SnapshotKind, Volume, Volumes as _, Which,
+    CephAccess, NewDisk, PoolSettings, Pools, Snapshot, SnapshotDisk, SnapshotKind, Volume, Volumes as _, Which,
     fake_files::{FakeFiles, SECTOR},
     is_on_ceph,
     work::{Result, format_name, names_in, unique},
@@ -13,6 +13,7 @@ use crate::volumes::{
 use std::{
     cell::RefCell,
     fs,
+    ops::Range,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     process::Command,
@@ -174,6 +175,36 @@ impl Node {
                 );
             }
         }
+    }
+
+    /// Frees a cell of the root disk, as a guest's `fstrim` does.
+    pub(super) async fn discard(&self, vm: &Vm, cell: u64) {
+        if fake().is_some() {
+            return self.write(vm, cell, 0).await;
+        }
+        let volume = &self.volumes(vm).await[0];
+        let (path, command) = (for_qemu(volume), format!("write -z -u {} {CELL}", cell * CELL));
+        run("qemu-io", &["-f", format_name(volume.format), "-c", &command, "-c", "flush", path.to_str().unwrap()]);
+    }
+
+    /// Takes a snapshot for a moment. Returns the cells of its root disk that count as changed, with their bytes.
+    pub(super) async fn changed_cells(&self, vm: &Vm, since: &Snapshot, number: u64) -> Option<Vec<(u64, u8)>> {
+        let new = self.snapshot(vm, number).await.unwrap();
+        let SnapshotDisk { mut content, changed, .. } =
+            self.pools.open_snapshot(vm.id, &new, Some(since)).await.unwrap().remove(0);
+        let data = content.data_ranges().unwrap();
+        let has = |ranges: &[Range<u64>], cell: u64| ranges.iter().any(|range| range.contains(&(cell * CELL)));
+        let mut read = |cell: u64| {
+            let mut bytes = [0; 512];
+            if has(&data, cell) {
+                content.read_exact_at(&mut bytes, cell * CELL).unwrap();
+            }
+            (cell, bytes[0])
+        };
+        let cells = changed.map(|changed| (0..4).filter(|cell| has(&changed, *cell)).map(&mut read).collect());
+        content.close().await.unwrap();
+        self.delete(vm, number).await.unwrap();
+        cells
     }
 
     /// The cells of the root disk. Apart from the first one, those of the data disks must be the same.

@@ -4,7 +4,7 @@ use super::{
     fixture::{IMAGE, Node, cells, for_qemu, id, planned, run, tested},
     mib,
 };
-use crate::volumes::{DataVolume, VolumeError, Volumes as _, Which};
+use crate::volumes::{DataVolume, SnapshotDisk, VolumeError, Volumes as _, Which};
 use futures::future::join_all;
 use std::fs;
 use waifud_model::{
@@ -121,7 +121,8 @@ async fn snapshot_is_read_for_a_backup_and_written_to_any_pool() {
     let mut vm = node.vm().await;
     node.write(&vm, 1, 1).await;
     let snapshot = node.snapshot(&vm, 1).await.unwrap();
-    let (which, mut disk) = node.pools.open_snapshot(vm.id, &snapshot).await.unwrap().remove(0);
+    let SnapshotDisk { which, content: mut disk, .. } =
+        node.pools.open_snapshot(vm.id, &snapshot, None).await.unwrap().remove(0);
     // Neither later writes nor a restore disturb the reader, and it does not hold them up.
     node.write(&vm, 2, 2).await;
     assert_eq!(node.restore(&mut vm, 1).await, [IMAGE, 1, 0, 0]);
@@ -139,6 +140,26 @@ async fn snapshot_is_read_for_a_backup_and_written_to_any_pool() {
         disk.close().await.unwrap();
         assert_eq!(node.read(&restored).await, [IMAGE, 1, 0, 0]);
     }
+}
+
+#[tokio::test]
+async fn changes_since_a_snapshot_are_found() {
+    let node = Node::new();
+    let mut vm = node.vm().await;
+    node.write(&vm, 1, 1).await;
+    node.write(&vm, 2, 1).await;
+    let old = node.snapshot(&vm, 1).await.unwrap();
+    assert_eq!(node.changed_cells(&vm, &old, 2).await, Some(vec![]));
+    // One write replaces data, the other is new, and another snapshot lies between them.
+    node.write(&vm, 1, 2).await;
+    node.snapshot(&vm, 3).await.unwrap();
+    node.write(&vm, 3, 2).await;
+    assert_eq!(node.changed_cells(&vm, &old, 4).await, Some(vec![(1, 2), (3, 2)]));
+    node.delete(&vm, 3).await.unwrap();
+    node.discard(&vm, 2).await;
+    assert_eq!(node.changed_cells(&vm, &old, 5).await, Some(vec![(1, 2), (2, 0), (3, 2)]));
+    node.restore(&mut vm, 1).await;
+    assert_eq!(node.changed_cells(&vm, &old, 6).await, None);
 }
 
 #[tokio::test]
@@ -270,6 +291,7 @@ fn pools_of_the_simulation_pass_this_suite() {
     disk_that_is_detached_during_a_move_is_kept_once();
     copy_and_export_outlive_their_original();
     snapshot_is_read_for_a_backup_and_written_to_any_pool();
+    changes_since_a_snapshot_are_found();
     unclaimed_disk_is_found_at_start_and_can_be_attached();
     pool_without_its_id_is_left_alone();
     missing_disk_is_not_created_again();

@@ -61,14 +61,14 @@ enum Wanted {
     Rest(String),
 }
 
-fn spawn(arguments: &[&str]) -> Result<Child> {
+pub(super) fn spawn(arguments: &[&str]) -> Result<Child> {
     let mut command = Command::new("zfs");
     command.args(arguments).env("LC_ALL", "C").kill_on_drop(true);
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     child.map_err(|error| failed(arguments[0], error.to_string()))
 }
 
-async fn succeed(command: &str, child: Child) -> Result<()> {
+pub(super) async fn succeed(command: &str, child: Child) -> Result<()> {
     let output = child.wait_with_output().await.map_err(|error| failed(command, error.to_string()))?;
     let message = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
     if output.status.success() { Ok(()) } else { Err(failed(command, message)) }
