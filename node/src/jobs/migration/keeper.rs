@@ -2,7 +2,7 @@
 
 use super::{Migrator, refusal};
 use crate::jobs::{
-    Result,
+    JobError, Result,
     ownership::Standing,
     queue::{Place, Work},
 };
@@ -187,6 +187,9 @@ impl Migrator {
                 && let Err(error) = pools.tidy_closed(id).await
             {
                 tracing::warn!(vm = %id, error = chain(&error), "could not merge the files of a replica");
+                if matches!(taken, Err(VolumeError::LongChain(_))) {
+                    return Err(JobError::Merge(Box::new(error.into())));
+                }
             }
             Ok(taken?)
         };

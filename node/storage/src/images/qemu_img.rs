@@ -124,35 +124,44 @@ impl QemuImg {
 
 /// Starts a confined program with its output in pipes. It is killed when the result is dropped.
 pub(super) async fn spawn(program: &Path, arguments: &[&str], files: Files<'_>, budget: Budget) -> io::Result<Child> {
-    spawn_with_input(program, arguments, files, budget, Stdio::null()).await
+    spawn_with(program, arguments, files, budget, [Stdio::null(), Stdio::piped()]).await
 }
 
-/// Starts `qemu-nbd` for one client of `listener`. It ends when that client disconnects. Without `files`, it is not confined.
+/// Runs `qemu-nbd` with its socket on standard output, and ends it if standard input closes without a line.
+///
+/// It may not create a socket, so it gets one as from systemd: as descriptor 3 (sd_listen_fds(3)). With these thresholds,
+/// malloc reuses the buffer of a request instead of mapping new pages for each (mallopt(3)).
+const NBD_SCRIPT: &str = "exec 3<&1 4<&0 < /dev/null >&2
+    { read -r _ <&4 || kill $$; } 3<&- &
+    export MALLOC_MMAP_THRESHOLD_=33554432 MALLOC_TRIM_THRESHOLD_=67108864 LISTEN_PID=$$ LISTEN_FDS=1
+    exec qemu-nbd \"$@\" 4<&-";
+
+/// Starts `qemu-nbd` for one client of `listener`. Without `files`, it is not confined.
+///
+/// It ends when that client disconnects, but only after a handshake. Otherwise it would outlive a daemon that crashes, with
+/// its locks on the files. So it also ends when its input closes, until the caller has written a line there.
 pub(crate) async fn serve_nbd(arguments: &[&str], files: Option<Files<'_>>, listener: OwnedFd) -> io::Result<Child> {
-    // It may not create a socket, so it gets one as from systemd: as descriptor 3 (sd_listen_fds(3)).
-    // With these thresholds, malloc reuses the buffer of a request instead of mapping new pages for each (mallopt(3)).
-    let script = "MALLOC_MMAP_THRESHOLD_=33554432 MALLOC_TRIM_THRESHOLD_=67108864 \
-                  LISTEN_PID=$$ LISTEN_FDS=1 exec qemu-nbd \"$@\" 3<&0 < /dev/null";
-    let arguments = [&["-c", script, "sh"], arguments].concat();
+    let arguments = [&["-c", NBD_SCRIPT, "sh"], arguments].concat();
     let Some(files) = files else {
         let mut call = Command::new("sh");
         return call
             .args(arguments)
-            .stdin(listener)
-            .stdout(Stdio::null())
+            .stdin(Stdio::piped())
+            .stdout(listener)
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn();
     };
-    spawn_with_input(Path::new("sh"), &arguments, files, QemuImg::for_whole_disks().budget, listener.into()).await
+    let budget = QemuImg::for_whole_disks().budget;
+    spawn_with(Path::new("sh"), &arguments, files, budget, [Stdio::piped(), listener.into()]).await
 }
 
-async fn spawn_with_input(
+async fn spawn_with(
     program: &Path,
     arguments: &[&str],
     files: Files<'_>,
     budget: Budget,
-    input: Stdio,
+    [input, output]: [Stdio; 2],
 ) -> io::Result<Child> {
     // prlimit sets the limits between fork and exec for us; the alternative is unsafe code of our own.
     let mut call = Command::new("prlimit");
@@ -164,7 +173,7 @@ async fn spawn_with_input(
         .envs(std::env::vars_os().filter(|(name, _)| name == "PATH"))
         .env("LC_ALL", "C")
         .stdin(input)
-        .stdout(Stdio::piped())
+        .stdout(output)
         .stderr(Stdio::piped())
         .kill_on_drop(true);
     let (child, restricted) = confined(program, files, move || call.spawn()).await?;
@@ -234,6 +243,19 @@ mod tests {
         let hanging = QemuImg::replaced("sleep", Duration::from_millis(50));
         let error = hanging.run("1000", &[], Files::default()).await.unwrap_err();
         assert!(matches!(error, ToolError::Timeout { .. }), "{error}");
+    }
+
+    #[tokio::test]
+    async fn nbd_server_does_not_outlive_a_client_without_handshake() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, socket) = (dir.path().join("disk"), dir.path().join("socket"));
+        fs::write(&disk, [0; 512]).unwrap();
+        let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        let (arguments, files) = (["-r", "-f", "raw", disk.to_str().unwrap()], Files { read: &[&disk], write: &[] });
+        let mut server = serve_nbd(&arguments, Some(files), listener.into()).await.unwrap();
+        tokio::net::UnixStream::connect(&socket).await.unwrap().read_exact(&mut [0; 8]).await.unwrap();
+        drop(server.stdin.take());
+        tokio::time::timeout(PATIENCE, server.wait()).await.unwrap().unwrap();
     }
 
     #[tokio::test]

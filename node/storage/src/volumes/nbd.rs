@@ -21,7 +21,7 @@ use std::{
     path::PathBuf,
     time::Duration,
 };
-use tokio::process::Child;
+use tokio::{io::AsyncWriteExt as _, process::Child};
 
 const OPTION_MAGIC: &[u8] = b"IHAVEOPT";
 /// Fixed newstyle, without the padding of zeros.
@@ -110,6 +110,9 @@ impl NbdDisk {
         let output = tokio::spawn(drain(server.stderr.take()));
         let opened = on_thread(top, move |top| Self::negotiate(stream, is_layer).map_err(at("open", top))).await;
         if let Ok(disk) = opened {
+            if let Some(mut input) = server.stdin.take() {
+                input.write_all(b"\n").await.map_err(at("open", top))?;
+            }
             return Ok(Self { server: Some(server), ..disk });
         }
         drop(server);
