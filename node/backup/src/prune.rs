@@ -1,5 +1,7 @@
 //! Frees the space that no snapshot uses, under an exclusive lock. Pruning never deletes a snapshot.
 
+use std::collections::BTreeSet;
+
 use crate::{
     BackupError, Control, Repository, Result, Stored,
     restic::{
@@ -29,6 +31,7 @@ impl Repository {
         let lock = self.lock_for_deleting(control)?;
         let before = self.size_of_packs(control)?;
         self.remove_unfinished(control)?;
+        self.mark_missing_packs(control)?;
         self.repair(&lock, control)?;
         let pass = |repack| {
             lock.confirm(control)?;
@@ -61,6 +64,15 @@ impl Repository {
 
     fn size_of_packs(&self, control: &Control) -> Result<u64> {
         Ok(self.storage().list(Kind::Pack, control)?.iter().map(|(_, size)| size).sum())
+    }
+
+    /// Keeps new backups from relying on packs that only the index has.
+    fn mark_missing_packs(&self, control: &Control) -> Result<()> {
+        let (index, present) = (Index::load(self, control)?, self.ids(Kind::Pack, control)?);
+        let missing: BTreeSet<Id> = index.packs().filter(|pack| present.binary_search(pack).is_err()).collect();
+        // All packs look missing if the repository has gone.
+        self.check_identity(control)?;
+        self.mark_damaged(&missing, &index, control)
     }
 
     /// Removes what killed programs were writing.

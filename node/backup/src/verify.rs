@@ -69,13 +69,7 @@ impl Repository {
             1 => format!("pack {names} is damaged or missing"),
             count => format!("{count} packs are damaged or missing, among them {names}"),
         };
-        let marker = IndexFile {
-            packs: Some(Vec::new()),
-            damaged_packs: &damaged_packs - &index.damaged_packs,
-            ..IndexFile::default()
-        };
-        let marked =
-            if marker.damaged_packs.is_empty() { Ok(()) } else { self.save(Kind::Index, &marker, control).map(drop) };
+        let marked = self.mark_damaged(&damaged_packs, &index, control);
         drop((lock, index));
         let repaired = marked.clone().and_then(|()| self.repair(&self.lock_for_deleting(control)?, control));
         let again = "the next backup stores the lost data again, so make one now";
@@ -101,6 +95,12 @@ impl Repository {
             return Ok(());
         }
         Err(BackupError::Damaged(format!("the backup cannot be restored completely: {damage}; {remedy}")))
+    }
+
+    pub(crate) fn mark_damaged(&self, packs: &BTreeSet<Id>, index: &Index, control: &Control) -> Result<()> {
+        let marker =
+            IndexFile { packs: Some(Vec::new()), damaged_packs: packs - &index.damaged_packs, ..IndexFile::default() };
+        if marker.damaged_packs.is_empty() { Ok(()) } else { self.save(Kind::Index, &marker, control).map(drop) }
     }
 
     fn examine(&self, index: &Index, tree: Id, control: &Control) -> Result<Findings> {

@@ -91,6 +91,11 @@ impl Index {
         self.places(kind, id).first().is_some_and(|place| !self.damaged_packs.contains(&place.pack))
     }
 
+    /// The pack of each blob.
+    pub(crate) fn packs(&self) -> impl Iterator<Item = Id> {
+        self.places.iter().map(|place| place.pack)
+    }
+
     pub(crate) fn in_damaged_packs(&self) -> impl Iterator<Item = &Place> {
         self.places.iter().filter(|place| self.damaged_packs.contains(&place.pack))
     }
