@@ -20,8 +20,8 @@ pub(super) fn error(error: &dyn Error) {
 
 /// The default log filter. openraft warns of every heartbeat to an unreachable node, eight times a second, and boringtun of every packet
 /// from an unknown sender. The modules that watch members and peers log what matters of both. jiff warns a dozen times in each backup
-/// on a machine without time zones.
-const QUIET: &str = "info,openraft=error,boringtun=off,chitchat=warn,rustic_core=warn,jiff=error";
+/// on a machine without time zones. After a node's restart, chitchat warns for minutes that it sends the old run's state again.
+const QUIET: &str = "info,openraft=error,boringtun=off,chitchat=warn,chitchat::state=error,rustic_core=warn,jiff=error";
 
 /// Logs to stderr, which systemd records. `WAIFUD_LOG` sets the filter (in the format of tracing's `EnvFilter`).
 pub(super) fn log_to_stderr() {
