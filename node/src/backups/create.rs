@@ -125,10 +125,12 @@ impl Backups {
                 let (size, data) = (content.size(), content.data_ranges().map_err(unread)?);
                 new.files.push(NewFile { name, size, data, changed, reader: Box::new(DiskReader(content)) });
             }
-            Ok((repository.store(new, control)?, control.progress().0))
+            let all: u64 = new.files.iter().flat_map(|file| &file.data).map(|range| range.end - range.start).sum();
+            Ok((repository.store(new, control)?, [control.progress().0, all].map(|bytes| bytes.div_ceil(1 << 20))))
         });
-        let (stored, read) = store.await?;
-        task.log(format!("read {} MiB", read >> 20));
+        let (stored, [read, all]) = store.await?;
+        let why = if parent.is_some() { "" } else { ", because it had no checkpoint for this target" };
+        task.log(format!("read {read} of {all} MiB{why}"));
         Ok(stored)
     }
 

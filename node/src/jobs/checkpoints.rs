@@ -47,8 +47,10 @@ impl Jobs {
         let snapshot = self.pools.snapshot(vm, id).await?;
         // A user may have kept it meanwhile.
         if snapshot.kind == SnapshotKind::Temporary {
+            // Users have seen its old name, and may want it.
+            let name = format!("checkpoint-{id}").parse().unwrap_or(snapshot.name);
             self.pools
-                .describe(vm, &Snapshot { kind: SnapshotKind::Checkpoint { target, backup }, ..snapshot })
+                .describe(vm, &Snapshot { name, kind: SnapshotKind::Checkpoint { target, backup }, ..snapshot })
                 .await?;
         }
         Ok(())
@@ -64,10 +66,7 @@ impl Jobs {
         let useful = retention::useful_checkpoints(all, &DiskSet::of(&record), &targets, SystemClock.now());
         let mut expired = Vec::new();
         for checkpoint in all.iter().filter(|snapshot| snapshot.is_checkpoint()) {
-            if !useful.contains(&checkpoint.id) {
-                expired.push(checkpoint.id);
-            } else if !self.pools.has_room_to_delete(vm, checkpoint).await? {
-                self.report(vm, "its pool has little room, so its next backup reads the whole disks".to_owned());
+            if !useful.contains(&checkpoint.id) || !self.pools.has_room_to_delete(vm, checkpoint).await? {
                 expired.push(checkpoint.id);
             }
         }

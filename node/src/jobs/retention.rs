@@ -69,7 +69,8 @@ pub(super) fn useful_checkpoints(
 pub(super) fn crowded_out<'a>(all: &'a [Snapshot], crowding: &[SnapshotId], chain: usize) -> Option<&'a Snapshot> {
     let safety = all.iter().rev().filter(|snapshot| matches!(snapshot.kind, SnapshotKind::Safety { .. }));
     let safety = safety.skip(1).filter(|snapshot| crowding.contains(&snapshot.id)).last();
-    let checkpoint = all.iter().find(|snapshot| snapshot.is_checkpoint() && crowding.contains(&snapshot.id));
+    // If the oldest one went, two targets would take turns, and neither could use its own.
+    let checkpoint = all.iter().rfind(|snapshot| snapshot.is_checkpoint() && crowding.contains(&snapshot.id));
     checkpoint.filter(|_| safety.is_some() || chain > CHAIN_MERGE_FROM + 1).or(safety)
 }
 
@@ -136,6 +137,8 @@ mod tests {
         let ids: Vec<_> = all.iter().map(|snapshot| snapshot.id).collect();
         assert_eq!(crowded_out(&all, &ids, 17), Some(&all[1]));
         assert_eq!([17, 18].map(|chain| crowded_out(&all[..3], &ids, chain)), [None, Some(&all[1])]);
+        let two = daily(&[checkpoint(1), checkpoint(2)]);
+        assert_eq!(crowded_out(&two, &ids, 18), Some(&two[1]));
     }
 
     #[test]

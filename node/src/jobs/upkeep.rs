@@ -218,11 +218,12 @@ impl Jobs {
             if self.expire(vm, vec![early.id]).await? == 0 {
                 return Ok(Transferred::Nothing);
             }
-            let what = match early.is_checkpoint() {
-                true => "its next backup reads the whole disks".to_owned(),
-                false => format!("snapshot {} was deleted early", early.name),
-            };
-            self.report(vm, format!("{what}, because a disk has too many files"));
+            if !early.is_checkpoint() {
+                self.report(
+                    vm,
+                    format!("snapshot {} was deleted early, because a disk has too many files", early.name),
+                );
+            }
         }
     }
 

@@ -31,7 +31,7 @@ fn read(cluster: &Cluster) -> Result<Vec<u64>> {
     let tasks: Vec<waifud_api::task::Task> = serde_json::from_str(&ctl(cluster, "task list --all -o json")?)?;
     let mut lines: Vec<_> = tasks.iter().flat_map(|task| &task.log).collect();
     lines.sort_by_key(|line| line.at.0);
-    Ok(lines.iter().filter_map(|line| line.text.strip_prefix("read ")?.strip_suffix(" MiB")?.parse().ok()).collect())
+    Ok(lines.iter().filter_map(|line| line.text.strip_prefix("read ")?.split(' ').next()?.parse().ok()).collect())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,7 +56,7 @@ async fn backups_read_the_changes_and_find_a_hidden_one() -> Result<()> {
         ctl(&cluster, &format!("backup create db --target {target}"))?;
     }
     is_equal("far")?;
-    assert!(matches!(read(&cluster)?[..], [(6..), (6..), 0, 0]), "{:?}", read(&cluster));
+    assert!(matches!(read(&cluster)?[..], [(6..), (6..), 1, 1]), "{:?}", read(&cluster));
     assert_eq!(ctl(&cluster, "snapshot list db -o name")?, "");
     ctl(&cluster, "backup schedule db --target far --off")?;
 
