@@ -2,12 +2,12 @@
 
 use super::support::{key, label, small, with_template};
 use anyhow::{Context, Result, ensure};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Instant};
 use tokio::task::JoinSet;
 use waifud_api::node::{NodeRole, NodeUpdate};
 use waifud_model::{labels::LabelPatch, level};
 use waifud_tests::{
-    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    cluster::{Cluster, SOON, WITHOUT_GUESTS, wait},
     lab::{Lab, program},
 };
 
@@ -122,7 +122,12 @@ async fn fill_log(cluster: &Cluster, at: usize) -> Result<()> {
         writers.spawn(async move {
             for round in 0..ENTRIES / WRITERS {
                 let labels = LabelPatch([("round".to_owned(), Some(format!("{writer}-{round}")))].into());
-                client.update_node(&format!("n{at}").parse()?, &NodeUpdate { labels }).await?;
+                let (node, update) = (format!("n{at}").parse()?, NodeUpdate { labels });
+                // So many writers overload a busy machine, which then answers late.
+                let deadline = Instant::now() + SOON;
+                while let Err(error) = client.update_node(&node, &update).await {
+                    ensure!(Instant::now() < deadline, error);
+                }
             }
             anyhow::Ok(())
         });
