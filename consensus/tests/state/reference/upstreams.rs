@@ -1,6 +1,6 @@
 //! The reference model of new template versions, downloads, retention and the catalog.
 
-use super::{Reference, Who};
+use super::{Reference, Who, bad};
 use std::{cmp::Reverse, time::Duration};
 use waifud_model::{
     command::Reply,
@@ -10,7 +10,9 @@ use waifud_model::{
     name::TemplateName,
     reject::Reject,
     storage::ScheduleTarget,
-    template::{Claim, Followed, Publication, TemplateCommand, TemplateSettings, TemplateVersion, VersionChange},
+    template::{
+        Claim, Followed, ImageFormat, Publication, TemplateCommand, TemplateSettings, TemplateVersion, VersionChange,
+    },
     token::Role,
     vm::Vm,
 };
@@ -37,6 +39,11 @@ impl Reference {
         let key = (version.template.clone(), version.version);
         if self.state.templates.contains_key(&key) {
             return Err(Reject::VersionExists { template: key.0, version: key.1 });
+        }
+        let is_iso = |version: &TemplateVersion| version.format == ImageFormat::Iso;
+        let newest = self.newest(&key.0).map(|newest| &self.state.templates[&(key.0.clone(), newest)]);
+        if self.is_at_third_level() && newest.is_some_and(|newest| is_iso(newest) != is_iso(version)) {
+            return Err(bad("template"));
         }
         let first = self.versions(&version.template).is_empty();
         let mut version = version.clone();
