@@ -56,7 +56,7 @@ impl fmt::Debug for Config {
 /// between `election_min` and `election_max` before it asks for votes. With the defaults that is 625-1000 ms in total,
 /// and the first of two followers asks after about 0.7 s. Four heartbeats in a row can be lost before a lease ends.
 /// Even then, voters that still hear the leader refuse the pre-vote, so packet loss alone does not depose a leader.
-/// Every follower costs the leader eight heartbeats a second.
+/// Every voter costs the leader eight heartbeats a second.
 ///
 /// A leader accepts writes only during its lease, which starts when it sent the message that a majority has answered.
 /// So `election_max` must be longer than the round trip to the voters that are needed for a majority. The default

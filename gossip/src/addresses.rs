@@ -14,7 +14,7 @@ use crate::{
     table::PeerTable,
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
@@ -58,16 +58,20 @@ pub async fn maintain(
 async fn share(peers: &Peers, gossip: &Gossip, around: impl Fn(&PeerTable) -> Vec<SocketAddr> + Send) {
     let (mut observed_addresses, mut observations, mut members) =
         (peers.observed_addresses(), gossip.observations(), gossip.members());
-    let mut pause = FIRST;
+    let (mut pause, mut known) = (FIRST, BTreeSet::new());
     let mut announce_at = Instant::now() + pause;
     loop {
         let moved = observed_addresses.borrow_and_update().clone();
         if let Err(error) = gossip.publish(KEY, to_text(&moved)) {
             tracing::warn!(%error, "could not publish the new addresses of members that moved");
         }
-        for (node, addr) in hints(&observations.borrow_and_update()) {
-            peers.hint(node, addr);
+        let reports = reports(&observations.borrow_and_update());
+        for (node, addr) in reports.difference(&known) {
+            addr.iter().for_each(|addr| peers.hint(*node, *addr));
+            // Its record changes only when all members have tried it, and most are not its neighbours.
+            peers.connect_soon(*node);
         }
+        known = reports;
         let alone = !hears_majority(&members.borrow_and_update());
         if !alone {
             pause = FIRST;
@@ -109,9 +113,8 @@ fn from_text(text: &str) -> BTreeMap<NodeId, Option<SocketAddr>> {
     text.split_whitespace().filter_map(one).collect()
 }
 
-fn hints(observations: &Observations) -> Vec<(NodeId, SocketAddr)> {
-    let reports = observations.values().filter_map(|seen| seen.get(KEY)).flat_map(from_text);
-    reports.filter_map(|(node, addr)| Some((node, addr?))).collect()
+fn reports(observations: &Observations) -> BTreeSet<(NodeId, Option<SocketAddr>)> {
+    observations.values().filter_map(|seen| seen.get(KEY)).flat_map(from_text).collect()
 }
 
 /// Whether a node's recorded address is right, according to the other members.

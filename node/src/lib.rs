@@ -2,6 +2,7 @@
 
 mod ahead;
 pub mod backups;
+pub mod cli;
 mod cluster;
 pub mod config;
 pub mod console;

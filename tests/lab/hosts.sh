@@ -164,7 +164,7 @@ link_to() { mkdir -p "$(dirname "$lab")" && ln -sfn "$1" "$lab"; }
 
 run() { # HOSTS
 	as_root
-	[[ ${1:-} =~ ^[1-9][0-9]?$ ]] || die "how many hosts?"
+	[[ $1 =~ ^[1-9][0-9]{0,2}$ && $1 -le 250 ]] || die "how many hosts? 1 to 250"
 	! running || die "$name runs already"
 	discard
 	local data=$here/../../target/lab/hosts/$name

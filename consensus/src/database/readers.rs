@@ -2,8 +2,10 @@
 
 use super::DatabaseError;
 use crate::config::Storage;
+use futures::future::BoxFuture;
 use rusqlite::Connection;
 use std::{
+    any::Any,
     fmt,
     sync::{Arc, Mutex},
 };
@@ -14,6 +16,10 @@ use waifud_common::mutex::lock;
 const IDLE: usize = 8;
 
 type Open = dyn Fn() -> Result<Connection, DatabaseError> + Send + Sync;
+
+/// A read without its types, so that the code which runs it is not compiled for each of the hundreds of reads. It returns
+/// whether it has succeeded, and its result.
+type Read = Box<dyn FnOnce(&mut Connection) -> (bool, Box<dyn Any + Send>) + Send>;
 
 /// Lends read-only connections to one file.
 #[derive(Clone)]
@@ -41,6 +47,13 @@ impl Readers {
         lock(&self.shared.idle).clear();
     }
 
+    /// Keeps one connection, without its cache.
+    pub(crate) fn release_memory(&self) {
+        let mut idle = lock(&self.shared.idle);
+        idle.truncate(1);
+        idle.iter().for_each(release_memory);
+    }
+
     /// Runs `read` on a connection: on a blocking thread, or on the caller if storage is inline.
     pub(crate) async fn run<T, E>(
         &self,
@@ -50,33 +63,52 @@ impl Readers {
         T: Send + 'static,
         E: From<DatabaseError> + Send + 'static,
     {
-        let shared = self.shared.clone();
-        match self.shared.storage {
-            Storage::Inline { .. } => shared.lend(read),
-            Storage::Threads => tokio::task::spawn_blocking(move || shared.lend(read))
-                .await
-                .unwrap_or_else(|error| Err(DatabaseError::Stopped { name: "reading", why: error.to_string() }.into())),
+        let erased: Read = Box::new(move |connection| {
+            let result = read(connection);
+            (result.is_ok(), Box::new(result))
+        });
+        match self.run_erased(erased).await?.downcast() {
+            Ok(result) => *result,
+            Err(_) => unreachable!("a read returns its own type"),
         }
+    }
+
+    fn run_erased(&self, read: Read) -> BoxFuture<'static, Result<Box<dyn Any + Send>, DatabaseError>> {
+        let shared = self.shared.clone();
+        Box::pin(async move {
+            match shared.storage {
+                Storage::Inline { .. } => shared.lend(read),
+                Storage::Threads => tokio::task::spawn_blocking(move || shared.lend(read))
+                    .await
+                    .unwrap_or_else(|error| Err(DatabaseError::Stopped { name: "reading", why: error.to_string() })),
+            }
+        })
+    }
+}
+
+pub(super) fn release_memory(connection: &Connection) {
+    if let Err(error) = connection.execute_batch("PRAGMA shrink_memory") {
+        tracing::debug!(%error, "a database keeps its cache");
     }
 }
 
 impl Shared {
-    fn lend<T, E: From<DatabaseError>>(&self, read: impl FnOnce(&mut Connection) -> Result<T, E>) -> Result<T, E> {
+    fn lend(&self, read: Read) -> Result<Box<dyn Any + Send>, DatabaseError> {
         let idle = lock(&self.idle).pop();
         let mut connection = match idle {
             Some(connection) => connection,
             None => (self.open)()?,
         };
-        let result = read(&mut connection);
+        let (is_ok, result) = read(&mut connection);
         // Drop the connection after an error, since it may be the cause. One with an open transaction must never be
         // reused.
-        if result.is_ok() && connection.is_autocommit() {
+        if is_ok && connection.is_autocommit() {
             let mut idle = lock(&self.idle);
             if idle.len() < IDLE {
                 idle.push(connection);
             }
         }
-        result
+        Ok(result)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The only connection that writes to a file, and its queue.
 
-use super::{DatabaseError, Halted};
+use super::{DatabaseError, Halted, readers::release_memory};
 use crate::config::Storage;
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use std::{
@@ -52,6 +52,7 @@ enum Job {
     Joined(Work, Done),
     /// Uses the connection alone.
     Exclusive(Exclusive),
+    ReleaseMemory,
     Close(oneshot::Sender<()>),
 }
 
@@ -142,6 +143,10 @@ impl Writer {
         receiver.await.unwrap_or_else(|_| Err(Arc::new(self.shared.gone())))
     }
 
+    pub(crate) fn release_memory(&self) {
+        self.push(Job::ReleaseMemory);
+    }
+
     /// Finishes the queued jobs, refuses further ones, and closes the file.
     pub(crate) async fn close(&self) {
         let (sender, receiver) = oneshot::channel();
@@ -172,6 +177,7 @@ impl Writer {
                         drop(slot);
                         group.finish(result);
                     }
+                    (Job::ReleaseMemory, Some(connection)) => release_memory(connection),
                     (job, None) => self.shared.refuse(job),
                 }
             }
@@ -212,6 +218,7 @@ impl Shared {
                     let _ = done.send(());
                     return;
                 }
+                Job::ReleaseMemory => release_memory(&connection),
                 Job::Exclusive(work) => self.exclusive(&mut connection, work),
                 Job::Joined(work, done) => {
                     let mut group = Group::new();
@@ -294,6 +301,7 @@ impl Shared {
         match job {
             Job::Joined(_, done) => done(Err(Arc::new(self.gone()))),
             Job::Exclusive(work) => work(Err(self.gone())),
+            Job::ReleaseMemory => {}
             Job::Close(done) => {
                 let _ = done.send(());
             }

@@ -7,6 +7,7 @@ use crate::{
     transport::RpcKind,
 };
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use openraft::{
     ReadPolicy,
     errors::{LinearizableReadError, RaftError},
@@ -21,7 +22,11 @@ const PAUSE: Duration = Duration::from_millis(20);
 impl Handle {
     /// Waits until this node has applied everything that was committed anywhere before the call. Returns the index
     /// that it has reached. A [`read`](Self::read) after this is linearizable. Fails if that takes longer than `timeout`.
-    pub async fn linearize(&self, timeout: Duration) -> Result<u64, LinearizeError> {
+    pub fn linearize(&self, timeout: Duration) -> BoxFuture<'_, Result<u64, LinearizeError>> {
+        Box::pin(self.catch_up(timeout))
+    }
+
+    async fn catch_up(&self, timeout: Duration) -> Result<u64, LinearizeError> {
         let deadline = Instant::now() + timeout;
         let index = loop {
             if let Some(why) = self.halted() {

@@ -3,6 +3,8 @@
 //! It accepts proposals, reads and requests from other nodes, and returns committed results, the local state and
 //! [`Status`]. It works the same on every node, no matter which one leads. It makes no decisions about the cluster;
 //! apply, Raft and `voters` do.
+//!
+//! Large operations return boxed futures. The code of an `async fn` is compiled anew in each crate that awaits it.
 
 mod contradiction;
 mod error;
@@ -24,7 +26,7 @@ pub use error::{
 };
 pub use metrics::Metrics;
 pub use propose::Committed;
-pub(crate) use status::halted;
+pub(crate) use status::{Contact, halted};
 pub use status::{Role, Status};
 
 use crate::{
@@ -33,7 +35,7 @@ use crate::{
     database::{DirLock, Halted},
     liveness::Liveness,
     log::LogStore,
-    raft::{Raft, applied::AppliedState, check_quorum::MajorityContact},
+    raft::{Raft, applied::AppliedState, check_quorum::MajorityContact, pulse::Pulse},
     recover::epoch,
     snapshot::Snapshots,
     state::{self, View},
@@ -72,7 +74,7 @@ struct Inner {
     transport: Arc<dyn Transport>,
     liveness: watch::Receiver<Liveness>,
     status: watch::Receiver<Status>,
-    contact: status::Contact,
+    contact: Contact,
     voters: Voters,
     halted: Halted,
     /// The only history that this node accepts while its log is empty.
@@ -82,6 +84,7 @@ struct Inner {
     pending: Pending,
     last_leader: LastLeader,
     reached: MajorityContact,
+    pulse: Pulse,
     /// Background tasks that work on Raft. They hold no handle, so that dropping the last handle stops everything.
     tasks: Vec<AbortHandle>,
     lock: Mutex<Option<DirLock>>,
@@ -180,6 +183,12 @@ impl Handle {
                 Ok((progress.last.map_or(0, |id| id.index()), View::new(&tx).digest()?))
             })
             .await
+    }
+
+    /// Empties the databases' caches.
+    pub fn release_memory(&self) {
+        self.inner.log.release_memory();
+        self.inner.state.release_memory();
     }
 
     /// Counters since the start.

@@ -22,6 +22,7 @@ use crate::{
     },
     transport::{RpcKind, TransportError},
 };
+use futures::future::BoxFuture;
 use openraft::{
     async_runtime::WatchReceiver,
     errors::{ClientWriteError, RaftError},
@@ -80,7 +81,11 @@ impl Handle {
     /// a known leader it retries for [`Timing::answer_within`](crate::Timing::answer_within) and then returns the
     /// reason. A responsive leader may take [`Timing::commit_within`](crate::Timing::commit_within). [`ProposeError`] says what
     /// is certain after each kind of failure.
-    pub async fn propose(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
+    pub fn propose(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, ProposeError>> {
+        Box::pin(self.try_until_answered(proposal))
+    }
+
+    async fn try_until_answered(&self, proposal: Proposal) -> Result<Committed, ProposeError> {
         self.inner.requests.proposals.fetch_add(1, Ordering::Relaxed);
         self.check_level(proposal.command.level())?;
         let timing = self.inner.config.timing;

@@ -12,6 +12,7 @@ use crate::{
     transport::RpcKind,
 };
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use openraft::{
     Snapshot,
     raft::{
@@ -34,8 +35,12 @@ impl From<WireError> for ServeError {
 impl Handle {
     /// Answers a [`Transport::call`](crate::Transport::call) of `from`. Fails if the request cannot be decoded, or if `from`
     /// acts in another node's name; the caller then closes the stream.
-    pub async fn serve_call(&self, from: NodeId, kind: RpcKind, body: Bytes) -> Result<Bytes, ServeError> {
-        let raft = &self.inner.raft;
+    pub fn serve_call(&self, from: NodeId, kind: RpcKind, body: Bytes) -> BoxFuture<'_, Result<Bytes, ServeError>> {
+        Box::pin(self.answer(from, kind, body))
+    }
+
+    async fn answer(&self, from: NodeId, kind: RpcKind, body: Bytes) -> Result<Bytes, ServeError> {
+        let (raft, pulse) = (&self.inner.raft, &self.inner.pulse);
         let answer = match kind {
             RpcKind::AppendEntries => {
                 let request: AppendEntriesRequest<Types> = wire::unpack(&body)?;
@@ -73,14 +78,16 @@ impl Handle {
                 let proposal: Proposal = wire::unpack_named(&body)?;
                 own_account(from, &proposal.actor)?;
                 let id = proposal.request_id.clone();
-                let answer = self.serve_proposal(proposal).await;
+                let answer = pulse.hurry(from, Box::pin(self.serve_proposal(proposal))).await;
                 if let Some(id) = id {
                     tracing::debug!(%id, %from, index = answer.index(), "answered a proposal of another node");
                 }
                 wire::pack_named(&answer)
             }
-            RpcKind::ReadIndex => wire::pack_named(&self.read_index().await),
-            RpcKind::RemoveVote => wire::pack_named(&self.lead_removal(wire::unpack_named(&body)?).await),
+            RpcKind::ReadIndex => wire::pack_named(&pulse.hurry(from, self.read_index()).await),
+            RpcKind::RemoveVote => {
+                wire::pack_named(&pulse.hurry(from, Box::pin(self.lead_removal(wire::unpack_named(&body)?))).await)
+            }
         };
         Ok(answer?)
     }

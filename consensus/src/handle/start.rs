@@ -19,6 +19,7 @@ use crate::{
         disk_stall,
         machine::StateMachine,
         network::Network,
+        pulse::Pulse,
         recovery, retry,
     },
     recover,
@@ -26,6 +27,7 @@ use crate::{
     transport::Transport,
     voters::{self, Voters},
 };
+use futures::future::BoxFuture;
 use openraft::{LogIdOptionExt, SnapshotPolicy, storage::RaftLogStorage};
 use std::{
     fs, io,
@@ -39,9 +41,9 @@ use tokio::sync::watch;
 /// A learner that is at most this many entries behind counts as caught up. openraft's default is 5000.
 const LAG: u64 = 100;
 
-/// openraft checks its timers every 60 ms (see `raft::runtime`) and sends a heartbeat at the first check after it is
-/// due. With heartbeats due after four fifths of 125 ms, one is sent every 120 ms.
-const HEARTBEAT_DUE: (u32, u32) = (4, 5);
+/// The share of the interval after which a heartbeat without an answer is sent again. openraft also needs this time to be
+/// shorter than the shortest wait before an election.
+const HEARTBEAT_AGAIN: (u32, u32) = (4, 5);
 
 /// The most entries to send to a follower at once; the log limits their size in bytes.
 const ENTRIES: u64 = 512;
@@ -49,7 +51,15 @@ const ENTRIES: u64 = 512;
 impl Handle {
     /// Opens the databases and starts Raft. A node without a cluster waits until a leader contacts it, or for
     /// [`bootstrap`](Self::bootstrap). Fails if the directory is in use.
-    pub async fn start(
+    pub fn start(
+        config: Config,
+        transport: Arc<dyn Transport>,
+        liveness: watch::Receiver<Liveness>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::open(config, transport, liveness))
+    }
+
+    async fn open(
         config: Config,
         transport: Arc<dyn Transport>,
         liveness: watch::Receiver<Liveness>,
@@ -66,7 +76,8 @@ impl Handle {
         recovery::spare_unknown(&mut log, next).await.map_err(|error| StartError::Storage(error.into()))?;
 
         let raft_config = raft_config(config.timing, config.snapshot)?;
-        let network = Network::new(transport.clone(), liveness.clone());
+        let pulse = Pulse::new();
+        let network = Network { transport: transport.clone(), liveness: liveness.clone(), pulse: pulse.clone() };
         let machine = StateMachine::new(state.clone(), snapshots.clone());
         let raft = Raft::new(config.node, raft_config, network, log.clone(), machine)
             .await
@@ -77,7 +88,8 @@ impl Handle {
         let voters = Voters::new(config.node, config.voters, raft.clone(), state.clone(), liveness.clone());
         let reached = MajorityContact::default();
         let lease = config.timing.election_max;
-        let check_quorum = check_quorum::watch(config.node, lease, raft.clone(), transport.clone(), reached.clone());
+        let check_quorum =
+            check_quorum::watch(config.node, lease, raft.clone(), transport.clone(), reached.clone(), pulse.clone());
         let reset_pauses = retry::reset_pauses(raft.clone(), liveness.clone());
         let disk_stall = disk_stall::watch(config.node, log.clone(), raft.clone(), liveness.clone());
         let commits = recovery::note_commits(log.clone(), state.watch());
@@ -85,6 +97,7 @@ impl Handle {
         tokio::spawn(follow);
         let tasks = [
             tokio::spawn(voters::run(voters.clone())),
+            tokio::spawn(pulse.clone().run(config.node, config.timing, raft.clone(), contact.clone())),
             tokio::spawn(check_quorum),
             tokio::spawn(reset_pauses),
             tokio::spawn(disk_stall),
@@ -110,6 +123,7 @@ impl Handle {
             pending: Pending::default(),
             last_leader: LastLeader::default(),
             reached,
+            pulse,
             tasks,
             lock: Mutex::new(Some(lock)),
             backing_up: tokio::sync::Mutex::default(),
@@ -141,7 +155,7 @@ async fn check_no_gap(log: &mut LogStore, state: &AppliedState, snapshots: &Snap
 fn raft_config(timing: Timing, snapshot: SnapshotRule) -> Result<Arc<openraft::Config>, StartError> {
     let config = openraft::Config {
         cluster_name: "waifud".into(),
-        heartbeat_interval: millis(timing.heartbeat * HEARTBEAT_DUE.0 / HEARTBEAT_DUE.1),
+        heartbeat_interval: millis(timing.heartbeat * HEARTBEAT_AGAIN.0 / HEARTBEAT_AGAIN.1),
         election_timeout_min: millis(timing.election_min),
         election_timeout_max: millis(timing.election_max),
         install_snapshot_timeout: millis(timing.snapshot_transfer),

@@ -11,7 +11,10 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tokio::{sync::watch, time::Instant};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout},
+};
 use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
@@ -21,15 +24,15 @@ const PACE: Duration = Duration::from_millis(50);
 /// After this time without contact to a leader, there is none: an election takes less than a second.
 const LEADERLESS: Duration = Duration::from_secs(3);
 
-/// Silence causes no event, so it is checked at this interval.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Silence causes no event, so it is checked at this interval. Heartbeats come sooner, also those of learners.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1_100);
 
 /// When a leader last sent anything to this node.
 ///
 /// Raft's own status is not enough: after a restart, a node still names the previous leader, even if that node has
 /// restarted too and no longer leads.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Contact(Arc<Mutex<Option<Instant>>>);
+pub(crate) struct Contact(Arc<Mutex<Option<Instant>>>);
 
 impl Contact {
     /// A leader has sent something that was accepted.
@@ -37,9 +40,12 @@ impl Contact {
         *lock(&self.0) = Some(Instant::now());
     }
 
+    pub(crate) fn last(&self) -> Option<Instant> {
+        *lock(&self.0)
+    }
+
     fn is_recent(&self) -> bool {
-        let last = *lock(&self.0);
-        last.is_some_and(|at| at.elapsed() <= LEADERLESS)
+        self.last().is_some_and(|at| at.elapsed() <= LEADERLESS)
     }
 }
 
@@ -76,7 +82,7 @@ pub struct Status {
     pub snapshot: Option<u64>,
     /// The last index this node has purged from its log.
     pub purged: Option<u64>,
-    /// When a majority last confirmed this node's leadership; on the leader only.
+    /// When a majority last confirmed this node's leadership; on the leader only. Its change wakes nobody.
     pub last_quorum_ack: Option<Instant>,
     /// The last log index of each other node; on the leader only.
     pub matched: BTreeMap<NodeId, u64>,
@@ -142,19 +148,27 @@ pub(super) fn follow(
     let (halted, contact) = (halted.clone(), contact.clone());
     let task = async move {
         tracing::debug!(%node, "following Raft");
+        let mut earliest = Instant::now();
         loop {
+            let paced = async {
+                if earliest > Instant::now() {
+                    sleep_until(earliest).await;
+                }
+                timeout(CHECK_INTERVAL, all.changed()).await
+            };
             tokio::select! {
                 biased;
                 changed = server.changed() => if changed.is_err() { break },
-                changed = paced(&mut all) => if !changed { break },
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                changed = paced => if let Ok(Err(_)) = changed { break },
             }
             let status = Status::of(&all.borrow_watched(), &halted, &contact);
-            sender.send_if_modified(|current| {
-                let modified = *current != status;
-                *current = status;
-                modified
+            let modified = sender.send_if_modified(|current| {
+                current.last_quorum_ack = status.last_quorum_ack;
+                std::mem::replace(current, status) != *current
             });
+            if modified {
+                earliest = Instant::now() + PACE;
+            }
         }
         // After a panic, Raft's last metrics still say that it runs.
         if all.borrow_watched().running_state.is_ok() {
@@ -163,19 +177,6 @@ pub(super) fn follow(
         sender.send_replace(Status::of(&all.borrow_watched(), &halted, &contact));
     };
     (receiver, task)
-}
-
-/// Waits for a change, and a little longer to combine several. Returns false if there will be none.
-async fn paced<R, W>(metrics: &mut R) -> bool
-where
-    R: WatchReceiver<W, RaftMetrics<Types>>,
-    W: openraft::async_runtime::Watch,
-{
-    let changed = metrics.changed().await.is_ok();
-    if changed {
-        tokio::time::sleep(PACE).await;
-    }
-    changed
 }
 
 #[cfg(test)]

@@ -104,6 +104,11 @@ impl LogStore {
         if news.is_some() { self.writer.write(move |tx| note(tx, news)).await } else { Ok(()) }
     }
 
+    pub(crate) fn release_memory(&self) {
+        self.readers.close();
+        self.writer.release_memory();
+    }
+
     /// Finishes the queued work and closes the file.
     pub(crate) async fn close(&self) {
         self.readers.close();

@@ -121,6 +121,11 @@ impl AppliedState {
         lock(&self.progress).last
     }
 
+    pub(crate) fn release_memory(&self) {
+        self.readers.release_memory();
+        self.writer.release_memory();
+    }
+
     /// Finishes the queued work and closes the file.
     pub(crate) async fn close(&self) {
         self.readers.close();

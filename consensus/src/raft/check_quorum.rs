@@ -10,7 +10,7 @@
 //! openraft). So a majority with slow disks looks like one that cannot answer. They are therefore sent a request that
 //! needs no disk, and an answer to it counts as a sign of life.
 
-use super::{Raft, network::HEARTBEAT};
+use super::{Raft, network::HEARTBEAT, pulse::Pulse};
 use crate::transport::{RpcKind, Transport};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
@@ -20,7 +20,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
@@ -63,6 +63,7 @@ pub(crate) async fn watch(
     raft: Raft,
     transport: Arc<dyn Transport>,
     reached: MajorityContact,
+    pulse: Pulse,
 ) {
     let mut server = raft.server_metrics();
     let mut leads_since: Option<Instant> = None;
@@ -87,11 +88,11 @@ pub(crate) async fn watch(
             reached.note();
         } else if silence > lease * LEASES_OF_PATIENCE {
             tracing::warn!("no majority answers this leader: stopping heartbeats for a while");
-            raft.runtime_config().heartbeat(false);
+            pulse.mute(true);
             sleep(HEARTBEAT + lease * LEASES_OF_SILENCE).await;
-            raft.runtime_config().heartbeat(true);
+            pulse.mute(false);
             leads_since = None;
         }
-        sleep(lease).await;
+        sleep_until(pulse.next(lease)).await;
     }
 }

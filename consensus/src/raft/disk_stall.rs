@@ -21,7 +21,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) async fn watch(me: NodeId, log: LogStore, raft: Raft, liveness: watch::Receiver<Liveness>) {
     let mut longest = None;
     loop {
-        sleep(CHECK_INTERVAL).await;
+        // No write can hang sooner.
+        sleep(HANGS.saturating_sub(log.writing_for().unwrap_or_default()).max(CHECK_INTERVAL)).await;
         let Some(under_way) = log.writing_for().filter(|time| *time >= HANGS) else {
             if let Some(took) = longest.take() {
                 tracing::warn!(?took, "the log's disk responds again");

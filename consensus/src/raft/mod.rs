@@ -9,6 +9,7 @@ pub(crate) mod check_quorum;
 pub(crate) mod disk_stall;
 pub(crate) mod machine;
 pub(crate) mod network;
+pub(crate) mod pulse;
 pub(crate) mod recovery;
 pub(crate) mod retry;
 pub(crate) mod runtime;

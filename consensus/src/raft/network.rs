@@ -4,6 +4,7 @@
 //! next heartbeat is sent before the last one is answered, so that a lost packet does not end a follower's lease.
 
 use super::{
+    pulse::Pulse,
     retry,
     types::{LeaderId, SnapshotMeta, Types, Vote},
     wire::{self, Answered, Message, SnapshotAnswer},
@@ -47,21 +48,21 @@ const COPIES: u32 = 4;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
-    transport: Arc<dyn Transport>,
-    liveness: watch::Receiver<Liveness>,
-}
-
-impl Network {
-    pub(crate) fn new(transport: Arc<dyn Transport>, liveness: watch::Receiver<Liveness>) -> Self {
-        Self { transport, liveness }
-    }
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) liveness: watch::Receiver<Liveness>,
+    pub(crate) pulse: Pulse,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: NodeId, (): &()) -> Client {
-        Client { target, transport: self.transport.clone(), liveness: self.liveness.clone() }
+        let Self { transport, liveness, pulse } = self.clone();
+        Client { target, transport, liveness, pulse, is_for_heartbeats: false }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, (): &()) -> Client {
+        Client { is_for_heartbeats: true, ..self.new_client(target, &()).await }
     }
 }
 
@@ -70,6 +71,8 @@ pub(crate) struct Client {
     target: NodeId,
     transport: Arc<dyn Transport>,
     liveness: watch::Receiver<Liveness>,
+    pulse: Pulse,
+    is_for_heartbeats: bool,
 }
 
 impl Client {
@@ -160,20 +163,30 @@ impl RaftNetworkV2<Types> for Client {
         // openraft would allow only the interval between two heartbeats for the answer.
         let interval = option.hard_ttl();
         if request.entries.is_empty() {
-            return self.repeat::<Request>(KIND, body, iter::repeat(interval), HEARTBEAT).await;
+            let answer = self.repeat::<Request>(KIND, body, iter::repeat(interval), HEARTBEAT).await;
+            // openraft sends the next one when it has this answer.
+            if self.is_for_heartbeats && matches!(answer, Ok(AppendEntriesResponse::Success) | Err(_)) {
+                self.pulse.spare(self.target, true).await;
+            }
+            return answer;
         }
+        let is_small = body.len() <= SMALL;
         // The peer does not write entries again that it already has. But sending large ones again would overload a
         // slow connection.
-        let copies = if body.len() <= SMALL { COPIES } else { 0 };
+        let copies = if is_small { COPIES } else { 0 };
         let pauses = (0..copies).map(|n| interval * 2_u32.pow(n));
-        tokio::select! {
+        let answer = tokio::select! {
             biased;
             answer = self.repeat::<Request>(KIND, body, pauses, ANSWER) => answer,
             // The peer was offline, and requests that were sent meanwhile may be lost.
             () = retry::until_returned(self.target, self.liveness.clone()) => {
                 Err(Unreachable::new(&io::Error::from(io::ErrorKind::ConnectionReset)).into())
             }
+        };
+        if is_small && matches!(answer, Ok(AppendEntriesResponse::Success)) {
+            self.pulse.spare(self.target, false).await;
         }
+        answer
     }
 
     async fn vote(&mut self, request: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, Failed> {

@@ -13,10 +13,9 @@ use std::{cell::RefCell, convert::Infallible, future::Future, time::Duration};
 /// microsecond to collect finished disk writes. Each such wait would delay a commit by two milliseconds.
 const AT_ONCE: Duration = Duration::from_millis(1);
 
-/// All other relative waits are longer by this time. There is only one: openraft checks its timers five times per
-/// heartbeat (every 20 ms with our settings) on every node, and usually finds nothing to do. Its checks are on a
-/// fixed grid that the delay does not shift, so now only every third one takes place. Heartbeats are sent at every
-/// second check: see `raft_config`.
+/// All other relative waits are longer by this time. There is only one: a voter without a leader checks its election timer
+/// five times per heartbeat (every 20 ms with our settings), for as long as the quorum is lost. Its checks are on a fixed
+/// grid that the delay does not shift, so now only every third one takes place.
 const LONGER: Duration = Duration::from_millis(50);
 
 /// The shortest timeout for an answer. openraft allows one heartbeat interval for the answer to a heartbeat, and the

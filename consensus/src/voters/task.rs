@@ -23,6 +23,8 @@ const CAUGHT_UP: u64 = 100;
 
 /// How often to check even if nothing seems to have changed: there is no notification about followers' progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The same while all nodes are alive and up to date.
+const AT_REST: Duration = Duration::from_secs(5);
 
 /// Changes within this time are handled together.
 const SETTLE: Duration = Duration::from_millis(20);
@@ -49,6 +51,7 @@ pub(crate) async fn run(voters: Voters) {
             liveness.mark_unchanged();
             leaving.mark_unchanged();
             let index = applied.borrow_and_update().index;
+            let mut pause = CHECK_INTERVAL;
             match members.at(index, &voters.state).await {
                 // Entries from before this node led may not be applied yet. Then a removed node could get a vote.
                 Ok(_) if !voters.knows_its_term(&metrics) => {}
@@ -58,6 +61,11 @@ pub(crate) async fn run(voters: Voters) {
                     let step = wrong_clock(&situation, &liveness.borrow()).or_else(|| plan(&situation));
                     if let Some(step) = step {
                         execute(raft, step).await;
+                    } else if situation.lingering.is_empty()
+                        && situation.members.is_subset(&situation.caught_up)
+                        && situation.dead.is_empty()
+                    {
+                        pause = AT_REST;
                     }
                 }
                 Err(error) => tracing::warn!(error = chain(&error), "could not read the node table"),
@@ -69,7 +77,7 @@ pub(crate) async fn run(voters: Voters) {
                 Ok(()) = liveness.changed() => {}
                 Ok(()) = leaving.changed() => {}
                 Ok(()) = applied.changed() => {}
-                () = sleep(CHECK_INTERVAL) => {}
+                () = sleep(pause) => {}
             }
             sleep(SETTLE).await;
         } else if server.changed().await.is_err() {

@@ -17,9 +17,9 @@ use crate::{
     options::Global,
     output::{Select, now},
     progress::Phase,
-    views::doctor::{DoctorRow, page},
+    views::doctor::{DoctorRow, folded, page},
 };
-use futures::future::join_all;
+use futures::{StreamExt as _, future::join_all, stream};
 use std::collections::BTreeSet;
 use waifud_api::{
     client::{Client, ClientError, Endpoint},
@@ -32,6 +32,9 @@ use waifud_model::name::NodeName;
 
 /// Difference to a node's clock from which this machine's clock is reported. Both are read within the time of one request.
 const CLOCK_ODD_MS: u64 = 5_000;
+
+/// Each node tests its way to all others. If all did so at once, they would reach each other's limits for handshakes.
+const ASKED_AT_ONCE: usize = 10;
 
 #[derive(Debug, clap::Args)]
 #[command(before_help = "Examples:
@@ -67,8 +70,10 @@ pub(crate) async fn run(context: &Context, global: &Global, args: &Args) -> Resu
     let counted = || rows.iter().filter(|row| !row.acknowledged && row.stands_alone(&rows));
     let wrong = counted().filter(|row| row.verdict == Verdict::Wrong).count();
     let odd = counted().filter(|row| row.verdict == Verdict::Warning).count();
+    let found = rows.len();
     let rows = args.select.keep(rows)?;
-    context.out.page_or_rows(&rows, |style| page(&rows, style))?;
+    let short = folded(&rows).filter(|_| rows.len() == found);
+    context.out.page_or_rows(&rows, |style| page(short.as_ref().unwrap_or(&rows), style))?;
     let problems = |count: usize| if count == 1 { "1 problem".to_owned() } else { format!("{count} problems") };
     let warnings = |count: usize| if count == 1 { "1 warning".to_owned() } else { format!("{count} warnings") };
     match (wrong, odd) {
@@ -126,7 +131,7 @@ async fn everything(context: &Context, global: &Global, phase: &Phase) -> Result
         (&member.name, before, answer.map(|answer| answer.value))
     });
     let mut compared = false;
-    for (name, before, report) in join_all(asked).await {
+    for (name, before, report) in stream::iter(asked).buffered(ASKED_AT_ONCE).collect::<Vec<_>>().await {
         // Comparing the clock with one node is enough.
         if let (Ok(report), false) = (&report, std::mem::replace(&mut compared, true)) {
             rows.push(own_clock(before.0.0, report.at.0.0, now().0.0, name));

@@ -3,8 +3,11 @@
 use crate::output::{Cell, Column, Row, Style, Tone, printable};
 use serde::Serialize;
 use std::{collections::BTreeSet, fmt::Write as _};
-use waifud_api::doctor::{Finding, Verdict};
+use waifud_api::doctor::{Check, Finding, Verdict};
 use waifud_model::name::NodeName;
+
+/// The page has every finding for at most so many nodes.
+const NODES_IN_FULL: usize = 10;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct DoctorRow {
@@ -84,6 +87,30 @@ impl Row for DoctorRow {
     }
 }
 
+/// For a large cluster: the first problem of each kind, and a count of what is well.
+pub(crate) fn folded(rows: &[DoctorRow]) -> Option<Vec<DoctorRow>> {
+    let nodes: BTreeSet<_> = rows
+        .iter()
+        .map(|row| &row.subject)
+        .filter(|name| *name != "cluster" && name.parse::<NodeName>().is_ok())
+        .collect();
+    if nodes.len() <= NODES_IN_FULL {
+        return None;
+    }
+    let is_fine = |row: &&DoctorRow| row.acknowledged || matches!(row.verdict, Verdict::Well | Verdict::Unknown);
+    let (fine, problems): (Vec<_>, Vec<_>) = rows.iter().filter(|row| row.stands_alone(rows)).partition(is_fine);
+    let (mut short, mut kinds) = (Vec::new(), BTreeSet::new());
+    for row in problems.iter().filter(|row| kinds.insert((&row.check, row.verdict == Verdict::Wrong))) {
+        let alike = problems.iter().filter(|other| (&other.check, other.verdict) == (&row.check, row.verdict)).count();
+        let more = format!(" (and {} more: waifuctl doctor check={})", alike - 1, row.check);
+        short.push(DoctorRow { seen: format!("{}{}", row.seen, if alike > 1 { &more } else { "" }), ..(*row).clone() });
+    }
+    let seen =
+        format!("{} checks found nothing new; to see those of one node: waifuctl doctor --node NAME", fine.len());
+    short.push(DoctorRow::of(&format!("{} nodes", nodes.len()), Finding::well(Check::Other, seen).about("others")));
+    Some(short)
+}
+
 /// All findings, grouped by subject; problems with their meaning and remedy.
 pub(crate) fn page(rows: &[DoctorRow], style: &Style) -> String {
     let width = rows.iter().map(|row| row.check.len()).max().unwrap_or(0);
@@ -122,7 +149,6 @@ mod tests {
         views::vm::tests::style,
     };
     use expect_test::expect;
-    use waifud_api::doctor::Check;
 
     #[test]
     fn consequences_of_a_silent_node_are_part_of_its_entry() {
@@ -145,6 +171,29 @@ mod tests {
         "#]]
         .assert_eq(&page(&rows, &style(true)));
         assert!(page(&rows[..1], &style(true)).contains("n3 is away"));
+    }
+
+    #[test]
+    fn large_cluster_fits_on_one_screen() {
+        let of_node = |n: u32| {
+            let libvirt = match n {
+                7 | 9 => Finding::wrong(Check::Libvirt, "no such socket", "no VM can be started", "start it"),
+                _ => Finding::well(Check::Libvirt, "it answers"),
+            };
+            [libvirt, Finding::well(Check::Clock, "it is right")]
+                .map(|finding| DoctorRow::of(&format!("n{n}"), finding))
+        };
+        let rows: Vec<_> = (1..=100).flat_map(of_node).collect();
+        assert_eq!(folded(&rows[..2 * NODES_IN_FULL]), None);
+        expect![[r#"
+            n7
+              ✗ libvirt  no such socket (and 1 more: waifuctl doctor check=libvirt)
+                         no VM can be started
+                         try: start it
+            100 nodes
+              ✓ others   198 checks found nothing new; to see those of one node: waifuctl doctor --node NAME
+        "#]]
+        .assert_eq(&page(&folded(&rows).unwrap(), &style(true)));
     }
 
     #[test]

@@ -1,11 +1,7 @@
-//! Records which members are alive, and since when. Pure: it uses the failure detector's result and the peer table.
+//! The failure detector, and the record of which members are alive, and since when. Pure.
 
 use crate::table::PeerTable;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr};
 use tokio::time::Instant;
 use waifud_model::ids::NodeId;
 
@@ -20,72 +16,71 @@ pub struct Member {
 
 pub type Members = BTreeMap<NodeId, Member>;
 
-/// After this node itself was suspended, other nodes do not count as dead for this long, because it could not receive
-/// their messages.
-const SUSPENSION_GRACE: Duration = Duration::from_secs(2);
+/// A node, and the generation of its gossip.
+pub(super) type Run = (NodeId, u64);
 
-#[derive(Debug)]
-pub(super) struct LivenessTracker {
-    members: Members,
-    /// A longer pause between two calls means that this node was suspended (stopped, swapped out, or on a sleeping
-    /// machine).
-    still: Duration,
-    last_look: Option<Instant>,
-    grace_ends_at: Option<Instant>,
+/// The heartbeats of all runs. Silence is counted in this node's rounds, so none passes while this node is suspended.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Pulses(BTreeMap<Run, Pulse>);
+
+#[derive(Debug, Clone, Default)]
+struct Pulse {
+    heartbeat: u64,
+    /// How often it has risen since the last silence. One rise may be old news that has taken another way.
+    rises: u8,
+    silence: f32,
+    /// The longest silence of late that has ended in time. A bad link raises the limit.
+    usual: f32,
 }
 
-impl LivenessTracker {
-    /// The caller must call [`update`](Self::update) at least every `interval`.
-    pub(super) fn new(interval: Duration) -> Self {
-        Self { members: Members::new(), still: interval * 3, last_look: None, grace_ends_at: None }
+impl Pulses {
+    /// Takes the present heartbeats, after `rounds` rounds. A run is dead after more than `limit` without a new one.
+    pub(super) fn update(&mut self, heartbeats: impl Iterator<Item = (Run, u64)>, rounds: f32, limit: u32) {
+        let (mut before, limit) = (std::mem::take(&mut self.0), limit as f32);
+        let update = |(run, heartbeat)| {
+            let mut pulse = before.remove(&run).unwrap_or(Pulse { heartbeat, ..Pulse::default() });
+            if heartbeat > pulse.heartbeat {
+                let usual = if pulse.rises == 0 { 0.0 } else { pulse.silence.max(pulse.usual * 0.9) };
+                pulse = Pulse { heartbeat, rises: pulse.rises.saturating_add(1), silence: 0.0, usual };
+            } else {
+                pulse.silence += rounds;
+                if pulse.silence >= (3.0 * pulse.usual).clamp(limit, 4.0 * limit) {
+                    pulse.rises = 0;
+                }
+            }
+            (run, pulse)
+        };
+        self.0 = heartbeats.map(update).collect();
     }
 
-    /// Updates the members from the set of `live` nodes; this node, `me`, is always alive. Returns the members if
-    /// anything has changed.
-    pub(super) fn update(
-        &mut self,
-        now: Instant,
-        me: NodeId,
-        table: &PeerTable,
-        live: &BTreeSet<NodeId>,
-    ) -> Option<Members> {
-        if self.last_look.is_some_and(|last| now.duration_since(last) > self.still) {
-            tracing::warn!("this node was suspended; waiting before other nodes count as dead");
-            self.grace_ends_at = Some(now + SUSPENSION_GRACE);
-        }
-        self.last_look = Some(now);
-        let in_grace = self.grace_ends_at.is_some_and(|until| now < until);
-        let members: Members = table
-            .iter()
-            .map(|(id, peer)| {
-                let heard = *id == me || live.contains(id);
-                let (alive, since) = match self.members.get(id) {
-                    Some(known) if known.alive == heard || (known.alive && in_grace) => (known.alive, known.since),
-                    _ => (heard, now),
-                };
-                (*id, Member { addr: peer.addr, alive, since })
-            })
-            .collect();
-        if members == self.members {
-            return None;
-        }
-        for (id, member) in &members {
-            if self.members.get(id).is_some_and(|known| known.alive != member.alive) {
-                tracing::info!(node = %id, alive = member.alive, "membership changed");
-            }
-        }
-        self.members.clone_from(&members);
-        Some(members)
+    pub(super) fn is_alive(&self, run: Run) -> bool {
+        self.0.get(&run).is_some_and(|pulse| pulse.rises >= 2)
     }
+}
+
+/// The members of `table`, if they differ from `before`.
+pub(super) fn changed(before: &Members, table: &PeerTable, is_alive: impl Fn(NodeId) -> bool) -> Option<Members> {
+    let now = Instant::now();
+    let members: Members = table
+        .iter()
+        .map(|(id, peer)| {
+            let (alive, known) = (is_alive(*id), before.get(id));
+            if known.is_some_and(|known| known.alive != alive) {
+                tracing::info!(node = %id, alive, "membership changed");
+            }
+            let since = known.filter(|known| known.alive == alive).map_or(now, |known| known.since);
+            (*id, Member { addr: peer.addr, alive, since })
+        })
+        .collect();
+    (members != *before).then_some(members)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::table::Peer;
+    use std::time::Duration;
     use waifud_model::digest::Fingerprint;
-
-    const INTERVAL: Duration = Duration::from_millis(500);
 
     fn id(n: u64) -> NodeId {
         NodeId::from_random(n)
@@ -102,44 +97,31 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn since_changes_only_with_liveness() {
-        let (mut liveness, table, start) = (LivenessTracker::new(INTERVAL), table([1, 2]), Instant::now());
-        let members = liveness.update(start, id(1), &table, &BTreeSet::new()).unwrap();
-        assert!(members[&id(1)].alive && !members[&id(2)].alive);
-        let later = start + INTERVAL;
-        let members = liveness.update(later, id(1), &table, &BTreeSet::from([id(2)])).unwrap();
-        assert_eq!((members[&id(2)].alive, members[&id(2)].since), (true, later));
-        assert_eq!(members[&id(1)].since, start);
-        assert_eq!(liveness.update(later + INTERVAL, id(1), &table, &BTreeSet::from([id(2)])), None);
-        let dead = liveness.update(later + INTERVAL * 2, id(1), &table, &BTreeSet::new()).unwrap();
-        assert_eq!((dead[&id(2)].alive, dead[&id(2)].since), (false, later + INTERVAL * 2));
+        let start = Instant::now();
+        let first = changed(&Members::new(), &table([1, 2]), |node| node != id(2)).unwrap();
+        tokio::time::advance(Duration::from_secs(1)).await;
+        let second = changed(&first, &table([1, 2]), |_| true).unwrap();
+        assert_eq!((second[&id(1)].since, second[&id(2)].since), (start, Instant::now()));
+        assert_eq!(changed(&second, &table([1, 2]), |_| true), None);
+        assert_eq!(changed(&second, &table([1]), |_| true).unwrap().len(), 1);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn only_nodes_in_the_table_are_listed() {
-        let (mut liveness, now) = (LivenessTracker::new(INTERVAL), Instant::now());
-        let live = BTreeSet::from([id(2), id(9)]);
-        assert_eq!(liveness.update(now, id(1), &table([1, 2]), &live).unwrap().len(), 2);
-        let members = liveness.update(now, id(1), &table([1]), &live).unwrap();
-        assert_eq!(members.keys().copied().collect::<Vec<_>>(), [id(1)]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn suspended_node_does_not_declare_others_dead() {
-        let (mut liveness, table, start) = (LivenessTracker::new(INTERVAL), table([1, 2]), Instant::now());
-        let live = BTreeSet::from([id(2)]);
-        liveness.update(start, id(1), &table, &live).unwrap();
-        let awake = start + Duration::from_secs(60);
-        assert_eq!(liveness.update(awake, id(1), &table, &BTreeSet::new()), None, "within the grace period");
-        assert_eq!(liveness.update(awake + INTERVAL, id(1), &table, &live), None, "heard again");
-        let mut now = awake + INTERVAL;
-        let dead = loop {
-            now += INTERVAL;
-            if let Some(members) = liveness.update(now, id(1), &table, &BTreeSet::new()) {
-                break members;
-            }
-            assert!(now < awake + SUSPENSION_GRACE + INTERVAL, "the grace period must end");
+    /// For each round, `+` is a new heartbeat; the result has `a` where the run is alive.
+    fn verdicts(rounds: &str) -> String {
+        let (mut pulses, mut heartbeat, run) = (Pulses::default(), 1, (id(2), 1));
+        let verdict = |round| {
+            heartbeat += u64::from(round == '+');
+            pulses.update([(run, heartbeat)].into_iter(), 1.0, 4);
+            if pulses.is_alive(run) { 'a' } else { '.' }
         };
-        assert!(!dead[&id(2)].alive);
-        assert!(now >= awake + SUSPENSION_GRACE);
+        rounds.chars().map(verdict).collect()
+    }
+
+    #[test]
+    fn life_needs_two_new_heartbeats_and_ends_with_silence() {
+        assert_eq!(verdicts("+++-----"), "..aaaa..");
+        assert_eq!(verdicts("+++----+----+"), "..aaaa.......", "late news of a dead node does not revive it");
+        assert_eq!(verdicts("+++----++----"), "..aaaa..aaaa.", "an outage does not raise the limit");
+        assert_eq!(verdicts("+++--+------"), "..aaaaaaaaa.", "a bad link does");
     }
 }

@@ -1,5 +1,5 @@
-//! Which nodes are alive, and what they observe. Uses chitchat (Scuttlebutt reconciliation, phi-accrual failure
-//! detection) over the [`Peers`] endpoint.
+//! Which nodes are alive, and what they observe. Uses chitchat (Scuttlebutt reconciliation) over the [`Peers`]
+//! endpoint. `pace.rs` chooses whom it contacts, and `liveness.rs` judges the heartbeats.
 //!
 //! ```text
 //!   publish/withdraw ──> own observations ──┐
@@ -17,6 +17,7 @@ mod generation;
 mod liveness;
 mod observations;
 mod outbox;
+mod pace;
 mod transport;
 mod watcher;
 mod wire;
@@ -35,44 +36,12 @@ use std::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The speed of gossip, and how quickly a silent node counts as dead.
-///
-/// Every `interval` a node exchanges digests with three others. Because every exchange has news of all nodes,
-/// information is only some tenths of a second old in a cluster of any size. A node counts as dead when nothing was
-/// heard from it for `phi` times the mean pause between its updates. The mean covers the last `window` pauses and
-/// five assumed ones of length `prior`. With a small window, the assumed pauses act as a lower limit: even in a very
-/// good network, a node that stalls for a second is not considered dead.
-#[derive(Debug, Clone, PartialEq)]
-pub struct GossipTiming {
-    pub interval: Duration,
-    /// The length of silence, in mean pauses, after which a node counts as dead.
-    pub phi: f64,
-    /// The number of pauses in the mean.
-    pub window: usize,
-    /// The pause that is assumed before any was measured.
-    pub prior: Duration,
-}
-
-impl Default for GossipTiming {
-    /// A node counts as dead after about a second and a half of silence. In a cluster of five nodes all others detect
-    /// this within three seconds, with twenty nodes within four. With twenty nodes, each sends 60 kbit/s and uses 0.3
-    /// % of a core for gossip (see `examples/pace.rs`).
-    fn default() -> Self {
-        Self { interval: Duration::from_millis(500), phi: 6.0, window: 10, prior: Duration::from_millis(400) }
-    }
-}
-
 #[derive(Debug, Clone)]
 pub struct GossipConfig {
     /// The file for this node's generation, which increases with every start.
     pub generation_file: PathBuf,
-    pub timing: GossipTiming,
-}
-
-impl GossipConfig {
-    pub fn new(generation_file: impl Into<PathBuf>) -> Self {
-        Self { generation_file: generation_file.into(), timing: GossipTiming::default() }
-    }
+    /// The length of a round.
+    pub interval: Duration,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -135,12 +104,18 @@ impl Gossip {
     /// Publishes `value` under `key` until it is replaced or withdrawn. Returns at once. If the key or value is too long,
     /// or there are too many keys, the previous value stays.
     pub fn publish(&self, key: impl Into<String>, value: impl Into<String>) -> Result<(), PublishError> {
-        self.published.set(key.into(), value.into())
+        self.published.set(key.into(), value.into()).map(|is_new| self.published.announce(is_new))
+    }
+
+    /// The same for a value that all nodes renew again and again. It does not wake a calm cluster, so it may take half a minute to
+    /// reach a hundred nodes.
+    pub fn publish_slowly(&self, key: impl Into<String>, value: impl Into<String>) -> Result<(), PublishError> {
+        self.published.set(key.into(), value.into()).map(drop)
     }
 
     /// Withdraws `key`. Returns at once; does nothing if the key is not published.
     pub fn withdraw(&self, key: &str) {
-        self.published.remove(key);
+        self.published.announce(self.published.remove(key));
     }
 
     /// Stops gossip. To the other nodes this node then appears dead.

@@ -17,7 +17,7 @@ pub const VALUE_MAX: usize = 8 << 10;
 pub const KEYS_MAX: usize = 8_192;
 
 /// An internal key that is set from the start of every run. So version 0 means that no data of this run has arrived
-/// yet, and until then the observations of the previous run are shown.
+/// yet, and until then the observations of the previous run are shown. A new value makes the cluster lively (`pace.rs`).
 pub(super) const GENERATION_KEY: &str = ".";
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -44,7 +44,8 @@ impl Published {
         lock(&self.values)
     }
 
-    pub(super) fn set(&self, key: String, value: String) -> Result<(), PublishError> {
+    /// Returns whether the value is new.
+    pub(super) fn set(&self, key: String, value: String) -> Result<bool, PublishError> {
         let plain = key.bytes().all(|byte| byte.is_ascii_graphic());
         if key.is_empty() || key.len() > KEY_MAX || key == GENERATION_KEY || !plain {
             return Err(PublishError::Key(key.chars().take(KEY_MAX).collect()));
@@ -54,24 +55,26 @@ impl Published {
         }
         let mut values = self.lock();
         if values.get(&key) == Some(&value) {
-            return Ok(());
+            return Ok(false);
         }
         if values.len() >= KEYS_MAX && !values.contains_key(&key) {
             return Err(PublishError::Count);
         }
         values.insert(key, value);
-        drop(values);
-        self.changed.notify_one();
-        Ok(())
+        Ok(true)
     }
 
-    pub(super) fn remove(&self, key: &str) {
-        if self.lock().remove(key).is_some() {
+    pub(super) fn remove(&self, key: &str) -> bool {
+        self.lock().remove(key).is_some()
+    }
+
+    pub(super) fn announce(&self, is_news: bool) {
+        if is_news {
             self.changed.notify_one();
         }
     }
 
-    /// Waits for the next change, or returns at once if there was one since the last call.
+    /// Waits for the next announced change, or returns at once if there was one since the last call.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }

@@ -67,10 +67,6 @@ fn member(n: u64, ca: &Ca, table: &watch::Sender<Arc<PeerTable>>) -> Member {
     Member { id, addr, peers, _identity: identity }
 }
 
-fn timing() -> GossipTiming {
-    GossipTiming { interval: Duration::from_millis(50), phi: 8.0, window: 10, prior: Duration::from_millis(120) }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn gossip_recovers_after_chitchat_panics() {
     let ca = Ca::generate(ClusterId::from_random([1; 16])).unwrap();
@@ -79,7 +75,7 @@ async fn gossip_recovers_after_chitchat_panics() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("victim");
     let start = |member: &Member, file: PathBuf| {
-        Gossip::start(member.peers.clone(), GossipConfig { generation_file: file, timing: timing() })
+        Gossip::start(member.peers.clone(), GossipConfig { generation_file: file, interval: Duration::from_millis(50) })
     };
     let gossip = start(&victim, file.clone()).await.unwrap();
     let watching = start(&witness, dir.path().join("witness")).await.unwrap();

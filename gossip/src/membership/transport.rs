@@ -6,6 +6,7 @@
 
 use super::{
     outbox::Outboxes,
+    pace::Unanswered,
     wire::{self, WireError},
 };
 use crate::{
@@ -21,22 +22,28 @@ use chitchat::{
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, Mutex},
 };
 use tokio::sync::mpsc;
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// Messages that wait for chitchat: two rounds with a hundred peers. Further ones are dropped.
 const INBOX: usize = 256;
 
-/// The ids that chitchat knows. It keeps those of nodes that left the table until they expire. Until then chitchat
-/// must receive their entries in digests, otherwise every peer would send their whole state again in each message.
-pub(super) type KnownIds = Arc<RwLock<BTreeSet<ChitchatId>>>;
+/// What the socket shares with the watcher.
+#[derive(Default)]
+pub(super) struct Shared {
+    /// The ids that chitchat knows. It keeps those of nodes that left the table until they expire. Until then chitchat
+    /// must receive their entries in digests, otherwise every peer would send their whole state again in each message.
+    pub(super) known: BTreeSet<ChitchatId>,
+    pub(super) unanswered: Unanswered,
+}
 
 /// Opens sockets that use the endpoint.
 pub(super) struct MemberTransport {
     pub(super) peers: Peers,
-    pub(super) known: KnownIds,
+    pub(super) shared: Arc<Mutex<Shared>>,
 }
 
 #[async_trait]
@@ -48,7 +55,7 @@ impl Transport for MemberTransport {
             table: self.peers.table(),
             outboxes: Outboxes::new(self.peers.clone()),
             messages,
-            known: self.known.clone(),
+            shared: self.shared.clone(),
         }))
     }
 }
@@ -57,7 +64,7 @@ struct MemberSocket {
     table: PeerTableWatch,
     outboxes: Outboxes,
     messages: mpsc::Receiver<(NodeId, Bytes)>,
-    known: KnownIds,
+    shared: Arc<Mutex<Shared>>,
 }
 
 #[async_trait]
@@ -93,16 +100,17 @@ impl MemberSocket {
     fn understand(&self, from: NodeId, bytes: &[u8]) -> Option<Result<(SocketAddr, ChitchatMessage), WireError>> {
         let table = self.table.borrow();
         let addr = table.get(&from)?.addr;
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        Some(wire::decode(bytes, |id| is_welcome(&table, &known, id)).map(|message| (addr, message)))
+        let mut shared = lock(&self.shared);
+        shared.unanswered.remove(&from);
+        Some(wire::decode(bytes, |id| is_welcome(&table, &shared.known, id)).map(|message| (addr, message)))
     }
 }
 
 /// Whether chitchat may receive data about `id`: it knows the id already, or the id is a member at its recorded
 /// address.
 fn is_welcome(table: &PeerTable, known: &BTreeSet<ChitchatId>, id: &ChitchatId) -> bool {
-    known.contains(id)
-        || wire::node_of(id).and_then(|node| table.get(&node)).is_some_and(|peer| peer.addr == id.gossip_advertise_addr)
+    wire::node_of(id).and_then(|node| table.get(&node)).is_some_and(|peer| peer.addr == id.gossip_advertise_addr)
+        || known.contains(id)
 }
 
 #[cfg(test)]

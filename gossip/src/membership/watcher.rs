@@ -6,32 +6,33 @@
 //!                                   └──── chitchat ended, or this node's address changed
 //! ```
 //!
-//! chitchat's own seed list is fixed at its start, so it is not used. Instead, this module contacts a few dead
-//! members in every round, at their current addresses in the table.
+//! chitchat's own rounds contact random nodes, which would keep a connection to each. So they are rare, and serve only to
+//! forget dead nodes and withdrawn keys. This module has rounds of its own.
 
 use super::{
     GossipConfig, GossipError, generation,
-    liveness::{LivenessTracker, Members},
+    liveness::{self, Members, Pulses},
     observations::{GENERATION_KEY, NodeObservations, Observations, Published},
-    transport::{KnownIds, MemberTransport},
+    pace::{self, Pace, Round, Scale},
+    transport::{MemberTransport, Shared},
     wire,
 };
-use crate::{
-    peers::Peers,
-    table::{PeerTable, PeerTableWatch},
+use crate::{peers::Peers, table::PeerTableWatch};
+use chitchat::{
+    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, KeyChangeEvent, NodeState,
 };
-use chitchat::{Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, NodeState};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     net::SocketAddr,
-    sync::{Arc, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{
     sync::{Notify, watch},
-    time::{Instant, MissedTickBehavior},
+    time::{Instant, MissedTickBehavior, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
+use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// How long chitchat remembers dead nodes. They stay in messages for half of this time. Observations of dead members
@@ -39,13 +40,9 @@ use waifud_model::ids::NodeId;
 const DEAD_GRACE: Duration = Duration::from_secs(10 * 60);
 /// How long withdrawn keys are remembered. A node that was disconnected for longer gets all data again.
 const WITHDRAWN_GRACE: Duration = Duration::from_secs(10 * 60);
-/// A longer pause between updates is an outage. Including it in the mean would make the failure detector too slow.
-const PAUSE_MAX: Duration = Duration::from_secs(3);
-/// The number of dead members to contact in each round.
-const SEEDS: usize = 2;
-/// The number of members that get a change at once, instead of in the next round.
-const NOTIFIED_AT_ONCE: usize = 3;
-/// Changes within this time are sent together.
+/// The length of chitchat's own rounds. It forgets only nodes that were silent for about as long.
+const SWEEP: Duration = Duration::from_mins(2);
+/// Changes within this time are sent together; it is longer by the same for every eight members.
 const GATHER: Duration = Duration::from_millis(20);
 /// The pause between two runs of chitchat.
 const REBIRTH_PAUSE: Duration = Duration::from_secs(1);
@@ -62,8 +59,8 @@ pub(super) async fn run(
     outputs: Outputs,
     stop: CancellationToken,
 ) {
-    let liveness = LivenessTracker::new(config.timing.interval);
-    let mut watcher = Watcher { peers, config, published, outputs, liveness, turn: 0 };
+    let (pace, pulses, shared) = Default::default();
+    let mut watcher = Watcher { peers, config, published, outputs, pace, pulses, shared, stirs: 0 };
     while !stop.is_cancelled() {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -83,16 +80,11 @@ struct Watcher {
     config: GossipConfig,
     published: Arc<Published>,
     outputs: Outputs,
-    liveness: LivenessTracker,
-    /// Rotates through the members to contact first.
-    turn: usize,
-}
-
-/// chitchat's data at one moment.
-struct Overview {
-    live: BTreeSet<NodeId>,
-    known: BTreeSet<ChitchatId>,
-    observations: Observations,
+    pace: Pace,
+    pulses: Pulses,
+    shared: Arc<Mutex<Shared>>,
+    /// How often this node has made the cluster lively.
+    stirs: u64,
 }
 
 impl Watcher {
@@ -102,41 +94,49 @@ impl Watcher {
         let me = self.peers.me();
         let addr = self.own_address(&mut table, me).await;
         let generation = generation::next(self.config.generation_file.clone()).await?;
-        let known = KnownIds::default();
-        let chitchat = self.spawn(ChitchatId::new(me.to_string(), generation, addr), known.clone()).await?;
+        let chitchat = self.spawn(ChitchatId::new(me.to_string(), generation, addr)).await?;
         tracing::info!(%generation, %addr, "gossip is up");
 
         let ended = chitchat.termination_watcher();
         tokio::pin!(ended);
-        let news = Arc::new(Notify::new());
+        let (news, stirred) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
         let listen = |c: &mut Chitchat| {
-            let news = news.clone();
-            (c.subscribe_event("", move |_| news.notify_one()), c.live_nodes_watcher())
+            let (news, stirred) = (news.clone(), stirred.clone());
+            let heard = move |event: KeyChangeEvent<'_>| {
+                if event.key == GENERATION_KEY { &stirred } else { &news }.notify_one()
+            };
+            c.subscribe_event("", heard)
         };
-        let (_listening, mut liveness) = chitchat.with_chitchat(listen).await;
-        let mut rounds = tokio::time::interval(self.config.timing.interval);
+        let _listening = chitchat.with_chitchat(listen).await;
+        self.refresh(&chitchat, 0.0).await;
+        self.pace.stir(self.scale());
+        let mut rounds = tokio::time::interval(self.config.interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let published = self.published.clone();
         let mut tell_at: Option<Instant> = None;
+        let mut passed = 0.0;
         loop {
-            let telling = tell_at.unwrap_or_else(Instant::now);
             tokio::select! {
                 result = &mut ended => {
                     let why = result.err().map_or_else(|| "without a word".to_owned(), |error| error.to_string());
                     return Err(GossipError::Ended(why));
                 }
                 () = published.changed() => {
-                    tell_at.get_or_insert(Instant::now() + GATHER);
+                    let eights = u32::try_from(table.borrow().len() / 8).unwrap_or(0);
+                    tell_at.get_or_insert(Instant::now() + GATHER * (1 + eights));
                     continue;
                 }
-                () = tokio::time::sleep_until(telling), if tell_at.is_some() => {
+                () = sleep_until(tell_at.unwrap_or_else(Instant::now)), if tell_at.is_some() => {
                     tell_at = None;
-                    self.restore(&chitchat).await;
-                    self.notify(&chitchat);
+                    self.stir(&chitchat).await;
+                }
+                () = stirred.notified() => {
+                    if self.pace.is_calm(self.scale()) {
+                        self.tell_neighbours(&chitchat);
+                    }
+                    self.pace.stir(self.scale());
                 }
                 () = news.notified() => {}
-                // Its sender exists as long as the handle.
-                Ok(()) = liveness.changed() => liveness.mark_unchanged(),
                 // If the table is no longer updated, it stays as it is.
                 Ok(()) = table.changed() => {
                     if table.borrow_and_update().get(&me).map(|peer| peer.addr) != Some(addr) {
@@ -144,12 +144,16 @@ impl Watcher {
                     }
                 }
                 _ = rounds.tick() => {
-                    // Data from other nodes may have replaced this node's own observations.
-                    self.restore(&chitchat).await;
-                    self.seek(&chitchat);
+                    let round = self.round(&chitchat).await;
+                    passed += round.weight;
+                    if round.is_rest {
+                        continue;
+                    }
                 }
             }
-            self.refresh(&chitchat, &known, me).await;
+            if self.refresh(&chitchat, std::mem::take(&mut passed)).await && self.pace.is_calm(self.scale()) {
+                self.stir(&chitchat).await;
+            }
         }
     }
 
@@ -166,126 +170,124 @@ impl Watcher {
         }
     }
 
-    async fn spawn(&self, id: ChitchatId, known: KnownIds) -> Result<ChitchatHandle, GossipError> {
-        let timing = &self.config.timing;
+    async fn spawn(&self, id: ChitchatId) -> Result<ChitchatHandle, GossipError> {
         let listen_addr = id.gossip_advertise_addr;
         let generation = id.generation_id.to_string();
         let config = ChitchatConfig {
             chitchat_id: id,
             cluster_id: self.peers.cluster().to_string(),
-            gossip_interval: timing.interval,
+            gossip_interval: SWEEP,
             listen_addr,
             seed_nodes: Vec::new(),
-            failure_detector_config: FailureDetectorConfig::new(
-                timing.phi,
-                timing.window,
-                PAUSE_MAX,
-                timing.prior,
-                DEAD_GRACE,
-            ),
+            // Three times the mean of one measured pause and five assumed ones.
+            failure_detector_config: FailureDetectorConfig::new(3.0, 1, SWEEP, SWEEP / 3, DEAD_GRACE),
             marked_for_deletion_grace_period: WITHDRAWN_GRACE,
             catchup_callback: None,
-            extra_liveness_predicate: None,
+            // Otherwise it copies the state of all nodes for a channel that nobody reads.
+            extra_liveness_predicate: Some(Box::new(|_| false)),
         };
         let mut values = vec![(GENERATION_KEY.to_owned(), generation)];
         values.extend(self.published.all());
-        let transport = MemberTransport { peers: self.peers.clone(), known };
+        let transport = MemberTransport { peers: self.peers.clone(), shared: self.shared.clone() };
         chitchat::spawn_chitchat(config, values, &transport).await.map_err(|e| GossipError::Spawn(format!("{e:#}")))
     }
 
-    async fn restore(&self, chitchat: &ChitchatHandle) {
+    fn scale(&self) -> Scale {
+        Scale::of(self.outputs.members.borrow().len(), self.config.interval, self.peers.is_sparing())
+    }
+
+    async fn round(&mut self, chitchat: &ChitchatHandle) -> Round {
+        let (members, scale) = (self.outputs.members.borrow().clone(), self.scale());
+        let failures = self.peers.failures().borrow().clone();
+        let round = {
+            let unanswered = &mut lock(&self.shared).unanswered;
+            // A failed dial stays an error until another one succeeds, so these members are sought too.
+            for node in failures.keys() {
+                unanswered.entry(*node).or_insert(pace::patience(&members));
+            }
+            self.pace.round(self.peers.me(), &members, unanswered, scale)
+        };
+        // Slow values get in here. And data from other nodes may have replaced this node's own.
         chitchat.with_chitchat(|c| self.published.restore(c.self_node_state())).await;
-    }
-
-    /// Sends a change to some live members at once; they pass it on in their rounds.
-    fn notify(&mut self, chitchat: &ChitchatHandle) {
-        self.gossip_with(chitchat, NOTIFIED_AT_ONCE, true);
-    }
-
-    /// Contacts some dead members, in turn.
-    fn seek(&mut self, chitchat: &ChitchatHandle) {
-        self.gossip_with(chitchat, SEEDS, false);
-    }
-
-    fn gossip_with(&mut self, chitchat: &ChitchatHandle, count: usize, alive: bool) {
-        let me = self.peers.me();
-        let members = self.outputs.members.borrow().clone();
-        let some: Vec<_> =
-            members.iter().filter(|(id, m)| **id != me && m.alive == alive).map(|(_, m)| m.addr).collect();
-        for addr in in_turn(&some, self.turn, count) {
-            // Fails only if chitchat has ended, which is detected elsewhere.
-            let _ = chitchat.gossip(addr);
+        if round.misses_one {
+            self.stir(chitchat).await;
         }
-        self.turn = self.turn.wrapping_add(count);
+        contact(chitchat, &members, &round.contacts);
+        round
     }
 
-    /// Publishes chitchat's current data about members.
-    async fn refresh(&mut self, chitchat: &ChitchatHandle, known: &KnownIds, me: NodeId) {
-        let table = self.peers.table().borrow().clone();
-        let last = self.outputs.observations.borrow().clone();
-        let overview = chitchat.with_chitchat(|c| overview(c, &table, &last)).await;
-        *known.write().unwrap_or_else(PoisonError::into_inner) = overview.known;
-        if let Some(members) = self.liveness.update(Instant::now(), me, &table, &overview.live) {
-            let before = self.outputs.members.borrow().clone();
+    /// Makes the cluster lively, and sends this node's changes to its neighbours at once.
+    async fn stir(&mut self, chitchat: &ChitchatHandle) {
+        self.stirs += 1;
+        let update = |c: &mut Chitchat| {
+            self.published.restore(c.self_node_state());
+            c.self_node_state().set(GENERATION_KEY, self.stirs);
+        };
+        chitchat.with_chitchat(update).await;
+        self.pace.stir(self.scale());
+        self.tell_neighbours(chitchat);
+    }
+
+    fn tell_neighbours(&self, chitchat: &ChitchatHandle) {
+        let members = self.outputs.members.borrow().clone();
+        let neighbours = pace::neighbours(self.peers.me(), &members, &lock(&self.shared).unanswered);
+        contact(chitchat, &members, &neighbours);
+    }
+
+    /// Publishes chitchat's current data, after `passed` rounds. Returns whether the members have changed.
+    async fn refresh(&mut self, chitchat: &ChitchatHandle, passed: f32) -> bool {
+        let (me, table, limit) = (self.peers.me(), self.peers.table().borrow().clone(), self.scale().limit);
+        let (last, before) = (self.outputs.observations.borrow().clone(), self.outputs.members.borrow().clone());
+        let chitchat = chitchat.chitchat();
+        let chitchat = chitchat.lock().await;
+        let states = chitchat.node_states();
+        let runs = states.iter().filter_map(|(id, state)| Some(((wire::node_of(id)?, id.generation_id), state)));
+        self.pulses.update(runs.clone().map(|(run, state)| (run, state.heartbeat().into())), passed, limit);
+        let own = (me, chitchat.self_chitchat_id().generation_id);
+        let mut newest: BTreeMap<NodeId, ((bool, u64), &NodeState)> = BTreeMap::new();
+        for (run @ (node, generation), state) in runs {
+            // A run that is currently alive is newer than a dead one, even if that has a higher number.
+            let rank = (run == own || self.pulses.is_alive(run), generation);
+            if newest.get(&node).is_none_or(|(other, _)| *other < rank) {
+                newest.insert(node, (rank, state));
+            }
+        }
+        let observed = |node: &NodeId| {
+            let copy = newest.get(node).map(|(_, state)| NodeObservations::copy(state, last.get(node)));
+            Some((*node, copy.or_else(|| last.get(node).cloned())?))
+        };
+        let observations: Observations = table.keys().filter_map(observed).collect();
+        let members =
+            liveness::changed(&before, &table, |node| newest.get(&node).is_some_and(|((alive, _), _)| *alive));
+
+        let mut shared = lock(&self.shared);
+        if !shared.known.iter().eq(states.keys()) {
+            shared.known = states.keys().cloned().collect();
+        }
+        let has_changed = members.is_some();
+        if let Some(members) = members {
             let was_dead = |id: &NodeId| before.get(id).is_some_and(|member| !member.alive);
             // Do this before reporting that they are alive, so that new connections do not get an old error.
             for (id, _) in members.iter().filter(|(id, member)| member.alive && was_dead(id)) {
+                shared.unanswered.remove(id);
                 self.peers.heard_again(*id);
             }
             self.outputs.members.send_replace(Arc::new(members));
         }
-        if !same(&overview.observations, &last) {
-            self.outputs.observations.send_replace(Arc::new(overview.observations));
+        if !same(&observations, &last) {
+            self.outputs.observations.send_replace(Arc::new(observations));
         }
+        has_changed
     }
 }
 
-/// `count` elements of `all`, starting at `turn` and wrapping around.
-fn in_turn(all: &[SocketAddr], turn: usize, count: usize) -> impl Iterator<Item = SocketAddr> {
-    let start = turn.checked_rem(all.len()).unwrap_or(0);
-    all.iter().cycle().skip(start).take(count.min(all.len())).copied()
-}
-
-fn overview(chitchat: &Chitchat, table: &PeerTable, last: &Observations) -> Overview {
-    let live: BTreeSet<&ChitchatId> = chitchat.live_nodes().collect();
-    let mut newest: BTreeMap<NodeId, &NodeState> = BTreeMap::new();
-    for (id, state) in chitchat.node_states() {
-        let Some(node) = wire::node_of(id) else { continue };
-        // A run that is currently alive is newer than a dead one, even if that has a higher number.
-        let rank = |id: &ChitchatId| (live.contains(id), id.generation_id);
-        if newest.get(&node).is_none_or(|other| rank(other.chitchat_id()) < rank(id)) {
-            newest.insert(node, state);
-        }
-    }
-    let observations = table
-        .keys()
-        .filter_map(|node| {
-            let last = last.get(node);
-            let copy = newest.get(node).map(|state| NodeObservations::copy(state, last)).or_else(|| last.cloned())?;
-            Some((*node, copy))
-        })
-        .collect();
-    Overview {
-        live: live.into_iter().filter_map(wire::node_of).collect(),
-        known: chitchat.node_states().keys().cloned().collect(),
-        observations,
+fn contact(chitchat: &ChitchatHandle, members: &Members, nodes: &[NodeId]) {
+    for node in nodes {
+        // Fails only if chitchat has ended, which is detected elsewhere.
+        let _ = chitchat.gossip(members[node].addr);
     }
 }
 
 fn same(one: &Observations, other: &Observations) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(|((a, x), (b, y))| a == b && Arc::ptr_eq(x, y))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn members_are_contacted_in_turn() {
-        let all: Vec<SocketAddr> = (1..=5).map(|n| ([10, 0, 0, n], 7400).into()).collect();
-        assert_eq!(in_turn(&all, 0, 2).collect::<Vec<_>>(), all[0..2]);
-        assert_eq!(in_turn(&all, 4, 2).collect::<Vec<_>>(), [all[4], all[0]]);
-        assert_eq!(in_turn(&all, 7, 9).count(), 5);
-        assert_eq!(in_turn(&[], 7, 2).count(), 0);
-    }
 }

@@ -1,7 +1,7 @@
 //! The endpoint for all traffic between nodes. It accepts and opens connections on a single UDP port.
 //!
 //! Every stream belongs to a member whose key is in the [`PeerTable`]. There is one connection to each peer. It is
-//! opened when first needed, kept while it works, and shared by all protocols and both sides, no matter which side
+//! opened when first needed, kept while it is used, and shared by all protocols and both sides, no matter which side
 //! opened it. A name, an address or a valid certificate chain alone is never trusted. Connections of nodes that left
 //! the table are closed. No caller waits longer than [`DIAL_TIMEOUT`] for a peer that cannot be reached.
 //!
@@ -60,13 +60,13 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, PoisonError, RwLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use waifud_model::{digest::Fingerprint, ids::NodeId};
+use waifud_model::{digest::Fingerprint, ids::NodeId, level};
 
 /// How long [`Peers::shutdown`] waits until the peers have acknowledged the close.
 const FAREWELL: Duration = Duration::from_millis(500);
@@ -92,6 +92,7 @@ struct Inner {
     duplicate: watch::Sender<Option<SocketAddr>>,
     /// How far the state that the table comes from has applied the log.
     applied: AtomicU64,
+    is_sparing: AtomicBool,
     /// The history that refusals name.
     history: AtomicU64,
     services: RwLock<BTreeMap<Protocol, Arc<dyn Service>>>,
@@ -129,6 +130,7 @@ impl Peers {
             runs: runs::DaemonRuns::default(),
             duplicate: watch::channel(None).0,
             applied: AtomicU64::default(),
+            is_sparing: AtomicBool::default(),
             history: AtomicU64::default(),
             services: RwLock::default(),
             gossip: RwLock::default(),
@@ -241,6 +243,20 @@ impl Peers {
         self.inner.applied.store(index, Ordering::Relaxed);
     }
 
+    /// Records the cluster's feature level. From the third on, gossip becomes calm and unused connections are closed.
+    pub fn note_level(&self, level: u32) {
+        self.inner.is_sparing.store(level >= level::THIRD, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_sparing(&self) -> bool {
+        self.inner.is_sparing.load(Ordering::Relaxed)
+    }
+
+    /// Connects to a member, unless it is connected. A failure also appears in [`failures`](Self::failures).
+    pub async fn connect(&self, to: NodeId) -> Result<(), PeerError> {
+        dial::connection(&self.inner, to).await.map(drop)
+    }
+
     /// Makes refusals of nodes that are no members name this history, or none for zero. They then count as removed
     /// however much they have applied, so name it only while the table is known to be current.
     pub fn note_history(&self, history: u64) {
@@ -284,6 +300,15 @@ impl Peers {
     /// Records that other members hear from this one again, so that it is dialled without a pause.
     pub(crate) fn heard_again(&self, node: NodeId) {
         self.inner.links.reset_backoff(node);
+        // Only a dial shows whether its last error still holds.
+        if self.failures().borrow().contains_key(&node) {
+            self.connect_soon(node);
+        }
+    }
+
+    pub(crate) fn connect_soon(&self, node: NodeId) {
+        let peers = self.clone();
+        tokio::spawn(async move { peers.connect(node).await });
     }
 
     pub(crate) fn direct_gossip(&self, inbox: GossipInbox) {

@@ -5,8 +5,11 @@ use super::{
     protocol::{CloseCode, GOSSIP_MESSAGE_MAX, PeerStream, Protocol, StreamCode},
 };
 use bytes::Bytes;
-use std::{sync::Arc, time::Duration};
-use tokio::time::timeout;
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::time::{sleep, timeout};
 use waifud_model::ids::NodeId;
 
 /// How long the first byte of a stream, or a whole gossip message, may take to arrive.
@@ -14,22 +17,52 @@ const FIRST_WORDS: Duration = Duration::from_secs(5);
 /// Enough for the longest address with a port.
 const ADDRESS_MAX: usize = 64;
 
+/// Each connection costs both sides a ping every two seconds. So one is closed after so many looks without data.
+const UNUSED: (u32, Duration) = (3, Duration::from_secs(15));
+
 /// Handles the streams of `connection`, whose key belongs to `node`, until it ends.
 pub(super) async fn run(inner: Arc<Inner>, node: NodeId, connection: quinn::Connection) {
     tracing::debug!(%node, remote = %connection.remote_address(), "connected");
-    let error = loop {
-        tokio::select! {
-            stream = connection.accept_bi() => match stream {
-                Ok((send, recv)) => drop(tokio::spawn(request(inner.clone(), node, PeerStream { send, recv }))),
-                Err(error) => break error,
-            },
-            stream = connection.accept_uni() => match stream {
-                Ok(recv) => drop(tokio::spawn(message(inner.clone(), node, recv))),
-                Err(error) => break error,
-            },
+    let serving = Arc::new(());
+    let streams = async {
+        loop {
+            tokio::select! {
+                stream = connection.accept_bi() => match stream {
+                    Ok((send, recv)) => {
+                        let (served, serving) = (request(inner.clone(), node, PeerStream { send, recv }), serving.clone());
+                        tokio::spawn(async move { (served.await, drop(serving)) });
+                    }
+                    Err(error) => break error,
+                },
+                stream = connection.accept_uni() => match stream {
+                    Ok(recv) => drop(tokio::spawn(message(inner.clone(), node, recv))),
+                    Err(error) => break error,
+                },
+            }
         }
     };
-    tracing::debug!(%node, %error, "disconnected");
+    tokio::select! {
+        error = streams => tracing::debug!(%node, %error, "disconnected"),
+        () = until_unused(&inner, &connection, &serving) => CloseCode::Done.close(&connection),
+    }
+}
+
+/// `serving` has a clone for each request that this side still works on.
+async fn until_unused(inner: &Inner, connection: &quinn::Connection, serving: &Arc<()>) {
+    let (mut looks, mut before) = (0, 0);
+    while looks < UNUSED.0 {
+        sleep(UNUSED.1).await;
+        let is_sparing = inner.is_sparing.load(Ordering::Relaxed);
+        let is_serving = Arc::strong_count(serving) > 1;
+        if is_sparing && is_serving {
+            // The caller cannot tell a long request from an unused connection. An empty stream counts as data there.
+            drop(connection.open_uni().await);
+        }
+        let stats = connection.stats();
+        let frames = stats.frame_tx.stream + stats.frame_rx.stream;
+        looks = if is_sparing && !is_serving && frames == before { looks + 1 } else { 0 };
+        before = frames;
+    }
 }
 
 /// The same for a bulk connection. The pool does not close it when its node is removed, so each stream is checked.

@@ -17,7 +17,7 @@ use tokio::{
 use waifud_gossip::{
     Peer, PeerTable,
     identity::{Ca, Identity, NodeKey},
-    membership::{Gossip, GossipConfig, GossipTiming},
+    membership::{Gossip, GossipConfig},
     peers::{PeerError, PeerStream, Peers, Protocol, Service},
 };
 use waifud_model::ids::{ClusterId, NodeId};
@@ -26,9 +26,7 @@ use waifud_model::ids::{ClusterId, NodeId};
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
 /// Ten times faster than the default.
-pub(crate) fn fast_timing() -> GossipTiming {
-    GossipTiming { interval: Duration::from_millis(50), phi: 8.0, window: 10, prior: Duration::from_millis(120) }
-}
+const ROUND: Duration = Duration::from_millis(50);
 
 pub(crate) struct Cluster {
     pub(crate) ca: Ca,
@@ -69,8 +67,8 @@ impl Cluster {
         Identity::issue(&self.ca, node, key, SystemTime::now()).unwrap()
     }
 
-    pub(crate) fn gossip_config(&self, node: NodeId, timing: GossipTiming) -> GossipConfig {
-        GossipConfig { generation_file: self.dir.path().join(node.to_string()), timing }
+    pub(crate) fn gossip_config(&self, node: NodeId) -> GossipConfig {
+        GossipConfig { generation_file: self.dir.path().join(node.to_string()), interval: ROUND }
     }
 }
 
@@ -114,9 +112,10 @@ impl Node {
         }
     }
 
-    pub(crate) fn gossip(&self, cluster: &Cluster, timing: GossipTiming) -> Gossip {
-        let config = cluster.gossip_config(self.id, timing);
+    pub(crate) fn gossip(&self, cluster: &Cluster) -> Gossip {
+        let config = cluster.gossip_config(self.id);
         let peers = self.peers.clone();
+        peers.note_level(waifud_model::level::NEWEST);
         self.block(async move { Gossip::start(peers, config).await }).unwrap()
     }
 

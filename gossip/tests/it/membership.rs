@@ -1,12 +1,12 @@
 //! Tests of gossip among three nodes: liveness and observations.
 
-use crate::cluster::{Cluster, DEADLINE, Node, fast_timing, id, members};
+use crate::cluster::{Cluster, DEADLINE, Node, id, members};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::time::timeout;
 use waifud_gossip::membership::{Gossip, Members, Observations};
 
 fn start(cluster: &Cluster, nodes: &BTreeMap<u64, Node>) -> BTreeMap<u64, Gossip> {
-    nodes.iter().map(|(n, node)| (*n, node.gossip(cluster, fast_timing()))).collect()
+    nodes.iter().map(|(n, node)| (*n, node.gossip(cluster))).collect()
 }
 
 /// Waits until the members that `node` sees meet the condition.
@@ -55,7 +55,7 @@ fn death_and_return_of_a_node_are_detected() {
     }
 
     let back = Node::bind(&cluster, node, key, addr);
-    let again = back.gossip(&cluster, fast_timing());
+    let again = back.gossip(&cluster);
     again.publish("vm/a", "stopped 2").unwrap();
     nodes.insert(3, back);
     gossip.insert(3, again);
@@ -137,7 +137,7 @@ fn new_member_is_found_through_the_table() {
     let mut gossip = start(&cluster, &nodes);
     see(&nodes[&1], &gossip[&1], "two alive", |members| alive(members) == [1, 2]);
     let third = cluster.member(3);
-    gossip.insert(3, third.gossip(&cluster, fast_timing()));
+    gossip.insert(3, third.gossip(&cluster));
     nodes.insert(3, third);
     for (n, node) in &nodes {
         see(node, &gossip[n], "three alive", |members| alive(members) == [1, 2, 3]);

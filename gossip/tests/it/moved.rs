@@ -1,6 +1,6 @@
 //! Tests of members that are not at their address in the node table.
 
-use crate::cluster::{Cluster, Node, echo_of, eventually, fast_timing, id};
+use crate::cluster::{Cluster, Node, echo_of, eventually, id};
 use std::{
     net::{Ipv4Addr, SocketAddr, UdpSocket},
     sync::Arc,
@@ -25,7 +25,7 @@ fn everybody_moves(cluster: &Cluster) {
 
 /// Runs gossip on a node that announces itself to `around`.
 fn follows(cluster: &Cluster, node: &Node, around: Vec<SocketAddr>) -> Gossip {
-    let gossip = node.gossip(cluster, fast_timing());
+    let gossip = node.gossip(cluster);
     let keep =
         addresses::maintain(node.peers.clone(), gossip.clone(), move |_| around.clone(), CancellationToken::new());
     node.runtime.spawn(keep);

@@ -15,7 +15,7 @@ use tokio::{io::AsyncWriteExt as _, time::timeout};
 use waifud_gossip::{
     Peer,
     identity::{Ca, Identity, NodeKey},
-    peers::{DIAL_TIMEOUT, PeerError, PeerStream, Protocol, RequestSender, Service},
+    peers::{Acceptance, DIAL_TIMEOUT, PeerError, PeerStream, Protocol, RequestSender, Service},
 };
 use waifud_model::ids::NodeId;
 
@@ -333,4 +333,28 @@ fn members_can_connect_during_a_flood() {
     assert_eq!(nodes[&1].echo(id(2)), echo_of(id(1)));
     two.block(flood).unwrap();
     assert_eq!(nodes[&1].echo(id(2)), echo_of(id(1)));
+}
+
+/// Answers later than an unused connection is closed.
+struct Slow;
+
+#[async_trait]
+impl Service for Slow {
+    async fn serve(&self, _: NodeId, mut stream: PeerStream) {
+        tokio::time::sleep(Duration::from_secs(65)).await;
+        stream.send.write_all(b"late").await.unwrap();
+    }
+}
+
+#[test]
+fn unused_connection_is_closed_but_not_one_with_a_long_request() {
+    let cluster = Cluster::new();
+    let nodes = members(&cluster, 1..=3);
+    nodes.values().for_each(|node| node.peers.note_level(waifud_model::level::NEWEST));
+    nodes[&2].peers.register(Protocol::Image, Arc::new(Slow));
+    assert_eq!(nodes[&1].echo(id(3)), echo_of(id(1)));
+    let call = nodes[&1].peers.call(id(2), Protocol::Image, Bytes::new(), Duration::from_mins(5), 100);
+    assert_eq!(nodes[&1].runtime.block_on(call).unwrap(), "late");
+    eventually("the connection is closed", || nodes[&3].peers.acceptance() == Acceptance::Unanswered);
+    assert_eq!(nodes[&1].echo(id(3)), echo_of(id(1)));
 }

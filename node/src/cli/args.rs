@@ -1,9 +1,9 @@
 //! The command line's arguments: the commands, and a flag for every setting, generated from the table that the file's parser uses.
 
 use super::documents::UNITS;
+use crate::config::{Config, DEFAULT_FILE, Given, KEYS, LoadError, Place, load};
 use clap::{Arg, ArgAction, ArgMatches, Command, parser::ValueSource, value_parser};
 use std::path::PathBuf;
-use waifud_node::config::{Config, DEFAULT_FILE, Given, KEYS, LoadError, Place, load};
 
 #[derive(Debug)]
 pub(super) struct Invocation<'a> {
@@ -208,7 +208,7 @@ impl<'a> Invocation<'a> {
 }
 
 fn flags(matches: &ArgMatches) -> Vec<Given> {
-    let given = |key: &'static waifud_node::config::Key| {
+    let given = |key: &'static crate::config::Key| {
         let flag = key.flag();
         let typed = matches.value_source(&flag) == Some(ValueSource::CommandLine);
         let text = matches.get_one::<String>(&flag).filter(|_| typed)?.clone();

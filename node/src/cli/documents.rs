@@ -3,6 +3,7 @@
 //! In: the shell, a unit's name, or a directory. Out: a script or a unit on stdout, or pages of section 8 in the directory. Must not read any file.
 
 use super::args;
+use crate::config::DEFAULT_FILE;
 use clap::{ArgMatches, Command, parser::ValueSource};
 use clap_mangen::Man;
 use std::{
@@ -10,7 +11,6 @@ use std::{
     io::{self, Write as _},
     path::{Path, PathBuf},
 };
-use waifud_node::config::DEFAULT_FILE;
 
 /// The manual section for administration commands.
 const SECTION: &str = "8";

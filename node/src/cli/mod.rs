@@ -1,7 +1,7 @@
 //! The command line of `waifud`: `init`, `join`, `run`, `status`, recovery, and commands for packages and service managers.
 //!
-//! In: arguments, the environment. Out: an exit status, results on stdout, everything else on stderr. The library does the work; this
-//! module only calls it.
+//! In: arguments, the environment. Out: an exit status, results on stdout, everything else on stderr. Other modules do the work. This one
+//! is in the library, so that the daemon's `async` code is not compiled again for each of the two programs.
 
 mod args;
 mod documents;
@@ -13,6 +13,12 @@ mod output;
 mod recover;
 mod status;
 
+use crate::{
+    config::{Advertise, Config, LoadError},
+    daemon::{self, Hosting},
+    facts,
+    host::memory,
+};
 use args::Invocation;
 use clap::ArgMatches;
 use std::{
@@ -20,16 +26,12 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::Path,
     process::ExitCode,
+    time::Duration,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use waifud_gossip::join::JoiningNode;
 use waifud_model::{command::NewNode, name::NodeName, node::Capacity};
-use waifud_node::{
-    config::{Advertise, Config, LoadError},
-    daemon::{self, Hosting},
-    facts,
-};
 
 /// The command was refused or failed.
 const FAILED: u8 = 1;
@@ -37,8 +39,13 @@ const FAILED: u8 = 1;
 /// relies on this number.
 const USAGE: u8 = 2;
 
+/// The other cores are for the guests.
+const WORKERS_MAX: usize = 4;
+/// Threads for blocking work take turns, so regular checks keep as many alive as they start within this time.
+const THREADS_LINGER: Duration = Duration::from_millis(2_500);
+
 /// Without `hosting`, this machine can only be a witness.
-pub(crate) fn main(hosting: Option<Hosting>) -> ExitCode {
+pub fn main(hosting: Option<Hosting>) -> ExitCode {
     let matches = args::command().get_matches();
     // Needs no configuration, and must work on machines without one.
     if let Some(written) = documents::write(&matches) {
@@ -48,7 +55,7 @@ pub(crate) fn main(hosting: Option<Hosting>) -> ExitCode {
         Ok(invocation) => invocation,
         Err(error) => return fail(USAGE, &error),
     };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => return fail(FAILED, &error),
     };
@@ -59,6 +66,16 @@ pub(crate) fn main(hosting: Option<Hosting>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(code(error.as_ref()), error.as_ref()),
     }
+}
+
+fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    memory::limit_heaps();
+    let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        runtime.worker_threads(workers);
+    }
+    runtime.thread_keep_alive(THREADS_LINGER).enable_all().build()
 }
 
 fn code(error: &(dyn Error + 'static)) -> u8 {

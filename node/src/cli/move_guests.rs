@@ -1,6 +1,7 @@
 //! `waifud move-guests`: empties this node while its host shuts down.
 
 use super::output;
+use crate::config::Config;
 use std::{error::Error, time::Duration};
 use tokio::time::{sleep, timeout};
 use waifud_api::{
@@ -10,7 +11,6 @@ use waifud_api::{
     vm::Vm,
 };
 use waifud_model::{name::NodeName, vm::Phase};
-use waifud_node::config::Config;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 

@@ -1,6 +1,11 @@
 //! The dialogues of `recover`, `rejoin` and `restore`. The library does the work.
 
 use super::{advertise, input, joining_node, name, output, token};
+use crate::{
+    backups::fetch_state,
+    config::Config,
+    daemon::{self, NoHistory, Restore, Stopped, Survey},
+};
 use clap::ArgMatches;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use std::{
@@ -16,11 +21,6 @@ use waifud_api::{
 };
 use waifud_common::{causes::chain, text::decode};
 use waifud_consensus::recover::{StateCopy, takeovers};
-use waifud_node::{
-    backups::fetch_state,
-    config::Config,
-    daemon::{self, NoHistory, Restore, Stopped, Survey},
-};
 
 /// A recovery sheet with a chain of certificates is smaller.
 const SHEET_MAX: u64 = 256 << 10;

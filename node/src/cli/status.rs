@@ -1,12 +1,12 @@
 //! `waifud status`: shows a short summary from the local daemon.
 
 use super::output;
+use crate::config::Config;
 use std::{error::Error, fmt::Write as _};
 use waifud_api::{
     client::{Client, Config as ClientConfig, Endpoint},
     cluster::ClusterStatus,
 };
-use waifud_node::config::Config;
 
 pub(super) async fn status(config: &Config) -> Result<(), Box<dyn Error>> {
     let client = Client::new(ClientConfig::new(vec![Endpoint::Unix(config.api.socket.clone())]))?;

@@ -4,6 +4,7 @@
 
 use crate::doctor::Probe;
 use async_trait::async_trait;
+use futures::future::join_all;
 use waifud_api::doctor::{Check, Finding};
 use waifud_gossip::peers::{Acceptance, Failures, Peers, UnknownNodes};
 
@@ -19,7 +20,10 @@ impl Probe for Connections {
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        let others = self.0.table().borrow().len().saturating_sub(1);
+        let (table, failed) = (self.0.table().borrow().clone(), self.0.failures().borrow().clone());
+        let others = table.len().saturating_sub(1);
+        // In a large cluster, most nodes are not connected. The errors are among the failures afterwards.
+        join_all(table.keys().filter(|node| !failed.contains_key(node)).map(|node| self.0.connect(*node))).await;
         let (failures, unknown_nodes) = (self.0.failures().borrow().clone(), self.0.unknown_nodes().borrow().clone());
         let mut findings = judge(others, &self.0.acceptance(), &failures, &unknown_nodes);
         findings.extend(self.0.duplicate().map(|addr| {

@@ -32,7 +32,7 @@ pub(crate) async fn publish(consensus: Handle, gossip: Gossip, periodic: Periodi
         if std::mem::replace(&mut last, index) == index {
             let began = Instant::now();
             let (index, digest) = consensus.state_digest().await?;
-            gossip.publish(COPY, format!("{index} {digest}"))?;
+            gossip.publish_slowly(COPY, format!("{index} {digest}"))?;
             published = index;
             sleep(began.elapsed() * SHARE).await;
         }

@@ -22,7 +22,7 @@ use std::{
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use waifud_consensus::{Handle, ReadError};
+use waifud_consensus::{Applied, Handle, ReadError};
 use waifud_gossip::{
     addresses::{self, AddressStatus},
     identity::{Ca, CertificateError, DirError, Identity, IdentityDir, IdentityError},
@@ -180,9 +180,10 @@ pub(crate) async fn publish_halt(consensus: Handle, gossip: Gossip, stop: Cancel
 pub(crate) async fn publish_progress(consensus: Handle, gossip: Gossip, periodic: Periodic) {
     let work = periodic.work("progress report", PROGRESS_INTERVAL).woken_by(consensus.applied());
     let round = async move || {
-        let index = consensus.applied().borrow().index;
+        let Applied { index, level, .. } = *consensus.applied().borrow();
         gossip.peers().note_applied(index);
-        gossip.publish(APPLIED, index.to_string())?;
+        gossip.peers().note_level(level);
+        gossip.publish_slowly(APPLIED, index.to_string())?;
         Ok(Next::WhenWoken)
     };
     work.at_most_every(PROGRESS_INTERVAL).run(round).await;

@@ -1,6 +1,6 @@
 //! Measures how far this node's clock is from those of the other nodes. A leader whose clock is far off must not timestamp commands.
 //!
-//! In: the clock values that the others last published by gossip. Out: the difference to their median. A value takes some seconds to
+//! In: the clock values that the others last published by gossip. Out: the difference to their median. A value takes up to a minute to
 //! arrive, and the tolerance is minutes, so the delay is ignored. Liveness must not be derived from this.
 
 use crate::host::clock;
@@ -23,7 +23,7 @@ const STEP_MS: i64 = 10_000;
 
 /// Publishes this node's clock regularly. Never returns.
 pub(crate) async fn publish(gossip: Gossip, periodic: Periodic) {
-    let round = async move || Ok(gossip.publish(CLOCK, clock::now().0.to_string()).map(|()| Next::Interval)?);
+    let round = async move || Ok(gossip.publish_slowly(CLOCK, clock::now().0.to_string()).map(|()| Next::Interval)?);
     periodic.work("clock report", INTERVAL).run(round).await;
 }
 

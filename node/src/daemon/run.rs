@@ -30,7 +30,7 @@ use crate::{
     config::Config,
     doctor::{NodeDoctor, Probe},
     facts::{self, Facts},
-    host::{clock, layout::Layout, systemd, watchdog},
+    host::{clock, layout::Layout, memory, systemd, watchdog},
     images::{GossipImagePeers, ImageBlocks, WebImages},
     listeners::{
         https,
@@ -167,8 +167,8 @@ impl LocalNode {
         let Some(name) = table.borrow().get(&me).map(|this| this.name.clone()) else {
             return Err(RunError::Removed(cluster.root().to_owned()));
         };
-        let mut gossip_config = GossipConfig::new(cluster.gossip_generation());
-        gossip_config.timing.interval = config.cluster.gossip_interval;
+        let gossip_config =
+            GossipConfig { generation_file: cluster.gossip_generation(), interval: config.cluster.gossip_interval };
         let gossip = Gossip::start(peers.clone(), gossip_config).await?;
         let vms = VmService::new(config, me, name.clone(), consensus.clone(), Arc::new(Restic));
         Ok(Self { me, name, identity, identity_dir, table, liveness, peers, gossip, consensus, vms, hosting })
@@ -213,6 +213,7 @@ impl LocalNode {
         ));
         until_stop(Box::pin(self.vms.task_file.clone().follow(periodic.clone())));
         until_stop(Box::pin(skew::publish(gossip.clone(), periodic.clone())));
+        until_stop(Box::pin(memory::release(consensus.clone(), periodic.clone())));
         let bridge = config.network.bridge.clone();
         let around = move |table: &PeerTable| nearby::around(&bridge, table);
         tracker.spawn(addresses::maintain(self.peers.clone(), gossip.clone(), around, stop.clone()));
@@ -251,7 +252,7 @@ impl LocalNode {
             until_stop(Box::pin(notify::maintain_heartbeat(consensus.clone(), periodic.clone())));
         }
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
-        let router = waifud_web::router(app.clone()).layer(Extension(finder.clone()));
+        let router = waifud_web::router(app.clone()).layer(Extension(finder));
         self.peers.register(Protocol::Raft, Arc::new(RaftCalls(consensus.clone())));
         self.peers.register(Protocol::Snapshot, Arc::new(RaftSnapshots(consensus.clone())));
         self.peers.register(Protocol::Image, Arc::new(ImageBlocks(store.clone())));
@@ -260,7 +261,7 @@ impl LocalNode {
         self.peers.accept_joins(Arc::new(ReplicaJoinHandler::new(self.me, consensus.clone(), clock::now)));
 
         let socket = LocalSocket::bind(&config.api.socket, config.api.socket_group.as_deref())?;
-        tracker.spawn(socket.serve(self.me, router, stop.clone()));
+        tracker.spawn(socket.serve(self.me, router.clone(), stop.clone()));
         systemd::ready();
         tracker.spawn(watchdog::maintain(config.api.socket.clone(), systemd::alive, stop.clone()));
         tracing::info!(node = %self.me, name = %self.name, socket = %config.api.socket.display(), "waifud serves");
@@ -279,9 +280,7 @@ impl LocalNode {
         let announce =
             https::announce_panel(config, self.me, self.table.subscribe(), tailscale, gossip.clone(), periodic.clone());
         until_stop(Box::pin(announce));
-        let public = waifud_web::router(app.clone())
-            .layer(Extension(finder))
-            .layer(from_fn_with_state(app.clone(), bearer::identify));
+        let public = router.layer(from_fn_with_state(app.clone(), bearer::identify));
         let public = https_ca::announce(public, config, cas);
         let confirmed = membership::confirmed_by_peers(known.clone(), self.peers.clone(), stop.clone());
         let open = stop.child_token();

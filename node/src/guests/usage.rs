@@ -67,7 +67,7 @@ impl Reporter {
         *published = values.len();
         let node = node.map(|usage| (NODE_USAGE.to_owned(), serde_json::json!(usage).to_string()));
         for (key, value) in values.into_iter().enumerate().map(|(n, value)| (VmUsage::key(n), value)).chain(node) {
-            gossip.publish(key, value)?;
+            gossip.publish_slowly(key, value)?;
         }
         if saved.elapsed() >= SAVE_EVERY {
             *saved = Instant::now();

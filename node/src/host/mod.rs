@@ -2,6 +2,7 @@
 
 pub(crate) mod clock;
 pub(crate) mod layout;
+pub(crate) mod memory;
 pub(crate) mod random;
 pub(crate) mod systemd;
 pub(crate) mod watchdog;

@@ -19,12 +19,15 @@ use waifud_model::time::Timestamp;
 
 pub type RoundError = Box<dyn Error + Send + Sync>;
 
+const GRID: Duration = Duration::from_secs(2);
+
 /// The driver. Clones share the results.
 #[derive(Debug, Clone)]
 pub struct Periodic {
     clock: Arc<dyn Clock>,
     log_failure: fn(&str, &str),
     last_rounds: Arc<Mutex<BTreeMap<&'static str, LastRound>>>,
+    origin: Instant,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -65,7 +68,7 @@ pub fn backoff(first: Duration, most: Duration, failures: u32) -> Duration {
 impl Periodic {
     /// `log_failure` gets the name of the work and its error, unless the round before had the same error.
     pub fn new(clock: Arc<dyn Clock>, log_failure: fn(&str, &str)) -> Self {
-        Self { clock, log_failure, last_rounds: Arc::default() }
+        Self { clock, log_failure, last_rounds: Arc::default(), origin: Instant::now() }
     }
 
     /// `name` appears in the doctor's findings and in the metrics.
@@ -75,6 +78,15 @@ impl Periodic {
 
     pub fn last_rounds(&self) -> BTreeMap<&'static str, LastRound> {
         lock(&self.last_rounds).clone()
+    }
+
+    /// A pause of about `interval` that ends at the nearest step of a common grid, so that rounds wake the process together.
+    fn aligned(&self, interval: Duration) -> Duration {
+        if interval < GRID {
+            return interval;
+        }
+        let late = interval.saturating_add(GRID / 2);
+        late - Duration::from_nanos((late.saturating_add(self.origin.elapsed()).as_nanos() % GRID.as_nanos()) as u64)
     }
 
     /// Returns the number of failures in a row.
@@ -117,7 +129,7 @@ impl Work {
             let next = round().await.map_err(|error| chain(&*error));
             let failures = self.driver.record(self.name, next.clone().err());
             let pause = match next {
-                Ok(Next::Interval) => self.interval,
+                Ok(Next::Interval) => self.driver.aligned(self.interval),
                 Ok(Next::After(pause)) => pause,
                 Ok(Next::WhenWoken) => {
                     self.woken().await;

@@ -138,7 +138,7 @@ impl<'a> Etcd<'a> {
     }
 
     pub(super) async fn idle(&self, scale: &Scale) -> Result<Usage> {
-        idle::measure(&self.nodes.iter().map(Process::pid).collect::<Vec<_>>(), scale.idle).await
+        idle::measure(&self.nodes.iter().map(Process::pid).collect::<Vec<_>>(), scale).await
     }
 
     /// Stops all nodes and removes their data.

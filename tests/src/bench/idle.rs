@@ -1,42 +1,84 @@
-//! Measures memory and CPU of idle processes.
+//! Measures memory, CPU, wake-ups and traffic of idle processes.
 
-use super::table::Figure;
+use super::{scale::Scale, table::Figure};
 use anyhow::{Context, Result};
-use std::{fs, time::Duration};
+use std::fs;
+use tokio::time::{Instant, sleep};
 
 /// The kernel reports CPU time to user space in hundredths of a second (`USER_HZ`, which is part of its stable interface).
 const TICKS: f64 = 100.0;
 
+/// Resident and anonymous MiB; and for each second, CPU seconds, wake-ups and bytes sent by the host.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Usage {
-    /// Resident memory, in MiB.
-    rss: f64,
-    /// Percent of one core.
-    cpu: f64,
-}
+pub(super) struct Usage([f64; 5]);
 
 impl Usage {
     pub(super) fn rss(self) -> Figure {
-        Figure::MiB(self.rss)
+        Figure::MiB(self.0[0])
+    }
+
+    pub(super) fn anonymous(self) -> Figure {
+        Figure::MiB(self.0[1])
     }
 
     pub(super) fn cpu(self) -> Figure {
-        Figure::Core(self.cpu)
+        Figure::Core(self.0[2] * 100.0)
+    }
+
+    pub(super) fn wake_ups(self) -> Figure {
+        Figure::PerSecond(self.0[3])
+    }
+
+    pub(super) fn sent(self) -> Figure {
+        Figure::Kilobytes(self.0[4] / 1e3)
     }
 }
 
-/// Measures processes for this time and returns the highest values of any of them.
-pub(super) async fn measure(pids: &[i32], time: Duration) -> Result<Usage> {
-    let before = pids.iter().map(|pid| cpu_seconds(*pid)).collect::<Result<Vec<_>>>()?;
-    let begun = tokio::time::Instant::now();
-    tokio::time::sleep(time).await;
-    let elapsed = begun.elapsed().as_secs_f64();
-    let mut most = Usage { rss: 0.0, cpu: 0.0 };
-    for (pid, before) in pids.iter().zip(before) {
-        most.cpu = most.cpu.max((cpu_seconds(*pid)? - before) / elapsed * 100.0);
-        most.rss = most.rss.max(resident(*pid)?);
+/// The highest values of any of the processes.
+pub(super) async fn measure(pids: &[i32], scale: &Scale) -> Result<Usage> {
+    Ok(ranked(&measure_each(pids, scale).await?, pids.len() - 1))
+}
+
+pub(super) fn median(all: &[Usage]) -> Usage {
+    ranked(all, all.len() / 2)
+}
+
+fn ranked(all: &[Usage], rank: usize) -> Usage {
+    Usage(std::array::from_fn(|part| {
+        let mut values: Vec<f64> = all.iter().map(|usage| usage.0[part]).collect();
+        *values.select_nth_unstable_by(rank, f64::total_cmp).1
+    }))
+}
+
+pub(super) async fn measure_each(pids: &[i32], scale: &Scale) -> Result<Vec<Usage>> {
+    sleep(scale.rest).await;
+    let before = pids.iter().map(|pid| Ok((counters(*pid)?, Instant::now()))).collect::<Result<Vec<_>>>()?;
+    sleep(scale.idle).await;
+    let usage = |(pid, (before, at)): (&i32, ([f64; 3], Instant))| {
+        let (now, status) = (counters(*pid)?, fs::read_to_string(format!("/proc/{pid}/status"))?);
+        let rate = |part: usize| (now[part] - before[part]) / at.elapsed().as_secs_f64();
+        let mib = |name| number(&status, name, 0).map(|kib| kib / 1024.0);
+        Ok(Usage([mib("VmRSS:")?, mib("RssAnon:")?, rate(0), rate(1), rate(2)]))
+    };
+    pids.iter().zip(before).map(usage).collect()
+}
+
+fn counters(pid: i32) -> Result<[f64; 3]> {
+    let mut wake_ups = 0.0;
+    for thread in fs::read_dir(format!("/proc/{pid}/task")).context("the process ended")? {
+        // Threads that end meanwhile do not count.
+        if let Ok(status) = fs::read_to_string(thread?.path().join("status")) {
+            wake_ups += number(&status, "voluntary_ctxt_switches:", 0)?;
+        }
     }
-    Ok(most)
+    let sent = number(&fs::read_to_string(format!("/proc/{pid}/net/dev"))?, "eth0:", 8)?;
+    Ok([cpu_seconds(pid)?, wake_ups, sent])
+}
+
+/// A column of the line that begins with `name`.
+fn number(text: &str, name: &str, column: usize) -> Result<f64> {
+    let word = text.lines().find_map(|line| line.trim_start().strip_prefix(name)?.split_whitespace().nth(column));
+    Ok(word.with_context(|| format!("no {name} in /proc"))?.parse()?)
 }
 
 /// User and system time of a process so far, in seconds.
@@ -62,11 +104,4 @@ pub(super) fn cpu_of_family(pid: i32) -> Result<f64> {
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).context("the process ended")?;
     let children = children.split_whitespace().map(|child| cpu_seconds(child.parse()?));
     children.chain([cpu_seconds(pid)]).sum()
-}
-
-fn resident(pid: i32) -> Result<f64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).context("the process ended")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS in a process's status")?;
-    let kib: f64 = line.trim().trim_end_matches("kB").trim().parse()?;
-    Ok(kib / 1024.0)
 }

@@ -14,6 +14,7 @@
 //!   idle     memory and CPU of idle processes
 //!   records  many VMs that are not started: create, list, idle
 //!   many     ten times as many VMs, on nodes that are simulated by one process (crowd)
+//!   nodes    a hundred real daemons
 //!   guests   a real guest, started by waifud and by virsh
 //!   moves    a running guest to another node, by waifud and by virsh
 //!   replicas the same guest with a replica: a round, a move and a failover
@@ -41,6 +42,7 @@ mod mesh;
 mod metadata;
 mod moves;
 mod names;
+mod nodes;
 mod raft;
 mod raft_node;
 mod records;
@@ -66,6 +68,7 @@ pub async fn run(scale: &Scale, parts: &BTreeSet<Part>, table: &mut Table, progr
             Part::Writes => writes::measure(scale, table, progress).await?,
             Part::Records => records::measure(scale, table, progress).await?,
             Part::Crowd => many::measure(scale, table, progress).await?,
+            Part::Nodes => nodes::measure(scale, table, progress).await?,
             Part::Guests => guests::measure(scale, table, progress).await?,
             Part::Moves => moves::measure(scale, table, progress).await?,
             Part::Replicas => replicas::measure(scale, table, progress).await?,

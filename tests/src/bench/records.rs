@@ -65,6 +65,7 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     table.row("list with state, from a follower: p50", ms(&lists, 0.5), None, "<= 10 ms");
     table.row("list with state, from a follower: p99", ms(&lists, 0.99), None, "");
     table.row("a node's resident memory", idle.rss(), None, "<= 100 MiB");
+    table.row("its anonymous memory", idle.anonymous(), None, "");
     table.row("an idle node's CPU, of one core", idle.cpu(), None, "<= 0.5 %");
     Ok(())
 }
@@ -98,6 +99,16 @@ pub(super) async fn settle(cluster: &Cluster, asked: usize, vms: usize) -> Resul
     Ok(())
 }
 
+/// A small VM that is not started.
+pub(super) fn record(name: &str) -> Result<VmCreate> {
+    let mut create = VmCreate::from_template("tiny".parse()?);
+    create.name = Some(name.parse()?);
+    create.memory = ByteSize::mib(64);
+    create.disk = Some(ByteSize::mib(32));
+    create.start = false;
+    Ok(create)
+}
+
 /// A client that creates VMs with its own names.
 struct Creates {
     connection: Connection,
@@ -115,11 +126,7 @@ impl Creates {
 impl Writer for Creates {
     async fn write(&mut self) -> Result<()> {
         self.count += 1;
-        let mut create = VmCreate::from_template("tiny".parse()?);
-        create.name = Some(format!("{}-{}", self.name, self.count).parse()?);
-        create.memory = ByteSize::mib(64);
-        create.disk = Some(ByteSize::mib(32));
-        create.start = false;
+        let create = record(&format!("{}-{}", self.name, self.count))?;
         self.connection.send(Method::POST, paths::VMS, serde_json::to_vec(&create)?.into()).await.map(drop)
     }
 }

@@ -12,6 +12,8 @@ pub enum Part {
     Records,
     /// The same with ten thousand VMs on silent nodes
     Crowd,
+    /// A hundred daemons: idle, with VMs, and after losing a third
+    Nodes,
     /// Booting a guest
     Guests,
     /// Moving a running guest to another node
@@ -40,6 +42,8 @@ pub struct Scale {
     pub(super) syncs: usize,
     /// How often the leader is killed, and how often it is shut down.
     pub(super) losses: usize,
+    /// The pause before idle measurements.
+    pub(super) rest: Duration,
     /// The duration of idle measurements.
     pub(super) idle: Duration,
     /// VMs that a single client creates, to measure each creation.
@@ -48,6 +52,7 @@ pub struct Scale {
     pub(super) vms: usize,
     /// How often the VMs are listed.
     pub(super) lists: usize,
+    pub nodes: usize,
     pub(super) silent: usize,
     /// The total number of VMs on the silent nodes.
     pub(super) crowd: usize,
@@ -75,10 +80,12 @@ impl Scale {
             clients: [1, 64, 512],
             syncs: 2000,
             losses: 20,
+            rest: Duration::from_mins(1),
             idle: Duration::from_secs(30),
             alone: 200,
             vms: 1000,
             lists: 200,
+            nodes: 100,
             silent: 300,
             crowd: 10_000,
             boots: 5,
@@ -99,10 +106,12 @@ impl Scale {
             clients: [1, 4, 16],
             syncs: 50,
             losses: 1,
+            rest: Duration::ZERO,
             idle: Duration::from_millis(500),
             alone: 3,
             vms: 10,
             lists: 3,
+            nodes: 6,
             silent: 5,
             crowd: 50,
             boots: 1,

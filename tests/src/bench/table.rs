@@ -11,7 +11,10 @@ pub(super) enum Figure {
     PerSecond(f64),
     /// An average count.
     Mean(f64),
+    Count(f64),
     MiB(f64),
+    /// 10³ bytes per second.
+    Kilobytes(f64),
     /// Percent of one core.
     Core(f64),
     /// 10⁹ bits per second.
@@ -33,8 +36,8 @@ impl Figure {
 
     fn value(self) -> f64 {
         match self {
-            Self::Ms(v) | Self::Seconds(v) | Self::PerSecond(v) | Self::Mean(v) => v,
-            Self::MiB(v) | Self::Core(v) | Self::Gbit(v) | Self::CpuPerGB(v) => v,
+            Self::Ms(v) | Self::Seconds(v) | Self::PerSecond(v) | Self::Mean(v) | Self::Count(v) => v,
+            Self::MiB(v) | Self::Kilobytes(v) | Self::Core(v) | Self::Gbit(v) | Self::CpuPerGB(v) => v,
         }
     }
 }
@@ -46,6 +49,8 @@ impl fmt::Display for Figure {
             Self::Seconds(v) => format!("{v:.2} s"),
             Self::PerSecond(v) => format!("{v:.0}/s"),
             Self::Mean(v) => format!("{v:.2}"),
+            Self::Count(v) => format!("{v:.0}"),
+            Self::Kilobytes(v) => format!("{v:.1} kB/s"),
             Self::MiB(v) => format!("{v:.1} MiB"),
             Self::Core(v) => format!("{v:.2} %"),
             Self::Gbit(v) => format!("{v:.2} Gbit/s"),

@@ -65,7 +65,6 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     raft.end()?;
 
     let mut cluster = Cluster::start(lab, WITHOUT_GUESTS).await?;
-    // Measured while the cluster is empty, right after its creation.
     progress("waifud: idle");
     let idle = daemons_idle(&mut cluster, scale).await?;
     progress("waifud: writes through the API");
@@ -149,13 +148,15 @@ fn rows_of_losses(table: &mut Table, ours: &Losses, etcd: &Losses) {
 /// Adds the figures of the busiest node.
 pub(super) fn rows_of_idling(table: &mut Table, ours: Usage, etcd: Usage) {
     table.row("resident memory", ours.rss(), etcd.rss(), "<= 40 MiB");
-    table.row("CPU, of one core", ours.cpu(), etcd.cpu(), "<= 0.5 %");
+    table.row("anonymous memory", ours.anonymous(), etcd.anonymous(), "<= 15 MiB");
+    table.row("CPU, of one core", ours.cpu(), etcd.cpu(), "<= 0.3 %, <= 0.5");
+    table.row("wake-ups", ours.wake_ups(), etcd.wake_ups(), "<= 40/s");
 }
 
 pub(super) async fn daemons_idle(cluster: &mut Cluster, scale: &Scale) -> Result<Usage> {
     let nodes = cluster.lab().hosts().len();
     let pids: Vec<_> = (1..=nodes).map(|index| cluster.daemon(index).pid()).collect();
-    idle::measure(&pids, scale.idle).await
+    idle::measure(&pids, scale).await
 }
 
 /// A node's socket.

@@ -27,6 +27,9 @@ struct Args {
     /// The size of the image, of the moved data and of the disk that is backed up
     #[arg(long)]
     mib: Option<u32>,
+    /// The number of daemons in the part `nodes`
+    #[arg(long, value_parser = clap::value_parser!(u8).range(5..=250))]
+    nodes: Option<u8>,
     /// Run only these parts
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Part>,
@@ -61,6 +64,7 @@ async fn main() -> Result<()> {
     let mut scale = if args.smoke { Scale::smoke() } else { Scale::full() };
     scale.image_mib = args.mib.unwrap_or(scale.image_mib);
     scale.backup_mib = args.mib.map_or(scale.backup_mib, u64::from);
+    scale.nodes = args.nodes.map_or(scale.nodes, usize::from);
     let parts = match args.only.is_empty() {
         true => Part::value_variants().iter().copied().collect(),
         false => args.only.into_iter().collect(),

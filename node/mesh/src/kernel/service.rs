@@ -19,9 +19,7 @@ use crate::error::MeshError;
 use crate::key::{PrivateKey, PublicKey};
 use crate::link::{PACKETS_WAITING, ServiceChannels};
 use crate::packet::{self, DATA_OVERHEAD, LONGEST_HANDSHAKE};
-
-/// How often the timers of a `Tunn` must be updated.
-const TICK: std::time::Duration = std::time::Duration::from_millis(250);
+use crate::userspace::TICK;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HostEnd {

@@ -94,7 +94,7 @@ impl MetadataPeer {
         });
     }
 
-    /// Must be called every 250 ms, to renew the keys.
+    /// Must be called at every tick, to renew the keys.
     pub(super) fn tick(&self) {
         let mut ends = lock(&self.ends);
         for end in [End::Host, End::Service] {

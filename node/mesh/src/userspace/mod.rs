@@ -33,7 +33,8 @@ use crate::link::{self, PacketLink, ServiceChannels};
 use crate::{Mesh, host};
 use incoming::Incoming;
 use metadata_peer::MetadataPeer;
-use plane::{Plane, TICK};
+use plane::Plane;
+pub(crate) use plane::TICK;
 use table::Table;
 use udp::Udp;
 

@@ -18,9 +18,9 @@ use super::udp::Udp;
 use crate::link::{PACKETS_WAITING, ServiceChannels};
 use crate::packet::LONGEST_HANDSHAKE;
 
-/// How often the timers of a `Tunn` must be updated.
-pub(super) const TICK: Duration = Duration::from_millis(250);
-const TICKS_A_SECOND: u32 = 4;
+/// How often the timers of a `Tunn` are updated; the shortest is five seconds. The limit for handshakes begins anew only if a
+/// whole second has passed.
+pub(crate) const TICK: Duration = Duration::from_millis(1_024);
 
 pub(super) struct Plane {
     pub(super) tun: Arc<AsyncDevice>,
@@ -60,7 +60,6 @@ impl Plane {
     /// Renews keys, repeats handshakes, and sends keep-alives.
     pub(super) fn tick(&self) {
         let (table, udp) = (self.table(), self.udp());
-        // This resets the counter only once a second, however often it is called.
         table.identity.limiter.reset_count();
         for peer in &table.peers {
             if tick_peer(peer, &udp) {
@@ -93,7 +92,7 @@ fn tick_peer(peer: &Peer, udp: &Udp) -> bool {
 
 fn due(session: &mut Session) -> bool {
     let seconds = u32::from(session.keepalive.unwrap_or(0));
-    let due = seconds > 0 && session.silent_ticks >= seconds * TICKS_A_SECOND;
+    let due = seconds > 0 && session.silent_ticks >= seconds;
     if due {
         session.silent_ticks = 0;
     }

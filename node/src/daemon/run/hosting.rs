@@ -23,7 +23,7 @@ use waifud_model::{node::Node, state::ClusterInfo};
 use waifud_storage::images::Store;
 use waifud_web::ports::Observer;
 
-/// All ways to libvirt. A program that does not name [`Self::LIBVIRT`] is linked without that library.
+/// All ways to libvirt. A program that does not call [`Self::libvirt`] is linked without that library.
 #[derive(Debug, Clone, Copy)]
 pub struct Hosting {
     pub(super) serve: fn(Member<'_>) -> LocalBoxFuture<'_, Result<(), RunError>>,
@@ -31,8 +31,11 @@ pub struct Hosting {
 }
 
 impl Hosting {
-    pub const LIBVIRT: Self =
-        Self { serve: |member| Box::pin(serve(member)), stop_guests: |config| Box::pin(stop_guests(config)) };
+    /// Not a constant, whose code would be compiled with the program.
+    #[inline(never)]
+    pub fn libvirt() -> Self {
+        Self { serve: |member| Box::pin(serve(member)), stop_guests: |config| Box::pin(stop_guests(config)) }
+    }
 }
 
 /// A node that knows its record, and serves clients.
