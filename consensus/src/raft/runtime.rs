@@ -7,11 +7,20 @@
 use futures::future::{self, Either, Ready};
 use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime};
 use rand::{Rng, SeedableRng, TryRng, rngs::StdRng};
-use std::{cell::RefCell, convert::Infallible, future::Future, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    convert::Infallible,
+    future::Future,
+    time::Duration,
+};
 
-/// Shorter waits end immediately. tokio's timers have a resolution of a millisecond, and openraft waits for a
+/// Waits up to this end immediately. tokio's timers have a resolution of a millisecond, and openraft waits for a
 /// microsecond to collect finished disk writes. Each such wait would delay a commit by two milliseconds.
-const AT_ONCE: Duration = Duration::from_millis(1);
+const AT_ONCE: Duration = Duration::from_micros(1);
+
+/// A timer that is switched on again may be that close to its next check by chance. Under a paused clock it would stay so for
+/// ever, so the same moment is skipped only this often in a row.
+const AT_ONCE_MAX: u32 = 1_000;
 
 /// All other relative waits are longer by this time. There is only one: a voter without a leader checks its election timer
 /// five times per heartbeat (every 20 ms with our settings), for as long as the quorum is lost. Its checks are on a fixed
@@ -25,6 +34,8 @@ const CUT_OFF: Duration = Duration::from_secs(3);
 
 thread_local! {
     static SEEDED: RefCell<Option<StdRng>> = const { RefCell::new(None) };
+    /// The last deadline that was skipped, and how often.
+    static SKIPPED: Cell<Option<(<TokioRuntime as AsyncRuntime>::Instant, u32)>> = const { Cell::new(None) };
 }
 
 /// Makes all random numbers that consensus draws on this thread follow from `seed`. For simulation.
@@ -93,7 +104,11 @@ impl AsyncRuntime for Runtime {
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
         if deadline <= Self::Instant::now() + AT_ONCE {
-            return Either::Left(future::ready(()));
+            let times = SKIPPED.get().filter(|(last, _)| *last == deadline).map_or(0, |(_, times)| times);
+            SKIPPED.set((times < AT_ONCE_MAX).then_some((deadline, times + 1)));
+            if times < AT_ONCE_MAX {
+                return Either::Left(future::ready(()));
+            }
         }
         Either::Right(TokioRuntime::sleep_until(deadline + LONGER))
     }
@@ -129,6 +144,16 @@ impl AsyncRuntime for Runtime {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn timer_that_is_nearly_due_lets_a_paused_clock_advance() {
+        let deadline = <Runtime as AsyncRuntime>::Instant::now() + AT_ONCE;
+        for _ in 0..=AT_ONCE_MAX {
+            assert!(<Runtime as AsyncRuntime>::Instant::now() < deadline);
+            Runtime::sleep_until(deadline).await;
+        }
+        assert!(<Runtime as AsyncRuntime>::Instant::now() > deadline);
+    }
 
     #[test]
     fn same_seed_gives_same_numbers() {
