@@ -43,7 +43,8 @@ fn invariants_hold_under_random_faults() {
 
 #[test]
 fn ledger_of_the_whole_product_holds() {
-    for (scenario, seeds) in [("--ledger", "8"), ("--moves", "16"), ("--replicas", "4"), ("--backups", "4")] {
+    let all = [("--ledger", "8"), ("--moves", "16"), ("--replicas", "4"), ("--backups", "4"), ("--rounds", "40")];
+    for (scenario, seeds) in all {
         let output = simulate(&[scenario, "--seeds", seeds]);
         println!("{}", output_text(&output));
         assert!(output.status.success(), "{}", output_text(&output));
@@ -81,13 +82,17 @@ fn trace_shows_the_steps_before_a_violation() {
 
 #[test]
 fn planted_bugs_are_found() {
-    for bug in Planted::ALL {
-        let output = simulate(&["--seeds", SEEDS_FOR_A_BUG, "--planted", bug.as_str()]);
+    let in_rounds =
+        [Planted::SilentGap, Planted::EarlyCheckpoint, Planted::KeptBase].map(|bug| (bug, Some("--rounds")));
+    for (bug, scenario) in Planted::ALL.map(|bug| (bug, None)).into_iter().chain(in_rounds) {
+        let planted =
+            |seeds: [&str; 2]| simulate(&[&seeds, &["--planted", bug.as_str()], scenario.as_slice()].concat());
+        let output = planted(["--seeds", SEEDS_FOR_A_BUG]);
         let text = output_text(&output);
         println!("{text}");
         assert!(output.status.success(), "{bug} is not found in {SEEDS_FOR_A_BUG} seeds: {text}");
         let replay = text.lines().find_map(|line| line.split("--seed ").nth(1)?.split(' ').next());
-        let replayed = outcome(&simulate(&["--seed", replay.expect("a seed to replay"), "--planted", bug.as_str()]));
+        let replayed = outcome(&planted(["--seed", replay.expect("a seed to replay")]));
         assert!(replayed.violation.is_some(), "{bug} is not found when its seed is replayed");
     }
 }

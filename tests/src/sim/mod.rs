@@ -70,6 +70,8 @@ pub enum Product {
     Replicas,
     /// With one VM that has a schedule of backups.
     Backups,
+    /// With only the pools of a VM and of its replica.
+    Rounds,
 }
 
 pub struct Run {

@@ -47,20 +47,22 @@ struct Args {
 }
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-#[group(multiple = false)]
 struct Scenario {
     /// Simulate the whole product, with a ledger of what the manual promises
-    #[arg(long)]
+    #[arg(long, group = "product")]
     ledger: bool,
     /// The same with short runs, in which one VM moves between nodes
-    #[arg(long)]
+    #[arg(long, group = "product")]
     moves: bool,
     /// The same with short runs, in which one VM has a replica and loses its node
-    #[arg(long)]
+    #[arg(long, group = "product")]
     replicas: bool,
     /// The same with short runs, in which one VM is backed up again and again
-    #[arg(long)]
+    #[arg(long, group = "product")]
     backups: bool,
+    /// Simulate only the pools of a VM and of its replica, which is much quicker
+    #[arg(long, group = "product")]
+    rounds: bool,
     /// Plant this bug; fail if the invariants do not find it
     #[arg(long)]
     planted: Option<Planted>,
@@ -73,13 +75,14 @@ impl Scenario {
             (self.moves, Product::Moves),
             (self.replicas, Product::Replicas),
             (self.backups, Product::Backups),
+            (self.rounds, Product::Rounds),
         ];
         all.into_iter().find_map(|(is_chosen, product)| is_chosen.then_some(product))
     }
 
-    fn option(self) -> Option<String> {
+    fn options(self) -> Vec<String> {
         let whole = self.product().map(|product| format!("--{product:?}").to_lowercase());
-        self.planted.map(|planted| format!("--planted={planted}")).or(whole)
+        whole.into_iter().chain(self.planted.map(|planted| format!("--planted={planted}"))).collect()
     }
 }
 

@@ -2,6 +2,10 @@
 
 use super::Scenario;
 use anyhow::{Context, Result};
+use nix::{
+    sched::{CpuSet, sched_getaffinity, sched_setaffinity},
+    unistd::Pid,
+};
 use std::{
     num::NonZero,
     process::{Command, Stdio},
@@ -43,7 +47,10 @@ pub(crate) fn run(first: u64, seeds: u64, jobs: Option<usize>, scenario: Scenari
     };
     let began = Instant::now();
     let results: Vec<Result<()>> = thread::scope(|scope| {
-        let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(|| worker(&work))).collect();
+        let workers: Vec<_> = (0..jobs)
+            .map(|number| (number, &work))
+            .map(|(number, work)| scope.spawn(move || worker(number, work)))
+            .collect();
         workers.into_iter().map(|worker| worker.join().unwrap_or_else(|_| anyhow::bail!("a worker died"))).collect()
     });
     results.into_iter().collect::<Result<()>>()?;
@@ -52,7 +59,18 @@ pub(crate) fn run(first: u64, seeds: u64, jobs: Option<usize>, scenario: Scenari
     Ok(done.failed.is_empty() == scenario.planted.is_none())
 }
 
-fn worker(work: &Work) -> Result<()> {
+/// Keeps this thread and its children on one CPU. The threads of a run take turns, and waking one on another CPU takes longer
+/// than its work.
+fn stay_on_cpu(number: usize) -> Result<()> {
+    let (me, mut one) = (Pid::from_raw(0), CpuSet::new());
+    let allowed = sched_getaffinity(me)?;
+    let cpus = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu) == Ok(true));
+    one.set(cpus.cycle().nth(number).context("no CPU is allowed")?)?;
+    Ok(sched_setaffinity(me, &one)?)
+}
+
+fn worker(number: usize, work: &Work) -> Result<()> {
+    stay_on_cpu(number)?;
     loop {
         let seed = work.next.fetch_add(1, Ordering::Relaxed);
         if seed >= work.end || work.enough.load(Ordering::Relaxed) {
@@ -80,7 +98,7 @@ fn worker(work: &Work) -> Result<()> {
 fn child(seed: u64, scenario: Scenario) -> Result<Outcome> {
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("--seed").arg(seed.to_string()).stdin(Stdio::null());
-    command.args(scenario.option());
+    command.args(scenario.options());
     let output = command.output()?;
     let lines = String::from_utf8_lossy(&output.stdout);
     let last = lines.lines().last().unwrap_or_default();
@@ -92,7 +110,7 @@ fn child(seed: u64, scenario: Scenario) -> Result<Outcome> {
 
 fn print_violation(outcome: &Outcome, scenario: Scenario) {
     let violation = outcome.violation.as_deref().unwrap_or_default();
-    let option = scenario.option().unwrap_or_default();
+    let option = scenario.options().join(" ");
     let seed = outcome.seed;
     println!("seed {seed:#x}: {violation}");
     println!("  replay: cargo run -p waifud-tests --bin waifud-sim -- --seed {seed:#x} --trace {option}");

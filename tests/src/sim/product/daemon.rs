@@ -42,7 +42,7 @@ use waifud_node::{
 use waifud_storage::{
     images::{ImageError, ImageStore},
     volumes::{
-        PoolSettings,
+        PoolSettings, Pools,
         fake_files::{FakeFiles, Flaw},
     },
 };
@@ -80,6 +80,15 @@ impl Host {
         hypervisor.set_clock(Arc::new(SystemClock));
         hypervisor.shutdown_takes(Duration::from_millis(700));
         Ok(Self { node, dir, hypervisor, files, network: Arc::default() })
+    }
+
+    pub(super) fn pools(&self) -> Result<Pools> {
+        let [default, (name, dir)] = POOLS;
+        let place = self.dir.join(dir).display().to_string();
+        let second =
+            PoolSettings { name: name.parse()?, kind: PoolKind::Dir, place, reserve: Some(RESERVE), ceph: None };
+        let pools = self.files.pools(&self.dir.join(default.1), Some(RESERVE))?;
+        Ok(pools.with(&[second], (ClusterId::from_random(CLUSTER), self.node.id), &NodePools::new())?)
     }
 
     /// The directory of the replica.
@@ -170,17 +179,9 @@ async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, 
     config.node.data_dir.clone_from(&host.dir);
     config.node.keep_deleted = KEEP_DELETED;
     let vms = VmService::new(&config, me, host.node.name.clone(), consensus.clone(), Arc::new(network.target.clone()));
-    let (cluster, [default, (name, dir)]) = (ClusterId::from_random(CLUSTER), POOLS);
-    let place = host.dir.join(dir).display().to_string();
-    let second = PoolSettings { name: name.parse()?, kind: PoolKind::Dir, place, reserve: Some(RESERVE), ceph: None };
-    let pools = host.files.pools(&host.dir.join(default.1), Some(RESERVE))?.with(
-        &[second],
-        (cluster, me),
-        &NodePools::new(),
-    )?;
     let forwarder = Arc::new(Line { from: me, network: network.clone() });
     let machine = Machine {
-        cluster,
+        cluster: ClusterId::from_random(CLUSTER),
         links: forwarder.clone(),
         hypervisor: Arc::new(host.hypervisor.clone()),
         domains: DomainDefaults {
@@ -189,7 +190,7 @@ async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, 
             threads: 4,
             console_dir: host.dir.join("serial"),
         },
-        pools: Arc::new(pools),
+        pools: Arc::new(host.pools()?),
         images: Arc::new(ImageFiles(host.dir.join("images"))),
         network: host.network.clone(),
         observer: reports.clone(),

@@ -19,6 +19,7 @@ mod line;
 mod moves;
 mod process;
 mod replicas;
+mod rounds;
 mod stored;
 mod user;
 mod verbs;
@@ -38,6 +39,7 @@ pub(super) fn play(run: Run, scenario: Product) -> Result<Outcome> {
         Product::Moves => moves::steps,
         Product::Replicas => replicas::steps,
         Product::Backups => backups::steps,
+        Product::Rounds => return rounds::play(run),
     };
     let mut user = User::new(Cluster::create(run)?)?;
     let violation = steps(&mut user).and_then(|()| user.redeem_all()).err().map(|error| format!("{error:#}"));
