@@ -49,7 +49,8 @@ export const signInSteps = {
     await sees(phone, "Recent events");
     assert.equal(new URL(phone.url()).hash, "");
     await button(phone, "More").click();
-    await button(phone, "Sign out").click();
+    // The form may appear before signing out has loaded the page again, which would interrupt the next visit.
+    await Promise.all([phone.waitForEvent("load"), button(phone, "Sign out").click()]);
     await sees(phone, "With a token");
     await phone.goto(url);
     await phone.getByRole("alert").waitFor();
