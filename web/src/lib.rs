@@ -23,12 +23,12 @@ mod request;
 mod routes;
 mod view;
 
-pub use app::App;
 pub use app::digest::DigestCache;
 pub use app::metrics::Metrics;
 pub use app::placing::Placing;
 pub use app::rates::Rates;
 pub use app::upstreams::Upstreams;
+pub use app::{App, Parts};
 pub use auth::bearer;
 pub use caller::Caller;
 pub use ops::alerts::maintain as maintain_alerts;

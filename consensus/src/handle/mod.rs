@@ -4,7 +4,7 @@
 //! [`Status`]. It works the same on every node, no matter which one leads. It makes no decisions about the cluster;
 //! apply, Raft and `voters` do.
 //!
-//! Large operations return boxed futures. The code of an `async fn` is compiled anew in each crate that awaits it.
+//! Large operations return boxed futures. The code of an `async fn` is compiled again in each crate that awaits it.
 
 mod contradiction;
 mod error;

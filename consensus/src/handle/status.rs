@@ -82,7 +82,7 @@ pub struct Status {
     pub snapshot: Option<u64>,
     /// The last index this node has purged from its log.
     pub purged: Option<u64>,
-    /// When a majority last confirmed this node's leadership; on the leader only. Its change wakes nobody.
+    /// When a majority last confirmed this node's leadership; on the leader only. Watchers are not told when it changes.
     pub last_quorum_ack: Option<Instant>,
     /// The last log index of each other node; on the leader only.
     pub matched: BTreeMap<NodeId, u64>,

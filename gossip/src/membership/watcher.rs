@@ -183,7 +183,7 @@ impl Watcher {
             failure_detector_config: FailureDetectorConfig::new(3.0, 1, SWEEP, SWEEP / 3, DEAD_GRACE),
             marked_for_deletion_grace_period: WITHDRAWN_GRACE,
             catchup_callback: None,
-            // Otherwise it copies the state of all nodes for a channel that nobody reads.
+            // Otherwise it copies the state of all nodes for an unused channel.
             extra_liveness_predicate: Some(Box::new(|_| false)),
         };
         let mut values = vec![(GENERATION_KEY.to_owned(), generation)];

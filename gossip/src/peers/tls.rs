@@ -140,10 +140,20 @@ pub(super) fn endpoint(
     let mut config = quinn::EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &reset_key)));
     config.cid_generator(|| Box::new(RandomIds(SystemRandom::new())));
     let explain = |source| BindError::Socket { addr: listen, source };
-    let socket = Arc::new(bind(listen).and_then(announce::listen).map_err(explain)?);
+    let socket = Arc::new(bind(listen).inspect(enlarge).and_then(announce::listen).map_err(explain)?);
     let (server, runtime) = (Some(server_config(identity, members)?), Arc::new(quinn::TokioRuntime));
     let endpoint = quinn::Endpoint::new_with_abstract_socket(config, server, socket.clone(), runtime);
     Ok((endpoint.map_err(explain)?, socket))
+}
+
+/// The kernel's default buffers hold a millisecond of a move. Whatever arrives beyond that is dropped, also Raft's heartbeats.
+fn enlarge(socket: &UdpSocket) {
+    let size = transport::STREAM_WINDOW as usize;
+    // Only a privileged process may exceed `net.core.rmem_max`.
+    let forced = net::sockopt::set_socket_recv_buffer_size_force(socket, size);
+    if let Err(error) = forced.or_else(|_| net::sockopt::set_socket_recv_buffer_size(socket, size)) {
+        tracing::debug!(%error, "could not enlarge the buffer of the socket for peers");
+    }
 }
 
 /// Binds `listen`. The unspecified IPv6 address includes IPv4, regardless of the host's default. On a host without

@@ -15,7 +15,7 @@ const BIDI_STREAMS: u32 = 1_024;
 /// Most gossip messages in transit from one peer; each takes one round trip.
 const UNI_STREAMS: u32 = 128;
 /// Allows one stream 2.5 Gbit/s with a round trip of 13 ms, or 1 Gbit/s with 33 ms.
-const STREAM_WINDOW: u32 = 4 << 20;
+pub(super) const STREAM_WINDOW: u32 = 4 << 20;
 /// Most data from one peer that this node buffers, in case a service does not read its streams.
 const CONNECTION_WINDOW: u32 = 16 << 20;
 

@@ -308,7 +308,7 @@ impl LocalNode {
         }
         let Hosting { serve, .. } = self.hosting.ok_or(RunError::NoWitness)?;
         until_stop(Box::pin(waifud_web::maintain_templates(app.clone())));
-        let (node, observer) = (self, app.observer);
+        let (node, observer) = (self, app.observer.clone());
         serve(Member {
             node,
             config,

@@ -54,7 +54,7 @@ use waifud_model::{
 use waifud_storage::{images::ImageStore, volumes::Pools};
 use waifud_tasks::{Periodic, Tasks};
 use waifud_web::{
-    App, Upstreams,
+    App, Parts, Upstreams,
     ports::{Doctor, Downloads, Forwarder, Images, Observer},
 };
 
@@ -160,7 +160,7 @@ impl VmService {
         config: &Config,
         OtherPorts { observer, forwarder, images, downloads, doctor }: OtherPorts,
     ) -> App {
-        App {
+        App::new(Parts {
             node: self.me,
             name: self.name.clone(),
             version: BUILD,
@@ -191,7 +191,7 @@ impl VmService {
             upgrade_after: config.cluster.upgrade_after,
             digests: Arc::default(),
             uploads: Arc::default(),
-        }
+        })
     }
 
     /// Starts the work on VMs. All of it but the reconciler ends with `stop`.

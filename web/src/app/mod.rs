@@ -1,6 +1,6 @@
-//! The shared state of request handlers: the replicated state and the ports. It is cloned for every request.
+//! The shared state of request handlers: the replicated state and the ports.
 //!
-//! This struct exists because axum's state is a single value. Prefer to pass the two or three fields that an operation
+//! [`App`] exists because axum's state is a single value. Prefer to pass the two or three fields that an operation
 //! needs.
 
 pub(crate) mod digest;
@@ -31,9 +31,12 @@ use waifud_consensus::Handle;
 use waifud_model::{ids::NodeId, name::NodeName};
 use waifud_tasks::{Periodic, Tasks};
 
+/// Each layer of each route keeps a clone, and makes more for every request.
+pub type App = Arc<Parts>;
+
 /// Everything that the router needs.
 #[derive(Debug, Clone)]
-pub struct App {
+pub struct Parts {
     /// The node that answers.
     pub node: NodeId,
     pub name: NodeName,
@@ -75,7 +78,7 @@ pub struct App {
     pub uploads: Arc<uploads::Uploads>,
 }
 
-impl App {
+impl Parts {
     /// The newest observations of all nodes.
     pub(crate) fn observed(&self) -> Arc<Observed> {
         let mut observed = self.observer.observed().borrow().clone();

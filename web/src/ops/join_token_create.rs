@@ -55,11 +55,8 @@ pub(crate) async fn run(
         created_at: now,
     };
     let info = view::join_token(&record);
-    let committed = author.propose(&app.consensus, Command::CreateJoinToken(record)).await?;
-    if committed.replayed {
-        return Err(Failure::SecretShown);
-    }
-    Ok(Done { index: committed.index, replayed: false, value: JoinTokenCreated { token: minted.text, info } })
+    let index = author.propose_token(&app.consensus, id, Command::CreateJoinToken(record)).await?;
+    Ok(Done { index, replayed: false, value: JoinTokenCreated { token: minted.text, info } })
 }
 
 /// The time from which a token's validity counts. Log time never goes back: if a clock was once ahead, log time stands

@@ -19,7 +19,7 @@ use waifud_tasks::Next;
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Raises the level automatically, one step at a time, once all relevant nodes have supported the next one for
-/// [`App::upgrade_after`]. Until then a failed upgrade can be undone. Runs until it is dropped.
+/// [`crate::Parts::upgrade_after`]. Until then a failed upgrade can be undone. Runs until it is dropped.
 pub async fn maintain(app: App) {
     sleep(CHECK_INTERVAL).await;
     let work = app.periodic.work("feature level", CHECK_INTERVAL);

@@ -14,6 +14,7 @@ use waifud_consensus::{
 use waifud_model::{
     command::{Actor, Command, Origin, Reply, RequestKey},
     digest::Blake3,
+    ids::TokenId,
     reject::Reject,
     scope::Scope,
     vm::Phase,
@@ -127,6 +128,26 @@ impl Author {
             Ok(committed) => Ok(committed),
             Err(reject) => Err(rejected(consensus, &self.scope, reject).await),
         }
+    }
+
+    /// Proposes a command that stores the token with this id, and returns its index. Fails if another request with the same key
+    /// has stored its own token, whose secret only that request knew.
+    pub(crate) async fn propose_token(
+        &self,
+        consensus: &Handle,
+        id: TokenId,
+        command: Command,
+    ) -> Result<u64, Failure> {
+        let Committed { index, replayed, .. } = self.propose(consensus, command).await?;
+        // `replayed` is only a guess: this node repeats a proposal for a new leader, and simultaneous requests share one answer.
+        let is_own = match self.key.origin {
+            Origin::Internal => true,
+            Origin::Client if consensus.applied().borrow().index < index => !replayed,
+            Origin::Client => {
+                consensus.read(move |view| Ok(view.api_token(id)?.is_some() || view.join_token(id)?.is_some())).await?
+            }
+        };
+        is_own.then_some(index).ok_or(Failure::SecretShown)
     }
 }
 

@@ -76,10 +76,7 @@ pub(crate) async fn create_link(app: &App, author: &Author) -> Result<Done<SignI
     let link_until = now.plus(LINK_LASTS);
     let command =
         SessionCommand::CreateLink { id, hash: secret.hash(), link_until, expires_at: now.plus(cookie::LASTS) };
-    let committed = author.propose(&app.consensus, Command::Session(command)).await?;
-    if committed.replayed {
-        return Err(Failure::SecretShown);
-    }
+    let index = author.propose_token(&app.consensus, id, Command::Session(command)).await?;
 
     let observed = app.observed();
     let mut nodes = app.consensus.read(|view| view.nodes()).await?;
@@ -88,5 +85,5 @@ pub(crate) async fn create_link(app: &App, author: &Author) -> Result<Done<SignI
     // Browsers do not send the fragment, so the secret is in no log of a proxy.
     let urls = nodes.iter().map(|node| format!("{}/sign-in#{secret}", view::panel_url(app, node))).collect();
     let value = SignInLink { token: secret.to_string(), expires_at: link_until.into(), urls };
-    Ok(Done { index: committed.index, replayed: false, value })
+    Ok(Done { index, replayed: false, value })
 }

@@ -57,11 +57,8 @@ pub(crate) async fn create(
         session: None,
     };
     let info = view::api_token(&record);
-    let committed = author.propose(&app.consensus, Command::CreateApiToken(Box::new(record))).await?;
-    if committed.replayed {
-        return Err(Failure::SecretShown);
-    }
-    Ok(Done { index: committed.index, replayed: false, value: ApiTokenCreated { token: secret.to_string(), info } })
+    let index = author.propose_token(&app.consensus, id, Command::CreateApiToken(Box::new(record))).await?;
+    Ok(Done { index, replayed: false, value: ApiTokenCreated { token: secret.to_string(), info } })
 }
 
 /// The limits of a new token. Before feature level 2, tokens had none.

@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use std::sync::Arc;
 use tower::ServiceExt;
 use waifud_model::{command::Actor, scope::Scope, time::Timestamp, token::Role};
-use waifud_web::{App, bearer, caller::Caller, ports::Clock, router};
+use waifud_web::{App, Parts, bearer, caller::Caller, ports::Clock, router};
 
 #[tokio::test]
 async fn join_token_secret_is_shown_once() {
@@ -46,6 +46,34 @@ async fn join_token_secret_is_shown_once() {
     assert_eq!(node.call(delete(&path)).await.status, StatusCode::NOT_FOUND);
 }
 
+#[tokio::test]
+async fn each_stored_secret_is_shown_to_exactly_one_request() {
+    let cluster = Cluster::start(2).await;
+    let node = &cluster.nodes[1];
+    for path in ["/api/v1/cluster/join-tokens", "/api/v1/tokens"] {
+        let create = async |key: Option<&str>| {
+            let body = if path.contains("join") { "{}" } else { r#"{"role":"viewer","description":"ci"}"# };
+            let mut request = json(Method::POST, path, body);
+            if let Some(key) = key {
+                request.headers_mut().insert("idempotency-key", format!("{path}/{key}").parse().unwrap());
+            }
+            node.call(request).await
+        };
+        let mut answers = Vec::new();
+        for key in [None, Some("lost")] {
+            cluster.lose_answer();
+            answers.push(create(key).await);
+        }
+        let (first, second) = tokio::join!(create(Some("twice")), create(Some("twice")));
+        let (created, refused) = if first.status == StatusCode::CREATED { (first, second) } else { (second, first) };
+        assert!(refused.summary().contains("key_reused"), "{}", refused.shown());
+        let list = node.get(path).await.json();
+        for answer in answers.iter().chain([&created]) {
+            assert!(list.as_array().unwrap().contains(&answer.json()["info"]), "{path}: {}", answer.shown());
+        }
+    }
+}
+
 /// A clock that is earlier than every entry in the consensus log.
 #[derive(Debug)]
 struct Behind;
@@ -59,7 +87,7 @@ impl Clock for Behind {
 #[tokio::test]
 async fn tokens_can_be_created_after_the_clock_went_back() {
     let cluster = Cluster::start(1).await;
-    let app = App { clock: Arc::new(Behind), ..cluster.nodes[0].app.clone() };
+    let app = App::new(Parts { clock: Arc::new(Behind), ..Parts::clone(&cluster.nodes[0].app) });
     let caller = Caller { actor: Actor::Local { node: app.node, uid: 0 }, role: Role::Admin, scope: Scope::default() };
     for (path, body) in [
         ("/api/v1/cluster/join-tokens", r#"{"valid_seconds":60}"#),
