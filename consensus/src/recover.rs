@@ -176,7 +176,7 @@ impl OpenFiles {
             Ok::<_, ReadError>((view.nodes()?, view.cluster()?, vms, view.api_tokens()?))
         };
         let last = last.max(progress.last);
-        let (nodes, cluster, vms, tokens) = self.state.readers().run(read).await.map_err(storage)?;
+        let (nodes, cluster, vms, tokens) = self.state.read(read).await.map_err(storage)?;
         Ok(StateCopy {
             applied: *self.state.watch().borrow(),
             last: last.map_or(0, |id| id.index()),
@@ -223,7 +223,7 @@ impl OpenFiles {
         log.purge(end).await.map_err(storage)?;
         let (snapshots, path) =
             (Snapshots::open(dir.join("snapshots"), Storage::Threads)?, self.state.path().to_owned());
-        let built = self.state.readers().run(move |db| -> Result<_, DatabaseError> { snapshots.build(db, &path) });
+        let built = self.state.read(move |db| -> Result<_, DatabaseError> { snapshots.build(db, &path) });
         built.await.map_err(storage)?;
         Ok(begin)
     }

@@ -10,7 +10,7 @@ pub struct Metrics {
     pub log_commits: u64,
     /// Appends, votes, truncations and purges in those transactions.
     pub log_jobs: u64,
-    /// Batches applied to the state, and snapshots installed into it.
+    /// Batches applied to the state, their delayed commits, and snapshots installed into it.
     pub state_batches: u64,
     pub snapshots_built: u64,
     pub snapshots_received: u64,

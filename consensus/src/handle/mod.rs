@@ -31,7 +31,7 @@ pub use status::{Role, Status};
 
 use crate::{
     backup::{self, Backup, BackupError},
-    config::{Config, Storage},
+    config::Config,
     database::{DirLock, Halted},
     liveness::Liveness,
     log::LogStore,
@@ -120,9 +120,9 @@ impl Handle {
         F: FnOnce(&View<'_>) -> Result<T, state::ReadError> + Send + 'static,
         T: Send + 'static,
     {
-        let readers = self.inner.state.readers();
-        readers
-            .run(move |db| {
+        self.inner
+            .state
+            .read(move |db| {
                 let tx = db.transaction_with_behavior(TransactionBehavior::Deferred).map_err(state::ReadError::from)?;
                 Ok(read(&View::new(&tx))?)
             })
@@ -131,24 +131,17 @@ impl Handle {
 
     /// Waits until the local replica has applied the entry at `index`. Returns false if it did not within `timeout`.
     pub async fn wait_applied(&self, index: u64, timeout: Duration) -> bool {
-        let mut applied = self.inner.state.watch();
-        let reached = applied.wait_for(|applied| applied.index >= index);
-        matches!(tokio::time::timeout(timeout, reached).await, Ok(Ok(_)))
+        tokio::time::timeout(timeout, self.inner.state.reach(index)).await.is_ok()
     }
 
     /// Makes the applied state survive a power cut. The cluster does not need this, because a replica applies lost
     /// entries again. It is for callers that are about to delete data which only an empty replica would need.
     pub async fn sync(&self) -> io::Result<()> {
-        let state = self.inner.state.clone();
-        match self.inner.config.storage {
-            Storage::Inline { .. } => state.sync(),
-            Storage::Threads => tokio::task::spawn_blocking(move || state.sync())
-                .await
-                .unwrap_or_else(|error| Err(io::Error::other(error))),
-        }
+        self.inner.state.sync().await
     }
 
-    /// The last entry that the local replica has applied; updated after every batch of entries.
+    /// The last entry that the local replica has applied. It is always current, but in a burst of changes its watchers are
+    /// woken only four times a second.
     pub fn applied(&self) -> watch::Receiver<Applied> {
         self.inner.state.watch()
     }
@@ -170,14 +163,14 @@ impl Handle {
     pub async fn backup(&self, password: String) -> Result<Backup, BackupError> {
         let _alone = self.inner.backing_up.lock().await;
         let (state, snapshots) = (self.inner.state.path().to_owned(), self.inner.snapshots.clone());
-        self.inner.state.readers().run(move |db| backup::seal(db, &state, &snapshots, &password)).await
+        self.inner.state.read(move |db| backup::seal(db, &state, &snapshots, &password)).await
     }
 
     /// The digest of the local state, and the index that it belongs to.
     pub async fn state_digest(&self) -> Result<(u64, Blake3), ReadError> {
-        let readers = self.inner.state.readers();
-        readers
-            .run(move |db| {
+        self.inner
+            .state
+            .read(move |db| {
                 let tx = db.transaction_with_behavior(TransactionBehavior::Deferred).map_err(state::ReadError::from)?;
                 let progress = crate::raft::applied::progress(&tx)?;
                 Ok((progress.last.map_or(0, |id| id.index()), View::new(&tx).digest()?))

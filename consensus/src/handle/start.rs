@@ -102,6 +102,7 @@ impl Handle {
             tokio::spawn(reset_pauses),
             tokio::spawn(disk_stall),
             tokio::spawn(commits),
+            tokio::spawn(state.clone().announce()),
         ]
         .map(|task| task.abort_handle())
         .into();

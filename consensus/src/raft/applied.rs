@@ -3,6 +3,9 @@
 //!
 //! Every entry has an [`Outcome`]. A power cut may lose the last transactions. Their entries are then applied again
 //! from the log, because the saved index was lost with them.
+//!
+//! A commit writes each changed page whole. So in a burst the transaction stays open for further batches, until the burst
+//! pauses or someone reads. Readers see every applied entry, and only what is committed.
 
 use super::{
     stored::{self, MembersAt, Position},
@@ -10,21 +13,30 @@ use super::{
 };
 use crate::{
     config::Storage,
-    database::{Counters, DatabaseError, Halted, Readers, Writer, sync_leftovers},
+    database::{Counters, DatabaseError, Halted, Readers, Writer, chain, sync_leftovers},
     snapshot::{self, SnapshotFile, Snapshots},
     state::{self, ApplyCache},
 };
+use futures::future::BoxFuture;
 use openraft::{EntryPayload, entry::RaftEntry};
-use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
+use rusqlite::{Connection, OptionalExtension, params};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{
     io, mem,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
-use tokio::sync::watch;
-use waifud_common::files;
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use waifud_common::{files, mutex::lock};
 use waifud_model::time::Timestamp;
+
+/// How long watchers are left alone for each entry that they were told of, and at most.
+const PAUSE_EACH: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// How far the local replica has applied the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -48,20 +60,32 @@ pub(crate) struct Progress {
 #[derive(Debug, Clone)]
 pub(crate) struct AppliedState {
     path: PathBuf,
+    storage: Storage,
     writer: Writer,
     readers: Readers,
-    progress: Arc<Mutex<Progress>>,
-    /// The cache that belongs to the writer's connection. It is taken out while the writer works, so that a failure
-    /// leaves no stale cache.
-    apply_cache: Arc<Mutex<ApplyCache>>,
-    applied: watch::Sender<Applied>,
+    shared: Arc<Shared>,
     halted: Halted,
+}
+
+/// What the writer's thread changes.
+#[derive(Debug)]
+struct Shared {
+    progress: Mutex<Progress>,
+    /// The cache that belongs to the writer's connection.
+    apply_cache: Mutex<ApplyCache>,
+    /// Always current, but only [`AppliedState::announce`] wakes its watchers.
+    applied: watch::Sender<Applied>,
+    /// The same index, whose watchers are woken after every batch.
+    reached: watch::Sender<u64>,
+    is_burst: AtomicBool,
+    /// Some applied entries are not committed.
+    is_open: AtomicBool,
 }
 
 impl AppliedState {
     pub(crate) fn open(dir: &Path, storage: Storage, halted: Halted) -> Result<Self, DatabaseError> {
         let path = dir.join("state.db");
-        let db = state::open(&path).map_err(|error| DatabaseError::Corrupt(crate::database::chain(&error)))?;
+        let db = state::open(&path).map_err(|error| DatabaseError::Corrupt(chain(&error)))?;
         if storage == (Storage::Inline { durable: false }) {
             db.pragma_update(None, "synchronous", "OFF").map_err(DatabaseError::sqlite("prepare the state"))?;
         }
@@ -78,18 +102,24 @@ impl AppliedState {
         let reader_path = path.clone();
         Ok(Self {
             path,
+            storage,
             writer: Writer::start("state", db, storage, halted.clone())?,
             readers: Readers::new(storage, move || {
-                state::open_reader(&reader_path).map_err(|error| DatabaseError::Corrupt(crate::database::chain(&error)))
+                state::open_reader(&reader_path).map_err(|error| DatabaseError::Corrupt(chain(&error)))
             }),
-            progress: Arc::new(Mutex::new(progress)),
-            apply_cache: Arc::default(),
-            applied: watch::Sender::new(applied),
+            shared: Arc::new(Shared {
+                progress: Mutex::new(progress),
+                apply_cache: Mutex::default(),
+                applied: watch::Sender::new(applied),
+                reached: watch::Sender::new(applied.index),
+                is_burst: AtomicBool::new(false),
+                is_open: AtomicBool::new(false),
+            }),
             halted,
         })
     }
 
-    /// How many transactions and entries were applied.
+    /// How many jobs the writer has done.
     pub(crate) fn counters(&self) -> &Counters {
         self.writer.counters()
     }
@@ -99,26 +129,41 @@ impl AppliedState {
         &self.halted
     }
 
-    pub(crate) const fn readers(&self) -> &Readers {
-        &self.readers
+    /// Runs `read` on a connection that sees every entry applied until now.
+    pub(crate) async fn read<T, E>(
+        &self,
+        read: impl FnOnce(&mut Connection) -> Result<T, E> + Send + 'static,
+    ) -> Result<T, E>
+    where
+        T: Send + 'static,
+        E: From<DatabaseError> + Send + 'static,
+    {
+        self.commit().await?;
+        self.readers.run(read).await
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Watches the progress; updated after every batch.
+    /// Watches the progress. See [`Self::announce`].
     pub(crate) fn watch(&self) -> watch::Receiver<Applied> {
-        self.applied.subscribe()
+        self.shared.applied.subscribe()
+    }
+
+    /// Waits until the entry at `index` is applied.
+    pub(crate) async fn reach(&self, index: u64) {
+        // The sender lives as long as this state.
+        let _ = self.shared.reached.subscribe().wait_for(|reached| *reached >= index).await;
     }
 
     /// The last applied entry and the current membership.
     pub(crate) fn progress(&self) -> Progress {
-        lock(&self.progress).clone()
+        lock(&self.shared.progress).clone()
     }
 
     pub(crate) fn last_applied(&self) -> Option<LogId> {
-        lock(&self.progress).last
+        lock(&self.shared.progress).last
     }
 
     pub(crate) fn release_memory(&self) {
@@ -128,45 +173,59 @@ impl AppliedState {
 
     /// Finishes the queued work and closes the file.
     pub(crate) async fn close(&self) {
+        // A failure is recorded in `halted`, and the log has the entries.
+        drop(self.commit().await);
         self.readers.close();
         self.writer.close().await;
     }
 
     /// Applies entries in one transaction.
     pub(crate) async fn apply(&self, entries: Vec<Entry>) -> Result<Vec<Outcome>, Arc<DatabaseError>> {
-        let before = self.progress();
-        let apply_cache = self.apply_cache.clone();
-        let (outcomes, progress, applied) = self
-            .writer
-            .exclusive(move |db| {
-                let mut taken = mem::take(&mut *lock(&apply_cache));
-                let done = batch(db, &mut taken, &entries, before)?;
-                *lock(&apply_cache) = taken;
-                Ok(done)
-            })
-            .await?;
-        self.moved(progress, applied);
-        Ok(outcomes)
+        self.write(move |shared, db| {
+            if db.is_autocommit() {
+                db.execute_batch("BEGIN IMMEDIATE").map_err(DatabaseError::sqlite("begin to apply entries"))?;
+            }
+            let before = lock(&shared.progress).clone();
+            let (outcomes, progress, applied) = batch(db, &mut lock(&shared.apply_cache), &entries, before)?;
+            if shared.is_burst.load(Ordering::SeqCst) {
+                shared.is_open.store(true, Ordering::SeqCst);
+            } else {
+                shared.commit(db)?;
+            }
+            shared.moved(progress, applied);
+            Ok(outcomes)
+        })
+        .await
     }
 
     /// Replaces the whole state with a snapshot, after the snapshot file was stored permanently.
     pub(crate) async fn install(&self, snapshots: Snapshots, file: SnapshotFile) -> Result<(), Arc<DatabaseError>> {
-        let apply_cache = self.apply_cache.clone();
-        let (progress, applied) = self
-            .writer
-            .exclusive(move |db| {
-                // The cache belongs to the state that is replaced.
-                *lock(&apply_cache) = ApplyCache::default();
-                file.verify()?;
-                let kept = snapshots.keep(file)?;
-                snapshot::install(db, kept.path())?;
-                let progress = progress(db)?;
-                let applied = applied(db, &progress)?;
-                Ok((progress, applied))
-            })
-            .await?;
-        self.moved(progress, applied);
-        Ok(())
+        self.write(move |shared, db| {
+            shared.commit(db)?;
+            file.verify()?;
+            let kept = snapshots.keep(file)?;
+            snapshot::install(db, kept.path())?;
+            shared.reload(db)
+        })
+        .await
+    }
+
+    /// Wakes the watchers: at once after a single change, and only a few times a second in a burst, because most of them
+    /// then read the state. Runs until it is aborted.
+    pub(crate) async fn announce(self) {
+        let mut reached = self.shared.reached.subscribe();
+        let mut announced = *reached.borrow();
+        reached.mark_changed();
+        while reached.changed().await.is_ok() {
+            let index = *reached.borrow_and_update();
+            let entries = index.saturating_sub(mem::replace(&mut announced, index));
+            // A failure is recorded in `halted`.
+            drop(self.commit().await);
+            self.shared.applied.send_modify(|_| {});
+            self.shared.is_burst.store(true, Ordering::SeqCst);
+            sleep(PAUSE_MAX.min(PAUSE_EACH * u32::try_from(entries).unwrap_or(u32::MAX))).await;
+            self.shared.is_burst.store(false, Ordering::SeqCst);
+        }
     }
 
     /// Makes everything that was applied until now survive a power cut, without waiting for a snapshot.
@@ -174,22 +233,86 @@ impl AppliedState {
     /// Writes that are not in the database file yet are in its write-ahead log, so only that file is synced. The
     /// database file must not be opened outside SQLite: closing it would release SQLite's locks, because POSIX locks
     /// belong to the process and not to the descriptor.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        let mut log = self.path.clone().into_os_string();
-        log.push("-wal");
-        // Without a log, everything is in the database file, which SQLite synced when it moved the data there.
-        files::if_exists(files::sync(Path::new(&log)))?;
-        self.path.parent().map_or(Ok(()), files::sync)
+    pub(crate) async fn sync(&self) -> io::Result<()> {
+        self.commit().await?;
+        let path = self.path.clone();
+        let sync = move || {
+            // Without a log, everything is in the database file, which SQLite synced when it moved the data there.
+            files::if_exists(files::sync(&path.with_extension("db-wal")))?;
+            path.parent().map_or(Ok(()), files::sync)
+        };
+        match self.storage {
+            Storage::Inline { .. } => sync(),
+            Storage::Threads => spawn_blocking(sync).await?,
+        }
+    }
+
+    /// Boxed, because each of the hundreds of reads contains it.
+    fn commit(&self) -> BoxFuture<'_, Result<(), DatabaseError>> {
+        Box::pin(async {
+            if !self.shared.is_open.load(Ordering::SeqCst) {
+                return Ok(());
+            }
+            let committed = self.write(|shared, db| shared.commit(db)).await;
+            committed.map_err(|error| {
+                // The writer may have ended, and later reads must not fail for that.
+                self.shared.is_open.store(false, Ordering::SeqCst);
+                DatabaseError::Stopped { name: "state", why: chain(&*error) }
+            })
+        })
+    }
+
+    /// Runs `work` on the writer's connection. If it fails, the state goes back to its last commit, where it stays readable.
+    async fn write<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Shared, &mut Connection) -> Result<T, DatabaseError> + Send + 'static,
+    ) -> Result<T, Arc<DatabaseError>> {
+        let shared = self.shared.clone();
+        let work = move |db: &mut Connection| {
+            work(&shared, db).inspect_err(|_| {
+                if let Err(error) = shared.roll_back(db) {
+                    tracing::warn!(error = chain(&error), "the state could not go back to its last commit");
+                }
+                shared.is_open.store(false, Ordering::SeqCst);
+            })
+        };
+        self.writer.exclusive(work).await
+    }
+}
+
+impl Shared {
+    fn commit(&self, db: &Connection) -> Result<(), DatabaseError> {
+        if !db.is_autocommit() {
+            db.execute_batch("COMMIT").map_err(DatabaseError::sqlite("commit applied entries"))?;
+        }
+        self.is_open.store(false, Ordering::SeqCst);
+        Ok(())
+    }
+
+    fn roll_back(&self, db: &Connection) -> Result<(), DatabaseError> {
+        // After some errors, such as a full disk, SQLite has done that itself.
+        if !db.is_autocommit() {
+            db.execute_batch("ROLLBACK").map_err(DatabaseError::sqlite("undo applied entries"))?;
+        }
+        self.reload(db)
+    }
+
+    fn reload(&self, db: &Connection) -> Result<(), DatabaseError> {
+        *lock(&self.apply_cache) = ApplyCache::default();
+        let progress = progress(db)?;
+        let applied = applied(db, &progress)?;
+        self.moved(progress, applied);
+        Ok(())
     }
 
     fn moved(&self, progress: Progress, applied: Applied) {
         *lock(&self.progress) = progress;
-        self.applied.send_replace(applied);
+        self.applied.send_if_modified(|current| {
+            *current = applied;
+            false
+        });
+        self.reached.send_replace(applied.index);
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The progress that is stored in a snapshot or a state.
@@ -210,40 +333,36 @@ pub(crate) fn applied(db: &Connection, progress: &Progress) -> Result<Applied, D
 }
 
 fn batch(
-    db: &mut Connection,
+    db: &Connection,
     apply_cache: &mut ApplyCache,
     entries: &[Entry],
     before: Progress,
 ) -> Result<(Vec<Outcome>, Progress, Applied), DatabaseError> {
-    let tx = db
-        .transaction_with_behavior(TransactionBehavior::Immediate)
-        .map_err(DatabaseError::sqlite("begin to apply entries"))?;
     let mut progress = before;
     let mut outcomes = Vec::with_capacity(entries.len());
     for entry in entries {
         outcomes.push(match &entry.payload {
             EntryPayload::Blank => Outcome::Nothing,
-            EntryPayload::Normal(logged) => command(&tx, apply_cache, entry.index(), logged)?,
+            EntryPayload::Normal(logged) => command(db, apply_cache, entry.index(), logged)?,
             EntryPayload::Membership(membership) => {
                 progress.membership = StoredMembership::new(Some(entry.log_id()), membership.clone());
-                put(&tx, "membership", &MembersAt::from(&progress.membership))?;
+                put(db, "membership", &MembersAt::from(&progress.membership))?;
                 Outcome::Nothing
             }
         });
         progress.last = Some(entry.log_id());
     }
     if let Some(last) = progress.last {
-        put(&tx, "last_applied", &Position::from(last))?;
+        put(db, "last_applied", &Position::from(last))?;
     }
     let index = progress.last.map_or(0, |id| id.index());
     let (at, level) =
-        apply_cache.time_and_level(&tx).map_err(|error| DatabaseError::Apply { index, source: error.into() })?;
-    tx.commit().map_err(DatabaseError::sqlite("commit applied entries"))?;
+        apply_cache.time_and_level(db).map_err(|error| DatabaseError::Apply { index, source: error.into() })?;
     Ok((outcomes, progress, Applied { index, at, level }))
 }
 
 fn command(
-    tx: &Transaction<'_>,
+    db: &Connection,
     apply_cache: &mut ApplyCache,
     index: u64,
     logged: &Logged,
@@ -252,16 +371,16 @@ fn command(
     // A command that cannot be decoded comes from a newer build. Skipping it would make this state differ from the
     // others.
     let envelope = logged.decode().map_err(|error| halt(error.into()))?;
-    match state::apply(tx, apply_cache, index, &envelope).map_err(|error| halt(error.into()))? {
+    match state::apply(db, apply_cache, index, &envelope).map_err(|error| halt(error.into()))? {
         Ok(accepted) => Ok(Outcome::Accepted { reply: accepted.reply, replayed: accepted.replayed }),
         Err(reject) => Ok(Outcome::Rejected(reject)),
     }
 }
 
-fn put<T: Serialize>(tx: &Transaction<'_>, key: &str, value: &T) -> Result<(), DatabaseError> {
+fn put<T: Serialize>(db: &Connection, key: &str, value: &T) -> Result<(), DatabaseError> {
     let value =
         stored::encode(value).map_err(|error| DatabaseError::Corrupt(format!("{key} cannot be encoded: {error}")))?;
-    tx.prepare_cached(
+    db.prepare_cached(
         "INSERT INTO raft (key, value) VALUES (?1, ?2) ON CONFLICT (key) DO UPDATE SET value = excluded.value",
     )
     .and_then(|mut insert| insert.execute(params![key, value]))

@@ -40,7 +40,7 @@ impl StateMachine {
     async fn verify(&mut self, snapshot: &SnapshotFile) -> Result<(), DatabaseError> {
         if self.verified.is_none_or(|(digest, at)| digest != snapshot.digest() || at.elapsed() >= INTACT_FOR) {
             let checked = snapshot.clone();
-            self.state.readers().run(move |_| checked.verify()).await?;
+            self.state.read(move |_| checked.verify()).await?;
             self.verified = Some((snapshot.digest(), Instant::now()));
         }
         Ok(())
@@ -114,8 +114,7 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot<LeaderOf, NodeOf, (), SnapshotFile>> {
         let (path, snapshots) = (self.state.path().to_owned(), self.snapshots.clone());
-        let built =
-            self.state.readers().run(move |db| -> Result<_, DatabaseError> { snapshots.build(db, &path) }).await;
+        let built = self.state.read(move |db| -> Result<_, DatabaseError> { snapshots.build(db, &path) }).await;
         let snapshot = built.inspect_err(|error| self.state.halted().set(error))?;
         Ok(Snapshot { meta: snapshot.meta().clone(), snapshot })
     }

@@ -129,7 +129,7 @@ impl Members {
 
 /// The members of the cluster, according to the local replica.
 pub(super) async fn members(state: &AppliedState) -> Result<Vec<Node>, ObserveError> {
-    state.readers().run(|db| Ok::<_, ObserveError>(View::new(db).nodes()?)).await
+    state.read(|db| Ok::<_, ObserveError>(View::new(db).nodes()?)).await
 }
 
 impl Voters {

@@ -1,15 +1,20 @@
 //! Tests of the log and the state machine together: openraft's own suite, and cases that it does not cover.
 
 use super::*;
-use crate::raft::types::{LeaderId, Logged};
+use crate::raft::{
+    applied::{Applied, progress},
+    types::{LeaderId, Logged},
+};
 use crate::{config::Storage, database::Halted, log::LogStore};
 use openraft::{EntryPayload, vote::RaftLeaderId};
 use openraft::{
     StorageError,
     testing::log::{StoreBuilder, Suite},
 };
+use rusqlite::Connection;
 use std::path::Path;
 use tempfile::TempDir;
+use tokio::sync::watch;
 use waifud_model::ids::NodeId;
 
 fn open(dir: &Path, storage: Storage) -> (LogStore, StateMachine) {
@@ -65,6 +70,53 @@ async fn unknown_command_halts_the_node() {
         let state = AppliedState::open(dir.path(), storage, Halted::default()).unwrap();
         assert_eq!(state.progress(), before, "nor after a restart");
     }
+}
+
+/// A state in a burst: the entry 1 is committed and announced, and 2 is only applied.
+async fn in_burst(dir: &Path) -> (AppliedState, watch::Receiver<Applied>) {
+    let state = AppliedState::open(dir, Storage::Inline { durable: false }, Halted::default()).unwrap();
+    tokio::spawn(state.clone().announce());
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let mut watcher = state.watch();
+    state.apply(vec![entry(1, EntryPayload::Blank)]).await.unwrap();
+    watcher.changed().await.unwrap();
+    state.apply(vec![entry(2, EntryPayload::Blank)]).await.unwrap();
+    state.reach(2).await;
+    assert_eq!((watcher.borrow().index, watcher.has_changed().unwrap(), committed(dir)), (2, false, 1));
+    (state, watcher)
+}
+
+fn last_index(db: &mut Connection) -> Result<u64, DatabaseError> {
+    Ok(progress(db)?.last.unwrap().index())
+}
+
+fn committed(dir: &Path) -> u64 {
+    last_index(&mut crate::state::open_reader(&dir.join("state.db")).unwrap()).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn burst_is_committed_before_anyone_depends_on_it() {
+    for reason in ["pause", "read", "sync", "close"] {
+        let dir = tempfile::tempdir().unwrap();
+        let (state, mut watcher) = in_burst(dir.path()).await;
+        match reason {
+            "pause" => watcher.changed().await.unwrap(),
+            "read" => assert_eq!(state.read(last_index).await.unwrap(), 2),
+            "sync" => state.sync().await.unwrap(),
+            _ => state.close().await,
+        }
+        assert_eq!(committed(dir.path()), 2, "{reason}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_in_a_burst_leaves_the_last_commit_readable() {
+    let dir = tempfile::tempdir().unwrap();
+    let (state, watcher) = in_burst(dir.path()).await;
+    let unknown = EntryPayload::Normal(Logged::from(b"from the future".to_vec()));
+    state.apply(vec![entry(3, unknown)]).await.unwrap_err();
+    assert_eq!(state.read(last_index).await.unwrap(), 1);
+    assert_eq!(watcher.borrow().index, 1);
 }
 
 #[tokio::test(start_paused = true)]
