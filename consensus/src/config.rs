@@ -53,10 +53,10 @@ impl fmt::Debug for Config {
 /// Time limits and intervals.
 ///
 /// After the last heartbeat, a follower waits for `election_max` (the leader's lease) and then for a random time
-/// between `election_min` and `election_max` before it asks for votes. With the defaults that is 625-1000 ms in total,
-/// and the first of two followers asks after about 0.7 s. Four heartbeats in a row can be lost before a lease ends.
-/// Even then, voters that still hear the leader refuse the pre-vote, so packet loss alone does not depose a leader.
-/// Every voter costs the leader eight heartbeats a second.
+/// between `election_min` and `election_max` before it asks for votes. With the defaults that is 750-1000 ms in total,
+/// and the first of two followers asks after about 0.8 s. A heartbeat without an answer is sent again, so two in a row
+/// can be lost before a lease ends. Even then, voters that still hear the leader refuse the pre-vote, so packet loss
+/// alone does not depose a leader. Heartbeats are most of what an idle voter does, so there are only two in a lease.
 ///
 /// A leader accepts writes only during its lease, which starts when it sent the message that a majority has answered.
 /// So `election_max` must be longer than the round trip to the voters that are needed for a majority. The default
@@ -82,8 +82,8 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            heartbeat: Duration::from_millis(125),
-            election_min: Duration::from_millis(125),
+            heartbeat: Duration::from_millis(250),
+            election_min: Duration::from_millis(250),
             election_max: Duration::from_millis(500),
             answer_within: Duration::from_secs(1),
             commit_within: Duration::from_secs(8),

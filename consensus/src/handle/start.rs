@@ -41,10 +41,6 @@ use tokio::sync::watch;
 /// A learner that is at most this many entries behind counts as caught up. openraft's default is 5000.
 const LAG: u64 = 100;
 
-/// The share of the interval after which a heartbeat without an answer is sent again. openraft also needs this time to be
-/// shorter than the shortest wait before an election.
-const HEARTBEAT_AGAIN: (u32, u32) = (4, 5);
-
 /// The most entries to send to a follower at once; the log limits their size in bytes.
 const ENTRIES: u64 = 512;
 
@@ -156,7 +152,8 @@ async fn check_no_gap(log: &mut LogStore, state: &AppliedState, snapshots: &Snap
 fn raft_config(timing: Timing, snapshot: SnapshotRule) -> Result<Arc<openraft::Config>, StartError> {
     let config = openraft::Config {
         cluster_name: "waifud".into(),
-        heartbeat_interval: millis(timing.heartbeat * HEARTBEAT_AGAIN.0 / HEARTBEAT_AGAIN.1),
+        // When a heartbeat without an answer is sent again. openraft needs this to be shorter than `election_min`.
+        heartbeat_interval: millis((timing.heartbeat * 4).min(timing.election_max) / 5),
         election_timeout_min: millis(timing.election_min),
         election_timeout_max: millis(timing.election_max),
         install_snapshot_timeout: millis(timing.snapshot_transfer),

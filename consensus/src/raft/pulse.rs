@@ -1,4 +1,4 @@
-//! Wakes Raft only when it has something to do. With our heartbeat, openraft's own timer would tick sixteen times a second.
+//! Wakes Raft only when it has something to do. With our settings, openraft's own timer would tick sixteen times a second.
 //!
 //! A leader's heartbeats are sent from here. A voter's timer runs only while it hears no leader. Learners decide nothing, so
 //! the leader spares them, unless they wait for an answer: they get one heartbeat a second, and entries in batches.

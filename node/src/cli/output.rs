@@ -18,7 +18,7 @@ pub(super) fn error(error: &dyn Error) {
     eprintln!("waifud: {:#}", Causes(error));
 }
 
-/// The default log filter. openraft warns of every heartbeat to an unreachable node, eight times a second, and boringtun of every packet
+/// The default log filter. openraft warns of every heartbeat to an unreachable node, several times a second, and boringtun of every packet
 /// from an unknown sender. The modules that watch members and peers log what matters of both. jiff warns a dozen times in each backup
 /// on a machine without time zones. After a node's restart, chitchat warns for minutes that it sends the old run's state again.
 const QUIET: &str = "info,openraft=error,boringtun=off,chitchat=warn,chitchat::state=error,rustic_core=warn,jiff=error";

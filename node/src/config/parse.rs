@@ -57,6 +57,14 @@ pub fn parse(path: &Path, text: &str, variables: Vec<Given>, flags: Vec<Given>) 
             errors.push(ConfigError { place: given.place.clone(), message });
         }
     }
+    // A shorter `election_max` shortens the defaults that must be below it.
+    let (cluster, usual) = (&mut config.cluster, waifud_consensus::Timing::default());
+    for (time, default) in [(&mut cluster.heartbeat, usual.heartbeat), (&mut cluster.election_min, usual.election_min)]
+    {
+        if *time == default {
+            *time = default.min(cluster.election_max / 2);
+        }
+    }
     if errors.is_empty() {
         errors.extend(contradictions(&config).into_iter().map(|message| ConfigError { place: Place::Whole, message }));
     }

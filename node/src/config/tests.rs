@@ -94,8 +94,21 @@ fn contradictions_are_found() {
 }
 
 #[test]
-fn slower_heartbeat_alone_is_accepted() {
-    let config = parse(Path::new("f"), "[cluster]\nheartbeat = \"180ms\"\n", Vec::new(), Vec::new()).unwrap();
+fn each_time_of_the_cluster_can_be_set_alone() {
+    for (line, expected) in [("heartbeat = \"125ms\"", [125, 250, 500]), ("election_max = \"250ms\"", [125, 125, 250])]
+    {
+        let cluster = parse(Path::new("f"), &format!("[cluster]\n{line}\n"), Vec::new(), Vec::new()).unwrap().cluster;
+        assert_eq!(
+            [cluster.heartbeat, cluster.election_min, cluster.election_max].map(|time| time.as_millis()),
+            expected
+        );
+    }
+}
+
+#[test]
+fn slower_heartbeat_delays_elections() {
+    let text = "[cluster]\nheartbeat = \"1s\"\nelection_max = \"3s\"\n";
+    let config = parse(Path::new("f"), text, Vec::new(), Vec::new()).unwrap();
     assert!(config.cluster.election_min >= config.cluster.heartbeat);
 }
 
