@@ -3,6 +3,7 @@
 //! Ids are generated before a command is proposed, from random bytes that the caller passes in; nothing here draws
 //! randomness. In human-readable formats (JSON, TOML) every id is text; in binary ones it is a number.
 
+use crate::time::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::{fmt, str::FromStr};
 use uuid::Uuid;
@@ -150,6 +151,12 @@ impl TokenId {
     /// Makes an id from random bits; the top bit is dropped, zero becomes one.
     pub const fn from_random(random: u64) -> Self {
         Self(positive(random))
+    }
+
+    /// An id that begins with the time, in steps of 64 ms, and ends with 27 random bits. Tokens that are made together
+    /// then share pages of the state's file, as do their events.
+    pub const fn at(now: Timestamp, random: u64) -> Self {
+        Self::from_random(now.0 >> 6 << 27 | random >> 37)
     }
 }
 

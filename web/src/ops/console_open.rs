@@ -19,7 +19,7 @@ use waifud_model::{
 pub(crate) fn record(app: &App, caller: &Caller, vm: &Vm, console: Console) {
     tracing::info!(vm = %vm.name, who = %caller.actor, %console, "a console is opened");
     // The client's own key is not used: opening a console again is a new event.
-    let key = idempotency::fresh(app.random.as_ref(), Blake3::of(vm.id.to_string().as_bytes()));
+    let key = idempotency::fresh(app.random.as_ref(), app.clock.now(), Blake3::of(vm.id.to_string().as_bytes()));
     let author = Author::new(caller.clone(), key);
     let (consensus, id, name) = (app.consensus.clone(), vm.id, vm.name.clone());
     request_id::spawn(async move {

@@ -43,7 +43,7 @@ pub(crate) async fn create(
     }
     let limits = limits(&request, app.consensus.applied().borrow().level);
     let now = log_time(app);
-    let id = TokenId::from_random(u64::from_le_bytes(draw(app.random.as_ref())));
+    let id = TokenId::at(now, u64::from_le_bytes(draw(app.random.as_ref())));
     let secret = ApiSecret::new(id, draw(app.random.as_ref()));
     let record = ApiToken {
         id,

@@ -22,6 +22,7 @@ use waifud_api::vm::VmCreate;
 use waifud_model::{
     command::{Origin, RequestKey},
     digest::Blake3,
+    time::Timestamp,
 };
 
 pub(crate) use super::field_errors::parse;
@@ -41,7 +42,7 @@ impl FromRequestParts<App> for Keyed {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Failure> {
-        seal(app.random.as_ref(), &parts.method, &parts.uri, &parts.headers, b"").map(Self)
+        seal(app.random.as_ref(), app.clock.now(), &parts.method, &parts.uri, &parts.headers, b"").map(Self)
     }
 }
 
@@ -111,7 +112,7 @@ async fn keyed(request: Request, app: &App) -> Result<(RequestKey, Bytes, String
     let read = Bytes::from_request(Request::from_parts(parts.clone(), body), app);
     let bytes = tokio::time::timeout(BODY_WITHIN, read).await.map_err(|_| Failure::TooSlow(BODY_WITHIN))?;
     let bytes = bytes.map_err(unread)?;
-    let key = seal(app.random.as_ref(), &parts.method, &parts.uri, &parts.headers, &bytes)?;
+    let key = seal(app.random.as_ref(), app.clock.now(), &parts.method, &parts.uri, &parts.headers, &bytes)?;
     Ok((key, bytes, media_type(&parts.headers)))
 }
 
@@ -138,6 +139,7 @@ fn unread(rejection: BytesRejection) -> Failure {
 /// Builds the request's key from the client's header, or generates one.
 pub(crate) fn seal(
     random: &dyn Random,
+    now: Timestamp,
     method: &Method,
     uri: &Uri,
     headers: &HeaderMap,
@@ -151,7 +153,7 @@ pub(crate) fn seal(
         body,
     ]);
     let Some(value) = headers.get(HEADER) else {
-        return Ok(fresh(random, body));
+        return Ok(fresh(random, now, body));
     };
     let key = value.to_str().ok().filter(|k| (1..=KEY_MAX).contains(&k.len())).ok_or_else(|| Failure::Header {
         name: "Idempotency-Key",
@@ -160,9 +162,10 @@ pub(crate) fn seal(
     Ok(RequestKey { key: key.to_owned(), body, origin: Origin::Client })
 }
 
-/// A new unique key.
-pub(crate) fn fresh(random: &dyn Random, body: Blake3) -> RequestKey {
-    RequestKey { key: hex(&draw::<16>(random)), body, origin: Origin::Internal }
+/// A new unique key. It begins with the time, so that keys which are made together share pages of the state's file.
+pub(crate) fn fresh(random: &dyn Random, now: Timestamp, body: Blake3) -> RequestKey {
+    let key = format!("{:012x}{:016x}", now.0, u64::from_be_bytes(draw(random)));
+    RequestKey { key, body, origin: Origin::Internal }
 }
 
 /// Hashes all parts, each with its length, so that moving bytes between parts changes the digest.
@@ -173,10 +176,6 @@ fn digest(parts: &[&[u8]]) -> Blake3 {
         hasher.update(part);
     }
     Blake3(*hasher.finalize().as_bytes())
-}
-
-fn hex(bytes: &[u8; 16]) -> String {
-    format!("{:032x}", u128::from_be_bytes(*bytes))
 }
 
 #[cfg(test)]
@@ -198,7 +197,7 @@ mod tests {
         if let Some(value) = header {
             headers.insert(HEADER, HeaderValue::from_static(value));
         }
-        seal(&Fixed, &Method::POST, &Uri::from_static(uri), &headers, body)
+        seal(&Fixed, Timestamp(255), &Method::POST, &Uri::from_static(uri), &headers, body)
     }
 
     #[test]
@@ -209,7 +208,7 @@ mod tests {
         assert_ne!(one.body, key(Some("k"), "/vms", b"{ }").unwrap().body);
         assert_ne!(one.body, key(Some("k"), "/vm", b"s{}").unwrap().body);
         let fresh = key(None, "/vms", b"{}").unwrap();
-        assert_eq!((fresh.key.as_str(), fresh.origin), ("07070707070707070707070707070707", Origin::Internal));
+        assert_eq!((fresh.key.as_str(), fresh.origin), ("0000000000ff0707070707070707", Origin::Internal));
         assert!(key(Some(""), "/vms", b"").is_err());
     }
 }

@@ -74,7 +74,8 @@ pub(super) async fn import(
     let line = first_line(&mut body).await?;
     let mut import: VmImport = idempotency::parse(&line)?;
     // Two requests count as the same one if they describe the same VM.
-    let key = idempotency::seal(app.random.as_ref(), &parts.method, &parts.uri, &parts.headers, &line)?;
+    let key =
+        idempotency::seal(app.random.as_ref(), app.clock.now(), &parts.method, &parts.uri, &parts.headers, &line)?;
     let author = Author::new(caller.clone(), key);
     if let Some(done) = vm_import::replay(&app, &author).await? {
         return Ok(vm_changed(StatusCode::CREATED, done));

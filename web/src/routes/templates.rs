@@ -113,7 +113,9 @@ pub(super) async fn add_version(
     request: Request,
 ) -> Result<Response, Failure> {
     let (parts, body) = request.into_parts();
-    let seal = |body: &[u8]| idempotency::seal(app.random.as_ref(), &parts.method, &parts.uri, &parts.headers, body);
+    let seal = |body: &[u8]| {
+        idempotency::seal(app.random.as_ref(), app.clock.now(), &parts.method, &parts.uri, &parts.headers, body)
+    };
     let done = if idempotency::is_json(&parts.headers) {
         let limit = crate::BODY_LIMIT;
         let bytes = to_bytes(body, crate::BODY_LIMIT_BYTES).await.map_err(|_| Failure::TooLarge { limit })?;
