@@ -38,10 +38,18 @@ pub(crate) async fn layer(State(app): State<App>, request: Request, next: Next) 
     };
     // Unauthenticated callers must not learn the applied index from the response time.
     let known = request.extensions().get::<crate::caller::Caller>().is_some();
+    let is_change = !request.method().is_safe();
     let mut response = match if known { meet(&app, demand).await } else { Ok(()) } {
         Ok(()) => next.run(request).await,
         Err(failure) => failure.into_response(),
     };
+    // The answer of another node: whoever asks this one next expects to see the change. It is made, even if this one lags.
+    if is_change
+        && response.status().is_success()
+        && let Some(index) = response.headers().get(APPLIED).and_then(|value| value.to_str().ok()?.parse().ok())
+    {
+        app.consensus.wait_applied(index, CATCH_UP).await;
+    }
     if known {
         add_headers(&app, response.headers_mut());
     }
