@@ -11,10 +11,10 @@ use waifud_api::backup::RestoreQuery;
 use waifud_tests::{cluster::wait, lab::BackupTargets};
 
 const OUTAGE: Duration = Duration::from_secs(30);
-/// Lets `qemu-img create` wait for the file `go`.
-const STALL: &str = r#"cd /var/lib/waifud; mount --bind /usr/bin/qemu-img /usr/bin/qemu-io
-printf '#!/bin/sh\nuntil [ $1 != create -o -e /var/lib/waifud/go ]; do sleep 0.1; done\nexec qemu-io "$@"\n' > stall
-chmod 755 stall; mount --bind stall /usr/bin/qemu-img"#;
+/// Lets `qemu-nbd`, which writes the disks, wait for the file `go`.
+const STALL: &str = r#"cd /var/lib/waifud; mount --bind /usr/bin/qemu-nbd /usr/bin/qemu-io
+printf '#!/bin/sh\nuntil [ -e /var/lib/waifud/go ]; do sleep 0.1; done\nexec qemu-io "$@"\n' > stall
+chmod 755 stall; mount --bind stall /usr/bin/qemu-nbd"#;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_outlives_its_client_and_a_lost_quorum() -> Result<()> {
