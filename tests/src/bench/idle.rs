@@ -81,6 +81,13 @@ fn number(text: &str, name: &str, column: usize) -> Result<f64> {
     Ok(word.with_context(|| format!("no {name} in /proc"))?.parse()?)
 }
 
+/// The CPU seconds of all these processes so far, and the bytes that they have written to files and streams.
+pub(super) fn spent(pids: &[i32]) -> Result<(f64, f64)> {
+    pids.iter().try_fold((0.0, 0.0), |(cpu, bytes), pid| {
+        Ok((cpu + cpu_seconds(*pid)?, bytes + number(&fs::read_to_string(format!("/proc/{pid}/io"))?, "wchar:", 0)?))
+    })
+}
+
 /// User and system time of a process so far, in seconds.
 pub(super) fn cpu_seconds(pid: i32) -> Result<f64> {
     sum_of_times(pid, 2)

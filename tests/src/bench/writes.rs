@@ -69,8 +69,13 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     let idle = daemons_idle(&mut cluster, scale).await?;
     progress("waifud: writes through the API");
     let mut loads = Loads::new();
+    let (pids, mut spent) = (pids(&mut cluster), Vec::new());
     for clients in scale.clients {
-        loads.push(api_load(&cluster, clients, scale).await?);
+        let before = idle::spent(&pids)?;
+        let load = api_load(&cluster, clients, scale).await?;
+        let (after, writes) = (idle::spent(&pids)?, load.0.written());
+        spent.push(((after.0 - before.0) / writes, (after.1 - before.1) / writes));
+        loads.push(load);
     }
     progress("waifud: losing its leader");
     let mut losses = Losses { killed: Vec::new(), stopped: Vec::new() };
@@ -83,8 +88,12 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     table.part("Durable writes by consensus alone, 3 nodes", "etcd");
     rows_of_loads(table, scale, &raft_loads, &etcd_loads, Goals { alone: "<= 0.8", rate: ">= 1.0", p99: "<= 1.0" });
     table.part("Durable writes through the HTTP API, 3 nodes", "etcd");
-    let goals = Goals { alone: "<= 1.1", rate: ">= 3000/s", p99: "<= 60 ms, <= 1.0" };
+    let goals = Goals { alone: "<= 1.1", rate: ">= 0.7", p99: "<= 60 ms, <= 1.0" };
     rows_of_loads(table, scale, &loads, &etcd_loads, goals);
+    let (clients, (cpu, bytes)) = (scale.clients[1], spent[1]);
+    table.row(format!("{clients} clients: CPU of all nodes for a write"), Figure::Ms(cpu * 1e3), None, "");
+    let kib = Figure::Mean(bytes / 1024.0 / NODES as f64);
+    table.row(format!("{clients} clients: KiB per write and node"), kib, None, "<= 10");
     table.part(format!("Gap without acknowledged writes, {} losses each", scale.losses), "etcd");
     rows_of_losses(table, &losses, &etcd_losses);
     table.part("An idle node of an empty cluster of 3", "etcd");
@@ -154,9 +163,11 @@ pub(super) fn rows_of_idling(table: &mut Table, ours: Usage, etcd: Usage) {
 }
 
 pub(super) async fn daemons_idle(cluster: &mut Cluster, scale: &Scale) -> Result<Usage> {
-    let nodes = cluster.lab().hosts().len();
-    let pids: Vec<_> = (1..=nodes).map(|index| cluster.daemon(index).pid()).collect();
-    idle::measure(&pids, scale).await
+    idle::measure(&pids(cluster), scale).await
+}
+
+fn pids(cluster: &mut Cluster) -> Vec<i32> {
+    (1..=cluster.lab().hosts().len()).map(|index| cluster.daemon(index).pid()).collect()
 }
 
 /// A node's socket.
