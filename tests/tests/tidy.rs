@@ -307,8 +307,6 @@ fn new_fields_of_commands_have_a_feature_level() {
     let released = include_str!("../../consensus/tests/state/golden/released_fields.txt");
     let sources = files(&[".rs"]);
     let levels = &sources["consensus/model/src/level.rs"];
-    // No release has this type, so the level of the one field that holds it covers its own fields.
-    let is_covered = |owner: &str| owner == "Deletion" && levels.contains("// DiskHistory.deletion");
     let mut findings = Vec::new();
     for (_, text) in sources.iter().filter(|(path, _)| path.starts_with("consensus/model/src/")) {
         let mut owner = "";
@@ -322,7 +320,7 @@ fn new_fields_of_commands_have_a_feature_level() {
             } else if std::mem::take(&mut is_optional) {
                 let field = line.trim_start_matches("pub ").split(':').next().unwrap_or_default();
                 let path = format!("{owner}.{field}");
-                let has_level = levels.contains(&format!("// {path}")) || is_covered(owner);
+                let has_level = levels.contains(&format!("// {path}"));
                 if !released.lines().any(|known| known == path) && !has_level {
                     findings.push(path);
                 }

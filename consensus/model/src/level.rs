@@ -60,6 +60,7 @@ impl Command {
             // Backup.foreign
             Self::Backup(BackupCommand::Sync { found, .. }) if found.iter().any(|backup| backup.foreign) => THIRD,
             // DiskHistory.deletion
+            // Deletion.devices is only set with it.
             Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.history.deletion.is_some()) => THIRD,
             // PreservedState.epoch
             Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.epoch.is_some()) => THIRD,

@@ -36,7 +36,7 @@ impl TokenLimits {
     }
 
     /// The first new network card that a VM would get without permission. Cards that it already has may stay, because
-    /// somebody else has added them.
+    /// another token was allowed to add them.
     pub fn forbidden_card<'a>(
         &self,
         before: &Hardware,

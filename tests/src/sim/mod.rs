@@ -59,7 +59,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// The runs of the whole product, with a ledger of its promises.
+/// The runs with VMs and their disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Product {
     /// With all commands.
