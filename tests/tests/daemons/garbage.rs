@@ -53,7 +53,9 @@ async fn random_datagrams_are_ignored(cluster: &Cluster) -> Result<()> {
 
 /// A node of another cluster has the same name and configuration as a member, but not its key.
 async fn node_of_another_cluster_cannot_connect(cluster: &Cluster) -> Result<()> {
-    let other = Cluster::start(Lab::plain(1)?, WITHOUT_GUESTS).await?;
+    let mut other = Cluster::start(Lab::plain(1)?, WITHOUT_GUESTS).await?;
+    // Otherwise its temporary files vanish while they are copied.
+    other.daemon(1).kill9()?;
     // Its whole state is copied to a host of the first cluster, and a second daemon is started there with it.
     let stolen = other.host(1).path("/var/lib/waifud/cluster");
     assert!(stolen.is_dir());
