@@ -88,18 +88,14 @@ cross() {
 
 # Builds the programs, and this machine's versions of them, which generate the manual pages and completions.
 build() {
-	local cargo=(cargo build --quiet --locked --manifest-path "$root/Cargo.toml" --package waifud-node --package waifuctl)
-	programs=$target/debug own_programs=$target/debug
-	if [ -n "$dev" ]; then "$lab/build.sh" > /dev/null; else "$lab/build.sh" --panel; fi
+	"$lab/build.sh" > /dev/null
+	programs=$target/debug
 	[ -z "$dev" ] || [ "$arch" != "$own" ] || return 0
-	if [ "$arch" != "$own" ]; then
-		# The cross settings must not affect this build, which is for this machine.
-		[ -n "$dev" ] || "${cargo[@]}"
-		cross
-	fi
-	"${cargo[@]}" --profile "${dev:-release}" --target "${triple[$arch]}"
+	# The cross settings must not affect the build above, which is for this machine.
+	[ "$arch" = "$own" ] || cross
+	cargo build --quiet --locked --profile "${dev:-release}" --manifest-path "$root/Cargo.toml" \
+		--target "${triple[$arch]}" --package waifud-node --package waifuctl
 	programs=$target/${triple[$arch]}/$([ -n "$dev" ] && echo debug || echo release)
-	[ "$arch" != "$own" ] || own_programs=$programs
 }
 
 # Puts the files that [package.metadata.deb] of node/ and ctl/ lists where cargo-deb expects them.
@@ -108,10 +104,10 @@ lay_out() {
 	mkdir -p "$laid" "$out"
 	for program in waifud waifuctl; do
 		stripped "$programs/$program" "$laid/$program"
-		"$own_programs/$program" manpage "$laid/$program.man"
+		"$target/debug/$program" manpage "$laid/$program.man"
 		gzip --best --no-name "$laid/$program.man"/*
 		for shell in bash zsh fish; do
-			"$own_programs/$program" completions "$shell" > "$laid/$program.$shell"
+			"$target/debug/$program" completions "$shell" > "$laid/$program.$shell"
 		done
 	done
 	# The package creates the group, so this setting can be enabled.

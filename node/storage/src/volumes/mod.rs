@@ -14,7 +14,6 @@
 mod base;
 mod deleted;
 mod dir;
-mod empty;
 mod error;
 pub mod fake;
 pub mod fake_files;
