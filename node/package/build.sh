@@ -88,14 +88,18 @@ cross() {
 
 # Builds the programs, and this machine's versions of them, which generate the manual pages and completions.
 build() {
-	"$lab/build.sh" > /dev/null
-	programs=$target/debug
+	local cargo=(cargo build --quiet --locked --manifest-path "$root/Cargo.toml" --package waifud-node --package waifuctl)
+	programs=$target/debug own_programs=$target/debug
+	if [ -n "$dev" ]; then "$lab/build.sh" > /dev/null; else "$lab/build.sh" --panel; fi
 	[ -z "$dev" ] || [ "$arch" != "$own" ] || return 0
-	# The cross settings must not affect the build above, which is for this machine.
-	[ "$arch" = "$own" ] || cross
-	cargo build --quiet --locked --profile "${dev:-release}" --manifest-path "$root/Cargo.toml" \
-		--target "${triple[$arch]}" --package waifud-node --package waifuctl
+	if [ "$arch" != "$own" ]; then
+		# The cross settings must not affect this build, which is for this machine.
+		[ -n "$dev" ] || "${cargo[@]}"
+		cross
+	fi
+	"${cargo[@]}" --profile "${dev:-release}" --target "${triple[$arch]}"
 	programs=$target/${triple[$arch]}/$([ -n "$dev" ] && echo debug || echo release)
+	[ "$arch" != "$own" ] || own_programs=$programs
 }
 
 # Puts the files that [package.metadata.deb] of node/ and ctl/ lists where cargo-deb expects them.
@@ -104,10 +108,10 @@ lay_out() {
 	mkdir -p "$laid" "$out"
 	for program in waifud waifuctl; do
 		stripped "$programs/$program" "$laid/$program"
-		"$target/debug/$program" manpage "$laid/$program.man"
+		"$own_programs/$program" manpage "$laid/$program.man"
 		gzip --best --no-name "$laid/$program.man"/*
 		for shell in bash zsh fish; do
-			"$target/debug/$program" completions "$shell" > "$laid/$program.$shell"
+			"$own_programs/$program" completions "$shell" > "$laid/$program.$shell"
 		done
 	done
 	# The package creates the group, so this setting can be enabled.

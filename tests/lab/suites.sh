@@ -4,12 +4,12 @@
 #
 #   quick     runs by default, and in CI
 #   always    runs in CI
-#   slow      runs in CI if its inputs, its function or these common inputs have changed since it last passed
+#   slow      runs in CI if its inputs, its function, Cargo.toml or these common inputs have changed since it last passed
 #   release   runs only by name, or with --all
 # shellcheck disable=SC2034,SC2154
 set -euo pipefail
 
-common_inputs=(Cargo.lock Cargo.toml tests/lab/{build,cache,install}.sh)
+common_inputs=(Cargo.lock tests/lab/{build,cache,install}.sh)
 machine=(tests/lab/{machine.sh,machine-image.sh,kernel-options,debian})
 hosts=(tests/lab/hosts.sh tests/src/{lab,cluster.rs})
 

@@ -24,11 +24,12 @@ suite() { names+=("$1") && tier[$1]=$2 && minutes[$1]=$3 && inputs[$1]=${*:4}; }
 . "$here/cache.sh"
 . "$here/suites.sh"
 
+# No suite runs an optimised build, so the end of Cargo.toml, which has its settings, is left out.
 hash_of() { # SUITE
 	local paths
 	read -ra paths <<< "${common_inputs[*]} ${inputs[$1]}"
 	{
-		rustc --version && declare -f "$1" | tr -d '[:space:]' &&
+		rustc --version && declare -f "$1" | tr -d '[:space:]' && sed '/^\[profile.release]/,$d' Cargo.toml &&
 			git ls-files --error-unmatch --cached --others --exclude-standard -- "${paths[@]}" | LC_ALL=C sort --unique |
 			while read -r file; do [ ! -e "$file" ] || echo "$file"; done | xargs --delimiter='\n' sha256sum
 	} | sha256sum | cut -c1-32

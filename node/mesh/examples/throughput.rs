@@ -1,7 +1,7 @@
 //! Measures TCP throughput between two network namespaces: our data plane next to any other installed WireGuard, in
 //! one run.
 //!
-//! `cargo run --profile fast -p waifud-mesh --example throughput [seconds a round] [rounds]`, as root. Each end is a
+//! `cargo run --release -p waifud-mesh --example throughput [seconds a round] [rounds]`, as root. Each end is a
 //! separate process, so that its CPU time can be measured; the TCP stream between them is the same for all. It prints
 //! results and asserts nothing.
 

@@ -18,7 +18,7 @@ use super::udp::Udp;
 use crate::link::{PACKETS_WAITING, ServiceChannels};
 use crate::packet::LONGEST_HANDSHAKE;
 
-/// How often the timers of a `Tunn` are updated; the shortest is five seconds. The limit for handshakes begins anew only if a
+/// How often the timers of a `Tunn` are updated; the shortest is five seconds. The count of handshakes is reset only if a
 /// whole second has passed.
 pub(crate) const TICK: Duration = Duration::from_millis(1_024);
 

@@ -1,7 +1,7 @@
 //! Connects a running guest's network cards to their bridges and VLANs.
 //!
-//! libvirt 9.0 cannot set VLANs, so waifud sets them on the port. A card with VLANs is defined with its link down, which
-//! comes up only afterwards: whoever starts the guest, it is never in the untagged LAN.
+//! libvirt 9.0 cannot set VLANs, so waifud sets them on the port. A card with VLANs is defined with its link down, and
+//! the link comes up after they are set. So the guest is never in the untagged LAN, even if another program starts it.
 
 use super::{
     explain::cause,

@@ -12,13 +12,13 @@ use waifud_model::size::ByteSize;
 pub(crate) const MAGIC: [u8; 4] = *b"QFI\xfb";
 
 /// Largest L1 table QEMU opens (`QCOW_MAX_L1_SIZE`).
-const L1_BYTES_MAX: u64 = 32 << 20;
+pub(crate) const L1_BYTES_MAX: u64 = 32 << 20;
 /// Largest reference count table QEMU opens (`QCOW_MAX_REFTABLE_SIZE`).
 const REFTABLE_BYTES_MAX: u64 = 8 << 20;
 /// Most internal snapshots QEMU opens (`QCOW_MAX_SNAPSHOTS`).
 const SNAPSHOTS_MAX: u32 = 65_536;
 /// Longest backing file name the format allows.
-const BACKING_NAME_MAX: u32 = 1023;
+pub(crate) const BACKING_NAME_MAX: u32 = 1023;
 /// More header extensions than any version of QEMU has ever written, by far.
 const EXTENSIONS_MAX: usize = 64;
 
@@ -44,9 +44,9 @@ mod extension {
 }
 
 /// Bits of an L1 or L2 entry that are an offset in the file.
-const OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
+pub(crate) const OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
 /// Set in the L2 entry of a compressed cluster.
-const COMPRESSED: u64 = 1 << 62;
+pub(crate) const COMPRESSED: u64 = 1 << 62;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Header {

@@ -129,3 +129,11 @@ fn base_name(base: Option<&Path>) -> String {
 pub(super) fn at<'a>(doing: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> VolumeError + 'a {
     move |source| VolumeError::Io { doing, path: path.to_owned(), source }
 }
+
+/// For a write to a file in `dir`, which may be full.
+pub(super) fn write_error(vm: VmId, dir: &Path) -> impl FnOnce(io::Error) -> VolumeError + '_ {
+    move |error| match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => VolumeError::NoSpace { vm, dir: dir.to_owned() },
+        _ => at("write a file in", dir)(error),
+    }
+}

@@ -14,6 +14,7 @@
 mod base;
 mod deleted;
 mod dir;
+mod empty;
 mod error;
 pub mod fake;
 pub mod fake_files;

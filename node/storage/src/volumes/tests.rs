@@ -26,7 +26,7 @@ fn mib(n: u64) -> ByteSize {
 }
 
 /// Runs `qemu-img` for a test and gives what it printed.
-fn qemu_img(args: &[&str]) -> String {
+pub(super) fn qemu_img(args: &[&str]) -> String {
     let output = Command::new("qemu-img").args(args).output().unwrap();
     assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
@@ -352,7 +352,7 @@ async fn disk_in_use_is_neither_grown_nor_deleted() {
 
 #[test]
 fn a_full_disk_is_named_and_left_clean() {
-    on_small_disk("volumes::tests::a_full_disk_is_named_and_left_clean", "64k", |disk| {
+    on_small_disk("volumes::tests::a_full_disk_is_named_and_left_clean", "8k", |disk| {
         let bases = tempfile::tempdir().unwrap();
         let base = base(bases.path(), "qcow2", "8M");
         let volumes = open(disk);

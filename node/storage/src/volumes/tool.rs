@@ -1,10 +1,11 @@
 //! What a directory pool leaves to QEMU's programs. The simulation has [its own](super::fake_files).
 
 use super::{
-    OpenDisk, Volume,
+    OpenDisk, Volume, empty,
+    error::write_error,
     nbd::NbdDisk,
     sync,
-    work::{Result, Source, format_name, format_of, qemu_img, utf8},
+    work::{Result, Source, crash_point, format_name, format_of, on_thread, qemu_img, utf8},
 };
 use crate::room::Room;
 use async_trait::async_trait;
@@ -19,7 +20,7 @@ use waifud_model::{ids::VmId, template::ImageFormat};
 /// Works on qcow2 files that no guest writes to. A `chain` is a file, and then those below it.
 #[async_trait]
 pub(super) trait Tool: Send + Sync + Debug {
-    /// Makes `file` an empty one. The file below is not opened, because a guest may be writing to it.
+    /// Makes `file` an empty one, without a sync. The file below is not opened, because a guest may be writing to it.
     async fn create(&self, vm: VmId, file: &Path, below: Option<(&Path, ImageFormat)>, size: u64) -> Result<()>;
 
     async fn resize(&self, vm: VmId, chain: &[PathBuf], size: u64) -> Result<()>;
@@ -48,13 +49,13 @@ pub(super) struct Qemu;
 #[async_trait]
 impl Tool for Qemu {
     async fn create(&self, vm: VmId, file: &Path, below: Option<(&Path, ImageFormat)>, size: u64) -> Result<()> {
-        let mut arguments = vec!["-q", "-f", "qcow2"];
-        if let Some((path, format)) = below {
-            arguments.extend(["-u", "-F", format_name(format), "-b", utf8(path)?]);
-        }
-        let size = size.to_string();
-        arguments.extend([utf8(file)?, &size]);
-        qemu_img(vm, "create", &arguments, &[], &[file]).await
+        crash_point(vm)?;
+        let below = below.map(|(path, format)| (path.to_owned(), format));
+        on_thread(&file.to_owned(), move |file| {
+            let below = below.as_ref().map(|(path, format)| (path.as_path(), *format));
+            empty::write(file, below, size).map_err(write_error(vm, file.parent().unwrap_or(file)))
+        })
+        .await
     }
 
     async fn resize(&self, vm: VmId, chain: &[PathBuf], size: u64) -> Result<()> {

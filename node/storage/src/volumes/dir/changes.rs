@@ -3,10 +3,8 @@
 //! If the new snapshot lies on the old one, the files above that one have the changes. With reflinks, the two are copies of
 //! one file: a cluster is equal if both files have it at the same offset, and still share its blocks.
 
-use super::{
-    DirPool,
-    tables::{OFFSET_MASK, Tables},
-};
+use super::{DirPool, tables::Tables};
+use crate::images::qcow2::{COMPRESSED, OFFSET_MASK};
 use crate::volumes::{
     Which,
     base::header,
@@ -24,7 +22,6 @@ use waifud_model::ids::{SnapshotId, VmId};
 
 /// Flags of an L2 entry. The first only says that no internal snapshot has the cluster.
 const COPIED: u64 = 1 << 63;
-const COMPRESSED: u64 = 1 << 62;
 const ZERO: u64 = 1;
 
 /// A range of a file, and the address of its first byte in the file system; none if that does not identify its content.

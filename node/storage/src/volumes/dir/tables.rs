@@ -4,7 +4,10 @@
 //! Only the tables are checked, which QEMU syncs before it refers to them. Data of the guest may lie beyond the end after a power
 //! cut, if the guest had not flushed it: such a disk is well. Layout: `docs/interop/qcow2.rst` in QEMU's sources.
 
-use crate::volumes::{VolumeError, error::at, work::Result};
+use crate::{
+    images::qcow2::{L1_BYTES_MAX, OFFSET_MASK},
+    volumes::{VolumeError, error::at, work::Result},
+};
 use std::{
     fs::File,
     io,
@@ -12,12 +15,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Bits of an L1 or L2 entry that are an offset in the file.
-pub(super) const OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
 /// As much of the header as says where the tables are.
 const HEADER: usize = 72;
-/// The largest L1 table that QEMU opens (`QCOW_MAX_L1_SIZE`).
-const L1_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug)]
 pub(super) struct Tables {
@@ -47,7 +46,7 @@ impl Tables {
         let (l1_at, l1_length) = (number(40, 8), number(36, 4) * 8);
         within("the reference count table", number(48, 8), number(56, 4) * cluster)?;
         within("the L1 table", l1_at, l1_length)?;
-        let l1_length = usize::try_from(l1_length).unwrap_or(usize::MAX).min(L1_BYTES_MAX);
+        let l1_length = l1_length.min(L1_BYTES_MAX) as usize;
         let l1: Vec<_> =
             entries(&read(&file, l1_at, l1_length).map_err(failed)?).map(|one| one & OFFSET_MASK).collect();
         l1.iter().try_for_each(|at| within("an L2 table", *at, cluster))?;

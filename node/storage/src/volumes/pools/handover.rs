@@ -8,7 +8,7 @@ use crate::{
         dir::create_dir,
         error::at,
         pool::Area,
-        work::{Result, on_thread, qemu_img, utf8},
+        work::{Result, on_thread},
     },
 };
 use std::{
@@ -147,8 +147,7 @@ impl Pools {
         self.check_room_to_hand_over(vm, std::slice::from_ref(which), &dir).await?;
         let copy = async {
             on_thread(&part, |part| files::replace(part, b"").map_err(at("create", part))).await?;
-            let size = pool.size(vm, which).await?.to_string();
-            qemu_img(vm, "create", &["-q", "-f", "qcow2", utf8(&part)?, &size], &[], &[&part]).await?;
+            self.default.tool.create(vm, &part, None, pool.size(vm, which).await?).await?;
             source.copy_to(vm, &Volume::local(part.clone(), ImageFormat::Qcow2, true)).await?;
             on_thread(&(part.clone(), path), |(part, path)| files::rename(part, path).map_err(at("rename", part))).await
         };

@@ -8,19 +8,13 @@ use crate::{
     images::{FileFormat, ImageError, guest_disk, qemu_img::ToolError},
     volumes::{
         VolumeError, Volumes as _, Which,
-        error::at,
+        error::{at, write_error},
         pool::Origin,
         work::{copy, on_thread},
     },
 };
 use futures::{Stream, StreamExt as _};
-use std::{
-    io,
-    os::unix::fs::FileExt as _,
-    path::{Path, PathBuf},
-    pin::pin,
-    sync::Arc,
-};
+use std::{io, os::unix::fs::FileExt as _, path::PathBuf, pin::pin, sync::Arc};
 use tempfile::NamedTempFile;
 use waifud_common::files::UNFINISHED;
 use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, storage::PoolKind};
@@ -134,7 +128,7 @@ impl Pools {
             file.allowance = file.allowance.saturating_sub(length);
             let dir = file.dir.clone();
             let write = move |file: &Arc<NamedTempFile>| {
-                file.as_file().write_all_at(&bytes, offset).map_err(|error| write_error(vm, &dir, error))
+                file.as_file().write_all_at(&bytes, offset).map_err(write_error(vm, &dir))
             };
             on_thread(&file.file, write).await?;
         }
@@ -154,7 +148,7 @@ impl Pools {
         let file = on_thread(&dir, move |dir| {
             let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(dir);
             let sized = file.and_then(|file| file.as_file().set_len(length).map(|()| file));
-            sized.map_err(|error| write_error(vm, dir, error))
+            sized.map_err(write_error(vm, dir))
         });
         let file = Arc::new(file.await?);
         Ok(Received { disk, pool: status.settings.name, dir, file, allowance: 0 })
@@ -197,12 +191,5 @@ impl Received<'_> {
             Err(ImageError::Refused(refusal)) => Err(self.disk.refused(refusal)),
             Err(error) => Err(DiskImportError::Check(error)),
         }
-    }
-}
-
-fn write_error(vm: VmId, dir: &Path, error: io::Error) -> VolumeError {
-    match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => VolumeError::NoSpace { vm, dir: dir.to_owned() },
-        _ => at("write a file in", dir)(error),
     }
 }
