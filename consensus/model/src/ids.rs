@@ -153,10 +153,10 @@ impl TokenId {
         Self(positive(random))
     }
 
-    /// An id that begins with the time, in steps of 64 ms, and ends with 27 random bits. Tokens that are made together
-    /// then share pages of the state's file, as do their events.
+    /// An id with 20 bits of the time, in steps of 64 ms, and then 43 random bits. Tokens that are made together share
+    /// pages of the state's file, as do their events. The time wraps around, so ids do not tell which token is older.
     pub const fn at(now: Timestamp, random: u64) -> Self {
-        Self::from_random(now.0 >> 6 << 27 | random >> 37)
+        Self::from_random(now.0 >> 6 << 43 | random >> 21)
     }
 }
 
@@ -226,6 +226,12 @@ impl fmt::Display for Generation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn token_ids_of_one_moment_differ_in_their_last_43_bits() {
+        let now = Timestamp(1_800_000_000_000);
+        assert_eq!(TokenId::at(now, 0).0 ^ TokenId::at(now, u64::MAX).0, (1 << 43) - 1);
+    }
 
     #[test]
     fn vm_ids_begin_with_ec2_and_are_version_4() {
