@@ -58,11 +58,12 @@ pub fn parse(path: &Path, text: &str, variables: Vec<Given>, flags: Vec<Given>) 
         }
     }
     // A shorter `election_max` shortens the defaults that must be below it.
-    let (cluster, usual) = (&mut config.cluster, waifud_consensus::Timing::default());
-    for (time, default) in [(&mut cluster.heartbeat, usual.heartbeat), (&mut cluster.election_min, usual.election_min)]
-    {
-        if *time == default {
-            *time = default.min(cluster.election_max / 2);
+    let (cluster, section) = (&mut config.cluster, table.get_ref().get("cluster"));
+    for (name, time) in [("heartbeat", &mut cluster.heartbeat), ("election_min", &mut cluster.election_min)] {
+        let is_given = section.is_some_and(|section| section.get_ref().get(name).is_some())
+            || variables.iter().chain(&flags).any(|given| (given.key.section, given.key.name) == ("cluster", name));
+        if !is_given {
+            *time = (*time).min(cluster.election_max / 2);
         }
     }
     if errors.is_empty() {

@@ -106,6 +106,16 @@ fn each_time_of_the_cluster_can_be_set_alone() {
 }
 
 #[test]
+fn given_time_of_the_cluster_is_never_shortened() {
+    let variable = |name: &str| (name == "WAIFUD_CLUSTER_ELECTION_MIN").then(|| "250ms".to_owned());
+    for (line, variables) in [("election_min = \"250ms\"", Vec::new()), ("", Given::from_variables(variable))] {
+        let text = format!("[cluster]\nelection_max = \"400ms\"\n{line}\n");
+        let cluster = parse(Path::new("f"), &text, variables, Vec::new()).unwrap().cluster;
+        assert_eq!([cluster.heartbeat, cluster.election_min].map(|time| time.as_millis()), [200, 250]);
+    }
+}
+
+#[test]
 fn slower_heartbeat_delays_elections() {
     let text = "[cluster]\nheartbeat = \"1s\"\nelection_max = \"3s\"\n";
     let config = parse(Path::new("f"), text, Vec::new(), Vec::new()).unwrap();
