@@ -34,7 +34,7 @@ use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use waifud_common::{files, mutex::lock};
 use waifud_model::time::Timestamp;
 
-/// How long watchers are left alone for each entry that they were told of, and at most.
+/// The pause between two wake-ups of the watchers: this much for each new entry, up to the maximum.
 const PAUSE_EACH: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 

@@ -29,7 +29,7 @@ pub struct FoundDevice {
     pub kind: String,
     /// Its PCI address, USB port or path.
     pub id: String,
-    /// What it is. For a PCI device, this includes the other devices of its IOMMU group.
+    /// The device's description. For a PCI device, it also names the others in its IOMMU group.
     pub description: String,
     /// The name that it has been given.
     #[serde(default, skip_serializing_if = "Option::is_none")]

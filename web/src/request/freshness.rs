@@ -43,7 +43,7 @@ pub(crate) async fn layer(State(app): State<App>, request: Request, next: Next) 
         Ok(()) => next.run(request).await,
         Err(failure) => failure.into_response(),
     };
-    // The answer of another node: whoever asks this one next expects to see the change. It is made, even if this one lags.
+    // After a forwarded change, catch up so that the next read here sees it. A timeout is no error: the change is made.
     if is_change
         && response.status().is_success()
         && let Some(index) = response.headers().get(APPLIED).and_then(|value| value.to_str().ok()?.parse().ok())
