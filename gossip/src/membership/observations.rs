@@ -68,6 +68,10 @@ impl Published {
         self.lock().remove(key).is_some()
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.lock().len()
+    }
+
     pub(super) fn announce(&self, is_news: bool) {
         if is_news {
             self.changed.notify_one();
@@ -87,17 +91,18 @@ impl Published {
     /// Corrects chitchat's copy of this node's state. Returns true if something had to be corrected.
     pub(super) fn restore(&self, state: &mut chitchat::NodeState) -> bool {
         let values = self.lock();
-        let surplus: Vec<String> = state
-            .key_values()
-            .filter(|(key, _)| *key != GENERATION_KEY && !values.contains_key(*key))
-            .map(|(key, _)| key.to_owned())
-            .collect();
+        let copy = || state.key_values().filter(|(key, _)| *key != GENERATION_KEY);
+        // Both are sorted, so an idle node's rounds need no search for each key.
+        if copy().eq(values.iter().map(|(key, value)| (key.as_str(), value.as_str()))) {
+            return false;
+        }
+        let surplus: Vec<String> =
+            copy().filter(|(key, _)| !values.contains_key(*key)).map(|(key, _)| key.to_owned()).collect();
         let missing = values.iter().filter(|(key, value)| state.get(key) != Some(value));
         let missing: Vec<(String, String)> = missing.map(|(key, value)| (key.clone(), value.clone())).collect();
-        let differs = !surplus.is_empty() || !missing.is_empty();
         surplus.iter().for_each(|key| state.delete(key));
         missing.into_iter().for_each(|(key, value)| state.set(key, value));
-        differs
+        true
     }
 }
 

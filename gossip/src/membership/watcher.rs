@@ -42,7 +42,8 @@ const DEAD_GRACE: Duration = Duration::from_secs(10 * 60);
 const WITHDRAWN_GRACE: Duration = Duration::from_secs(10 * 60);
 /// The length of chitchat's own rounds. It forgets only nodes that were silent for about as long.
 const SWEEP: Duration = Duration::from_mins(2);
-/// Changes within this time are sent together; it is longer by the same for every eight members.
+/// Changes within this time are sent together. Every member then copies and parses all keys of this node, so
+/// the time is longer by the same for every 8 members and for every 16 keys, up to a round.
 const GATHER: Duration = Duration::from_millis(20);
 /// The pause between two runs of chitchat.
 const REBIRTH_PAUSE: Duration = Duration::from_secs(1);
@@ -122,8 +123,8 @@ impl Watcher {
                     return Err(GossipError::Ended(why));
                 }
                 () = published.changed() => {
-                    let eights = u32::try_from(table.borrow().len() / 8).unwrap_or(0);
-                    tell_at.get_or_insert(Instant::now() + GATHER * (1 + eights));
+                    let steps = 1 + table.borrow().len() / 8 + published.count() / 16;
+                    tell_at.get_or_insert(Instant::now() + self.config.interval.min(GATHER * steps as u32));
                     continue;
                 }
                 () = sleep_until(tell_at.unwrap_or_else(Instant::now)), if tell_at.is_some() => {
