@@ -55,9 +55,10 @@ pub(super) async fn check_change(app: &App, vm: &Vm, change: &VmChange) -> Resul
     let added = change.disks.iter().filter(|(name, size)| size.is_some() && has.disk(name).is_none());
     let added = added.map(|(name, _)| change.disk_pools.get(name).unwrap_or(root));
     let moved = change.disk_pools.iter().filter(|(name, pool)| has.pool_of(name) != *pool).map(|(_, pool)| pool);
-    if let Some(why) =
-        place::unhealthy_pool(app, vm.node, added.chain(moved).chain((*root != has.pool).then_some(root)))
-    {
+    if let Some(why) = place::unhealthy_pool(
+        &app.observer.pools(vm.node),
+        added.chain(moved).chain((*root != has.pool).then_some(root)),
+    ) {
         return Err(Failure::Storage(vm.name.clone(), StorageError::NotNow(format!("its node {why}"))));
     }
     if change.cpu_model.is_none() && change.machine.is_none() && change.firmware.is_none() {

@@ -3,7 +3,7 @@
 use crate::{
     app::App,
     caller::Caller,
-    ports::{Observed, Observer},
+    ports::{Observed, Observer, PoolReadings},
     problem::Failure,
 };
 use axum::body::Body;
@@ -118,8 +118,8 @@ impl ClusterNodes {
             let pools = spec.disks().map(|(pool, _)| pool).filter(|pool| !is_there(pool));
             // A pool that has never worked is missing in the node's record.
             let unrecorded = spec.disks().map(|(pool, _)| pool).filter(|pool| !node.pools.contains_key(*pool));
-            let misfit = unhealthy_pool(app, id, unrecorded).or(misfit);
-            candidate.misfit = misfit.or_else(|| unhealthy_pool(app, id, pools));
+            let misfit = unhealthy_pool(&readings, unrecorded).or(misfit);
+            candidate.misfit = misfit.or_else(|| unhealthy_pool(&readings, pools));
         }
         Ok(())
     }
@@ -127,11 +127,9 @@ impl ClusterNodes {
 
 /// Why one of these pools takes no new disks, as the continuation of a sentence that begins with the node's name.
 pub(super) fn unhealthy_pool<'a>(
-    app: &App,
-    node: NodeId,
+    readings: &PoolReadings,
     mut pools: impl Iterator<Item = &'a PoolName>,
 ) -> Option<String> {
-    let readings = app.observer.pools(node);
     pools.find_map(|pool| match readings.get(pool)? {
         PoolReading { health: PoolHealth::Ok | PoolHealth::Degraded, .. } => None,
         PoolReading { health: PoolHealth::Unavailable, .. } => {
