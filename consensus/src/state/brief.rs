@@ -1,8 +1,26 @@
-//! VMs for lists: without their guests' documents. Those may be many times larger than everything else, and SQLite
-//! stores them on separate pages.
+//! Records for lists, without their costly parts. A guest's documents may be many times larger than the rest of its VM, and
+//! SQLite stores them on separate pages. Most of the time for reading a node goes into its packed fields.
 
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
-use waifud_model::{cloud_init::UserData, digest::Blake3, vm::Vm};
+use std::net::SocketAddr;
+use waifud_model::{
+    cloud_init::UserData,
+    digest::{Blake3, Fingerprint},
+    ids::NodeId,
+    name::NodeName,
+    vm::Vm,
+};
+
+/// A node's identity and addresses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeBrief {
+    pub id: NodeId,
+    pub name: NodeName,
+    pub advertise: SocketAddr,
+    pub fingerprint: Fingerprint,
+    pub subnet: Ipv4Net,
+}
 
 /// A VM, with only the digests and sizes of its guest's documents.
 #[derive(Debug, Clone, PartialEq, Eq)]

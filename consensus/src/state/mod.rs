@@ -32,7 +32,7 @@ mod view;
 
 pub use apply::{Accepted, FEATURE_LEVEL, apply};
 pub use apply_cache::ApplyCache;
-pub use brief::{DocumentBrief, VmBrief};
+pub use brief::{DocumentBrief, NodeBrief, VmBrief};
 pub use digest::{TABLES, Table};
 pub use events::{ByActor, BySubject, EventQuery, SubjectKey};
 pub use read::ReadError;

@@ -7,7 +7,7 @@ mod storage;
 mod templates;
 
 use super::{
-    brief::VmBrief,
+    brief::{NodeBrief, VmBrief},
     digest,
     events::{self, EventQuery, SubjectKey},
     read::ReadError,
@@ -95,6 +95,11 @@ impl<'a> View<'a> {
         self.many(&format!("SELECT {} FROM nodes ORDER BY name", node::COLUMNS), [], node::read)
     }
 
+    /// The same in short, for work that every node repeats after each change.
+    pub fn nodes_brief(&self) -> Result<Vec<NodeBrief>, ReadError> {
+        self.many(&format!("SELECT {} FROM nodes ORDER BY name", node::BRIEF_COLUMNS), [], node::read_brief)
+    }
+
     /// The nodes that are no witnesses, sorted by name.
     pub fn hosts(&self) -> Result<Vec<Node>, ReadError> {
         Ok(self.nodes()?.into_iter().filter(|node| !node.is_witness()).collect())
@@ -170,7 +175,7 @@ impl<'a> View<'a> {
 
     /// For each node, the addresses of its VMs that are not of its subnet, sorted.
     pub fn foreign_addresses(&self) -> Result<BTreeMap<NodeId, Vec<Ipv4Addr>>, ReadError> {
-        let subnets: BTreeMap<_, _> = self.nodes()?.into_iter().map(|node| (node.id, node.subnet)).collect();
+        let subnets: BTreeMap<_, _> = self.nodes_brief()?.into_iter().map(|node| (node.id, node.subnet)).collect();
         let mut foreign: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (ip, node) in self.addresses_in_use()? {
             if !subnets.get(&node).is_some_and(|subnet| subnet.contains(&ip)) {

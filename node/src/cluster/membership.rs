@@ -20,7 +20,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 use waifud_common::files;
-use waifud_consensus::{Handle, Liveness, recover::epoch};
+use waifud_consensus::{Handle, Liveness, recover::epoch, state::NodeBrief};
 use waifud_gossip::{
     Peer, PeerTable,
     membership::{Gossip, Member, Members, NodeObservations},
@@ -71,8 +71,9 @@ pub(crate) async fn remember_table(mut table: watch::Receiver<Arc<PeerTable>>, p
 
 /// The peer table of the replicated state. Empty while the state contains no cluster.
 pub(crate) async fn replicated_table(consensus: &Handle) -> Result<PeerTable, waifud_consensus::ReadError> {
-    let nodes = consensus.read(|view| view.nodes()).await?;
-    Ok(nodes.iter().map(|node| (node.id, Peer::from(node))).collect())
+    let nodes = consensus.read(|view| view.nodes_brief()).await?;
+    let entry = |NodeBrief { id, name, advertise, fingerprint, .. }| (id, Peer { name, addr: advertise, fingerprint });
+    Ok(nodes.into_iter().map(entry).collect())
 }
 
 /// Updates the table from the replicated state. Ends with `stop`.

@@ -101,7 +101,7 @@ impl HostRegistration {
 
     async fn look_for_conflicts(&self, logged: &mut Logged) {
         let subnets =
-            self.consensus.read(|view| Ok(view.nodes()?.into_iter().map(|node| node.subnet).collect::<Vec<_>>()));
+            self.consensus.read(|view| Ok(view.nodes_brief()?.into_iter().map(|node| node.subnet).collect::<Vec<_>>()));
         let subnets = match subnets.await {
             Ok(subnets) => subnets,
             Err(error) => return tracing::debug!(%error, "the nodes' subnets could not be read"),

@@ -28,7 +28,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// The same while a copy is missing.
 const MISSING_AGAIN: Duration = Duration::from_secs(2);
 /// Changes that are closer together than this are processed together.
-const GATHER: Duration = Duration::from_millis(200);
+const GATHER: Duration = Duration::from_secs(1);
 /// The pause after the first failed copy of an image. It doubles with each failure.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_mins(10);
@@ -61,7 +61,8 @@ impl ImageCopier {
                     missing.failed(&wanted, &error);
                 }
             }
-            let can_lose = self.consensus.read(|view| Ok(view.hosts()?.len() > 1 && !view.templates()?.is_empty()));
+            let can_lose =
+                self.consensus.read(|view| Ok(view.nodes_brief()?.len() > 1 && !view.templates()?.is_empty()));
             Ok(match (missing.is_empty(), can_lose.await?) {
                 (false, _) => Next::After(MISSING_AGAIN),
                 (true, true) => Next::Interval,

@@ -43,7 +43,7 @@ impl Records for Replica {
                 return Ok(Some(Owner::Vm(vm.name)));
             }
             // There are few nodes, and no index for gateway addresses: each is the first address of its subnet.
-            let node = view.nodes()?.into_iter().find(|node| gateway(node.subnet) == ip);
+            let node = view.nodes_brief()?.into_iter().find(|node| gateway(node.subnet) == ip);
             Ok(node.map(|node| Owner::Node(node.name)))
         });
         read.await.map_err(unreadable)

@@ -1,6 +1,9 @@
 //! Nodes as rows.
 
-use super::{super::stop::Stop, Cells, ReadError, number};
+use super::{
+    super::{NodeBrief, stop::Stop},
+    Cells, ReadError, number,
+};
 use rusqlite::{Connection, Row, params};
 use serde::{Deserialize, Serialize};
 use std::net::Ipv4Addr;
@@ -20,6 +23,8 @@ use waifud_model::{
 };
 
 pub(in super::super) const COLUMNS: &str = "id, name, advertise, fingerprint, cordoned, cpus, threads, memory, disk, subnet, mesh_key, mesh_port, joined_at, more";
+
+pub(in super::super) const BRIEF_COLUMNS: &str = "id, name, advertise, fingerprint, subnet";
 
 /// The fields that have no column.
 #[derive(Serialize, Deserialize)]
@@ -72,6 +77,17 @@ pub(in super::super) fn read(row: &Row<'_>) -> Result<Node, ReadError> {
         pools,
         evacuation,
         host,
+    })
+}
+
+pub(in super::super) fn read_brief(row: &Row<'_>) -> Result<NodeBrief, ReadError> {
+    let mut cells = Cells::of("nodes", row);
+    Ok(NodeBrief {
+        id: cells.id("id", NodeId::new)?,
+        name: cells.parsed()?,
+        advertise: cells.parsed()?,
+        fingerprint: Fingerprint(cells.plain()?),
+        subnet: cells.parsed()?,
     })
 }
 

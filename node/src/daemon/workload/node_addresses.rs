@@ -42,7 +42,7 @@ pub(super) async fn follow(
 }
 
 async fn read(consensus: &Handle, observed: &watch::Receiver<Arc<ObservedAddresses>>) -> Option<BTreeSet<Ipv4Addr>> {
-    let nodes = consensus.read(|view| view.nodes()).await.inspect_err(|error| {
+    let nodes = consensus.read(|view| view.nodes_brief()).await.inspect_err(|error| {
         tracing::warn!(error = error as &dyn Error, "could not read the nodes' addresses, which are closed to guests");
     });
     let nodes = nodes.ok()?;
