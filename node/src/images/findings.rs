@@ -125,7 +125,10 @@ fn single(inventory: &Inventory) -> Option<Finding> {
         Check::Other,
         format!("only this node has {}", list(&names)),
         format!("if the file is lost, {} cannot start again", list(&disks)),
-        format!("add the same file through another node, too: waifuctl template add {template} --file IMAGE"),
+        format!(
+            "unless a node that is off has it, add the same file through another node, too: \
+             waifuctl template add {template} --file IMAGE"
+        ),
     ))
 }
 
