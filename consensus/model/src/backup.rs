@@ -23,6 +23,10 @@ use std::{collections::BTreeMap, fmt};
 
 /// The [damage](Proof::damage) of a backup that its target no longer has.
 pub const VANISHED: &str = "it has vanished from its target, and waifud did not delete it";
+/// The damage of a backup whose successor has found a change in the data that it would have skipped.
+pub const DIFFERS: &str = "it differs from the VM's disks where no write was reported. Either it lacks a write, as may other backups \
+                           of the last week, or the node's storage has changed data and this backup has the right version. \
+                           Check the guest's files and the node's disks before you delete it";
 
 /// The beginning of a backup's id, as restic shows it.
 pub fn short_id(id: Sha256) -> String {

@@ -17,7 +17,7 @@ use waifud_common::{
     mutex::lock,
 };
 use waifud_model::{
-    backup::{self, BackedUp, Backup, BackupCommand, FailedBackup, Target},
+    backup::{self, BackedUp, Backup, BackupCommand, DIFFERS, FailedBackup, Target},
     command::Actor,
     ids::{Generation, VmId},
     storage::DiskHistory,
@@ -30,9 +30,9 @@ use waifud_tasks::{Kind, Object, Task};
 /// How often a backup looks whether its target is still being pruned.
 const PRUNED_AGAIN: Duration = Duration::from_secs(1);
 
-/// Why a backup counts as damaged whose successor is [`CORRECTED`].
-const DIFFERS: &str = "it differs from the VM's disks where no write was reported. Either it lacks a write, as may other backups \
-                       of the last week, or the node's storage has changed data. The next backup has read the whole disks";
+fn is_corrected(stored: &Stored) -> bool {
+    stored.tags.iter().any(|tag| tag == CORRECTED)
+}
 
 struct DiskReader(Box<dyn OpenDisk>);
 
@@ -73,7 +73,7 @@ impl Backups {
         let (moment, _lease) = self.node.jobs.lend(vm, &target.name, task).await?;
         let (name, snapshot, parent) = (moment.vm.name.clone(), moment.snapshot.id, moment.parent);
         let stored = self.store_moment(task, moment, (target, repository), scheduled).await?;
-        if let Some(parent) = parent.filter(|_| stored.tags.iter().any(|tag| tag == CORRECTED)) {
+        if let Some(parent) = parent.filter(|_| is_corrected(&stored)) {
             tracing::error!(%vm, backup = %parent, "{DIFFERS}");
             self.note_damage(parent, Some(&name), &target.name, DIFFERS.to_owned()).await;
         }
@@ -129,7 +129,11 @@ impl Backups {
             Ok((repository.store(new, control)?, [control.progress().0, all].map(|bytes| bytes.div_ceil(1 << 20))))
         });
         let (stored, [read, all]) = store.await?;
-        let why = if parent.is_some() { "" } else { ", because it had no checkpoint for this target" };
+        let why = match parent {
+            None => ", because it had no checkpoint for this target",
+            Some(_) if is_corrected(&stored) => ", because the previous backup differs where no write was reported",
+            Some(_) => "",
+        };
         task.log(format!("read {read} of {all} MiB{why}"));
         Ok(stored)
     }

@@ -13,7 +13,7 @@ use std::{fs, path::Path, time::Duration};
 use waifud_backup::BackupError;
 use waifud_common::{causes::chain, files, mutex::lock};
 use waifud_model::{
-    backup::{Backup, BackupCommand, Target, Verdict},
+    backup::{Backup, BackupCommand, DIFFERS, Target, Verdict},
     command::Actor,
     digest::Sha256,
     ids::VmId,
@@ -80,7 +80,16 @@ impl Backups {
         let read =
             controlled(task, target.rate.filter(|_| is_weekly), move |control| repository.verify(&id, control)).await;
         self.noting_damage(backup, read).await?;
-        self.propose(BackupCommand::Verify(backup.id, Verdict::Verified)).await
+        self.note_proof(backup.id, Verdict::Verified).await
+    }
+
+    /// Records a passed check, which clears the backup's damage. No check can show why a backup [`DIFFERS`], so that stays.
+    pub(super) async fn note_proof(&self, id: Sha256, verdict: Verdict) -> Result<()> {
+        let now = self.node.consensus.read(move |view| view.backup(id)).await?;
+        if now.is_some_and(|now| now.proof.damage.as_deref() == Some(DIFFERS)) {
+            return Err(BackupError::Damaged(format!("the backup can be restored, but {DIFFERS}")).into());
+        }
+        self.propose(BackupCommand::Verify(id, verdict)).await
     }
 
     /// Leaves the note, whether it succeeds or not.

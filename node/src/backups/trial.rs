@@ -9,7 +9,7 @@ use crate::{
 use std::{path::Path, time::Duration};
 use tokio::time::Instant;
 use waifud_model::{
-    backup::{Backup, BackupCommand, Verdict},
+    backup::{Backup, Verdict},
     command::Actor,
     vm::Vm,
 };
@@ -31,7 +31,7 @@ impl Backups {
         let booted = self.try_boot(&task, backup, vm, expect).await;
         self.discard(vm.id).await;
         task.finish(match booted {
-            Ok(()) => self.propose(BackupCommand::Verify(backup.id, Verdict::Booted)).await,
+            Ok(()) => self.note_proof(backup.id, Verdict::Booted).await,
             failed => failed,
         })
     }

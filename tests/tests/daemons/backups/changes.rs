@@ -1,7 +1,7 @@
 //! Backups that read only what has changed since the last one in their target.
 
 use super::{add_target, listed, with_vm};
-use crate::lines::{attempt, ctl, shows};
+use crate::lines::{attempt, ctl, refused, shows};
 use anyhow::{Context as _, Result};
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS, wait},
@@ -65,8 +65,16 @@ async fn backups_read_the_changes_and_find_a_hidden_one() -> Result<()> {
     clock.advance(4)?;
     ctl(&cluster, "backup create db --target nas")?;
     is_equal("nas")?;
-    shows(&cluster, "doctor", "damaged backups").await?;
+    shows(&cluster, "doctor", "backups differ from their disks").await?;
     shows(&cluster, "history db", "where no write was reported").await?;
+
+    // That backup may have the only right version. Without its mark, it would expire.
+    let marked = async || listed(&cluster, 1).await.ok()?.into_iter().find(|backup| backup.damage.is_some());
+    let id = marked().await.context("no backup is marked")?.short_id();
+    refused(&cluster, &format!("backup verify {id}"), "can be restored, but it differs")?;
+    assert_eq!(marked().await.map(|backup| backup.short_id()), Some(id.clone()));
+    assert!(!ctl(&cluster, &format!("backup show {id} -o table"))?.contains("then delete"));
+    ctl(&cluster, &format!("backup restore {id} --as earlier --no-start --yes"))?;
 
     // At this rate, the next scheduled backup would never end.
     add_target(&cluster, &targets, "far", &format!("{} --rate 1K", targets.text("far")))?;

@@ -9,7 +9,7 @@ use waifud_api::{
 };
 use waifud_model::{
     backup::Target,
-    backup::{Coverage, VANISHED},
+    backup::{Coverage, DIFFERS, VANISHED},
     scope::Scope,
 };
 
@@ -153,17 +153,26 @@ fn of_target(BackupTarget { name, sheet_confirmed, problem, deleting, .. }: &Bac
 /// Damaged backups, and VMs that may need a restore.
 async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
     let backups = app.consensus.read(|view| view::backup::list(view, &Scope::default(), None)).await?;
-    let with_damage = |has_vanished: bool| {
-        let is_one =
-            |backup: &&Backup| backup.damage.as_ref().is_some_and(|damage| (damage == VANISHED) == has_vanished);
+    let with_damage = |is_meant: fn(&str) -> bool| {
+        let is_one = |backup: &&Backup| backup.damage.as_deref().is_some_and(is_meant);
         let found = backups.iter().filter(|backup| !backup.deleting).filter(is_one);
         listed(found.map(|backup| format!("{} in {}", backup.short_id(), backup.target)))
     };
-    let vanished = with_damage(true).map(|names| {
+    let vanished = with_damage(|why| why == VANISHED).map(|names| {
         let remedy = "find out who deleted them, and make new backups. Then: waifuctl backup delete --vanished";
         Finding::wrong(Check::Other, format!("backups have vanished: {names}"), "they cannot be restored", remedy)
     });
-    let damaged = with_damage(false).map(|names| {
+    let differing = with_damage(|why| why == DIFFERS).map(|names| {
+        let seen = format!("backups differ from their disks where no write was reported: {names}");
+        let means = "either they lack a write, or a node's storage has changed data and they have the right version";
+        Finding::wrong(
+            Check::Other,
+            seen,
+            means,
+            "check the guest's files and the node's disks; waifuctl backup show ID",
+        )
+    });
+    let damaged = with_damage(|why| why != VANISHED && why != DIFFERS).map(|names| {
         let means = "they cannot be restored completely, and others may share the damaged data";
         Finding::wrong(Check::Other, format!("damaged backups: {names}"), means, "waifuctl backup show ID")
     });
@@ -172,5 +181,5 @@ async fn of_data(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
         listed(all.iter().filter(|status| status.lost.is_some() && status.newest.is_some()).map(name)).map(|names| {
             Finding::unknown(Check::Other, format!("{names} may be lost; waifuctl backup restore --lost restores them"))
         });
-    Ok(damaged.into_iter().chain(vanished).chain(lost).collect())
+    Ok(damaged.into_iter().chain(differing).chain(vanished).chain(lost).collect())
 }
