@@ -11,7 +11,7 @@ use waifud_model::{
 /// The number of measured commands.
 const COMMANDS: u32 = 5_000;
 
-/// Run it alone and optimised: `cargo test --profile fast -p waifud-consensus --test state -- --ignored --nocapture
+/// Run it alone and optimised: `cargo test --release -p waifud-consensus --test state -- --ignored --nocapture
 /// cost`. valgrind counts the instructions: `--tool=callgrind
 /// --toggle-collect=waifud_consensus::state::apply::apply`.
 #[test]

@@ -23,7 +23,7 @@ async fn median<F: Future>(mut what: impl FnMut() -> F) -> Duration {
     took[took.len() / 2]
 }
 
-/// Run it alone and optimised: `cargo test --profile fast -p waifud-web --test api -- --ignored --nocapture thousand`.
+/// Run it alone and optimised: `cargo test --release -p waifud-web --test api -- --ignored --nocapture thousand`.
 #[tokio::test]
 #[ignore = "prints times, which are meaningful only on an idle machine"]
 #[allow(clippy::print_stdout, reason = "the test exists to print times")]
