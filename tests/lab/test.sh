@@ -84,7 +84,8 @@ measure() { # FUNCTION
 
 record() { # SUITE
 	[ "$(hash_of "$1")" = "${hash[$1]}" ] || { echo "$1 is not recorded: its inputs changed while it ran" && return; }
-	flock "$work" sh -c 'sed -i "/^$2 /d" "$1" && echo "$2 $3" >> "$1" && LC_ALL=C sort -o "$1" "$1"' - $passed "$1" "${hash[$1]}"
+	# Another test.sh may record a suite at the same moment.
+	flock "$here" sh -c 'sed -i "/^$2 /d" "$1" && echo "$2 $3" >> "$1" && LC_ALL=C sort -o "$1" "$1"' - $passed "$1" "${hash[$1]}"
 }
 
 # Runs those of the suites that no other worker has taken.
