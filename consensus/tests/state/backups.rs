@@ -4,7 +4,8 @@ use crate::fixture::*;
 use expect_test::expect;
 use waifud_model::{
     backup::{
-        Access, BackedUp, Backup, BackupCommand, BackupSchedule, FailedBackup, Proof, Replaced, RestoreVm, Verdict,
+        Access, BackedUp, Backup, BackupCommand, BackupSchedule, DIFFERS, FailedBackup, Proof, Replaced, RestoreVm,
+        Verdict,
     },
     change::VmChange,
     command::{Actor, Command, CreateVm, PreservedState},
@@ -184,6 +185,21 @@ fn last_intact_backup_never_expires() {
     bench.done(Command::DeleteVm { vm: vm_id(0), expect: None, now: true });
     bench.by(node(0), Command::ConfirmVmGone { vm: vm_id(0) }).unwrap();
     assert!(bench.view().backups().unwrap().iter().map(|backup| backup.deleted).eq([false; 3]));
+}
+
+#[test]
+fn passed_check_clears_damage_but_not_a_difference_from_the_disk() {
+    let mut bench = bench();
+    bench.by(node(0), Command::RaiseFeatureLevel(3)).unwrap();
+    by_node(&mut bench, 0, BackupCommand::Sync { target: nas(), found: vec![backup(1)], gone: vec![] }).unwrap();
+    for passed in [Verdict::Verified, Verdict::Booted] {
+        for (why, stays) in [("a pack is missing", None), (DIFFERS, Some(DIFFERS))] {
+            for verdict in [Verdict::Damaged(why.to_owned()), passed.clone()] {
+                by_node(&mut bench, 0, BackupCommand::Verify(id(1), verdict)).unwrap();
+            }
+            assert_eq!(bench.view().backup(id(1)).unwrap().unwrap().proof.damage.as_deref(), stays);
+        }
+    }
 }
 
 #[test]

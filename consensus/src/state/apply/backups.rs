@@ -11,7 +11,7 @@ use super::{
     vms::{self, subject},
 };
 use waifud_model::{
-    backup::{Backup, BackupCommand, FailedBackup, RestoreVm, Verdict, short_id},
+    backup::{Backup, BackupCommand, DIFFERS, FailedBackup, RestoreVm, Verdict, short_id},
     command::Reply,
     digest::Sha256,
     event::{EventKind, Subject},
@@ -157,7 +157,8 @@ fn verify(work: &mut Work<'_>, id: Sha256, verdict: &Verdict) -> Result<Reply, S
         Changes::none().text("backup_failed", &format!("{name} is damaged: {}", proof.damage.insert(cut(why))))
     } else {
         let has_booted = *verdict == Verdict::Booted;
-        proof.damage = None;
+        // The check may have begun before this mark was set.
+        proof.damage.take_if(|why| work.level < level::THIRD || why != DIFFERS);
         proof.verified_at = Some(work.now);
         proof.booted_at = has_booted.then_some(work.now).or(proof.booted_at);
         Changes::none().set("backup", format_args!("{name}: {}", if has_booted { "booted" } else { "verified" }))
