@@ -184,10 +184,8 @@ fn api(app: &App) -> OpenApiRouter<App> {
 
 /// The whole router: the API, its description, and the panel for all other paths.
 pub(crate) fn router(app: App) -> Router {
-    let (router, document) = api(&app).split_for_parts();
-    router
+    Router::from(api(&app))
         .route(paths::OPENAPI, axum::routing::get(openapi::serve))
-        .layer(axum::Extension(openapi::Rendered::new(document)))
         .layer(axum::Extension(schema::Apply::default()))
         .layer(axum::Extension(Arc::new(VmList::default())))
         .layer(from_fn(conditional::for_first_release))

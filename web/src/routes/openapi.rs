@@ -1,11 +1,11 @@
 //! The OpenAPI document, generated from the handlers.
 
 use super::describe;
-use crate::{auth::roles::Viewer, problem::Failure};
-use axum::{Extension, response::IntoResponse};
+use crate::{app::App, auth::roles::Viewer, problem::Failure};
+use axum::{extract::State, response::IntoResponse};
 use bytes::Bytes;
 use http::header;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use utoipa::OpenApi;
 
 /// The parts of the document that are not paths.
@@ -36,29 +36,22 @@ use utoipa::OpenApi;
 )]
 pub(super) struct Document;
 
-/// The document, and its bytes from the first request on. Most daemons are never asked for them.
-#[derive(Clone)]
-pub(super) struct Rendered(Arc<(utoipa::openapi::OpenApi, OnceLock<Option<Bytes>>)>);
+/// Built at the first request: it takes megabytes, and most daemons are never asked for it.
+static RENDERED: OnceLock<Option<Bytes>> = OnceLock::new();
 
-impl Rendered {
-    pub(super) fn new(document: utoipa::openapi::OpenApi) -> Self {
-        Self(Arc::new((document, OnceLock::new())))
-    }
-
-    fn bytes(&self) -> Option<Bytes> {
-        let (document, bytes) = &*self.0;
-        let render = || {
-            let written = serde_json::to_value(document).and_then(|mut document| {
-                describe::complete(&mut document);
-                serde_json::to_vec(&document)
-            });
-            written.inspect_err(|error| tracing::error!(%error, "the OpenAPI document could not be written")).ok()
-        };
-        bytes.get_or_init(|| render().map(Bytes::from)).clone()
-    }
+fn render(app: &App) -> Option<Bytes> {
+    let written = serde_json::to_value(super::api(app).into_openapi()).and_then(|mut document| {
+        describe::complete(&mut document);
+        serde_json::to_vec(&document)
+    });
+    written
+        .inspect_err(|error| tracing::error!(%error, "the OpenAPI document could not be written"))
+        .ok()
+        .map(Bytes::from)
 }
 
-pub(super) async fn serve(_: Viewer, Extension(document): Extension<Rendered>) -> Result<impl IntoResponse, Failure> {
-    let document = document.bytes().ok_or(Failure::Internal("the OpenAPI document could not be written"))?;
+pub(super) async fn serve(_: Viewer, State(app): State<App>) -> Result<impl IntoResponse, Failure> {
+    let document = tokio::task::spawn_blocking(move || RENDERED.get_or_init(|| render(&app)).clone()).await;
+    let document = document.ok().flatten().ok_or(Failure::Internal("the OpenAPI document could not be written"))?;
     Ok(([(header::CONTENT_TYPE, "application/json")], document))
 }
