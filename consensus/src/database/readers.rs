@@ -9,11 +9,12 @@ use std::{
     fmt,
     sync::{Arc, Mutex},
 };
+use tokio::{sync::Semaphore, task::spawn_blocking};
 use waifud_common::mutex::lock;
 
-/// The most idle connections to keep open. More simultaneous readers are rare, and each connection costs a page
-/// cache.
-const IDLE: usize = 8;
+/// Further reads wait: each costs a thread, and a connection that must compile its statements and fill its cache. A snapshot,
+/// a digest and a backup may each take one for seconds.
+const AT_ONCE: usize = 6;
 
 type Open = dyn Fn() -> Result<Connection, DatabaseError> + Send + Sync;
 
@@ -30,6 +31,7 @@ pub(crate) struct Readers {
 struct Shared {
     open: Box<Open>,
     idle: Mutex<Vec<Connection>>,
+    turns: Arc<Semaphore>,
     storage: Storage,
 }
 
@@ -39,7 +41,8 @@ impl Readers {
         storage: Storage,
         open: impl Fn() -> Result<Connection, DatabaseError> + Send + Sync + 'static,
     ) -> Self {
-        Self { shared: Arc::new(Shared { open: Box::new(open), idle: Mutex::default(), storage }) }
+        let turns = Arc::new(Semaphore::new(AT_ONCE));
+        Self { shared: Arc::new(Shared { open: Box::new(open), idle: Mutex::default(), turns, storage }) }
     }
 
     /// Closes the idle connections. SQLite cleans up the write-ahead log only if the writer is the last to close.
@@ -78,9 +81,12 @@ impl Readers {
         Box::pin(async move {
             match shared.storage {
                 Storage::Inline { .. } => shared.lend(read),
-                Storage::Threads => tokio::task::spawn_blocking(move || shared.lend(read))
-                    .await
-                    .unwrap_or_else(|error| Err(DatabaseError::Stopped { name: "reading", why: error.to_string() })),
+                Storage::Threads => {
+                    // The thread holds the turn, because it goes on when its caller has given up.
+                    let turn = shared.turns.clone().acquire_owned().await;
+                    let done = spawn_blocking(move || (shared.lend(read), turn).0).await;
+                    done.unwrap_or_else(|error| Err(DatabaseError::Stopped { name: "reading", why: error.to_string() }))
+                }
             }
         })
     }
@@ -103,10 +109,7 @@ impl Shared {
         // Drop the connection after an error, since it may be the cause. One with an open transaction must never be
         // reused.
         if is_ok && connection.is_autocommit() {
-            let mut idle = lock(&self.idle);
-            if idle.len() < IDLE {
-                idle.push(connection);
-            }
+            lock(&self.idle).push(connection);
         }
         Ok(result)
     }
