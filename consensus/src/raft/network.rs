@@ -4,7 +4,7 @@
 //! next heartbeat is sent before the last one is answered, so that a lost packet does not end a follower's lease.
 
 use super::{
-    pulse::Pulse,
+    pulse::{Pulse, Sent},
     retry,
     types::{LeaderId, SnapshotMeta, Types, Vote},
     wire::{self, Answered, Message, SnapshotAnswer},
@@ -166,11 +166,11 @@ impl RaftNetworkV2<Types> for Client {
             let answer = self.repeat::<Request>(KIND, body, iter::repeat(interval), HEARTBEAT).await;
             // openraft sends the next one when it has this answer.
             if self.is_for_heartbeats && matches!(answer, Ok(AppendEntriesResponse::Success) | Err(_)) {
-                self.pulse.spare(self.target, true).await;
+                self.pulse.spare(self.target, Sent::Heartbeat).await;
             }
             return answer;
         }
-        let is_small = body.len() <= SMALL;
+        let (is_small, began) = (body.len() <= SMALL, Instant::now());
         // The peer does not write entries again that it already has. But sending large ones again would overload a
         // slow connection.
         let copies = if is_small { COPIES } else { 0 };
@@ -184,7 +184,7 @@ impl RaftNetworkV2<Types> for Client {
             }
         };
         if is_small && matches!(answer, Ok(AppendEntriesResponse::Success)) {
-            self.pulse.spare(self.target, false).await;
+            self.pulse.spare(self.target, Sent::Entries { took: began.elapsed() }).await;
         }
         answer
     }

@@ -21,6 +21,9 @@ use waifud_model::ids::NodeId;
 const LEARNERS_HEARTBEAT: Duration = Duration::from_secs(1);
 /// For each so many learners, entries are gathered for this long.
 const GATHER: (usize, Duration) = (8, Duration::from_millis(16));
+/// A busy learner gets fewer batches: they are gathered for so many times its last answer's time, but at most so many times as
+/// long as usual.
+const WHEN_BUSY: (u32, u32) = (8, 6);
 /// How long a learner is not spared after its request. It must still learn that its entry was committed.
 const HURRY: Duration = Duration::from_millis(300);
 
@@ -28,6 +31,12 @@ const HURRY: Duration = Duration::from_millis(300);
 pub(crate) struct Pulse {
     origin: Instant,
     state: watch::Sender<State>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Sent {
+    Heartbeat,
+    Entries { took: Duration },
 }
 
 #[derive(Debug, Default)]
@@ -61,10 +70,13 @@ impl Pulse {
     }
 
     /// Waits until the next heartbeat, or the next entries, may be sent to `node`.
-    pub(crate) async fn spare(&self, node: NodeId, after_heartbeat: bool) {
+    pub(crate) async fn spare(&self, node: NodeId, after: Sent) {
         let mut state = self.state.subscribe();
         let gather = GATHER.1 * (state.borrow().learners.len() / GATHER.0) as u32;
-        let period = if after_heartbeat { LEARNERS_HEARTBEAT } else { gather.min(LEARNERS_HEARTBEAT) };
+        let period = match after {
+            Sent::Heartbeat => LEARNERS_HEARTBEAT,
+            Sent::Entries { took } => (took * WHEN_BUSY.0).clamp(gather, gather * WHEN_BUSY.1).min(LEARNERS_HEARTBEAT),
+        };
         if !period.is_zero() {
             drop(timeout_at(self.next(period), state.wait_for(|state| !state.spares(node))).await);
         }
@@ -154,18 +166,20 @@ mod tests {
         pulse
     }
 
-    async fn pause(pulse: &Pulse, node: u64, after_heartbeat: bool) -> u128 {
+    async fn pause(pulse: &Pulse, node: u64, after: Sent) -> u128 {
         let began = Instant::now();
-        pulse.spare(NodeId::from_random(node), after_heartbeat).await;
+        pulse.spare(NodeId::from_random(node), after).await;
         began.elapsed().as_millis()
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_learners_wait_and_few_get_their_entries_at_once() {
-        assert_eq!(pause(&with_learners(1), 1, true).await, 1000);
-        assert_eq!(pause(&with_learners(1), 2, true).await, 0);
-        assert_eq!(pause(&with_learners(7), 1, false).await, 0);
-        assert_eq!(pause(&with_learners(95), 1, false).await, 176);
+        assert_eq!(pause(&with_learners(1), 1, Sent::Heartbeat).await, 1000);
+        assert_eq!(pause(&with_learners(1), 2, Sent::Heartbeat).await, 0);
+        for (learners, took, waits) in [(7, 500, 0), (8, 500, 96), (95, 5, 176), (95, 50, 400), (95, 500, 1000)] {
+            let took = Duration::from_millis(took);
+            assert_eq!(pause(&with_learners(learners), 1, Sent::Entries { took }).await, waits);
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -175,12 +189,12 @@ mod tests {
             sleep(Duration::from_millis(100)).await;
             let slow = async {
                 sleep(Duration::from_secs(5)).await;
-                pause(&pulse, 1, true).await
+                pause(&pulse, 1, Sent::Heartbeat).await
             };
             pulse.hurry(NodeId::from_random(1), slow).await
         };
-        assert_eq!(tokio::join!(pause(&pulse, 1, true), request), (100, 0));
+        assert_eq!(tokio::join!(pause(&pulse, 1, Sent::Heartbeat), request), (100, 0));
         sleep(HURRY).await;
-        assert_eq!(pause(&pulse, 1, true).await, 600);
+        assert_eq!(pause(&pulse, 1, Sent::Heartbeat).await, 600);
     }
 }

@@ -13,6 +13,8 @@ const NEIGHBOURS: usize = 3;
 const SOUGHT: usize = 2;
 /// A node that stalls for a second must not count as dead, however short the rounds are.
 const LEAST_SILENCE: (u32, Duration) = (4, Duration::from_secs(2));
+/// A lively round lasts at least so many times as long as the node had to wait for its CPU.
+const STRETCH: u32 = 30;
 
 /// For each member that was contacted and has sent nothing since: how many rounds ago that was.
 pub(super) type Unanswered = BTreeMap<NodeId, u32>;
@@ -36,6 +38,10 @@ impl Scale {
         let least = LEAST_SILENCE.0.max(LEAST_SILENCE.1.div_duration_f32(interval).ceil() as u32);
         let at_once = if is_sparing { (100 / size as usize).clamp(1, NEIGHBOURS) } else { NEIGHBOURS };
         Self { at_once, stride: size.div_ceil(20), limit: least.saturating_add(size.min(200) / 10), is_sparing }
+    }
+
+    pub(super) const fn is_large(self) -> bool {
+        self.is_sparing && self.stride > 1
     }
 }
 
@@ -66,6 +72,13 @@ impl Pace {
 
     pub(super) const fn stir(&mut self, scale: Scale) {
         self.lively = scale.limit.saturating_mul(3);
+    }
+
+    /// The length of a round that has begun `late`. A node that lacks CPU slows down, at most to the pace of a calm one.
+    /// Otherwise late answers would keep an overloaded cluster lively, and that would keep it overloaded.
+    pub(super) fn length(&self, interval: Duration, late: Duration, scale: Scale) -> Duration {
+        let most = if scale.is_large() && !self.is_calm(scale) { scale.stride } else { 1 };
+        late.saturating_mul(STRETCH).clamp(interval, interval * most)
     }
 
     pub(super) fn round(&mut self, me: NodeId, members: &Members, unanswered: &mut Unanswered, scale: Scale) -> Round {

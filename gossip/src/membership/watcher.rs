@@ -115,7 +115,7 @@ impl Watcher {
         rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let published = self.published.clone();
         let mut tell_at: Option<Instant> = None;
-        let mut passed = 0.0;
+        let (mut passed, mut length) = (0.0, self.config.interval);
         loop {
             tokio::select! {
                 result = &mut ended => {
@@ -129,22 +129,30 @@ impl Watcher {
                 }
                 () = sleep_until(tell_at.unwrap_or_else(Instant::now)), if tell_at.is_some() => {
                     tell_at = None;
-                    self.stir(&chitchat).await;
+                    self.stir(&chitchat, length == self.config.interval).await;
                 }
                 () = stirred.notified() => {
                     if self.pace.is_calm(self.scale()) {
                         self.tell_neighbours(&chitchat);
                     }
                     self.pace.stir(self.scale());
+                    if self.scale().is_large() {
+                        continue;
+                    }
                 }
-                () = news.notified() => {}
+                // Among many nodes, each message has news, and its watchers look at all nodes. So they wait for the round.
+                () = news.notified(), if !self.scale().is_large() => {}
                 // If the table is no longer updated, it stays as it is.
                 Ok(()) = table.changed() => {
                     if table.borrow_and_update().get(&me).map(|peer| peer.addr) != Some(addr) {
                         return Ok(());
                     }
                 }
-                _ = rounds.tick() => {
+                due = rounds.tick() => {
+                    length = self.pace.length(self.config.interval, due.elapsed(), self.scale());
+                    if length > self.config.interval {
+                        rounds.reset_after(length);
+                    }
                     let round = self.round(&chitchat).await;
                     passed += round.weight;
                     if round.is_rest {
@@ -153,7 +161,7 @@ impl Watcher {
                 }
             }
             if self.refresh(&chitchat, std::mem::take(&mut passed)).await && self.pace.is_calm(self.scale()) {
-                self.stir(&chitchat).await;
+                self.stir(&chitchat, true).await;
             }
         }
     }
@@ -211,14 +219,14 @@ impl Watcher {
         // Slow values get in here. And data from other nodes may have replaced this node's own.
         chitchat.with_chitchat(|c| self.published.restore(c.self_node_state())).await;
         if round.misses_one {
-            self.stir(chitchat).await;
+            self.stir(chitchat, true).await;
         }
         contact(chitchat, &members, &round.contacts);
         round
     }
 
-    /// Makes the cluster lively, and sends this node's changes to its neighbours at once.
-    async fn stir(&mut self, chitchat: &ChitchatHandle) {
+    /// Makes the cluster lively, and sends this node's changes to its neighbours: `at_once`, or in the next rounds.
+    async fn stir(&mut self, chitchat: &ChitchatHandle, at_once: bool) {
         self.stirs += 1;
         let update = |c: &mut Chitchat| {
             self.published.restore(c.self_node_state());
@@ -226,7 +234,9 @@ impl Watcher {
         };
         chitchat.with_chitchat(update).await;
         self.pace.stir(self.scale());
-        self.tell_neighbours(chitchat);
+        if at_once {
+            self.tell_neighbours(chitchat);
+        }
     }
 
     fn tell_neighbours(&self, chitchat: &ChitchatHandle) {

@@ -140,3 +140,13 @@ fn calm_cluster_gossips_rarely_and_finds_exactly_the_dead() {
 fn node_among_released_ones_is_never_calm() {
     assert!(!Pace::default().is_calm(Scale::of(3, INTERVAL, false)));
 }
+
+#[test]
+fn only_a_late_lively_node_among_many_slows_down() {
+    let length = |size, lively, late, is_sparing| {
+        let (pace, scale) = (Pace { lively, ..Pace::default() }, Scale::of(size, INTERVAL, is_sparing));
+        pace.length(INTERVAL, Duration::from_millis(late), scale).as_millis()
+    };
+    assert_eq!([2, 50, 9000].map(|late| length(100, 1, late, true)), [500, 1500, 2500]);
+    assert_eq!([length(20, 1, 50, true), length(100, 0, 50, true), length(100, 1, 50, false)], [500; 3]);
+}
