@@ -146,6 +146,12 @@ impl Handle {
         self.inner.state.watch()
     }
 
+    /// The last index that may have changed the cluster's setup: nodes, templates, CAs, settings, or which addresses are
+    /// outside their subnet's node. Its watchers sleep while VMs are only created, started and stopped.
+    pub fn setup(&self) -> watch::Receiver<u64> {
+        self.inner.state.watch_setup()
+    }
+
     /// What this node knows of Raft. Changes of role, leader and membership are reported at once, the rest within 50
     /// ms.
     pub fn status(&self) -> watch::Receiver<Status> {

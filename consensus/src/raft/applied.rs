@@ -32,7 +32,7 @@ use std::{
 };
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use waifud_common::{files, mutex::lock};
-use waifud_model::time::Timestamp;
+use waifud_model::{command::Command, time::Timestamp};
 
 /// The pause between two wake-ups of the watchers: this much for each new entry, up to the maximum.
 const PAUSE_EACH: Duration = Duration::from_millis(10);
@@ -77,6 +77,8 @@ struct Shared {
     applied: watch::Sender<Applied>,
     /// The same index, whose watchers are woken after every batch.
     reached: watch::Sender<u64>,
+    /// The last index that was not [routine](is_routine). Its watchers are woken with those of `applied`, if it has changed.
+    setup: watch::Sender<u64>,
     is_burst: AtomicBool,
     /// Some applied entries are not committed.
     is_open: AtomicBool,
@@ -112,6 +114,7 @@ impl AppliedState {
                 apply_cache: Mutex::default(),
                 applied: watch::Sender::new(applied),
                 reached: watch::Sender::new(applied.index),
+                setup: watch::Sender::new(applied.index),
                 is_burst: AtomicBool::new(false),
                 is_open: AtomicBool::new(false),
             }),
@@ -151,6 +154,10 @@ impl AppliedState {
         self.shared.applied.subscribe()
     }
 
+    pub(crate) fn watch_setup(&self) -> watch::Receiver<u64> {
+        self.shared.setup.subscribe()
+    }
+
     /// Waits until the entry at `index` is applied.
     pub(crate) async fn reach(&self, index: u64) {
         // The sender lives as long as this state.
@@ -186,13 +193,14 @@ impl AppliedState {
                 db.execute_batch("BEGIN IMMEDIATE").map_err(DatabaseError::sqlite("begin to apply entries"))?;
             }
             let before = lock(&shared.progress).clone();
-            let (outcomes, progress, applied) = batch(db, &mut lock(&shared.apply_cache), &entries, before)?;
+            let Batch { outcomes, progress, applied, is_routine } =
+                batch(db, &mut lock(&shared.apply_cache), &entries, before)?;
             if shared.is_burst.load(Ordering::SeqCst) {
                 shared.is_open.store(true, Ordering::SeqCst);
             } else {
                 shared.commit(db)?;
             }
-            shared.moved(progress, applied);
+            shared.moved(progress, applied, is_routine);
             Ok(outcomes)
         })
         .await
@@ -214,7 +222,7 @@ impl AppliedState {
     /// then read the state. Runs until it is aborted.
     pub(crate) async fn announce(self) {
         let mut reached = self.shared.reached.subscribe();
-        let mut announced = *reached.borrow();
+        let (mut announced, mut announced_setup) = (*reached.borrow(), None);
         reached.mark_changed();
         while reached.changed().await.is_ok() {
             let index = *reached.borrow_and_update();
@@ -222,6 +230,7 @@ impl AppliedState {
             // A failure is recorded in `halted`.
             drop(self.commit().await);
             self.shared.applied.send_modify(|_| {});
+            self.shared.setup.send_if_modified(|setup| announced_setup.replace(*setup) != Some(*setup));
             self.shared.is_burst.store(true, Ordering::SeqCst);
             sleep(PAUSE_MAX.min(PAUSE_EACH * u32::try_from(entries).unwrap_or(u32::MAX))).await;
             self.shared.is_burst.store(false, Ordering::SeqCst);
@@ -301,17 +310,37 @@ impl Shared {
         *lock(&self.apply_cache) = ApplyCache::default();
         let progress = progress(db)?;
         let applied = applied(db, &progress)?;
-        self.moved(progress, applied);
+        self.moved(progress, applied, false);
         Ok(())
     }
 
-    fn moved(&self, progress: Progress, applied: Applied) {
+    fn moved(&self, progress: Progress, applied: Applied, is_routine: bool) {
+        set_quietly(&self.applied, applied);
+        if !is_routine {
+            set_quietly(&self.setup, applied.index);
+        }
         *lock(&self.progress) = progress;
-        self.applied.send_if_modified(|current| {
-            *current = applied;
-            false
-        });
         self.reached.send_replace(applied.index);
+    }
+}
+
+fn set_quietly<T>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| {
+        *current = value;
+        false
+    });
+}
+
+/// The commands that come in bursts and change nothing of the [setup](crate::Handle::setup).
+fn is_routine(command: &Command) -> bool {
+    match command {
+        Command::CreateVm(create) => create.address.is_none() && create.past.is_none(),
+        Command::SetPower { .. }
+        | Command::RebootVm { .. }
+        | Command::ReportVmEvents(_)
+        | Command::CreateApiToken(_)
+        | Command::RevokeApiToken(_) => true,
+        _ => false,
     }
 }
 
@@ -332,18 +361,29 @@ pub(crate) fn applied(db: &Connection, progress: &Progress) -> Result<Applied, D
     Ok(Applied { index, at, level })
 }
 
+struct Batch {
+    outcomes: Vec<Outcome>,
+    progress: Progress,
+    applied: Applied,
+    is_routine: bool,
+}
+
 fn batch(
     db: &Connection,
     apply_cache: &mut ApplyCache,
     entries: &[Entry],
     before: Progress,
-) -> Result<(Vec<Outcome>, Progress, Applied), DatabaseError> {
-    let mut progress = before;
+) -> Result<Batch, DatabaseError> {
+    let (mut progress, mut routine) = (before, 0);
     let mut outcomes = Vec::with_capacity(entries.len());
     for entry in entries {
         outcomes.push(match &entry.payload {
             EntryPayload::Blank => Outcome::Nothing,
-            EntryPayload::Normal(logged) => command(db, apply_cache, entry.index(), logged)?,
+            EntryPayload::Normal(logged) => {
+                let (outcome, is_routine) = command(db, apply_cache, entry.index(), logged)?;
+                routine += usize::from(is_routine);
+                outcome
+            }
             EntryPayload::Membership(membership) => {
                 progress.membership = StoredMembership::new(Some(entry.log_id()), membership.clone());
                 put(db, "membership", &MembersAt::from(&progress.membership))?;
@@ -358,23 +398,25 @@ fn batch(
     let index = progress.last.map_or(0, |id| id.index());
     let (at, level) =
         apply_cache.time_and_level(db).map_err(|error| DatabaseError::Apply { index, source: error.into() })?;
-    Ok((outcomes, progress, Applied { index, at, level }))
+    Ok(Batch { outcomes, progress, applied: Applied { index, at, level }, is_routine: routine == entries.len() })
 }
 
+/// Also returns whether the command is routine.
 fn command(
     db: &Connection,
     apply_cache: &mut ApplyCache,
     index: u64,
     logged: &Logged,
-) -> Result<Outcome, DatabaseError> {
+) -> Result<(Outcome, bool), DatabaseError> {
     let halt = |source: Box<dyn std::error::Error + Send + Sync>| DatabaseError::Apply { index, source };
     // A command that cannot be decoded comes from a newer build. Skipping it would make this state differ from the
     // others.
     let envelope = logged.decode().map_err(|error| halt(error.into()))?;
-    match state::apply(db, apply_cache, index, &envelope).map_err(|error| halt(error.into()))? {
-        Ok(accepted) => Ok(Outcome::Accepted { reply: accepted.reply, replayed: accepted.replayed }),
-        Err(reject) => Ok(Outcome::Rejected(reject)),
-    }
+    let outcome = match state::apply(db, apply_cache, index, &envelope).map_err(|error| halt(error.into()))? {
+        Ok(accepted) => Outcome::Accepted { reply: accepted.reply, replayed: accepted.replayed },
+        Err(reject) => Outcome::Rejected(reject),
+    };
+    Ok((outcome, is_routine(&envelope.command)))
 }
 
 fn put<T: Serialize>(db: &Connection, key: &str, value: &T) -> Result<(), DatabaseError> {

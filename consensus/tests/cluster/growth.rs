@@ -108,3 +108,17 @@ async fn only_voter_of_two_nodes_can_leave() {
     cluster.kill(1).await;
     cluster.propose(2, write(1)).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn watchers_of_the_setup_hear_of_a_node_but_not_of_tokens() {
+    let mut cluster = Cluster::simulated().grown(3).await;
+    sleep(Duration::from_secs(1)).await;
+    let (setup, applied) = (cluster.node(2).setup(), cluster.node(2).applied());
+    cluster.propose(2, write(1)).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert!(applied.has_changed().unwrap() && !setup.has_changed().unwrap());
+    cluster.join(4).await;
+    cluster.propose(2, write(2)).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert!(setup.has_changed().unwrap());
+}

@@ -58,14 +58,14 @@ pub(crate) async fn follow(
     tracker: &TaskTracker,
     stop: &CancellationToken,
 ) -> Result<HttpsCas, ReadError> {
-    let mut applied = consensus.applied();
+    let mut setup = consensus.setup();
     let (sender, cas) = watch::channel(Arc::new(consensus.read(|view| view.https_cas()).await?));
     let (consensus, stop) = (consensus.clone(), stop.clone());
     tracker.spawn(async move {
         loop {
             let next = async {
                 tokio::time::sleep(PACE).await;
-                applied.changed().await
+                setup.changed().await
             };
             if !matches!(stop.run_until_cancelled(next).await, Some(Ok(()))) {
                 return;

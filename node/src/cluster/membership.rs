@@ -84,10 +84,10 @@ pub(crate) async fn follow_table(
     member_state: watch::Sender<MemberState>,
     stop: CancellationToken,
 ) {
-    let mut applied = consensus.applied();
+    let mut setup = consensus.setup();
     let mut raft = consensus.status();
     loop {
-        applied.mark_unchanged();
+        setup.mark_unchanged();
         let mut some_leave = false;
         match replicated_table(&consensus).await {
             Ok(replicated) => {
@@ -113,7 +113,7 @@ pub(crate) async fn follow_table(
         let next = async {
             tokio::time::sleep(PACE).await;
             tokio::select! {
-                changed = applied.changed() => changed,
+                changed = setup.changed() => changed,
                 Ok(()) = raft.changed(), if some_leave => Ok(()),
             }
         };

@@ -69,7 +69,7 @@ pub(crate) async fn maintain(
 ) {
     let (members, observations) = (gossip.members(), gossip.observations());
     let work = periodic.work("node record", REFUSED_MAX).retry_after(REFUSED).at_most_every(LOOK_AT_RECORD);
-    let work = work.woken_by(consensus.applied()).woken_by(members.clone()).woken_by(observations.clone());
+    let work = work.woken_by(consensus.setup()).woken_by(members.clone()).woken_by(observations.clone());
     let mut refused = 0;
     let round = async move || {
         let is_parked = refused % PARK_AFTER == PARK_AFTER - 1;
@@ -105,7 +105,7 @@ pub(crate) async fn maintain(
 /// Keeps the programs, firmware and VLANs of `me` in its record. Nothing announces that they have changed. Never returns.
 pub(crate) async fn report_abilities(me: NodeId, consensus: Handle, capacity: Capacity, periodic: Periodic) {
     let work =
-        periodic.work("node abilities", LOOK_AT_ABILITIES).woken_by(consensus.applied()).at_most_every(LOOK_AT_RECORD);
+        periodic.work("node abilities", LOOK_AT_ABILITIES).woken_by(consensus.setup()).at_most_every(LOOK_AT_RECORD);
     work.run(move || update_abilities(me, consensus.clone(), capacity.clone())).await;
 }
 
@@ -196,7 +196,7 @@ pub(crate) async fn renew_certificate(
     identity: watch::Sender<Arc<Identity>>,
     periodic: Periodic,
 ) {
-    let work = periodic.work("certificate renewal", CHECK_INTERVAL).woken_by(consensus.applied());
+    let work = periodic.work("certificate renewal", CHECK_INTERVAL).woken_by(consensus.setup());
     let round = async move || {
         let current = identity.borrow().clone();
         if let Some(fresh) = renew(&consensus, &dir, &current, SystemTime::now()).await? {

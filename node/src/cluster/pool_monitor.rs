@@ -104,7 +104,12 @@ impl PoolMonitor {
         if self.consensus.applied().wait_for(|applied| applied.level >= level::SECOND).await.is_err() {
             return;
         }
+        let mut compared = None;
         while statuses.changed().await.is_ok() {
+            let now = (*self.consensus.setup().borrow(), records(&statuses.borrow(), &NodePools::new()));
+            if compared.replace(now.clone()) == Some(now) {
+                continue;
+            }
             let lacks = |known: &Node| {
                 let mut pools = records(&self.statuses.borrow(), &known.pools);
                 let knows_ceph = self.consensus.applied().borrow().level >= level::THIRD;

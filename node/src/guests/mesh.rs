@@ -109,7 +109,7 @@ impl MeshTask {
     /// Starts the interface and serves it until it fails.
     async fn run(&self) -> Result<(), MeshTaskError> {
         let own = &self.settings.own;
-        let mut applied = self.consensus.applied();
+        let mut setup = self.consensus.setup();
         let mut observed_addresses = self.settings.observed_addresses.clone();
         let mut members = Arc::new(self.read().await?);
         let mut moved = moved(&observed_addresses.borrow_and_update());
@@ -127,13 +127,13 @@ impl MeshTask {
             tokio::select! {
                 error = mesh.0.failed() => return Err(error.into()),
                 () = tokio::time::sleep_until(check_at) => check_at = self.route(&members).await,
-                changed = applied.changed() => {
+                changed = setup.changed() => {
                     if changed.is_err() {
                         return Ok(());
                     }
                     tokio::time::sleep_until(read_at + PAUSE).await;
                     read_at = Instant::now();
-                    applied.borrow_and_update();
+                    setup.borrow_and_update();
                     let now = self.read().await?;
                     if now != *members {
                         members = Arc::new(now);

@@ -40,7 +40,7 @@ impl Collector {
     /// Never returns.
     pub(crate) async fn run(self, periodic: Periodic) {
         // A deleted template's space is freed soon; the interval finds all other images.
-        let work = periodic.work("unused images", GRACE / 5).woken_by(self.consensus.applied());
+        let work = periodic.work("unused images", GRACE / 5).woken_by(self.consensus.setup());
         let mut unreferenced = Unreferenced::default();
         let round = async move || Ok(self.collect(&mut unreferenced).await.map(|()| Next::Interval)?);
         work.at_most_every(GATHER).retry_after(GATHER).run(round).await;

@@ -49,21 +49,27 @@ struct Missing {
     pause: Option<(Duration, Instant)>,
 }
 
+/// What was last read from the state.
+#[derive(Debug, Default)]
+struct Setup {
+    index: u64,
+    templates: Vec<TemplateVersion>,
+    hosts: Vec<Node>,
+}
+
 impl ImageCopier {
     /// Never returns.
     pub(crate) async fn run(self, periodic: Periodic) {
-        let work = periodic.work("second copies", INTERVAL).at_most_every(GATHER).woken_by(self.consensus.applied());
-        let mut missing = BTreeMap::new();
+        let work = periodic.work("second copies", INTERVAL).at_most_every(GATHER).woken_by(self.consensus.setup());
+        let (mut missing, mut setup) = (BTreeMap::new(), Setup::default());
         let round = async move || {
-            while let Some(wanted) = self.next(&mut missing).await? {
+            while let Some(wanted) = self.next(&mut missing, &mut setup).await? {
                 let result = self.copy(&wanted).await;
                 if let (Err(error), Some(missing)) = (result, missing.get_mut(&wanted.image())) {
                     missing.failed(&wanted, &error);
                 }
             }
-            let can_lose =
-                self.consensus.read(|view| Ok(view.nodes_brief()?.len() > 1 && !view.templates()?.is_empty()));
-            Ok(match (missing.is_empty(), can_lose.await?) {
+            Ok(match (missing.is_empty(), setup.hosts.len() > 1 && !setup.templates.is_empty()) {
                 (false, _) => Next::After(MISSING_AGAIN),
                 (true, true) => Next::Interval,
                 (true, false) => Next::WhenWoken,
@@ -73,9 +79,19 @@ impl ImageCopier {
     }
 
     /// The next image that this node should copy. Updates the images of which a copy is missing.
-    async fn next(&self, missing: &mut BTreeMap<Blake3, Missing>) -> Result<Option<TemplateVersion>, ReadError> {
-        let (templates, nodes) = self.consensus.read(|view| Ok((view.templates()?, view.hosts()?))).await?;
-        let nodes = Nodes::observe(&nodes, &self.gossip);
+    async fn next(
+        &self,
+        missing: &mut BTreeMap<Blake3, Missing>,
+        setup: &mut Setup,
+    ) -> Result<Option<TemplateVersion>, ReadError> {
+        let index = *self.consensus.setup().borrow();
+        if index != setup.index {
+            *setup = self
+                .consensus
+                .read(move |view| Ok(Setup { index, templates: view.templates()?, hosts: view.hosts()? }))
+                .await?;
+        }
+        let (templates, nodes) = (&setup.templates, Nodes::observe(&setup.hosts, &self.gossip));
         let (now, time) = (Instant::now(), clock::now());
         missing.retain(|version, _| templates.iter().any(|template| template.image() == *version));
         let mut own = Vec::new();
@@ -103,7 +119,7 @@ impl ImageCopier {
         for template in own {
             // Gossip reports a new copy a moment later.
             if !self.store.present(template.image()).await {
-                return Ok(Some(template));
+                return Ok(Some(template.clone()));
             }
         }
         Ok(None)

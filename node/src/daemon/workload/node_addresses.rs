@@ -21,17 +21,17 @@ pub(super) async fn follow(
     consensus: Handle,
     mut observed: watch::Receiver<Arc<ObservedAddresses>>,
 ) -> (watch::Receiver<BTreeSet<Ipv4Addr>>, JoinHandle<()>) {
-    let mut applied = consensus.applied();
+    let mut setup = consensus.setup();
     let (addresses, followed) = watch::channel(read(&consensus, &observed).await.unwrap_or_default());
     let task = tokio::spawn(async move {
         loop {
             tokio::select! {
-                Ok(()) = applied.changed() => {}
+                Ok(()) = setup.changed() => {}
                 Ok(()) = observed.changed() => {}
                 else => return,
             }
             tokio::time::sleep(PAUSE).await;
-            applied.borrow_and_update();
+            setup.borrow_and_update();
             observed.borrow_and_update();
             if let Some(now) = read(&consensus, &observed).await {
                 addresses.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);

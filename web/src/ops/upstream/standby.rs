@@ -15,11 +15,11 @@ use waifud_model::template::Claim;
 const GATHER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(app: &App) {
-    let mut applied = app.consensus.applied();
+    let mut setup = app.consensus.setup();
     let mut followed = BTreeSet::new();
     let mut following = FuturesUnordered::new();
     loop {
-        applied.mark_unchanged();
+        setup.mark_unchanged();
         let claims = app.consensus.read(|view| view.claims()).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "could not read the claims on downloads");
             Vec::new()
@@ -34,7 +34,7 @@ pub(super) async fn run(app: &App) {
         }
         let change = async {
             sleep(GATHER).await;
-            applied.changed().await
+            setup.changed().await
         };
         tokio::select! {
             Some(id) = following.next() => drop(followed.remove(&id)),
