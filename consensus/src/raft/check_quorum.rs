@@ -10,7 +10,7 @@
 //! openraft). So a majority with slow disks looks like one that cannot answer. They are therefore sent a request that
 //! needs no disk, and an answer to it counts as a sign of life.
 
-use super::{Raft, network::HEARTBEAT, pulse::Pulse};
+use super::{Raft, leads, network::HEARTBEAT, pulse::Pulse};
 use crate::transport::{RpcKind, Transport};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream::FuturesUnordered};
@@ -68,13 +68,8 @@ pub(crate) async fn watch(
     let mut server = raft.server_metrics();
     let mut leads_since: Option<Instant> = None;
     loop {
-        let (leads, voters, acked) = {
-            let metrics = raft.metrics();
-            let metrics = metrics.borrow_watched();
-            let voters: BTreeSet<_> = metrics.membership_config.membership().voter_ids().collect();
-            (metrics.current_leader == Some(me), voters, metrics.last_quorum_acked.map(|at| at.elapsed()))
-        };
-        if !leads || voters.len() <= 1 {
+        let voters: BTreeSet<_> = server.borrow_watched().membership_config.voter_ids().collect();
+        if !leads(&raft) || voters.len() <= 1 {
             leads_since = None;
             if server.changed().await.is_err() {
                 return;
@@ -82,6 +77,7 @@ pub(crate) async fn watch(
             continue;
         }
         let led = leads_since.get_or_insert_with(Instant::now).elapsed();
+        let acked = raft.metrics().borrow_watched().last_quorum_acked.map(|at| at.elapsed());
         // Before the first answer, the election itself shows that a majority was reachable.
         let silence = acked.unwrap_or(led).min(led);
         if silence > lease && majority_answers(me, &voters, &*transport, lease).await {

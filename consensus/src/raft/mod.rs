@@ -17,4 +17,14 @@ pub(crate) mod stored;
 pub(crate) mod types;
 pub(crate) mod wire;
 
+use openraft::async_runtime::WatchReceiver as _;
+
 pub(crate) type Raft = openraft::Raft<types::Types, machine::StateMachine>;
+
+/// For tasks that sleep until `server_metrics` change. openraft updates `metrics` only after it has woken them, so with those
+/// a new leader could go back to sleep for its whole term.
+pub(crate) fn leads(raft: &Raft) -> bool {
+    let server = raft.server_metrics();
+    let server = server.borrow_watched();
+    server.current_leader == Some(server.id)
+}

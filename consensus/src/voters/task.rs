@@ -7,7 +7,7 @@ use super::{
 use crate::{
     database::{DatabaseError, chain},
     liveness::Liveness,
-    raft::{Raft, applied::AppliedState, types::Types},
+    raft::{Raft, applied::AppliedState, leads, types::Types},
     state::{self, View},
 };
 use openraft::{ChangeMembers, RaftMetrics, async_runtime::WatchReceiver};
@@ -42,19 +42,20 @@ pub(crate) async fn run(voters: Voters) {
     let mut liveness = voters.liveness.clone();
     let mut leaving = voters.leaving.subscribe();
     let mut server = raft.server_metrics();
-    let mut applied = voters.state.watch();
+    let mut setup = voters.state.watch_setup();
     let mut members = Members::default();
     let mut removed = Removed::default();
     loop {
-        let metrics = raft.metrics().borrow_watched().clone();
-        if metrics.current_leader == Some(me) {
+        if leads(raft) {
+            let metrics = raft.metrics().borrow_watched().clone();
             liveness.mark_unchanged();
             leaving.mark_unchanged();
-            let index = applied.borrow_and_update().index;
+            // Entries from before this node led may not be applied yet. Then a removed node could get a vote.
+            let is_current = metrics.current_leader == Some(me) && voters.knows_its_term(&metrics);
+            let index = *setup.borrow_and_update();
             let mut pause = CHECK_INTERVAL;
             match members.at(index, &voters.state).await {
-                // Entries from before this node led may not be applied yet. Then a removed node could get a vote.
-                Ok(_) if !voters.knows_its_term(&metrics) => {}
+                Ok(_) if !is_current => {}
                 Ok(members) => {
                     let mut situation = voters.observe(&metrics, members);
                     situation.lingering = removed.lingering(&situation);
@@ -76,7 +77,7 @@ pub(crate) async fn run(voters: Voters) {
                 changed = server.changed() => if changed.is_err() { return },
                 Ok(()) = liveness.changed() => {}
                 Ok(()) = leaving.changed() => {}
-                Ok(()) = applied.changed() => {}
+                Ok(()) = setup.changed() => {}
                 () = sleep(pause) => {}
             }
             sleep(SETTLE).await;

@@ -13,5 +13,6 @@ mod older_log;
 mod removal;
 mod slow_disk;
 mod slow_line;
+mod slow_metrics;
 mod storage;
 mod writes;
