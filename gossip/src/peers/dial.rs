@@ -111,7 +111,7 @@ pub(super) async fn connection(inner: &Arc<Inner>, to: NodeId) -> Result<quinn::
             Next::Wait(dialling) => dialling,
             Next::Dial(done) => {
                 let dialling = done.subscribe();
-                tokio::spawn(dial_and_note(inner.clone(), to, peer, done));
+                inner.runtime.spawn(dial_and_note(inner.clone(), to, peer, done));
                 dialling
             }
         };

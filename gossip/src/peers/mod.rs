@@ -64,7 +64,10 @@ use std::{
     },
     time::Duration,
 };
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    runtime::Handle,
+    sync::{mpsc, watch},
+};
 use tokio_util::sync::CancellationToken;
 use waifud_model::{digest::Fingerprint, ids::NodeId, level};
 
@@ -74,6 +77,9 @@ const FAREWELL: Duration = Duration::from_millis(500);
 /// Receives gossip messages, each with its sender.
 pub(crate) type GossipInbox = mpsc::Sender<(NodeId, Bytes)>;
 
+/// A service, and the runtime that its streams are served on.
+type Registered = (Arc<dyn Service>, Handle);
+
 /// The endpoint. Clones refer to the same one.
 #[derive(Clone)]
 pub struct Peers {
@@ -82,6 +88,8 @@ pub struct Peers {
 
 struct Inner {
     endpoint: quinn::Endpoint,
+    /// Drives the endpoint, and the connections that it accepts or dials for its pool.
+    runtime: Handle,
     socket: Arc<link::announce::Socket>,
     identity: watch::Receiver<Arc<Identity>>,
     members: Arc<Members>,
@@ -95,7 +103,7 @@ struct Inner {
     is_sparing: AtomicBool,
     /// The history that refusals name.
     history: AtomicU64,
-    services: RwLock<BTreeMap<Protocol, Arc<dyn Service>>>,
+    services: RwLock<BTreeMap<Protocol, Registered>>,
     gossip: RwLock<Option<GossipInbox>>,
     handler: RwLock<Option<Arc<dyn JoinHandler>>>,
     stop: CancellationToken,
@@ -121,6 +129,7 @@ impl Peers {
         let (endpoint, socket) = tls::endpoint(listen, &current, &members)?;
         let inner = Arc::new(Inner {
             endpoint,
+            runtime: Handle::current(),
             socket,
             identity,
             members,
@@ -143,9 +152,12 @@ impl Peers {
         Ok(Self { inner })
     }
 
-    /// Registers the service for streams of `protocol`; it replaces an earlier one.
+    /// Registers the service for streams of `protocol`; it replaces an earlier one. Raft is served on the runtime of the
+    /// endpoint, and all others on that of the caller, if it has one.
     pub fn register(&self, protocol: Protocol, service: Arc<dyn Service>) {
-        self.inner.services.write().unwrap_or_else(PoisonError::into_inner).insert(protocol, service);
+        let callers = Handle::try_current().ok().filter(|_| protocol != Protocol::Raft);
+        let runtime = callers.unwrap_or_else(|| self.inner.runtime.clone());
+        self.inner.services.write().unwrap_or_else(PoisonError::into_inner).insert(protocol, (service, runtime));
     }
 
     /// Allows machines to join through this node from now on.
@@ -366,7 +378,7 @@ impl Inner {
         }
     }
 
-    fn service(&self, protocol: Protocol) -> Option<Arc<dyn Service>> {
+    fn service(&self, protocol: Protocol) -> Option<Registered> {
         self.services.read().unwrap_or_else(PoisonError::into_inner).get(&protocol).cloned()
     }
 

@@ -29,8 +29,7 @@ pub(super) async fn run(inner: Arc<Inner>, node: NodeId, connection: quinn::Conn
             tokio::select! {
                 stream = connection.accept_bi() => match stream {
                     Ok((send, recv)) => {
-                        let (served, serving) = (request(inner.clone(), node, PeerStream { send, recv }), serving.clone());
-                        tokio::spawn(async move { (served.await, drop(serving)) });
+                        tokio::spawn(request(inner.clone(), node, PeerStream { send, recv }, serving.clone()));
                     }
                     Err(error) => break error,
                 },
@@ -71,7 +70,7 @@ pub(super) async fn run_bulk(inner: Arc<Inner>, node: NodeId, connection: quinn:
         if !inner.table().contains_key(&node) {
             return CloseCode::Removed.close(&connection);
         }
-        tokio::spawn(request(inner.clone(), node, PeerStream { send, recv }));
+        tokio::spawn(request(inner.clone(), node, PeerStream { send, recv }, Arc::default()));
     }
 }
 
@@ -81,15 +80,16 @@ async fn first_byte(recv: &mut quinn::RecvStream) -> Option<u8> {
     Some(byte[0])
 }
 
-async fn request(inner: Arc<Inner>, node: NodeId, mut stream: PeerStream) {
+async fn request(inner: Arc<Inner>, node: NodeId, mut stream: PeerStream, serving: Arc<()>) {
     let Some(byte) = first_byte(&mut stream.recv).await else { return refuse(stream, StreamCode::Silent) };
-    let Some((protocol, service)) = Protocol::from_byte(byte).and_then(|p| Some((p, inner.service(p)?))) else {
+    let Some((protocol, (service, runtime))) = Protocol::from_byte(byte).and_then(|p| Some((p, inner.service(p)?)))
+    else {
         tracing::debug!(%node, byte, "refused a stream without a service");
         return refuse(stream, StreamCode::Unserved);
     };
     // Fails only if the stream is already closed, which the service will notice.
     let _ = stream.send.set_priority(protocol.priority());
-    service.serve(node, stream).await;
+    runtime.spawn(async move { (service.serve(node, stream).await, drop(serving)) });
 }
 
 fn refuse(mut stream: PeerStream, code: StreamCode) {

@@ -358,3 +358,17 @@ fn unused_connection_is_closed_but_not_one_with_a_long_request() {
     eventually("the connection is closed", || nodes[&3].peers.acceptance() == Acceptance::Unanswered);
     assert_eq!(nodes[&1].echo(id(3)), echo_of(id(1)));
 }
+
+#[test]
+fn raft_is_served_while_the_other_services_hang() {
+    let cluster = Cluster::new();
+    let nodes = members(&cluster, 1..=2);
+    let never_run = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    for protocol in [Protocol::Raft, Protocol::Image] {
+        let _inside = never_run.enter();
+        nodes[&2].peers.register(protocol, Arc::new(RequestLog::default()));
+    }
+    let call = |protocol, patience| nodes[&1].block(nodes[&1].peers.call(id(2), protocol, Bytes::new(), patience, 100));
+    assert!(matches!(call(Protocol::Image, Duration::from_millis(500)), Err(PeerError::Timeout { .. })));
+    call(Protocol::Raft, DEADLINE).unwrap();
+}

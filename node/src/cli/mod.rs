@@ -17,7 +17,7 @@ use crate::{
     config::{Advertise, Config, LoadError},
     daemon::{self, Hosting},
     facts,
-    host::memory,
+    host::{memory, threads},
 };
 use args::Invocation;
 use clap::ArgMatches;
@@ -26,7 +26,6 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::Path,
     process::ExitCode,
-    time::Duration,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -39,11 +38,6 @@ const FAILED: u8 = 1;
 /// relies on this number.
 const USAGE: u8 = 2;
 
-/// The other cores are for the guests.
-const WORKERS_MAX: usize = 4;
-/// Threads for blocking work take turns, so regular checks keep as many alive as they start within this time.
-const THREADS_LINGER: Duration = Duration::from_millis(2_500);
-
 /// Without `hosting`, this machine can only be a witness.
 pub fn main(hosting: Option<Hosting>) -> ExitCode {
     let matches = args::command().get_matches();
@@ -55,7 +49,8 @@ pub fn main(hosting: Option<Hosting>) -> ExitCode {
         Ok(invocation) => invocation,
         Err(error) => return fail(USAGE, &error),
     };
-    let runtime = match runtime() {
+    memory::limit_heaps();
+    let runtime = match threads::workers() {
         Ok(runtime) => runtime,
         Err(error) => return fail(FAILED, &error),
     };
@@ -66,16 +61,6 @@ pub fn main(hosting: Option<Hosting>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(code(error.as_ref()), error.as_ref()),
     }
-}
-
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    memory::limit_heaps();
-    let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        runtime.worker_threads(workers);
-    }
-    runtime.thread_keep_alive(THREADS_LINGER).enable_all().build()
 }
 
 fn code(error: &(dyn Error + 'static)) -> u8 {

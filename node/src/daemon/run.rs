@@ -30,7 +30,7 @@ use crate::{
     config::Config,
     doctor::{NodeDoctor, Probe},
     facts::{self, Facts},
-    host::{clock, layout::Layout, memory, systemd, watchdog},
+    host::{clock, layout::Layout, memory, systemd, threads::PeerThread, watchdog},
     images::{GossipImagePeers, ImageBlocks, WebImages},
     listeners::{
         https,
@@ -114,6 +114,7 @@ struct LocalNode {
     identity_dir: IdentityDir,
     table: watch::Sender<Arc<PeerTable>>,
     liveness: watch::Sender<Liveness>,
+    thread: PeerThread,
     peers: Peers,
     gossip: Gossip,
     consensus: Handle,
@@ -134,7 +135,8 @@ impl LocalNode {
         let first = membership::read_first_table(&cluster.peers())
             .map_err(|source| RunError::Read { path: cluster.peers(), source })?;
         let (table, in_force) = watch::channel(Arc::new(first));
-        let peers = Peers::bind(config.node.listen, shown, in_force)?;
+        let (thread, listen) = (PeerThread::start().map_err(RunError::Thread)?, config.node.listen);
+        let peers = thread.run(async move { Peers::bind(listen, shown, in_force) }).await?;
         peers
             .remember_addresses(cluster.addresses())
             .map_err(|source| RunError::Read { path: cluster.addresses(), source })?;
@@ -147,7 +149,7 @@ impl LocalNode {
             ..Timing::default()
         };
         settings.voters = VoterRule { replace_dead_after: config.cluster.replace_dead_after };
-        let consensus = Handle::start(settings, Arc::new(RaftLink::new(peers.clone())), alive).await?;
+        let consensus = thread.run(Handle::start(settings, Arc::new(RaftLink::new(peers.clone())), alive)).await?;
 
         if let Some(behind) = clock::behind(consensus.applied().borrow().at) {
             tracing::error!(
@@ -169,9 +171,9 @@ impl LocalNode {
         };
         let gossip_config =
             GossipConfig { generation_file: cluster.gossip_generation(), interval: config.cluster.gossip_interval };
-        let gossip = Gossip::start(peers.clone(), gossip_config).await?;
+        let gossip = thread.run(Gossip::start(peers.clone(), gossip_config)).await?;
         let vms = VmService::new(config, me, name.clone(), consensus.clone(), Arc::new(Restic));
-        Ok(Self { me, name, identity, identity_dir, table, liveness, peers, gossip, consensus, vms, hosting })
+        Ok(Self { me, name, identity, identity_dir, table, liveness, thread, peers, gossip, consensus, vms, hosting })
     }
 
     /// Starts all background tasks, serves clients, and returns on `stop`.
@@ -263,7 +265,8 @@ impl LocalNode {
         let socket = LocalSocket::bind(&config.api.socket, config.api.socket_group.as_deref())?;
         tracker.spawn(socket.serve(self.me, router.clone(), stop.clone()));
         systemd::ready();
-        tracker.spawn(watchdog::maintain(config.api.socket.clone(), systemd::alive, stop.clone()));
+        // The workers answer its requests, so it also notices if they hang.
+        tracker.spawn_on(watchdog::maintain(config.api.socket.clone(), systemd::alive, stop.clone()), &self.thread.0);
         tracing::info!(node = %self.me, name = %self.name, socket = %config.api.socket.display(), "waifud serves");
 
         let Some((cluster, record)) = self.wait_for_record(&mut known, stop).await? else { return Ok(()) };

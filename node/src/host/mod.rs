@@ -1,8 +1,9 @@
-//! This machine: its clock, its randomness, the paths in its data directory, and its service manager.
+//! This machine: its clock, its randomness, its threads, the paths in its data directory, and its service manager.
 
 pub(crate) mod clock;
 pub(crate) mod layout;
 pub(crate) mod memory;
 pub(crate) mod random;
 pub(crate) mod systemd;
+pub(crate) mod threads;
 pub(crate) mod watchdog;

@@ -64,6 +64,8 @@ pub enum RunError {
     Facts(#[from] FactsError),
     #[error("cannot listen for peers; another program may use the port: change [node] listen")]
     Bind(#[from] BindError),
+    #[error("a thread could not start")]
+    Thread(#[source] io::Error),
     #[error("gossip could not start")]
     Gossip(#[from] GossipError),
     #[error("the replicated state cannot be opened. If its files are damaged: {MEND}. The cause")]
