@@ -7,7 +7,7 @@
 
 use super::task::Shared;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 use waifud_model::{ids::VmId, observed::Sighting};
 
 /// How often guests are checked that have just started: a user may be waiting for them.
@@ -31,6 +31,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let fresh = partly_seen.keys().filter(|vm| *fresh_until.entry(**vm).or_insert(now + FRESH) > now).count();
         let patient = now >= patient_at && !shared.statuses.running().is_empty();
         if fresh == 0 && !patient {
+            let until = if patient_at > now { patient_at } else { now + PATIENT };
+            timeout_at(until, shared.statuses.state_changed.notified()).await.unwrap_or_default();
             continue;
         }
         if patient {

@@ -16,6 +16,7 @@
 //! ```
 
 mod backoff;
+mod burst;
 mod disk_jobs;
 mod domain_spec;
 mod execute;

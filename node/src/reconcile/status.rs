@@ -10,6 +10,7 @@ use std::{
     sync::{Arc, Mutex},
     time::Duration,
 };
+use tokio::sync::Notify;
 use waifud_common::clock::Clock;
 use waifud_common::mutex::lock;
 use waifud_model::{
@@ -116,11 +117,13 @@ pub(super) struct Statuses {
     vms: Mutex<BTreeMap<VmId, VmStatus>>,
     observations: Arc<dyn Observations>,
     clock: Arc<dyn Clock>,
+    /// Tells the guest probe that a VM's state has changed.
+    pub(super) state_changed: Notify,
 }
 
 impl Statuses {
     pub(super) fn new(observations: Arc<dyn Observations>, clock: Arc<dyn Clock>) -> Self {
-        Self { vms: Mutex::default(), observations, clock }
+        Self { vms: Mutex::default(), observations, clock, state_changed: Notify::new() }
     }
 
     pub(super) fn get(&self, vm: VmId) -> Option<VmStatus> {
@@ -158,6 +161,7 @@ impl Statuses {
         if !goes_on {
             // An adopted guest may have been running for a long time without being asked for its address.
             status.last_seen = LastSeen::None(self.clock.now());
+            self.state_changed.notify_one();
         }
         if before != Some(now) {
             status.observation = now;

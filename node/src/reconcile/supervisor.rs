@@ -2,6 +2,7 @@
 //! decisions about a VM.
 
 use super::{
+    burst::Burst,
     execute::Executor,
     guest_probe,
     ports::Proposer,
@@ -20,7 +21,10 @@ use tokio::{
     time::{Instant, MissedTickBehavior},
 };
 use tokio_util::sync::CancellationToken;
-use waifud_model::ids::VmId;
+use waifud_model::{
+    ids::{Generation, VmId},
+    vm::{Desired, Vm},
+};
 
 /// The delay before the replica is read again after an error.
 const READ_AGAIN: Duration = Duration::from_secs(1);
@@ -49,6 +53,7 @@ pub(super) struct Supervisor {
     read_at: Option<Instant>,
     /// The earliest time for the next read.
     pause_until: Instant,
+    burst: Option<Burst>,
 }
 
 impl Supervisor {
@@ -61,6 +66,7 @@ impl Supervisor {
             informed: false,
             read_at: Some(now),
             pause_until: now,
+            burst: None,
             listings: JoinSet::new(),
         }
     }
@@ -140,8 +146,6 @@ impl Supervisor {
                 return;
             }
         };
-        self.read_at = None;
-        self.informed = true;
         self.shared
             .executor
             .reserved
@@ -153,7 +157,13 @@ impl Supervisor {
         for id in unwanted {
             self.set_target(id, Target::Absent);
         }
-        for desired in desired {
+        let is_new = |vm: &Vm| self.informed && vm.generation == Generation::FIRST && !self.tasks.contains_key(&vm.id);
+        let (patient, urgent): (Vec<_>, Vec<_>) =
+            desired.into_iter().partition(|one| is_new(&one.vm) && one.vm.desired == Desired::Stopped);
+        self.burst = Burst::next(self.burst, patient.len(), Instant::now());
+        self.read_at = self.burst.map(|burst| burst.ends);
+        self.informed = true;
+        for desired in urgent.into_iter().chain(if self.burst.is_some() { Vec::new() } else { patient }) {
             self.set_target(desired.vm.id, Target::Present(desired));
         }
     }
@@ -215,7 +225,8 @@ impl Supervisor {
                 }
             }
         }
-        if !self.informed {
+        // A VM that waits for the end of a burst has no task either.
+        if !self.informed || self.burst.is_some() {
             return;
         }
         let domains = listing.domains.iter().flat_map(BTreeMap::keys);

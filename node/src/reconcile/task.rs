@@ -105,7 +105,8 @@ impl Task {
 
     /// Runs until the VM is not assigned to this node and nothing of it is left here.
     pub(super) async fn run(mut self) -> VmId {
-        while let ControlFlow::Continue(wait) = self.pass().await {
+        // Boxed, so that a task at rest does not keep the memory of a pass.
+        while let ControlFlow::Continue(wait) = Box::pin(self.pass()).await {
             let open = match wait {
                 Wait::No => continue,
                 Wait::Rest(time) => tokio::select! {

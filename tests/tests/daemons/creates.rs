@@ -4,7 +4,7 @@ use super::support::{key, small, three_with_template};
 use anyhow::Result;
 use std::collections::BTreeSet;
 use tokio::task::JoinSet;
-use waifud_api::{client::ClientError, problem::ProblemCode};
+use waifud_api::{client::ClientError, migration::MigrateQuery, problem::ProblemCode};
 use waifud_tests::cluster::{Cluster, SOON, wait};
 
 const CREATES: usize = 100;
@@ -83,7 +83,21 @@ async fn creates_through_different_nodes_agree() -> Result<()> {
     let cluster = three_with_template().await?;
     all_nodes_return_the_same_vm_list(&cluster).await?;
     concurrent_creates_with_one_name_yield_one_vm(&cluster).await?;
-    idempotency_key_of_another_request_is_rejected(&cluster).await
+    idempotency_key_of_another_request_is_rejected(&cluster).await?;
+    plan_of_a_move_waits_for_new_disks(&cluster).await
+}
+
+async fn plan_of_a_move_waits_for_new_disks(cluster: &Cluster) -> Result<()> {
+    let (client, mut creates) = (cluster.client(1), JoinSet::new());
+    for n in 0..8 {
+        let (client, mut request) = (cluster.client(1), small(&format!("burst-{n}")));
+        request.node = Some("n1".parse()?);
+        creates.spawn(async move { client.create_vm(&request, &key(&format!("burst-{n}"))).await });
+    }
+    let last = creates.join_all().await.pop().expect("there are eight")?.value.vm;
+    let plan = client.migrate_vm(&last.name, &MigrateQuery { dry_run: true, ..MigrateQuery::default() }).await?;
+    assert_eq!(plan.value.mode, "stopped");
+    Ok(())
 }
 
 async fn concurrent_creates_with_one_name_yield_one_vm(cluster: &Cluster) -> Result<()> {

@@ -13,6 +13,7 @@ use crate::{
     },
 };
 use async_trait::async_trait;
+use futures::StreamExt as _;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     iter,
@@ -44,6 +45,8 @@ use waifud_web::ports::{self, OwnerDetails, PowerError};
 
 /// Time limit for checking whether a VM was really deleted. Only a clean-up waits for the answer.
 const FATE_WITHIN: Duration = Duration::from_secs(5);
+/// Each takes a thread while it is synced.
+const NOTES_AT_ONCE: usize = 8;
 
 /// How long a node that has just started waits for a leader before it acts on its own replica: a VM that was deleted in the meantime must
 /// not be started again. After this time it continues, unless the other members [object](CopyCheck).
@@ -192,7 +195,7 @@ impl Intent for ReplicaIntent {
         let read = read.await.map_err(|error| IntentError::Unreadable(error.to_string()))?;
         let (desired, due) = read.ok_or(IntentError::NotReady)?;
         if let Some(notes) = &self.notes {
-            futures::future::join_all(due.into_iter().map(|note| notes.store(note))).await;
+            futures::stream::iter(due).for_each_concurrent(NOTES_AT_ONCE, |note| notes.store(note)).await;
         }
         Ok(desired.into_iter().map(|desired| Arc::new(self.overrides.apply_to(desired))).collect())
     }

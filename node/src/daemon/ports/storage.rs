@@ -4,7 +4,10 @@ use crate::jobs::{JobError, Jobs, Migrator, SAFETY_KEPT_FOR, why_undeletable};
 use async_trait::async_trait;
 use futures::TryStreamExt as _;
 use std::{collections::BTreeMap, fs::File, sync::Arc, time::Duration};
-use tokio::sync::SetOnce;
+use tokio::{
+    sync::SetOnce,
+    time::{Instant, sleep},
+};
 use tokio_util::io::ReaderStream;
 use waifud_api::{
     domain::OutsideDisk,
@@ -23,7 +26,9 @@ use waifud_model::{
 };
 use waifud_storage::{
     images::FileFormat,
-    volumes::{DiskImportError, IncomingBlock, IncomingDisk, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which},
+    volumes::{
+        DiskImportError, Disks, IncomingBlock, IncomingDisk, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which,
+    },
 };
 use waifud_tasks::Task;
 use waifud_web::ports::{
@@ -32,6 +37,8 @@ use waifud_web::ports::{
 
 /// How long a request waits for a node that has just started or joined.
 const READY_WITHIN: Duration = Duration::from_secs(3);
+/// How long the plan of a move waits for disks that are not made yet.
+const MADE_WITHIN: Duration = Duration::from_secs(10);
 /// The size of the pieces in which an exported disk is read.
 const PIECE: usize = 1 << 20;
 
@@ -228,7 +235,16 @@ impl Storage for NodeStorage {
     }
 
     async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey, StorageError> {
-        self.migrator().await?.survey(vm, migration, measure).await.map_err(failed)
+        let (migrator, until) = (self.migrator().await?, Instant::now() + MADE_WITHIN);
+        while Instant::now() < until {
+            let survey = migrator.survey(vm, migration, measure).await;
+            let lacks_disk = matches!(survey, Err(JobError::Volume(VolumeError::NoDisk(_))));
+            if !lacks_disk || migrator.jobs.pools.missing(vm.id).await.map_err(failed)? != Disks::default() {
+                return survey.map_err(failed);
+            }
+            sleep(MADE_WITHIN / 50).await;
+        }
+        Err(failed(JobError::NotReady))
     }
 
     async fn replica_point(&self, vm: &Vm, claim: bool) -> Result<Option<Point>, StorageError> {

@@ -110,3 +110,24 @@ async fn half_done_change_is_not_shown_as_done() {
     world.until("the hold", || world.reconciler().status(vm).is_some_and(|status| status.hold.is_some())).await;
     assert_eq!(world.observation(vm).unwrap().generation, Generation(1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn burst_delays_only_its_stopped_vms_and_not_for_long() {
+    let world = World::start();
+    let stopped = |number| world.add_with(number, |vm| vm.desired = Desired::Stopped);
+    world.seen(stopped(1), VmState::Stopped, 1).await;
+    let [first, started, mut last, ..] = [2, 3, 4, 5, 6].map(stopped);
+    for number in 10..40 {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        last = stopped(number);
+        match number {
+            12 => world.set_power(started, Desired::Running),
+            14 => assert_eq!([first, started].map(|vm| world.hypervisor.state(vm).is_some()), [false, true]),
+            _ => {}
+        }
+    }
+    assert!(world.hypervisor.state(first).is_some());
+    world.seen(last, VmState::Stopped, 1).await;
+    // No later change ends this one.
+    world.seen([50, 51, 52, 53].map(stopped)[0], VmState::Stopped, 1).await;
+}
