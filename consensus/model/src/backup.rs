@@ -166,6 +166,11 @@ pub struct Proof {
 }
 
 impl Proof {
+    /// Whether the backup [`DIFFERS`], perhaps beside other damage.
+    pub fn differs(&self) -> bool {
+        self.damage.as_ref().is_some_and(|damage| damage.ends_with(DIFFERS))
+    }
+
     /// When this backup or an expired one before it was last verified.
     pub fn last_verified(&self) -> Option<Timestamp> {
         self.verified_at.max(self.earlier_verified_at).filter(|_| self.damage.is_none())

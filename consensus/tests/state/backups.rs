@@ -189,11 +189,13 @@ fn last_intact_backup_never_expires() {
 
 #[test]
 fn passed_check_clears_damage_but_not_a_difference_from_the_disk() {
-    let mut bench = bench();
-    bench.by(node(0), Command::RaiseFeatureLevel(3)).unwrap();
-    by_node(&mut bench, 0, BackupCommand::Sync { target: nas(), found: vec![backup(1)], gone: vec![] }).unwrap();
     for passed in [Verdict::Verified, Verdict::Booted] {
-        for (why, stays) in [("a pack is missing", None), (DIFFERS, Some(DIFFERS))] {
+        let mut bench = bench();
+        bench.by(node(0), Command::RaiseFeatureLevel(3)).unwrap();
+        by_node(&mut bench, 0, BackupCommand::Sync { target: nas(), found: vec![backup(1)], gone: vec![] }).unwrap();
+        for (why, stays) in
+            [("a pack is missing", None), (DIFFERS, Some(DIFFERS)), ("another pack is missing", Some(DIFFERS))]
+        {
             for verdict in [Verdict::Damaged(why.to_owned()), passed.clone()] {
                 by_node(&mut bench, 0, BackupCommand::Verify(id(1), verdict)).unwrap();
             }

@@ -85,11 +85,15 @@ impl Backups {
 
     /// Records a passed check, which clears the backup's damage. No check can show why a backup [`DIFFERS`], so that stays.
     pub(super) async fn note_proof(&self, id: Sha256, verdict: Verdict) -> Result<()> {
-        let now = self.node.consensus.read(move |view| view.backup(id)).await?;
-        if now.is_some_and(|now| now.proof.damage.as_deref() == Some(DIFFERS)) {
+        let proof =
+            self.node.consensus.read(move |view| view.backup(id)).await?.map(|now| now.proof).unwrap_or_default();
+        if proof.damage.as_deref() != Some(DIFFERS) {
+            self.propose(BackupCommand::Verify(id, verdict)).await?;
+        }
+        if proof.differs() {
             return Err(BackupError::Damaged(format!("the backup can be restored, but {DIFFERS}")).into());
         }
-        self.propose(BackupCommand::Verify(id, verdict)).await
+        Ok(())
     }
 
     /// Leaves the note, whether it succeeds or not.

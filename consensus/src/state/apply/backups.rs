@@ -11,7 +11,7 @@ use super::{
     vms::{self, subject},
 };
 use waifud_model::{
-    backup::{Backup, BackupCommand, DIFFERS, FailedBackup, RestoreVm, Verdict, short_id},
+    backup::{Backup, BackupCommand, DIFFERS, FailedBackup, RestoreVm, VANISHED, Verdict, short_id},
     command::Reply,
     digest::Sha256,
     event::{EventKind, Subject},
@@ -153,12 +153,15 @@ fn verify(work: &mut Work<'_>, id: Sha256, verdict: &Verdict) -> Result<Reply, S
     let mut backup = rules::find(work.view, id)?;
     let name = event_text(&backup);
     let proof = &mut backup.proof;
+    // No check can show why it differs, so that outlasts the verdicts of checks.
+    let differs = work.level >= level::THIRD && proof.differs();
     let changes = if let Verdict::Damaged(why) = verdict {
-        Changes::none().text("backup_failed", &format!("{name} is damaged: {}", proof.damage.insert(cut(why))))
+        let is_further = differs && ![DIFFERS, VANISHED].contains(&why.as_str());
+        let why = if is_further { format!("{}. Also, {DIFFERS}", cut(why)) } else { cut(why) };
+        Changes::none().text("backup_failed", &format!("{name} is damaged: {}", proof.damage.insert(why)))
     } else {
         let has_booted = *verdict == Verdict::Booted;
-        // The check may have begun before this mark was set.
-        proof.damage.take_if(|why| work.level < level::THIRD || why != DIFFERS);
+        proof.damage = differs.then(|| DIFFERS.to_owned());
         proof.verified_at = Some(work.now);
         proof.booted_at = has_booted.then_some(work.now).or(proof.booted_at);
         Changes::none().set("backup", format_args!("{name}: {}", if has_booted { "booted" } else { "verified" }))
