@@ -278,7 +278,7 @@ async fn create(context: &Context, vm: Option<&VmName>, query: &BackupQuery) -> 
     let detail = format!("{} in {}, {} new{unfrozen}", backup.short_id(), backup.target, backup.added);
     phase.done(&format!("{what} is backed up"), &detail);
     if let Some(vm) = vm {
-        super::left_out::warn(context, vm).await?;
+        super::left_out::warn(context, vm).await;
     }
     Ok(vec![backup])
 }

@@ -209,7 +209,7 @@ async fn create(
         (true, false) => "not frozen by a guest agent, so like a power cut",
     };
     clock.done(&format!("{vm}@{} is taken", snapshot.name), detail);
-    super::left_out::warn(context, vm).await?;
+    super::left_out::warn(context, vm).await;
     if !note.is_empty() {
         snapshot = wait::job(context, context.client.note_snapshot(vm, &snapshot.name, note)).await?;
     }

@@ -430,3 +430,20 @@ async fn closed_pipe_is_not_a_failure() {
     let ended: crate::fake::Ended = child.wait_with_output().await.unwrap().into();
     assert_eq!((ended.code, ended.err.as_str()), (0, ""));
 }
+
+#[tokio::test]
+async fn backup_succeeds_if_its_vm_is_renamed_meanwhile() {
+    let made = AtomicUsize::new(0);
+    let fake = Fake::serve(move |line, _| {
+        if line.starts_with("POST") {
+            made.fetch_add(1, Ordering::Relaxed);
+            return ok(json!({
+                "id": "a".repeat(64), "target": "nas", "vm": "db", "former": false, "node": "n1", "scheduled": false,
+                "created_at": "2026-03-01T12:00:00Z", "guest": "off", "disks": {}, "size": 0, "added": 0, "deleting": false
+            }));
+        }
+        if made.load(Ordering::Relaxed) == 0 { ok(vm("db", "stopped")) } else { refuse(ProblemCode::NoSuchVm) }
+    });
+    let ended = fake.run(&["backup", "create", "db"]).await;
+    assert!(ended.code == 0 && ended.err.contains("warning: could not check"), "{}", ended.err);
+}

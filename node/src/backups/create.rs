@@ -177,6 +177,7 @@ impl Backups {
 
     /// Proposes the records that the cluster lacks. Returns whether it has all now.
     pub(super) async fn record_all(&self) -> bool {
+        let _alone = self.recording.lock().await;
         let waiting = lock(&self.unrecorded).clone();
         for backup in waiting {
             match self.propose(BackupCommand::Record(Box::new(backup.clone()))).await {

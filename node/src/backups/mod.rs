@@ -120,6 +120,8 @@ pub(crate) struct Backups {
     targets: targets::Targets,
     /// Complete backups that the cluster has not recorded yet. After a restart, the daily comparison finds them.
     unrecorded: Mutex<Vec<Backup>>,
+    /// Held while they are proposed, because each proposal adds an event.
+    recording: tokio::sync::Mutex<()>,
     /// What an earlier daemon left in [`Node::unfinished`].
     leftovers: Mutex<Vec<VmId>>,
     all_attempts: Mutex<upkeep::AllAttempts>,
@@ -135,6 +137,7 @@ impl Backups {
             node,
             targets: Default::default(),
             unrecorded: Mutex::default(),
+            recording: Default::default(),
             leftovers,
             all_attempts: Mutex::default(),
             pace: pace::Pace::default(),

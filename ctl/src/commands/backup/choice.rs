@@ -84,7 +84,12 @@ impl Choice {
                 let guess = nearest(word, names).map(|name| format!("; did you mean \"{name}\"?")).unwrap_or_default();
                 return Err(missing(format!("there is no backup of {word}{guess}")));
             }
-            Some(id) if is_id(id) => return by_id(own.into_iter(), id),
+            Some(id) if is_id(id) => {
+                return by_id(own.into_iter(), id).map_err(|failure| match by_id(all.iter(), id) {
+                    Ok(_) => missing(format!("backup {id} is not one of {word}; name it by its id alone")),
+                    Err(_) => failure,
+                });
+            }
             None | Some(LATEST) => None,
             Some(text) => match time::moment(text, time::now()) {
                 Ok(Since::Time(until)) => Some(until),
@@ -142,10 +147,12 @@ mod tests {
             backup('b', 2, &json!({})),
             backup('c', 3, &json!({ "damage": "a pack is missing" })),
             backup('d', 4, &json!({ "former": true })),
+            backup('e', 5, &json!({ "vm": "renamed" })),
         ];
         let found = |text: &str| {
             text.parse::<Choice>().unwrap().among(&all).map(|backup| backup.short_id()).map_err(|e| e.to_string())
         };
+        assert!(found("db@eeeeeeee").unwrap_err().contains("is not one of db"));
         for (text, id) in [
             ("db", "b"),
             ("db@latest", "b"),
