@@ -27,8 +27,9 @@ use waifud_model::ids::NodeId;
 pub const KEY: &str = "node/moved";
 /// Stands for a missing address: the member sends gossip, but cannot be reached anywhere.
 const NOWHERE: &str = "-";
-/// The delay of the first announcement after the start. By then, members that have not moved have answered.
-const FIRST: Duration = Duration::from_secs(2);
+/// The delay of the first announcement, for every so many members. By then, those that have not moved have been heard. Every
+/// member answers with a handshake, so a needless announcement would add to the load that has delayed their gossip.
+const FIRST: (Duration, usize) = (Duration::from_secs(2), 3);
 /// The longest pause between two announcements, for a node whose peers are off for weeks.
 const LONGEST: Duration = Duration::from_secs(60);
 
@@ -58,8 +59,7 @@ pub async fn maintain(
 async fn share(peers: &Peers, gossip: &Gossip, around: impl Fn(&PeerTable) -> Vec<SocketAddr> + Send) {
     let (mut observed_addresses, mut observations, mut members) =
         (peers.observed_addresses(), gossip.observations(), gossip.members());
-    let (mut pause, mut known) = (FIRST, BTreeSet::new());
-    let mut announce_at = Instant::now() + pause;
+    let (mut next, mut known) = (NextAnnouncement::default(), BTreeSet::new());
     loop {
         let moved = observed_addresses.borrow_and_update().clone();
         if let Err(error) = gossip.publish(KEY, to_text(&moved)) {
@@ -73,23 +73,32 @@ async fn share(peers: &Peers, gossip: &Gossip, around: impl Fn(&PeerTable) -> Ve
         }
         known = reports;
         let alone = !hears_majority(&members.borrow_and_update());
-        if !alone {
-            pause = FIRST;
-        } else if Instant::now() >= announce_at {
-            let table = peers.table().borrow().clone();
+        let table = peers.table().borrow().clone();
+        if next.is_due(alone, table.len(), Instant::now()) {
             let targets = around(&table);
             tracing::debug!(?targets, "no contact to a majority of the nodes; announcing this one");
             peers.announce(&targets);
-            pause = (pause * 2).min(LONGEST);
-            announce_at = Instant::now() + pause;
         }
         tokio::select! {
-            () = sleep_until(announce_at), if alone => {}
+            () = sleep_until(next.0.map_or_else(Instant::now, |(at, _)| at)), if alone => {}
             Ok(()) = observed_addresses.changed() => {}
             Ok(()) = observations.changed() => {}
             Ok(()) = members.changed() => {}
             else => return,
         }
+    }
+}
+
+/// Its time, and the pause before it. None while a majority is heard.
+#[derive(Default)]
+struct NextAnnouncement(Option<(Instant, Duration)>);
+
+impl NextAnnouncement {
+    fn is_due(&mut self, alone: bool, members: usize, now: Instant) -> bool {
+        let after = |pause: Duration| (now + pause.min(LONGEST), pause.min(LONGEST));
+        let (at, pause) = self.0.unwrap_or_else(|| after(FIRST.0 * (members / FIRST.1).max(1) as u32));
+        self.0 = alone.then(|| if at <= now { after(pause * 2) } else { (at, pause) });
+        alone && at <= now
     }
 }
 
@@ -171,6 +180,18 @@ mod tests {
 
     fn at(host: u8) -> SocketAddr {
         ([10, 0, 0, host], 7443).into()
+    }
+
+    #[test]
+    fn node_among_many_waits_longer_before_it_announces_itself() {
+        let seconds = |members, alone: std::ops::Range<u64>| {
+            let (mut next, start) = (NextAnnouncement::default(), Instant::now());
+            let is_due = |at: &u64| next.is_due(alone.contains(at), members, start + Duration::from_secs(*at));
+            (0..200).filter(is_due).collect::<Vec<_>>()
+        };
+        assert_eq!(seconds(2, 0..200), [2, 6, 14, 30, 62, 122, 182]);
+        assert_eq!(seconds(100, 0..130), [60, 120]);
+        assert!(seconds(100, 100..130).is_empty(), "the wait begins when the majority is lost");
     }
 
     #[test]

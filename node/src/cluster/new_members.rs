@@ -1,7 +1,7 @@
 //! Finds members that joined while this node was off.
 //!
 //! A node that returns only knows the members from before it stopped. If one that joined since is the leader, this node refuses it and
-//! never receives the log that would introduce it. So when a node with a certificate of the cluster's CA is refused, this node asks the
+//! never receives the log that would introduce it. So when a node with a certificate of the cluster's CA is refused, this node asks some
 //! members that it knows for the current list, over their authenticated links. Such a certificate alone must not be enough: removed nodes
 //! keep theirs, and they had access to the CA's key. A refused certificate of an unknown CA causes the same question,
 //! because the cluster may have replaced its CA.
@@ -13,13 +13,14 @@
 
 use super::{
     history::{EPOCH, NO_EPOCH},
-    membership,
+    keys, membership,
     peer_http::PeerForwarder,
 };
 use axum::body::Body;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use http::Request;
 use std::{
+    cmp::Reverse,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -30,8 +31,10 @@ use waifud_gossip::{Peer, PeerTable, membership::Gossip, peers::Peers};
 use waifud_model::{command::Actor, ids::NodeId, scope::Scope, token::Role};
 use waifud_web::{caller::Caller, ports::Forwarder as _};
 
-/// Delay before asking. A replica that is only a moment behind learns of a new member by itself.
-const SETTLE: Duration = Duration::from_millis(300);
+/// Delay before asking, for every so many members. A replica that is only a batch of entries behind learns of a new member by itself.
+const SETTLE: (Duration, usize) = (Duration::from_millis(300), 8);
+/// The most members to ask. Many nodes may refuse the same one, and their questions would connect all pairs.
+const ASKED: usize = 4;
 /// How often to check for the file of `waifud join`, and how long the file is valid.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 const VOUCHED: Duration = Duration::from_secs(60 * 60);
@@ -64,7 +67,8 @@ pub(crate) async fn search(gossip: Gossip, file: PathBuf, stop: CancellationToke
                 },
                 () = peers.refused_unknown_ca() => true,
             };
-            tokio::time::sleep(SETTLE).await;
+            let members = peers.table().borrow().len();
+            tokio::time::sleep(SETTLE.0 * members.div_ceil(SETTLE.1) as u32).await;
             if unknown_nodes.borrow_and_update().is_empty() && !has_unknown_ca {
                 continue;
             }
@@ -133,11 +137,14 @@ async fn newest(gossip: &Gossip) -> Option<PeerTable> {
     let history = |node: &NodeId| observations.get(node).and_then(|seen| seen.get(EPOCH)).unwrap_or("0");
     let own = history(&peers.me());
     let table = peers.table().borrow().clone();
-    let asked = table
-        .keys()
-        .filter(|id| **id != peers.me() && (own == NO_EPOCH || history(id) == own))
-        .map(|id| timeout(ANSWER, ask(peers, *id)));
-    let mut asked: FuturesUnordered<_> = asked.collect();
+    let (members, failures) = (gossip.members().borrow().clone(), peers.failures().borrow().clone());
+    let progress = |id: &NodeId| {
+        members.get(id).filter(|member| member.alive && !failures.contains_key(id))?;
+        observations.get(id)?.get(keys::APPLIED)?.parse().ok()
+    };
+    let others = table.keys().filter(|id| **id != peers.me() && (own == NO_EPOCH || history(id) == own));
+    let asked = furthest(others.map(|id| (*id, progress(id))).collect());
+    let mut asked: FuturesUnordered<_> = asked.map(|id| timeout(ANSWER, ask(peers, id))).collect();
     let mut best: Option<(u64, Vec<Node>)> = None;
     while let Some(answer) = asked.next().await {
         match answer {
@@ -157,6 +164,15 @@ async fn newest(gossip: &Gossip) -> Option<PeerTable> {
         }
     }
     Some(members)
+}
+
+/// The members to ask, of these with the progress that they report. If none is heard, any may be the one that answers.
+fn furthest(mut members: Vec<(NodeId, Option<u64>)>) -> impl Iterator<Item = NodeId> {
+    members.sort_by_key(|(_, applied)| Reverse(*applied));
+    if matches!(members[..], [(_, Some(_)), ..]) {
+        members.truncate(ASKED);
+    }
+    members.into_iter().map(|(id, _)| id)
 }
 
 /// How far `member` has applied the log, and the nodes in its state.
@@ -179,4 +195,19 @@ async fn peer(peers: &Peers, table: &PeerTable, node: Node) -> Option<Peer> {
         None => peers.key_at(node.id, node.address).await?,
     };
     Some(Peer { name: node.name, addr: node.address, fingerprint })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_members_are_asked_unless_none_is_heard() {
+        let asked = |heard| {
+            let members = (1..=100).map(|n| (NodeId::from_random(n), (n <= heard).then_some(n)));
+            furthest(members.collect()).map(NodeId::get).collect::<Vec<_>>()
+        };
+        assert_eq!(asked(50), [50, 49, 48, 47]);
+        assert_eq!(asked(0).len(), 100);
+    }
 }

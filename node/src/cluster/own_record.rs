@@ -182,7 +182,8 @@ pub(crate) async fn publish_progress(consensus: Handle, gossip: Gossip, periodic
     let round = async move || {
         let Applied { index, level, .. } = *consensus.applied().borrow();
         gossip.peers().note_applied(index);
-        gossip.peers().note_level(level);
+        // A node without a state needs its CPU to get one, and nothing is lost if a released node takes it for dead.
+        gossip.peers().note_level(if index == 0 { level::NEWEST } else { level });
         gossip.publish_slowly(APPLIED, index.to_string())?;
         Ok(Next::WhenWoken)
     };
