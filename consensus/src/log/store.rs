@@ -105,6 +105,7 @@ impl LogStore {
     }
 
     pub(crate) fn release_memory(&self) {
+        self.memory().tail.shrink();
         self.readers.close();
         self.writer.release_memory();
     }

@@ -11,6 +11,8 @@ use std::{collections::VecDeque, ops::Range};
 const BYTES: usize = 8 << 20;
 /// … and fewer than this. Followers that lag further behind get their entries from the disk.
 const ENTRIES: usize = 4096;
+/// So many remain when memory is released.
+const ENTRIES_AT_REST: usize = 16;
 
 /// Consecutive entries, up to the last of the log.
 #[derive(Debug, Default)]
@@ -38,9 +40,18 @@ impl Tail {
         // If another entry has this index, the old one was truncated while it was being written.
         if self.entries.get(place).map(RaftEntry::log_id) == Some(*id) {
             self.durable = self.durable.max(place + 1);
-            while self.durable > 0 && (self.bytes > BYTES || self.entries.len() > ENTRIES) {
-                self.drop_first();
-            }
+            self.limit_to(ENTRIES);
+        }
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.limit_to(ENTRIES_AT_REST);
+        self.entries.shrink_to_fit();
+    }
+
+    fn limit_to(&mut self, entries: usize) {
+        while self.durable > 0 && (self.bytes > BYTES || self.entries.len() > entries) {
+            self.drop_first();
         }
     }
 
@@ -119,6 +130,16 @@ mod tests {
 
     fn indexes(tail: &Tail, range: Range<u64>) -> Vec<u64> {
         tail.read(&range).iter().map(RaftEntry::index).collect()
+    }
+
+    #[test]
+    fn shrinking_keeps_what_is_not_on_disk() {
+        let mut tail = tail(0..100);
+        for (durable, first) in [(9, 10), (99, 84)] {
+            tail.durable(&entry(1, durable, 0).log_id);
+            tail.shrink();
+            assert_eq!(tail.first(), Some(first));
+        }
     }
 
     #[test]

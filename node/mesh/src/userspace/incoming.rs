@@ -31,7 +31,7 @@ pub(super) struct Incoming {
 impl Incoming {
     pub(super) fn new(mtu: u16) -> Self {
         let longest = usize::from(mtu).max(2048) + LONGEST_HANDSHAKE;
-        Self { received: Received::new(), writes: Writes::new(), scratch: vec![0; longest], longest }
+        Self { received: Received::new(), writes: Writes::default(), scratch: vec![0; longest], longest }
     }
 
     /// Processes the datagrams that the socket currently has. Fails only if the TUN device no longer exists.

@@ -115,7 +115,7 @@ fn keep_alive(session: &mut Session, udp: &Udp) -> bool {
 
 /// Forwards the metadata service's replies to the interface, until the service or the device no longer exists.
 pub(super) async fn answers(plane: Arc<Plane>, mut channels: ServiceChannels) -> io::Result<()> {
-    let mut writes = Writes::new();
+    let mut writes = Writes::default();
     let mut packets = Vec::new();
     while channels.from_service.recv_many(&mut packets, PACKETS_WAITING).await > 0 {
         for packet in packets.drain(..) {

@@ -80,29 +80,26 @@ impl Reads {
 }
 
 /// Packets that will be written together. Consecutive packets of one TCP stream are merged into a large one.
+///
+/// Its buffers are allocated at their first use, because even empty ones take 1.5 MiB.
+#[derive(Default)]
 pub(super) struct Writes {
     packets: Vec<Vec<u8>>,
     used: usize,
-    merged: GROTable,
+    merged: Option<GROTable>,
 }
 
 impl Writes {
-    pub(super) fn new() -> Self {
-        Self {
-            // Each has capacity for a complete merged packet; the kernel provides memory only for pages that are
-            // written.
-            packets: (0..WRITES).map(|_| Vec::with_capacity(2 * HEADROOM + usize::from(u16::MAX))).collect(),
-            used: 0,
-            merged: GROTable::new(),
-        }
-    }
-
     pub(super) fn is_full(&self) -> bool {
-        self.used == self.packets.len()
+        self.used == WRITES
     }
 
     /// A buffer to decrypt a message of `length` bytes into. It only counts after a call of [`Self::keep`].
     pub(super) fn room(&mut self, length: usize) -> &mut [u8] {
+        if self.used == self.packets.len() {
+            // With capacity for a complete merged packet; the kernel provides memory only for pages that are written.
+            self.packets.push(Vec::with_capacity(2 * HEADROOM + usize::from(u16::MAX)));
+        }
         let packet = &mut self.packets[self.used];
         // Existing bytes are not cleared, because they will be overwritten.
         packet.resize(HEADROOM + length.max(DATA_OVERHEAD), 0);
@@ -120,7 +117,8 @@ impl Writes {
         if self.used == 0 {
             return Ok(());
         }
-        let written = tun.send_multiple(&mut self.merged, &mut self.packets[..self.used], HEADROOM).await;
+        let merged = self.merged.get_or_insert_with(GROTable::new);
+        let written = tun.send_multiple(merged, &mut self.packets[..self.used], HEADROOM).await;
         self.used = 0;
         match written {
             Err(error) if is_gone(&error) => Err(error),
