@@ -8,8 +8,13 @@ use super::{
     snapshots::failure_of,
     vm_change::vm_of,
 };
-use crate::{app::App, ports::Sighting, problem::Failure, view};
-use std::{collections::BTreeMap, time::Duration};
+use crate::{
+    app::App,
+    ports::{Observed, Sighting},
+    problem::Failure,
+    view,
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use waifud_api::{
     doctor::{Check, Finding},
     problem::ProblemCode,
@@ -122,22 +127,48 @@ pub(super) async fn record(
 }
 
 /// The VMs that should fail over, each with the time for which its node has been silent. That counts from `watched_since`.
-async fn stranded(app: &App, watched_since: Timestamp) -> Result<Vec<(Vm, Duration)>, Failure> {
-    let (observed, now, me) = (app.observed(), app.clock.now(), app.node);
+async fn stranded(app: &App, silences: &Silences) -> Result<Vec<(Vm, Duration)>, Failure> {
+    let silences = silences.clone();
     let read = app.consensus.read(move |view| {
         let mut found = Vec::new();
-        for node in view.nodes()?.iter().filter(|node| node.id != me && observed.alive(node.id).is_none()) {
-            let silent = now.since(observed.seen(node.id).map_or(watched_since, |seen| seen.since.max(watched_since)));
+        for node in view.nodes_brief()? {
             // A stopped VM stays, so that a node can be off for a while.
             let is_due =
                 |vm: &Vm| !vm.spec.failover.is_manual() && vm.phase == Phase::Live && vm.desired != Desired::Stopped;
-            if silent >= SILENT_FOR {
+            if let Some(silent) = silences.of_lost(node.id) {
                 found.extend(view.vms_on(node.id)?.into_iter().filter(is_due).map(|vm| (vm, silent)));
             }
         }
         Ok(found)
     });
     Ok(read.await?)
+}
+
+/// What this node has heard of the others at one moment.
+#[derive(Clone)]
+struct Silences {
+    me: NodeId,
+    observed: Arc<Observed>,
+    watched_since: Timestamp,
+    now: Timestamp,
+}
+
+impl Silences {
+    fn new(app: &App, watched_since: Timestamp) -> Self {
+        Self { me: app.node, observed: app.observed(), watched_since, now: app.clock.now() }
+    }
+
+    fn of_lost(&self, node: NodeId) -> Option<Duration> {
+        let since = self.observed.seen(node).map_or(self.watched_since, |seen| seen.since.max(self.watched_since));
+        Some(self.now.since(since))
+            .filter(|silent| *silent >= SILENT_FOR && node != self.me && self.observed.alive(node).is_none())
+    }
+
+    /// The observed nodes that are not lost, and whether those that were never observed are.
+    fn verdicts(&self) -> (Vec<NodeId>, bool) {
+        let present = self.observed.nodes.keys().copied().filter(|node| self.of_lost(*node).is_none());
+        (present.collect(), self.now.since(self.watched_since) >= SILENT_FOR)
+    }
 }
 
 /// What Ceph says if this node is to take the VM over now; none if that is for another node.
@@ -165,6 +196,7 @@ async fn judge(app: &App, vm: &Vm) -> Result<Option<Sighting>, Failure> {
 /// Runs until it is dropped.
 pub async fn maintain(app: App) {
     let (mut watched_since, mut reasons) = (app.clock.now(), BTreeMap::new());
+    let mut found_none = None;
     let work = app.periodic.work("automatic failover", LOOK_EVERY).run(async move || {
         if !app.consensus.status().borrow().is_led {
             // This node may be the one that is cut off, so it needs some time afterwards to hear the others again.
@@ -172,7 +204,14 @@ pub async fn maintain(app: App) {
                 watched_since.max(Timestamp(app.clock.now().0.saturating_sub(SILENT_FOR.as_millis() as u64 / 2)));
             return Ok(Next::Interval);
         }
-        let due = stranded(&app, watched_since).await.map_err(|failure| failure.problem().detail)?;
+        let silences = Silences::new(&app, watched_since);
+        // A node may be off for months, and each look reads all its VMs.
+        let inputs = Some((app.consensus.applied().borrow().index, silences.verdicts()));
+        if inputs == found_none {
+            return Ok(Next::Interval);
+        }
+        let due = stranded(&app, &silences).await.map_err(|failure| failure.problem().detail)?;
+        found_none = inputs.filter(|_| due.is_empty());
         reasons.retain(|id, _| due.iter().any(|(vm, _)| vm.id == *id));
         for (vm, _) in &due {
             let taken = async {
@@ -196,7 +235,7 @@ pub async fn maintain(app: App) {
 /// The doctor's findings: VMs of lost nodes that do not fail over, and whether those of this node could.
 pub(super) async fn findings(app: &App, own: &[Vm]) -> Result<Vec<Finding>, Failure> {
     let mut found = Vec::new();
-    let due = stranded(app, Timestamp::default()).await?;
+    let due = stranded(app, &Silences::new(app, Timestamp::default())).await?;
     for (vm, judged) in futures::future::join_all(due.iter().map(async |(vm, _)| (vm, judge(app, vm).await))).await {
         let Err(problem) = judged.map_err(|failure| failure.problem()) else { continue };
         let seen = format!("the node of {} is silent, but it does not fail over: {}", vm.name, problem.detail);
