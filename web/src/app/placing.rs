@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     sync::{
         Mutex,
         atomic::{AtomicU32, Ordering},
@@ -12,7 +13,7 @@ use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{NodeId, VmId},
     labels::Labels,
-    placement::{Candidate, Decision, PlacementError, QEMU_MEMORY, Request, group, is_in_group, place},
+    placement::{Candidate, Decision, PlacementError, QEMU_MEMORY, Request, group, is_in_group, obstacles, place},
     vm::{Allocation, VmSpec},
 };
 
@@ -63,7 +64,11 @@ impl Turn<'_> {
                 reserved.vms += 1;
             }
         }
-        let decision = place(request, &loaded).or_else(|_| place(request, candidates))?;
+        let decision = match place(request, &loaded) {
+            Ok(best) if placed.is_empty() => best,
+            Ok(best) => any_equal(best, request, &loaded, self.vm),
+            Err(_) => place(request, candidates)?,
+        };
         let Request { cpus, memory, disk, .. } = *request;
         let chosen = loaded.iter().find(|candidate| candidate.id == decision.node);
         let beside = chosen.map_or(0, |chosen| chosen.reserved.vms);
@@ -77,6 +82,23 @@ impl Turn<'_> {
     /// have placed.
     pub(crate) fn beside_at_most(&self) -> u32 {
         self.beside.load(Ordering::Relaxed)
+    }
+}
+
+/// In a burst, all nodes that accept requests would choose the first by name, and all but one would have to try again. So the
+/// VM's id chooses among the nodes that are as good as the `best`.
+fn any_equal(best: Decision, request: &Request, candidates: &[Candidate], vm: VmId) -> Decision {
+    let merit = |c: &Candidate| (c.capacity.memory, c.capacity.cpus, c.reserved, c.has_template, c.group_count);
+    let wanted = candidates.iter().find(|candidate| candidate.id == best.node).map(merit);
+    let equal: Vec<_> =
+        candidates.iter().filter(|c| Some(merit(c)) == wanted && obstacles(request, c).is_empty()).collect();
+    let lot = |candidate: &&&Candidate| BuildHasherDefault::<DefaultHasher>::new().hash_one((vm, candidate.id));
+    match equal.iter().max_by_key(lot).filter(|chosen| chosen.id != best.node) {
+        Some(chosen) => {
+            let reason = format!("one of {} equally good nodes", equal.len());
+            Decision { node: chosen.id, name: chosen.name.clone(), reason, ..best }
+        }
+        None => best,
     }
 }
 

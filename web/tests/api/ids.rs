@@ -83,6 +83,18 @@ async fn vms_that_are_created_at_once_are_spread() {
 }
 
 #[tokio::test]
+async fn only_a_burst_draws_lots_among_equal_nodes() {
+    let cluster = Cluster::start(3).await;
+    let create = async |_| {
+        let made = cluster.nodes[0].post("/api/v1/vms", r#"{"template":"tiny","memory":"64M"}"#).await;
+        made.json()["placement"]["reason"].to_string()
+    };
+    assert!(create(0).await.contains("first by name"));
+    let reasons = join_all((1..30).map(create)).await;
+    assert!(reasons.iter().any(|reason| reason.contains("equally good")), "{reasons:?}");
+}
+
+#[tokio::test]
 async fn vms_that_are_created_at_once_through_different_nodes_are_spread() {
     let cluster = Cluster::start(3).await;
     let first = &cluster.nodes[0];
