@@ -184,7 +184,12 @@ impl Handle {
             .await
     }
 
-    /// Empties the databases' caches.
+    /// The moment from which a leader counts the intervals between its heartbeats.
+    pub fn heartbeat_origin(&self) -> tokio::time::Instant {
+        self.inner.pulse.origin
+    }
+
+    /// Empties the caches of the log and of the databases.
     pub fn release_memory(&self) {
         self.inner.log.release_memory();
         self.inner.state.release_memory();

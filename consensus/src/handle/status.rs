@@ -8,14 +8,12 @@ use openraft::{Instant as _, RaftMetrics, ServerState, async_runtime::WatchRecei
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
-    sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout},
 };
-use waifud_common::mutex::lock;
 use waifud_model::ids::NodeId;
 
 /// Indexes change with every commit, but watchers need not be woken thousands of times a second.
@@ -32,16 +30,20 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(1_100);
 /// Raft's own status is not enough: after a restart, a node still names the previous leader, even if that node has
 /// restarted too and no longer leads.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Contact(Arc<Mutex<Option<Instant>>>);
+pub(crate) struct Contact(watch::Sender<Option<Instant>>);
 
 impl Contact {
     /// A leader has sent something that was accepted.
     pub(super) fn note(&self) {
-        *lock(&self.0) = Some(Instant::now());
+        self.0.send_replace(Some(Instant::now()));
     }
 
     pub(crate) fn last(&self) -> Option<Instant> {
-        *lock(&self.0)
+        *self.0.borrow()
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Instant>> {
+        self.0.subscribe()
     }
 
     fn is_recent(&self) -> bool {

@@ -29,7 +29,7 @@ const HURRY: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Pulse {
-    origin: Instant,
+    pub(crate) origin: Instant,
     state: watch::Sender<State>,
 }
 
@@ -148,11 +148,13 @@ impl Pulse {
 
 /// No election is due within a lease after a leader's message.
 async fn watch_leader(lease: Duration, raft: &Raft, contact: &Contact) {
+    let mut last = contact.subscribe();
     loop {
         let now = Instant::now();
-        let lease_ends = contact.last().map(|at| at + lease).filter(|end| *end > now);
+        let lease_ends = last.borrow_and_update().map(|at| at + lease).filter(|end| *end > now);
         raft.runtime_config().tick(lease_ends.is_none());
-        sleep_until(lease_ends.unwrap_or(now + lease)).await;
+        // Each message replaces the timer, so that it does not wake an idle node.
+        drop(timeout_at(lease_ends.unwrap_or(now + lease), last.changed()).await);
     }
 }
 

@@ -33,7 +33,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 #[derive(Debug, Clone)]
@@ -42,6 +42,8 @@ pub struct GossipConfig {
     pub generation_file: PathBuf,
     /// The length of a round.
     pub interval: Duration,
+    /// Rounds are counted from this moment. Those that begin with one of Raft's heartbeats share its wake-ups.
+    pub origin: Instant,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -107,7 +109,7 @@ impl Gossip {
         self.published.set(key.into(), value.into()).map(|is_new| self.published.announce(is_new))
     }
 
-    /// The same for a value that all nodes renew again and again. It does not wake a calm cluster, so it may take half a minute to
+    /// The same for a value that all nodes renew again and again. It does not wake a calm cluster, so it may take a minute to
     /// reach a hundred nodes.
     pub fn publish_slowly(&self, key: impl Into<String>, value: impl Into<String>) -> Result<(), PublishError> {
         self.published.set(key.into(), value.into()).map(drop)

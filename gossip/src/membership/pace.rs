@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 use waifud_model::ids::NodeId;
 
 const NEIGHBOURS: usize = 3;
-/// The number of missing members to contact in a lively round.
+/// The most missing members to contact in a lively round.
 const SOUGHT: usize = 2;
 /// A node that stalls for a second must not count as dead, however short the rounds are.
 const LEAST_SILENCE: (u32, Duration) = (4, Duration::from_secs(2));
@@ -29,6 +29,7 @@ pub(super) struct Scale {
     /// The lively rounds of silence after which a node counts as dead.
     pub(super) limit: u32,
     is_sparing: bool,
+    pub(super) is_large: bool,
 }
 
 impl Scale {
@@ -37,11 +38,8 @@ impl Scale {
         let size = u32::try_from(members).unwrap_or(u32::MAX).max(1);
         let least = LEAST_SILENCE.0.max(LEAST_SILENCE.1.div_duration_f32(interval).ceil() as u32);
         let at_once = if is_sparing { (100 / size as usize).clamp(1, NEIGHBOURS) } else { NEIGHBOURS };
-        Self { at_once, stride: size.div_ceil(20), limit: least.saturating_add(size.min(200) / 10), is_sparing }
-    }
-
-    pub(super) const fn is_large(self) -> bool {
-        self.is_sparing && self.stride > 1
+        let (stride, limit) = (size.div_ceil(20), least.saturating_add(size.min(200) / 10));
+        Self { at_once, stride: stride.max(2), limit, is_sparing, is_large: is_sparing && stride > 1 }
     }
 }
 
@@ -77,7 +75,7 @@ impl Pace {
     /// The length of a round that has begun `late`. A node that lacks CPU slows down, at most to the pace of a calm one.
     /// Otherwise late answers would keep an overloaded cluster lively, and that would keep it overloaded.
     pub(super) fn length(&self, interval: Duration, late: Duration, scale: Scale) -> Duration {
-        let most = if scale.is_large() && !self.is_calm(scale) { scale.stride } else { 1 };
+        let most = if scale.is_large && !self.is_calm(scale) { scale.stride } else { 1 };
         late.saturating_mul(STRETCH).clamp(interval, interval * most)
     }
 
@@ -95,7 +93,7 @@ impl Pace {
             return Round { contacts: Vec::new(), is_rest: true, weight, misses_one };
         }
         self.rested = 0;
-        let (near, far) = if is_calm { (1, 1) } else { (scale.at_once, SOUGHT) };
+        let (near, far) = if is_calm { (1, 1) } else { (scale.at_once, SOUGHT.min(scale.at_once)) };
         let missing = members.keys().filter(|node| **node != me && !answers(**node, members, unanswered));
         // Nodes begin at different places, so that they do not all dial the same ones.
         let (before, after): (Vec<NodeId>, Vec<NodeId>) = missing.partition(|node| **node < me);

@@ -75,7 +75,14 @@ async fn gossip_recovers_after_chitchat_panics() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("victim");
     let start = |member: &Member, file: PathBuf| {
-        Gossip::start(member.peers.clone(), GossipConfig { generation_file: file, interval: Duration::from_millis(50) })
+        Gossip::start(
+            member.peers.clone(),
+            GossipConfig {
+                generation_file: file,
+                interval: Duration::from_millis(50),
+                origin: tokio::time::Instant::now(),
+            },
+        )
     };
     let gossip = start(&victim, file.clone()).await.unwrap();
     let watching = start(&witness, dir.path().join("witness")).await.unwrap();

@@ -45,6 +45,8 @@ const SWEEP: Duration = Duration::from_mins(2);
 /// Changes within this time are sent together. Every member then copies and parses all keys of this node, so
 /// the time is longer by the same for every 8 members and for every 16 keys, up to a round.
 const GATHER: Duration = Duration::from_millis(20);
+/// Among many calm nodes, every message has a slow value of one of them. Watchers look at all nodes, so they get these together.
+const GATHER_SLOW: Duration = Duration::from_secs(10);
 /// The pause between two runs of chitchat.
 const REBIRTH_PAUSE: Duration = Duration::from_secs(1);
 
@@ -61,7 +63,8 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) {
     let (pace, pulses, shared) = Default::default();
-    let mut watcher = Watcher { peers, config, published, outputs, pace, pulses, shared, stirs: 0 };
+    let mut watcher =
+        Watcher { peers, config, published, outputs, pace, pulses, shared, stirs: 0, copied_at: Instant::now() };
     while !stop.is_cancelled() {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -86,6 +89,8 @@ struct Watcher {
     shared: Arc<Mutex<Shared>>,
     /// How often this node has made the cluster lively.
     stirs: u64,
+    /// When the observations were last copied from chitchat.
+    copied_at: Instant,
 }
 
 impl Watcher {
@@ -111,7 +116,7 @@ impl Watcher {
         let _listening = chitchat.with_chitchat(listen).await;
         self.refresh(&chitchat, 0.0).await;
         self.pace.stir(self.scale());
-        let mut rounds = tokio::time::interval(self.config.interval);
+        let mut rounds = tokio::time::interval_at(self.config.origin, self.config.interval);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let published = self.published.clone();
         let mut tell_at: Option<Instant> = None;
@@ -136,12 +141,12 @@ impl Watcher {
                         self.tell_neighbours(&chitchat);
                     }
                     self.pace.stir(self.scale());
-                    if self.scale().is_large() {
+                    if self.scale().is_large {
                         continue;
                     }
                 }
                 // Among many nodes, each message has news, and its watchers look at all nodes. So they wait for the round.
-                () = news.notified(), if !self.scale().is_large() => {}
+                () = news.notified(), if !self.scale().is_large => {}
                 // If the table is no longer updated, it stays as it is.
                 Ok(()) = table.changed() => {
                     if table.borrow_and_update().get(&me).map(|peer| peer.addr) != Some(addr) {
@@ -247,13 +252,13 @@ impl Watcher {
 
     /// Publishes chitchat's current data, after `passed` rounds. Returns whether the members have changed.
     async fn refresh(&mut self, chitchat: &ChitchatHandle, passed: f32) -> bool {
-        let (me, table, limit) = (self.peers.me(), self.peers.table().borrow().clone(), self.scale().limit);
+        let (me, table, scale) = (self.peers.me(), self.peers.table().borrow().clone(), self.scale());
         let (last, before) = (self.outputs.observations.borrow().clone(), self.outputs.members.borrow().clone());
         let chitchat = chitchat.chitchat();
         let chitchat = chitchat.lock().await;
         let states = chitchat.node_states();
         let runs = states.iter().filter_map(|(id, state)| Some(((wire::node_of(id)?, id.generation_id), state)));
-        self.pulses.update(runs.clone().map(|(run, state)| (run, state.heartbeat().into())), passed, limit);
+        self.pulses.update(runs.clone().map(|(run, state)| (run, state.heartbeat().into())), passed, scale.limit);
         let own = (me, chitchat.self_chitchat_id().generation_id);
         let mut newest: BTreeMap<NodeId, ((bool, u64), &NodeState)> = BTreeMap::new();
         for (run @ (node, generation), state) in runs {
@@ -267,7 +272,7 @@ impl Watcher {
             let copy = newest.get(node).map(|(_, state)| NodeObservations::copy(state, last.get(node)));
             Some((*node, copy.or_else(|| last.get(node).cloned())?))
         };
-        let observations: Observations = table.keys().filter_map(observed).collect();
+        let may_wait = scale.is_large && self.pace.is_calm(scale) && self.copied_at.elapsed() < GATHER_SLOW;
         let members =
             liveness::changed(&before, &table, |node| newest.get(&node).is_some_and(|((alive, _), _)| *alive));
 
@@ -285,8 +290,12 @@ impl Watcher {
             }
             self.outputs.members.send_replace(Arc::new(members));
         }
-        if !same(&observations, &last) {
-            self.outputs.observations.send_replace(Arc::new(observations));
+        if has_changed || !may_wait {
+            self.copied_at = Instant::now();
+            let observations: Observations = table.keys().filter_map(observed).collect();
+            if !same(&observations, &last) {
+                self.outputs.observations.send_replace(Arc::new(observations));
+            }
         }
         has_changed
     }

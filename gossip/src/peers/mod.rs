@@ -29,6 +29,7 @@ mod protocol;
 mod runs;
 mod serve;
 mod server_check;
+mod timers;
 mod tls;
 mod transport;
 mod unknown_nodes;
@@ -77,8 +78,8 @@ const FAREWELL: Duration = Duration::from_millis(500);
 /// Receives gossip messages, each with its sender.
 pub(crate) type GossipInbox = mpsc::Sender<(NodeId, Bytes)>;
 
-/// A service, and the runtime that its streams are served on.
-type Registered = (Arc<dyn Service>, Handle);
+/// A service, and the runtime that its streams are served on, unless that is the endpoint's.
+type Registered = (Arc<dyn Service>, Option<Handle>);
 
 /// The endpoint. Clones refer to the same one.
 #[derive(Clone)]
@@ -155,8 +156,7 @@ impl Peers {
     /// Registers the service for streams of `protocol`; it replaces an earlier one. Raft is served on the runtime of the
     /// endpoint, and all others on that of the caller, if it has one.
     pub fn register(&self, protocol: Protocol, service: Arc<dyn Service>) {
-        let callers = Handle::try_current().ok().filter(|_| protocol != Protocol::Raft);
-        let runtime = callers.unwrap_or_else(|| self.inner.runtime.clone());
+        let runtime = Handle::try_current().ok().filter(|_| protocol != Protocol::Raft);
         self.inner.services.write().unwrap_or_else(PoisonError::into_inner).insert(protocol, (service, runtime));
     }
 

@@ -89,7 +89,10 @@ async fn request(inner: Arc<Inner>, node: NodeId, mut stream: PeerStream, servin
     };
     // Fails only if the stream is already closed, which the service will notice.
     let _ = stream.send.set_priority(protocol.priority());
-    runtime.spawn(async move { (service.serve(node, stream).await, drop(serving)) });
+    match runtime {
+        Some(runtime) => drop(runtime.spawn(async move { (service.serve(node, stream).await, drop(serving)) })),
+        None => service.serve(node, stream).await,
+    }
 }
 
 fn refuse(mut stream: PeerStream, code: StreamCode) {

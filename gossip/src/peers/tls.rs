@@ -141,7 +141,7 @@ pub(super) fn endpoint(
     config.cid_generator(|| Box::new(RandomIds(SystemRandom::new())));
     let explain = |source| BindError::Socket { addr: listen, source };
     let socket = Arc::new(bind(listen).inspect(enlarge).and_then(announce::listen).map_err(explain)?);
-    let (server, runtime) = (Some(server_config(identity, members)?), Arc::new(quinn::TokioRuntime));
+    let (server, runtime) = (Some(server_config(identity, members)?), Arc::new(super::timers::QuietRuntime));
     let endpoint = quinn::Endpoint::new_with_abstract_socket(config, server, socket.clone(), runtime);
     Ok((endpoint.map_err(explain)?, socket))
 }

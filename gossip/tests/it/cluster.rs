@@ -68,7 +68,11 @@ impl Cluster {
     }
 
     pub(crate) fn gossip_config(&self, node: NodeId) -> GossipConfig {
-        GossipConfig { generation_file: self.dir.path().join(node.to_string()), interval: ROUND }
+        GossipConfig {
+            generation_file: self.dir.path().join(node.to_string()),
+            interval: ROUND,
+            origin: tokio::time::Instant::now(),
+        }
     }
 }
 

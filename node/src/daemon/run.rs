@@ -169,8 +169,11 @@ impl LocalNode {
         let Some(name) = table.borrow().get(&me).map(|this| this.name.clone()) else {
             return Err(RunError::Removed(cluster.root().to_owned()));
         };
-        let gossip_config =
-            GossipConfig { generation_file: cluster.gossip_generation(), interval: config.cluster.gossip_interval };
+        let gossip_config = GossipConfig {
+            generation_file: cluster.gossip_generation(),
+            interval: config.cluster.gossip_interval,
+            origin: consensus.heartbeat_origin(),
+        };
         let gossip = thread.run(Gossip::start(peers.clone(), gossip_config)).await?;
         let vms = VmService::new(config, me, name.clone(), consensus.clone(), Arc::new(Restic));
         Ok(Self { me, name, identity, identity_dir, table, liveness, thread, peers, gossip, consensus, vms, hosting })

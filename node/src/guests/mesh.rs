@@ -36,7 +36,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// How often to check that no rule or route was removed. systemd-networkd removes those of others when it restarts, and
 /// without them guests have no metadata.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Delay before failed routes are retried. It is short because the bridge is created at the same time as the mesh.
+/// Delay before failed routes are retried. It is short because the bridge is created at the same time as the mesh. It grows to
+/// [`CHECK_INTERVAL`] within a minute while there is no bridge.
 const ROUTE_AGAIN: Duration = Duration::from_secs(1);
 /// Delay before the interface is started again after a failure.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -66,7 +67,7 @@ pub(crate) async fn maintain(
     stop: CancellationToken,
 ) {
     let publisher = tokio::spawn(publish_end(settings.clone(), consensus.clone()));
-    let task = MeshTask { settings, consensus, links, running };
+    let task = MeshTask { settings, consensus, links, running, started: Instant::now() };
     while !stop.is_cancelled() {
         let Err(error) = stop.run_until_cancelled(task.run()).await.unwrap_or(Ok(())) else { break };
         task.running.send_replace(None);
@@ -82,6 +83,7 @@ struct MeshTask {
     consensus: Handle,
     links: mpsc::Sender<PacketLink>,
     running: watch::Sender<Option<Running>>,
+    started: Instant,
 }
 
 /// Why the mesh is not up. The task tries again.
@@ -174,7 +176,7 @@ impl MeshTask {
         let bridge = self.settings.own.bridge.as_str();
         if nix::net::if_::if_nametoindex(bridge).is_err() {
             tracing::debug!(bridge, "the guests' network does not exist yet, so it has no routes");
-            return Instant::now() + ROUTE_AGAIN;
+            return Instant::now() + (self.started.elapsed() / 12).clamp(ROUTE_AGAIN, CHECK_INTERVAL);
         }
         match host::ensure(&members.routing(&self.settings.own)).await {
             Ok(_) => Instant::now() + CHECK_INTERVAL,

@@ -115,7 +115,7 @@ impl Model {
 #[test]
 fn calm_cluster_gossips_rarely_and_finds_exactly_the_dead() {
     // The size, a node's exchanges in 40 rounds, and the rounds within which all know of the deaths.
-    for (size, each, within) in [(2, 40, 7), (3, 40, 7), (7, 40, 8), (20, 40, 14), (21, 20, 16), (100, 8, 44)] {
+    for (size, each, within) in [(2, 20, 8), (3, 20, 9), (7, 20, 10), (20, 20, 16), (21, 20, 16), (100, 8, 44)] {
         let mut calm = Model::of(size);
         calm.exchanges = 0;
         for _ in 0..40 {

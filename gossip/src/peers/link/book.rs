@@ -97,6 +97,10 @@ impl AddressBook {
         book.unsaved |= book.addresses.len() != before;
     }
 
+    pub(super) fn is_saved(&self) -> bool {
+        !self.lock().unsaved
+    }
+
     /// The file and its new content, if anything has changed since the last call.
     fn unsaved(&self) -> Option<(PathBuf, String)> {
         let mut book = self.lock();

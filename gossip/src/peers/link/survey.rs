@@ -60,6 +60,9 @@ pub(super) async fn run(inner: &Arc<Inner>) {
             }
         }
         publish(inner, &seen, &findings);
+        if inner.links.book.is_saved() {
+            continue;
+        }
         let saving = inner.clone();
         // It returns nothing, and a panic in it would be logged.
         let _ = tokio::task::spawn_blocking(move || saving.links.book.save()).await;
