@@ -11,6 +11,7 @@ use super::{
     idle::{self, Usage},
     load::{self, Measured, Writer as _},
     raft::Raft,
+    records::{add_tiny, record, settle},
     scale::Scale,
     table::{Figure, Table},
 };
@@ -20,10 +21,11 @@ use crate::{
 };
 use anyhow::{Context, Result, bail};
 use std::{path::PathBuf, time::Duration};
-use waifud_api::client::Endpoint;
+use waifud_api::client::{Endpoint, IdempotencyKey};
 
 /// The number of nodes in every cluster here.
 const NODES: usize = 3;
+const FEW_VMS: usize = 20;
 
 /// For each number of clients, the measured writes and the number of commits for each write and node.
 type Loads = Vec<(Measured, f64)>;
@@ -77,6 +79,14 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
         spent.push(((after.0 - before.0) / writes, (after.1 - before.1) / writes));
         loads.push(load);
     }
+    progress("waifud: idle after the writes");
+    add_tiny(&cluster).await?;
+    let vms = FEW_VMS.min(scale.vms);
+    for number in 0..vms {
+        cluster.client(1).create_vm(&record(&format!("few-{number}"))?, &IdempotencyKey::random()).await?;
+    }
+    settle(&cluster, 1, vms).await?;
+    let idle_again = daemons_idle(&mut cluster, scale).await?;
     progress("waifud: losing its leader");
     let mut losses = Losses { killed: Vec::new(), stopped: Vec::new() };
     for _ in 0..scale.losses {
@@ -98,6 +108,8 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     rows_of_losses(table, &losses, &etcd_losses);
     table.part("An idle node of an empty cluster of 3", "etcd");
     rows_of_idling(table, idle, etcd_idle);
+    table.part(format!("The same after the writes, with {vms} stopped VMs"), "empty etcd");
+    rows_of_idling(table, idle_again, etcd_idle);
     Ok(())
 }
 
