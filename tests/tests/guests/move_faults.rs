@@ -8,7 +8,6 @@ use super::{
 };
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
-use std::time::Duration;
 use waifud_model::{observed::VmState, size::ByteSize};
 use waifud_tests::{
     cluster::{Cluster, WITH_GUESTS, wait},
@@ -101,8 +100,15 @@ async fn last_answer_is_lost(cluster: &mut Cluster, talk: &Talk) -> Result<()> {
     says(cluster, &web, "domjobinfo", "Memory processed").await?;
     cluster.host(to).libvirtd_signal(Signal::SIGSTOP)?;
     says(cluster, &web, "domstate", "paused").await?;
-    // The source's last request needs a moment to reach the target's socket.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    // Of all that waits for the target's libvirt, only the source's last request is large: it has the domain's XML.
+    let has_request = async || {
+        let sockets = cluster.host(to).exec("ss", ["-Hx", "src", "/run/libvirt/libvirt-sock"]).ok()?;
+        sockets
+            .lines()
+            .filter_map(|line| line.split_whitespace().nth(2)?.parse().ok())
+            .find(|unread: &u32| *unread > 2000)
+    };
+    wait("the last request", has_request).await?;
     cluster.daemon(to).signal(Signal::SIGSTOP)?;
     cluster.host(to).libvirtd_signal(Signal::SIGCONT)?;
     says(cluster, &arrived, "dominfo", "Persistent:     yes").await?;
@@ -113,11 +119,12 @@ async fn last_answer_is_lost(cluster: &mut Cluster, talk: &Talk) -> Result<()> {
 
 async fn target_is_full(cluster: &Cluster, talk: &Talk) -> Result<()> {
     let web = Guest::named(cluster, "web")?;
-    run(cluster, &web, "dd if=/dev/urandom of=/dev/vdb bs=1M seek=500 count=12 conv=fsync")?;
     let on_target = |script| cluster.host(7 - web.owner).exec("sh", ["-ec", &format!("cd /var/lib/waifud; {script}")]);
     on_target("cp -a volumes copy; mount -t tmpfs -o size=20G small volumes; cp -a copy/. volumes")?;
     begin(cluster, "--rate 2M").await?;
     on_target("mount -o remount,size=$(($(df --output=used -k volumes | tail -1) + 4096))k volumes")?;
+    // Only now, because QEMU copies up to 16 MiB at once at any rate. Older data could all have arrived by this time.
+    run(cluster, &web, "dd if=/dev/urandom of=/dev/vdb bs=1M seek=500 count=12 conv=fsync")?;
     assert_eq!(end(cluster, VmState::Running).await?, web.owner);
     on_target("mount -o remount,size=20G volumes")?;
     let dry_run = ["migrate", "web", "--dry-run", "--to", &format!("n{}", 7 - web.owner)];
