@@ -11,11 +11,14 @@ use std::time::Duration;
 use waifud_api::{
     client::{Answer, ClientError},
     exit::Exit,
+    history::HistoryQuery,
     migration::{MigrateQuery, MigrationPlan},
+    select::ObjectName,
     task::{Task, TasksQuery},
     vm::Vm,
 };
 use waifud_model::{
+    event::SubjectKind,
     ids::TaskId,
     name::{NodeName, VmName},
 };
@@ -59,13 +62,14 @@ pub(super) async fn migrate(
     let clock = context.progress.phase(&format!("moving {name} to {to}"));
     let vm = wait::job(context, follow(context, &vm, id, &clock)).await?;
     let (name, task) = (&vm.name.clone(), result(context, id).await?);
-    if vm.node == plan.from {
-        let why = task.and_then(|task| task.error).unwrap_or_else(|| "it was cancelled".to_owned());
-        return Err(Failure::ended(
-            Exit::Failed,
-            format!("{name} stays on {}: {why}", vm.node),
-            format!("waifuctl history {name}"),
-        ));
+    let failure = match (vm.node == plan.from, why_undone(context, name, id).await?) {
+        (true, why) => {
+            Some(format!("{name} stays on {}: {}", vm.node, why.as_deref().unwrap_or("its move was undone")))
+        }
+        (false, why) => why.map(|why| format!("the move of {name} was undone: {why}. It is on {} now", vm.node)),
+    };
+    if let Some(failure) = failure {
+        return Err(Failure::ended(Exit::Failed, failure, format!("waifuctl history {name}")));
     }
     wait::until(context, vm, Goal::Settled, |_| ()).await?;
     let pause =
@@ -109,6 +113,17 @@ async fn follow(context: &Context, vm: &Vm, id: TaskId, clock: &Phase) -> Result
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
+}
+
+/// The recorded reason, if the move was undone. The VM's node does not tell, because a failover also changes it.
+async fn why_undone(context: &Context, name: &VmName, id: TaskId) -> Result<Option<String>, Failure> {
+    let vm = ObjectName::new(SubjectKind::Vm, name.as_str()).map_err(|error| Failure::Usage(error.to_string()))?;
+    let history = context.client.history(&vm, HistoryQuery { before: None, limit: None }).await?.value;
+    Ok(history.objects.iter().flat_map(|object| &object.events).find_map(|event| {
+        let value = |field: &str| event.changes.iter().find(|change| change.field == field)?.new.clone();
+        (value("task")? == id.to_string() && value("migration")? == "undone")
+            .then(|| value("error").unwrap_or_default())
+    }))
 }
 
 async fn result(context: &Context, id: TaskId) -> Result<Option<Task>, Failure> {

@@ -4,14 +4,14 @@ use super::{
     cells::{expect, write},
     guest::Guest,
     moves::{Talk, run},
-    support::{ctl, print_measurement, tiny, until, with_tiny},
+    support::{ctl, print_measurement, refused, tiny, until, with_tiny},
 };
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
 use waifud_model::{observed::VmState, size::ByteSize};
 use waifud_tests::{
-    cluster::{Cluster, WITH_GUESTS, wait},
-    lab::Lab,
+    cluster::{Cluster, SOON, WITH_GUESTS, wait},
+    lab::{Lab, eventually},
 };
 
 /// Begins a slow move of `web` between n3 and n4, and waits until bytes flow. Returns its source and its target.
@@ -79,7 +79,21 @@ async fn disturbed_move_ends_or_is_undone() -> Result<()> {
     print_measurement(&ctl(&cluster, 1, &["history", "web"])?);
     target_is_full(&cluster, &talk).await?;
     stopped_copy_goes_on(&mut cluster).await?;
-    restart_is_interrupted(&mut cluster).await
+    restart_is_interrupted(&mut cluster).await?;
+    waiting_command_gives_the_recorded_reason(&cluster)
+}
+
+fn waiting_command_gives_the_recorded_reason(cluster: &Cluster) -> Result<()> {
+    std::thread::scope(|threads| {
+        let delete = threads.spawn(|| {
+            eventually("the move", SOON, || {
+                ctl(cluster, 1, &["show", "web"]).ok().filter(|shown| shown.contains("copying"))
+            })?;
+            ctl(cluster, 1, &["delete", "web", "--yes"]).map(drop)
+        });
+        refused(cluster, 1, &["migrate", "web", "--rate", "1M"], "the VM was deleted")?;
+        delete.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// Kills a daemon, and starts it again.
