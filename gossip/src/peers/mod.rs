@@ -17,7 +17,6 @@
 
 mod accept;
 mod admission;
-mod batches;
 mod bulk;
 mod dial;
 mod error;
@@ -28,10 +27,9 @@ mod members;
 mod probe;
 mod protocol;
 mod runs;
-mod runtime;
 mod serve;
 mod server_check;
-mod socket;
+mod timers;
 mod tls;
 mod transport;
 mod unknown_nodes;
@@ -93,7 +91,7 @@ struct Inner {
     endpoint: quinn::Endpoint,
     /// Drives the endpoint, and the connections that it accepts or dials for its pool.
     runtime: Handle,
-    socket: Arc<socket::Socket>,
+    socket: Arc<link::announce::Socket>,
     identity: watch::Receiver<Arc<Identity>>,
     members: Arc<Members>,
     links: Links,

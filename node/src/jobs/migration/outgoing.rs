@@ -16,6 +16,7 @@ use crate::{
     },
     reconcile::TargetGuest,
 };
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
@@ -278,7 +279,22 @@ impl Migrator {
         if live.iter().flat_map(|live| &live.disks).any(|disk| !outbound.volumes.contains_key(&disk.path)) {
             return Err(refusal("the guest has other disks than its record; reboot it, or move it with --restart"));
         }
-        let (channels, opened) = mpsc::unbounded_channel();
+        let (channels, mut opened) = mpsc::unbounded_channel();
+        let carry = async move {
+            let mut joined = FuturesUnordered::new();
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(Err(error)) = joined.next() => return error,
+                    Some((channel, line)) = opened.recv() => joined.push(async move {
+                        let mut wire = link::open(link).await?;
+                        wire.ask::<()>(&Request::Channel(vm, id, channel)).await?;
+                        link::join(line, wire).await
+                    }),
+                    () = sleep(PROGRESS_EVERY) => {}
+                }
+            }
+        };
         let before = ByteSize::bytes(*outgoing.done.borrow());
         let show = async {
             loop {
@@ -295,7 +311,7 @@ impl Migrator {
             biased;
             sent = &mut send => return Ok(sent?),
             () = interrupt.cancelled() => refusal("the guest had to be stopped, paused or resumed"),
-            Err(error) = link::carry(link, vm, id, opened) => error,
+            error = carry => error,
             never = show => never,
         };
         match timeout(REASON_WITHIN, send).await {
