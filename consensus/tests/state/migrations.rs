@@ -117,6 +117,18 @@ fn node_that_shuts_down_takes_no_vm() {
 }
 
 #[test]
+fn vm_that_is_leaving_a_restored_node_returns() {
+    for (end, home) in [(Switched, Some(node_id(0))), (Undone, None)] {
+        let mut bench = with_vm();
+        bench.done(evacuate(0, false));
+        bench.done(begin(1, Mode::Live));
+        bench.done(Command::Migration(MigrationCommand::Restore(node_id(0))));
+        assert!(by(&mut bench, 0, advance(Copying, end)));
+        assert_eq!(record(&bench).moves.home.map(|home| home.node), home);
+    }
+}
+
+#[test]
 fn restored_vm_returns_home_instead_of_the_replaced_one() {
     let mut bench = with_vm();
     bench.done(evacuate(0, false));

@@ -21,7 +21,7 @@ pub struct BulkConnection {
 }
 
 impl Peers {
-    /// Opens a new connection to a member, at the address of the usual one.
+    /// Opens a new connection to a member, at the address of the usual one. The caller's runtime drives it.
     pub async fn connect_bulk(&self, to: NodeId) -> Result<BulkConnection, PeerError> {
         let addr = canonical(dial::connection(&self.inner, to).await?.remote_address());
         let peer = Peer { addr, ..self.inner.table().get(&to).cloned().ok_or(PeerError::Unknown(to))? };

@@ -17,6 +17,7 @@
 
 mod accept;
 mod admission;
+mod batches;
 mod bulk;
 mod dial;
 mod error;
@@ -27,9 +28,10 @@ mod members;
 mod probe;
 mod protocol;
 mod runs;
+mod runtime;
 mod serve;
 mod server_check;
-mod timers;
+mod socket;
 mod tls;
 mod transport;
 mod unknown_nodes;
@@ -91,7 +93,7 @@ struct Inner {
     endpoint: quinn::Endpoint,
     /// Drives the endpoint, and the connections that it accepts or dials for its pool.
     runtime: Handle,
-    socket: Arc<link::announce::Socket>,
+    socket: Arc<socket::Socket>,
     identity: watch::Receiver<Arc<Identity>>,
     members: Arc<Members>,
     links: Links,

@@ -8,10 +8,12 @@
 use super::{
     Verifier,
     error::BindError,
-    link::{announce, connect_to::AnyNode},
+    link::connect_to::AnyNode,
     members::{ClientVerifier, Members, ServerVerifier},
     protocol::{BULK_ALPN, JOIN_ALPN, MEMBER_ALPN},
+    runtime::QuietRuntime,
     server_check::ServerCheck,
+    socket::Socket,
     transport,
 };
 use crate::identity::Identity;
@@ -134,14 +136,14 @@ pub(super) fn endpoint(
     listen: SocketAddr,
     identity: &Identity,
     members: &Arc<Members>,
-) -> Result<(quinn::Endpoint, Arc<announce::Socket>), BindError> {
+) -> Result<(quinn::Endpoint, Arc<Socket>), BindError> {
     let secret = identity.key().secret_der();
     let reset_key = blake3::derive_key("waifud 2026 QUIC stateless reset v1", secret.secret_der());
     let mut config = quinn::EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &reset_key)));
     config.cid_generator(|| Box::new(RandomIds(SystemRandom::new())));
     let explain = |source| BindError::Socket { addr: listen, source };
-    let socket = Arc::new(bind(listen).inspect(enlarge).and_then(announce::listen).map_err(explain)?);
-    let (server, runtime) = (Some(server_config(identity, members)?), Arc::new(super::timers::QuietRuntime));
+    let socket = Arc::new(bind(listen).inspect(enlarge).and_then(Socket::new).map_err(explain)?);
+    let (server, runtime) = (Some(server_config(identity, members)?), Arc::new(QuietRuntime(socket.clone())));
     let endpoint = quinn::Endpoint::new_with_abstract_socket(config, server, socket.clone(), runtime);
     Ok((endpoint.map_err(explain)?, socket))
 }

@@ -135,7 +135,7 @@ impl LocalNode {
         let first = membership::read_first_table(&cluster.peers())
             .map_err(|source| RunError::Read { path: cluster.peers(), source })?;
         let (table, in_force) = watch::channel(Arc::new(first));
-        let (thread, listen) = (PeerThread::start().map_err(RunError::Thread)?, config.node.listen);
+        let (thread, listen) = (PeerThread::start("waifud-peers").map_err(RunError::Thread)?, config.node.listen);
         let peers = thread.run(async move { Peers::bind(listen, shown, in_force) }).await?;
         peers
             .remember_addresses(cluster.addresses())

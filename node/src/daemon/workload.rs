@@ -104,7 +104,7 @@ impl Workload {
             pools: pools.clone(),
             images: Arc::new(AnnouncedStore::new(store.clone(), gossip.clone()).await?),
             network,
-            links: Arc::new(PeerLinks(gossip.peers().clone())),
+            links: Arc::new(PeerLinks::new(gossip.peers().clone())),
             observer,
             observations: Arc::new(GossipObservations(gossip.clone())),
             pool_readings: Arc::new(gossip.clone()),

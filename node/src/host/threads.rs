@@ -1,7 +1,8 @@
 //! The threads that run the daemon's tasks.
 //!
 //! QUIC, Raft and gossip pass each message from task to task. With several workers, each such step wakes another one. So these
-//! three share one thread, where no request delays them either. The workers do everything else.
+//! three share one thread, where no request delays them either. Moves and replicas are sent by another such thread.
+//! The workers do everything else.
 
 use std::{future::pending, io, panic, thread, time::Duration};
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -19,15 +20,15 @@ pub(crate) fn workers() -> io::Result<Runtime> {
     runtime.thread_keep_alive(LINGER).enable_all().build()
 }
 
-/// The thread of QUIC, Raft and gossip. It ends with the process.
+/// A thread that drives connections to other nodes. It ends with the process.
 #[derive(Debug, Clone)]
 pub(crate) struct PeerThread(pub(crate) Handle);
 
 impl PeerThread {
-    pub(crate) fn start() -> io::Result<Self> {
+    pub(crate) fn start(name: &str) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().thread_keep_alive(LINGER).enable_all().build()?;
         let handle = runtime.handle().clone();
-        thread::Builder::new().name("waifud-peers".to_owned()).spawn(move || runtime.block_on(pending::<()>()))?;
+        thread::Builder::new().name(name.to_owned()).spawn(move || runtime.block_on(pending::<()>()))?;
         Ok(Self(handle))
     }
 

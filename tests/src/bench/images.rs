@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS},
-    lab::{Lab, WebServer, eventually, promptly},
+    lab::{Host, Lab, WebServer, eventually, promptly},
 };
 use anyhow::{Result, ensure};
 use std::{
@@ -25,10 +25,15 @@ const TORRENT_PORT: u16 = 6881;
 /// The directory of aria2 on each host.
 const DIR: &str = "/var/lib/waifud/torrent";
 
+/// Limits the rate at which a host sends.
+pub(super) fn limit(host: &Host, mbit: u32) -> Result<()> {
+    host.exec("tc", format!("qdisc add dev eth0 root tbf rate {mbit}mbit burst 256k latency 20ms").split(' ')).map(drop)
+}
+
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     let cluster = Cluster::start(Lab::plain(*RECEIVERS.end())?, WITHOUT_GUESTS).await?;
     for host in cluster.lab().hosts() {
-        host.exec("tc", format!("qdisc add dev eth0 root tbf rate {MBIT}mbit burst 256k latency 20ms").split(' '))?;
+        limit(host, MBIT)?;
         fs::create_dir_all(host.path(DIR))?;
     }
     let mib = scale.image_mib;

@@ -4,6 +4,7 @@
 //! downtime of both is the time between libvirt's events on the two hosts, and both end when the guest has resumed.
 
 use super::{
+    images::limit,
     load::Measured,
     records::add_tiny,
     scale::Scale,
@@ -108,7 +109,18 @@ pub(super) fn median(moves: &[[Duration; 2]], at: usize) -> Duration {
 }
 
 pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
+    // Without a limit, the CPUs that both hosts share decide the speed.
+    for mbit in [Some(1000), None] {
+        on_link(mbit, scale, table, progress).await?;
+    }
+    Ok(())
+}
+
+async fn on_link(mbit: Option<u32>, scale: &Scale, table: &mut Table, progress: &dyn Fn(&str)) -> Result<()> {
     let Stage { mut cluster, vm, events, .. } = stage(scale).await?;
+    if let Some(mbit) = mbit {
+        cluster.lab().hosts().iter().try_for_each(|host| limit(host, mbit))?;
+    }
     let (client, id, disk) = (cluster.client(3), vm.id.to_string(), disk_of(&vm));
 
     progress("waifud: a guest that moves");
@@ -152,7 +164,8 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
         plain.push(timed([&events[from], &events[to]], work).await?);
     }
 
-    table.part(format!("A live move with {} MiB of data, median of {}", scale.image_mib, scale.boots), "virsh");
+    let link = mbit.map_or("no limit".to_owned(), |mbit| format!("{mbit} Mbit/s"));
+    table.part(format!("A live move with {} MiB, {link}, median of {}", scale.image_mib, scale.boots), "virsh");
     table.row("total time", Figure::seconds(median(&ours, 0)), Figure::seconds(median(&plain, 0)), "<= 1.1");
     table.row("downtime", Figure::ms(median(&ours, 1)), Figure::ms(median(&plain, 1)), "<= 1.2");
     table.row("a change through the API meanwhile, p99", Figure::ms(Measured::of(changes).quantile(0.99)), None, "");

@@ -106,6 +106,9 @@ pub(super) fn undo(work: &mut Work<'_>, vm: &mut Vm, why: &str) -> Result<(), St
     let mut record = rules::vms::find(work.view, vm.id)?;
     release(work, &record)?;
     record.moves.current = None;
+    for moves in [&mut record.moves, &mut vm.moves] {
+        moves.home.take_if(|home| home.node == record.node);
+    }
     let before = record.generation;
     // Otherwise the guest would seem to have shut itself down.
     if current.mode == Mode::Restart {
@@ -122,10 +125,18 @@ pub(super) fn change_owner(work: &Work<'_>, before: &Vm, after: &Vm) -> Result<(
     rows::vm::update(work.db, after, after.allocation())
 }
 
+/// The node that a VM returns to after this move from an emptied node.
+fn home_after(vm: &Vm, source: &Node, current: &Migration) -> Home {
+    let left = Home { node: source.id, name: source.name.clone(), restart: current.mode == Mode::Restart };
+    vm.moves.home.clone().unwrap_or(left)
+}
+
 fn switch(work: &mut Work<'_>, before: &Vm, current: &Migration) -> Result<Vm, Stop> {
     let source = rules::nodes::find(work.view, before.node)?;
-    let left = Home { node: source.id, name: source.name.clone(), restart: current.mode == Mode::Restart };
-    let home = source.evacuation.map(|_| before.moves.home.clone().unwrap_or(left));
+    let home = match source.evacuation {
+        Some(_) => Some(home_after(before, &source, current)),
+        None => before.moves.home.clone().filter(|_| current.by.is_none()),
+    };
     let replica = before.moves.replica.clone().map(|replica| match replica.node == current.to {
         true => Replica { node: source.id, name: source.name.clone(), ..replica },
         false => replica,
@@ -176,6 +187,11 @@ fn set_evacuation(work: &mut Work<'_>, id: NodeId, wanted: Option<Evacuation>) -
         }
         if evacuation.is_some() {
             cancel_towards(vm, id);
+        } else if let Some(current) = vm.moves.current.as_ref().filter(|current| current.by.is_none())
+            && vm.node == id
+        {
+            // It is on its way out, and returns like the others.
+            vm.moves.home = Some(home_after(vm, &old, current));
         }
     })?;
     let cordoned = evacuation.is_some();

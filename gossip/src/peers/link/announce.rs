@@ -19,16 +19,10 @@ use super::{
     book::canonical,
 };
 use crate::identity::Identity;
-use quinn::{
-    AsyncUdpSocket, Runtime as _, TokioRuntime, UdpPoller,
-    udp::{RecvMeta, Transmit},
-};
+use quinn::{AsyncUdpSocket as _, udp::Transmit};
 use std::{
-    io::{self, IoSliceMut},
-    net::{IpAddr, SocketAddr, UdpSocket},
-    pin::Pin,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
-    task::{Context, Poll, ready},
     time::Duration,
 };
 use tokio::sync::{Mutex, mpsc};
@@ -48,12 +42,26 @@ const PACE: Duration = Duration::from_millis(50);
 /// A received announcement and its sender's address.
 type Heard = (SocketAddr, [u8; LENGTH]);
 
-/// Wraps `socket` for the endpoint, so that announcements are not passed to QUIC.
-pub(in crate::peers) fn listen(socket: UdpSocket) -> io::Result<Socket> {
-    socket.set_broadcast(true)?;
-    let (sender, heard) = mpsc::channel(WAITING);
-    let inner = TokioRuntime.wrap_udp_socket(socket)?;
-    Ok(Socket { inner, sender, heard: Mutex::new(heard) })
+/// The announcements that have arrived.
+#[derive(Debug)]
+pub(in crate::peers) struct Inbox {
+    sender: mpsc::Sender<Heard>,
+    heard: Mutex<mpsc::Receiver<Heard>>,
+}
+
+impl Inbox {
+    pub(in crate::peers) fn new() -> Self {
+        let (sender, heard) = mpsc::channel(WAITING);
+        Self { sender, heard: Mutex::new(heard) }
+    }
+
+    /// Takes a datagram if it is an announcement.
+    pub(in crate::peers) fn takes(&self, from: SocketAddr, datagram: &[u8]) -> bool {
+        let Some(datagram) = datagram.try_into().ok().filter(|_| datagram.starts_with(&HEAD)) else { return false };
+        // If the queue is full, the announcement is dropped, because the sender repeats it.
+        let _ = self.sender.try_send((from, datagram));
+        true
+    }
 }
 
 /// The tags of a node: keyed with the CA's certificate, and with the cluster's id.
@@ -102,7 +110,7 @@ pub(super) fn send(inner: &Inner, targets: &[SocketAddr]) {
 
 /// Dials members that announce themselves and are not connected to this node.
 pub(super) async fn answer(inner: &Arc<Inner>) {
-    let mut heard = inner.socket.heard.lock().await;
+    let mut heard = inner.socket.announcements.heard.lock().await;
     while let Some(Some((from, datagram))) = inner.stop.run_until_cancelled(heard.recv()).await {
         let Some(node) = decode(&inner.identity.borrow(), &datagram) else { continue };
         if node == inner.me() || !inner.table().contains_key(&node) || inner.links.is_connected(node) {
@@ -117,59 +125,6 @@ pub(super) async fn answer(inner: &Arc<Inner>) {
         // The dial itself logs the reason of a failure.
         tokio::spawn(async move { dial::connection(&inner, node).await.map(drop) });
         tokio::time::sleep(PACE).await;
-    }
-}
-
-/// A socket that filters announcements out of the received datagrams.
-#[derive(Debug)]
-pub(in crate::peers) struct Socket {
-    inner: Arc<dyn AsyncUdpSocket>,
-    sender: mpsc::Sender<Heard>,
-    heard: Mutex<mpsc::Receiver<Heard>>,
-}
-
-impl AsyncUdpSocket for Socket {
-    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        self.inner.clone().create_io_poller()
-    }
-
-    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.inner.try_send(transmit)
-    }
-
-    fn poll_recv(
-        &self,
-        cx: &mut Context<'_>,
-        buffers: &mut [IoSliceMut<'_>],
-        meta: &mut [RecvMeta],
-    ) -> Poll<io::Result<usize>> {
-        let count = ready!(self.inner.poll_recv(cx, buffers, meta))?;
-        for (meta, buffer) in meta.iter_mut().zip(buffers.iter()).take(count) {
-            // The kernel may deliver several datagrams of one sender as one, each with the length `stride`.
-            let first = buffer.get(..meta.stride.min(meta.len)).and_then(|first| <[u8; LENGTH]>::try_from(first).ok());
-            if let Some(datagram) = first.filter(|datagram| datagram.starts_with(&HEAD)) {
-                meta.len = 0;
-                // If the queue is full, the announcement is dropped, because the sender repeats it.
-                let _ = self.sender.try_send((meta.addr, datagram));
-            }
-        }
-        Poll::Ready(Ok(count))
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.inner.local_addr()
-    }
-
-    fn max_transmit_segments(&self) -> usize {
-        self.inner.max_transmit_segments()
-    }
-
-    fn max_receive_segments(&self) -> usize {
-        self.inner.max_receive_segments()
-    }
-
-    fn may_fragment(&self) -> bool {
-        self.inner.may_fragment()
     }
 }
 

@@ -2,16 +2,28 @@
 
 use crate::{
     daemon::Arrivals,
+    host::threads::PeerThread,
     hypervisor::Line,
     jobs::{Link, Links},
 };
 use async_trait::async_trait;
 use std::io;
+use tokio::sync::OnceCell;
 use waifud_gossip::peers::{BulkConnection, PeerStream, Peers, Protocol, Service};
 use waifud_model::ids::NodeId;
 
 #[derive(Debug)]
-pub(crate) struct PeerLinks(pub(crate) Peers);
+pub(crate) struct PeerLinks {
+    peers: Peers,
+    /// A busy connection yields after every few packets. Among the workers, that would wake another one each time.
+    thread: OnceCell<PeerThread>,
+}
+
+impl PeerLinks {
+    pub(crate) fn new(peers: Peers) -> Self {
+        Self { peers, thread: OnceCell::new() }
+    }
+}
 
 fn line(PeerStream { send, recv }: PeerStream) -> Box<dyn Line> {
     Box::new(tokio::io::join(recv, send))
@@ -20,7 +32,9 @@ fn line(PeerStream { send, recv }: PeerStream) -> Box<dyn Line> {
 #[async_trait]
 impl Links for PeerLinks {
     async fn connect(&self, to: NodeId) -> io::Result<Box<dyn Link>> {
-        Ok(Box::new(self.0.connect_bulk(to).await.map_err(io::Error::other)?))
+        let thread = self.thread.get_or_try_init(async || PeerThread::start("waifud-bulk")).await?;
+        let peers = self.peers.clone();
+        Ok(Box::new(thread.run(async move { peers.connect_bulk(to).await }).await.map_err(io::Error::other)?))
     }
 }
 

@@ -6,10 +6,12 @@ use crate::{
     jobs::{JobError, Result},
 };
 use async_trait::async_trait;
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt::Debug, io, path::PathBuf, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, split},
+    sync::mpsc,
     time::timeout,
 };
 use waifud_common::causes::chain;
@@ -97,6 +99,28 @@ pub(super) async fn open(link: &dyn Link) -> Result<Wire> {
     Ok(Wire(link.open().await.map_err(VolumeError::Link)?))
 }
 
+/// Joins each channel that the hypervisor opens with a stream of its own, until one fails.
+pub(super) async fn carry(
+    link: &dyn Link,
+    vm: VmId,
+    id: TaskId,
+    mut opened: mpsc::UnboundedReceiver<(Channel, Box<dyn Line>)>,
+) -> Result<()> {
+    let mut joined = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(ended) = joined.next() => ended?,
+            Some((channel, line)) = opened.recv() => joined.push(async move {
+                let mut wire = open(link).await?;
+                wire.ask::<()>(&Request::Channel(vm, id, channel)).await?;
+                join(line, wire).await
+            }),
+            else => return Ok(()),
+        }
+    }
+}
+
 /// Carries bytes both ways, until both sides have ended or one fails.
 pub(super) async fn join(local: Box<dyn Line>, Wire(remote): Wire) -> Result<()> {
     let ((mut local_in, mut local_out), (mut remote_in, mut remote_out)) = (split(local), split(remote));
@@ -120,4 +144,51 @@ pub(super) async fn join(local: Box<dyn Line>, Wire(remote): Wire) -> Result<()>
         }
     };
     Ok(tokio::try_join!(outward, inward).map(drop).map_err(VolumeError::Link)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::{
+        io::{copy, duplex},
+        time::{Instant, sleep},
+    };
+
+    /// A target that takes each channel, and sends its frames back.
+    #[derive(Debug)]
+    struct Echo;
+
+    #[async_trait]
+    impl Link for Echo {
+        async fn open(&self) -> io::Result<Box<dyn Line>> {
+            let (near, far) = duplex(PIECE);
+            tokio::spawn(async {
+                let mut wire = Wire(Box::new(far));
+                wire.receive::<Request>().await.unwrap();
+                wire.answer(()).await.unwrap();
+                let (mut from, mut to) = split(wire.0);
+                copy(&mut from, &mut to).await
+            });
+            Ok(Box::new(near))
+        }
+    }
+
+    /// The guest is paused when the channels of its disks and its memory end.
+    #[tokio::test(start_paused = true)]
+    async fn end_of_one_channel_does_not_delay_the_others() {
+        let (channels, opened) = mpsc::unbounded_channel::<(_, Box<dyn Line>)>();
+        tokio::spawn(carry(&Echo, VmId::from_random([1; 16]), TaskId::from_random(1), opened));
+        let [mut control, disks] = [Channel::Control, Channel::Disks].map(|channel| {
+            let (near, far) = duplex(PIECE);
+            channels.send((channel, Box::new(far))).unwrap();
+            near
+        });
+        drop(disks);
+        sleep(Duration::from_millis(1)).await;
+
+        let began = Instant::now();
+        control.write_u8(7).await.unwrap();
+        assert_eq!(timeout(STALLED_AFTER, control.read_u8()).await.unwrap().unwrap(), 7);
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
 }

@@ -16,7 +16,6 @@ use crate::{
     },
     reconcile::TargetGuest,
 };
-use futures::{StreamExt as _, stream::FuturesUnordered};
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
@@ -279,22 +278,7 @@ impl Migrator {
         if live.iter().flat_map(|live| &live.disks).any(|disk| !outbound.volumes.contains_key(&disk.path)) {
             return Err(refusal("the guest has other disks than its record; reboot it, or move it with --restart"));
         }
-        let (channels, mut opened) = mpsc::unbounded_channel();
-        let carry = async move {
-            let mut joined = FuturesUnordered::new();
-            loop {
-                tokio::select! {
-                    biased;
-                    Some(Err(error)) = joined.next() => return error,
-                    Some((channel, line)) = opened.recv() => joined.push(async move {
-                        let mut wire = link::open(link).await?;
-                        wire.ask::<()>(&Request::Channel(vm, id, channel)).await?;
-                        link::join(line, wire).await
-                    }),
-                    () = sleep(PROGRESS_EVERY) => {}
-                }
-            }
-        };
+        let (channels, opened) = mpsc::unbounded_channel();
         let before = ByteSize::bytes(*outgoing.done.borrow());
         let show = async {
             loop {
@@ -311,7 +295,7 @@ impl Migrator {
             biased;
             sent = &mut send => return Ok(sent?),
             () = interrupt.cancelled() => refusal("the guest had to be stopped, paused or resumed"),
-            error = carry => error,
+            Err(error) = link::carry(link, vm, id, opened) => error,
             never = show => never,
         };
         match timeout(REASON_WITHIN, send).await {

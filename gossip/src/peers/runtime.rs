@@ -1,10 +1,9 @@
-//! tokio as quinn's runtime, with timers that leave nothing behind.
-//!
-//! Each acknowledgement postpones a connection's timer. tokio's own `reset` would still wake the thread at the old time, only to
-//! look at the new one.
+//! tokio as quinn's runtime, with fewer wake-ups: its tasks send in larger batches, and its timers leave nothing behind.
 
+use super::socket::Socket;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
 use std::{
+    future::poll_fn,
     io,
     net::UdpSocket,
     pin::Pin,
@@ -15,15 +14,16 @@ use std::{
 use tokio::time::{Sleep, sleep_until};
 
 #[derive(Debug)]
-pub(super) struct QuietRuntime;
+pub(super) struct QuietRuntime(pub(super) Arc<Socket>);
 
 impl Runtime for QuietRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
         Box::pin(Timer(Box::pin(sleep_until(at.into()))))
     }
 
-    fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        TokioRuntime.spawn(future);
+    fn spawn(&self, mut future: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        let socket = Arc::clone(&self.0);
+        tokio::spawn(poll_fn(move |context| socket.drive(|| future.as_mut().poll(context))));
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
@@ -35,6 +35,8 @@ impl Runtime for QuietRuntime {
     }
 }
 
+/// Each acknowledgement postpones a connection's timer. tokio's own `reset` would still wake the thread at the old time, only to
+/// look at the new one.
 #[derive(Debug)]
 struct Timer(Pin<Box<Sleep>>);
 
