@@ -188,6 +188,7 @@ impl VmService {
             metrics: Arc::default(),
             rates: Arc::default(),
             placing: Arc::default(),
+            stuck_failovers: Arc::default(),
             upgrade_after: config.cluster.upgrade_after,
             digests: Arc::default(),
             uploads: Arc::default(),

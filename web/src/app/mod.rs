@@ -25,10 +25,18 @@ use digest::DigestCache;
 use http::{Request, Response};
 use metrics::Metrics;
 use rates::Rates;
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 use upstreams::Upstreams;
+use waifud_api::problem::Problem;
 use waifud_consensus::Handle;
-use waifud_model::{ids::NodeId, name::NodeName};
+use waifud_model::{
+    ids::{NodeId, VmId},
+    name::NodeName,
+};
 use waifud_tasks::{Periodic, Tasks};
 
 /// Each layer of each route keeps a clone, and makes more for every request.
@@ -71,6 +79,8 @@ pub struct Parts {
     pub rates: Arc<Rates>,
     /// The VMs that this node has placed, and the cluster has not recorded yet.
     pub placing: Arc<placing::Placing>,
+    /// Why VMs of lost nodes did not fail over at this node's last try.
+    pub stuck_failovers: Arc<Mutex<BTreeMap<VmId, Problem>>>,
     /// How long all nodes must run a new version before the cluster uses its features. A node that has been silent for
     /// this long is not waited for.
     pub upgrade_after: Duration,

@@ -19,6 +19,7 @@ use waifud_api::{
     doctor::{Check, Finding},
     problem::ProblemCode,
 };
+use waifud_common::mutex::lock;
 use waifud_consensus::Role;
 use waifud_model::{
     command::Command,
@@ -195,13 +196,13 @@ async fn judge(app: &App, vm: &Vm) -> Result<Option<Sighting>, Failure> {
 
 /// Runs until it is dropped.
 pub async fn maintain(app: App) {
-    let (mut watched_since, mut reasons) = (app.clock.now(), BTreeMap::new());
-    let mut found_none = None;
+    let (mut watched_since, mut found_none) = (app.clock.now(), None);
     let work = app.periodic.work("automatic failover", LOOK_EVERY).run(async move || {
         if !app.consensus.status().borrow().is_led {
             // This node may be the one that is cut off, so it needs some time afterwards to hear the others again.
             watched_since =
                 watched_since.max(Timestamp(app.clock.now().0.saturating_sub(SILENT_FOR.as_millis() as u64 / 2)));
+            lock(&app.stuck_failovers).clear();
             return Ok(Next::Interval);
         }
         let silences = Silences::new(&app, watched_since);
@@ -212,7 +213,7 @@ pub async fn maintain(app: App) {
         }
         let due = stranded(&app, &silences).await.map_err(|failure| failure.problem().detail)?;
         found_none = inputs.filter(|_| due.is_empty());
-        reasons.retain(|id, _| due.iter().any(|(vm, _)| vm.id == *id));
+        lock(&app.stuck_failovers).retain(|id, _| due.iter().any(|(vm, _)| vm.id == *id));
         for (vm, _) in &due {
             let taken = async {
                 let Some(sighting) = judge(&app, vm).await? else { return Ok(()) };
@@ -220,9 +221,12 @@ pub async fn maintain(app: App) {
                 tracing::warn!(vm = %vm.id, name = %vm.name, "took over a VM whose node is lost");
                 Ok::<_, Failure>(())
             };
-            if let Err(why) = taken.await.map_err(|failure| failure.problem().detail)
-                && reasons.insert(vm.id, why.clone()).as_ref() != Some(&why)
-            {
+            let Err(problem) = taken.await.map_err(|failure| failure.problem()) else {
+                lock(&app.stuck_failovers).remove(&vm.id);
+                continue;
+            };
+            let why = problem.detail.clone();
+            if lock(&app.stuck_failovers).insert(vm.id, problem).is_none_or(|last| last.detail != why) {
                 tracing::warn!(vm = %vm.id, name = %vm.name, why, "a VM of a silent node does not fail over");
             }
         }
@@ -235,9 +239,9 @@ pub async fn maintain(app: App) {
 /// The doctor's findings: VMs of lost nodes that do not fail over, and whether those of this node could.
 pub(super) async fn findings(app: &App, own: &[Vm]) -> Result<Vec<Finding>, Failure> {
     let mut found = Vec::new();
-    let due = stranded(app, &Silences::new(app, Timestamp::default())).await?;
-    for (vm, judged) in futures::future::join_all(due.iter().map(async |(vm, _)| (vm, judge(app, vm).await))).await {
-        let Err(problem) = judged.map_err(|failure| failure.problem()) else { continue };
+    for (vm, _) in stranded(app, &Silences::new(app, Timestamp::default())).await? {
+        // Asking Ceph again could take longer than the doctor waits for this node.
+        let Some(problem) = lock(&app.stuck_failovers).get(&vm.id).cloned() else { continue };
         let seen = format!("the node of {} is silent, but it does not fail over: {}", vm.name, problem.detail);
         let remedy = problem.remedy.filter(|remedy| remedy.contains("waifuctl"));
         let remedy = remedy.unwrap_or_else(|| {
