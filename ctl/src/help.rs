@@ -78,12 +78,13 @@ const ELSEWHERE: [(&str, &str); 5] = [
 ];
 
 /// Words that other programs use for our commands. Similar spellings would lead elsewhere.
-const OTHER_WORDS: [(&str, &str); 11] = [
+const OTHER_WORDS: [(&str, &str); 12] = [
     ("destroy", "delete"),
     ("shutdown", "stop"),
     ("poweroff", "stop"),
     ("suspend", "pause"),
     ("unpause", "resume"),
+    ("move", "migrate"),
     ("info", "show"),
     ("describe", "show"),
     ("status", "cluster status"),
@@ -243,6 +244,7 @@ mod tests {
             ("waifuctl events web-1", "tip: 'waifuctl history web-1' shows the events of one VM"),
             ("waifuctl context show", "tip: 'waifuctl context list'"),
             ("waifuctl cluster show", "tip: 'waifuctl cluster status'"),
+            ("waifuctl move web-1", "tip: use 'waifuctl migrate'"),
             ("waifuctl shutdown web-1", "tip: use 'waifuctl stop'"),
             ("waifuctl frobnicate create", "tip: 'waifuctl help' lists the commands"),
         ] {

@@ -33,13 +33,13 @@ pub(super) async fn evacuate(context: &Context, node: &NodeName, restart: bool, 
         wait::accepted(context.client.evacuate_node(node, EvacuateQuery { restart, ..EvacuateQuery::default() }))
             .await?,
     );
-    follow(context, is_due, &format!("{node} is empty"), &format!("waifuctl node evacuate {node}")).await
+    follow(context, node, true, is_due).await
 }
 
 pub(super) async fn restore(context: &Context, node: &NodeName) -> Result<(), Failure> {
     context.value(wait::accepted(context.client.restore_node(node)).await?);
     let is_due = |vm: &Vm| vm.status.home.as_ref() == Some(node);
-    follow(context, is_due, &format!("{node} is restored"), &format!("waifuctl node restore {node}")).await
+    follow(context, node, false, is_due).await
 }
 
 /// Shows where each VM would go now. Returns their number, and whether all can move.
@@ -74,8 +74,15 @@ async fn plan(
     Ok((vms.len(), can_all && plans.iter().all(|plan| plan.to.is_some())))
 }
 
-/// Waits until each VM that `is_due` has moved, or cannot.
-async fn follow(context: &Context, is_due: impl Fn(&Vm) -> bool, done: &str, again: &str) -> Result<(), Failure> {
+/// Waits until each VM that `is_due` has moved or cannot, or until another command changes whether the node is `evacuated`.
+async fn follow(
+    context: &Context,
+    node: &NodeName,
+    evacuated: bool,
+    is_due: impl Fn(&Vm) -> bool,
+) -> Result<(), Failure> {
+    let (verb, done, reversed) =
+        if evacuated { ("evacuate", "empty", "restored or uncordoned") } else { ("restore", "restored", "evacuated") };
     if !context.wait {
         context.hint("to follow it:  waifuctl list");
         return Ok(());
@@ -85,6 +92,9 @@ async fn follow(context: &Context, is_due: impl Fn(&Vm) -> bool, done: &str, aga
         let mut due: Vec<Vm> = Vec::new();
         loop {
             let Answer { value: all, freshness } = context.client.vms(&Filter::default()).await?;
+            if context.client.node(node).await?.value.evacuated != evacuated {
+                return Ok(Answer { value: None, freshness });
+            }
             for vm in all.iter().filter(|vm| due.iter().any(|before| before.id == vm.id && before.node != vm.node)) {
                 clock.step(&format!("{} is on {}", vm.name, vm.node), "");
             }
@@ -92,7 +102,7 @@ async fn follow(context: &Context, is_due: impl Fn(&Vm) -> bool, done: &str, aga
             let waits =
                 |vm: &&Vm| vm.status.silent.is_none() && (vm.status.stays.is_none() || vm.status.migration.is_some());
             let Some(next) = due.iter().filter(waits).max_by_key(|vm| vm.status.migration.is_some()) else {
-                return Ok(Answer { value: due, freshness });
+                return Ok(Answer { value: Some(due), freshness });
             };
             if context.terminal.err
                 && let Some(migration) = context.client.vm(&next.name).await?.value.status.migration
@@ -102,9 +112,11 @@ async fn follow(context: &Context, is_due: impl Fn(&Vm) -> bool, done: &str, aga
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    let left = wait::job(context, settled).await?;
+    let Some(left) = wait::job(context, settled).await? else {
+        return Err(Failure::ended(Exit::Failed, format!("{node} was {reversed} meanwhile"), "waifuctl events"));
+    };
     let Some((last, others)) = left.split_last() else {
-        clock.done(done, "");
+        clock.done(&format!("{node} is {done}"), "");
         return Ok(());
     };
     let line = |vm: &Vm| {
@@ -118,5 +130,5 @@ async fn follow(context: &Context, is_due: impl Fn(&Vm) -> bool, done: &str, aga
     for vm in others {
         exit::report(&Failure::Ended { exit: Exit::Failed, message: line(vm), hint: None }, context.terminal);
     }
-    Err(Failure::ended(Exit::Failed, line(last), format!("remove the cause, then: {again}")))
+    Err(Failure::ended(Exit::Failed, line(last), format!("remove the cause, then: waifuctl node {verb} {node}")))
 }

@@ -61,7 +61,7 @@ pub(super) async fn migrate(
     }
     let clock = context.progress.phase(&format!("moving {name} to {to}"));
     let vm = wait::job(context, follow(context, &vm, id, &clock)).await?;
-    let (name, task) = (&vm.name.clone(), result(context, id).await?);
+    let name = &vm.name.clone();
     let failure = match (vm.node == plan.from, why_undone(context, name, id).await?) {
         (true, why) => {
             Some(format!("{name} stays on {}: {}", vm.node, why.as_deref().unwrap_or("its move was undone")))
@@ -72,6 +72,7 @@ pub(super) async fn migrate(
         return Err(Failure::ended(Exit::Failed, failure, format!("waifuctl history {name}")));
     }
     wait::until(context, vm, Goal::Settled, |_| ()).await?;
+    let task = result(context, id).await?;
     let pause =
         task.into_iter().flat_map(|task| task.log).map(|line| line.text).rfind(|line| line.contains("was paused"));
     clock.done(&format!("{name} is on {to}"), &pause.unwrap_or_default());

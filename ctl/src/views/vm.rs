@@ -170,6 +170,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
         let attempts = error.attempts.map(|n| format!(" (tried {n} times)")).unwrap_or_default();
         format!("{}{attempts}", error.message)
     });
+    let doubt = if vm.status.silent.is_some() { " (as last reported; its node is silent)" } else { "" };
     let document = |data: &UserDataInfo| format!("{} bytes, BLAKE3 {}", data.size, style.digest(data.digest));
     Details::default()
         .with("name", &vm.name)
@@ -184,7 +185,7 @@ pub(crate) fn details(vm: &Vm, style: &Style) -> Details {
             vm.status.fetching.map(|far| format!("{} of {}", style.size(far.done), style.size(far.total))),
         )
         .with_some("not recorded", vm.status.ahead.as_ref().map(|has| format!("{has}; waifuctl adopt {}", vm.name)))
-        .with_some("moving", vm.status.migration.as_ref().map(migration::progress))
+        .with_some("moving", vm.status.migration.as_ref().map(|current| migration::progress(current) + doubt))
         .with_some("home", vm.status.home.as_ref().map(|home| format!("{home}; it returns when that node is restored")))
         .with_some("stays here", vm.status.stays.as_ref())
         .with_some("held up", vm.status.held.as_ref())

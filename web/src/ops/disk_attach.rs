@@ -45,12 +45,6 @@ pub(crate) async fn run(
     }
     let (vm, owner) = find(app, &author.scope, VmRef::new(vm, headers)?).await?.map_err(Failure::Missing)?;
     let refuse = |why: String| Err(Failure::Field { field: "file", why });
-    if vm.node != app.node {
-        let name = &vm.name;
-        return refuse(format!(
-            "it is on {node}, and {name} on {owner}: a VM's disks are on its node. First: waifuctl migrate {name} --to {node}"
-        ));
-    }
     let disks = view::own_disks(app).await?;
     let Some(found) = disks.into_iter().find(|known| known.file == file && known.standing == HostDisk::UNCLAIMED)
     else {
@@ -59,6 +53,12 @@ pub(crate) async fn run(
         ));
     };
     let size = app.disks.room(&file).await.map_err(Failure::Disks)?;
+    if vm.node != app.node {
+        let name = &vm.name;
+        return refuse(format!(
+            "it is on {node}, and {name} on {owner}: a VM's disks are on its node. First: waifuctl migrate {name} --to {node}"
+        ));
+    }
     let disk_pools =
         (found.pool != vm.spec.hardware.pool_for_new_disks()).then(|| (disk.clone(), found.pool)).into_iter().collect();
     let change = VmChange { disk_pools, disks: BTreeMap::from([(disk.clone(), Some(size))]), ..VmChange::default() };

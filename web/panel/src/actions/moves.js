@@ -48,7 +48,7 @@ const linesOf = (plans) => plans.map(({ vm, to, text }) => [{ text: vm.name, sha
 
 /** @param {Vm} vm @param {Options} options @param {import("../store/queue.js").Job} job */
 async function move(vm, options, job) {
-  const { task, from } = await post(vm, options);
+  const { task, from, to } = await post(vm, options);
   job.cancel = () => cancel(vm).catch((error) => reportFailure(`Cancel the move of ${vm.name}`, error));
   for (;;) {
     /** @type {Vm} */
@@ -56,6 +56,7 @@ async function move(vm, options, job) {
     const { migration } = now.status;
     if (!migration || migration.id !== task) {
       if (now.node === from) throw new Error(`it stays on ${from}; its history says why`);
+      if (now.node !== to) throw new Error(`it is on ${now.node} instead; its history says why`);
       return `It is on ${now.node}.`;
     }
     job.detail = moveText(migration);
