@@ -51,7 +51,10 @@ async fn disturbed_move_ends_or_is_undone() -> Result<()> {
     {
         let (from, to) = begin(&cluster, "--rate 2M").await?;
         match fault {
-            "cancel" => drop(ctl(&cluster, 1, &["migrate", "web", "--cancel"])?),
+            "cancel" => {
+                ctl(&cluster, 1, &["migrate", "web", "--cancel"])?;
+                ctl(&cluster, 1, &["migrate", "web", "--to", &format!("n{to}"), "--dry-run"])?;
+            }
             "source" => kill(&mut cluster, from)?,
             "target" => kill(&mut cluster, to)?,
             "source, after a cancel" | "target, after a cancel" => {

@@ -12,8 +12,8 @@ use anyhow::{Result, ensure};
 use std::fs;
 use waifud_model::observed::VmState;
 use waifud_tests::{
-    cluster::{Cluster, wait},
-    lab::{Lab, program},
+    cluster::{Cluster, SOON, wait},
+    lab::{Lab, eventually, program},
 };
 
 /// One connection from a guest to another. The server writes each number that it gets to both its disks, and sends it back.
@@ -91,6 +91,9 @@ async fn guest_moves_with_all_that_it_has() -> Result<()> {
     assert!(run(&cluster, &web, "mkdir /cd; mount -t iso9660 -o ro /dev/sr0 /cd && cat /cd/*")?.ends_with("on the CD"));
     let kept = ctl(&cluster, 1, &["disk", "list", "--unclaimed", "-o", "name"])?;
     assert_eq!(kept.matches(".moved-").count(), 4, "{kept}");
+    for file in kept.lines().filter(|file| file.contains(".moved-")) {
+        refused(&cluster, 1, &["disk", "attach", "web", "old", file], "cannot be attached")?;
+    }
     refused(&cluster, 1, &["undelete", "web"], "web")?;
 
     ctl(&cluster, 1, &["snapshot", "delete", "web", "two", "--yes"])?;
@@ -113,7 +116,7 @@ async fn moves_by_a_restart(cluster: &Cluster) -> Result<()> {
 
 async fn moves_while_stopped(cluster: &Cluster) -> Result<()> {
     ctl(cluster, 1, &["pause", "web"])?;
-    ctl(cluster, 1, &["migrate", "web", "--to", "n2"])?;
+    assert!(!says(cluster, &["migrate", "web", "--to", "n2"])?.contains("was paused"));
     until(&cluster.client(1), "web", VmState::Paused).await?;
     ctl(cluster, 1, &["resume", "web"])?;
     ctl(cluster, 1, &["snapshot", "create", "web", "last"])?;
@@ -167,9 +170,23 @@ async fn hosts_reboot_in_turn_while_all_guests_run() -> Result<()> {
         until(&cluster.client(1), "client", VmState::Running).await?;
         talk.goes_on(&cluster, "web").await?;
     }
+    restore_ends_an_evacuation(&cluster)?;
+    talk.goes_on(&cluster, "web").await?;
     ctl(&cluster, 1, &["node", "cordon", "n3"])?;
     ctl(&cluster, 1, &["node", "cordon", "n2"])?;
     refused(&cluster, 1, &["node", "evacuate", "n1", "--yes"], "web stays on n1")?;
     assert!(ctl(&cluster, 1, &["node", "list"])?.contains("evacuating"));
     Ok(())
+}
+
+fn restore_ends_an_evacuation(cluster: &Cluster) -> Result<()> {
+    // This move keeps the evacuation waiting.
+    ctl(cluster, 1, &["migrate", "web", "--rate", "1M", "--no-wait"])?;
+    std::thread::scope(|threads| {
+        let evacuate = threads.spawn(|| refused(cluster, 1, &["node", "evacuate", "n1", "--yes"], "n1 was restored"));
+        eventually("the evacuation", SOON, || ctl(cluster, 1, &["node", "list"]).ok()?.find("evacuating"))?;
+        ctl(cluster, 1, &["node", "restore", "n1", "--no-wait"])?;
+        evacuate.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })?;
+    ctl(cluster, 1, &["migrate", "web", "--cancel"]).map(drop)
 }

@@ -20,7 +20,7 @@ use waifud_model::{
     command::Command,
     ids::{TaskId, VmId},
     migration::{Migration, MigrationCommand, MigrationPhase, Mode},
-    vm::Vm,
+    vm::{Desired, Vm},
 };
 use waifud_storage::volumes::VolumeError;
 use waifud_tasks::{Kind, Object};
@@ -120,7 +120,7 @@ impl Migrator {
             MoveStep::Copy => return self.copy(run, vm, migration).await,
             MoveStep::AskTarget => run.attempt.target = self.ask_target(vm.id, migration, run).await,
             MoveStep::Wait => sleep(if answer == TargetGuest::Silent { AGAIN } else { STOPPED_AGAIN }).await,
-            MoveStep::Advance(phase) => return self.switch(run, vm.id, migration, phase).await,
+            MoveStep::Advance(phase) => return self.switch(run, vm, migration, phase).await,
             MoveStep::Undo(mut why) => {
                 run.outgoing = None;
                 if migration.phase == MigrationPhase::Cancelling {
@@ -170,13 +170,13 @@ impl Migrator {
         }
     }
 
-    async fn switch(&self, run: &mut Run, vm: VmId, migration: &Migration, phase: MigrationPhase) -> Result<()> {
-        let began = Instant::now();
+    async fn switch(&self, run: &mut Run, vm: &Vm, migration: &Migration, phase: MigrationPhase) -> Result<()> {
+        let (vm, resumes, began) = (vm.id, vm.desired == Desired::Running, Instant::now());
         let record = async { self.advance(vm, migration, phase, None).await.map(|()| began.elapsed()) };
         let outgoing = run.outgoing.take_if(|_| phase == MigrationPhase::Switched);
         let paused = outgoing.as_ref().and_then(|outgoing| outgoing.paused);
         let (recorded, ()) = tokio::join!(record, self.send_last_output(vm, outgoing));
-        if let (Ok(recording), Some(paused)) = (&recorded, paused) {
+        if let (Ok(recording), Some(paused)) = (&recorded, paused.filter(|_| resumes)) {
             run.job.task.log(format!("the guest was paused for about {} ms", (paused + *recording).as_millis()));
         }
         if let Some(passage) = self.jobs.passages.of(vm).filter(|passage| recorded.is_err() && !passage.has_left)

@@ -129,7 +129,6 @@ impl Migrator {
         let domain = self.jobs.hypervisor.find(vm.id).await?;
         let is_on = domain.as_ref().is_some_and(|domain| domain.state.is_active());
         let started_with = domain.and_then(|domain| domain.live?.extras.fixed.remove("devices"));
-        let here = self.jobs.hypervisor.host_facts(vm.id).await?;
         let snapshots = u32::try_from(load.cargo.snapshots).unwrap_or(u32::MAX);
         let mut survey = Survey {
             is_on,
@@ -154,11 +153,9 @@ impl Migrator {
             }
             Ok::<_, JobError>(verdict)
         };
-        match timeout(ANSWERS_WITHIN, ask)
-            .await
-            .map_err(|error| chain(&error))
-            .and_then(|answer| answer.map_err(|error| chain(&error)))
-        {
+        let (here, answer) = tokio::join!(self.jobs.hypervisor.host_facts(vm.id), timeout(ANSWERS_WITHIN, ask));
+        let here = here?;
+        match answer.map_err(|error| chain(&error)).and_then(|answer| answer.map_err(|error| chain(&error))) {
             Ok(Verdict { host, problems }) => {
                 let remedy = format!("choose another node, or another pool: waifuctl migrate {name} --pool POOL");
                 survey.obstacles.extend(problems.into_iter().map(|why| (format!("{to} {why}"), remedy.clone())));

@@ -21,7 +21,7 @@ use waifud_model::{
     template::{ImageFormat, Source, TemplateVersion},
     vm::Vm,
 };
-use waifud_storage::volumes::{VolumeError, wire::Wire};
+use waifud_storage::volumes::{DiskFile, VolumeError, wire::Wire};
 
 /// How long this node may be behind the source, with its replica or with an earlier move of the VM.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(30);
@@ -46,6 +46,9 @@ impl Migrator {
         let hypervisor = &self.jobs.hypervisor;
         match wire.receive().await? {
             Request::Survey(vm, needed) => {
+                // What an earlier move has left would vanish while it is examined.
+                let current = self.read(vm).await?.and_then(|record| record.moves.current);
+                self.cleared_up(vm, current.map(|current| current.id)).await?;
                 let verdict =
                     Verdict { host: hypervisor.host_facts(vm).await?, problems: self.problems(vm, needed).await? };
                 wire.answer(verdict).await?;
@@ -103,7 +106,7 @@ impl Migrator {
         {
             all.retain(|disk| self.jobs.pools.is_shared(&disk.pool));
         }
-        let has_disks = all.iter().any(|disk| disk.vm == vm && (disk.which.is_some() || !is_replica));
+        all.retain(|disk| disk.vm == vm && (disk.which.is_some() || !is_replica));
         if let Some(old) = self.jobs.pools.deleted_disks().await?.iter().find(|disk| disk.vm == vm) {
             return Ok(Some(format!(
                 "has {} from before a failover. Make it the replica first, which saves that as a snapshot, or delete it with \
@@ -116,9 +119,16 @@ impl Migrator {
             record.is_some_and(|record| record.spec.disks().all(|(pool, _)| self.jobs.pools.is_shared(pool)));
         let has_domain =
             self.jobs.hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active() || !is_on_ceph);
-        let why = "has other disks or a domain of this VM, which no record mentions; see waifuctl disk list --unclaimed. \
-                   Just after a failover, try again in a moment";
-        Ok((has_disks || has_domain).then(|| why.to_owned()))
+        let disks = Vec::from_iter(all.iter().map(DiskFile::name)).join(", ");
+        let what = match (all.is_empty(), has_domain) {
+            (true, false) => return Ok(None),
+            (true, true) => format!("the libvirt domain {vm} of this VM, which no record mentions"),
+            (false, _) => format!(
+                "other disks of this VM, which no record mentions: {disks}. See waifuctl disk list --unclaimed, and attach \
+                 them to another VM or delete them"
+            ),
+        };
+        Ok(Some(format!("has {what}. Just after a failover, try again in a moment")))
     }
 
     /// The VM that `from` moves to this node.
