@@ -145,7 +145,8 @@ async fn disks_move_to_and_from_it_and_a_hang_stops_no_other() -> Result<()> {
     cluster.start_daemon(2)?;
     on(&cluster, "reboot local")?;
     local.serves(&cluster).await?;
-    ceph(&cluster).run("kill -CONT $(cat osd.pid)")?;
+    // Until it peers again, the placement group of a woken OSD can stay "laggy" and answer no request.
+    ceph(&cluster).run("kill -CONT $(cat osd.pid) && ceph osd down 0")?;
     let causes = || (on(&cluster, "node show n2 -o json"), ceph(&cluster).run("ps -e; timeout 20 ceph status"));
     shows(&cluster, 1, "node show n2", "ceph (rbd): ok").await.with_context(|| format!("{:?}", causes()))?;
     until(&cluster.client(1), "web", VmState::Running).await?;
