@@ -112,7 +112,9 @@ pub(crate) async fn delete(context: &Context, files: &[String]) -> Result<(), Fa
 
 /// The disk with this file name, if no VM uses it.
 fn unused<'a>(HostDisks { disks, silent }: &'a HostDisks, file: &str) -> Result<&'a HostDisk, Failure> {
-    let Some(disk) = disks.iter().find(|disk| std::path::Path::new(file).ends_with(&disk.file)) else {
+    let named = disks.iter().filter(|disk| std::path::Path::new(file).ends_with(&disk.file));
+    // What a VM has left on another node has the same name as the disk that it uses.
+    let Some(disk) = named.min_by_key(|disk| disk.standing == HostDisk::USED) else {
         let hint = match silent.as_slice() {
             [] => "waifuctl disk list --unclaimed".to_owned(),
             [node, ..] => format!("it may be on {node}, which does not answer"),

@@ -170,6 +170,7 @@ async fn hosts_reboot_in_turn_while_all_guests_run() -> Result<()> {
         until(&cluster.client(1), "client", VmState::Running).await?;
         talk.goes_on(&cluster, "web").await?;
     }
+    stray_disk_is_named_and_can_be_deleted(&cluster, &web)?;
     restore_ends_an_evacuation(&cluster)?;
     talk.goes_on(&cluster, "web").await?;
     ctl(&cluster, 1, &["node", "cordon", "n3"])?;
@@ -177,6 +178,16 @@ async fn hosts_reboot_in_turn_while_all_guests_run() -> Result<()> {
     refused(&cluster, 1, &["node", "evacuate", "n1", "--yes"], "web stays on n1")?;
     assert!(ctl(&cluster, 1, &["node", "list"])?.contains("evacuating"));
     Ok(())
+}
+
+fn stray_disk_is_named_and_can_be_deleted(cluster: &Cluster, web: &Guest) -> Result<()> {
+    let (file, plan) = (format!("{}.qcow2", web.id), ["migrate", "web", "--to", "n2", "--dry-run"]);
+    ctl(cluster, 1, &plan)?;
+    cluster.host(2).exec("qemu-img", ["create", "-f", "qcow2", &format!("/var/lib/waifud/volumes/{file}"), "16M"])?;
+    refused(cluster, 1, &["migrate", "web", "--to", "n2"], &file)?;
+    ctl(cluster, 1, &["disk", "delete", &file, "--yes"])?;
+    refused(cluster, 1, &["disk", "delete", &file, "--yes"], "a VM uses")?;
+    ctl(cluster, 1, &plan).map(drop)
 }
 
 fn restore_ends_an_evacuation(cluster: &Cluster) -> Result<()> {
