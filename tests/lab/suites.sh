@@ -140,7 +140,7 @@ whole_stock_13() { tests/lab/stock.sh trixie; }
 suite devices_13 release 25
 devices_13() { tests/lab/stock.sh trixie-devices; }
 
-suite moves release 70
+suite moves release 180
 moves() {
 	tests/lab/stock.sh bookworm+trixie
 	tests/lab/stock.sh zfs+zfs
