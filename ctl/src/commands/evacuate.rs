@@ -92,7 +92,9 @@ async fn follow(
         let mut due: Vec<Vm> = Vec::new();
         loop {
             let Answer { value: all, freshness } = context.client.vms(&Filter::default()).await?;
-            if context.client.node(node).await?.value.evacuated != evacuated {
+            let now = context.client.node(node).await?.value;
+            // A witness is always empty, and never marked as evacuated.
+            if now.evacuated != evacuated && !now.witness {
                 return Ok(Answer { value: None, freshness });
             }
             for vm in all.iter().filter(|vm| due.iter().any(|before| before.id == vm.id && before.node != vm.node)) {
