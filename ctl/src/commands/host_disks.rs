@@ -110,11 +110,12 @@ pub(crate) async fn delete(context: &Context, files: &[String]) -> Result<(), Fa
     Ok(())
 }
 
-/// The disk with this file name, if no VM uses it.
+/// The only disk that is called `FILE` or `NODE:FILE`, and that no VM uses.
 fn unused<'a>(HostDisks { disks, silent }: &'a HostDisks, file: &str) -> Result<&'a HostDisk, Failure> {
-    let named = disks.iter().filter(|disk| std::path::Path::new(file).ends_with(&disk.file));
+    let with_node = |disk: &HostDisk| format!("{}:{}", disk.node, disk.file);
+    let named = disks.iter().filter(|disk| std::path::Path::new(file).ends_with(&disk.file) || with_node(disk) == file);
     // What a VM has left on another node has the same name as the disk that it uses.
-    let Some(disk) = named.min_by_key(|disk| disk.standing == HostDisk::USED) else {
+    let Some(disk) = named.clone().min_by_key(|disk| disk.standing == HostDisk::USED) else {
         let hint = match silent.as_slice() {
             [] => "waifuctl disk list --unclaimed".to_owned(),
             [node, ..] => format!("it may be on {node}, which does not answer"),
@@ -124,6 +125,11 @@ fn unused<'a>(HostDisks { disks, silent }: &'a HostDisks, file: &str) -> Result<
     if disk.standing == HostDisk::USED {
         let hint = "waifuctl disk remove, which removes a disk from its VM, or waifuctl delete, which deletes the VM";
         return Err(Failure::ended(Exit::Conflict, format!("a VM uses {file}"), hint));
+    }
+    let choices: BTreeSet<_> = named.filter(|disk| disk.standing != HostDisk::USED).map(with_node).collect();
+    if choices.len() > 1 {
+        let hint = format!("name one of them: {}", Vec::from_iter(choices).join(" or "));
+        return Err(Failure::ended(Exit::Conflict, format!("several nodes have an unused disk {file}"), hint));
     }
     Ok(disk)
 }

@@ -183,7 +183,13 @@ async fn hosts_reboot_in_turn_while_all_guests_run() -> Result<()> {
 fn stray_disk_is_named_and_can_be_deleted(cluster: &Cluster, web: &Guest) -> Result<()> {
     let (file, plan) = (format!("{}.qcow2", web.id), ["migrate", "web", "--to", "n2", "--dry-run"]);
     ctl(cluster, 1, &plan)?;
-    cluster.host(2).exec("qemu-img", ["create", "-f", "qcow2", &format!("/var/lib/waifud/volumes/{file}"), "16M"])?;
+    let path = format!("/var/lib/waifud/volumes/{file}");
+    for node in [2, 3] {
+        cluster.host(node).exec("qemu-img", ["create", "-f", "qcow2", &path, "16M"])?;
+    }
+    refused(cluster, 1, &["disk", "delete", &file, "--yes"], "several nodes")?;
+    ctl(cluster, 1, &["disk", "delete", &format!("n3:{file}"), "--yes"])?;
+    refused(cluster, 1, &["disk", "attach", "web", "old", &file], "Attach it to a VM on n2")?;
     refused(cluster, 1, &["migrate", "web", "--to", "n2"], &file)?;
     ctl(cluster, 1, &["disk", "delete", &file, "--yes"])?;
     refused(cluster, 1, &["disk", "delete", &file, "--yes"], "a VM uses")?;

@@ -55,9 +55,13 @@ pub(crate) async fn run(
     let size = app.disks.room(&file).await.map_err(Failure::Disks)?;
     if vm.node != app.node {
         let name = &vm.name;
-        return refuse(format!(
-            "it is on {node}, and {name} on {owner}: a VM's disks are on its node. First: waifuctl migrate {name} --to {node}"
-        ));
+        // A VM cannot move to a node that has a stray disk with its id.
+        let remedy = if file.contains(&vm.id.to_string()) {
+            format!("Attach it to a VM on {node}")
+        } else {
+            format!("First: waifuctl migrate {name} --to {node}")
+        };
+        return refuse(format!("it is on {node}, and {name} on {owner}: a VM's disks are on its node. {remedy}"));
     }
     let disk_pools =
         (found.pool != vm.spec.hardware.pool_for_new_disks()).then(|| (disk.clone(), found.pool)).into_iter().collect();

@@ -120,15 +120,15 @@ impl Migrator {
         let has_domain =
             self.jobs.hypervisor.find(vm).await?.is_some_and(|domain| domain.state.is_active() || !is_on_ceph);
         let disks = Vec::from_iter(all.iter().map(DiskFile::name)).join(", ");
-        let what = match (all.is_empty(), has_domain) {
-            (true, false) => return Ok(None),
-            (true, true) => format!("the libvirt domain {vm} of this VM, which no record mentions"),
-            (false, _) => format!(
-                "other disks of this VM, which no record mentions: {disks}. See waifuctl disk list --unclaimed, and attach \
-                 them to another VM or delete them"
-            ),
-        };
-        Ok(Some(format!("has {what}. Just after a failover, try again in a moment")))
+        let wait = "Just after a failover, try again in a moment";
+        Ok(match (all.is_empty(), has_domain) {
+            (true, false) => None,
+            (true, true) => Some(format!("has the libvirt domain {vm} of this VM, which no record mentions. {wait}")),
+            (false, _) => Some(format!(
+                "has other disks of this VM, which no record mentions: {disks}. {wait}. Otherwise see waifuctl disk list \
+                 --unclaimed, and attach them to another VM or delete them"
+            )),
+        })
     }
 
     /// The VM that `from` moves to this node.
