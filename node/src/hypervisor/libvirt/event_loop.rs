@@ -1,14 +1,11 @@
 //! libvirt's event loop: one for the process, in its own thread. Lifecycle events, keep-alives and lost connections
-//! are processed only while it runs, so it must be started before the first connection is opened.
+//! are processed only while it runs, so it must be started before the first connection is opened. It is GLib's loop,
+//! which wakes up when another thread adds a timer or a socket.
 
 use super::explain::cause;
 use crate::hypervisor::Cause;
 use std::{sync::OnceLock, thread, time::Duration};
 use virt::event;
-
-/// An interval for a timer that does nothing. Without any timer, the loop may sleep forever and miss callbacks that
-/// are registered later.
-const TICK_MS: i32 = 500;
 
 static STARTED: OnceLock<Result<(), Cause>> = OnceLock::new();
 
@@ -19,7 +16,6 @@ pub fn start() -> Result<(), Cause> {
             // By default libvirt prints every error to stderr. We return errors to the caller instead.
             virt::error::clear_error_callback();
             event::event_register_default_impl().map_err(|e| cause(&e))?;
-            event::event_add_timeout(TICK_MS, |_, _| {}, std::ptr::null_mut()).map_err(|e| cause(&e))?;
             thread::Builder::new()
                 .name("libvirt-events".to_owned())
                 .spawn(run)

@@ -51,6 +51,10 @@ impl Connection {
         !lost && self.connect.is_alive().unwrap_or(false)
     }
 
+    pub(super) fn listens(&self) -> bool {
+        self.lifecycle.is_some()
+    }
+
     /// Calls `listener` for every domain's lifecycle events from now on.
     pub(super) fn listen(&mut self, listener: Listener) -> Result<(), Error> {
         // A box in a box: the outer pointer is thin and fits libvirt's `void *`.

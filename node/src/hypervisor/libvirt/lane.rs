@@ -28,7 +28,7 @@ use waifud_common::mutex::lock;
 
 /// How many calls may wait for the thread. More would only wait longer: a start takes a third of a second.
 const QUEUE: usize = 64;
-/// How often an idle thread checks its connection.
+/// How often an idle thread tries to connect, or checks the connection that carries events. Others wait for their next call.
 const TEND: Duration = Duration::from_secs(1);
 /// The delay between attempts to connect: initial and maximum.
 const RECONNECT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
@@ -237,7 +237,8 @@ impl Thread {
     fn run(mut self, queue: &Receiver<Job>) {
         self.tend();
         loop {
-            match queue.recv_timeout(TEND) {
+            let may_sleep = self.link.session.as_ref().is_some_and(|session| !session.connection.listens());
+            match queue.recv_timeout(if may_sleep { Duration::MAX } else { TEND }) {
                 Ok(job) => {
                     let Some(worker) = self.worker.upgrade() else { return };
                     let session = self.link.session(&worker);
@@ -281,8 +282,8 @@ impl Link {
     }
 
     fn session(&mut self, worker: &Worker) -> Result<&Session, Cause> {
-        if self.session.as_ref().is_some_and(|session| !session.is_alive()) {
-            self.session = None;
+        // A lane that has slept may find a loss that is long over.
+        if self.session.take_if(|session| !session.is_alive()).is_some_and(|lost| lost.connection.listens()) {
             self.report(Health::Down(Cause::new("the connection was lost")));
         }
         if self.session.is_none() {
