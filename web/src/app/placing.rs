@@ -1,14 +1,15 @@
 //! The VMs that this node has placed and the cluster has not recorded yet. Without them, requests at the same moment would
-//! all choose the same node.
+//! all choose the same node. Those that do choose the same one share the question whether it answers.
 
 use std::{
     collections::BTreeMap,
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     sync::{
-        Mutex,
+        Arc, Mutex, Weak,
         atomic::{AtomicU32, Ordering},
     },
 };
+use tokio::sync::OnceCell;
 use waifud_common::mutex::lock;
 use waifud_model::{
     ids::{NodeId, VmId},
@@ -20,7 +21,10 @@ use waifud_model::{
 type Placed = BTreeMap<VmId, (NodeId, Allocation, Labels)>;
 
 #[derive(Debug, Default)]
-pub struct Placing(Mutex<Placed>);
+pub struct Placing {
+    placed: Mutex<Placed>,
+    questions: Mutex<BTreeMap<NodeId, Weak<OnceCell<bool>>>>,
+}
 
 /// One VM, which counts for other requests until this is dropped.
 #[derive(Debug)]
@@ -36,7 +40,19 @@ pub(crate) struct Turn<'a> {
 impl Placing {
     /// Must be called before the state is read.
     pub(crate) fn begin(&self, vm: VmId) -> Turn<'_> {
-        Turn { placing: self, vm, earlier: lock(&self.0).clone(), beside: AtomicU32::new(0) }
+        Turn { placing: self, vm, earlier: lock(&self.placed).clone(), beside: AtomicU32::new(0) }
+    }
+
+    /// Waits for the node's answer to a question that is still open, and otherwise runs `ask`.
+    pub(crate) async fn answers(&self, node: NodeId, ask: impl Future<Output = bool>) -> bool {
+        let question = {
+            let mut questions = lock(&self.questions);
+            let open = questions.get(&node).and_then(Weak::upgrade).filter(|question| !question.initialized());
+            let question = open.unwrap_or_default();
+            questions.insert(node, Arc::downgrade(&question));
+            question
+        };
+        *question.get_or_init(|| ask).await
     }
 }
 
@@ -48,7 +64,7 @@ impl Turn<'_> {
         spec: &VmSpec,
         candidates: &[Candidate],
     ) -> Result<Decision, PlacementError> {
-        let mut placed = lock(&self.placing.0);
+        let mut placed = lock(&self.placing.placed);
         placed.remove(&self.vm);
         let mut loaded = candidates.to_vec();
         let earlier = self.earlier.iter().filter(|(vm, _)| !placed.contains_key(vm));
@@ -104,6 +120,24 @@ fn any_equal(best: Decision, request: &Request, candidates: &[Candidate], vm: Vm
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        lock(&self.placing.0).remove(&self.vm);
+        lock(&self.placing.placed).remove(&self.vm);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_open_questions_to_one_node_are_shared() {
+        let placing = Placing::default();
+        let ask = |node, answer| {
+            placing.answers(NodeId::from_random(node), async move {
+                tokio::task::yield_now().await;
+                answer
+            })
+        };
+        assert_eq!(tokio::join!(ask(1, true), ask(1, false), ask(2, false)), (true, true, false));
+        assert!(!ask(1, false).await);
     }
 }

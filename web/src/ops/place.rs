@@ -179,7 +179,7 @@ pub(crate) async fn on_answering_node(
 ) -> Result<Decision, PlacementError> {
     loop {
         let decision = place(candidates)?;
-        if decision.node == app.node || answers(app, decision.node).await {
+        if decision.node == app.node || app.placing.answers(decision.node, answers(app, decision.node)).await {
             return Ok(decision);
         }
         tracing::info!(node = %decision.name, "the node that was chosen for a VM does not answer");
