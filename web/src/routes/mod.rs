@@ -118,10 +118,13 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(backup_settings::sheet))
         .routes(routes!(tasks::list))
         .routes(routes!(tasks::show, tasks::cancel))
-        .layer(DefaultBodyLimit::max(crate::BODY_LIMIT_BYTES))
-        .layer(from_fn_with_state(app.clone(), refusal::confirm_after))
-        .layer(from_fn_with_state(app.clone(), freshness::layer))
-        .layer(from_fn(layers::deadline));
+        // The outermost is first. Each call of `layer` adds a box, which a request clones again in each layer around it.
+        .layer((
+            from_fn(layers::deadline),
+            from_fn_with_state(app.clone(), freshness::layer),
+            from_fn_with_state(app.clone(), refusal::confirm_after),
+            DefaultBodyLimit::max(crate::BODY_LIMIT_BYTES),
+        ));
     // Transfers and streams have no deadline.
     let lasting = OpenApiRouter::default()
         .routes(routes!(cluster::backup))
@@ -186,10 +189,12 @@ fn api(app: &App) -> OpenApiRouter<App> {
 pub(crate) fn router(app: App) -> Router {
     Router::from(api(&app))
         .route(paths::OPENAPI, axum::routing::get(openapi::serve))
-        .layer(axum::Extension(schema::Apply::default()))
-        .layer(axum::Extension(Arc::new(VmList::default())))
-        .layer(from_fn(conditional::for_first_release))
-        .layer(from_fn_with_state(app.clone(), witness::layer))
+        .layer((
+            from_fn_with_state(app.clone(), witness::layer),
+            from_fn(conditional::for_first_release),
+            axum::Extension(Arc::new(VmList::default())),
+            axum::Extension(schema::Apply::default()),
+        ))
         .fallback(panel::serve)
         .layer(from_fn_with_state(app.clone(), layers::observed))
         .with_state(app)
