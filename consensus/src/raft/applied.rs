@@ -9,7 +9,7 @@
 
 use super::{
     stored::{self, MembersAt, Position},
-    types::{Entry, LogId, Logged, Outcome, StoredMembership},
+    types::{Entry, LogId, Outcome, StoredMembership},
 };
 use crate::{
     config::Storage,
@@ -374,24 +374,35 @@ fn batch(
     entries: &[Entry],
     before: Progress,
 ) -> Result<Batch, DatabaseError> {
-    let (mut progress, mut routine) = (before, 0);
-    let mut outcomes = Vec::with_capacity(entries.len());
-    for entry in entries {
-        outcomes.push(match &entry.payload {
-            EntryPayload::Blank => Outcome::Nothing,
+    let (mut progress, mut commands, mut places) = (before, Vec::with_capacity(entries.len()), Vec::new());
+    for (place, entry) in entries.iter().enumerate() {
+        let index = entry.index();
+        match &entry.payload {
+            EntryPayload::Blank => {}
             EntryPayload::Normal(logged) => {
-                let (outcome, is_routine) = command(db, apply_cache, entry.index(), logged)?;
-                routine += usize::from(is_routine);
-                outcome
+                // A command that cannot be decoded comes from a newer build. Skipping it would make this state differ
+                // from the others.
+                let envelope = logged.decode().map_err(|error| DatabaseError::Apply { index, source: error.into() })?;
+                commands.push((index, envelope));
+                places.push(place);
             }
             EntryPayload::Membership(membership) => {
                 progress.membership = StoredMembership::new(Some(entry.log_id()), membership.clone());
                 put(db, "membership", &MembersAt::from(&progress.membership))?;
-                Outcome::Nothing
             }
-        });
+        }
         progress.last = Some(entry.log_id());
     }
+    let results = state::apply_all(db, apply_cache, &commands)
+        .map_err(|(index, halt)| DatabaseError::Apply { index, source: halt.into() })?;
+    let mut outcomes: Vec<_> = entries.iter().map(|_| Outcome::Nothing).collect();
+    for (place, result) in places.into_iter().zip(results) {
+        outcomes[place] = match result {
+            Ok(accepted) => Outcome::Accepted { reply: accepted.reply, replayed: accepted.replayed },
+            Err(reject) => Outcome::Rejected(reject),
+        };
+    }
+    let routine = commands.iter().filter(|(_, envelope)| is_routine(&envelope.command)).count();
     if let Some(last) = progress.last {
         put(db, "last_applied", &Position::from(last))?;
     }
@@ -399,24 +410,6 @@ fn batch(
     let (at, level) =
         apply_cache.time_and_level(db).map_err(|error| DatabaseError::Apply { index, source: error.into() })?;
     Ok(Batch { outcomes, progress, applied: Applied { index, at, level }, is_routine: routine == entries.len() })
-}
-
-/// Also returns whether the command is routine.
-fn command(
-    db: &Connection,
-    apply_cache: &mut ApplyCache,
-    index: u64,
-    logged: &Logged,
-) -> Result<(Outcome, bool), DatabaseError> {
-    let halt = |source: Box<dyn std::error::Error + Send + Sync>| DatabaseError::Apply { index, source };
-    // A command that cannot be decoded comes from a newer build. Skipping it would make this state differ from the
-    // others.
-    let envelope = logged.decode().map_err(|error| halt(error.into()))?;
-    let outcome = match state::apply(db, apply_cache, index, &envelope).map_err(|error| halt(error.into()))? {
-        Ok(accepted) => Outcome::Accepted { reply: accepted.reply, replayed: accepted.replayed },
-        Err(reject) => Outcome::Rejected(reject),
-    };
-    Ok((outcome, is_routine(&envelope.command)))
 }
 
 fn put<T: Serialize>(db: &Connection, key: &str, value: &T) -> Result<(), DatabaseError> {

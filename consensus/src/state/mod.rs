@@ -30,7 +30,7 @@ mod schema;
 mod stop;
 mod view;
 
-pub use apply::{Accepted, FEATURE_LEVEL, apply};
+pub use apply::{Accepted, FEATURE_LEVEL, apply, apply_all};
 pub use apply_cache::ApplyCache;
 pub use brief::{DocumentBrief, NodeBrief, VmBrief};
 pub use digest::{TABLES, Table};

@@ -136,11 +136,11 @@ fn agree(view: View<'_>, model: &Reference) -> TestCaseResult {
 }
 
 /// Applies a log to a file in batches. Before each batch is committed, a part of it is applied and lost in a crash.
-/// Nothing is cached between commands.
+/// Nothing is cached between batches.
 fn batched(path: &Path, log: &[Envelope], batches: &[(usize, usize)]) -> (Vec<Outcome>, Blake3) {
     let mut outcomes = Vec::new();
     let mut batches = batches.iter().copied().cycle();
-    let mut rest: Vec<(u64, &Envelope)> = (1..).zip(log).collect();
+    let mut rest: Vec<(u64, Envelope)> = (1..).zip(log.iter().cloned()).collect();
     while !rest.is_empty() {
         let (size, lost) = batches.next().unwrap();
         let batch: Vec<_> = rest.drain(..size.min(rest.len())).collect();
@@ -153,9 +153,7 @@ fn batched(path: &Path, log: &[Envelope], batches: &[(usize, usize)]) -> (Vec<Ou
         }
         let mut db = state::open(path).unwrap();
         let tx = db.transaction().unwrap();
-        let apply =
-            |(index, envelope): &(u64, &Envelope)| state::apply(&tx, &mut ApplyCache::default(), *index, envelope);
-        outcomes.extend(batch.iter().map(|one| apply(one).unwrap()));
+        outcomes.extend(state::apply_all(&tx, &mut ApplyCache::default(), &batch).unwrap());
         tx.commit().unwrap();
     }
     let reader = state::open_reader(path).unwrap();

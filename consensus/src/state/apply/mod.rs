@@ -1,4 +1,4 @@
-//! Applies one command: the `rules` decide whether it is allowed, and this module writes the result. Every rule is
+//! Applies commands: the `rules` decide whether one is allowed, and this module writes the result. Every rule is
 //! checked here even if a dry run has checked it before, because only the order in the log counts.
 //!
 //! This module must depend on nothing but the command, its index and the tables. A check that depends on the state
@@ -76,11 +76,40 @@ pub fn apply(
     index: u64,
     envelope: &Envelope,
 ) -> Result<Result<Accepted, Reject>, Halt> {
-    let index = i64::try_from(index).map_err(|_| Halt::Index(index))?;
+    undone_if_refused(db, apply_cache, |known| attempt(db, known, index, envelope))
+}
+
+/// Has the result of [`apply`] for each command in turn. An error comes with the index of its command.
+///
+/// Each savepoint copies all pages that change. So the commands share one, and are repeated singly only if one is refused.
+pub fn apply_all(
+    db: &Connection,
+    apply_cache: &mut ApplyCache,
+    commands: &[(u64, Envelope)],
+) -> Result<Vec<Result<Accepted, Reject>>, (u64, Halt)> {
+    if let [(first, _), _, ..] = commands {
+        let mut current = *first;
+        let together = undone_if_refused(db, apply_cache, |known| {
+            let each = commands.iter().inspect(|(index, _)| current = *index);
+            each.map(|(index, envelope)| attempt(db, known, *index, envelope).map(Ok)).collect()
+        });
+        if let Ok(accepted) = together.map_err(|halt| (current, halt))? {
+            return Ok(accepted);
+        }
+    }
+    let each = commands.iter();
+    each.map(|(index, envelope)| apply(db, apply_cache, *index, envelope).map_err(|halt| (*index, halt))).collect()
+}
+
+fn undone_if_refused<T>(
+    db: &Connection,
+    apply_cache: &mut ApplyCache,
+    work: impl FnOnce(&mut Cached) -> Result<T, Stop>,
+) -> Result<Result<T, Reject>, Halt> {
     let run = |sql: &str| db.prepare_cached(sql).and_then(|mut s| s.execute([])).map_err(Halt::Write);
     let mut known = apply_cache.known(View::new(db))?;
     run("SAVEPOINT command")?;
-    match attempt(db, &mut known, index, envelope) {
+    match work(&mut known) {
         Ok(accepted) => {
             run("RELEASE command")?;
             apply_cache.accept(known);
@@ -95,7 +124,8 @@ pub fn apply(
     }
 }
 
-fn attempt(db: &Connection, known: &mut Cached, index: i64, envelope: &Envelope) -> Result<Accepted, Stop> {
+fn attempt(db: &Connection, known: &mut Cached, index: u64, envelope: &Envelope) -> Result<Accepted, Stop> {
+    let index = i64::try_from(index).map_err(|_| Stop::Halt(Halt::Index(index)))?;
     let view = View::new(db);
     let Envelope { request, actor, at, command } = envelope;
     let founded = known.level > 0;
