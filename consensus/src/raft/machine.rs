@@ -26,7 +26,12 @@ pub(crate) struct StateMachine {
     snapshots: Snapshots,
     /// The snapshot that was last found intact, and when.
     verified: Option<(Blake3, Instant)>,
+    /// When the last snapshot was begun.
+    begun: Option<Instant>,
 }
+
+/// A snapshot copies the whole state. This pause for each MiB keeps that at about a hundredth of a core during a burst.
+const PAUSE_PER_MIB: Duration = Duration::from_secs(2);
 
 /// How long a verified snapshot counts as intact. openraft asks for it at every attempt to reach a node that is far
 /// behind, and applies no entries meanwhile. The receiving node verifies it too.
@@ -34,7 +39,7 @@ const INTACT_FOR: Duration = Duration::from_secs(30);
 
 impl StateMachine {
     pub(crate) const fn new(state: AppliedState, snapshots: Snapshots) -> Self {
-        Self { state, snapshots, verified: None }
+        Self { state, snapshots, verified: None, begun: None }
     }
 
     async fn verify(&mut self, snapshot: &SnapshotFile) -> Result<(), DatabaseError> {
@@ -78,14 +83,20 @@ impl RaftStateMachine<Types> for StateMachine {
         self.clone()
     }
 
-    /// Skips the snapshot if disk space is low. A failed snapshot would stop Raft, while a long log does no harm for
-    /// a while.
+    /// Skips the snapshot if the last one is recent, or if disk space is low. A failed snapshot would stop Raft, while a
+    /// long log does no harm for a while.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self> {
-        let has_room = force || self.snapshots.has_room(self.state.path());
-        if !has_room {
-            tracing::warn!("not enough disk space for a snapshot: the log grows until there is");
+        let mib = self.snapshots.current().map_or(0, |snapshot| snapshot.bytes() >> 20);
+        let pause = PAUSE_PER_MIB * u32::try_from(mib).unwrap_or(u32::MAX);
+        if !force && self.begun.is_some_and(|at| at.elapsed() < pause) {
+            return None;
         }
-        has_room.then(|| self.clone())
+        if !force && !self.snapshots.has_room(self.state.path()) {
+            tracing::warn!("not enough disk space for a snapshot: the log grows until there is");
+            return None;
+        }
+        self.begun = Some(Instant::now());
+        Some(self.clone())
     }
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {

@@ -133,3 +133,18 @@ async fn snapshot_is_not_read_again_for_each_silent_node() {
         tokio::time::advance(INTACT_FOR).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn large_state_is_not_copied_again_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_log, mut machine) = open(dir.path(), Storage::Inline { durable: false });
+    machine.state.apply(vec![entry(0, EntryPayload::Blank)]).await.unwrap();
+    let db = Connection::open(machine.state.path()).unwrap();
+    db.execute("INSERT INTO raft (key, value) VALUES ('filler', zeroblob(2 << 20))", []).unwrap();
+    machine.try_create_snapshot_builder(false).await.unwrap().build_snapshot().await.unwrap();
+    for is_due in [false, true] {
+        tokio::time::advance(PAUSE_PER_MIB).await;
+        assert_eq!(machine.try_create_snapshot_builder(false).await.is_some(), is_due);
+    }
+    assert!(machine.try_create_snapshot_builder(true).await.is_some());
+}
