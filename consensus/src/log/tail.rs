@@ -10,7 +10,7 @@ use std::{collections::VecDeque, ops::Range};
 /// Entries on disk are kept here while all entries together are smaller than this, …
 const BYTES: usize = 8 << 20;
 /// … and fewer than this. Followers that lag further behind get their entries from the disk.
-const ENTRIES: usize = 4096;
+const ENTRIES: usize = 1024;
 /// So many remain when memory is released.
 const ENTRIES_AT_REST: usize = 16;
 

@@ -13,9 +13,9 @@ const LAYOUT: u32 = level::NEWEST;
 /// evicting each other.
 const STATEMENTS: usize = 128;
 
-/// Enough for the pages that new VMs, events and remembered requests use, in a cluster of some thousand VMs. The
-/// memory is used only as needed.
-const WRITER_CACHE_KIB: i64 = 16 << 10;
+/// Enough for the pages that a burst changes between two commits. A larger cache spreads other allocations over a larger
+/// heap, where they keep pages from going back to the system.
+const WRITER_CACHE_KIB: i64 = 4 << 10;
 
 /// SQLite moves the write-ahead log into the file when it has this many pages (32 MiB), eight times the default.
 /// Meanwhile apply waits for two syncs and for one write of each changed page. With the default this takes a quarter
