@@ -36,8 +36,7 @@ impl ApiSecret {
 
 impl fmt::Display for ApiSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "waifu_{}_", self.id)?;
-        self.secret.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "waifu_{}_{}", self.id, hex::encode(self.secret))
     }
 }
 

@@ -109,7 +109,10 @@ async fn keyed(request: Request, app: &App) -> Result<(RequestKey, Bytes, String
     if !is_json(&parts.headers) {
         return Err(Failure::MediaType { wanted: "application/json" });
     }
-    let read = Bytes::from_request(Request::from_parts(parts.clone(), body), app);
+    let mut request = Request::new(body);
+    // They have the limit of the body's size.
+    *request.extensions_mut() = parts.extensions;
+    let read = Bytes::from_request(request, app);
     let bytes = tokio::time::timeout(BODY_WITHIN, read).await.map_err(|_| Failure::TooSlow(BODY_WITHIN))?;
     let bytes = bytes.map_err(unread)?;
     let key = seal(app.random.as_ref(), app.clock.now(), &parts.method, &parts.uri, &parts.headers, &bytes)?;

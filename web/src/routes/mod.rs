@@ -178,9 +178,11 @@ fn api(app: &App) -> OpenApiRouter<App> {
         .routes(routes!(backups::file))
         .routes(routes!(backup_settings::prune))
         .routes(routes!(backup_settings::test_notify))
-        .layer(DefaultBodyLimit::disable())
-        .layer(from_fn_with_state(app.clone(), refusal::confirm_before))
-        .layer(from_fn_with_state(app.clone(), freshness::layer));
+        .layer((
+            from_fn_with_state(app.clone(), freshness::layer),
+            from_fn_with_state(app.clone(), refusal::confirm_before),
+            DefaultBodyLimit::disable(),
+        ));
     let public = OpenApiRouter::default().routes(routes!(health::healthz)).routes(routes!(health::readyz));
     OpenApiRouter::with_openapi(openapi::Document::openapi()).merge(quick).merge(lasting).merge(public)
 }
