@@ -253,7 +253,7 @@ pub(crate) enum DiskCommand {
         name: VmName,
         /// Name for the disk
         disk: DiskName,
-        /// File name, as shown by `disk list --unclaimed`
+        /// File name, as shown by `disk list --unclaimed`; NODE:FILE chooses a node
         file: String,
     },
     /// Take a disk from a VM and keep it, to attach it again later
@@ -270,7 +270,7 @@ pub(crate) enum DiskCommand {
     #[command(before_help = "Examples:
   waifuctl disk delete ec200000-0000-4000-8000-000000000001.qcow2")]
     Delete {
-        /// File names, as shown by `disk list --unclaimed`
+        /// File names, as shown by `disk list --unclaimed`; NODE:FILE chooses a node
         #[arg(required = true, value_name = "FILE")]
         files: Vec<String>,
     },
