@@ -92,6 +92,11 @@ pub trait Observer: Send + Sync + fmt::Debug {
         None
     }
 
+    /// Whether the node reports that it cannot reach its libvirt.
+    fn is_libvirt_down(&self, _node: NodeId) -> bool {
+        false
+    }
+
     /// How many bytes of images the node can still store. `None` if it does not report this, as in the first release.
     fn image_room(&self, _node: NodeId) -> Option<ByteSize> {
         None

@@ -16,3 +16,6 @@ pub(crate) const HALTED: &str = "node/halted";
 
 /// The gossip key for how many bytes of images a node can still store.
 pub(crate) const IMAGE_ROOM: &str = "node/image-room";
+
+/// The gossip key that is `true` while a node cannot reach its libvirt, and otherwise absent.
+pub(crate) const LIBVIRT_DOWN: &str = "node/libvirt-down";

@@ -5,7 +5,7 @@
 
 use super::{
     advertised::Configured,
-    keys::{APPLIED, HALTED},
+    keys::{APPLIED, HALTED, LIBVIRT_DOWN},
     nearby,
     proposer::NodeProposer,
 };
@@ -13,6 +13,7 @@ use crate::{
     devices,
     facts::Facts,
     host::random,
+    hypervisor::Health,
     reconcile::{ProposeFailure, Proposer as _},
 };
 use std::{
@@ -174,6 +175,19 @@ pub(crate) async fn publish_halt(consensus: Handle, gossip: Gossip, stop: Cancel
             tracing::warn!(%error, "other nodes could not be informed that this one has stopped taking part");
         }
     }
+}
+
+/// Tells the other nodes while libvirt is down, so that they place new VMs elsewhere. Never returns.
+pub(crate) async fn report_libvirt(health: watch::Receiver<Health>, gossip: Gossip, periodic: Periodic) {
+    let work = periodic.work("libvirt report", AGAIN).woken_by(health.clone());
+    let round = async move || {
+        match *health.borrow() {
+            Health::Down(_) | Health::Hung { .. } => gossip.publish(LIBVIRT_DOWN, "true")?,
+            Health::Up | Health::Unknown => gossip.withdraw(LIBVIRT_DOWN),
+        }
+        Ok(Next::WhenWoken)
+    };
+    work.run(round).await;
 }
 
 /// Publishes how far this node has applied the log, at most once in [`PROGRESS_INTERVAL`]. Never returns.

@@ -91,7 +91,14 @@ async fn libvirt_is_gone(cluster: &Cluster) -> Result<()> {
     cluster.host(2).libvirtd_kill()?;
     let finding = has_verdict(cluster, "libvirt", "wrong").await?;
     assert!(finding.remedy.is_some_and(|remedy| remedy.contains("systemctl start libvirtd")));
+    let plan = |more: &[&str]| {
+        ctl(cluster, 1, &[&["create", "-t", "tiny", "-m", "256M", "--dry-run", "-o", "json"], more].concat())
+    };
+    let is_avoided = || plan(&[]).ok().map(|plan| plan.contains("cannot reach its libvirt"));
+    wait("new VMs to avoid n2", async || is_avoided()?.then_some(())).await?;
+    assert!(plan(&["--node", "n2"])?.contains("waits until libvirt is back"));
     cluster.host(2).libvirtd_start()?;
+    wait("n2 to get VMs again", async || (!is_avoided()?).then_some(())).await?;
     has_verdict(cluster, "libvirt", "well").await.map(drop)
 }
 

@@ -178,7 +178,7 @@ pub(crate) async fn on_answering_node(
     place: impl Fn(&[Candidate]) -> Result<Decision, PlacementError>,
 ) -> Result<Decision, PlacementError> {
     loop {
-        let decision = place(candidates)?;
+        let decision = with_libvirt_if_possible(app.observer.as_ref(), candidates, &place)?;
         if decision.node == app.node || app.placing.answers(decision.node, answers(app, decision.node)).await {
             return Ok(decision);
         }
@@ -186,6 +186,26 @@ pub(crate) async fn on_answering_node(
         let silent = candidates.iter_mut().filter(|candidate| candidate.id == decision.node);
         silent.for_each(|candidate| candidate.alive = false);
     }
+}
+
+/// A node whose libvirt is down gets only a VM that fits nowhere else.
+fn with_libvirt_if_possible(
+    observer: &dyn Observer,
+    candidates: &[Candidate],
+    place: impl Fn(&[Candidate]) -> Result<Decision, PlacementError>,
+) -> Result<Decision, PlacementError> {
+    let is_down = |candidate: &Candidate| observer.is_libvirt_down(candidate.id);
+    if !candidates.iter().any(is_down) {
+        return place(candidates);
+    }
+    let mut marked = candidates.to_vec();
+    for candidate in marked.iter_mut().filter(|candidate| is_down(candidate)) {
+        candidate.misfit = Some("cannot reach its libvirt; see waifuctl doctor".to_owned());
+    }
+    place(&marked).or_else(|_| {
+        let decision = place(candidates)?;
+        Ok(Decision { reason: format!("{}; the VM waits until libvirt is back there", decision.reason), ..decision })
+    })
 }
 
 pub(super) async fn answers(app: &App, node: NodeId) -> bool {

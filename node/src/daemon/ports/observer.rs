@@ -8,7 +8,7 @@ use crate::{
     cluster::{
         copies::{self, COPY},
         history::{CHANGED, EPOCH},
-        keys::{APPLIED, HALTED, IMAGE_ROOM, LEVEL, STARTED, VERSION},
+        keys::{APPLIED, HALTED, IMAGE_ROOM, LEVEL, LIBVIRT_DOWN, STARTED, VERSION},
         pool_monitor::POOLS,
     },
     guests::{
@@ -77,6 +77,10 @@ impl Observer for GossipObserver {
 
     fn panel_authority(&self, node: NodeId) -> Option<String> {
         self.reported(node, PANEL)
+    }
+
+    fn is_libvirt_down(&self, node: NodeId) -> bool {
+        self.reported(node, LIBVIRT_DOWN).unwrap_or(false)
     }
 
     fn image_room(&self, node: NodeId) -> Option<ByteSize> {

@@ -64,7 +64,8 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
         Workload::start(config, layout, cluster, record, facts, store, gossip, consensus, observer, periodic).await?;
     let Started { reconciler, notes, probes } = vms.start(config, machine, tracker, stop)?;
     let me = record.id;
-    let upkeep: [BoxFuture<'static, ()>; 2] = [
+    let upkeep: [BoxFuture<'static, ()>; 3] = [
+        Box::pin(own_record::report_libvirt(workload.hypervisor().health(), gossip.clone(), periodic.clone())),
         Box::pin(lan::publish(me, consensus.clone(), workload.hypervisor(), gossip.clone(), periodic.clone())),
         Box::pin(own_record::report_abilities(me, consensus.clone(), facts.capacity.clone(), periodic.clone())),
     ];
