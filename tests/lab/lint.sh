@@ -25,9 +25,13 @@ dependencies() {
 }
 
 failed=()
+tests/lab/build.sh --panel || failed+=(panel-build)
+# The others use one core at most.
+cargo clippy --workspace --all-targets --locked --quiet -- -D warnings &
+clippy=$!
 cargo fmt --all --check || failed+=(format)
 scripts || failed+=(scripts)
-{ tests/lab/build.sh --panel && npm --prefix web/panel run --silent check; } || failed+=(panel)
+npm --prefix web/panel run --silent check || failed+=(panel)
 dependencies || failed+=(dependencies)
-cargo clippy --workspace --all-targets --locked --quiet -- -D warnings || failed+=(clippy)
+wait $clippy || failed+=(clippy)
 [ ${#failed[@]} = 0 ] || { echo "lint: failed: ${failed[*]}" >&2 && exit 1; }

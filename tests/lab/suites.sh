@@ -14,7 +14,7 @@ machine=(tests/lab/{machine.sh,machine-image.sh,kernel-options,debian})
 hosts=(tests/lab/hosts.sh tests/src/{lab,cluster.rs})
 
 # These keep all cores busy, so only one of them runs at a time.
-parallel=(unit sample simulation daemons guests moving ceph incidents)
+parallel=(unit sample daemons guests moving ceph incidents)
 
 # With the whole workspace, because cargo would compile the dependencies again with other features for one crate.
 cargo_test() { cargo test --workspace --locked --no-fail-fast "$@"; }
@@ -46,8 +46,12 @@ guests() {
 suite daemons always 10
 daemons() { cargo_test --test daemons -- --skip creates:: --skip openapi::; }
 
+# Its clock is simulated, so it can take just the CPU time that the suites beside it leave.
 suite simulation always 5
-simulation() { cargo_test --test simulation; }
+simulation() {
+	renice --priority 19 --pid $BASHPID > /dev/null
+	cargo_test --test simulation
+}
 
 suite alerts always 1
 alerts() { tests/lab/contract.sh alerts; }
