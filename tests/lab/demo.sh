@@ -45,7 +45,13 @@ start() { # HOST
 	await 30 "waifud on $1" answers "$1"
 }
 
-kill_waifud() { runs "$1" || die "waifud does not run on $1" && on "$1" sh -c 'kill -KILL "$(cat /run/waifud/demo.pid)"'; }
+has_ended() { ! runs "$1"; }
+
+kill_waifud() { # HOST
+	runs "$1" || die "waifud does not run on $1"
+	on "$1" sh -c 'kill -KILL "$(cat /run/waifud/demo.pid)"'
+	await 30 "waifud on $1 to end" has_ended "$1"
+}
 
 make_cluster() {
 	local first=${nodes[0]} node
@@ -67,7 +73,8 @@ up() {
 	"$here/tiny-image.sh" > /dev/null &
 	helper=$!
 	"$here/build.sh" --panel
-	cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --profile demo --package waifud-node --package waifuctl \
+	# Huge pages save the compiler a few percent of its time.
+	MALLOC_CONF=thp:always cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --profile demo --package waifud-node --package waifuctl \
 		--bin waifud --bin waifuctl
 	wait $helper
 	image=$("$here/tiny-image.sh")
