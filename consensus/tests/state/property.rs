@@ -136,8 +136,8 @@ fn agree(view: View<'_>, model: &Reference) -> TestCaseResult {
 }
 
 /// Applies a log to a file in batches. Before each batch is committed, a part of it is applied and lost in a crash.
-/// Nothing is cached between batches.
-fn batched(path: &Path, log: &[Envelope], batches: &[(usize, usize)]) -> (Vec<Outcome>, Blake3) {
+/// At most `together` commands share a cache and a savepoint.
+fn batched(path: &Path, log: &[Envelope], batches: &[(usize, usize)], together: usize) -> (Vec<Outcome>, Blake3) {
     let mut outcomes = Vec::new();
     let mut batches = batches.iter().copied().cycle();
     let mut rest: Vec<(u64, Envelope)> = (1..).zip(log.iter().cloned()).collect();
@@ -153,7 +153,9 @@ fn batched(path: &Path, log: &[Envelope], batches: &[(usize, usize)]) -> (Vec<Ou
         }
         let mut db = state::open(path).unwrap();
         let tx = db.transaction().unwrap();
-        outcomes.extend(state::apply_all(&tx, &mut ApplyCache::default(), &batch).unwrap());
+        for commands in batch.chunks(together) {
+            outcomes.extend(state::apply_all(&tx, &mut ApplyCache::default(), commands).unwrap());
+        }
         tx.commit().unwrap();
     }
     let reader = state::open_reader(path).unwrap();
@@ -177,10 +179,12 @@ proptest! {
         batches in vec((1..20_usize, 0..20_usize), 1..6),
     ) {
         let (outcomes, digest) = compare(&log)?;
-        let dir = tempfile::tempdir().unwrap();
-        let (again, same) = batched(&dir.path().join("state.db"), &log, &batches);
-        prop_assert_eq!(outcomes, again);
-        prop_assert_eq!(digest, same);
+        for together in [1, usize::MAX] {
+            let dir = tempfile::tempdir().unwrap();
+            let (again, same) = batched(&dir.path().join("state.db"), &log, &batches, together);
+            prop_assert_eq!(&outcomes, &again);
+            prop_assert_eq!(digest, same);
+        }
     }
 }
 
