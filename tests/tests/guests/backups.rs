@@ -26,8 +26,8 @@ async fn guest_continues_on_another_node_after_its_own_died() -> Result<()> {
     let guest = tiny(&cluster, "db", "n2", &["--add-disk", "data=1G"]).await?;
     let before = until(&cluster.client(1), "db", VmState::Running).await?;
     write(&cluster, &guest, 0, 'a')?;
-    ensure!(Shell::open(&cluster, &guest)?.run(WRITER)?.succeeded());
     ctl(&cluster, 1, &["backup", "target", "add", "nas", &targets.text("nas"), "--yes"])?;
+    ensure!(Shell::open(&cluster, &guest)?.run(WRITER)?.succeeded());
     // The second backup reads only the chunks that have changed since the first.
     ctl(&cluster, 1, &["backup", "schedule", "db", "--every", "6d", "--keep", "2w"])?;
     merged(&cluster, &guest, 4).await?;

@@ -3,7 +3,7 @@
 use super::{
     guest::Guest,
     shell::Shell,
-    support::{ctl, one_with_tiny, refused, says},
+    support::{SMALL_BALLOON, ctl, one_with_tiny, refused, says},
 };
 use anyhow::{Context, Result};
 use waifud_tests::{
@@ -28,7 +28,7 @@ async fn installed_system_boots_unless_the_cd_is_chosen() -> Result<()> {
     refused(&cluster, 1, &["template", "add", "tiny", "--file", &iso], "this is an ISO, and tiny has disk images")?;
     refused(&cluster, 1, &["template", "add", "live", "--file", &disk], "this is a disk image, and live has ISOs")?;
 
-    let hints = says(&cluster, &["create", "-t", "live", "-n", "desk", "-m", "256M", "-N", "n1"])?;
+    let hints = says(&cluster, &["create", "-t", "live", "-n", "desk", "-m", "256M", SMALL_BALLOON, "-N", "n1"])?;
     assert!(hints.contains("waifuctl vnc desk") && !hints.contains("booted"), "{hints}");
     let guest = Guest::named(&cluster, "desk")?;
     let restart = "(sleep 1; reboot -f) & true";

@@ -4,7 +4,7 @@
 use super::{
     guest::Guest,
     shell::{CommandResult, Shell},
-    support::{ctl, three_with_tiny, until},
+    support::{SMALL_BALLOON, ctl, three_with_tiny, until},
 };
 use anyhow::{Context, Result};
 use waifud_api::client::Client;
@@ -33,7 +33,7 @@ impl Tenant {
         let file = directory.path().join("user-data");
         std::fs::write(&file, format!("#!/bin/sh\n# {secret}\n"))?;
         let file = file.to_str().context("the path is not UTF-8")?;
-        ctl(cluster, 1, &["create", "-t", "tiny", "-n", name, "-m", "256M", "-N", "n2", "-u", file])?;
+        ctl(cluster, 1, &["create", "-t", "tiny", "-n", name, "-m", "256M", SMALL_BALLOON, "-N", "n2", "-u", file])?;
         let vm = until(&cluster.client(1), name, VmState::Running).await?;
         let guest = Guest::of(cluster, &vm)?;
         guest.serves(cluster).await?;

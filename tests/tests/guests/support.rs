@@ -30,9 +30,15 @@ pub(crate) async fn three_of(lab: Lab, settings: &str) -> Result<Cluster> {
     with_tiny(Cluster::start_on(lab, 3, &format!("{WITH_GUESTS}{settings}")).await?)
 }
 
+/// For guests with 256 MiB. With the default, an emulated guest spends a third of its boot on filling the balloon.
+pub(crate) const SMALL_BALLOON: &str = "--memory-max=264M";
+
 /// Creates a VM on this node through n1, with additional arguments, and waits until its guest serves its page.
 pub(crate) async fn tiny(cluster: &Cluster, name: &str, node: &str, more: &[&str]) -> Result<Guest> {
-    let arguments = [&["create", "-t", "tiny", "-n", name, "-m", "256M", "-N", node, "--no-wait"], more].concat();
+    let mut arguments = [&["create", "-t", "tiny", "-n", name, "-m", "256M", "-N", node, "--no-wait"], more].concat();
+    if !more.contains(&"--memory-max") {
+        arguments.push(SMALL_BALLOON);
+    }
     ctl(cluster, 1, &arguments)?;
     let guest = Guest::of(cluster, &until(&cluster.client(1), name, VmState::Running).await?)?;
     guest.serves(cluster).await?;
