@@ -62,8 +62,7 @@ use std::{ffi::OsString, process::ExitCode};
 use waifud_api::exit::Exit;
 
 /// Runs a command; the first argument is the program's name.
-pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let args: Vec<_> = args.into_iter().collect();
+pub fn run(args: Vec<OsString>) -> ExitCode {
     if complete::answer(args.iter().cloned(), Cli::tree) {
         return ExitCode::SUCCESS;
     }

@@ -14,7 +14,7 @@ machine=(tests/lab/{machine.sh,machine-image.sh,kernel-options,debian})
 hosts=(tests/lab/hosts.sh tests/src/{lab,cluster.rs})
 
 # These keep all cores busy, so only one of them runs at a time.
-parallel=(unit sample daemons guests moving ceph incidents)
+parallel=(sample daemons guests moving ceph incidents)
 
 # With the whole workspace, because cargo would compile the dependencies again with other features for one crate.
 cargo_test() { cargo test --workspace --locked --no-fail-fast "$@"; }
@@ -24,7 +24,7 @@ unit() {
 	local programs
 	mapfile -t programs < <(cargo metadata --no-deps --format-version 1 | jq --raw-output \
 		'[.packages[].targets[] | select(.kind == ["test"]).name] - ["daemons", "guests", "simulation"] | "--test=" + .[]')
-	cargo_test --lib --bins "${programs[@]}"
+	cargo_test --lib "${programs[@]}"
 }
 
 suite sample quick 3

@@ -19,7 +19,6 @@ mod storage;
 
 use crate::caller::Caller;
 pub use agents::{AgentError, GuestAgents, NewFile};
-use async_trait::async_trait;
 use axum::body::Body;
 pub use backups::{Backups, BackupsError, WantedRepository};
 pub use ca_generator::{CaGenerator, GenerateCaError};
@@ -49,6 +48,7 @@ use waifud_api::{
     vm::{LastError, PendingChange},
 };
 pub use waifud_common::clock::Clock;
+use waifud_macros::async_trait;
 use waifud_model::{
     digest::Blake3,
     hardware::DataDisk,

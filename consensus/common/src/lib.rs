@@ -7,5 +7,6 @@ pub mod clock;
 pub mod files;
 pub mod mutex;
 pub mod nearest;
+pub mod opaque;
 pub mod rate;
 pub mod text;

@@ -57,12 +57,13 @@ use std::{
     time::Duration,
 };
 use tokio::{sync::watch, task::AbortHandle};
+use waifud_common::opaque::Opaque;
 use waifud_model::{digest::Blake3, ids::NodeId};
 
 /// A node's part in consensus. Clones refer to the same one.
 #[derive(Clone)]
 pub struct Handle {
-    inner: Arc<Inner>,
+    inner: Opaque<Inner>,
 }
 
 struct Inner {

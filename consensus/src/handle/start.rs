@@ -37,6 +37,7 @@ use std::{
     time::Duration,
 };
 use tokio::sync::watch;
+use waifud_common::opaque::Opaque;
 
 /// A learner that is at most this many entries behind counts as caught up. openraft's default is 5000.
 const LAG: u64 = 100;
@@ -125,7 +126,7 @@ impl Handle {
             lock: Mutex::new(Some(lock)),
             backing_up: tokio::sync::Mutex::default(),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self { inner: Opaque::new(inner) })
     }
 }
 

@@ -4,7 +4,6 @@ use crate::{
     commands::{add_node, id, init, join_token},
     latency::Latencies,
 };
-use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +20,7 @@ use waifud_consensus::{
     Committed, Config, Handle, Liveness, Proposal, ProposeError, Role, RpcKind, SnapshotRule, Storage, Timing,
     Transport, TransportError, VoterRule,
 };
+use waifud_macros::async_trait;
 use waifud_model::{command::Actor, digest::Blake3, ids::NodeId, time::Timestamp};
 
 /// The time limit for all waits. In paused time it costs nothing.

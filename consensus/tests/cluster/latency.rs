@@ -1,6 +1,5 @@
 //! Simulates connections with long round trips, and peers with slow disks.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
     collections::BTreeMap,
@@ -10,6 +9,7 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 use waifud_consensus::{RpcKind, Transport, TransportError};
+use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 /// Heartbeats are smaller than this; messages with a command are larger.

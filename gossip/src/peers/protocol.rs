@@ -1,7 +1,6 @@
 //! Constants of the wire protocol: ALPN names, the first byte of each stream, and the codes for closing connections
 //! and streams.
 
-use async_trait::async_trait;
 use quinn::VarInt;
 use std::{
     io,
@@ -13,6 +12,7 @@ use std::{
     task::{Context, Poll},
 };
 use tokio::io::AsyncWrite;
+use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 pub(crate) const MEMBER_ALPN: &[u8] = b"waifud/1";

@@ -1,7 +1,6 @@
 //! Tests of joining with valid and invalid tokens.
 
 use crate::cluster::{Cluster, DEADLINE, Node, any_port, echo_of, id};
-use async_trait::async_trait;
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
@@ -16,6 +15,7 @@ use waifud_gossip::{
         Prepared, SECRET_LEN, redeem, token_key,
     },
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     digest::{Fingerprint, Sha256},
     ids::{ClusterId, NodeId, TokenId},

@@ -1,7 +1,6 @@
 //! Tests of connections between members: calls, simultaneous dials, dead peers, restarts, new certificates.
 
 use crate::cluster::{Cluster, DEADLINE, Node, any_port, echo_of, eventually, id, members};
-use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
     net::{SocketAddr, UdpSocket},
@@ -17,6 +16,7 @@ use waifud_gossip::{
     identity::{Ca, Identity, NodeKey},
     peers::{Acceptance, DIAL_TIMEOUT, PeerError, PeerStream, Protocol, RequestSender, Service},
 };
+use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 #[test]

@@ -14,11 +14,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::runtime::Runtime;
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 
 use crate::{Access, BackupError, Control, Result, access::Location, control::TICK};
 

@@ -22,7 +22,7 @@ pub mod link;
 mod packet;
 pub mod userspace;
 
-use async_trait::async_trait;
+use waifud_macros::async_trait;
 
 pub use config::{Interface, Kind, METADATA_ADDRESS, MeshConfig, PeerConfig, PeerStatus};
 pub use error::MeshError;

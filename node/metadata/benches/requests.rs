@@ -11,7 +11,6 @@
 #[allow(unreachable_pub, dead_code, clippy::cast_possible_truncation, reason = "it belongs to the tests")]
 mod guest;
 
-use async_trait::async_trait;
 use guest::{Guest, Wire};
 use std::{
     net::{Ipv4Addr, SocketAddrV4},
@@ -24,6 +23,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use waifud_cloudinit::{Documents, Instance};
+use waifud_macros::async_trait;
 use waifud_metadata::{
     serve::{Guests, GuestsError, Rate, Service, Tokens, router, run},
     stack::{Limits, Stack},

@@ -179,7 +179,7 @@ impl Notes {
             Err(error) => files::remove(&path).and(Err(error)),
             written => written,
         };
-        if let Err(error) = tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
+        if let Err(error) = waifud_tasks::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(%vm, %error, "could not note a VM's record");
         }
         if is_deleting {

@@ -2,12 +2,12 @@
 
 use super::{Note, Notes, Standing};
 use crate::{doctor::Probe, jobs::Jobs};
-use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, fs, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::{files, mutex::lock};
 use waifud_consensus::state::{ReadError, View};
+use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
     level,
@@ -89,11 +89,11 @@ impl Notes {
             let is_elsewhere = self.consensus.read(move |view| view.vm(vm)).await?.is_some();
             if !is_elsewhere && jobs.pools.places(vm).await?.is_empty() {
                 let (deleted, path) = (jobs.pools.deleted(), self.path(vm));
-                if tokio::task::spawn_blocking(move || deleted.find(vm)).await??.is_none() {
+                if waifud_tasks::spawn_blocking(move || deleted.find(vm)).await??.is_none() {
                     lock(&self.all).remove(&vm);
                     let rules = self.rules_dir(Some(vm));
                     let remove = move || files::if_exists(fs::remove_dir_all(rules)).and_then(|_| files::remove(&path));
-                    tokio::task::spawn_blocking(remove).await??;
+                    waifud_tasks::spawn_blocking(remove).await??;
                 }
             }
         }

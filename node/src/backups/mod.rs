@@ -192,5 +192,5 @@ impl Backups {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::result::Result<T, BackupError> + Send + 'static,
 ) -> Result<T> {
-    Ok(tokio::task::spawn_blocking(work).await.map_err(|error| BackupError::Other(error.to_string()))??)
+    Ok(waifud_tasks::spawn_blocking(work).await.map_err(|error| BackupError::Other(error.to_string()))??)
 }

@@ -176,7 +176,7 @@ impl Backups {
             true => files::private_dir(&dir).and_then(|()| files::replace(&note, b"")),
             false => files::remove(&note).and_then(|removed| if removed { files::sync(&dir) } else { Ok(()) }),
         };
-        let changed = tokio::task::spawn_blocking(change).await.map_err(std::io::Error::from).flatten();
+        let changed = waifud_tasks::spawn_blocking(change).await.map_err(std::io::Error::from).flatten();
         changed.map_err(|error| Error::File(path, error))
     }
 

@@ -100,7 +100,7 @@ impl Backups {
         let has_ended = if known.open.try_lock().is_err() {
             timeout(within, known.open.lock()).await.is_ok()
         } else {
-            timeout(within, tokio::spawn(Arc::clone(self).probe(target.clone()))).await.is_ok()
+            timeout(within, waifud_tasks::spawn(Arc::clone(self).probe(target.clone()))).await.is_ok()
         };
         lock(&known.reached).clone().filter(|reached| has_ended || reached.is_err())
     }
@@ -110,7 +110,7 @@ impl Backups {
         let location = Some(target.access.location.clone()).filter(|location| location.starts_with('/'))?;
         let turn = Arc::clone(&self.targets.of(&target.name).measuring).lock_owned().await;
         let measure = move || (nix::sys::statvfs::statvfs(location.as_str()), turn);
-        let found = tokio::task::spawn_blocking(measure).await.ok()?.0.ok()?;
+        let found = waifud_tasks::spawn_blocking(measure).await.ok()?.0.ok()?;
         let bytes = |blocks: u64| ByteSize::bytes(blocks.saturating_mul(found.fragment_size()));
         Some((bytes(found.blocks_available()), bytes(found.blocks())))
     }

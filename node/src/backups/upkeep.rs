@@ -140,8 +140,8 @@ impl Backups {
         attempts.is_running = true;
         let attempts = *attempts;
         let this = Arc::clone(self);
-        let attempt = tokio::spawn(Arc::clone(self).attempt(due, attempts));
-        tokio::spawn(async move {
+        let attempt = waifud_tasks::spawn(Arc::clone(self).attempt(due, attempts));
+        waifud_tasks::spawn(async move {
             let attempts = attempt.await.unwrap_or_else(|_| failed(attempts, LAST_RETRY));
             lock(&this.all_attempts).insert(key, attempts);
             this.due.send_replace(());

@@ -160,7 +160,7 @@ async fn run(config: &Config, hosting: Option<Hosting>) -> Result<(), Box<dyn Er
     let stop = CancellationToken::new();
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let stopper = stop.clone();
-    tokio::spawn(async move {
+    waifud_tasks::spawn(async move {
         let mut asked = async || {
             tokio::select! {
                 _ = terminate.recv() => {}

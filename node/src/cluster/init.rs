@@ -10,7 +10,6 @@ use crate::{
     host::{clock, layout::Layout, random},
     net::{MESH, NetworkError, UsedNetwork, refuse_overlap},
 };
-use async_trait::async_trait;
 use bytes::Bytes;
 use ipnet::Ipv4Net;
 use std::{
@@ -27,6 +26,7 @@ use waifud_consensus::{
     StartError, Transport, TransportError,
 };
 use waifud_gossip::identity::{Ca, DirError, Identity, IdentityDir, IdentityError, KeyError, NodeKey};
+use waifud_macros::async_trait;
 use waifud_model::{
     ca::CertificateAuthority,
     command::{Actor, Command, InitCluster, NewNode, Origin, RequestKey},

@@ -5,12 +5,12 @@
 
 use super::membership;
 use crate::host::random;
-use async_trait::async_trait;
 use waifud_consensus::{Handle, Proposal, ProposeError};
 use waifud_gossip::{
     identity::Ca,
     join::{Admission, Applicant, JoinHandler, JoinRefusal, JoinToken, Prepared, SECRET_LEN},
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     command::{Actor, AddNode, Command, NewNode, Origin, Reply, RequestKey},
     digest::{Blake3, Fingerprint},

@@ -114,7 +114,7 @@ async fn update_abilities(me: NodeId, consensus: Handle, capacity: Capacity) -> 
     if consensus.applied().borrow().level < level::THIRD {
         return Ok(Next::WhenWoken);
     }
-    let found = tokio::task::spawn_blocking(move || devices::abilities(&capacity)).await?;
+    let found = waifud_tasks::spawn_blocking(move || devices::abilities(&capacity)).await?;
     let lacks =
         |known: &Node| (known.host.abilities != found).then(|| Command::Host(HostCommand::Report(me, found.clone())));
     complete_record(me, &consensus, "abilities", lacks).await?;

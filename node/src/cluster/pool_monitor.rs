@@ -5,7 +5,6 @@ use crate::{
     doctor::Probe,
     jobs::{Jobs, Problem},
 };
-use async_trait::async_trait;
 use std::{
     sync::{Arc, Mutex},
     time::Duration,
@@ -15,6 +14,7 @@ use waifud_api::doctor::{Check, Finding};
 use waifud_common::{causes::chain, mutex::lock};
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
+use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
     failover::{is_on_ceph, is_shared},

@@ -1,8 +1,8 @@
 //! Proposes commands in this node's own name.
 
 use crate::reconcile::{ProposeFailure, Proposer};
-use async_trait::async_trait;
 use waifud_consensus::{Handle, Proposal, ProposeError};
+use waifud_macros::async_trait;
 use waifud_model::{
     command::{Actor, Command, Origin, RequestKey},
     digest::Blake3,

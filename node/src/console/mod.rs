@@ -65,8 +65,8 @@ pub struct Consoles {
 impl Consoles {
     /// Starts the background tasks, which run until `stop` is cancelled. HubContext a tokio runtime.
     pub fn start(node: NodeName, hypervisor: Arc<dyn Hypervisor>, logs: SerialLogs, stop: CancellationToken) -> Self {
-        tokio::spawn(keep_bounded(logs.clone(), stop.clone()));
-        tokio::spawn(switch_off_hanging(Arc::clone(&hypervisor), logs.clone(), stop.clone()));
+        waifud_tasks::spawn(keep_bounded(logs.clone(), stop.clone()));
+        waifud_tasks::spawn(switch_off_hanging(Arc::clone(&hypervisor), logs.clone(), stop.clone()));
         Self { node, hypervisor, logs, stop, hubs: Arc::default() }
     }
 
@@ -107,7 +107,7 @@ impl Consoles {
             stop: self.stop.clone(),
         };
         let all = Arc::clone(&self.hubs);
-        tokio::spawn(async move {
+        waifud_tasks::spawn(async move {
             Hub::new(ctx, joins).run().await;
             lock(&all).retain(|_, hub| !hub.is_closed());
         });
@@ -121,7 +121,7 @@ async fn keep_bounded(logs: SerialLogs, stop: CancellationToken) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while stop.run_until_cancelled(tick.tick()).await.is_some() {
         let logs = logs.clone();
-        if let Err(error) = tokio::task::spawn_blocking(move || logs.trim()).await {
+        if let Err(error) = waifud_tasks::spawn_blocking(move || logs.trim()).await {
             tracing::error!(%error, "limiting the size of the console logs failed");
         }
     }

@@ -123,13 +123,13 @@ impl Workload {
         };
         let workload = Self {
             hypervisor,
-            network: tokio::spawn(network_task),
+            network: waifud_tasks::spawn(network_task),
             node_addresses,
             network_probe,
-            base_images_task: tokio::spawn(Arc::clone(&base_images).run(periodic.clone())),
+            base_images_task: waifud_tasks::spawn(Arc::clone(&base_images).run(periodic.clone())),
             base_images,
-            image_copier: tokio::spawn(image_copier.run(periodic.clone())),
-            garbage: tokio::spawn(garbage.run(periodic.clone())),
+            image_copier: waifud_tasks::spawn(image_copier.run(periodic.clone())),
+            garbage: waifud_tasks::spawn(garbage.run(periodic.clone())),
         };
         Ok((workload, machine))
     }

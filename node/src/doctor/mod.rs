@@ -14,7 +14,6 @@ use crate::{
     hypervisor::{Accel, Hypervisor, read_only_rules},
     net::{MESH, conflicting},
 };
-use async_trait::async_trait;
 use consensus_probe::ConsensusProbe;
 use hickory_proto::{
     op::{Message, MessageType, Query, ResponseCode},
@@ -36,6 +35,7 @@ use waifud_api::doctor::{Check, Finding};
 use waifud_common::{causes::chain, clock::timestamp, files};
 use waifud_consensus::{Handle, Liveness};
 use waifud_gossip::identity::Identity;
+use waifud_macros::async_trait;
 use waifud_metadata::cache::Cache;
 use waifud_model::{ids::NodeId, size::ByteSize};
 use waifud_web::ports::{DiskSpace, Doctor, HostReadings};
@@ -204,7 +204,7 @@ impl Doctor for NodeDoctor {
 
     async fn acknowledge(&self, warnings: Vec<(String, String)>) -> std::io::Result<()> {
         let file = Layout::new(&self.data_dir).cluster().acknowledged();
-        tokio::task::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&warnings)?)).await?
+        waifud_tasks::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&warnings)?)).await?
     }
 
     async fn examine(&self) -> Vec<Finding> {

@@ -2,7 +2,6 @@
 //! it to the doctor. All probes run at the same time, each within [`WITHIN`].
 
 use super::WITHIN;
-use async_trait::async_trait;
 use futures::future::join_all;
 use std::{
     fmt::Debug,
@@ -10,6 +9,7 @@ use std::{
 };
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 
 /// A part of the daemon that can examine itself.
 #[async_trait]

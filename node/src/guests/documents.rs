@@ -13,7 +13,6 @@ use crate::{
     hypervisor::{Domain, Hypervisor, HypervisorError},
     reconcile::Reconciler,
 };
-use async_trait::async_trait;
 use std::{
     collections::HashMap,
     error::Error,
@@ -25,6 +24,7 @@ use tokio::{sync::watch, time::Instant};
 use waifud_cloudinit::Documents;
 use waifud_common::mutex::lock;
 use waifud_consensus::{Applied, Handle, ReadError};
+use waifud_macros::async_trait;
 use waifud_metadata::{
     cache::Cache,
     serve::{Guests, GuestsError},

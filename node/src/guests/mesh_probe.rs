@@ -9,7 +9,6 @@
 
 use super::mesh::Running;
 use crate::{doctor::Probe, net::OwnNetwork};
-use async_trait::async_trait;
 use futures::future::join_all;
 use std::{
     collections::BTreeSet,
@@ -20,6 +19,7 @@ use std::{
 use tokio::{net::UdpSocket, sync::watch, time::timeout};
 use waifud_api::doctor::{Check, Finding, Verdict};
 use waifud_consensus::Liveness;
+use waifud_macros::async_trait;
 use waifud_mesh::PeerStatus;
 use waifud_model::{name::NodeName, network};
 

@@ -17,7 +17,6 @@ use super::{
     ForeignDomain, Health, Hypervisor, HypervisorError, Line, OffReason, PauseReason, StartMode, Usage,
 };
 use agent::Agents;
-use async_trait::async_trait;
 use guest::Guest;
 use jobs::{OpenDisks, refused};
 use lines::Lines;
@@ -32,6 +31,7 @@ use tokio::sync::{broadcast, watch};
 use uuid::Uuid;
 use waifud_common::clock::Clock;
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{Generation, VmId},
     name::{Names, VmName},
@@ -375,7 +375,7 @@ impl Hypervisor for FakeHypervisor {
         })?;
         if let Some(start_count) = accepted {
             let (fake, takes) = (self.clone(), lock(&self.world).shutdown_takes);
-            tokio::spawn(async move {
+            waifud_tasks::spawn(async move {
                 tokio::time::sleep(takes).await;
                 fake.stop(vm, OffReason::ShutDown, Some(start_count));
             });

@@ -1,12 +1,12 @@
 //! What only a VM's jobs ask of the hypervisor. Reconcile needs none of it.
 
 use super::{DomainSpec, DomainState, Element, Hypervisor, HypervisorError, Migrations};
-use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
 };
 use uuid::Uuid;
+use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::{CephAccess, GuestStep};
 
@@ -18,7 +18,7 @@ impl<T: Hypervisor + BlockJobs + ForeignDomains + Migrations + Trials> FullHyper
 
 /// The files of guests, and the steps that the storage returns for running ones.
 #[async_trait]
-pub trait BlockJobs {
+pub trait BlockJobs: Sync {
     /// The files and devices that make up the disks of a guest; none if it is off.
     async fn open_files(&self, vm: VmId) -> Result<BTreeSet<PathBuf>>;
 

@@ -49,9 +49,9 @@ pub use waifud_storage::volumes::wire::Line;
 pub(crate) use xml::CARD_TAP;
 pub use xml::{DomainType, domain_xml};
 
-use async_trait::async_trait;
 use std::{fmt::Debug, net::Ipv4Addr};
 use tokio::sync::{broadcast, watch};
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{Generation, VmId},
     name::{Names, VmName},

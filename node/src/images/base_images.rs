@@ -5,7 +5,6 @@
 
 use super::{announce, findings};
 use crate::{cluster::keys::IMAGE_ROOM, doctor::Probe, host::clock};
-use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
@@ -17,6 +16,7 @@ use waifud_common::causes::chain;
 use waifud_common::mutex::lock;
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
+use waifud_macros::async_trait;
 use waifud_model::{digest::Blake3, ids::NodeId, observed::image_key, template::TemplateVersion};
 use waifud_storage::images::{Dependents, ImageError, ImageStore as _, Store, check_confinement};
 use waifud_storage::volumes::Pools;

@@ -14,7 +14,6 @@ pub(crate) use garbage::Collector;
 pub(crate) use second_copies::ImageCopier;
 
 use crate::host::random;
-use async_trait::async_trait;
 use std::{
     collections::BTreeMap,
     io,
@@ -26,6 +25,7 @@ use waifud_common::causes::chain;
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
 use waifud_gossip::peers::{PeerStream, Peers, Protocol, Service};
+use waifud_macros::async_trait;
 use waifud_model::{
     checksum::Checksum,
     digest::Blake3,
@@ -152,7 +152,7 @@ impl Images for WebImages {
                 copies.insert(version, None);
                 let (store, gossip, copies) = (self.store.clone(), self.gossip.clone(), self.copies.clone());
                 let wanted = wanted.clone();
-                tokio::spawn(async move {
+                waifud_tasks::spawn(async move {
                     match store.ensure(&wanted).await {
                         Ok(_) => {
                             announce(&gossip, version);

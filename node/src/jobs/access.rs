@@ -5,9 +5,9 @@ use super::{
     queue::{Queue, Work},
 };
 use crate::reconcile::{DesiredVm, DiskAccess, DiskJobError, DiskJobs, Obstacle};
-use async_trait::async_trait;
 use std::{collections::BTreeSet, time::Duration};
 use waifud_common::{causes::chain, mutex::lock};
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::VmId,
     storage::{DiskSet, PoolHealth},

@@ -38,7 +38,7 @@ impl Attention {
                 Some(vm) = running.next() => drop(busy.remove(&vm)),
                 vm = self.next(&busy) => {
                     busy.insert(vm);
-                    let task = AbortOnDropHandle::new(tokio::spawn(follow(vm)));
+                    let task = AbortOnDropHandle::new(waifud_tasks::spawn(follow(vm)));
                     running.push(async move {
                         if let Err(error) = task.await {
                             tracing::error!(%vm, %error, "the task of a move or a replica has failed");

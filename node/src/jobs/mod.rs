@@ -139,7 +139,7 @@ async fn on_file<T: Send + 'static>(
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T> {
     let file = path.clone();
-    let done = tokio::task::spawn_blocking(move || work(&file)).await;
+    let done = waifud_tasks::spawn_blocking(move || work(&file)).await;
     done.unwrap_or_else(|error| Err(error.into())).map_err(|error| JobError::File(path, error))
 }
 
@@ -247,7 +247,7 @@ impl Jobs {
     fn report(&self, vm: VmId, message: String) {
         tracing::warn!(%vm, "{message}");
         let proposer = Arc::clone(&self.proposer);
-        tokio::spawn(async move {
+        waifud_tasks::spawn(async move {
             let command = Command::Storage(StorageCommand::Record { vm, event: StorageEvent::Notice(message) });
             if let Err(error) = proposer.propose(&format!("storage/{}", random::<u64>()), command).await {
                 tracing::info!(%vm, %error, "could not record an event");

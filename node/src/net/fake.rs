@@ -1,9 +1,9 @@
 //! An in-memory guests' network, for simulations and for tests of code that uses [`GuestNetwork`].
 
 use super::{Attachment, GuestNetwork, NetworkError, Reservation, SeenGuest};
-use async_trait::async_trait;
 use std::{collections::BTreeSet, net::Ipv4Addr, sync::Mutex};
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, vm::Mac};
 use waifud_storage::faults::Faults;
 

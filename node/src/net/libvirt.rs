@@ -17,7 +17,6 @@ use super::{
     upkeep::{NetworkProblems, Upkeep},
     xml::{self, Seen},
 };
-use async_trait::async_trait;
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -39,6 +38,7 @@ use virt::{
 };
 use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, observed::Sighting, time::Timestamp, vm::Mac};
 
 /// The lease time if the network does not define one: dnsmasq's default of one hour.

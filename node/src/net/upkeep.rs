@@ -121,7 +121,7 @@ impl Upkeep {
             remembered,
         };
         upkeep.track(ports);
-        Ok(Some(AbortOnDropHandle::new(tokio::spawn(upkeep.run()))))
+        Ok(Some(AbortOnDropHandle::new(waifud_tasks::spawn(upkeep.run()))))
     }
 
     async fn run(mut self) {

@@ -46,7 +46,7 @@ pub(crate) fn check(settings: &Notify) -> Result<(), String> {
 }
 
 async fn blocking(call: impl FnOnce() -> Result<(), NotifyError> + Send + 'static) -> Result<(), String> {
-    tokio::task::spawn_blocking(call).await.map_err(|error| error.to_string())?.map_err(|error| chain(&error))
+    waifud_tasks::spawn_blocking(call).await.map_err(|error| error.to_string())?.map_err(|error| chain(&error))
 }
 
 /// Succeeds at once if this way is not set up.

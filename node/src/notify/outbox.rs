@@ -1,7 +1,6 @@
 //! The messages that this node has yet to send. They are kept in a file too, but a full disk does not hold them up.
 
 use super::{WAYS, Way, send};
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::{
     path::PathBuf,
@@ -16,6 +15,7 @@ use waifud_common::{
     mutex::lock,
 };
 use waifud_consensus::Handle;
+use waifud_macros::async_trait;
 use waifud_model::{alert::AlertChange, backup::Notify, time::Timestamp};
 use waifud_tasks::{Next, Periodic};
 use waifud_web::ports::{Notice, Notifier};
@@ -71,7 +71,7 @@ impl Outbox {
         change(&mut lock(&self.content));
         let _saving = self.saving.lock().await;
         let (file, content) = (self.file.clone(), lock(&self.content).clone());
-        let save = tokio::task::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&content)?));
+        let save = waifud_tasks::spawn_blocking(move || files::replace(&file, &serde_json::to_vec(&content)?));
         if let Err(error) = save.await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(%error, "could not save the messages that are not sent yet");
         }

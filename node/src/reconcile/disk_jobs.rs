@@ -2,8 +2,8 @@
 //! without jobs, as in simulations.
 
 use super::{DesiredVm, plan::Obstacle};
-use async_trait::async_trait;
 use std::{collections::BTreeSet, error::Error, fmt::Debug, path::PathBuf};
+use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, vm::Vm};
 
 pub type DiskJobError = Box<dyn Error + Send + Sync>;

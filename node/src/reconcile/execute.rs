@@ -106,7 +106,7 @@ impl Executor {
             (Some(DesiredVm { vm, image, cd, devices, .. }), _) => {
                 if !vm.spec.hardware.devices.is_empty() {
                     let (names, sources) = (vm.spec.hardware.devices.clone(), devices.clone());
-                    let look = tokio::task::spawn_blocking(move || look_at_devices(&names, sources));
+                    let look = waifud_tasks::spawn_blocking(move || look_at_devices(&names, sources));
                     seen.devices = look.await.map_err(|error| StepError::Job(error.into()))?;
                 }
                 let stands_on_nothing =
@@ -395,7 +395,7 @@ async fn refuse_shared_disks(
         if turn.is_none() {
             turn = Some(STARTS.lock().await);
         }
-        let look = tokio::task::spawn_blocking(move || devices::is_in_a_guest(&link));
+        let look = waifud_tasks::spawn_blocking(move || devices::is_in_a_guest(&link));
         if look.await.map_err(|error| StepError::Job(error.into()))? {
             return Err(StepError::SharedDisk(name.clone()));
         }

@@ -123,7 +123,7 @@ impl Overrides {
         change(&mut next);
         let (path, content) = (self.path.clone(), next.clone());
         let written = match self.storage {
-            Storage::Threads => tokio::task::spawn_blocking(move || save(&path, &content, true)).await,
+            Storage::Threads => waifud_tasks::spawn_blocking(move || save(&path, &content, true)).await,
             Storage::Inline { durable } => Ok(save(&path, &content, durable)),
         };
         written

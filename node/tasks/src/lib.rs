@@ -6,7 +6,9 @@
 mod periodic;
 mod record;
 mod registry;
+mod spawn;
 
 pub use periodic::{LastRound, Next, Periodic, RoundError, Work, backoff};
 pub use record::{End, Kind, Object, Outcome, Record};
 pub use registry::{Cancelled, Task, Tasks};
+pub use spawn::{spawn, spawn_blocking};

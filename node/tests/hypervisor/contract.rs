@@ -2,7 +2,6 @@
 //! runs, a real libvirt with QEMU. `WAIFUD_TEST_LIBVIRT_URI` names the latter, and `WAIFUD_TEST_LIBVIRT_NETWORK` its guests' network
 //! (`default` if unset).
 
-use async_trait::async_trait;
 use std::{
     fs::File,
     net::Ipv4Addr,
@@ -18,6 +17,7 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::broadcast,
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     hardware::{CpuModel, Firmware},
     ids::{ClusterId, Generation, VmId},

@@ -6,7 +6,6 @@
 
 use super::load::{self, Measured, Pace, Writer};
 use anyhow::{Context, Result};
-use async_trait::async_trait;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -25,6 +24,7 @@ use waifud_gossip::{
     identity::IdentityDir,
     peers::{PeerStream, Peers, Protocol, Service},
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     command::{Actor, AddNode, Command, InitCluster, NewNode, Origin, RequestKey},
     digest::Blake3,

@@ -5,7 +5,6 @@
 //! bytes once.
 
 use super::{lock, planted::Planted, rng::SimRng, trace::Trace};
-use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,6 +18,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use waifud_consensus::{Handle, RpcKind, Transport, TransportError};
+use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 /// The network's faults.

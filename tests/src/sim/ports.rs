@@ -1,7 +1,6 @@
 //! Wraps the product's ports to plant a bug. Without a bug, the real port is returned unchanged.
 
 use super::{lock, planted::Planted};
-use async_trait::async_trait;
 use std::{
     net::Ipv4Addr,
     path::{Path, PathBuf},
@@ -9,6 +8,7 @@ use std::{
 };
 use tokio::sync::{broadcast, watch};
 use waifud_consensus::Handle;
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{Generation, VmId},
     size::ByteSize,

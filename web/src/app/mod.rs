@@ -32,6 +32,7 @@ use std::{
 };
 use upstreams::Upstreams;
 use waifud_api::problem::Problem;
+use waifud_common::opaque::Opaque;
 use waifud_consensus::Handle;
 use waifud_model::{
     ids::{NodeId, VmId},
@@ -40,7 +41,7 @@ use waifud_model::{
 use waifud_tasks::{Periodic, Tasks};
 
 /// Each layer of each route keeps a clone, and makes more for every request.
-pub type App = Arc<Parts>;
+pub type App = Opaque<Parts>;
 
 /// Everything that the router needs.
 #[derive(Debug, Clone)]

@@ -58,7 +58,7 @@ pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
             None => work.await,
         }
     };
-    tokio::spawn(work.in_current_span());
+    waifud_tasks::spawn(work.in_current_span());
 }
 
 /// Waits for `work`, which goes on if the client leaves.

@@ -1,8 +1,8 @@
 //! The port to the devices and the time zones of this node's machine.
 
-use async_trait::async_trait;
 use std::fmt;
 use waifud_api::device::{DeviceChoice, FoundDevice};
+use waifud_macros::async_trait;
 use waifud_model::{
     hardware::TimeZone,
     host::{DeviceSource, Host},

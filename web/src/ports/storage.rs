@@ -1,13 +1,13 @@
 //! The port to the snapshots and jobs of this node's VMs.
 
 use super::Upload;
-use async_trait::async_trait;
 use futures::stream::BoxStream;
 use std::{collections::BTreeMap, fmt, io};
 use waifud_api::{
     import::DiskFile,
     snapshot::{Snapshot, VmDisks},
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     command::Actor,
     ids::{SnapshotId, VmId},

@@ -46,7 +46,7 @@ impl UnreadBody {
     /// Reads the rest of the body in the background, within the limits. Call this when the answer is ready.
     pub(crate) fn drain(self) {
         if let Some(body) = self.0 {
-            tokio::spawn(tokio::time::timeout(TIMEOUT, discard(body)));
+            waifud_tasks::spawn(tokio::time::timeout(TIMEOUT, discard(body)));
         }
     }
 }

@@ -153,7 +153,7 @@ async fn read(app: &App, caller: &Caller, wanted: UploadImport) -> Result<(Machi
     let files: Option<_> = wanted.uploads.iter().map(|id| app.uploads.open(id, &caller.actor)).collect();
     let why = || "this node no longer has one of the files; upload them again".to_owned();
     let files = files.ok_or_else(|| Failure::Field { field: "uploads", why: why() })?;
-    let read = tokio::task::spawn_blocking(move || {
+    let read = waifud_tasks::spawn_blocking(move || {
         let mut machine = waifud_import::read_uploads(files, &wanted.without_disks)?;
         Plan::new(&mut machine, wanted.choices).map(|plan| (machine, plan))
     });

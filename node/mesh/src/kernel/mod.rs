@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use waifud_common::mutex::lock;
 
-use async_trait::async_trait;
+use waifud_macros::async_trait;
 
 use crate::config::{Interface, Kind, MeshConfig, PeerConfig, PeerStatus, metadata_network};
 use crate::error::MeshError;

@@ -23,9 +23,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use waifud_common::mutex::lock;
 
-use async_trait::async_trait;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
+use waifud_macros::async_trait;
 
 use crate::config::{Interface, Kind, MeshConfig, PeerStatus};
 use crate::error::MeshError;

@@ -7,7 +7,6 @@ use crate::{
         agent::{self, Agent, AgentInfo},
     },
 };
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream, stream::BoxStream};
 use std::{
@@ -19,6 +18,7 @@ use std::{
 use tokio::sync::mpsc;
 use waifud_api::agent::{ExecOutput, ExecRequest, GuestAgent};
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::ids::VmId;
 use waifud_web::ports::{AgentError as PortError, GuestAgents, NewFile};
 
@@ -85,7 +85,7 @@ impl GuestAgents for NodeAgents {
         }
         let shared = Arc::clone(&self.0);
         // The answer is remembered even if this caller stops waiting for it.
-        tokio::spawn(async move { shared.ask(vm).await }).await.ok().flatten()
+        waifud_tasks::spawn(async move { shared.ask(vm).await }).await.ok().flatten()
     }
 
     async fn exec(&self, vm: VmId, command: ExecRequest) -> Result<BoxStream<'static, ExecOutput>, PortError> {

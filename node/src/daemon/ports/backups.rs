@@ -6,7 +6,6 @@ use crate::{
     jobs::JobError,
     reconcile::ProposeFailure,
 };
-use async_trait::async_trait;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::SetOnce;
 use waifud_api::{
@@ -18,6 +17,7 @@ use waifud_common::{
     causes::chain,
     clock::{Clock as _, SystemClock},
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     backup::{Access, Backup, Notify, Target},
     command::Actor,

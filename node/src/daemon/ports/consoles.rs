@@ -2,9 +2,9 @@
 //! its subnet, and so before it can run guests.
 
 use crate::console::Consoles;
-use async_trait::async_trait;
 use std::sync::{Arc, OnceLock};
 use waifud_api::console::LogsQuery;
+use waifud_macros::async_trait;
 use waifud_model::ids::VmId;
 use waifud_web::ports::{Attached, ConsoleError, Consoles as Port, Line, Log, Viewer};
 

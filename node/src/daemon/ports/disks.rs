@@ -4,7 +4,6 @@
 //! delete it, or some time after a request to delete its VM.
 
 use super::unused_disks::UnusedDisks;
-use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -12,6 +11,7 @@ use std::{
 };
 use tokio::time::Instant;
 use waifud_api::disk::HostDisk;
+use waifud_macros::async_trait;
 use waifud_model::{
     command::Command,
     hardware::DataDisk,
@@ -45,7 +45,7 @@ impl NodeDisks {
         work: impl FnOnce(Deleted) -> Result<T, VolumeError> + Send + 'static,
     ) -> Result<T, DisksError> {
         let deleted = self.pools().await?.deleted();
-        Ok(tokio::task::spawn_blocking(move || work(deleted)).await??)
+        Ok(waifud_tasks::spawn_blocking(move || work(deleted)).await??)
     }
 
     /// Deletes the disks of deleted VMs when their retention time ends, or when the file system fills up. Never returns.

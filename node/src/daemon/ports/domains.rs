@@ -5,12 +5,12 @@ use crate::{
     doctor::Probe,
     import::{Findings, Reading},
 };
-use async_trait::async_trait;
 use waifud_api::{
     doctor::{Check, Finding},
     domain::Domain,
 };
 use waifud_common::causes::chain;
+use waifud_macros::async_trait;
 use waifud_model::{node::Node, vm::Vm};
 use waifud_web::ports::{Domains, OwnDomain, StorageError};
 

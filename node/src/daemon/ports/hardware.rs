@@ -1,16 +1,16 @@
 //! Gives the web crate the devices and the time zones of this machine.
 
 use crate::{config::Config, devices};
-use async_trait::async_trait;
 use std::path::PathBuf;
-use tokio::task::spawn_blocking;
 use waifud_api::device::{DeviceChoice, FoundDevice};
+use waifud_macros::async_trait;
 use waifud_model::{
     hardware::TimeZone,
     host::{DeviceSource, Host},
     name::DeviceName,
     storage::PoolKind,
 };
+use waifud_tasks::spawn_blocking;
 use waifud_web::ports::HostHardware;
 
 #[derive(Debug)]

@@ -6,10 +6,10 @@ use crate::{
     hypervisor::Line,
     jobs::{Link, Links},
 };
-use async_trait::async_trait;
 use std::io;
 use tokio::sync::OnceCell;
 use waifud_gossip::peers::{BulkConnection, PeerStream, Peers, Protocol, Service};
+use waifud_macros::async_trait;
 use waifud_model::ids::NodeId;
 
 #[derive(Debug)]

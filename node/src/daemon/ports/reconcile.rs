@@ -12,7 +12,6 @@ use crate::{
         overrides::{Override, Overrides},
     },
 };
-use async_trait::async_trait;
 use futures::StreamExt as _;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -32,6 +31,7 @@ use waifud_consensus::{
     state::{ReadError, View},
 };
 use waifud_gossip::membership::Gossip;
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, VmId},
     name::VmName,
@@ -75,7 +75,7 @@ impl ReplicaIntent {
     /// bytes. Must be called inside a runtime.
     pub fn new(me: NodeId, consensus: Handle, mtu: u16, overrides: Arc<Overrides>) -> Self {
         let (sender, changed) = watch::channel(0);
-        tokio::spawn(pass_on(consensus.applied(), overrides.changed(), sender));
+        waifud_tasks::spawn(pass_on(consensus.applied(), overrides.changed(), sender));
         let kept = Mutex::default();
         Self {
             me,

@@ -1,7 +1,6 @@
 //! Gives the web crate the snapshots and jobs of this node's VMs.
 
 use crate::jobs::{JobError, Jobs, Migrator, SAFETY_KEPT_FOR, why_undeletable};
-use async_trait::async_trait;
 use futures::TryStreamExt as _;
 use std::{collections::BTreeMap, fs::File, sync::Arc, time::Duration};
 use tokio::{
@@ -15,6 +14,7 @@ use waifud_api::{
     snapshot as wire,
 };
 use waifud_common::causes::chain;
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{SnapshotId, VmId},
     migration::Migration,

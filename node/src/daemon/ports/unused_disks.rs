@@ -3,13 +3,13 @@
 
 use super::storage::NodeStorage;
 use crate::{ahead::Notes, doctor::Probe};
-use async_trait::async_trait;
 use std::error::Error;
 use waifud_api::doctor::{Check, Finding};
 use waifud_consensus::{
     Handle,
     state::{BySubject, EventQuery, ReadError, SubjectKey, View},
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     event::Subject,
     ids::{NodeId, VmId},

@@ -4,9 +4,9 @@
 //! the guests are on. The doctor reports the setting that waits.
 
 use crate::{doctor::Probe, net};
-use async_trait::async_trait;
 use std::sync::Arc;
 use waifud_api::doctor::{Check, Finding};
+use waifud_macros::async_trait;
 
 /// Replaces the `configured` bridge if guests use another one. Then returns the probe that reports it.
 pub(super) fn keep(configured: &mut String) -> Option<Arc<dyn Probe>> {

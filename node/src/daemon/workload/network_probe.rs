@@ -5,10 +5,10 @@ use crate::{
     doctor::Probe,
     net::{LibvirtNetwork, NetworkError, OtherFirewall},
 };
-use async_trait::async_trait;
 use std::sync::Arc;
 use waifud_api::doctor::{Check, Finding};
 use waifud_common::causes::chain;
+use waifud_macros::async_trait;
 
 #[derive(Debug)]
 pub(super) struct NetworkProbe(pub(super) Arc<LibvirtNetwork>);

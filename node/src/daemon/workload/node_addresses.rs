@@ -23,7 +23,7 @@ pub(super) async fn follow(
 ) -> (watch::Receiver<BTreeSet<Ipv4Addr>>, JoinHandle<()>) {
     let mut setup = consensus.setup();
     let (addresses, followed) = watch::channel(read(&consensus, &observed).await.unwrap_or_default());
-    let task = tokio::spawn(async move {
+    let task = waifud_tasks::spawn(async move {
         loop {
             tokio::select! {
                 Ok(()) = setup.changed() => {}

@@ -45,7 +45,7 @@ impl History {
             let bytes = rmp_serde::to_vec(&lock(&kept).series).map_err(io::Error::other)?;
             files::replace(&file, &bytes)
         };
-        tokio::task::spawn_blocking(write).await?
+        waifud_tasks::spawn_blocking(write).await?
     }
 
     /// The past of a VM that moves to another node, for [`Self::take`].

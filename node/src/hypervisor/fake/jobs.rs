@@ -6,7 +6,6 @@ use crate::hypervisor::{
     ForeignChange, ForeignDomain, ForeignDomains, HypervisorError, OffReason, PauseReason, TrialState, Trials,
     domain_xml,
 };
-use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -14,6 +13,7 @@ use std::{
 };
 use uuid::Uuid;
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{ClusterId, VmId},
     name::DiskName,

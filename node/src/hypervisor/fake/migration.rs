@@ -5,13 +5,13 @@ use crate::hypervisor::{
     Channel, Channels, DomainEventKind, DomainSpec, DomainState, HostFacts, HypervisorError, Line, Migrations,
     OffReason, Outbound, PauseReason,
 };
-use async_trait::async_trait;
 use std::{collections::BTreeMap, io, sync::Mutex, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex},
     time::sleep,
 };
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::fake_files::{Layer, Sectors};
 
@@ -122,7 +122,7 @@ impl Migrations for FakeHypervisor {
     async fn accept_channel(&self, vm: VmId, _: Channel) -> Result<Box<dyn Line>> {
         self.meet(HypervisorOp::Start, "move", Some(vm)).await?;
         let (near, far) = duplex(64);
-        tokio::spawn(self.clone().take_guest(vm, far));
+        waifud_tasks::spawn(self.clone().take_guest(vm, far));
         Ok(Box::new(near))
     }
 

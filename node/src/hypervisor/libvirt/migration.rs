@@ -13,7 +13,6 @@ use super::{
 use crate::hypervisor::{
     Cause, Channel, Channels, Element, HostFacts, HypervisorError, Line, Migrations, Outbound, xml::mirror_xml,
 };
-use async_trait::async_trait;
 use std::{
     fs, io,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown},
@@ -28,6 +27,7 @@ use tokio::{
 };
 use virt::{domain::MigrateParameters, sys};
 use waifud_common::files;
+use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize};
 use waifud_storage::volumes::ceph_path;
 

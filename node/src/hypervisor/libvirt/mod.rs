@@ -44,7 +44,6 @@ use super::{
     HypervisorError, Line, StartMode, Usage, pty::Pty,
 };
 use adjust::{Awaited, Progress};
-use async_trait::async_trait;
 use lane::{Lane, Opener, Report};
 use session::{Marks, Session};
 use std::{
@@ -58,6 +57,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{ClusterId, Generation, VmId},
     name::{Names, VmName},
@@ -204,7 +204,7 @@ impl Libvirt {
     /// the background, because the guest's agent may not answer.
     fn set_clock(&self, vm: VmId) {
         let (agent, within) = (self.lane_of(vm, "agent"), self.config.look);
-        tokio::spawn(async move {
+        waifud_tasks::spawn(async move {
             match async { agent?.call("set a guest's clock", within, move |session| session.set_clock(vm)).await }.await
             {
                 Ok(true) => tracing::debug!(%vm, "set the guest's clock after a pause"),
@@ -220,7 +220,7 @@ impl Libvirt {
     /// opened the screen by then. The keys end when the installer is loading.
     fn press_keys(&self, vm: VmId) {
         let (Ok(lane), within) = (self.lane_of(vm, "console"), self.config.look) else { return };
-        tokio::spawn(async move {
+        waifud_tasks::spawn(async move {
             for _ in 0..KEY_PRESSES {
                 match lane.call("press a key", within, move |session| session.press_key(vm)).await {
                     Ok(true) => sleep(Duration::from_secs(1)).await,

@@ -5,7 +5,6 @@ use crate::{
     hypervisor::{Channel, HostFacts, Line},
     jobs::{JobError, Result},
 };
-use async_trait::async_trait;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt::Debug, io, path::PathBuf, time::Duration};
@@ -15,6 +14,7 @@ use tokio::{
     time::timeout,
 };
 use waifud_common::causes::chain;
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, TaskId, VmId},
     name::{NodeName, PoolName},

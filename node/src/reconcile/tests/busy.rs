@@ -8,9 +8,9 @@ use crate::{
     },
     reconcile::{DiskAccess, DiskJobs, Obstacle},
 };
-use async_trait::async_trait;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
+use waifud_macros::async_trait;
 use waifud_model::{
     hardware::DataDisk,
     ids::{Generation, VmId},

@@ -3,13 +3,13 @@
 use crate::reconcile::{
     Clock, DesiredVm, Intent, IntentError, Observations, ProposeFailure, Proposer, VmLocation, samples,
 };
-use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
     time::Duration,
 };
 use tokio::{sync::watch, time::Instant};
+use waifud_macros::async_trait;
 use waifud_model::{
     command::{Command, VmReport},
     event::EventKind,

@@ -7,7 +7,6 @@ use crate::{
     },
     net::{Attachment, GuestNetwork, NetworkError, Reservation, SeenGuest},
 };
-use async_trait::async_trait;
 use std::{
     future::{Future, pending},
     io,
@@ -18,6 +17,7 @@ use std::{
 };
 use tokio::sync::{broadcast, watch};
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{
     digest::Blake3,
     ids::{Generation, VmId},

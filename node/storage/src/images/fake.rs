@@ -2,9 +2,9 @@
 
 use super::{ImageError, ImageStore};
 use crate::faults::Faults;
-use async_trait::async_trait;
 use std::{collections::BTreeSet, path::PathBuf, sync::Mutex};
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{digest::Blake3, template::TemplateVersion};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

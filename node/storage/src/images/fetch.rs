@@ -280,7 +280,7 @@ impl Fetch<'_> {
         }
         let len = part.end - part.start;
         let image = self.image.clone();
-        match tokio::task::spawn_blocking(move || image.store(part, &bytes))
+        match waifud_tasks::spawn_blocking(move || image.store(part, &bytes))
             .await
             .map_err(|e| Fault::Local(e.into()))?
         {

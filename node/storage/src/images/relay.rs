@@ -79,6 +79,6 @@ impl Arriving {
         if timeout(RELAY_WITHIN, arrival).await.is_err() {
             return Ok(None);
         }
-        tokio::task::spawn_blocking(move || lock(&self.tree).encode(part)).await?.map(Some).map_err(io::Error::other)
+        waifud_tasks::spawn_blocking(move || lock(&self.tree).encode(part)).await?.map(Some).map_err(io::Error::other)
     }
 }

@@ -20,7 +20,6 @@ use super::{
     serve,
     tree::Tree,
 };
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::Stream;
 use std::{
@@ -37,6 +36,7 @@ use tokio::{
     time::Instant,
 };
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{
     digest::Blake3,
     ids::NodeId,

@@ -24,7 +24,6 @@ use super::{
     work::{Result, Source, names_in, on_thread, unlink},
 };
 use crate::mounts;
-use async_trait::async_trait;
 use features::Features;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,6 +39,7 @@ use waifud_common::{
     files::{self, UNFINISHED},
     mutex::lock,
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{SnapshotId, VmId},
     name::PoolName,

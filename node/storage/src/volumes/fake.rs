@@ -3,13 +3,13 @@
 
 use super::{DataVolume, Disks, NewDisk, Volume, VolumeError, Volumes, names::Which};
 use crate::faults::Faults;
-use async_trait::async_trait;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Mutex,
 };
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize, template::ImageFormat, vm::Vm};
 
 /// The operations that can be made to fail.

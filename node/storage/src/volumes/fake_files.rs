@@ -13,7 +13,6 @@ use crate::{
     images::qcow2::{Header, MAGIC},
     room::Room,
 };
-use async_trait::async_trait;
 use nix::{
     fcntl::{FcntlArg, fcntl},
     libc,
@@ -32,6 +31,7 @@ use std::{
     time::Duration,
 };
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, size::ByteSize, template::ImageFormat};
 
 pub const SECTOR: usize = 512;

@@ -48,7 +48,6 @@ pub use shipment::{Holdings, Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 pub use sync::SLICES;
 
-use async_trait::async_trait;
 use std::{
     collections::BTreeMap,
     fmt::Debug,
@@ -56,6 +55,7 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     hardware::DataDisk,
     ids::{Generation, SnapshotId, VmId},

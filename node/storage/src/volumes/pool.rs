@@ -8,7 +8,6 @@ use super::{
     work::{Result, Source},
 };
 use crate::room::Room;
-use async_trait::async_trait;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
@@ -16,6 +15,7 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{SnapshotId, TaskId, VmId},
     name::PoolName,

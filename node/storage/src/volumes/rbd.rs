@@ -19,7 +19,6 @@ use super::{
     work::{Result, Source, names_in, on_thread, unique},
 };
 use crate::room::Room;
-use async_trait::async_trait;
 use client::{Client, Programs, failed, if_exists};
 use futures::future::try_join_all;
 use images::{Memory, OURS, part_name};
@@ -32,6 +31,7 @@ use std::{
 };
 use tokio::time::Instant;
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, SnapshotId, VmId},
     name::PoolName,

@@ -3,7 +3,6 @@
 use super::{line::Line, process::Process};
 use crate::sim::{fabric::Fabric, gossip, gossip::Gossip, host::join_data, lock, node::STORAGE};
 use anyhow::{Context as _, Result};
-use async_trait::async_trait;
 use axum::{Router, body::Body};
 use http::{Request, Response};
 use std::{
@@ -22,6 +21,7 @@ use tower::ServiceExt as _;
 use waifud_api::{doctor::Finding, vm::Fetching};
 use waifud_backup::fake::FakeTarget;
 use waifud_consensus::{Handle, Timing};
+use waifud_macros::async_trait;
 use waifud_model::{
     checksum::Checksum,
     command::NewNode,

@@ -2,7 +2,6 @@
 
 use crate::support::{key, run, small, three_with_template};
 use anyhow::{Context, Result};
-use async_trait::async_trait;
 use bytes::Bytes;
 use std::{
     path::{Path, PathBuf},
@@ -13,6 +12,7 @@ use std::{
 use tokio::sync::watch;
 use waifud_consensus::{Config, Handle, Liveness, RpcKind, Transport, TransportError};
 use waifud_gossip::identity::{Ca, IdentityDir};
+use waifud_macros::async_trait;
 use waifud_model::{ids::NodeId, time::Timestamp};
 use waifud_tests::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS, wait},

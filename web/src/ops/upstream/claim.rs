@@ -260,7 +260,7 @@ impl Drop for ClaimGuard {
         self.app.downloads.report(self.id, None);
         if !self.has_ended {
             let (app, id) = (self.app.clone(), self.id);
-            tokio::spawn(async move {
+            waifud_tasks::spawn(async move {
                 if let Err(failure) = release(&app, id).await {
                     tracing::info!(%id, %failure, "could not release a download; a node will take it over");
                 }

@@ -8,7 +8,6 @@ use crate::{
     },
     net::{GuestNetwork as _, LibvirtNetwork, NetworkLayout},
 };
-use async_trait::async_trait;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::{
@@ -20,6 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
+use waifud_macros::async_trait;
 use waifud_model::{digest::Blake3, ids::ClusterId, template::TemplateVersion};
 use waifud_storage::{
     images::{ImageError, ImageStore},

@@ -8,13 +8,13 @@ use crate::volumes::{
     pool::{Area, Origin},
     work::{Result, on_thread, unlink},
 };
-use async_trait::async_trait;
 use std::{
     collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
 use waifud_common::files;
+use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, template::ImageFormat, vm::Vm};
 
 /// Disks are whole sectors.

@@ -109,7 +109,7 @@ impl WatchedPool {
         let reading =
             async move { this.read_status(before).await.unwrap_or_else(|error| this.unavailable(chain(&error))) };
         let Looks { last, running } = &mut *looks;
-        let (began, task) = running.get_or_insert_with(|| (Instant::now(), tokio::spawn(reading)));
+        let (began, task) = running.get_or_insert_with(|| (Instant::now(), waifud_tasks::spawn(reading)));
         let began = *began;
         // Nothing waits for a look at Ceph, which would hold up the VMs of all pools whenever it hangs.
         if let Some((_, status)) = last.as_ref().filter(|_| self.pool.shared().is_some() && !task.is_finished()) {

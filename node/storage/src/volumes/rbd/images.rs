@@ -363,7 +363,7 @@ mod tests {
     #[derive(Debug)]
     struct Listed(Mutex<Vec<String>>);
 
-    #[async_trait::async_trait]
+    #[waifud_macros::async_trait]
     impl Client for Listed {
         async fn run(&self, command: &[&str], _: &[u8]) -> Result<Vec<u8>> {
             match command[1] {

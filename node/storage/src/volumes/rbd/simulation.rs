@@ -9,7 +9,6 @@ use super::{
     names::{Image, LIVE, content_of},
 };
 use crate::volumes::{VolumeError, Which, work::Result};
-use async_trait::async_trait;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::json;
 use std::{
@@ -19,6 +18,7 @@ use std::{
 };
 use tokio::time::{Instant, sleep, sleep_until};
 use waifud_common::mutex::lock;
+use waifud_macros::async_trait;
 use waifud_model::ids::{NodeId, TaskId, VmId};
 
 const DAY: Duration = Duration::from_hours(24);
