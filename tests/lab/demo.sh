@@ -65,27 +65,35 @@ make_cluster() {
 	for node in "${nodes[@]}"; do await 30 "$node to know all nodes" knows_all_nodes "$node"; done
 }
 
+# Huge pages and each of the flags save the compiler a few percent of its time.
+compile() {
+	MALLOC_CONF=thp:always RUSTFLAGS='--cap-lints allow -C force-unwind-tables=no -C strip=symbols' \
+		cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --profile demo \
+		--package waifud-node --package waifuctl --bin waifud --bin waifuctl
+}
+
 up() {
 	step "packages"
 	"$here/install.sh" --for demo
-	step "build (about five minutes the first time), and a guest image made from Debian's kernel and busybox"
+	step "build (up to five minutes the first time), a guest image from Debian's kernel and busybox, and ${#nodes[@]} hosts"
 	local image helper
-	"$here/tiny-image.sh" > /dev/null &
+	# Otherwise root would create it, for the hosts.
+	mkdir -p "$here/../../target"
+	"$here/build.sh" --panel &
 	helper=$!
-	"$here/build.sh" --panel
-	# Huge pages save the compiler a few percent of its time.
-	MALLOC_CONF=thp:always cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --profile demo --package waifud-node --package waifuctl \
-		--bin waifud --bin waifuctl
-	wait $helper
-	image=$("$here/tiny-image.sh")
-	step "${#nodes[@]} hosts"
 	hosts up ${#nodes[@]}
+	wait $helper
+	# The end of the build leaves a core free.
+	exec 3< <(nice -n 19 "$here/tiny-image.sh")
+	compile
+	read -r image <&3 || die "could not make the guest image"
+	exec 3<&-
 	step "a cluster: init on n1, join on the others"
 	make_cluster
 	on n1 waifuctl node list --output table
 	step "a template and a VM, created through n1"
 	on n1 waifuctl template list --output name | grep -qx tiny || on n1 waifuctl template add tiny --file "$image"
-	on n1 waifuctl show web-1 > /dev/null 2>&1 || on n1 waifuctl create --name web-1 --template tiny --memory 256M
+	on n1 waifuctl show web-1 > /dev/null 2>&1 || on n1 waifuctl create --name web-1 --template tiny --memory 256M --memory-max 256M
 	step "the same VM seen from n2"
 	on n2 waifuctl show web-1 --output table
 	local address owner
