@@ -103,12 +103,13 @@ worker() { # SUITE...
 
 install() { tests/lab/install.sh --for test; }
 
+# Huge pages save the compiler a few percent of its time.
 build() {
 	tests/lab/build.sh --panel
-	cargo build --quiet --locked --workspace --bins --tests
+	MALLOC_CONF=thp:always cargo build --quiet --locked --workspace --bins --tests
 }
 
-lints() { tests/lab/lint.sh; }
+lints() { MALLOC_CONF=thp:always tests/lab/lint.sh; }
 
 report() {
 	local name
@@ -145,9 +146,9 @@ for step in install build; do
 done
 [[ $mode != --@(ci|all) ]] || measure lints
 export WAIFUD_LAB_BUILT=1
-serial=()
-for name in "${chosen[@]}"; do [[ " ${parallel[*]} " = *" $name "* ]] || serial+=("$name"); done
+busy=() serial=()
+for name in "${chosen[@]}"; do if [[ " ${parallel[*]} " = *" $name "* ]]; then busy+=("$name"); else serial+=("$name"); fi; done
 worker "${serial[@]}" &
-worker "${chosen[@]}"
+worker "${busy[@]}" "${serial[@]}"
 wait
 report
