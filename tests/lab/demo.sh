@@ -65,7 +65,7 @@ make_cluster() {
 	for node in "${nodes[@]}"; do await 30 "$node to know all nodes" knows_all_nodes "$node"; done
 }
 
-# Huge pages and each of the flags save the compiler a few percent of its time.
+# Huge pages save the compiler a few percent of its time. The flags leave out work that a demonstration does not need.
 compile() {
 	MALLOC_CONF=thp:always RUSTFLAGS='--cap-lints allow -C force-unwind-tables=no -C strip=symbols' \
 		cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --profile demo \
@@ -75,7 +75,7 @@ compile() {
 up() {
 	step "packages"
 	"$here/install.sh" --for demo
-	step "build (up to five minutes the first time), a guest image from Debian's kernel and busybox, and ${#nodes[@]} hosts"
+	step "build (about five minutes the first time), a guest image from Debian's kernel and busybox, and ${#nodes[@]} hosts"
 	local image helper
 	# Otherwise root would create it, for the hosts.
 	mkdir -p "$here/../../target"
