@@ -29,7 +29,8 @@ on() { # HOST CMD...
 await() { # SECONDS WHAT CMD...
 	local deadline=$((SECONDS + $1))
 	until "${@:3}" > /dev/null 2>&1; do
-		[ "$SECONDS" -lt "$deadline" ] || die "timed out after $1 s waiting for $2; the logs are $lab/n*/waifud.log"
+		[ "$SECONDS" -lt "$deadline" ] ||
+			die "timed out after $1 s waiting for $2; the logs are $lab/n*/waifud.log. To remove everything and begin again: $self down; $self up"
 		sleep 0.2
 	done
 }
@@ -90,11 +91,15 @@ up() {
 	exec 3<&-
 	step "a cluster: init on n1, join on the others"
 	make_cluster
-	on n1 waifuctl node list --output table
 	step "a template and a VM, created through n1"
 	on n1 waifuctl template list --output name | grep -qx tiny || on n1 waifuctl template add tiny --file "$image"
-	on n1 waifuctl show web-1 > /dev/null 2>&1 || on n1 waifuctl create --name web-1 --template tiny --memory 256M --memory-max 256M
-	step "the same VM seen from n2"
+	if on n1 waifuctl show web-1 > /dev/null 2>&1; then
+		on n1 waifuctl start web-1
+	else
+		on n1 waifuctl create --name web-1 --template tiny --memory 256M --memory-max 256M
+	fi
+	step "the nodes and the VM, seen from n2"
+	on n2 waifuctl node list --output table
 	on n2 waifuctl show web-1 --output table
 	local address owner
 	address=$(on n2 waifuctl ip web-1 --wait)
@@ -118,6 +123,7 @@ next() {
 		Kill waifud on n1    $self kill n1
 		                     The other two nodes continue. VMs on n1 keep running and are listed with the age of their last known state.
 		Start it again       $self start n1
+		                     These hosts have no systemd: use these two where a message names systemctl.
 		Remove everything    $self down
 	TEXT
 }
@@ -131,12 +137,19 @@ status() {
 	[ -z "$asked" ] || on "$asked" waifuctl cluster status
 }
 
-known() { [[ " ${nodes[*]} " == *" ${1:-} "* ]] || die "which host? ${nodes[*]}"; }
+known() { # HOST
+	[[ " ${nodes[*]} " == *" $1 "* ]] || die "which host? ${nodes[*]}"
+	[ -e $lab ] || die "the hosts do not run. Start them: $self up"
+}
 
 case "${1:-}" in
 up) up ;;
 down) hosts down ;;
-on) known "${2:-}" && shift && trap '' INT && on "$@" ;;
+on)
+	known "${2:-}"
+	[ $# -gt 2 ] || die "which command? For instance: $self on $2 waifuctl list"
+	trap '' INT && on "${@:2}"
+	;;
 kill) known "${2:-}" && kill_waifud "$2" ;;
 start) known "${2:-}" && start "$2" ;;
 status) status ;;
