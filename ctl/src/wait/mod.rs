@@ -207,7 +207,10 @@ async fn watch(
             let message = format!("{} is not {} after {} ", vm.name, goal.state(), short_span(start.elapsed()))
                 + &if was_silent {
                     format!("({} is silent; it was {}); {} will continue later", vm.node, vm.status.state, vm.node)
-                } else if is_settled(&vm) && matches!(goal, Goal::Running | Goal::Stopped | Goal::Paused | Goal::Gone) {
+                } else if is_settled(&vm)
+                    && (vm.status.state != VmState::Running
+                        || matches!(goal, Goal::Stopped | Goal::Paused | Goal::Gone))
+                {
                     format!("(it is {}, which is its desired state)", vm.status.state)
                 } else if let Some(migration) = &vm.status.migration {
                     format!("(it is {}, and moving to {}); the operation continues", vm.status.state, migration.to)

@@ -264,6 +264,21 @@ async fn waiting_for_ip_needs_a_reachable_guest() {
 }
 
 #[tokio::test]
+async fn wait_for_the_address_of_a_stopped_vm_promises_nothing() {
+    let fake = Fake::serve(|line, _| match line {
+        "GET /api/v1/vms/web-1" => {
+            let mut stopped = vm("web-1", "stopped");
+            stopped["desired"] = "stopped".into();
+            stopped["status"]["pending"] = false.into();
+            ok(stopped)
+        }
+        _ => refuse(ProblemCode::NoSuchEndpoint),
+    });
+    let ended = fake.run(&["ip", "web-1", "--wait", "--timeout", "1s"]).await;
+    assert!(ended.code == 6 && ended.err.contains("it is stopped, which is its desired state"), "{}", ended.err);
+}
+
+#[tokio::test]
 async fn wait_continues_while_the_node_is_silent() {
     let looks = AtomicUsize::new(0);
     let fake = Fake::serve(move |line, _| {
