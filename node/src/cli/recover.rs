@@ -116,6 +116,9 @@ pub(super) async fn rejoin(config: &Config, matches: &ArgMatches) -> Result<(), 
         }
         Err(why) => format!("Its own copy of the cluster's state cannot be used: {why}."),
     });
+    if had.is_some_and(|had| had != history) {
+        output::hint("Changes that only this copy has are lost. If tokens were revoked in it, revoke them again.");
+    }
     if had.is_some_and(|had| takeovers(had) > takeovers(history)) {
         output::hint(&format!(
             "warning: this undoes the last `recover` or `restore` for {own}. To keep that, run `waifud rejoin` on {followed} instead."

@@ -11,6 +11,7 @@ use crate::{
         quorum_status::{self, QuorumStatus},
     },
     problem::Failure,
+    view,
 };
 use axum::{
     extract::{Request, State},
@@ -19,7 +20,7 @@ use axum::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::time::Duration;
-use waifud_api::headers::{AGE, APPLIED, CONSISTENCY, INDEX, NODE, STALE};
+use waifud_api::headers::{AGE, APPLIED, CONSISTENCY, INDEX, NODE, STALE, WARNING};
 
 const CATCH_UP: Duration = Duration::from_secs(1);
 
@@ -39,6 +40,7 @@ pub(crate) async fn layer(State(app): State<App>, request: Request, next: Next) 
     // Unauthenticated callers must not learn the applied index from the response time.
     let known = request.extensions().get::<crate::caller::Caller>().is_some();
     let is_change = !request.method().is_safe();
+    let is_dry_run = request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "dry_run=true"));
     let mut response = match if known { meet(&app, demand).await } else { Ok(()) } {
         Ok(()) => next.run(request).await,
         Err(failure) => failure.into_response(),
@@ -51,7 +53,7 @@ pub(crate) async fn layer(State(app): State<App>, request: Request, next: Next) 
         app.consensus.wait_applied(index, CATCH_UP).await;
     }
     if known {
-        add_headers(&app, response.headers_mut());
+        add_headers(&app, response.headers_mut(), is_dry_run);
     }
     response
 }
@@ -93,16 +95,24 @@ async fn meet(app: &App, demand: Demand) -> Result<(), Failure> {
     Ok(())
 }
 
-fn add_headers(app: &App, headers: &mut HeaderMap) {
+fn add_headers(app: &App, headers: &mut HeaderMap, is_dry_run: bool) {
     let status = app.consensus.status().borrow().clone();
     let applied = app.consensus.applied().borrow().index;
-    let QuorumStatus { age, stale, .. } = quorum_status::of(&status, &app.observed(), app.clock.now());
+    let observed = app.observed();
+    let QuorumStatus { age, stale, .. } = quorum_status::of(&status, &observed, app.clock.now());
     headers.insert(APPLIED, HeaderValue::from(applied));
     if let Some(age) = age {
         headers.insert(AGE, HeaderValue::from(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)));
     }
     if let Some(word) = stale {
         headers.insert(STALE, HeaderValue::from_static(word.as_str()));
+    }
+    // Clients take any warning about a planned delete to mean that it is final. A forwarded answer may have it already.
+    if !is_dry_run
+        && let Some(warning) = view::takeover_warning(app.node, &observed)
+        && headers.get_all(WARNING).iter().all(|given| given != warning)
+    {
+        headers.append(WARNING, HeaderValue::from_static(warning));
     }
     if let Ok(value) = HeaderValue::try_from(app.name.as_str()) {
         headers.insert(HeaderName::from_static(NODE), value);

@@ -247,3 +247,21 @@ async fn diverging_state_copies_are_reported() {
     history(None);
     expect![[r#"[{"code":"copies_differ","message":"the nodes have different copies of the cluster's state at 10: n1, n3 / n2. Machines were put back to images of different times, a disk has changed what was written to it, or waifud made a mistake","remedy":"change nothing until it is clear which copy is right: compare `waifuctl -H NODE list` of each, look for errors of the disks, and report it. Then on a node with a wrong copy: systemctl stop waifud; waifud rejoin; systemctl start waifud"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
 }
+
+#[tokio::test]
+async fn both_sides_of_a_takeover_warn() {
+    let cluster = Cluster::start(3).await;
+    let node = &cluster.nodes[0];
+    node.post("/api/v1/vms", r#"{"name":"web-1","template":"tiny"}"#).await;
+    let (one, another) = (1 << 20, (1 << 20) | 1);
+    for (own, theirs, expected) in [(0, one, "are lost"), (one, another, "are lost"), (one, 0, "not rejoined")] {
+        for (n, history) in [(1, own), (2, theirs)] {
+            node.observe(|observed| {
+                Arc::make_mut(observed.nodes.get_mut(&node_id(n)).unwrap()).history = Some(history)
+            });
+        }
+        assert!(node.get("/api/v1/vms").await.header("waifu-warning").contains(expected));
+        let planned = node.call(delete("/api/v1/vms/web-1?dry_run=true")).await;
+        assert!(planned.status.is_success() && !planned.header("waifu-warning").contains(expected));
+    }
+}

@@ -136,12 +136,19 @@ async fn last_of_three_nodes_recovers_the_cluster() -> Result<()> {
     let parted = advice(&cluster, 1, "parted", "changed through n3: on-n2").await?;
     ensure!(parted.contains("n3 counts, and n1 is left out"), "{parted}");
     ensure!(cluster.status(1).await?.members.len() == 3, "n1 keeps its own state");
+    let change = ["token", "create", "--role", "viewer"];
+    let made =
+        wait("a change", async || cluster.waifuctl(1, &change).ok().filter(|made| made.status.success())).await?;
+    ensure!(String::from_utf8_lossy(&made.stderr).contains("changes through this node are lost"), "{made:?}");
+    let warnings = async |cluster: &Cluster| Some(cluster.client(3).api_tokens().await.ok()?.freshness.warnings);
+    wait("n3 to warn", async || warnings(&cluster).await?.pop().filter(|text| text.contains("not rejoined"))).await?;
 
     cluster.daemon(2).terminate(SOON)?;
     refused(&cluster, 2, &["recover", "--yes"], "n3 goes on without n2")?;
     let removed = refused(&cluster, 2, &["rejoin", "--yes"], "can only join it as a new node")?;
-    obey(&mut cluster, 1, &parted, "on n1: ")?;
+    ensure!(obey(&mut cluster, 1, &parted, "on n1: ")?.contains("revoke them again"));
     works(&cluster, 1, 2, 2).await?;
+    wait("the warning to end", async || warnings(&cluster).await.filter(Vec::is_empty)).await?;
     let token = join_token(&cluster, 3).await?;
     obey(&mut cluster, 2, &removed.replace("TOKEN", &token), "then here: ")?;
     works(&cluster, 2, 3, 2).await?;
