@@ -10,6 +10,7 @@ pub(crate) mod placing;
 pub(crate) mod quorum_status;
 pub(crate) mod rates;
 pub(crate) mod request_id;
+pub(crate) mod takeover;
 mod uploads;
 pub(crate) mod upstreams;
 

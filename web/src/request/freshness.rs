@@ -9,9 +9,9 @@ use crate::{
     app::{
         App,
         quorum_status::{self, QuorumStatus},
+        takeover,
     },
     problem::Failure,
-    view,
 };
 use axum::{
     extract::{Request, State},
@@ -109,7 +109,7 @@ fn add_headers(app: &App, headers: &mut HeaderMap, is_dry_run: bool) {
     }
     // Clients take any warning about a planned delete to mean that it is final. A forwarded answer may have it already.
     if !is_dry_run
-        && let Some(warning) = view::takeover_warning(app.node, &observed)
+        && let Some(warning) = takeover::warning(app.node, &observed)
         && headers.get_all(WARNING).iter().all(|given| given != warning)
     {
         headers.append(WARNING, HeaderValue::from_static(warning));

@@ -1,6 +1,7 @@
 //! Advice for nodes whose copies of the state diverged because one took over without the other: which copy counts.
 
 use crate::{
+    app::takeover::other_history,
     ports::{NodeSeen, Observed},
     problem::REJOIN,
 };
@@ -20,23 +21,6 @@ pub(super) fn diverged(me: NodeId, nodes: &[Node], observed: &Observed, scope: &
         Some((node.id, advice((name, own, history), (node.name.as_str(), seen, theirs), scope.is_whole())))
     };
     nodes.iter().filter_map(other).collect()
-}
-
-/// The warning for the answers of `me`, while another node has another history.
-pub(crate) fn warning(me: NodeId, observed: &Observed) -> Option<&'static str> {
-    let history = observed.seen(me)?.history?;
-    let most = observed.nodes.values().filter_map(|seen| other_history(seen, history)).map(takeovers).max()?;
-    Some(if most < takeovers(history) {
-        "some nodes have not rejoined after a takeover: changes do not reach them, and their VMs are shown as pending. \
-         See waifuctl cluster status"
-    } else {
-        "another node has taken over the cluster: changes through this node are lost when it rejoins. See waifuctl \
-         cluster status"
-    })
-}
-
-fn other_history(seen: &NodeSeen, own: u64) -> Option<u64> {
-    seen.refuses_in.or(seen.history.filter(|_| seen.alive)).filter(|theirs| *theirs != own)
 }
 
 /// Advice for nodes that were removed after a takeover and have come back. Together they may be a majority of the old

@@ -27,7 +27,6 @@ pub use backup::apply_document;
 pub(crate) use cloud_init::{defaults as cloud_defaults, settings as cloud_init};
 pub(crate) use cluster::{https_cas, status as cluster_status};
 pub(crate) use disks::{all as all_disks, own as own_disks};
-pub(crate) use diverged::warning as takeover_warning;
 pub(crate) use document_digests::hide as hide_document_digests;
 pub(crate) use event::{DocumentAccess, Names as EventNames, actor_text, query as event_query, wire as event};
 pub(crate) use gauges::{gauges, is_down};
