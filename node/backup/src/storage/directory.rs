@@ -47,7 +47,8 @@ impl Directory {
                 ErrorKind::NotFound => BackupError::Missing(root),
                 ErrorKind::StorageFull | ErrorKind::QuotaExceeded => BackupError::Full(root),
                 ErrorKind::PermissionDenied => BackupError::Denied(cause),
-                ErrorKind::ReadOnlyFilesystem => BackupError::Forbidden(format!("{cause}; make it writable")),
+                ErrorKind::ReadOnlyFilesystem => BackupError::Forbidden(format!("{cause}; make it writable, or choose another directory: waifud's service may not write below /home, \
+                     /root, /etc or /usr")),
                 ErrorKind::NotADirectory | ErrorKind::IsADirectory => BackupError::Location(cause),
                 _ => BackupError::Unreachable(cause),
             }

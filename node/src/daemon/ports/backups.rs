@@ -96,10 +96,15 @@ impl From<Error> for BackupsError {
 impl ports::Backups for NodeBackups {
     async fn open_target(&self, access: Access, wanted: WantedRepository) -> Result<(String, bool), BackupsError> {
         let is_wanted = wanted == WantedRepository::Existing;
+        let is_known = matches!(wanted, WantedRepository::WithId(_));
         match backups::open_or_create(self.repositories.clone(), access, wanted).await {
             Err(error @ Error::Repository(BackupError::Missing(_))) if is_wanted => {
                 Err(BackupsError::Missing(chain(&error)))
             }
+            Err(error @ Error::Repository(BackupError::Missing(_))) if is_known => Err(BackupsError::Failed(format!(
+                "{}. For a new repository, give the target another name",
+                chain(&error)
+            ))),
             opened => Ok(opened?),
         }
     }
