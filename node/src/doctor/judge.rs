@@ -143,6 +143,16 @@ pub(super) fn read_only_rules(directory: &str) -> Finding {
     .about("AppArmor")
 }
 
+pub(super) fn inactive_unit(unit: &str) -> Finding {
+    Finding::warning(
+        Check::Other,
+        format!("{unit} is not active"),
+        "waifud needs it to move or shut down its guests before the host goes down",
+        format!("systemctl start {unit}. If that is not found, first: waifud unit {unit} > /etc/systemd/system/{unit}"),
+    )
+    .about("systemd")
+}
+
 pub(super) fn missing_panel() -> Finding {
     Finding::warning(
         Check::Other,

@@ -10,7 +10,7 @@ mod probes;
 use crate::{
     config::Config,
     facts::Facts,
-    host::{clock, layout::Layout},
+    host::{clock, layout::Layout, systemd},
     hypervisor::{Accel, Hypervisor, read_only_rules},
     net::{MESH, conflicting},
 };
@@ -221,6 +221,7 @@ impl Doctor for NodeDoctor {
         let mut findings = vec![self.clock(), self.disk(), libvirt, kvm, routes, names, self.certificates(), cache];
         findings.extend(probed);
         findings.extend(read_only_rules().map(judge::read_only_rules));
+        findings.extend(systemd::inactive_units().map(judge::inactive_unit));
         findings.extend((!waifud_web::HAS_PANEL).then(judge::missing_panel));
         tracing::debug!(at = clock::now().0, ?findings, "examined this node");
         findings

@@ -1,4 +1,15 @@
-//! Notifies systemd of the daemon's state. Without systemd, nothing happens.
+//! Notifies systemd of the daemon's state, and looks at its other units. Without systemd, nothing happens.
+
+use std::path::Path;
+
+/// The units for the host's shutdown that are not active beside the daemon's.
+pub(crate) fn inactive_units() -> impl Iterator<Item = &'static str> {
+    // systemd keeps these links for its journal. If a later one does not, the daemon's is missing too.
+    let is_active = |unit: &str| Path::new(&format!("/run/systemd/units/invocation:{unit}")).is_symlink();
+    ["waifud-guests.service", "waifud-moves.service"]
+        .into_iter()
+        .filter(move |unit| is_active("waifud.service") && !is_active(unit))
+}
 
 pub(crate) fn ready() {
     notify(&[sd_notify::NotifyState::Ready]);
