@@ -305,12 +305,11 @@ fn crates_inherit_versions_and_lints_from_the_workspace() {
 }
 
 /// A field that is added to a command must be left out while it has its default, or the goldens of the log would change. So
-/// this finds them all. At a release, add the new ones to the list.
+/// this finds them all.
 #[test]
 fn new_fields_of_commands_have_a_feature_level() {
-    let released = include_str!("../../consensus/tests/state/golden/released_fields.txt");
+    let listed = include_str!("../../consensus/tests/state/golden/added_fields.txt");
     let sources = files(&[".rs"]);
-    let levels = &sources["consensus/model/src/level.rs"];
     let mut findings = Vec::new();
     for (_, text) in sources.iter().filter(|(path, _)| path.starts_with("consensus/model/src/")) {
         let mut owner = "";
@@ -324,8 +323,7 @@ fn new_fields_of_commands_have_a_feature_level() {
             } else if std::mem::take(&mut is_optional) {
                 let field = line.trim_start_matches("pub ").split(':').next().unwrap_or_default();
                 let path = format!("{owner}.{field}");
-                let has_level = levels.contains(&format!("// {path}"));
-                if !released.lines().any(|known| known == path) && !has_level {
+                if !listed.lines().any(|known| known == path) {
                     findings.push(path);
                 }
             }
@@ -333,7 +331,7 @@ fn new_fields_of_commands_have_a_feature_level() {
     }
     none(
         &findings,
-        "Command::level needs an arm for each new field, after a comment `// Type.field`, or a reason there",
+        "if a command can contain such a field, give it a level in model::level; then list it in added_fields.txt",
     );
 }
 

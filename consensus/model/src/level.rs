@@ -5,12 +5,13 @@
 //! one at a time, and never lowered.
 
 use crate::{
-    backup::BackupCommand,
-    command::Command,
+    backup::{Backup, BackupCommand},
+    command::{Command, CreateVm, PreservedState},
     limits::TokenLimits,
     settings,
     storage::{PoolKind, StorageCommand},
-    vm::Console,
+    template::{GuestSystem, TemplateCommand, TemplateVersion},
+    vm::{Console, VmSpec},
 };
 
 pub const FIRST: u32 = 1;
@@ -24,110 +25,42 @@ pub const THIRD: u32 = 3;
 pub const NEWEST: u32 = THIRD;
 
 impl Command {
-    /// The level from which the log may hold this command. There is no wildcard, so every new command must state its
-    /// level here. A test asks for each field that was added since the last release.
+    /// The level from which the log may hold this command: the highest level of its parts.
+    ///
+    /// Each part has one function here, whichever commands contain it. No match has a wildcard or a guard, so a new command
+    /// must state its level, and the order of the arms does not matter. A test lists the fields that were added to records.
     pub fn level(&self) -> u32 {
         match self {
-            Self::Storage(StorageCommand::Retain(..) | StorageCommand::ForgetDetached(..))
-            | Self::Storage(
-                StorageCommand::ReportAhead(_) | StorageCommand::ForgetAhead(_) | StorageCommand::Adopt(_),
-            )
-            | Self::Migration(_)
-            // Node.host is only set by it.
-            | Self::Host(_)
-            | Self::Backup(BackupCommand::Keep(_) | BackupCommand::BeginHistory(..) | BackupCommand::ChangeAlerts(_)) => {
-                THIRD
+            Self::CreateVm(create) => of_new_vm(create),
+            Self::ChangeVm { change, .. } => change.level(),
+            Self::SetPower { asked, .. } => needs(SECOND, asked.is_some()),
+            Self::RebootVm { from_cd, .. } => needs(THIRD, *from_cd),
+            Self::DeleteVm { now, .. } => needs(SECOND, *now),
+            Self::OpenConsole { console, .. } => of_console(*console),
+            Self::UpdateNode { platform, .. } => needs(SECOND, platform.is_some()),
+            Self::CreateApiToken(token) => {
+                highest(token.limits.as_ref().map(of_limits)).max(needs(SECOND, token.session.is_some()))
             }
-            // Command.from_cd
-            // Vm.cd_boot is only set by it.
-            Self::RebootVm { from_cd: true, .. } => THIRD,
-            // Notify.ntfy
-            // Notify.heartbeat
-            Self::Backup(BackupCommand::SetNotify(ways)) if ways.ntfy.is_some() || ways.heartbeat.is_some() => THIRD,
-            // Vm.moves,
-            // Moves.replica,
-            // Moves.failovers,
-            // Evacuation.only_automatic and
-            // Node.evacuation are only set by a MigrationCommand.
-            Self::Storage(StorageCommand::SetPools { pools, .. })
-                if pools.values().any(|pool| pool.kind == PoolKind::Rbd) =>
-            {
-                THIRD
-            }
-            // BackupCommand.read_only
-            // Target.read_only is only set by it.
-            Self::Backup(BackupCommand::SetTarget { read_only: true, .. }) => THIRD,
-            // Backup.foreign
-            Self::Backup(BackupCommand::Sync { found, .. }) if found.iter().any(|backup| backup.foreign) => THIRD,
-            // DiskHistory.deletion
-            // Deletion.devices is only set with it.
-            Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.history.deletion.is_some()) => THIRD,
-            // PreservedState.epoch
-            Self::CreateVm(create) if create.past.as_ref().is_some_and(|past| past.epoch.is_some()) => THIRD,
-            // Inherited.user
-            Self::CreateVm(create) if create.spec.hardware.inherited.user.is_some() => THIRD,
-            Self::Backup(BackupCommand::Restore(vm)) if vm.create.spec.hardware.inherited.user.is_some() => THIRD,
-            // CreateVm.beside_at_most
-            Self::CreateVm(create) if create.beside_at_most.is_some() => THIRD,
-            // CreateVm.address
-            Self::CreateVm(create) if create.address.is_some() => THIRD,
-            // GuestSystem.os
-            Self::AddTemplateVersion(version) if version.system.os.is_some() => THIRD,
-            Self::ChangeTemplateVersion(change) if change.system.os.is_some() => THIRD,
-            Self::Template(command) if command.names_os() => THIRD,
-            // TokenLimits.vlans
-            // TokenLimits.devices
-            Self::CreateApiToken(token) if token.limits.as_ref().is_some_and(TokenLimits::names_hardware) => THIRD,
-            // Hardware.one_socket,
-            // Hardware.drivers_cd,
-            // VmChange.drivers_cd,
-            // DiskSet.secure_boot and
-            // DiskSet.tpm go with the settings.
-            Self::CreateVm(create) if settings::level_of(&create.spec) == THIRD => THIRD,
-            Self::Storage(StorageCommand::Import(create)) if settings::level_of(&create.spec) == THIRD => THIRD,
-            Self::Backup(BackupCommand::Restore(vm)) if settings::level_of(&vm.create.spec) == THIRD => THIRD,
-            Self::SetPower { asked: Some(_), .. }
-            | Self::DeleteVm { now: true, .. }
-            | Self::DeleteDisk { .. }
+            Self::AddTemplateVersion(version) => of_template_version(version),
+            Self::ChangeTemplateVersion(change) => SECOND.max(of_system(&change.system)),
+            Self::Template(command) => of_template_command(command),
+            Self::Storage(command) => of_storage_command(command),
+            Self::Backup(command) => of_backup_command(command),
+            Self::Migration(_) | Self::Host(_) => THIRD,
+            Self::DeleteDisk { .. }
             | Self::AddHttpsCa(_)
             | Self::RetireHttpsCa
-            | Self::ChangeTemplateVersion(_)
-            | Self::Template(_)
-            | Self::Storage(_)
             | Self::Session(_)
-            | Self::Backup(_)
-            | Self::ReplaceNodeCa(_)
-            | Self::UpdateNode { platform: Some(_), .. } => SECOND,
-            Self::OpenConsole {
-                console: Console::Command | Console::FileRead | Console::FileWrite | Console::Ssh,
-                ..
-            } => SECOND,
-            Self::AddTemplateVersion(version)
-                if version.sha512.is_some() || version.converted.is_some() || !version.system.is_unknown() =>
-            {
-                SECOND
-            }
-            Self::CreateApiToken(token) if token.limits.is_some() || token.session.is_some() => SECOND,
-            Self::CreateVm(create)
-                if create.past.is_some() || create.spec.image.is_none() || create.spec.hardware.neutral_uuid =>
-            {
-                SECOND
-            }
-            Self::CreateVm(create) => settings::level_of(&create.spec),
-            Self::ChangeVm { change, .. } => change.level(),
+            | Self::ReplaceNodeCa(_) => SECOND,
             Self::InitCluster(_)
             | Self::AddNode(_)
-            | Self::UpdateNode { .. }
             | Self::RotateNodeKey { .. }
             | Self::SetMeshEnd { .. }
             | Self::SetCordon { .. }
             | Self::RemoveNode { .. }
             | Self::CreateJoinToken(_)
             | Self::RevokeJoinToken(_)
-            | Self::CreateApiToken(_)
             | Self::RevokeApiToken(_)
-            | Self::SetPower { .. }
-            | Self::RebootVm { .. }
             | Self::RenameVm { .. }
             | Self::ReinitVm { .. }
             | Self::SetNodeLabels { .. }
@@ -135,13 +68,124 @@ impl Command {
             | Self::SetCloudDefaults(_)
             | Self::AddNetPeer { .. }
             | Self::RemoveNetPeer(_)
-            | Self::DeleteVm { .. }
             | Self::ConfirmVmGone { .. }
-            | Self::OpenConsole { .. }
-            | Self::AddTemplateVersion(_)
             | Self::DeleteTemplate { .. }
             | Self::ReportVmEvents(_)
             | Self::RaiseFeatureLevel(_) => FIRST,
         }
     }
+}
+
+/// The level of an optional part. While it is not used, it is left out of the log, so older builds read the same command.
+const fn needs(level: u32, is_used: bool) -> u32 {
+    if is_used { level } else { FIRST }
+}
+
+fn highest(levels: impl IntoIterator<Item = u32>) -> u32 {
+    levels.into_iter().fold(FIRST, u32::max)
+}
+
+fn of_new_vm(create: &CreateVm) -> u32 {
+    highest([
+        of_spec(&create.spec),
+        highest(create.past.as_ref().map(of_past)),
+        needs(THIRD, create.beside_at_most.is_some() || create.address.is_some()),
+    ])
+}
+
+fn of_spec(spec: &VmSpec) -> u32 {
+    highest([
+        settings::level_of(spec),
+        needs(SECOND, spec.image.is_none() || spec.hardware.neutral_uuid),
+        needs(THIRD, spec.hardware.inherited.user.is_some()),
+    ])
+}
+
+fn of_past(past: &PreservedState) -> u32 {
+    SECOND.max(needs(THIRD, past.history.deletion.is_some() || past.epoch.is_some()))
+}
+
+const fn of_console(console: Console) -> u32 {
+    match console {
+        Console::Serial | Console::SerialReadOnly | Console::Screen => FIRST,
+        Console::Command | Console::FileRead | Console::FileWrite | Console::Ssh => SECOND,
+    }
+}
+
+fn of_limits(limits: &TokenLimits) -> u32 {
+    SECOND.max(needs(THIRD, !limits.vlans.is_empty() || !limits.devices.is_empty()))
+}
+
+fn of_template_version(version: &TemplateVersion) -> u32 {
+    of_system(&version.system).max(needs(SECOND, version.sha512.is_some() || version.converted.is_some()))
+}
+
+fn of_system(system: &GuestSystem) -> u32 {
+    needs(SECOND, !system.is_unknown()).max(needs(THIRD, system.os.is_some()))
+}
+
+fn of_template_command(command: &TemplateCommand) -> u32 {
+    SECOND.max(match command {
+        TemplateCommand::Claim { claim, .. } => of_system(&claim.job.system),
+        TemplateCommand::Publish(publication) => {
+            of_template_version(&publication.version).max(of_system(&publication.job.system))
+        }
+        TemplateCommand::SetCatalogEntry(entry) => of_system(&entry.system),
+        TemplateCommand::Release(_)
+        | TemplateCommand::Configure { .. }
+        | TemplateCommand::Expire(_)
+        | TemplateCommand::DeleteCatalogEntry(_) => SECOND,
+    })
+}
+
+fn of_storage_command(command: &StorageCommand) -> u32 {
+    SECOND.max(match command {
+        StorageCommand::SetPools { pools, .. } => highest(pools.values().map(|pool| of_pool(pool.kind))),
+        StorageCommand::Restore { disks, .. } => needs(THIRD, disks.secure_boot || disks.tpm),
+        StorageCommand::Import(create) => of_new_vm(create),
+        StorageCommand::Retain(..)
+        | StorageCommand::ForgetDetached(..)
+        | StorageCommand::ReportAhead(_)
+        | StorageCommand::ForgetAhead(_)
+        | StorageCommand::Adopt(_) => THIRD,
+        StorageCommand::SetSchedule(_)
+        | StorageCommand::DeleteSchedule(_)
+        | StorageCommand::Record { .. }
+        | StorageCommand::Release { .. }
+        | StorageCommand::DeleteWithUserDisks { .. }
+        | StorageCommand::Detach { .. } => SECOND,
+    })
+}
+
+const fn of_pool(kind: PoolKind) -> u32 {
+    match kind {
+        PoolKind::Dir | PoolKind::Zfs => SECOND,
+        PoolKind::Rbd => THIRD,
+    }
+}
+
+fn of_backup_command(command: &BackupCommand) -> u32 {
+    SECOND.max(match command {
+        BackupCommand::SetTarget { read_only, .. } => needs(THIRD, *read_only),
+        BackupCommand::SetNotify(ways) => needs(THIRD, ways.ntfy.is_some() || ways.heartbeat.is_some()),
+        BackupCommand::Record(backup) => of_backup(backup),
+        BackupCommand::Sync { found, .. } => highest(found.iter().map(of_backup)),
+        BackupCommand::Restore(restore) => of_new_vm(&restore.create),
+        BackupCommand::Keep(_) | BackupCommand::BeginHistory(..) | BackupCommand::ChangeAlerts(_) => THIRD,
+        BackupCommand::ConfirmSheet(_)
+        | BackupCommand::RemoveTarget(_)
+        | BackupCommand::SetSchedule(_)
+        | BackupCommand::DeleteSchedule { .. }
+        | BackupCommand::Fail(_)
+        | BackupCommand::Verify(..)
+        | BackupCommand::Delete(_)
+        | BackupCommand::Expire(_)
+        | BackupCommand::Claim { .. }
+        | BackupCommand::Release { .. }
+        | BackupCommand::Read(_) => SECOND,
+    })
+}
+
+const fn of_backup(backup: &Backup) -> u32 {
+    needs(THIRD, backup.foreign)
 }

@@ -31,10 +31,6 @@ pub struct TokenLimits {
 }
 
 impl TokenLimits {
-    pub(crate) fn names_hardware(&self) -> bool {
-        !self.vlans.is_empty() || !self.devices.is_empty()
-    }
-
     /// The first new network card that a VM would get without permission. Cards that it already has may stay, because
     /// another token was allowed to add them.
     pub fn forbidden_card<'a>(

@@ -16,6 +16,7 @@ mod golden;
 mod history;
 mod hosts;
 mod imports;
+mod levels;
 mod limits;
 mod migrations;
 mod property;

@@ -31,17 +31,6 @@ pub enum TemplateCommand {
     DeleteCatalogEntry(TemplateName),
 }
 
-impl TemplateCommand {
-    pub(crate) fn names_os(&self) -> bool {
-        match self {
-            Self::Claim { claim, .. } => claim.job.system.os.is_some(),
-            Self::Publish(publication) => publication.version.system.os.is_some(),
-            Self::SetCatalogEntry(entry) => entry.system.os.is_some(),
-            Self::Release(_) | Self::Configure { .. } | Self::Expire(_) | Self::DeleteCatalogEntry(_) => false,
-        }
-    }
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publication {
     pub job: DownloadJob,
