@@ -29,8 +29,8 @@ const TOP: &[&str] = &[
 const GRAPH: &[(&str, &str, &[&str])] = &[
     ("consensus/histogram", "base2histogram", &[]),
     ("consensus/macros", "waifud-macros", &[]),
-    ("consensus/model", "waifud-model", &[]),
-    ("consensus/common", "waifud-common", &["waifud-model"]),
+    ("consensus/common", "waifud-common", &[]),
+    ("consensus/model", "waifud-model", &["waifud-common"]),
     ("web/api", "waifud-api", &["waifud-common", "waifud-model"]),
     ("web/import", "waifud-import", &["waifud-api", "waifud-common", "waifud-model"]),
     ("consensus", "waifud-consensus", &["waifud-common", "waifud-macros", "waifud-model"]),

@@ -1,7 +1,28 @@
 //! The wall clock, for timestamps. Whatever waits or measures durations uses a monotonic clock instead.
 
-use std::{fmt::Debug, time::SystemTime};
-use waifud_model::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::{
+    fmt::Debug,
+    time::{Duration, SystemTime},
+};
+
+/// Milliseconds since the Unix epoch, UTC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Timestamp(pub u64);
+
+impl Timestamp {
+    /// This time plus `d`; saturates.
+    #[must_use]
+    pub const fn plus(self, d: Duration) -> Self {
+        Self(self.0.saturating_add(d.as_millis() as u64))
+    }
+
+    /// The time since `earlier`; zero if `earlier` is later.
+    pub const fn since(self, earlier: Self) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0))
+    }
+}
 
 /// A wall clock. Tests and simulations have their own.
 pub trait Clock: Send + Sync + Debug {
@@ -26,7 +47,6 @@ pub fn timestamp(time: SystemTime) -> Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     #[test]
     fn times_become_milliseconds_since_1970() {
