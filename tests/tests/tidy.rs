@@ -81,6 +81,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
         &[
             "waifud-api",
             "waifud-backup",
+            "waifud-common",
             "waifud-consensus",
             "waifud-gossip",
             "waifud-macros",

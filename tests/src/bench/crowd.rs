@@ -5,7 +5,7 @@
 
 use super::{
     load::{self, Measured, Writer},
-    raft_node::{Calls, Link, now},
+    raft_link::{Calls, Link},
 };
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::{sync::watch, time::timeout};
+use waifud_common::clock::{Clock as _, SystemClock};
 use waifud_consensus::{Config, Handle, Liveness, Proposal};
 use waifud_gossip::{
     PeerTable,
@@ -142,7 +143,7 @@ impl ActiveNode {
         let (identity, shown) = watch::channel(Arc::new(joined.identity));
         let (table, known) = watch::channel(Arc::new(joined.peers));
         let peers = Peers::bind((Ipv4Addr::UNSPECIFIED, PORT).into(), shown, known)?;
-        let config = Config::new(dir, me, Arc::new(now));
+        let config = Config::new(dir, me, Arc::new(|| SystemClock.now()));
         let handle = Handle::start(config, Arc::new(Link(peers.clone())), liveness).await?;
         peers.register(Protocol::Raft, Arc::new(Calls(handle.clone())));
         Ok(Self { handle, _senders: (identity, table, alive) })

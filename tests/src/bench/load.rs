@@ -18,7 +18,7 @@ pub(super) trait Writer: Send + 'static {
 }
 
 /// The duration of a measurement.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
     /// The time before the measurement, in which connections and caches warm up.
     pub(super) warm_up: Duration,

@@ -7,7 +7,6 @@
 //! ```text
 //!   load   clients in a closed loop ──> Measured: p50, p99, per second
 //!     ├─ etcd      gRPC over its socket          grpc
-//!     ├─ raft      consensus alone, with the load generated inside the nodes' processes (raft_node)
 //!     ├─ writes    HTTP over the API's socket    http
 //!     └─ metadata  HTTP from guests' addresses   documents
 //!   gap      the longest time without an acknowledged write when a leader ends
@@ -43,8 +42,7 @@ mod metadata;
 mod moves;
 mod names;
 mod nodes;
-mod raft;
-mod raft_node;
+mod raft_link;
 mod records;
 mod replicas;
 mod scale;
@@ -54,7 +52,6 @@ mod table;
 mod writes;
 
 pub use crowd::{Crowd, make as make_crowd};
-pub use raft_node::serve as serve_raft;
 pub use scale::{Part, Scale};
 pub use table::Table;
 

@@ -1,4 +1,4 @@
-//! Measures durable writes on three nodes with etcd, consensus alone and the API, then the gap when the leader ends, and the usage of
+//! Measures durable writes on three nodes with etcd and the API, then the gap when the leader ends, and the usage of
 //! idle daemons.
 //!
 //! All systems run on the same hosts and the same disk, but never at the same time.
@@ -10,7 +10,6 @@ use super::{
     http::{self, Connection, Tokens},
     idle::{self, Usage},
     load::{self, Measured, Writer as _},
-    raft::Raft,
     records::{add_tiny, record, settle},
     scale::Scale,
     table::{Figure, Table},
@@ -58,14 +57,6 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     }
     etcd.end()?;
 
-    progress("bare Raft: writes");
-    let raft = Raft::start(&lab).await?;
-    let mut raft_loads = Loads::new();
-    for clients in scale.clients {
-        raft_loads.push(raft.load(clients, scale).await?);
-    }
-    raft.end()?;
-
     let mut cluster = Cluster::start(lab, WITHOUT_GUESTS).await?;
     progress("waifud: idle");
     let idle = daemons_idle(&mut cluster, scale).await?;
@@ -94,12 +85,10 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
         losses.stopped.push(lose_leader(&mut cluster, false).await?);
     }
 
-    rows_of_the_floor(table, &disk, &raft_loads, &loads);
-    table.part("Durable writes by consensus alone, 3 nodes", "etcd");
-    rows_of_loads(table, scale, &raft_loads, &etcd_loads, Goals { alone: "<= 0.8", rate: ">= 1.0", p99: "<= 1.0" });
+    table.part("One write, p50", "fdatasync");
+    table.row("through the API, 1 client", Figure::ms(loads[0].0.quantile(0.5)), Figure::ms(disk.quantile(0.5)), "");
     table.part("Durable writes through the HTTP API, 3 nodes", "etcd");
-    let goals = Goals { alone: "<= 1.1", rate: ">= 0.7", p99: "<= 60 ms, <= 1.0" };
-    rows_of_loads(table, scale, &loads, &etcd_loads, goals);
+    rows_of_loads(table, scale, &loads, &etcd_loads);
     let (clients, (cpu, bytes)) = (scale.clients[1], spent[1]);
     table.row(format!("{clients} clients: CPU of all nodes for a write"), Figure::Ms(cpu * 1e3), None, "");
     let kib = Figure::Mean(bytes / 1024.0 / NODES as f64);
@@ -113,25 +102,11 @@ pub(super) async fn measure(scale: &Scale, table: &mut Table, progress: &dyn Fn(
     Ok(())
 }
 
-struct Goals {
-    alone: &'static str,
-    rate: &'static str,
-    p99: &'static str,
-}
-
-fn rows_of_the_floor(table: &mut Table, disk: &Measured, raft: &Loads, api: &Loads) {
-    table.part("One write, p50", "fdatasync");
-    let disk = Figure::ms(disk.quantile(0.5));
-    for (what, loads) in [("consensus alone, 1 client", raft), ("through the API, 1 client", api)] {
-        table.row(what, Figure::ms(loads[0].0.quantile(0.5)), disk, "");
-    }
-}
-
-fn rows_of_loads(table: &mut Table, scale: &Scale, ours: &Loads, etcd: &Loads, goals: Goals) {
+fn rows_of_loads(table: &mut Table, scale: &Scale, ours: &Loads, etcd: &Loads) {
     for ((clients, (ours, commits)), (etcd, syncs)) in scale.clients.iter().zip(ours).zip(etcd) {
         let (who, goals) = match clients {
-            1 => ("1 client, at the leader".to_owned(), [goals.alone, "", ""]),
-            64 => ("64 clients on all nodes".to_owned(), ["", goals.rate, goals.p99]),
+            1 => ("1 client, at the leader".to_owned(), ["<= 1.1", "", ""]),
+            64 => ("64 clients on all nodes".to_owned(), ["", ">= 0.7", "<= 60 ms, <= 1.0"]),
             n => (format!("{n} clients on all nodes"), [""; 3]),
         };
         let [alone, rate, p99] = goals;

@@ -11,12 +11,8 @@
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand, ValueEnum as _};
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Instant,
-};
-use waifud_tests::bench::{Crowd, Part, Scale, Table, make_crowd, run, serve_raft};
+use std::{fs, path::Path, time::Instant};
+use waifud_tests::bench::{Crowd, Part, Scale, Table, make_crowd, run};
 
 /// Compare waifud with etcd, plain libvirt, nginx, other WireGuard programs and the disk
 #[derive(Debug, Parser)]
@@ -39,12 +35,6 @@ struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one node with consensus only on a host of the lab; started by the benchmark itself
-    #[command(hide = true)]
-    RaftNode {
-        /// The node's directory
-        dir: PathBuf,
-    },
     /// Add many silent nodes and their VMs from a host of the lab; started by the benchmark itself
     #[command(hide = true)]
     Crowd(Crowd),
@@ -53,13 +43,9 @@ enum Command {
 #[tokio::main]
 async fn main() -> Result<()> {
     let args = Args::parse();
-    match args.command {
-        Some(Command::RaftNode { dir }) => return serve_raft(&dir).await,
-        Some(Command::Crowd(crowd)) => {
-            println!("{}", make_crowd(&crowd).await?);
-            return Ok(());
-        }
-        None => {}
+    if let Some(Command::Crowd(crowd)) = args.command {
+        println!("{}", make_crowd(&crowd).await?);
+        return Ok(());
     }
     let mut scale = if args.smoke { Scale::smoke() } else { Scale::full() };
     scale.image_mib = args.mib.unwrap_or(scale.image_mib);
