@@ -16,7 +16,7 @@ stale() { # RESULT SOURCES...
 if stale "$panel/node_modules/.package-lock.json" "$panel/package-lock.json"; then
 	npm --prefix "$panel" ci --ignore-scripts --no-audit --no-fund --loglevel=error >&2
 fi
-if stale "$panel/dist/index.html" "$panel/src" "$panel/build.mjs" "$panel/package-lock.json"; then
+if [ ! -e "$panel/dist/index.html" ] || stale "$panel/dist" "$panel/src" "$panel/build.mjs" "$panel/package-lock.json"; then
 	npm --prefix "$panel" run --silent build > /dev/null
 fi
 [ "${1:-}" != --panel ] || exit 0

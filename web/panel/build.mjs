@@ -1,6 +1,6 @@
-// Bundles the panel into dist/, which the web crate embeds. Nothing is fetched from other hosts at run time.
+// Bundles the panel into dist/, which the daemon embeds. Nothing is fetched from other hosts at run time.
 // The build fails if any page needs more than FIRST_PAGE_MAX bytes before it can be shown.
-import { cp, mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { cp, mkdir, readdir, readFile, rm, utimes, writeFile } from "node:fs/promises";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
 
@@ -86,4 +86,6 @@ for (const [file, { entryPoint }] of outputs) {
     throw new Error(`${entryPoint} needs ${bytes} bytes as the first page; the limit is ${FIRST_PAGE_MAX}`);
   }
 }
+// With a new time, cargo would recompile the daemon's library: see node/build.rs.
+await utimes("dist/index.html", 0, 0);
 console.log(`everything: ${gzipped(sizes.keys())} bytes with gzip`);

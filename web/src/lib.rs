@@ -37,7 +37,7 @@ pub use ops::level_raise::maintain as maintain_feature_level;
 pub use ops::takeover::maintain as maintain_failovers;
 pub use ops::upstream::maintain as maintain_templates;
 pub use ports::finder::{FindError, Finder};
-pub use routes::panel::HAS_PANEL;
+pub use routes::panel::{Panel, PanelFile};
 pub use view::apply_document;
 
 use std::time::Duration;
@@ -54,6 +54,6 @@ const LINEARIZE_WITHIN: Duration = Duration::from_secs(1);
 /// The router of the API and the panel.
 ///
 /// A request without a [`Caller`] in its extensions can only reach public routes.
-pub fn router(app: App) -> axum::Router {
-    routes::router(app)
+pub fn router(app: App, panel: Panel) -> axum::Router {
+    routes::router(app, panel)
 }

@@ -31,6 +31,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use waifud_gossip::join::JoiningNode;
 use waifud_model::{command::NewNode, name::NodeName, node::Capacity};
+use waifud_web::Panel;
 
 /// The command was refused or failed.
 const FAILED: u8 = 1;
@@ -39,7 +40,7 @@ const FAILED: u8 = 1;
 const USAGE: u8 = 2;
 
 /// Without `hosting`, this machine can only be a witness.
-pub fn main(hosting: Option<Hosting>) -> ExitCode {
+pub fn main(hosting: Option<Hosting>, panel: Panel) -> ExitCode {
     let matches = args::command().get_matches();
     // Needs no configuration, and must work on machines without one.
     if let Some(written) = documents::write(&matches) {
@@ -54,7 +55,7 @@ pub fn main(hosting: Option<Hosting>) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(FAILED, &error),
     };
-    let result = runtime.block_on(dispatch(&invocation, hosting));
+    let result = runtime.block_on(dispatch(&invocation, hosting, panel));
     // Threads that hang in libvirt must not keep the process from ending.
     runtime.shutdown_background();
     match result {
@@ -73,7 +74,7 @@ fn fail(code: u8, error: &dyn Error) -> ExitCode {
     ExitCode::from(code)
 }
 
-async fn dispatch(invocation: &Invocation<'_>, hosting: Option<Hosting>) -> Result<(), Box<dyn Error>> {
+async fn dispatch(invocation: &Invocation<'_>, hosting: Option<Hosting>, panel: Panel) -> Result<(), Box<dyn Error>> {
     let Invocation { name, matches, config } = invocation;
     if matches!(*name, "init" | "join" | "run" | "recover" | "rejoin" | "restore") {
         daemon::check_mounted(&config.node.data_dir)?;
@@ -87,7 +88,7 @@ async fn dispatch(invocation: &Invocation<'_>, hosting: Option<Hosting>) -> Resu
     match *name {
         "init" => init(config).await,
         "join" => join(config, matches).await,
-        "run" => run(config, hosting).await,
+        "run" => run(config, hosting, panel).await,
         "status" => status::status(config).await,
         "recover" => recover::recover(config, matches).await,
         "rejoin" => recover::rejoin(config, matches).await,
@@ -155,7 +156,7 @@ async fn stop_guests(config: &Config, hosting: Option<Hosting>) -> Result<(), Bo
     Ok(())
 }
 
-async fn run(config: &Config, hosting: Option<Hosting>) -> Result<(), Box<dyn Error>> {
+async fn run(config: &Config, hosting: Option<Hosting>, panel: Panel) -> Result<(), Box<dyn Error>> {
     output::log_to_stderr();
     let stop = CancellationToken::new();
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
@@ -175,7 +176,7 @@ async fn run(config: &Config, hosting: Option<Hosting>) -> Result<(), Box<dyn Er
         tracing::warn!("second stop signal: exiting immediately");
         std::process::exit(i32::from(FAILED));
     });
-    daemon::run(config.clone(), hosting, stop).await?;
+    daemon::run(config.clone(), hosting, panel, stop).await?;
     Ok(())
 }
 

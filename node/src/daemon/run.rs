@@ -56,12 +56,17 @@ use waifud_gossip::{
 };
 use waifud_model::{ids::NodeId, name::NodeName, node::Node, state::ClusterInfo};
 use waifud_storage::images::Store;
-use waifud_web::{Finder, bearer};
+use waifud_web::{Finder, Panel, bearer};
 
 pub(super) const BUILD: &str = env!("CARGO_PKG_VERSION");
 
 /// Serves until `stop`. Guests keep running, whatever happens to the daemon. Only a witness can do without `hosting`.
-pub async fn run(mut config: Config, hosting: Option<Hosting>, stop: CancellationToken) -> Result<(), RunError> {
+pub async fn run(
+    mut config: Config,
+    hosting: Option<Hosting>,
+    panel: Panel,
+    stop: CancellationToken,
+) -> Result<(), RunError> {
     let layout = Layout::new(&config.node.data_dir);
     if !layout.is_member() {
         return Err(RunError::NoMember(layout.data().to_owned()));
@@ -71,7 +76,7 @@ pub async fn run(mut config: Config, hosting: Option<Hosting>, stop: Cancellatio
     }
     let kept_bridge = kept_bridge::keep(&mut config.network.bridge);
     let facts = facts::detect(&config)?;
-    let node = LocalNode::open(&config, &layout, hosting).await?;
+    let node = LocalNode::open(&config, &layout, hosting, panel).await?;
     let tracker = TaskTracker::new();
     let ballast = Ballast::new(layout.cluster().root().to_owned());
     tracker.spawn(stop.clone().run_until_cancelled_owned(ballast.clone().maintain(node.vms.periodic.clone())));
@@ -120,10 +125,11 @@ struct LocalNode {
     consensus: Handle,
     vms: VmService,
     hosting: Option<Hosting>,
+    panel: Panel,
 }
 
 impl LocalNode {
-    async fn open(config: &Config, layout: &Layout, hosting: Option<Hosting>) -> Result<Self, RunError> {
+    async fn open(config: &Config, layout: &Layout, hosting: Option<Hosting>, panel: Panel) -> Result<Self, RunError> {
         let cluster = layout.cluster();
         recover::finish(&cluster).map_err(|source| RunError::Read { path: cluster.raft(), source })?;
         let identity_dir = IdentityDir::open(cluster.identity())?;
@@ -176,7 +182,21 @@ impl LocalNode {
         };
         let gossip = thread.run(Gossip::start(peers.clone(), gossip_config)).await?;
         let vms = VmService::new(config, me, name.clone(), consensus.clone(), Arc::new(Restic));
-        Ok(Self { me, name, identity, identity_dir, table, liveness, thread, peers, gossip, consensus, vms, hosting })
+        Ok(Self {
+            me,
+            name,
+            identity,
+            identity_dir,
+            table,
+            liveness,
+            thread,
+            peers,
+            gossip,
+            consensus,
+            vms,
+            hosting,
+            panel,
+        })
     }
 
     /// Starts all background tasks, serves clients, and returns on `stop`.
@@ -257,7 +277,7 @@ impl LocalNode {
             until_stop(Box::pin(notify::maintain_heartbeat(consensus.clone(), periodic.clone())));
         }
         let finder: Arc<dyn Finder> = Arc::new(PeerForwarder::new(self.peers.clone()));
-        let router = waifud_web::router(app.clone()).layer(Extension(finder));
+        let router = waifud_web::router(app.clone(), self.panel).layer(Extension(finder));
         self.peers.register(Protocol::Raft, Arc::new(RaftCalls(consensus.clone())));
         self.peers.register(Protocol::Snapshot, Arc::new(RaftSnapshots(consensus.clone())));
         self.peers.register(Protocol::Image, Arc::new(ImageBlocks(store.clone())));

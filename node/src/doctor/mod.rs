@@ -222,7 +222,7 @@ impl Doctor for NodeDoctor {
         findings.extend(probed);
         findings.extend(read_only_rules().map(judge::read_only_rules));
         findings.extend(systemd::inactive_units().map(judge::inactive_unit));
-        findings.extend((!waifud_web::HAS_PANEL).then(judge::missing_panel));
+        findings.extend(option_env!("WAIFUD_PANEL_IS_STUB").is_some().then(judge::missing_panel));
         tracing::debug!(at = clock::now().0, ?findings, "examined this node");
         findings
     }

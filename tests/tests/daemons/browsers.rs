@@ -40,6 +40,9 @@ async fn link_leads_to_the_name_with_tailscales_certificate() -> Result<()> {
     let link = printed.strip_prefix(&format!("{origin}/sign-in#")).context(printed.clone())?;
     assert_eq!([sign_in(link)?, curl("/tokens", &[])?, sign_in(link)?], ["200", "200", "401"]);
 
+    let page = cluster.host(1).exec("curl", ["--fail", "--unix-socket", "/run/waifud/api.sock", "http://node/"])?;
+    assert!(page.contains("/assets/main-"), "the program has no panel: {page}");
+
     // n1 forwards these to the owner, which believes the header of a node.
     assert_eq!(sign_in(&String::from_utf8(token)?)?, "200");
     let admin = format!("Waifu-Caller: admin uid:0@{}", cluster.client(1).node(&"n1".parse()?).await?.value.id);

@@ -26,7 +26,7 @@ pub struct Remote(pub IpAddr);
 
 /// Adds the caller to each request with a valid token, and refuses clients that send too many requests.
 ///
-/// For the HTTPS listener: `router(app.clone()).layer(axum::middleware::from_fn_with_state(app, bearer::identify))`.
+/// For the HTTPS listener: `router.layer(axum::middleware::from_fn_with_state(app, bearer::identify))`.
 pub async fn identify(State(app): State<App>, mut request: Request, next: Next) -> Response {
     request.extensions_mut().remove::<Caller>();
     let headers = request.headers();

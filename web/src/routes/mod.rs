@@ -188,7 +188,7 @@ fn api(app: &App) -> OpenApiRouter<App> {
 }
 
 /// The whole router: the API, its description, and the panel for all other paths.
-pub(crate) fn router(app: App) -> Router {
+pub(crate) fn router(app: App, files: panel::Panel) -> Router {
     Router::from(api(&app))
         .route(paths::OPENAPI, axum::routing::get(openapi::serve))
         .layer((
@@ -197,7 +197,7 @@ pub(crate) fn router(app: App) -> Router {
             axum::Extension(Arc::new(VmList::default())),
             axum::Extension(schema::Apply::default()),
         ))
-        .fallback(panel::serve)
+        .fallback(async move |method, uri, headers| panel::serve(files, &method, &uri, &headers))
         .layer(from_fn_with_state(app.clone(), layers::observed))
         .with_state(app)
 }

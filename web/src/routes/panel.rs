@@ -1,4 +1,4 @@
-//! Serves the panel's static files, which are embedded in the binary.
+//! Serves the panel's static files, which the daemon embeds.
 //!
 //! Files have a strict content security policy, and are cached by their content. Every object of the panel has a URL,
 //! so any other path that a browser opens gets the page itself. The panel needs no token, so it must not contain
@@ -12,15 +12,17 @@ use http::{
         ACCEPT, ACCEPT_ENCODING, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, ETAG, IF_NONE_MATCH, VARY,
     },
 };
-use rust_embed::{Embed, EmbeddedFile};
+use std::borrow::Cow;
+use waifud_model::digest::Sha256;
 
-/// The built panel, or the stub page (see `build.rs`).
-#[derive(Embed)]
-#[folder = "$WAIFUD_PANEL_DIR"]
-struct Files;
+/// Finds a file of the built panel by its path below `dist`.
+pub type Panel = fn(&str) -> Option<PanelFile>;
 
-/// False if npm could not build the panel, so that a stub page is served in its place.
-pub const HAS_PANEL: bool = option_env!("WAIFUD_PANEL_IS_STUB").is_none();
+#[derive(Debug)]
+pub struct PanelFile {
+    pub bytes: Cow<'static, [u8]>,
+    pub digest: Sha256,
+}
 
 const PAGE: &str = "index.html";
 
@@ -51,45 +53,41 @@ fn security(name: &str) -> [(HeaderName, String); 4] {
 }
 
 /// Serves a file of the panel. This is the fallback for all paths without a route.
-pub(crate) async fn serve(method: Method, uri: Uri, headers: HeaderMap) -> Result<Response, Failure> {
+pub(crate) fn serve(panel: Panel, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Response, Failure> {
     let path = uri.path();
     if path == "/api" || path.starts_with("/api/") {
         return Err(Failure::NoSuchPath(path.to_owned()));
     }
-    if !matches!(method, Method::GET | Method::HEAD) {
+    if !matches!(*method, Method::GET | Method::HEAD) {
         return Ok(([(ALLOW, "GET, HEAD")], Failure::Method(method.to_string())).into_response());
     }
     let name = path.trim_start_matches('/');
     let opened = headers.get(ACCEPT).and_then(|v| v.to_str().ok()).is_some_and(|v| v.contains("text/html"));
-    let (name, file) = match Files::get(name) {
+    let (name, file) = match panel(name) {
         Some(file) => (name, file),
-        None if name.is_empty() || opened => (PAGE, page()?),
+        None if name.is_empty() || opened => (PAGE, panel(PAGE).ok_or_else(|| Failure::NoSuchPath("/".to_owned()))?),
         None => return Err(Failure::NoSuchPath(path.to_owned())),
     };
-    Ok(answer(name, file, &headers))
+    Ok(answer(panel, name, file, headers))
 }
 
-fn page() -> Result<EmbeddedFile, Failure> {
-    Files::get(PAGE).ok_or_else(|| Failure::NoSuchPath("/".to_owned()))
-}
-
-fn answer(name: &str, file: EmbeddedFile, headers: &HeaderMap) -> Response {
+fn answer(panel: Panel, name: &str, file: PanelFile, headers: &HeaderMap) -> Response {
     let lists = |header, item: &str| {
         let text = headers.get(header).and_then(|value| value.to_str().ok());
         text.is_some_and(|text| text.split(',').any(|listed| listed.trim() == item))
     };
     // The build has compressed the files.
-    let packed = lists(ACCEPT_ENCODING, "gzip").then(|| Files::get(&format!("{name}.gz"))).flatten();
+    let packed = lists(ACCEPT_ENCODING, "gzip").then(|| panel(&format!("{name}.gz"))).flatten();
     let encoding = packed.is_some().then_some([(CONTENT_ENCODING, "gzip")]);
     let file = packed.unwrap_or(file);
-    let etag = format!("\"{}\"", waifud_model::digest::Sha256(file.metadata.sha256_hash()).short());
+    let etag = format!("\"{}\"", file.digest.short());
     let caching = if has_digest(name) { FOREVER } else { ASK_AGAIN };
     let unchanged = lists(IF_NONE_MATCH, &etag);
     let head = [(CACHE_CONTROL, caching.to_owned()), (ETAG, etag), (VARY, "accept-encoding".to_owned())];
     if unchanged {
         return (StatusCode::NOT_MODIFIED, security(name), head).into_response();
     }
-    (security(name), head, encoding, [(CONTENT_TYPE, content_type(name))], file.data.into_owned()).into_response()
+    (security(name), head, encoding, [(CONTENT_TYPE, content_type(name))], file.bytes).into_response()
 }
 
 /// esbuild names its outputs `name-HASH.ext`. The hash has eight characters in base 32.

@@ -4,6 +4,12 @@ mod types;
 
 use crate::fixture::{Cluster, get, json};
 use http::{Method, StatusCode};
+use waifud_model::digest::Sha256;
+use waifud_web::PanelFile;
+
+pub(crate) fn only_a_page(name: &str) -> Option<PanelFile> {
+    (name == "index.html").then(|| PanelFile { bytes: b"<!doctype html>".into(), digest: Sha256([1; 32]) })
+}
 
 #[tokio::test]
 async fn panel_is_public_and_has_a_strict_content_security_policy() {

@@ -95,7 +95,7 @@ async fn tokens_can_be_created_after_the_clock_went_back() {
     ] {
         let mut request = json(Method::POST, path, body);
         request.extensions_mut().insert(caller.clone());
-        let made = router(app.clone()).oneshot(request).await.unwrap();
+        let made = router(app.clone(), |_| None).oneshot(request).await.unwrap();
         assert_eq!(made.status(), StatusCode::CREATED, "{path}");
     }
 }

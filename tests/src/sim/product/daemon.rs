@@ -205,7 +205,8 @@ async fn assemble(host: &Host, network: &Network) -> Result<(Handle, VmService, 
         OtherPorts { observer: reports, forwarder, images: absent.clone(), downloads: absent.clone(), doctor: absent };
     let app = vms.app(&config, ports);
     tokio::spawn(waifud_web::maintain_evacuation(app.clone()));
-    lock(&network.routers).insert(me, (tokio::runtime::Handle::current(), waifud_web::router(app), vms.arrivals()));
+    lock(&network.routers)
+        .insert(me, (tokio::runtime::Handle::current(), waifud_web::router(app, |_| None), vms.arrivals()));
     Ok((consensus, vms, started))
 }
 
