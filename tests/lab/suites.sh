@@ -123,7 +123,7 @@ tools() { tests/lab/contract.sh tools; }
 suite packages slow 10 {ctl,node}/Cargo.toml node/{package,docs/waifud.example.toml} node/src/{cli,cluster,daemon,guests,host,listeners} 'tests/lab/package*'
 packages() { tests/lab/package-test.sh; }
 
-suite bench slow 10 tests/lab/bench.sh tests/src/{bench,bin/waifud-bench.rs} "${hosts[@]}"
+suite bench slow 10 tests/lab/bench.sh tests/sim/src/{bench,bin/waifud-bench.rs} "${hosts[@]}"
 bench() { tests/lab/bench.sh --smoke; }
 
 suite boringtun slow 5 node/mesh

@@ -75,9 +75,10 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-web",
         ],
     ),
+    ("tests", "waifud-tests", &["waifud-api", "waifud-model"]),
     (
-        "tests",
-        "waifud-tests",
+        "tests/sim",
+        "waifud-sim",
         &[
             "waifud-api",
             "waifud-backup",
@@ -89,6 +90,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
             "waifud-node",
             "waifud-storage",
             "waifud-tasks",
+            "waifud-tests",
             "waifud-web",
         ],
     ),
@@ -269,13 +271,14 @@ fn crates_have_only_allowed_dependencies() {
     for (directory, name, allowed) in GRAPH {
         assert!(root().join(directory).join("Cargo.toml").is_file(), "{name} is not in {directory}");
         let known = dependencies(&manifests[*name], "dependencies");
-        for ours in known.keys().filter(|known| ours.contains(*known)) {
+        let of_tests = dependencies(&manifests[*name], "dev-dependencies");
+        for ours in known.keys().chain(of_tests.keys()).filter(|known| ours.contains(*known)) {
             if !allowed.contains(ours) {
                 findings.push(format!("{name} depends on {ours}"));
             }
         }
         for (theirs, who) in ALONE {
-            if known.contains_key(theirs) && !who.contains(name) && *name != "waifud-tests" {
+            if known.contains_key(theirs) && !who.contains(name) && !directory.starts_with("tests") {
                 findings.push(format!("{name} uses {theirs}, which only {who:?} may use"));
             }
         }

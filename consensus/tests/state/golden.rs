@@ -5,6 +5,7 @@
 
 use crate::fixture::*;
 use expect_test::{expect, expect_file};
+use std::{fs, process};
 use waifud_model::{
     ca::CertificateAuthority,
     cloud_init::{CloudInit, Datasource, Imds},
@@ -236,6 +237,19 @@ fn released_entries_give_the_released_digest() {
     }
     let digest = bench.view().digest().unwrap().to_string();
     assert_eq!(digest, "098b38050074d376c1758ca45296f08d13df691352d3d9c256abfa1952b1e971");
+}
+
+#[test]
+fn released_states_keep_their_digest() {
+    for release in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released")).unwrap() {
+        let stored = release.unwrap().path().join("state");
+        let copy = tempfile::tempdir().unwrap();
+        let mut tar = process::Command::new("tar");
+        assert!(tar.arg("-xf").arg(stored.join("n1.tar.zst")).current_dir(&copy).status().unwrap().success());
+        let digest = Bench::on(&copy.path().join("cluster/raft/state.db")).view().digest().unwrap();
+        let status = fs::read_to_string(stored.join("cluster-status.json")).unwrap();
+        assert!(status.contains(&format!(r#""digest": "{digest}""#)), "today's digest of {stored:?} is {digest}");
+    }
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {

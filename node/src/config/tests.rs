@@ -153,15 +153,30 @@ fn lists_in_variables_are_separated_by_commas() {
     assert_eq!(config.network.no_masquerade.len(), 2);
 }
 
+/// In an example, the settings are commented out.
+fn uncommented(example: &str) -> String {
+    example
+        .lines()
+        .map(|line| line.strip_prefix("# ").filter(|rest| rest.contains(" = ")).unwrap_or(line))
+        .flat_map(|line| [line, "\n"])
+        .collect()
+}
+
+#[test]
+fn released_settings_are_still_accepted() {
+    for release in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released")).unwrap() {
+        let file = release.unwrap().path().join("waifud.example.toml");
+        let settings = uncommented(&std::fs::read_to_string(&file).unwrap());
+        assert!(settings.lines().filter(|line| line.starts_with(char::is_alphabetic)).count() > 20, "{settings}");
+        parse(&file, &settings, Vec::new(), Vec::new()).unwrap();
+    }
+}
+
 /// The example shows every setting with its default, so that it can be used as it is.
 #[test]
 fn example_file_matches_the_default_configuration() {
     let example = include_str!("../../docs/waifud.example.toml");
-    let uncommented: String = example
-        .lines()
-        .map(|line| line.strip_prefix("# ").filter(|rest| rest.contains(" = ")).unwrap_or(line))
-        .flat_map(|line| [line, "\n"])
-        .collect();
+    let uncommented = uncommented(example);
     for key in KEYS {
         assert!(
             uncommented.lines().any(|line| line.starts_with(&format!("{} = ", key.name))),

@@ -44,7 +44,7 @@ impl ShiftedClock {
     }
 
     /// The variables that give a program this clock, as `NAME=VALUE`.
-    pub(crate) fn environment(&self) -> Vec<OsString> {
+    pub fn environment(&self) -> Vec<OsString> {
         [format!("LD_PRELOAD={}", self.library.display()), format!("SHIFTED_CLOCK={}", self.file.display())]
             .map(Into::into)
             .into()

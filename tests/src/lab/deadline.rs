@@ -15,7 +15,7 @@ pub fn eventually<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>
 }
 
 /// As [`eventually`], with polls that are frequent enough to measure the time.
-pub(crate) fn promptly<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> Result<T> {
+pub fn promptly<T>(what: &str, limit: Duration, ask: impl FnMut() -> Option<T>) -> Result<T> {
     poll(what, limit, |_| Duration::from_millis(10), ask)
 }
 

@@ -41,8 +41,8 @@ use anyhow::{Context, Result, bail};
 pub use backup_targets::BackupTargets;
 pub use ceph::Ceph;
 pub use clock::ShiftedClock;
-pub use deadline::eventually;
-pub(crate) use deadline::{pause, promptly};
+pub(crate) use deadline::pause;
+pub use deadline::{eventually, promptly};
 pub use host::Host;
 pub use image::{debian_13_image, debian_image, live_image, probe_image, tiny_image};
 pub use latency::AddedLatency;
@@ -121,7 +121,7 @@ impl Lab {
     }
 
     /// Lets each host report 128 GiB of memory, so that its node accepts hundreds of VMs. They must not be started.
-    pub(crate) fn with_much_memory(self) -> Result<Self> {
+    pub fn with_much_memory(self) -> Result<Self> {
         let script = "mkdir -p /run/waifud; cd /run/waifud
             sed 's/^MemTotal:.*/MemTotal: 134217728 kB/' /proc/meminfo > meminfo; mount --bind meminfo /proc/meminfo";
         for host in self.hosts() {

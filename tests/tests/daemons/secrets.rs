@@ -9,8 +9,11 @@ use anyhow::{Context, Result};
 use base64::{Engine as _, engine::general_purpose};
 use serde_json::{Value, json};
 use waifud_api::token::{ApiTokenCreate, JoinTokenCreate};
-use waifud_gossip::join::JoinToken;
-use waifud_model::token::Role;
+use waifud_model::{
+    digest::Sha256,
+    ids::{ClusterId, TokenId},
+    token::Role,
+};
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS, wait},
     lab::Lab,
@@ -186,7 +189,7 @@ async fn secrets_never_leak_into_logs_events_or_answers() -> Result<()> {
         [("a join token", "its key", fresh.trim()), ("a used join token", "the used one's key", used.trim())]
     {
         secrets.push((name, token.as_bytes().to_vec()));
-        secrets.push((key, token.parse::<JoinToken>()?.key().to_vec()));
+        secrets.push((key, key_of_join_token(token)?));
     }
     let conf = cluster.waifuctl(other, &["net", "peer", "add", "laptop"])?;
     let conf = String::from_utf8_lossy(&conf.stdout).into_owned();
@@ -268,4 +271,12 @@ fn leak_search_finds_secrets_in_every_encoding() {
         assert_eq!(captured.places(secret), ["here"], "{text}");
         assert_eq!(captured.places(b"waldmeister_7f3a91c2"), [] as [&str; 0], "{text}");
     }
+}
+
+/// The key that the cluster stores for a join token. Nodes of all releases derive it in this way.
+fn key_of_join_token(token: &str) -> Result<Vec<u8>> {
+    let bytes =
+        general_purpose::URL_SAFE_NO_PAD.decode(token.strip_prefix("waifu1").context("another kind of token")?)?;
+    let (_, _, _, secret): (ClusterId, Sha256, TokenId, [u8; 16]) = postcard::from_bytes(&bytes)?;
+    Ok(blake3::derive_key("waifud 2026 join token v1", &secret).to_vec())
 }

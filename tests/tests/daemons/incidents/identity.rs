@@ -2,29 +2,16 @@
 
 use crate::support::{key, run, small, three_with_template};
 use anyhow::{Context, Result};
-use bytes::Bytes;
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
-use tokio::sync::watch;
-use waifud_consensus::{Config, Handle, Liveness, RpcKind, Transport, TransportError};
-use waifud_gossip::identity::{Ca, IdentityDir};
-use waifud_macros::async_trait;
-use waifud_model::{ids::NodeId, time::Timestamp};
+use std::{process::Command, time::Duration};
 use waifud_tests::{
     cluster::{Cluster, SOON, WITHOUT_GUESTS, wait},
-    lab::{Lab, eventually},
+    lab::{Host, Lab, ShiftedClock, eventually, program},
 };
 
 /// The directory of a node's identity and replica.
 const CLUSTER: &str = "/var/lib/waifud/cluster";
 /// How long a daemon may take to stop.
 const STOP: Duration = Duration::from_secs(20);
-/// How far the clock was ahead.
-const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cloned_machine_is_refused_and_both_log_the_reason() -> Result<()> {
@@ -68,8 +55,10 @@ async fn certificates_from_the_future_are_renewed_at_the_next_start() -> Result<
     for index in 1..=3 {
         cluster.daemon(index).terminate(STOP)?;
     }
+    let mut clock = ShiftedClock::new(cluster.lab())?;
+    clock.advance(365 * 24)?;
     for index in 1..=3 {
-        renew_ahead(&cluster.host(index).path(CLUSTER)).await?;
+        renew_with(cluster.host(index), &clock)?;
     }
     for index in 1..=3 {
         cluster.start_daemon(index)?;
@@ -79,32 +68,13 @@ async fn certificates_from_the_future_are_renewed_at_the_next_start() -> Result<
     Ok(())
 }
 
-/// Replaces the certificate of the node in `dir` by the one it would have created with its clock a [`YEAR`] ahead.
-async fn renew_ahead(dir: &Path) -> Result<()> {
-    let identities = IdentityDir::open(dir.join("identity"))?;
-    let identity = identities.load()?.context("the node has no identity")?;
-    let clock = Arc::new(|| Timestamp(0));
-    let (_alive, liveness) = watch::channel(Liveness::default());
-    let consensus =
-        Handle::start(Config::new(dir.join("raft"), identity.node(), clock), Arc::new(Offline), liveness).await?;
-    let state = consensus.read(|view| view.cluster()).await?.context("the replica has no cluster")?;
-    consensus.stop().await;
-    let ca = Ca::from_der(&state.ca_cert, &state.ca_key)?;
-    identities.save(&identity.renew(&ca, SystemTime::now() + YEAR)?)?;
-    Ok(())
-}
-
-/// A transport that reaches no node, to read a replica offline.
-#[derive(Debug)]
-struct Offline;
-
-#[async_trait]
-impl Transport for Offline {
-    async fn call(&self, node: NodeId, _: RpcKind, _: Bytes, _: Duration) -> Result<Bytes, TransportError> {
-        Err(TransportError::Unreachable { node, why: "the replica is offline".to_owned() })
-    }
-
-    async fn send_snapshot(&self, node: NodeId, _: Bytes, _: PathBuf) -> Result<Bytes, TransportError> {
-        Err(TransportError::Unreachable { node, why: "the replica is offline".to_owned() })
-    }
+/// Lets a node renew its certificate with this clock. It runs on a copy, so that its log gets no time from the future.
+fn renew_with(host: &Host, clock: &ShiftedClock) -> Result<()> {
+    let copy = "/var/lib/waifud/copy";
+    host.exec("sh", ["-ec", &format!("mkdir {copy}; cp -a {CLUSTER} {copy}")])?;
+    let command = [program("waifud")?.into(), "run".into(), "--data-dir".into(), copy.into()];
+    let mut daemon = host.spawn("env", clock.environment().iter().chain(&command))?;
+    eventually("the renewal", SOON, || daemon.log().contains("certificate was renewed").then_some(()))?;
+    daemon.kill9()?;
+    host.exec("cp", ["-a", &format!("{copy}/cluster/identity"), CLUSTER]).map(drop)
 }

@@ -1,4 +1,4 @@
-//! Commands, options and settings of earlier releases still work.
+//! Commands and options of earlier releases still work.
 
 use super::{none, releases, text};
 use anyhow::Result;
@@ -6,7 +6,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     process::Command,
 };
-use waifud_node::config::parse;
 use waifud_tests::lab::program;
 
 #[test]
@@ -34,20 +33,6 @@ fn released_commands_and_options_still_exist() -> Result<()> {
             }
             none(&missing, "released commands are gone");
         }
-    }
-    Ok(())
-}
-
-#[test]
-fn released_settings_are_still_accepted() -> Result<()> {
-    for release in releases()? {
-        // In the example, settings are commented out. Such a comment starts with the name of the setting.
-        let example = text(&release, "waifud.example.toml")?;
-        let is_setting = |line: &str| line.split_once(" = ").is_some_and(|(name, _)| !name.contains(' '));
-        let lines = example.lines().map(|line| line.strip_prefix("# ").filter(|rest| is_setting(rest)).unwrap_or(line));
-        let settings: String = lines.flat_map(|line| [line, "\n"]).collect();
-        assert!(settings.lines().filter(|line| is_setting(line)).count() > 20, "{settings}");
-        parse("waifud.toml".as_ref(), &settings, Vec::new(), Vec::new()).unwrap();
     }
     Ok(())
 }

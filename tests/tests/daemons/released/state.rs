@@ -3,9 +3,8 @@
 use super::{api, disks, releases, text, unpack};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use std::{fs, path::Path};
+use std::path::Path;
 use waifud_api::event::Event;
-use waifud_consensus::state::{View, open};
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS},
     lab::{Lab, ShiftedClock},
@@ -40,10 +39,6 @@ async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
         for host in lab.hosts() {
             unpack(&release, host.name(), &host.path("/var/lib/waifud"))?;
         }
-        let status: Value = serde_json::from_str(&text(&release, "state/cluster-status.json")?)?;
-        let digest = digest(&lab.host(1).path("/var/lib/waifud/cluster/raft"))?;
-        ensure!(status["state"]["digest"] == digest.as_str(), "today's digest of the released state is {digest}");
-
         // Certificates, deleted VMs and some snapshots expire.
         let events: Vec<Event> = serde_json::from_str(&text(&release, "state/events.json")?)?;
         let clock = ShiftedClock::after(&lab, events.last().context("no events")?.at.0.0 / 1000)?;
@@ -81,14 +76,6 @@ fn compare_list(
     released.retain(|object| object["phase"] != "deleting");
     let released = Value::Array(released);
     same(&released, &today, observed).with_context(|| file.to_owned())
-}
-
-/// Computed on a copy, because opening the state may change its tables.
-fn digest(raft: &Path) -> Result<String> {
-    let copy = tempfile::tempdir()?;
-    let path = copy.path().join("state.db");
-    fs::copy(raft.join("state.db"), &path)?;
-    Ok(View::new(&open(&path)?).digest()?.to_string())
 }
 
 /// Fails unless `today` has everything in `released`, except for the fields in `observed`. It may have more.

@@ -8,12 +8,12 @@ use super::{
     load::{self, Measured},
     scale::Scale,
 };
-use crate::{
+use anyhow::{Context, Result};
+use std::{fs, path::PathBuf, time::Duration};
+use waifud_tests::{
     cluster::wait,
     lab::{Lab, Process},
 };
-use anyhow::{Context, Result};
-use std::{fs, path::PathBuf, time::Duration};
 
 /// A directory that each host has for itself.
 const DIR: &str = "/var/lib/waifud/etcd";
@@ -42,7 +42,7 @@ impl<'a> Etcd<'a> {
     fn spawn(&self, index: usize) -> Result<Process> {
         let host = self.lab.host(index);
         fs::create_dir_all(host.path(DIR))?;
-        let peer = |host: &crate::lab::Host| format!("http://{}:2380", host.address());
+        let peer = |host: &waifud_tests::lab::Host| format!("http://{}:2380", host.address());
         let members: Vec<_> = self.lab.hosts().iter().map(|host| format!("{}={}", host.name(), peer(host))).collect();
         let command = format!(
             // A killed etcd leaves its socket behind, and a new one cannot bind to it.

@@ -17,7 +17,7 @@ pub(crate) fn seed(seed: u64) {
 }
 
 fn next() -> u64 {
-    waifud_tests::sim::SimRng::new(STATE.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::SeqCst)).number()
+    waifud_sim::sim::SimRng::new(STATE.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::SeqCst)).number()
 }
 
 /// Replaces libc's `getrandom(2)`: fills the buffer and returns the number of bytes written.

@@ -16,15 +16,15 @@ use super::{
     table::{Figure, Table},
     writes::{daemons_idle, socket},
 };
-use crate::{
-    cluster::{Cluster, WITHOUT_GUESTS, wait},
-    lab::Lab,
-};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http::Method;
 use std::{fs, path::Path, time::Instant};
 use waifud_api::{client::IdempotencyKey, paths};
+use waifud_tests::{
+    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    lab::Lab,
+};
 
 /// The number of nodes with a real daemon.
 const DAEMONS: usize = 3;

@@ -10,7 +10,7 @@ use std::{
     env,
     process::{Command, Output},
 };
-use waifud_tests::sim::{Outcome, Planted};
+use waifud_sim::sim::{Outcome, Planted};
 
 /// As many seeds as two busy CPUs simulate in a minute in a debug build with openraft's assertions. `WAIFUD_TEST_SEEDS`
 /// overrides the number. `waifud-sim --first` chooses the first seed.

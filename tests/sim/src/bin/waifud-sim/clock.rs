@@ -9,7 +9,7 @@ use nix::libc;
 #[expect(unsafe_code, reason = "libc's function can only be replaced by one of the same name, with a raw pointer")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
-    let Some(now) = waifud_tests::sim::simulated_time().filter(|_| clock == libc::CLOCK_REALTIME) else {
+    let Some(now) = waifud_sim::sim::simulated_time().filter(|_| clock == libc::CLOCK_REALTIME) else {
         // SAFETY: the system call has the same arguments and the same requirement as this function.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) } as libc::c_int;
     };

@@ -10,10 +10,6 @@ use super::{
     scale::Scale,
     table::{Figure, Table},
 };
-use crate::{
-    cluster::{Cluster, WITH_GUESTS, wait},
-    lab::{Host, Lab, promptly, tiny_image},
-};
 use anyhow::{Context, Result, ensure};
 use std::{
     fs,
@@ -22,6 +18,10 @@ use std::{
 };
 use waifud_api::{client::IdempotencyKey, vm::VmCreate};
 use waifud_model::size::ByteSize;
+use waifud_tests::{
+    cluster::{Cluster, WITH_GUESTS, wait},
+    lab::{Host, Lab, promptly, tiny_image},
+};
 
 /// The limit for an emulated guest on a busy machine.
 const BOOT: Duration = Duration::from_secs(120);

@@ -48,13 +48,6 @@ impl Measured {
         Self { took, time, written }
     }
 
-    /// Combines this with another measurement that ran at the same time.
-    #[must_use]
-    pub(super) fn and(mut self, others: Self) -> Self {
-        self.took.extend(others.took);
-        Self::during(self.took, self.time.max(others.time), self.written + others.written)
-    }
-
     /// The duration that this share of the writes did not exceed.
     pub(super) fn quantile(&self, share: f64) -> Duration {
         let last = self.took.len().saturating_sub(1);
@@ -141,13 +134,6 @@ mod tests {
         assert_eq!(measured.quantile(0.99), Duration::from_millis(100));
         assert_eq!(measured.max(), Duration::from_millis(101));
         assert_eq!(Measured::default().quantile(0.5), Duration::ZERO);
-    }
-
-    #[test]
-    fn parallel_measurements_are_combined() {
-        let one = Measured::during(vec![Duration::from_millis(2); 10], Duration::from_secs(1), 12);
-        let both = one.clone().and(one);
-        assert_eq!((both.rate(), both.written()), (20.0, 24.0));
     }
 
     struct Broken(u32);

@@ -14,13 +14,13 @@ use super::{
     scale::Scale,
     table::{Figure, Table},
 };
-use crate::{
-    cluster::{Cluster, WITHOUT_GUESTS, wait},
-    lab::Lab,
-};
 use anyhow::{Context, Result, bail};
 use std::{path::PathBuf, time::Duration};
 use waifud_api::client::{Endpoint, IdempotencyKey};
+use waifud_tests::{
+    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    lab::Lab,
+};
 
 /// The number of nodes in every cluster here.
 const NODES: usize = 3;

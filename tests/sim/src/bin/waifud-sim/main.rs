@@ -1,9 +1,9 @@
 //! Runs the simulation with many seeds, or replays one seed.
 //!
 //! ```text
-//! cargo run -p waifud-tests --bin waifud-sim -- --seeds 1000
-//! cargo run -p waifud-tests --bin waifud-sim -- --seeds 1000 --ledger
-//! cargo run -p waifud-tests --bin waifud-sim -- --seed 0x2a --trace
+//! cargo run --bin waifud-sim -- --seeds 1000
+//! cargo run --bin waifud-sim -- --seeds 1000 --ledger
+//! cargo run --bin waifud-sim -- --seed 0x2a --trace
 //! ```
 //!
 //! Each seed runs in its own process, in which the seed determines every random number.
@@ -22,7 +22,7 @@ use std::{
     process::ExitCode,
     thread,
 };
-use waifud_tests::sim::{Outcome, Planted, Product, Run, run};
+use waifud_sim::sim::{Outcome, Planted, Product, Run, run};
 
 /// Simulate whole clusters in virtual time: run many seeds, or replay one
 #[derive(Debug, Parser)]

@@ -8,14 +8,14 @@ use super::{
     stand_in::stopped,
     table::{Figure, Table},
 };
-use crate::{
-    cluster::{Cluster, WITHOUT_GUESTS, wait},
-    lab::Lab,
-};
 use anyhow::{Context as _, Result, ensure};
 use std::{fs::File, io::Write as _, path::Path};
 use waifud_api::{backup::BackupsQuery, client::IdempotencyKey};
 use waifud_model::{ids::VmId, size::ByteSize};
+use waifud_tests::{
+    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    lab::Lab,
+};
 
 /// The size of a backup's chunks, in MiB. One in a hundred is changed.
 const CHUNK: u64 = 4;

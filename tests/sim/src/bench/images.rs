@@ -6,10 +6,6 @@ use super::{
     stand_in::stopped,
     table::{Figure, Table},
 };
-use crate::{
-    cluster::{Cluster, SOON, WITHOUT_GUESTS},
-    lab::{Host, Lab, WebServer, eventually, promptly},
-};
 use anyhow::{Result, ensure};
 use std::{
     fs,
@@ -18,6 +14,10 @@ use std::{
     time::{Duration, Instant},
 };
 use waifud_api::{client::IdempotencyKey, vm::VmCreate};
+use waifud_tests::{
+    cluster::{Cluster, SOON, WITHOUT_GUESTS},
+    lab::{Host, Lab, WebServer, eventually, promptly},
+};
 
 const MBIT: u32 = 200;
 const RECEIVERS: RangeInclusive<usize> = 2..=5;
@@ -66,7 +66,7 @@ async fn by_waifud(cluster: &Cluster) -> Result<Duration> {
     let added = client.upload_template(&name, None, &cluster.host(1).path(DIR).join("image"), |_, _| ()).await?.value;
     for node in RECEIVERS {
         let has_heard = async || cluster.client(node).template(&name).await.ok()?.value.versions.pop()?.nodes.pop();
-        crate::cluster::wait("the announcement of the image", has_heard).await?;
+        waifud_tests::cluster::wait("the announcement of the image", has_heard).await?;
     }
     let begun = Instant::now();
     for_receivers("uncordon")?;

@@ -5,10 +5,6 @@ use super::{
     scale::Scale,
     table::{Figure, Table},
 };
-use crate::{
-    cluster::{Cluster, SOON, WITH_GUESTS, wait},
-    lab::{Ceph, Host, Lab, promptly},
-};
 use anyhow::{Context as _, Result, ensure};
 use std::time::{Duration, Instant};
 use waifud_api::{
@@ -16,6 +12,10 @@ use waifud_api::{
     replica::{FailoverQuery, ReplicateQuery},
 };
 use waifud_model::failover::FailoverPolicy;
+use waifud_tests::{
+    cluster::{Cluster, SOON, WITH_GUESTS, wait},
+    lab::{Ceph, Host, Lab, promptly},
+};
 
 /// The guest writes so many blocks of [`BLOCK_KIB`], each into another cluster of its file.
 const BLOCKS: u64 = 1000;

@@ -12,7 +12,7 @@
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand, ValueEnum as _};
 use std::{fs, path::Path, time::Instant};
-use waifud_tests::bench::{Crowd, Part, Scale, Table, make_crowd, run};
+use waifud_sim::bench::{Crowd, Part, Scale, Table, make_crowd, run};
 
 /// Compare waifud with etcd, plain libvirt, nginx, other WireGuard programs and the disk
 #[derive(Debug, Parser)]

@@ -11,14 +11,14 @@ use super::{
     stand_in::{StandIn, create_vms},
     table::{Figure, Table},
 };
-use crate::{
-    cluster::{Cluster, WITH_GUESTS, wait},
-    lab::{Host, Lab, Redis, tiny_image},
-};
 use anyhow::Result;
 use bytes::Bytes;
 use nix::sys::signal::Signal;
 use std::{fs, net::Ipv4Addr, time::Duration};
+use waifud_tests::{
+    cluster::{Cluster, WITH_GUESTS, wait},
+    lab::{Host, Lab, Redis, tiny_image},
+};
 
 const CONNECTIONS: usize = 16;
 /// The size of the document in bytes.

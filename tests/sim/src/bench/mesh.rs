@@ -11,14 +11,14 @@ use super::{
     stock::{self, Stock},
     table::{Figure, Table},
 };
-use crate::{
-    cluster::{Cluster, SOON, WITH_GUESTS},
-    lab::{Lab, eventually, tiny_image},
-};
 use anyhow::{Context, Result};
 use serde::Deserialize;
 use std::time::Duration;
 use tokio::task::block_in_place;
+use waifud_tests::{
+    cluster::{Cluster, SOON, WITH_GUESTS},
+    lab::{Lab, eventually, tiny_image},
+};
 
 /// The numbers of parallel TCP streams: one, like copying a file, and eight, like many guests.
 const STREAMS: [usize; 2] = [1, 8];

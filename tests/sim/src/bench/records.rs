@@ -9,16 +9,16 @@ use super::{
     table::{Figure, Table},
     writes::{all_well, daemons_idle, socket},
 };
-use crate::{
-    cluster::{Cluster, WITHOUT_GUESTS, wait},
-    lab::{Lab, tiny_image},
-};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http::Method;
 use std::time::Instant;
 use waifud_api::{paths, vm::VmCreate};
 use waifud_model::size::ByteSize;
+use waifud_tests::{
+    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    lab::{Lab, tiny_image},
+};
 
 /// The maximum number of VMs on a node, whose subnet has addresses for 253 guests.
 const VMS_A_NODE: usize = 250;

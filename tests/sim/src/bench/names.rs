@@ -12,10 +12,6 @@ use super::{
     table::{Figure, Table},
     writes::socket,
 };
-use crate::{
-    cluster::{Cluster, SOON, WITH_GUESTS},
-    lab::{Lab, tiny_image},
-};
 use anyhow::{Context, Result};
 use http::Method;
 use std::{
@@ -26,6 +22,10 @@ use std::{
 };
 use tokio::net::UdpSocket;
 use waifud_api::{paths, vm::VmCreated};
+use waifud_tests::{
+    cluster::{Cluster, SOON, WITH_GUESTS},
+    lab::{Lab, tiny_image},
+};
 
 /// The time between two queries, which is also the resolution of the measurement.
 const EVERY: Duration = Duration::from_millis(1);

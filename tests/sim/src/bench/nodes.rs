@@ -6,14 +6,14 @@ use super::{
     scale::Scale,
     table::{Figure, Table},
 };
-use crate::{
-    cluster::{Cluster, WITHOUT_GUESTS, wait},
-    lab::Lab,
-};
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::{fmt::Write as _, fs, time::Instant};
 use waifud_api::{client::IdempotencyKey, node::NodeRole};
+use waifud_tests::{
+    cluster::{Cluster, WITHOUT_GUESTS, wait},
+    lab::Lab,
+};
 
 /// The first nodes get the votes.
 const VOTERS: usize = 5;

@@ -16,7 +16,7 @@ use std::{
     thread,
     time::Instant,
 };
-use waifud_tests::sim::{Outcome, Tally};
+use waifud_sim::sim::{Outcome, Tally};
 
 /// The state that all workers share.
 struct Work {
@@ -113,7 +113,7 @@ fn print_violation(outcome: &Outcome, scenario: Scenario) {
     let option = scenario.options().join(" ");
     let seed = outcome.seed;
     println!("seed {seed:#x}: {violation}");
-    println!("  replay: cargo run -p waifud-tests --bin waifud-sim -- --seed {seed:#x} --trace {option}");
+    println!("  replay: cargo run --bin waifud-sim -- --seed {seed:#x} --trace {option}");
 }
 
 fn print(done: &Done, seconds: f64, jobs: usize) {

@@ -2,9 +2,9 @@
 //! the rest of the network works as with waifud.
 
 use super::stand_in::{MTU, gateway, subnet};
-use crate::lab::{Host, Process};
 use anyhow::{Context, Result};
 use std::{net::Ipv4Addr, process::Command};
+use waifud_tests::lab::{Host, Process};
 
 /// Cloudflare's program, which is based on the same library as waifud's mesh.
 pub(super) const BORINGTUN: &str = "boringtun-cli";

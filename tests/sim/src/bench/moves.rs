@@ -10,10 +10,6 @@ use super::{
     scale::Scale,
     table::{Figure, Table},
 };
-use crate::{
-    cluster::{Cluster, SOON, WITH_GUESTS, wait},
-    lab::{Host, Lab, Process, promptly, tiny_image},
-};
 use anyhow::{Context as _, Result, ensure};
 use std::{
     fs,
@@ -25,6 +21,10 @@ use waifud_api::{
     vm::{Vm, VmCreate},
 };
 use waifud_model::size::ByteSize;
+use waifud_tests::{
+    cluster::{Cluster, SOON, WITH_GUESTS, wait},
+    lab::{Host, Lab, Process, promptly, tiny_image},
+};
 
 /// The events of one host's libvirt.
 pub(super) struct Events(Process);

@@ -7,10 +7,6 @@
 //! An emulated guest on the same CPUs would dominate the figures. They include everything on the node's side except the filter on a
 //! guest's tap.
 
-use crate::{
-    cluster::Cluster,
-    lab::{Host, Process, eventually},
-};
 use anyhow::{Context, Result, ensure};
 use nix::sched::{CloneFlags, setns};
 use std::{
@@ -23,6 +19,10 @@ use std::{
 use tokio::{runtime::Builder, sync::oneshot};
 use waifud_api::{client::IdempotencyKey, user_data::UserDataIn, vm::VmCreate};
 use waifud_model::{cloud_init::UserData, size::ByteSize};
+use waifud_tests::{
+    cluster::Cluster,
+    lab::{Host, Process, eventually},
+};
 
 /// waifud's default bridge.
 const BRIDGE: &str = "waifubr0";
