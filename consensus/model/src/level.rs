@@ -19,10 +19,13 @@ pub const FIRST: u32 = 1;
 /// VMs record the time of their last power command, and a deletion can be undone: what version 0.2 supports.
 pub const SECOND: u32 = 2;
 
-/// This level is open until version 0.3 is released: all changes to `apply` and the log before then belong to it.
+/// Moves, replicas, Ceph and the devices of hosts: what version 0.3 supports.
 pub const THIRD: u32 = 3;
 
-pub const NEWEST: u32 = THIRD;
+/// This level is open until version 0.4 is released: all changes to `apply` and the log before then belong to it.
+pub const FOURTH: u32 = 4;
+
+pub const NEWEST: u32 = FOURTH;
 
 impl Command {
     /// The level from which the log may hold this command: the highest level of its parts.

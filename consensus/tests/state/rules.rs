@@ -334,8 +334,9 @@ fn unknown_feature_level_halts_the_node() {
     assert_eq!(bench.apply(&raise(3)).unwrap(), Err(Reject::BadFeatureLevel { wanted: 3, current: 1 }));
     bench.apply(&raise(2)).unwrap().unwrap();
     bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(3)).unwrap();
-    let next = envelope(Actor::Node(node_id(0)), "again", START, Command::RaiseFeatureLevel(4));
-    assert!(matches!(bench.apply(&next), Err(Halt::TooOld { wanted: 4, known: 3 })));
+    bench.by(Actor::Node(node_id(0)), Command::RaiseFeatureLevel(4)).unwrap();
+    let next = envelope(Actor::Node(node_id(0)), "again", START, Command::RaiseFeatureLevel(5));
+    assert!(matches!(bench.apply(&next), Err(Halt::TooOld { wanted: 5, known: 4 })));
 }
 
 #[test]

@@ -69,15 +69,20 @@ async fn rolling_upgrade_from_the_released_version() -> Result<()> {
     same_state(&cluster, &(1..=NODES).collect::<Vec<_>>()).await
 }
 
-/// An old member would take it for a host without capacity.
+/// An older member would take it for a host without capacity.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a build of the released version; tests/lab/upgrade.sh runs it"]
-async fn witness_cannot_join_before_the_upgrade() -> Result<()> {
+async fn witness_joins_only_a_release_that_knows_witnesses() -> Result<()> {
     let cluster = Cluster::start_released(Lab::plain(1)?, WITHOUT_GUESTS).await?;
+    let release_has_witnesses = cluster.status(1).await?.feature_level >= level::THIRD;
     let token = String::from_utf8(cluster.waifuctl(1, &["cluster", "token", "create"])?.stdout)?;
     let join =
         ["join", "--witness", "--name", "w", "--data-dir", "/var/lib/waifud/w", "--listen", "[::]:7444", token.trim()];
-    let refusal = cluster.host(1).exec(program("waifud-witness")?, join).err().context("it has joined")?;
+    let joined = cluster.host(1).exec(program("waifud-witness")?, join);
+    if release_has_witnesses {
+        return joined.map(drop);
+    }
+    let refusal = joined.err().context("it has joined")?;
     ensure!(format!("{refusal:#}").contains("waifuctl cluster upgrade"), "{refusal:#}");
     Ok(())
 }

@@ -27,6 +27,18 @@ pub(crate) fn run(cluster: &Cluster, guest: &Guest, command: &str) -> Result<Str
     Ok(result.output)
 }
 
+/// Moves a VM to the node with this number, and checks that its guest has not booted again.
+pub(crate) async fn move_live(cluster: &Cluster, guest: &Guest, node: usize) -> Result<Guest> {
+    let boot_id = |guest| run(cluster, guest, "cat /proc/sys/kernel/random/boot_id");
+    let before = boot_id(guest)?;
+    ctl(cluster, 1, &["migrate", &guest.name, "--to", &format!("n{node}")])?;
+    let moved = Guest::named(cluster, &guest.name)?;
+    assert_eq!(moved.owner, node);
+    moved.serves(cluster).await?;
+    assert_eq!(boot_id(&moved)?, before);
+    Ok(moved)
+}
+
 impl Talk {
     pub(crate) fn begin(cluster: &Cluster, client: &Guest, server: &Guest) -> Result<Self> {
         let write =

@@ -3,6 +3,8 @@
 use super::{
     cells::{expect, merged, snapshots, write},
     guest::Guest,
+    moves::move_live,
+    replicas::is_equal,
     shell::Shell,
     support::{ctl, tiny, until, with_tiny},
 };
@@ -60,6 +62,35 @@ async fn guest_and_its_data_survive_upgrade_and_downgrade() -> Result<()> {
     write(&cluster, &guest, 2, 'c')?;
     run(&cluster, "snapshot restore web first --yes")?;
     expect(&cluster, &guest, if release_has_snapshots { "a" } else { "ab" }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a build of a released version; tests/lab/upgrade.sh runs it"]
+async fn moves_and_rounds_work_between_the_versions() -> Result<()> {
+    let mut cluster = with_tiny(Cluster::start_released(Lab::new(2)?, WITH_GUESTS).await?)?;
+    if cluster.status(1).await?.feature_level < level::THIRD {
+        // That release has neither.
+        return Ok(());
+    }
+    cluster.upgrade(2, WITH_GUESTS)?;
+    let mut web = tiny(&cluster, "web", "n1", &["--add-disk", "data=1G"]).await?;
+    for (cell, letter, node, letters) in [(0, 'a', 2, "a"), (1, 'b', 1, "ab")] {
+        write(&cluster, &web, cell, letter)?;
+        web = move_live(&cluster, &web, node).await?;
+        expect(&cluster, &web, letters).await?;
+    }
+
+    // A move to the replica sends only what the rounds have not, and the old owner becomes the replica.
+    run(&cluster, "replicate web --every 1h")?;
+    for (cell, letter, node, letters) in [(2, 'c', 2, "abc"), (3, 'd', 1, "abcd")] {
+        write(&cluster, &web, cell, letter)?;
+        assert!(is_equal(&cluster, 1).await?, "after a round to n{node}");
+        web = move_live(&cluster, &web, node).await?;
+        expect(&cluster, &web, letters).await?;
+    }
+    let members = cluster.status(1).await?.members;
+    assert_ne!(members[0].version, members[1].version);
+    Ok(())
 }
 
 /// Starts a guest on each node, with a connection to `server` that is never opened again.

@@ -38,7 +38,7 @@ fn numbers(cluster: &Cluster, guest: &Guest) -> Result<Vec<u64>> {
 }
 
 /// Asks for a round that compares all, and returns whether the replica was equal.
-async fn is_equal(cluster: &Cluster, node: usize) -> Result<bool> {
+pub(crate) async fn is_equal(cluster: &Cluster, node: usize) -> Result<bool> {
     let results = || {
         let history = on(cluster, node, "history web -o json").ok()?;
         Some(["is equal", "differed"].map(|words| history.matches(words).count()))

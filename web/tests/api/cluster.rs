@@ -210,20 +210,20 @@ async fn cluster_is_upgraded_once_all_nodes_know_the_next_level() {
     set_level(2, 2);
     let early = node.post("/api/v1/cluster/upgrade", "").await.json();
     let reason = "it runs 0.1.0";
-    assert_eq!(early, json!({ "feature_level": 1, "newest": 3, "waits_for": [{ "node": "n3", "reason": reason }] }));
+    assert_eq!(early, json!({ "feature_level": 1, "newest": 4, "waits_for": [{ "node": "n3", "reason": reason }] }));
     set_level(3, 2);
     let trial = node.post("/api/v1/cluster/upgrade?dry_run=true", "").await.json();
-    assert_eq!(trial, json!({ "feature_level": 1, "newest": 3, "waits_for": [] }));
+    assert_eq!(trial, json!({ "feature_level": 1, "newest": 4, "waits_for": [] }));
     let done = node.post("/api/v1/cluster/upgrade", "").await.json();
     assert_eq!((&done["feature_level"], &done["waits_for"][0]["reason"]), (&json!(2), &json!("it runs 0.2.0")));
-    (1..=3).for_each(|n| set_level(n, 3));
+    (1..=3).for_each(|n| set_level(n, 4));
     let done = node.post("/api/v1/cluster/upgrade", "").await.json();
-    assert_eq!(done, json!({ "feature_level": 3, "newest": 3, "waits_for": [] }));
+    assert_eq!(done, json!({ "feature_level": 4, "newest": 4, "waits_for": [] }));
 
     set_level(3, 1);
-    assert_eq!(node.get("/api/v1/nodes/n3").await.json()["needs_version"], "0.3.0");
+    assert_eq!(node.get("/api/v1/nodes/n3").await.json()["needs_version"], "0.4.0");
     assert_eq!(node.get("/api/v1/nodes/n2").await.json()["needs_version"], Value::Null);
-    expect![[r#"[{"code":"node_outdated","message":"node n3 runs waifud 0.1.0, which does not know what the cluster uses since its upgrade: it takes no part in changes and shows old data; its VMs run on","remedy":"install waifud 0.3.0 on n3"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
+    expect![[r#"[{"code":"node_outdated","message":"node n3 runs waifud 0.1.0, which does not know what the cluster uses since its upgrade: it takes no part in changes and shows old data; its VMs run on","remedy":"install waifud 0.4.0 on n3"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
 }
 
 #[tokio::test]

@@ -1,14 +1,15 @@
-//! The disks, snapshots, deleted VM and backups of a release still have their data. The first 64 KiB of each disk are filled with
-//! one byte.
+//! The disks, snapshots, deleted VM, backups and replica of a release still have their data. The first 64 KiB of each disk are
+//! filled with one byte.
 
 use super::unpack;
 use crate::lines::{ctl, shows};
 use anyhow::{Context as _, Result};
 use std::path::Path;
 use tempfile::TempDir;
+use waifud_api::task::Task;
 use waifud_tests::{
     cluster::{Cluster, wait},
-    lab::Lab,
+    lab::{Host, Lab},
 };
 
 /// Where the released state expects its backup target.
@@ -33,11 +34,13 @@ pub(super) async fn are_whole(cluster: &Cluster) -> Result<()> {
     // A request that is refused because its node is not ready has no effect, and a successful one ends the wait.
     wait("the deleted VM", async || ctl(cluster, "undelete gone").ok()).await?;
     holds(cluster, "gone", &[4]).await?;
-    for (source, bytes) in [("full@one", [1, 11]), ("full@two", [2, 12]), ("full@before-20261226-074457", [2, 12])] {
-        copy_holds(cluster, source, &bytes).await?;
+    let snapshots = ctl(cluster, "snapshot list full -o name")?;
+    let before = snapshots.lines().find(|name| name.starts_with("before-")).context("no snapshot of a restore")?;
+    for (snapshot, bytes) in [("one", [1, 11]), ("two", [2, 12]), (before, [2, 12])] {
+        copy_holds(cluster, &format!("full@{snapshot}"), &bytes).await?;
     }
     // Today's code continues the released tree of files, and the released repository.
-    ctl(cluster, "snapshot delete full one two before-20261226-074457 --yes")?;
+    ctl(cluster, &format!("snapshot delete full one two {before} --yes"))?;
     copy_holds(cluster, "full", &[3, 13]).await?;
     for name in ["released", "todays"] {
         ctl(cluster, &format!("backup restore full --as {name} --no-start"))?;
@@ -46,6 +49,45 @@ pub(super) async fn are_whole(cluster: &Cluster) -> Result<()> {
     }
     ctl(cluster, "backup verify full")?;
     shows(cluster, "disk list --unclaimed -o json", "[]").await
+}
+
+pub(super) async fn moved_vm_is_whole(cluster: &Cluster) -> Result<()> {
+    copy_holds(cluster, "moved", &[32]).await?;
+    copy_holds(cluster, "moved@before", &[31]).await
+}
+
+pub(super) async fn incremental_backups_are_whole(cluster: &Cluster) -> Result<()> {
+    // No command reads a checkpoint. Its file is below the disk's own, and that of the replica's point.
+    let kept = cluster.client(1).vm(&"kept".parse()?).await?.value.id;
+    file_holds(cluster.host(1), &cluster.host(1).root_files(kept)?[2], 23)?;
+
+    ctl(cluster, "backup create kept")?;
+    let tasks: Vec<Task> = serde_json::from_str(&ctl(cluster, "task list --all -o json")?)?;
+    let reads = tasks.iter().flat_map(|task| &task.log).filter(|line| line.text.starts_with("read "));
+    let read = &reads.max_by_key(|line| line.at.0).context("no backup has logged what it read")?.text;
+    assert!(read.ends_with("MiB"), "today's backup does not continue from the checkpoint: {read}");
+
+    for (backup, byte) in [("edb51e1f", 22), ("4c8863ed", 22), ("e7cbcdfb", 23), ("kept", 24)] {
+        ctl(cluster, &format!("backup restore {backup} --as from-{backup} --no-start"))?;
+        holds(cluster, &format!("from-{backup}"), &[byte]).await?;
+    }
+    Ok(())
+}
+
+/// The owner is off during the failover, because it would send a round first.
+pub(super) async fn replica_is_whole(cluster: &mut Cluster) -> Result<()> {
+    cluster.daemon(1).kill9()?;
+    let through_n3 =
+        |option| cluster.waifuctl(3, &["failover", "kept", option]).ok().filter(|run| run.status.success());
+    let is_silent = || String::from_utf8(through_n3("--dry-run")?.stdout).ok()?.contains("fell silent").then_some(());
+    wait("n1 to be silent", async || is_silent()).await?;
+    wait("the failover", async || through_n3("--yes")).await?;
+    cluster.start_daemon(1)?;
+    let client = cluster.client(1);
+    let kept = "kept".parse()?;
+    wait("n1 to know of it", async || (client.vm(&kept).await.ok()?.value.node.as_str() == "n3").then_some(())).await?;
+    copy_holds(cluster, "kept", &[24]).await?;
+    copy_holds(cluster, "kept@early", &[21]).await
 }
 
 async fn copy_holds(cluster: &Cluster, source: &str, bytes: &[u8]) -> Result<()> {
@@ -61,8 +103,11 @@ async fn holds(cluster: &Cluster, name: &str, bytes: &[u8]) -> Result<()> {
     for (disk, byte) in ["", ".data0-data"].iter().zip(bytes) {
         let file = format!("/var/lib/waifud/volumes/{}{disk}.qcow2", vm.id);
         wait(&file, async || host.path(&file).exists().then_some(())).await?;
-        host.exec("qemu-io", ["-r", "-U", "-c", &format!("read -P {byte} 0 64k"), &file])
-            .with_context(|| name.to_owned())?;
+        file_holds(host, &file, *byte).with_context(|| name.to_owned())?;
     }
     Ok(())
+}
+
+fn file_holds(host: &Host, file: &str, byte: u8) -> Result<()> {
+    host.exec("qemu-io", ["-r", "-U", "-c", &format!("read -P {byte} 0 64k"), file]).map(drop)
 }

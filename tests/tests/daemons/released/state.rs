@@ -5,6 +5,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::path::Path;
 use waifud_api::event::Event;
+use waifud_model::level;
 use waifud_tests::{
     cluster::{Cluster, WITHOUT_GUESTS},
     lab::{Lab, ShiftedClock},
@@ -43,7 +44,7 @@ async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
         let events: Vec<Event> = serde_json::from_str(&text(&release, "state/events.json")?)?;
         let clock = ShiftedClock::after(&lab, events.last().context("no events")?.at.0.0 / 1000)?;
         let repository = disks::mount_repository(&lab, &release)?;
-        let cluster = Cluster::resume(lab, WITHOUT_GUESTS, &clock).await?;
+        let mut cluster = Cluster::resume(lab, WITHOUT_GUESTS, &clock).await?;
         for list in LISTS {
             compare_list(&cluster, &release, list)?;
         }
@@ -59,6 +60,18 @@ async fn released_state_loads_and_released_clients_still_work() -> Result<()> {
                 compare_list(&cluster, &release, (file, arguments, &[]))?;
             }
             disks::are_whole(&cluster).await?;
+        }
+        if cluster.status(1).await?.feature_level >= level::THIRD {
+            for vm in ["kept", "moved"] {
+                compare_list(
+                    &cluster,
+                    &release,
+                    (&format!("snapshot-list-{vm}.json"), &["snapshot", "list", vm], &[]),
+                )?;
+            }
+            disks::moved_vm_is_whole(&cluster).await?;
+            disks::incremental_backups_are_whole(&cluster).await?;
+            disks::replica_is_whole(&mut cluster).await?;
         }
     }
     Ok(())
