@@ -3,6 +3,7 @@
 use super::{
     cells::{expect, merged, snapshots, write},
     guest::Guest,
+    moves::move_live,
     support::{ctl, refused, three_with_tiny, tiny, until},
 };
 use anyhow::{Context as _, Result};
@@ -26,7 +27,8 @@ async fn each_snapshot_keeps_its_own_content() -> Result<()> {
     restore_third_with_a_power_cut(&mut cluster, &guest).await?;
     delete_while_it_runs(&cluster, &guest).await?;
     uefi_variables_are_restored(&cluster).await?;
-    copies(&cluster, &guest).await
+    let twin = copies(&cluster, &guest).await?;
+    moves_and_fails_over(&cluster, &twin).await
 }
 
 async fn uefi_variables_are_restored(cluster: &Cluster) -> Result<()> {
@@ -112,11 +114,28 @@ async fn delete_while_it_runs(cluster: &Cluster, guest: &Guest) -> Result<()> {
     Ok(())
 }
 
-async fn copies(cluster: &Cluster, guest: &Guest) -> Result<()> {
+async fn copies(cluster: &Cluster, guest: &Guest) -> Result<Guest> {
     ctl(cluster, 3, &["copy", "web", "twin"])?;
     wait("the temporary snapshot to go", async || snapshots(cluster, guest).ok()?.is_empty().then_some(())).await?;
     ctl(cluster, 3, &["delete", "web", "--now", "--yes"])?;
     ctl(cluster, 3, &["template", "delete", "tiny", "--yes"])?;
     let twin = Guest::of(cluster, &until(&cluster.client(1), "twin", VmState::Running).await?)?;
-    expect(cluster, &twin, "ebcd").await.context("the copy")
+    expect(cluster, &twin, "ebcd").await.context("the copy")?;
+    Ok(twin)
+}
+
+/// The suite `moving` is rarely due, so this is the live move and the failover that every CI runs.
+async fn moves_and_fails_over(cluster: &Cluster, twin: &Guest) -> Result<()> {
+    ctl(cluster, 1, &["snapshot", "create", "twin", "early"])?;
+    let moved = move_live(cluster, twin, 3).await?;
+    write(cluster, &moved, 1, 'f')?;
+    ctl(cluster, 1, &["replicate", "twin", "--to", "n1", "--every", "1h"])?;
+    cluster.host(3).cut_power()?;
+    let is_silent = || ctl(cluster, 1, &["failover", "twin", "--dry-run"]).ok()?.contains("fell silent").then_some(());
+    wait("n3 to be silent", async || is_silent()).await?;
+    ctl(cluster, 1, &["failover", "twin", "--yes"])?;
+    let successor = Guest { owner: 1, ..moved };
+    expect(cluster, &successor, "efcd").await?;
+    assert_eq!(snapshots(cluster, &successor)?, ["early"]);
+    Ok(())
 }
