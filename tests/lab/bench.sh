@@ -15,9 +15,10 @@ tests/lab/install.sh --for bench
 tests/lab/tiny-image.sh > /dev/null
 if [[ " $* " = *" --smoke "* ]]; then
 	programs=$(tests/lab/build.sh)
+	cargo build --quiet --locked --workspace --bin waifud-bench
 else
 	tests/lab/build.sh --panel
-	cargo build --quiet --locked --release --workspace --bins
+	cargo build --quiet --locked --release --workspace --exclude waifud-features --bins
 	programs=${CARGO_TARGET_DIR:-target}/release
 fi
 if [ "$EUID" = 0 ]; then exec "$programs/waifud-bench" "$@"; fi

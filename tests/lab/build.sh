@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
-# build.sh [--panel]: builds the panel and the programs for the tests, and prints the directory of the
-# programs. With --panel, it builds only the panel.
+# build.sh [--panel]: builds the panel, waifud and waifuctl for the tests, and prints the directory of the programs. With --panel,
+# it builds only the panel.
 #
-# It uses the development profile and also builds one test program, so that cargo selects the same crate features as for all
-# tests and compiles nothing twice. With WAIFUD_LAB_BUILT=1 it trusts that this was done, and does not wait for cargo's lock.
+# With WAIFUD_LAB_BUILT=1 it trusts that the programs were built, and does not wait for cargo's lock.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
@@ -21,5 +20,6 @@ if [ ! -e "$panel/dist/index.html" ] || stale "$panel/dist" "$panel/src" "$panel
 fi
 [ "${1:-}" != --panel ] || exit 0
 
-[ -n "${WAIFUD_LAB_BUILT:-}" ] || cargo build --quiet --locked --manifest-path "$root/Cargo.toml" --workspace --bins --test wire
+[ -n "${WAIFUD_LAB_BUILT:-}" ] ||
+	cargo build --quiet --locked --manifest-path "$root/Cargo.toml" --workspace --bin={waifud,waifud-witness,waifuctl}
 realpath "${CARGO_TARGET_DIR:-$root/target}/debug"

@@ -16,16 +16,15 @@ ntfy=2.21.0
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 cd "$here/../.."
 . "$here/cache.sh"
+. "$here/cargo.sh"
 
 lab=contract-$$
 as_root=
 [ "$EUID" = 0 ] || as_root="sudo --preserve-env env PATH=$PATH"
 hosts() { $as_root "$here/hosts.sh" "$1" --name "$lab" "${@:2}"; }
 
-# Runs an ignored test of the API. test.sh may have set a runner with another PATH, for tests that need root.
-with_tools() { # DIRECTORY TEST
-	env -u CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER PATH="$1:$PATH" cargo test --workspace --locked --test api "$2" -- --ignored
-}
+# Runs an ignored test of the API.
+with_tools() { PATH="$1:$PATH" needs_root=no cargo_test --test api "$2" -- --ignored; } # DIRECTORY TEST
 
 # Installs packages of PyPI, unless the directory has this program.
 from_pypi() { # DIRECTORY PROGRAM PACKAGE...
@@ -58,8 +57,7 @@ tools() {
 	[ -x "$conda/bin/ntfy" ] || micromamba create --quiet --yes --prefix "$conda" --channel conda-forge ntfy=$ntfy
 	unpack_prometheus
 	PATH=$python/bin:$conda/bin:$tools/usr/bin:$PATH
-	[ -z "$as_root" ] || export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="sudo --preserve-env env PATH=$PATH"
-	cargo test --workspace --locked --no-fail-fast --test daemons --test guests -- --ignored alerts:: tools::
+	cargo_test --test daemons --test guests -- --ignored alerts:: tools::
 }
 
 # Checks the alert rules and the metrics with promtool.
@@ -70,12 +68,8 @@ alerts() {
 	with_tools "$tools/usr/bin" promtool_accepts_the_metrics
 }
 
-# Runs ignored tests on the host. It builds the whole workspace, because cargo would recompile it with other features for
-# one crate.
-held() {
-	CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="$as_root $here/hosts.sh exec --name $lab n1" \
-		cargo test --workspace --locked "$@" -- --ignored --test-threads=1 --skip volumes::
-}
+# Runs ignored tests on the host.
+held() { within="$here/hosts.sh exec --name $lab n1" cargo_test "$@" -- --ignored --test-threads=1 --skip volumes::; }
 
 libvirt() {
 	trap 'hosts down' EXIT

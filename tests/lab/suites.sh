@@ -16,9 +16,6 @@ hosts=(tests/lab/hosts.sh tests/src/{lab,cluster.rs})
 # These keep all cores busy, so only one of them runs at a time.
 parallel=(sample daemons guests moving ceph incidents)
 
-# With the whole workspace, because cargo would compile the dependencies again with other features for one crate.
-cargo_test() { cargo test --workspace --locked --no-fail-fast "$@"; }
-
 suite unit quick 8
 unit() {
 	local programs

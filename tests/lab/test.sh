@@ -6,10 +6,8 @@
 #   test.sh --due       the slow suites whose inputs have changed since they last passed
 #   test.sh --ci        the lints, all suites that always run, and the slow ones that are due
 #   test.sh --all       the lints and all suites, which takes hours
-#   test.sh -- ARGS     cargo test with these arguments
 #
-# A slow suite that passes is recorded in passed.txt; commit that file. Tests create hosts from namespaces, which needs root. For
-# other users, cargo runs without sudo and only the test programs run with it.
+# A slow suite that passes is recorded in passed.txt; commit that file. only.sh runs one test, or those of one crate.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
@@ -22,6 +20,7 @@ names=()
 declare -A tier minutes inputs hash left_out
 suite() { names+=("$1") && tier[$1]=$2 && minutes[$1]=$3 && inputs[$1]=${*:4}; } # NAME TIER MINUTES INPUT...
 . "$here/cache.sh"
+. "$here/cargo.sh"
 . "$here/suites.sh"
 
 # No suite runs an optimised build, so the end of Cargo.toml, which has its settings, is left out.
@@ -43,7 +42,6 @@ choose() {
 	--due) tiers=slow ;;
 	--ci) tiers='quick always slow' ;;
 	--all) tiers='quick always slow release' ;;
-	--) ;;
 	*) for name; do [ -n "${tier[$name]:-}" ] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" && echo "Suites: ${names[*]}" && exit 2; } >&2; done ;;
 	esac
 	for name in "${names[@]}"; do
@@ -76,7 +74,7 @@ measure() { # FUNCTION
 		cpu=$(awk '$1 == "usage_usec" { print int($2 / 1e6) }' "$group/cpu.stat")
 		find "$group" -depth -type d -delete || true
 	fi
-	! grep -q '^test result:' "$work/$1.log" || grep -q '^test result: .* [1-9][0-9]* passed' "$work/$1.log" || result='FAILED: no test ran'
+	! ran_no_test "$work/$1.log" || result='FAILED: no test ran'
 	flock "$work" sh -c 'echo "=== $1: $2"; cat "$3"' - "$1" "$result" "$work/$1.log"
 	printf '%-16s %7d %7s  %s\n' "$1" $((SECONDS - began)) "$cpu" "$result" >> "$work/table"
 	[ "$result" != ok ] || [ -z "${hash[$1]:-}" ] || record "$1"
@@ -125,16 +123,7 @@ report() {
 mode=${1:-}
 chosen=()
 choose "$@"
-if [ "$EUID" != 0 ]; then
-	sudo --validate
-	export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="sudo --preserve-env env PATH=$PATH"
-fi
-# More threads than CPUs, because most tests wait for guests and hosts.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
-if [ "$mode" = -- ]; then
-	install && tests/lab/build.sh > /dev/null && cargo_test "${@:2}"
-	exit
-fi
+[ "$EUID" = 0 ] || sudo --validate
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

@@ -76,6 +76,7 @@ const GRAPH: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("tests", "waifud-tests", &["waifud-api", "waifud-model"]),
+    ("tests/features", "waifud-features", &["waifuctl", "waifud-model", "waifud-sim"]),
     (
         "tests/sim",
         "waifud-sim",
