@@ -14,6 +14,7 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
 cargo_test() { # ARGUMENT...
 	local runner=${within:-env} selection=(--workspace)
 	[ -z "${crate:-}" ] || selection=(--package "$crate" --package waifud-features)
+	[ -z "${WAIFUD_ATTEMPT:-}" ] || runner+=" $PWD/tests/lab/attempt.sh"
 	[[ $EUID = 0 || ${needs_root:-} = no ]] || runner="sudo --preserve-env env PATH=$PATH $runner"
 	CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER=$runner cargo test "${selection[@]}" --locked --no-fail-fast "$@"
 }

@@ -11,7 +11,7 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 cd "$here/../.."
 as_root=
-[ "$EUID" = 0 ] || as_root=sudo
+[ "$EUID" = 0 ] || as_root='sudo --preserve-env=WAIFUD_ATTEMPT'
 
 [[ ${1:-} = @(files|zfs|ceph|bench|guest) ]] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
 work=$(mktemp -d) && trap 'rm -rf "$work"' EXIT
@@ -33,7 +33,8 @@ cp "$program" "$work/payload/storage"
 if [ "$1" = ceph ]; then
 	# Ceph ends with the namespaces.
 	$as_root unshare --net --pid --fork --kill-child --mount-proc sh -ec "ip link set lo up && $here/ceph.sh $work/ceph 127.0.0.1
-		CEPH_CONF=$work/ceph/ceph.conf WAIFUD_TEST_POOL=rbd:$work/ceph $work/payload/storage tests::suite tests::crashes tests::import::all_formats"
+		CEPH_CONF=$work/ceph/ceph.conf WAIFUD_TEST_POOL=rbd:$work/ceph $here/attempt.sh $work/payload/storage \
+			tests::suite tests::crashes tests::import::all_formats"
 	exit
 fi
 
@@ -55,12 +56,13 @@ for kind in xfs btrfs; do
 	truncate --size=1G "$work/$kind"
 	# The mount and its loop device end with the namespace.
 	$as_root unshare --mount sh -ec "mkfs.$kind -q $work/$kind > /dev/null && mount -o loop $work/$kind $work/mount &&
-		WAIFUD_TEST_POOL=$work/mount $work/payload/storage $files"
+		WAIFUD_TEST_POOL=$work/mount $here/attempt.sh $work/payload/storage $files"
 done
 
 [ "$1" != files ] || exit 0
 echo "pools: zfs"
-cp "$here/zfs/prepare.sh" "$work/payload"
-printf '#!/bin/sh -e\n./prepare.sh\nWAIFUD_TEST_POOL=tank ./storage --color=never %s\n' "$zfs" > "$work/payload/run"
+cp "$here"/{attempt.sh,zfs/prepare.sh} "$work/payload"
+printf '#!/bin/sh -e\n./prepare.sh\nWAIFUD_TEST_POOL=tank WAIFUD_ATTEMPT="%s" ./attempt.sh ./storage --color=never %s\n' \
+	"${WAIFUD_ATTEMPT:-}" "$zfs" > "$work/payload/run"
 chmod 755 "$work/payload/run"
 "$here/machine.sh" zfs "$work/payload"

@@ -1,20 +1,34 @@
 #!/usr/bin/env bash
 # Sourced by test.sh: the table of suites. A line has a suite's name, its tier, the minutes that it takes at most on a new machine
-# with two cores, and its inputs as paths for git. The function below it runs the suite, in the repository's top directory.
+# with two cores, and its inputs (see inputs.sh). The function below it runs the suite, in the repository's top directory.
 #
 #   quick     runs by default, and in CI
 #   always    runs in CI
-#   slow      runs in CI if its inputs, its function, Cargo.toml or these common inputs have changed since it last passed
+#   slow      is due if its inputs or its function have changed since it last passed
 #   release   runs only by name, or with --all
+#
+# The inputs of a slow suite are the files that talk to its outside system, its own tests, and the crates for that system. They are
+# not all that it executes: the suites that always run cover the rest.
 # shellcheck disable=SC2034,SC2154
 set -euo pipefail
 
-common_inputs=(Cargo.lock tests/lab/{build,cache,install}.sh)
-machine=(tests/lab/{machine.sh,machine-image.sh,kernel-options,debian})
-hosts=(tests/lab/hosts.sh tests/src/{lab,cluster.rs})
+volumes=node/storage/src/volumes
+libvirt=node/src/hypervisor/libvirt
+pool_contract=("$volumes"/tests/{crashes,fixture,suite}.rs tests/lab/pools.sh)
 
 # These keep all cores busy, so only one of them runs at a time.
 parallel=(sample daemons guests moving ceph incidents)
+
+# What test.sh does before the suites.
+install() { tests/lab/install.sh --for test; }
+
+# Huge pages save the compiler a few percent of its time.
+build() {
+	tests/lab/build.sh --panel
+	MALLOC_CONF=thp:always cargo build --quiet --locked --workspace --bins --tests
+}
+
+lints() { MALLOC_CONF=thp:always tests/lab/lint.sh; }
 
 suite unit quick 8
 unit() {
@@ -53,83 +67,84 @@ simulation() {
 suite alerts always 1
 alerts() { tests/lab/contract.sh alerts; }
 
-suite moving slow 20 {consensus,consensus/model,ctl,gossip,node,web,web/api}/src node/{backup,mesh,metadata,storage,tasks}/src \
-	node/templates tests/lab/'tiny*' tests/tests/guests/{cells,guest,moves,move_faults,replicas,shell,support}.rs "${hosts[@]}"
+suite moving slow 20 node/src/jobs/migration $libvirt/migration.rs tests/tests/guests/{moves,move_faults,replicas}.rs
 moving() { with_guests "${moving_tests[@]}" --skip datasources::; }
 
-not_ceph=(':!node/storage/src/volumes/rbd*' ':!node/storage/src/volumes/pools/sharing.rs')
-suite zfs slow 35 node/storage/src/volumes "${not_ceph[@]}" tests/lab/{pools.sh,zfs/prepare.sh} "${machine[@]}"
+suite zfs slow 35 $volumes/{'zfs*',pools/covers.rs} $volumes/tests/{moves,replicas,zfs}.rs "${pool_contract[@]}" tests/lab/zfs/prepare.sh
 zfs() { tests/lab/pools.sh zfs --quick; }
 
-suite ceph slow 25 node/storage/src/volumes node/src/{hypervisor,jobs} node/templates web/src/ops/{failover,takeover}.rs \
-	tests/lab/{ceph,pools}.sh 'tests/tests/guests/ceph*'
+suite ceph slow 25 $volumes/{'rbd*',pools/sharing.rs} node/src/jobs/fencing.rs $libvirt/ceph.rs node/templates/disk.xml \
+	"${pool_contract[@]}" tests/lab/ceph.sh 'tests/tests/guests/ceph*'
 ceph() {
 	tests/lab/install.sh --for ceph
 	tests/lab/pools.sh ceph
 	with_guests ceph::
 }
 
-stock_inputs=(node/{Cargo.toml,package,storage/src,templates} node/src/{hypervisor,jobs} "${not_ceph[@]}"
-	tests/lab/{stock,stock.sh} "${machine[@]}")
-suite stock_12 slow 20 "${stock_inputs[@]}"
+suite stock_12 slow 20 'node/package/*.service' node/templates $libvirt/{apparmor,block_jobs}.rs \
+	tests/lab/{stock.sh,stock/{guest.s,run,steps.sh},debian/{from-disk,systemd-init},machine{,-image}.sh}
 stock_12() { tests/lab/stock.sh bookworm short access check; }
 
-suite stock_13 slow 20 "${stock_inputs[@]}"
-stock_13() { tests/lab/stock.sh trixie short failing_merge check; }
-
-device_inputs=(node/{package,templates} node/src/{devices,hypervisor,net/vlans.rs} tests/lab/{devices,probe,probe-image.sh,stock.sh} "${machine[@]}")
-suite devices_12 slow 25 "${device_inputs[@]}"
+suite devices_12 slow 25 node/src/{devices,hypervisor/xml/host_devices.rs,net/vlans.rs} node/templates/devices.xml tests/lab/devices
 devices_12() { tests/lab/stock.sh bookworm-devices; }
 
-suite definitions slow 12 node/src/hypervisor/xml/goldens tests/lab/definitions.sh "${machine[@]}"
+suite definitions slow 12 node/src/hypervisor/xml/goldens tests/lab/definitions.sh
 definitions() { tests/lab/definitions.sh; }
 
-suite windows slow 20 node/src/{hypervisor,jobs/firmware.rs} node/templates web/src/ops/{import_firmware,windows}.rs \
-	tests/lab/{probe,probe-image.sh} 'tests/tests/guests/windows*'
+suite windows slow 20 'node/src/jobs/firmware*' tests/lab/{probe,probe-image.sh} tests/tests/guests/windows.rs
 windows() { cargo_test --test guests windows::; }
 
-suite libvirt slow 15 node/src/{hypervisor,net,reconcile} node/{storage/src,templates,tests} "${not_ceph[@]}" \
-	tests/lab/{contract.sh,hosts.sh,'tiny*'}
+suite libvirt slow 15 $libvirt node/src/net/{calls.rs,filter.rs,libvirt.rs,libvirt/tests.rs} 'node/src/reconcile/tests/real*' node/tests \
+	tests/lab/contract.sh crate:virt
 libvirt() { tests/lab/contract.sh libvirt; }
 
-suite pools slow 5 node/storage/src/volumes "${not_ceph[@]}" tests/lab/pools.sh
+suite pools slow 5 $volumes/'dir*' $volumes/tests/{moves,replicas,trees}.rs "${pool_contract[@]}"
 pools() { tests/lab/pools.sh files; }
 
-suite upgrade slow 30 consensus/{model/src,src} gossip/src node/{backup,storage}/src "${not_ceph[@]}" node/src/backups tests/released \
-	tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases}.rs
-upgrade() { tests/lab/upgrade.sh; }
+# Its outside system is the last release, which reads our tables, messages and files.
+suite upgrade slow 30 'consensus/src/*/schema*' consensus/src/raft/{stored,types,wire}.rs gossip/src/{'*/wire.rs',peers/protocol.rs} \
+	'node/storage/src/*/wire.rs' $volumes/{dir/tree,shipment,snapshot}.rs node/src/{backups/catalog,jobs/migration/link}.rs \
+	tests/released tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases}.rs \
+	crate:{chitchat,openraft,postcard,rmp-serde,rustic_core}
+upgrade() { tests/lab/upgrade.sh 79fd8a8; }
 
-suite debian slow 15 node/{cloudinit,metadata}/src node/templates node/src/{hypervisor,jobs/freeze.rs,net,reconcile/domain_spec.rs} \
-	tests/lab/{debian,debian-image.sh,kernel-options} 'tests/tests/guests/datasources*'
+suite debian slow 15 node/cloudinit/src/{'documents*',{ec2,nocloud,openstack,phone_home,seed}.rs} node/metadata/src/serve \
+	node/src/{hypervisor/agent,jobs/freeze.rs} tests/lab/{debian,debian-image.sh} 'tests/tests/guests/datasources*'
 debian() { cargo_test --test guests datasources::; }
 
-suite browser slow 15 web/{api/src,panel,src} tests/tests/guests/panel.rs
+suite browser slow 15 web/panel/{build.mjs,package-lock.json,src,test/browser} ':!*.d.ts' tests/tests/guests/panel.rs
 browser() { cargo_test --test guests panel::; }
 
-suite openapi slow 10 web/{api/src,src} web/tests/api/{generated_client.py,openapi.rs} tests/lab/{contract.sh,'schemathesis.*'} \
-	tests/tests/daemons/openapi.rs
+suite openapi slow 10 node/docs/api-reference.md web/tests/api/{generated_client.py,openapi.rs} 'tests/lab/schemathesis.*' \
+	tests/lab/contract.sh tests/tests/daemons/openapi.rs crate:utoipa
 openapi() {
 	tests/lab/contract.sh openapi
 	cargo_test --test daemons openapi::
 }
 
-suite tools slow 12 ctl/{ansible,src/commands/inventory.rs} node/src/notify node/backup/src/notify.rs web/src/{ops/alerts,routes/discovery.rs} \
-	tests/lab/contract.sh tests/tests/{daemons/alerts,guests/tools}.rs
+suite tools slow 12 ctl/{ansible,src/commands/inventory.rs} node/backup/src/notify.rs \
+	tests/lab/contract.sh tests/tests/{daemons/alerts,guests/tools}.rs crate:lettre
 tools() { tests/lab/contract.sh tools; }
 
-suite packages slow 10 {ctl,node}/Cargo.toml node/{package,docs/waifud.example.toml} node/src/{cli,cluster,daemon,guests,host,listeners} 'tests/lab/package*'
+suite packages slow 10 node/package ':!node/package/monitoring' {ctl,node}/Cargo.toml 'tests/lab/package*'
 packages() { tests/lab/package-test.sh; }
 
-suite bench slow 10 tests/lab/bench.sh tests/sim/src/{bench,bin/waifud-bench.rs} "${hosts[@]}"
+suite older_upgrades release 40
+older_upgrades() { tests/lab/upgrade.sh 415722a 2d2a137; }
+
+suite stock_13 release 20
+stock_13() { tests/lab/stock.sh trixie short failing_merge check; }
+
+suite bench release 10
 bench() { tests/lab/bench.sh --smoke; }
 
-suite boringtun slow 5 node/mesh
+suite boringtun release 5
 boringtun() {
 	cargo install --quiet --debug --root "$tools" boringtun-cli@0.7.1
 	PATH=$tools/bin:$PATH cargo_test --test mesh boringtun_cli -- --ignored
 }
 
-suite rustdoc slow 5 '*.rs'
+suite rustdoc release 5
 rustdoc() { RUSTDOCFLAGS='-D warnings' cargo doc --workspace --locked --no-deps --quiet; }
 
 suite whole_stock_12 release 90
