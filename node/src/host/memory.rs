@@ -1,4 +1,7 @@
 //! Keeps the daemon's memory small. glibc would keep what a burst of work has used, in eight heaps for each core.
+//!
+//! What stays after a burst are small blocks that quinn, tracing and glibc keep for reuse, scattered over many pages. Neither a
+//! single heap nor jemalloc frees those.
 
 #![allow(unsafe_code, reason = "the allocator is a C library")]
 

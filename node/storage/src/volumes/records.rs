@@ -1,5 +1,6 @@
 //! What a node notes about its disks outside their pools. So it can tell a missing disk from one that never existed, even if
-//! the pool is not mounted and libvirt has lost its definitions.
+//! the pool is not mounted and libvirt has lost its definitions. That needs a sync of each disk before its note, although syncs are
+//! most of what a new VM costs.
 //!
 //! ```text
 //!   <disk>                 the disk was created and not deleted; contains its pool, or nothing for the default one
