@@ -53,8 +53,11 @@ code() { # SOURCE PATH...
 		if ($file =~ /\.rs$/) {
 			# With rustfmt, an item ends at the depth at which it began.
 			$until //= qr/^$1(\S.*)?[;},]$/ if /^( *)#\[cfg\(test\)]$/;
+			# Texts in tests may have any depth, but clippy allows no item after this module.
+			$until = qr/(*FAIL)/ if $until && /^mod tests \{/;
 		} elsif ($file =~ /\.(m?js|ts|css)$/) {
-			$until //= qr~\*/~ if m~^\s*/\*(?!.*\*/\s*\S)~;
+			s~(^|\s)/\*.*?\*/|/\*\* .*?\*/~~g unless $until;
+			$until //= qr~\*/~ if m~^\s*/\*~;
 		} elsif ($file =~ /\.(html|xml)$/) {
 			$until //= qr/-->|#}/ if /^\s*(<!--|\{#)(?!.*(-->|#})\s*\S)/;
 		} elsif ($file =~ /\.sql$/) {
