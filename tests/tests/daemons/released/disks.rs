@@ -48,10 +48,16 @@ pub(super) async fn are_whole(cluster: &Cluster) -> Result<()> {
         ctl(cluster, "backup create full")?;
     }
     ctl(cluster, "backup verify full")?;
-    shows(cluster, "disk list --unclaimed -o json", "[]").await
+    let only_moved = |names: &String| names.lines().all(|name| name.starts_with("moved.moved-"));
+    wait("no unclaimed disk but the copy that a move has left", async || {
+        ctl(cluster, "disk list --unclaimed -o name").ok().filter(only_moved)
+    })
+    .await
+    .map(drop)
 }
 
 pub(super) async fn moved_vm_is_whole(cluster: &Cluster) -> Result<()> {
+    shows(cluster, "disk list --unclaimed -o name", "moved.moved-").await?;
     copy_holds(cluster, "moved", &[32]).await?;
     copy_holds(cluster, "moved@before", &[31]).await
 }
@@ -85,7 +91,12 @@ pub(super) async fn replica_is_whole(cluster: &mut Cluster) -> Result<()> {
     cluster.start_daemon(1)?;
     let client = cluster.client(1);
     let kept = "kept".parse()?;
-    wait("n1 to know of it", async || (client.vm(&kept).await.ok()?.value.node.as_str() == "n3").then_some(())).await?;
+    wait("n1 to see the VM on n3", async || {
+        let vm = client.vm(&kept).await.ok()?.value;
+        let has_arrived = vm.node.as_str() == "n3" && vm.status.silent.is_none() && !vm.status.pending;
+        (has_arrived && client.cluster().await.ok()?.value.quorum).then_some(())
+    })
+    .await?;
     copy_holds(cluster, "kept", &[24]).await?;
     copy_holds(cluster, "kept@early", &[21]).await
 }

@@ -87,6 +87,10 @@ fn compare_list(
     let mut released: Vec<Value> = serde_json::from_str(&text(release, &format!("state/{file}"))?)?;
     // The VM that was being deleted no longer exists.
     released.retain(|object| object["phase"] != "deleting");
+    if file.starts_with("snapshot-list") {
+        // The size of a snapshot is that of its files' blocks, which an archive does not keep.
+        released.iter_mut().filter_map(Value::as_object_mut).for_each(|snapshot| drop(snapshot.remove("size")));
+    }
     let released = Value::Array(released);
     same(&released, &today, observed).with_context(|| file.to_owned())
 }
