@@ -35,9 +35,21 @@ const TRIES: u32 = 3;
 
 #[derive(Debug, Default)]
 struct Tries {
+    /// The time of the last try, and its move if one began.
     last: Option<(Instant, Option<TaskId>)>,
     failures: u32,
     blocked_since: Option<Instant>,
+}
+
+impl Tries {
+    /// Without a pause after a failed move, a fault of two seconds would use up all tries, and might restart the guest.
+    fn must_wait(&self, stay: Option<&Stay>, now: Instant) -> bool {
+        let is_pausing = self.last.is_some_and(|(at, task)| {
+            let will_repeat_move = task.is_some() && self.failures + 1 < TRIES;
+            (stay.is_some() || will_repeat_move) && now < at + AGAIN
+        });
+        is_pausing || stay.is_some_and(|stay| stay.is_final)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -112,12 +124,7 @@ impl Driver {
     /// Returns whether its move has begun.
     async fn try_to_move(&mut self, app: &App, vm: &Vm, mut query: MigrateQuery) -> Result<bool, Failure> {
         let tries = self.tries.entry(vm.id).or_default();
-        if vm
-            .moves
-            .stays
-            .as_ref()
-            .is_some_and(|stay| stay.is_final || tries.last.is_some_and(|(at, _)| at.elapsed() < AGAIN))
-        {
+        if tries.must_wait(vm.moves.stays.as_ref(), Instant::now()) {
             return Ok(false);
         }
         let failed = tries.last.replace((Instant::now(), None)).and_then(|(_, task)| task);
@@ -180,4 +187,19 @@ pub(super) fn finding(vm: &Vm, here: &NodeName, is_evacuated: bool) -> Option<Fi
         "it stays on this node",
         format!("remove the cause, then: waifuctl node {again}"),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_move_is_repeated_only_after_a_pause() {
+        let began = Instant::now();
+        let mut tries = Tries { last: Some((began, Some(TaskId::from_random(1)))), ..Tries::default() };
+        assert!(tries.must_wait(None, began + PACE));
+        assert!(!tries.must_wait(None, began + AGAIN));
+        tries.failures = TRIES - 1;
+        assert!(!tries.must_wait(None, began + PACE), "the last failure is reported at once");
+    }
 }
