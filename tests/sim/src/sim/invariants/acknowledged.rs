@@ -61,7 +61,7 @@ fn deletes(replica: &Replica, oracle: &Oracle) -> Option<String> {
     })
 }
 
-/// Every change creates a generation, except deletions and power commands that change nothing.
+/// Every change creates a generation, except deletions, power commands that change nothing, and the end of a boot from the CD.
 fn changes(replica: &Replica, oracle: &Oracle) -> Option<String> {
     oracle.changes.iter().filter(|(_, (index, _))| *index <= replica.index).find_map(|(vm, (index, acked))| {
         // `creates` checks whether the VM exists.
@@ -69,6 +69,7 @@ fn changes(replica: &Replica, oracle: &Oracle) -> Option<String> {
         let lost = record.generation < acked.generation;
         let mut undeleted = Vm { name: record.last_name().clone(), phase: acked.phase, ..record.clone() };
         undeleted.history.deletion = None;
+        undeleted.cd_boot = undeleted.cd_boot.or(acked.cd_boot);
         let same = Vm { power_at: acked.power_at, ..undeleted } == *acked;
         let changed = record.generation == acked.generation && !same;
         (lost || changed).then(|| format!("at {index} VM {vm} became {acked:?}, but now it is {record:?}"))
