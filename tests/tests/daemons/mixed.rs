@@ -76,8 +76,8 @@ async fn witness_joins_only_a_release_that_knows_witnesses() -> Result<()> {
     let cluster = Cluster::start_released(Lab::plain(1)?, WITHOUT_GUESTS).await?;
     let release_has_witnesses = cluster.status(1).await?.feature_level >= level::THIRD;
     let token = String::from_utf8(cluster.waifuctl(1, &["cluster", "token", "create"])?.stdout)?;
-    let join =
-        ["join", "--witness", "--name", "w", "--data-dir", "/var/lib/waifud/w", "--listen", "[::]:7444", token.trim()];
+    let join = "join --witness --name w --data-dir /var/lib/waifud/w --listen [::]:7444 --advertise 192.0.2.1:7444";
+    let join = join.split(' ').chain([token.trim()]);
     let joined = cluster.host(1).exec(program("waifud-witness")?, join);
     if release_has_witnesses {
         return joined.map(drop);
