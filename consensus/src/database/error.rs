@@ -19,6 +19,8 @@ pub(crate) enum DatabaseError {
     /// The file holds data that was never written there.
     #[error("the data on disk is damaged: {0}")]
     Corrupt(String),
+    #[error("a newer waifud wrote it, at feature level {0}")]
+    Newer(u32),
     #[error("the entry at index {index} cannot be applied")]
     Apply { index: u64, source: Box<dyn Error + Send + Sync> },
     #[error("the {name} database takes no more work: {why}")]
@@ -39,7 +41,7 @@ impl DatabaseError {
                 source.sqlite_error_code(),
                 Some(ErrorCode::DiskFull | ErrorCode::SystemIoFailure | ErrorCode::CannotOpen | ErrorCode::ReadOnly)
             ),
-            Self::Corrupt(_) | Self::Apply { .. } | Self::Stopped { .. } => false,
+            Self::Corrupt(_) | Self::Newer(_) | Self::Apply { .. } | Self::Stopped { .. } => false,
         }
     }
 

@@ -14,7 +14,9 @@ pub enum StartError {
     Dir(#[source] io::Error),
     #[error("the directory is locked")]
     Locked(#[source] LockError),
-    /// A database is damaged, was written by another build, or cannot be read.
+    #[error("the cluster's state is at feature level {0}, which this version does not know: install the newer waifud")]
+    Newer(u32),
+    /// A database is damaged, or cannot be read.
     #[error("the databases cannot be opened")]
     Storage(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The log begins after the end of the state, and no snapshot covers the gap: files were removed or restored by
@@ -34,7 +36,10 @@ pub enum StartError {
 
 impl From<DatabaseError> for StartError {
     fn from(error: DatabaseError) -> Self {
-        Self::Storage(error.into())
+        match error {
+            DatabaseError::Newer(level) => Self::Newer(level),
+            other => Self::Storage(other.into()),
+        }
     }
 }
 

@@ -87,7 +87,10 @@ struct Shared {
 impl AppliedState {
     pub(crate) fn open(dir: &Path, storage: Storage, halted: Halted) -> Result<Self, DatabaseError> {
         let path = dir.join("state.db");
-        let db = state::open(&path).map_err(|error| DatabaseError::Corrupt(chain(&error)))?;
+        let db = state::open(&path).map_err(|error| match error {
+            state::OpenError::Newer { found, .. } => DatabaseError::Newer(found),
+            state::OpenError::Sqlite(_) => DatabaseError::Corrupt(chain(&error)),
+        })?;
         if storage == (Storage::Inline { durable: false }) {
             db.pragma_update(None, "synchronous", "OFF").map_err(DatabaseError::sqlite("prepare the state"))?;
         }

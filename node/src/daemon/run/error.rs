@@ -69,7 +69,10 @@ pub enum RunError {
     #[error("gossip could not start")]
     Gossip(#[from] GossipError),
     #[error("the replicated state cannot be opened. If its files are damaged: {MEND}. The cause")]
-    Consensus(#[from] StartError),
+    Consensus(#[source] StartError),
+    /// The state is intact, so the remedy for damage would do harm.
+    #[error(transparent)]
+    Downgraded(StartError),
     #[error("the replicated state cannot be read. If its files are damaged: {MEND}. The cause")]
     State(#[from] waifud_consensus::ReadError),
     #[error("the image store cannot be opened")]
@@ -84,10 +87,34 @@ pub enum RunError {
     GuestServices(#[from] GuestServicesError),
 }
 
+impl From<StartError> for RunError {
+    fn from(error: StartError) -> Self {
+        if matches!(error, StartError::Newer(_)) { Self::Downgraded(error) } else { Self::Consensus(error) }
+    }
+}
+
 impl RunError {
     /// True if a restart would not help, because a person has to act first.
     #[must_use]
     pub const fn is_lasting(&self) -> bool {
         matches!(self, Self::NoMember(_) | Self::Removed(_) | Self::NoIdentity(_) | Self::NoState(_) | Self::NoWitness)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use waifud_common::causes::chain;
+    use waifud_consensus::{recover::Files, state};
+
+    #[tokio::test]
+    async fn state_of_a_newer_version_is_not_called_damaged() {
+        let dir = tempfile::tempdir().unwrap();
+        state::open(&dir.path().join("state.db")).unwrap().pragma_update(None, "user_version", 99).unwrap();
+        let error = Files::claim(dir.path()).unwrap().inspect().await.unwrap_err();
+        assert_eq!(
+            chain(&RunError::from(error)),
+            "the cluster's state is at feature level 99, which this version does not know: install the newer waifud"
+        );
     }
 }
