@@ -143,12 +143,15 @@ async fn upgrade(context: &Context, dry_run: bool) -> Result<(), Failure> {
     if !trial.waits_for.is_empty() {
         return Err(Failure::ended(
             Exit::Conflict,
-            "these nodes do not support it".to_owned(),
+            format!("these nodes do not support feature level {}", trial.feature_level + 1),
             "upgrade waifud on these nodes first",
         ));
     }
     let state = if is_ready { "ready for" } else { "at" };
     context.hint(&format!("the cluster is {state} feature level {}", trial.newest));
+    if !is_ready {
+        context.hint("the node that answered knows no higher level; during an upgrade, ask one with the new version");
+    }
     Ok(())
 }
 

@@ -48,6 +48,7 @@ pub(crate) fn status(cluster: &ClusterStatus, problems: &[String], style: &Style
         .with_some("ca", Some(&cluster.ca).filter(|ca| !ca.0.is_empty()))
         .with("state", format!("{} at {}", style.digest(cluster.state.digest), cluster.state.index))
         .with("answered by", &cluster.answered_by)
+        .with("features", format!("level {}", cluster.feature_level))
         .render();
     let members: Vec<_> = cluster.members.iter().map(MemberRow).collect();
     let _ = write!(page, "\n{}", aligned_text(&members, style));
@@ -96,6 +97,7 @@ mod tests {
             addresses    10.77.0.0/16
             state        9f3c21ab01cd at 812
             answered by  n2
+            features     level 1
 
             NODE  STATUS            ROLE     APPLIED  VERSION
             n1    silent for 12min  voter          -  -

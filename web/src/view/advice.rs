@@ -62,14 +62,15 @@ pub(super) fn advice(
     }
     found.extend(nodes.iter().filter_map(|node| {
         let why = observed.alive(node.id)?.halted.as_ref()?;
+        let remedy = match observed.needed_version(status.node, node.id, level) {
+            Some(needed) => install(needed, node),
+            None => format!("{MAKE_ROOM} on {}: systemctl restart waifud. If it stops again: {REJOIN}", node.name),
+        };
         Some(Advice {
             silent_node: None,
             code: "node_halted".to_owned(),
             message: format!("node {} has stopped taking part; its VMs keep running: {why}", node.name),
-            remedy: Some(format!(
-                "{MAKE_ROOM} on {}: systemctl restart waifud. If it stops again: {REJOIN}",
-                node.name
-            )),
+            remedy: Some(remedy),
         })
     }));
     found.extend(nodes.iter().filter_map(|node| {
@@ -192,7 +193,11 @@ fn node_silent(node: &Node, seen: Option<&NodeSeen>, (vms, has_replicas): (u32, 
     }
 }
 
-fn outdated(Node { name, .. }: &Node, seen: &NodeSeen, needed: &str) -> Advice {
+fn install(version: &str, node: &Node) -> String {
+    format!("install waifud {version} on {}", node.name)
+}
+
+fn outdated(node @ Node { name, .. }: &Node, seen: &NodeSeen, needed: &str) -> Advice {
     let version = seen.version.as_deref().unwrap_or("an older version");
     Advice {
         silent_node: None,
@@ -201,7 +206,7 @@ fn outdated(Node { name, .. }: &Node, seen: &NodeSeen, needed: &str) -> Advice {
             "node {name} runs waifud {version}, which does not know what the cluster uses since its upgrade: it takes no part in \
              changes and shows old data; its VMs run on"
         ),
-        remedy: Some(format!("install waifud {needed} on {name}")),
+        remedy: Some(install(needed, node)),
     }
 }
 

@@ -224,6 +224,11 @@ async fn cluster_is_upgraded_once_all_nodes_know_the_next_level() {
     assert_eq!(node.get("/api/v1/nodes/n3").await.json()["needs_version"], "0.4.0");
     assert_eq!(node.get("/api/v1/nodes/n2").await.json()["needs_version"], Value::Null);
     expect![[r#"[{"code":"node_outdated","message":"node n3 runs waifud 0.1.0, which does not know what the cluster uses since its upgrade: it takes no part in changes and shows old data; its VMs run on","remedy":"install waifud 0.4.0 on n3"}]"#]].assert_eq(&node.get("/api/v1/cluster").await.json()["advice"].to_string());
+    node.observe(|observed| {
+        Arc::make_mut(observed.nodes.get_mut(&node_id(3)).unwrap()).halted = Some("too old".into())
+    });
+    let halted = &node.get("/api/v1/cluster").await.json()["advice"][0];
+    assert_eq!([&halted["code"], &halted["remedy"]], ["node_halted", "install waifud 0.4.0 on n3"]);
 }
 
 #[tokio::test]
