@@ -40,7 +40,7 @@ check_inputs() { # SUITE
 # The options undo what a user may have configured.
 search() { git grep --no-color --no-line-number --no-column --basic-regexp --text "$@"; }
 
-versions() { search -h -A1 -e "^name = \"$1\"$" "$2" -- Cargo.lock; } # CRATE SOURCE
+versions() { search -h -A1 -e "^name = \"$1\"" "$2" -- Cargo.lock | tr -d '\r'; } # CRATE SOURCE
 
 # Prints the lines of files that a program would notice. While $until is set, lines are skipped up to one that matches it.
 code() { # SOURCE PATH...
@@ -53,6 +53,7 @@ code() { # SOURCE PATH...
 		if ($file =~ /\.rs$/) {
 			# With rustfmt, an item ends at the depth at which it began.
 			$until //= qr/^$1(\S.*)?[;},]$/ if /^( *)#\[cfg\(test\)]$/;
+			$until //= qr~\*/~ if m~^\s*/\*(?!.*\*/\s*\S)~;
 			# Texts in tests may have any depth, but clippy allows no item after this module.
 			$until = qr/(*FAIL)/ if $until && /^mod tests \{/;
 		} elsif ($file =~ /\.(m?js|ts|css)$/) {
@@ -73,9 +74,9 @@ code() { # SOURCE PATH...
 
 # Prints for each commit the minutes and the names of the suites that it makes due, by today's table.
 made_due() { # COMMIT...
-	local commit name due sum
-	for commit; do
-		commit=$(git rev-parse --short --verify --quiet "$commit^{commit}" || { echo "test: $commit is no commit" >&2 && exit 2; })
+	local commits commit name due sum
+	commits=$(git rev-list --no-walk=unsorted --abbrev-commit --min-parents=1 --end-of-options "$@" --) || exit 2
+	for commit in $commits; do
 		due='' sum=0
 		for name in "${names[@]}"; do
 			[[ ${tier[$name]} = slow && $(hash_of "$name" "$commit") != "$(hash_of "$name" "$commit^")" ]] || continue

@@ -10,6 +10,7 @@
 set -euo pipefail
 
 [[ ${1:--} != -* ]] || { sed -n '2,/^set -/s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2 && exit 2; }
+[ ! -e "$1/Cargo.toml" ] || set -- "$(realpath "$1")" "${@:2}"
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . tests/lab/cargo.sh
 
@@ -41,4 +42,4 @@ else
 	git ls-files '*/Cargo.toml' | xargs dirname | xargs >&2
 	exit 2
 fi | tee "$log"
-! ran_no_test "$log" || { echo 'only: no test ran. An ignored test needs its suite: see tests/lab/suites.sh' >&2 && exit 1; }
+! ran_no_test "$log" || { echo 'only: no test has this name, or it is ignored and needs its suite in tests/lab/suites.sh' >&2 && exit 1; }

@@ -7,7 +7,7 @@
 #   test.sh --ci                the lints, all suites that always run, and the due ones that fit into an hour
 #   test.sh --all               the lints and all suites, which takes hours
 #   test.sh --owed              only lists the suites that are due
-#   test.sh --cost COMMIT...    only lists those that each commit makes due
+#   test.sh --cost COMMIT...    only lists those that each commit makes due; ranges work too
 #
 # A slow or release suite that passes is recorded in passed.txt; commit that file. only.sh runs one test, or those of one crate.
 set -euo pipefail
@@ -27,7 +27,11 @@ suite() { names+=("$1") && tier[$1]=$2 && minutes[$1]=$3 && inputs[$1]=${*:4}; }
 . "$here/inputs.sh"
 . "$here/suites.sh"
 
-usage() { sed -n '2,/^set -/s/^# \{0,1\}//p' "$here/test.sh" && echo "Suites: ${names[*]}" && exit 2; } >&2
+usage() { # ARGUMENT
+	sed -n '2,/^set -/s/^# \{0,1\}//p' "$here/test.sh" && echo "Suites: ${names[*]}"
+	[[ $1 = @(-h|--help) ]] || echo "test: $1 is not understood here"
+	exit 2
+} >&2
 
 # What passed.txt has of a suite: the hash of a slow one, and the commit for a release suite, unless files differ from it.
 version_of() { # SUITE
@@ -45,9 +49,9 @@ choose() {
 	--due | --owed) tiers=slow ;;
 	--ci) tiers='quick always slow' ;;
 	--all) tiers='quick always slow release' ;;
-	*) for name; do [ -n "${tier[$name]:-}" ] || usage; done ;;
+	*) for name; do [ -n "${tier[$name]:-}" ] || usage "$name"; done ;;
 	esac
-	[[ -z $tiers || $# -le 1 ]] || usage
+	[[ -z $tiers || $# -le 1 ]] || usage "$2"
 	for name in "${names[@]}"; do
 		if [[ " $tiers " != *" ${tier[$name]} "* && " $* " != *" $name "* ]]; then
 			left_out[$name]="tier ${tier[$name]}, up to ${minutes[$name]} min"
@@ -55,7 +59,7 @@ choose() {
 		fi
 		[ "${tier[$name]}" != slow ] || check_inputs "$name"
 		version[$name]=$(version_of "$name")
-		if [[ ${1:-} = --@(due|owed|ci) ]] && grep -qx "$name ${version[$name]}" $passed; then
+		if [[ ${1:-} = --@(due|owed|ci) ]] && grep -qsx "$name ${version[$name]}[[:space:]]*" $passed; then
 			left_out[$name]="its inputs are those with which it last passed"
 		else
 			chosen+=("$name")

@@ -55,7 +55,7 @@ impl Checkout {
 
     /// The suites that a script makes due.
     fn due_after(&self, edit: &str) -> Result<String> {
-        let line = self.run(&format!("set -e; {edit}; {COMMIT}; tests/lab/test.sh --cost HEAD"))?;
+        let line = self.run(&format!("set -e; {edit}; {COMMIT}; tests/lab/test.sh --cost HEAD^..HEAD"))?;
         Ok(line.split_once(" min").context(line.clone())?.1.trim().to_owned())
     }
 
@@ -90,10 +90,13 @@ fn messages_comments_fakes_and_unit_tests_make_nothing_due() -> Result<()> {
         all 's/"/"x/' web/src '*/fake*' '*/simulation.rs' '*/agent/tests.rs'
         all 's,^ *//.*,&x\n// x,; s,^use .*;$,& // x,' '*.rs' '*.js'
         all 's,^ */\*\*,&x,' '*.js'
+        all '1i/* x\n */' '*.rs'
+        echo x | tee node/src/jobs/migration/{.source.rs.swp,source.rs.orig} > /dev/null
         all 's/^\s*# /&x/' '*.sh' '*.service' '*.toml'
         all '/^mod tests {/,/^}/s/assert/x/' '*.rs'
         all 's/^\[dependencies]/&\nx = "1"/' node/Cargo.toml
-        all '/^name = "hex"$/{n;s/"$/.1"/}' Cargo.lock"#;
+        all '/^name = "hex"$/{n;s/"$/.1"/}' Cargo.lock
+        all 's/$/\r/' Cargo.lock"#;
     assert_eq!(Checkout::of(".")?.due_after(edits)?, "");
     Ok(())
 }
