@@ -136,7 +136,14 @@ async fn everything(context: &Context, global: &Global, phase: &Phase) -> Result
         if let (Ok(report), false) = (&report, std::mem::replace(&mut compared, true)) {
             rows.push(own_clock(before.0.0, report.at.0.0, now().0.0, name));
         }
-        rows.extend(of_node(name, report)?);
+        match report {
+            // A node that has joined with too old a version never gets its own record.
+            Err(ClientError::Problem(problem)) if problem.exit() == Exit::NotFound => {
+                let finding = Finding::unknown(Check::Other, "it does not find itself in the cluster's state");
+                rows.push(DoctorRow { check: "node".to_owned(), ..DoctorRow::of(name.as_str(), finding) });
+            }
+            report => rows.extend(of_node(name, report)?),
+        }
         rows.extend(problems.extract_if(.., |row| row.subject == name.as_str()));
     }
     rows.extend(problems);

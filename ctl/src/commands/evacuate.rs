@@ -49,9 +49,17 @@ async fn plan(
     is_due: impl Fn(&Vm) -> bool,
     query: &MigrateQuery,
 ) -> Result<(usize, bool), Failure> {
-    context.value(context.client.node(node).await?);
+    let needed = context.value(context.client.node(node).await?).needs_version;
     let mut vms = context.value(context.client.vms(&Filter::default()).await?);
     vms.retain(|vm| vm.phase == Phase::Live && is_due(vm));
+    if let Some(version) = needed.filter(|_| !vms.is_empty()) {
+        let message = format!("{node} cannot move its VMs: its waifud is too old for the cluster's feature level");
+        return Err(Failure::ended(
+            Exit::Failed,
+            message,
+            format!("install waifud {version} on {node}; its VMs keep running"),
+        ));
+    }
     let (mut plans, mut can_all) = (Vec::new(), true);
     for vm in &vms {
         if let Some(migration) = &vm.status.migration {

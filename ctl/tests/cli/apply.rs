@@ -252,7 +252,7 @@ async fn templates_are_added_first() {
     assert_eq!((again.code, again.err.lines().last().unwrap()), (0, "2 unchanged"));
 }
 
-fn node(name: &str, labels: &Value) -> Value {
+pub(crate) fn node(name: &str, labels: &Value) -> Value {
     let some = json!({ "cpus": 4, "memory": 1 << 30, "disk": 1 << 30 });
     json!({
         "name": name, "id": "0000000000000001", "address": "192.0.2.11:7443", "alive": true, "since": null, "cordoned": false,

@@ -396,7 +396,7 @@ async fn doctor_reports_problems() {
         "GET /api/v1/cluster" => ok(json!({
             "id": "01010101-0101-4101-8101-010101010101", "cidr": "10.77.0.0/16", "answered_by": "n1", "quorum": true,
             "leader": "n1", "term": 3, "vms": 0, "feature_level": 1,
-            "members": [node("n1", true, "0.1.0"), node("n2", true, "0.2.0"), node("n3", false, "0.1.0")],
+            "members": [node("n1", true, "0.1.0"), node("n2", true, "0.2.0"), node("n3", false, "0.1.0"), node("n4", true, "0.1.0")],
             "state": { "index": 812, "digest": "9".repeat(64) },
             "advice": [{ "code": "node_silent", "message": "n3 is silent", "remedy": "start it" }]
         })),
@@ -409,6 +409,7 @@ async fn doctor_reports_problems() {
             ]
         })),
         "GET /api/v1/nodes/n2/doctor" => refuse(ProblemCode::NodeUnreachable),
+        "GET /api/v1/nodes/n4/doctor" => refuse(ProblemCode::NoSuchNode),
         _ => refuse(ProblemCode::NoSuchEndpoint),
     });
     let all = fake.run(&["doctor", "--columns", "subject,check,verdict,seen"]).await;
@@ -423,7 +424,8 @@ async fn doctor_reports_problems() {
         cluster|node_silent|wrong|n3 is silent
         n1|disk|wrong|0 B of 100 GiB free
         n1|libvirt|well|answers; 2 domains of this cluster
-        n2|node|wrong|because"#]]
+        n2|node|wrong|because
+        n4|node|unknown|it does not find itself in the cluster's state"#]]
     .assert_eq(&[&shown[..4], &shown[5..]].concat().join("\n"));
     assert_eq!(all.err, "3 problems found, 2 warnings\n");
     let one = fake.run(&["doctor", "--node", "n1", "verdict=well", "-o", "json"]).await;

@@ -146,3 +146,15 @@ async fn dry_run_keeps_tokens() {
     }
     assert!(fake.asked().iter().all(|line| line.starts_with("GET ")));
 }
+
+#[tokio::test]
+async fn outdated_node_is_not_evacuated() {
+    let guest = vm("web", "running");
+    let owner = guest["node"].as_str().unwrap().to_owned();
+    let mut node = crate::apply::node(&owner, &json!({}));
+    node["needs_version"] = json!("0.4.0");
+    let fake = Fake::serve(move |line, _| ok(if line.contains("/nodes/") { node.clone() } else { json!([guest]) }));
+    let refused = fake.run(&["node", "evacuate", &owner, "--yes"]).await;
+    assert_eq!(refused.code, 1);
+    assert!(refused.err.contains("install waifud 0.4.0"), "{}", refused.err);
+}
