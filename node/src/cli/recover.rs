@@ -36,6 +36,9 @@ pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(),
     let node = Stopped::member(config).await?;
     let own = node.name();
     let copy = node.replica.copy.as_ref().map_err(|why| {
+        if node.replica.is_newer {
+            return why.clone();
+        }
         format!(
             "{own} cannot take over, because its copy of the cluster's state cannot be used: {why}. Take over on another \
              node, then here: {REJOIN}. If no node has a copy: waifud restore FILE; or move the newest raft.before-N in {} \
@@ -101,6 +104,12 @@ pub(super) async fn recover(config: &Config, matches: &ArgMatches) -> Result<(),
 
 pub(super) async fn rejoin(config: &Config, matches: &ArgMatches) -> Result<(), Box<dyn Error>> {
     let mut node = Stopped::member(config).await?;
+    if node.replica.is_newer {
+        output::hint(
+            "warning: this node's state is intact, and needs a newer waifud: install that. Rejoin only if the cluster was restored \
+             from a backup of this version",
+        );
+    }
     if matches.contains_id("token") || matches.contains_id("token-file") {
         node.introduce(&token(matches)?, joining_node(config).await?).await?;
     }

@@ -97,21 +97,26 @@ pub struct Replica {
     _files: Option<Files>,
     /// Its content, or why it cannot be used.
     pub copy: Result<StateCopy, String>,
+    /// It is intact, but a newer version has written it.
+    pub is_newer: bool,
 }
 
 impl Replica {
     async fn claim(cluster: &ClusterDir) -> Result<Self, RecoverError> {
         let missing = || "it is missing".to_owned();
         if !cluster.raft().exists() {
-            return Ok(Self { _files: None, copy: Err(missing()) });
+            return Ok(Self { _files: None, copy: Err(missing()), is_newer: false });
         }
         let files = match Files::claim(&cluster.raft()) {
             Err(StartError::Locked(LockError::Taken)) => return Err(RecoverError::Running),
             claimed => claimed?,
         };
-        let copy = files.inspect().await.map_err(|error| chain(&error));
+        let copy = files.inspect().await;
+        let is_newer = matches!(copy, Err(StartError::Newer(_)));
+        let copy = copy.map_err(|error| chain(&error));
         Ok(Self {
             _files: Some(files),
+            is_newer,
             copy: copy.and_then(|copy| if copy.nodes.is_empty() { Err(missing()) } else { Ok(copy) }),
         })
     }
