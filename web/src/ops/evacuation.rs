@@ -44,11 +44,10 @@ struct Tries {
 impl Tries {
     /// Without a pause after a failed move, a fault of two seconds would use up all tries, and might restart the guest.
     fn must_wait(&self, stay: Option<&Stay>, now: Instant) -> bool {
-        let is_pausing = self.last.is_some_and(|(at, task)| {
+        self.last.is_some_and(|(at, task)| {
             let will_repeat_move = task.is_some() && self.failures + 1 < TRIES;
             (stay.is_some() || will_repeat_move) && now < at + AGAIN
-        });
-        is_pausing || stay.is_some_and(|stay| stay.is_final)
+        })
     }
 }
 
@@ -124,6 +123,11 @@ impl Driver {
     /// Returns whether its move has begun.
     async fn try_to_move(&mut self, app: &App, vm: &Vm, mut query: MigrateQuery) -> Result<bool, Failure> {
         let tries = self.tries.entry(vm.id).or_default();
+        if vm.moves.stays.as_ref().is_some_and(|stay| stay.is_final) {
+            // When a user asks again, it begins at once, and has all tries.
+            *tries = Tries::default();
+            return Ok(false);
+        }
         if tries.must_wait(vm.moves.stays.as_ref(), Instant::now()) {
             return Ok(false);
         }
