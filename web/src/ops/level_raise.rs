@@ -30,7 +30,7 @@ async fn raise_if_due(app: &App) -> Result<Next, Failure> {
     let (_, Some(next), found) = blocking_nodes(app, app.upgrade_after).await? else { return Ok(Next::WhenWoken) };
     if found.is_empty() && app.consensus.status().borrow().leader == Some(app.node) {
         Author::node(app).propose(&app.consensus, Command::RaiseFeatureLevel(next)).await?;
-        tracing::info!(level = next, "all nodes run a version that knows this feature level: it was raised");
+        tracing::info!(level = next, "the feature level was raised: all nodes know it, or have long been silent");
     }
     Ok(Next::Interval)
 }
