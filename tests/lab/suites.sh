@@ -14,7 +14,7 @@ set -euo pipefail
 
 volumes=node/storage/src/volumes
 libvirt=node/src/hypervisor/libvirt
-pool_contract=("$volumes"/tests/{crashes,fixture,suite}.rs tests/lab/pools.sh)
+pool_contract=("$volumes"/tests/{crashes,fixture,owners,suite}.rs tests/lab/pools.sh)
 
 # These keep all cores busy, so only one of them runs at a time.
 parallel=(sample daemons guests moving ceph incidents)
@@ -73,7 +73,7 @@ moving() { with_guests "${moving_tests[@]}" --skip datasources::; }
 suite zfs slow 35 $volumes/{'zfs*',pools/covers.rs} $volumes/tests/{moves,replicas,zfs}.rs "${pool_contract[@]}" tests/lab/zfs/prepare.sh
 zfs() { tests/lab/pools.sh zfs --quick; }
 
-suite ceph slow 25 $volumes/{'rbd*',pools/sharing.rs} node/src/jobs/fencing.rs $libvirt/ceph.rs node/templates/disk.xml \
+suite ceph slow 25 $volumes/{'rbd*',pools/sharing.rs} node/src/jobs/{dangers,fencing}.rs $libvirt/ceph.rs node/templates/disk.xml \
 	"${pool_contract[@]}" tests/lab/ceph.sh 'tests/tests/guests/ceph*'
 ceph() {
 	tests/lab/install.sh --for ceph
@@ -104,7 +104,7 @@ pools() { tests/lab/pools.sh files; }
 # Its outside system is the last release, which reads our tables, messages and files.
 suite upgrade slow 30 'consensus/src/*/schema*' consensus/src/raft/{stored,types,wire}.rs gossip/src/{'*/wire.rs',peers/protocol.rs} \
 	'node/storage/src/*/wire.rs' $volumes/{dir/tree,shipment,snapshot}.rs node/src/{backups/catalog,jobs/migration/link}.rs \
-	tests/released tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases}.rs \
+	tests/released tests/lab/{released,upgrade}.sh tests/tests/{daemons/{,backups/}mixed,guests/releases{,/shared_directory}}.rs \
 	crate:{chitchat,openraft,postcard,rmp-serde,rustic_core}
 upgrade() { tests/lab/upgrade.sh 79fd8a8; }
 

@@ -63,6 +63,17 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     new.finish()
 }
 
+/// As [`replace`], but a file that exists stays as it is, even if another process has created it a moment ago.
+pub fn create(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut new = Replacement::begin(path)?;
+    new.write_all(content)?;
+    new.file.as_file().sync_all()?;
+    match new.file.persist_noclobber(path) {
+        Err(failed) if failed.error.kind() != io::ErrorKind::AlreadyExists => Err(failed.error),
+        _ => sync(directory(path)),
+    }
+}
+
 /// Renames `from` to `to` in the same directory, durably.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;

@@ -9,4 +9,5 @@ pub mod mutex;
 pub mod nearest;
 pub mod opaque;
 pub mod rate;
+pub mod shell;
 pub mod text;

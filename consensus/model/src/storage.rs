@@ -74,6 +74,9 @@ pub struct PoolReading {
     pub size: ByteSize,
     /// What can still be written.
     pub free: ByteSize,
+    /// It is a directory that another node or pool uses too, so it takes no new disks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shared: bool,
 }
 
 /// Whether a pool can be used, from best to worst.
@@ -81,13 +84,13 @@ pub struct PoolReading {
 #[serde(rename_all = "snake_case")]
 pub enum PoolHealth {
     Ok,
-    /// It works, but has lost a device.
+    /// It works, but has lost a device or is a shared directory.
     Degraded,
     /// Less than the reserve is free, so it takes no new disks.
     Low,
     /// Less than half of the reserve was free, so its VMs are paused.
     Full,
-    /// It is not mounted or imported, or has another id.
+    /// It is not mounted or imported, or has another id or owner.
     #[serde(other)]
     Unavailable,
 }

@@ -7,6 +7,7 @@ use crate::{
     output,
     shell::{self, SshOptions},
 };
+use waifud_common::shell::quote;
 use waifud_model::name::VmName;
 
 #[derive(Debug, clap::Args)]
@@ -47,15 +48,6 @@ pub(crate) async fn run(context: &Context, args: &Args) -> Result<(), Failure> {
         ));
     }
     Err(shell::become_ssh(line))
-}
-
-fn quote(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "@%+=:,./_-".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

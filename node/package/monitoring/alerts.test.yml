@@ -93,6 +93,7 @@ tests:
       - { series: 'waifud_disk_free_bytes{instance="n1:7443",node="n1",directory="/var/lib/waifud"}', values: 5x120 }
       - { series: 'waifud_disk_size_bytes{instance="n1:7443",node="n1",directory="/var/lib/waifud"}', values: 100x120 }
       - { series: 'waifud_pool_health{instance="n1:7443",node="n1",pool="fast",health="full"}', values: 1x120 }
+      - { series: 'waifud_vm_disk_in_danger{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
       - { series: 'waifud_vm_disk_upkeep_failed{instance="n1:7443",node="n1",vm="db-1"}', values: 1x120 }
       - { series: 'waifud_vm_failover_timestamp_seconds{instance="n1:7443",node="n1",vm="db-1"}', values: 6000x120 }
       - { series: 'waifud_vm_failover_timestamp_seconds{instance="n1:7443",node="n1",vm="db-2"}', values: 60x120 }
@@ -104,6 +105,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="WaifudCertificateExpires"}', value: 1 }
           - { labels: '{alertname="WaifudDiskAlmostFull"}', value: 1 }
+          - { labels: '{alertname="WaifudDiskInDanger"}', value: 1 }
           - { labels: '{alertname="WaifudDiskUpkeepFails"}', value: 1 }
           - { labels: '{alertname="WaifudFailover"}', value: 1 }
           - { labels: '{alertname="WaifudInternalErrors"}', value: 1 }

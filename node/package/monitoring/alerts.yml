@@ -88,6 +88,14 @@ groups:
           description: >-
             If files cannot be merged, the VM's snapshots and backups fail later too. waifuctl doctor shows the cause.
 
+      - alert: WaifudDiskInDanger
+        expr: waifud_vm_disk_in_danger == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: A disk of VM {{ $labels.vm }} on Ceph is in danger
+          description: Its image is gone, its guest is blocked, or another client has it open. waifuctl doctor shows which.
+
       - alert: WaifudBackupOverdue
         expr: >-
           waifud_vm_backup_state{scheduled="true", state!="ok"} == 1

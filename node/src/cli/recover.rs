@@ -213,7 +213,8 @@ pub(super) async fn restore(config: &Config, matches: &ArgMatches) -> Result<(),
     }
     if is_drill {
         output::hint(
-            "this is a drill: this cluster treats all backup targets as read-only, and sends no notifications\n\
+            "this is a drill: this cluster treats all backup targets as read-only, sends no notifications, and leaves Ceph and \
+             the real nodes' pools alone\n\
              start it: systemctl start waifud",
         );
     } else {

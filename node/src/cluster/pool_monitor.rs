@@ -82,11 +82,15 @@ impl PoolMonitor {
 
     async fn read_pools(&self, published: &mut PoolReadings) -> Result<Next, RoundError> {
         let statuses = self.jobs.pools.statuses().await;
-        let reading =
-            |pool: &PoolStatus| PoolReading { health: pool.health, size: pool.room.all, free: pool.room.free };
+        let reading = |pool: &PoolStatus| PoolReading {
+            health: pool.health,
+            size: pool.room.all,
+            free: pool.room.free,
+            is_shared: pool.is_shared,
+        };
         let now: PoolReadings = statuses.iter().map(|pool| (pool.settings.name.clone(), reading(pool))).collect();
         let pairs = || published.values().zip(now.values());
-        let has_changed = pairs().any(|(old, new)| old.health != new.health);
+        let has_changed = pairs().any(|(old, new)| (old.health, old.is_shared) != (new.health, new.is_shared));
         if has_changed {
             self.jobs.wake_all();
         }
@@ -163,6 +167,12 @@ fn judge(pool: &PoolStatus) -> Finding {
             Finding::wrong(Check::Other, format!("pool {name} is unavailable"), "its VMs wait", problem)
         }
         PoolHealth::Full => Finding::wrong(Check::Other, seen, "its VMs are paused until there is room", remedy),
+        _ if pool.is_shared => Finding::warning(
+            Check::Other,
+            format!("pool {name} shares its directory"),
+            "its VMs work, but it takes no new disks. A node before 0.4 can delete the other's disks there, so upgrade all",
+            problem,
+        ),
         PoolHealth::Low => {
             let means = format!(
                 "it takes no new disks and scheduled snapshots; at half of its reserve of {reserve}, its VMs are paused"
@@ -259,6 +269,10 @@ impl Probe for PoolMonitor {
             Ok((vms, nodes)) => {
                 findings.extend(judge_leftovers(self.jobs.pools.holders(), &nodes));
                 findings.extend(judge_namesakes(me, &nodes));
+                findings.extend(vms.iter().filter_map(|vm| {
+                    let (seen, remedy) = self.jobs.danger(vm.id)?;
+                    Some(Finding::wrong(Check::Other, format!("VM {}: {seen}", vm.name), "it may lose data", remedy))
+                }));
                 for (vm, problem) in vms.iter().filter_map(|vm| Some((vm, self.jobs.problem_of(vm)?))) {
                     let is_at_limit = self.jobs.pools.longest_chain(vm.id).await.is_ok_and(|files| files >= CHAIN_MAX);
                     findings.push(judge_upkeep(&vm.name, problem, is_at_limit));

@@ -5,6 +5,7 @@ mod error;
 mod hosting;
 mod image_settings;
 mod kept_bridge;
+mod owner;
 
 pub use error::RunError;
 pub use hosting::Hosting;
@@ -73,6 +74,11 @@ pub async fn run(
     }
     if recover::is_running(&layout.cluster()) {
         return Err(RunError::Running);
+    }
+    if layout.drill().exists() {
+        // The real node has the same entries in the cache, and the same route in the tailnet.
+        config.cache = Default::default();
+        config.network.tailscale = false;
     }
     let kept_bridge = kept_bridge::keep(&mut config.network.bridge);
     let facts = facts::detect(&config)?;
@@ -253,8 +259,9 @@ impl LocalNode {
         until_stop(Box::pin(own_record::publish_progress(consensus.clone(), gossip.clone(), periodic.clone())));
         until_stop(Box::pin(copies::publish(consensus.clone(), gossip.clone(), periodic.clone())));
 
+        let owner = owner::of(layout, &self.name, &self.identity.borrow())?;
         let store = Arc::new(Store::open(
-            image_settings::from_config(config, layout),
+            image_settings::from_config(config, layout, owner.clone()),
             Arc::new(GossipImagePeers::new(self.peers.clone(), gossip.clone())),
         )?);
         let (liveness, identity) = (self.liveness.subscribe(), self.identity.subscribe());
@@ -343,6 +350,7 @@ impl LocalNode {
             facts,
             observer,
             store,
+            owner,
             doctor,
             kept_bridge,
             known,

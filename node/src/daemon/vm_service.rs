@@ -132,7 +132,7 @@ impl VmService {
             name,
             consensus,
             storage,
-            disks: NodeDisks { unused_disks, keep: config.node.keep_deleted },
+            disks: NodeDisks { unused_disks, keep: config.node.keep_deleted, renewed: Arc::default() },
             backups: NodeBackups::new(targets),
             reconciler: NodeReconciler::default(),
             consoles: GuestConsoles::default(),

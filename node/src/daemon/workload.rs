@@ -6,7 +6,7 @@
 mod network_probe;
 mod node_addresses;
 
-use super::ports::{links::PeerLinks, reconcile::GossipObservations};
+use super::ports::{links::PeerLinks, members::RecordedMembers, reconcile::GossipObservations};
 use super::vm_service::Machine;
 use crate::{
     config::Config,
@@ -26,10 +26,11 @@ use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 use waifud_consensus::Handle;
 use waifud_gossip::membership::Gossip;
-use waifud_model::{node::Node, state::ClusterInfo};
+use waifud_model::{name::PoolName, node::Node, state::ClusterInfo};
 use waifud_storage::{
     images::{ImageError, Store},
-    volumes::{Pools, VolumeError},
+    owner::Owner,
+    volumes::{Claimant, Pools, VolumeError},
 };
 use waifud_tasks::Periodic;
 use waifud_web::ports::Observer;
@@ -72,16 +73,20 @@ impl Workload {
         record: &Node,
         facts: &Facts,
         store: Arc<Store>,
+        owner: Owner,
         gossip: &Gossip,
         consensus: &Handle,
         observer: Arc<dyn Observer>,
         periodic: &Periodic,
     ) -> Result<(Self, Machine), WorkloadError> {
-        let pools = Arc::new(Pools::open(&layout.volumes(), config.node.disk_reserve)?.with(
-            &config.pools,
-            (cluster.id, record.id),
-            &record.pools,
-        )?);
+        let members = Arc::new(RecordedMembers { me: record.id, consensus: consensus.clone() });
+        let claimant = Claimant { cluster: cluster.id, owner, members: Some(members) };
+        let pools = Pools::open(&layout.volumes(), config.node.disk_reserve)?;
+        let pools = Arc::new(pools.with(&config.pools, claimant, &record.pools)?);
+        // It has the records of deleted and moved VMs, so it must be known whose it is before they are read.
+        if let Err(error) = pools.status(&PoolName::default()).await {
+            tracing::warn!("{error}");
+        }
         let hypervisor = Arc::new(Libvirt::start(LibvirtConfig {
             uri: config.hypervisor.uri.clone(),
             ..LibvirtConfig::system(cluster.id)

@@ -12,6 +12,7 @@
 //!   <data>/cluster/drill      an empty file, if the cluster was restored for a drill
 //!   <data>/cluster.new/       the same while a cluster is being created or joined; renamed in one step, so that a machine is
 //!                             either a member or not
+//!   <data>/id                 by which pools name this directory as their owner; it outlasts the membership
 //!   <data>/images  <data>/volumes  <data>/serial
 //!   <data>/volumes.made       which disks were created; outside of `volumes`, which may be a mount point
 //! ```
@@ -72,6 +73,10 @@ impl Layout {
     /// The file that exists if the cluster was restored for a drill.
     pub(crate) fn drill(&self) -> PathBuf {
         self.cluster().drill()
+    }
+
+    pub(crate) fn id(&self) -> PathBuf {
+        self.data.join("id")
     }
 
     pub(crate) fn images(&self) -> PathBuf {

@@ -204,7 +204,10 @@ impl BaseImageMonitor {
                 failure: failures.get(&version).cloned(),
             });
         }
-        Ok(findings::Inventory { nodes, images, strays, unread: dependents.unread })
+        let others = self.store.other_users().await.map_err(|e| chain(&e))?;
+        // Their disks may stand on these.
+        strays.retain(|_| others.is_empty());
+        Ok(findings::Inventory { nodes, images, strays, others, unread: dependents.unread })
     }
 }
 

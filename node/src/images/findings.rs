@@ -6,6 +6,7 @@ use std::{
 };
 use waifud_api::doctor::{Check, Finding};
 use waifud_model::{digest::Blake3, ids::VmId, name::TemplateName, vm::Vm};
+use waifud_storage::images::OtherUser;
 
 pub(super) const TOPIC: &str = "templates";
 /// Longer lists are not more useful.
@@ -20,6 +21,8 @@ pub(super) struct Inventory {
     pub(super) strays: Vec<PathBuf>,
     /// Disks whose base image is unknown, and why.
     pub(super) unread: BTreeMap<PathBuf, String>,
+    /// The other nodes that use the directory.
+    pub(super) others: Vec<OtherUser>,
 }
 
 #[derive(Debug)]
@@ -56,6 +59,7 @@ pub(super) fn owners(disks: &BTreeSet<PathBuf>, vms: &[Vm]) -> BTreeSet<String> 
 pub(super) fn judge(inventory: &Inventory) -> Vec<Finding> {
     let mut findings: Vec<_> = inventory.images.iter().filter(|image| !image.is_here).map(lost).collect();
     findings.extend(unread(&inventory.unread));
+    findings.extend(inventory.others.iter().map(shared));
     findings.extend(single(inventory));
     findings.extend(strays(&inventory.strays));
     if findings.is_empty() {
@@ -89,6 +93,15 @@ fn lost(image: &Image) -> Finding {
     Finding::wrong(Check::Other, seen, means, remedy)
 }
 
+fn shared(OtherUser { name, removal }: &OtherUser) -> Finding {
+    Finding::warning(
+        Check::Other,
+        format!("the directory of images is also used by node {name}"),
+        "images of deleted templates are kept, in case that node's disks need them",
+        format!("give each node a copy of the directory. Only when {name} no longer uses this one: {removal}"),
+    )
+}
+
 fn unread(unread: &BTreeMap<PathBuf, String>) -> Option<Finding> {
     let (_, reason) = unread.first_key_value()?;
     let more = if unread.len() > 1 { format!(", and {} more", unread.len() - 1) } else { String::new() };
@@ -96,7 +109,7 @@ fn unread(unread: &BTreeMap<PathBuf, String>) -> Option<Finding> {
         Check::Other,
         format!("the base image of a disk could not be determined: {reason}{more}"),
         "images of deleted templates are kept, in case that disk needs them",
-        "mount the missing file system, or delete the disk if it is not needed",
+        "make its pool or file system available, or delete the disk if it is not needed",
     ))
 }
 

@@ -23,6 +23,8 @@ const GRACE: Duration = Duration::from_secs(300);
 const CONTINUED_WITHIN: Duration = Duration::from_hours(24);
 /// Time limit for finding out whether the replica is up to date.
 const CURRENT_WITHIN: Duration = Duration::from_secs(5);
+/// An image goes only if it was unused in all scans of this time. One scan may miss a disk that a person is moving.
+const UNUSED_FOR: Duration = Duration::from_secs(30);
 /// State changes that are closer together than this are processed together.
 const GATHER: Duration = Duration::from_secs(1);
 
@@ -42,20 +44,28 @@ impl Collector {
         // A deleted template's space is freed soon; the interval finds all other images.
         let work = periodic.work("unused images", GRACE / 5).woken_by(self.consensus.setup());
         let mut unreferenced = Unreferenced::default();
-        let round = async move || Ok(self.collect(&mut unreferenced).await.map(|()| Next::Interval)?);
+        let round = async move || Ok(self.collect(&mut unreferenced).await?);
         work.at_most_every(GATHER).retry_after(GATHER).run(round).await;
     }
 
-    async fn collect(&self, unreferenced: &mut Unreferenced) -> Result<(), String> {
+    async fn collect(&self, unreferenced: &mut Unreferenced) -> Result<Next, String> {
+        // A round that fails or ends early begins the time again.
+        let before = std::mem::take(&mut unreferenced.unused_since);
+        if !self.store.other_users().await.map_err(|e| chain(&e))?.is_empty() {
+            return Ok(Next::Interval);
+        }
         self.store.discard_older(CONTINUED_WITHIN).await.map_err(|e| chain(&e))?;
         let unused = self.unused(unreferenced).await?;
         if unused.is_empty() {
-            return Ok(());
+            return Ok(Next::Interval);
         }
+        let began = Instant::now();
         let dependents = self.dependents().await?;
         for version in unused {
             if !dependents.may_need(version) {
-                self.remove(version).await;
+                if unreferenced.stays_unused(version, &before, began) {
+                    self.remove(version).await;
+                }
             } else if unreferenced.kept.insert(version) {
                 let disks = dependents.disks.get(&version);
                 let unread = &dependents.unread;
@@ -67,7 +77,7 @@ impl Collector {
                 );
             }
         }
-        Ok(())
+        Ok(if unreferenced.unused_since.is_empty() { Next::Interval } else { Next::After(UNUSED_FOR / 3) })
     }
 
     /// Images and partial images that were given up and that no template uses.
@@ -124,9 +134,18 @@ struct Unreferenced {
     once_referenced: BTreeSet<Blake3>,
     /// Images that are kept because a disk needs them; this is logged once.
     kept: BTreeSet<Blake3>,
+    /// The images that no disk needed in the last scan, and the end of the first such scan.
+    unused_since: BTreeMap<Blake3, Instant>,
 }
 
 impl Unreferenced {
+    /// Notes that a complete scan has found an image unused. Returns whether the scans `before` it have for long enough.
+    fn stays_unused(&mut self, version: Blake3, before: &BTreeMap<Blake3, Instant>, began: Instant) -> bool {
+        let since = before.get(&version).copied().unwrap_or_else(Instant::now);
+        self.unused_since.insert(version, since);
+        began >= since + UNUSED_FOR
+    }
+
     /// The images among `held` that have had no template for long enough.
     fn since_long(&mut self, held: &BTreeSet<Blake3>, named: BTreeSet<Blake3>, now: Instant) -> Vec<Blake3> {
         self.kept.retain(|version| held.contains(version) && !named.contains(version));
@@ -157,6 +176,22 @@ impl Unreferenced {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn image_goes_only_after_two_scans_that_are_apart() {
+        let mut unreferenced = Unreferenced::default();
+        for (pause, is_unused, goes) in [
+            (UNUSED_FOR, true, false),
+            (GATHER, true, false),
+            (GATHER, false, false),
+            (UNUSED_FOR, true, false),
+            (UNUSED_FOR, true, true),
+        ] {
+            tokio::time::advance(pause).await;
+            let before = std::mem::take(&mut unreferenced.unused_since);
+            assert_eq!(is_unused && unreferenced.stays_unused(Blake3::of(b"a"), &before, Instant::now()), goes);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn image_not_given_up_is_kept_and_checked_rarely() {

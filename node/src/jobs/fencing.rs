@@ -132,13 +132,14 @@ impl Jobs {
             this.give_keys(&mut keys).await?;
             Ok(Next::Interval)
         });
+        let dangers = Arc::clone(&self).watch_dangers(me, periodic.clone());
         // An earlier run of the daemon may have silenced guests.
         let mut contact = Contact { led_at: Instant::now(), has_silenced: true };
         let silence = periodic.work("silencing of guests", LOOK_EVERY).run(async move || {
             self.silence(me, &mut contact).await?;
             Ok(Next::Interval)
         });
-        tokio::join!(upkeep, silence);
+        tokio::join!(upkeep, silence, dangers);
     }
 
     async fn notice_variables(&self) -> Result<()> {

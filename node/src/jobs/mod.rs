@@ -17,6 +17,7 @@
 mod access;
 mod attention;
 mod checkpoints;
+mod dangers;
 mod fencing;
 mod firmware;
 mod freeze;

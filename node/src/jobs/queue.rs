@@ -104,6 +104,7 @@ pub(super) struct State {
     /// When the domain that the VM takes over was last asked to shut down.
     pub(super) asked_domain: Option<Instant>,
     pub(super) shared: super::fencing::Shared,
+    pub(super) dangers: super::dangers::Seen,
 }
 
 impl State {

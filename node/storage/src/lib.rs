@@ -6,6 +6,7 @@
 pub mod faults;
 pub mod images;
 pub mod mounts;
+pub mod owner;
 pub mod room;
 pub mod volumes;
 

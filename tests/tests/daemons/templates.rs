@@ -10,6 +10,7 @@ use waifud_tests::lab::WebServer;
 pub(crate) fn stored(cluster: &Cluster, index: usize) -> Vec<String> {
     let Ok(entries) = fs::read_dir(cluster.host(index).path("/var/lib/waifud/images")) else { return Vec::new() };
     let mut names: Vec<_> = entries.flatten().map(|e| e.file_name().to_string_lossy().into_owned()).collect();
+    names.retain(|name| !name.starts_with(".user-"));
     names.sort();
     names
 }

@@ -1,5 +1,6 @@
 //! VMs on a real Ceph: all that other pools can do, moves without a copy, and a Ceph that hangs.
 
+mod copies;
 mod failover;
 mod firmware;
 

@@ -64,7 +64,10 @@ fn run(dir: &Path, script: &str, argument: &Path) -> Result<()> {
 fn stored(cluster: &Cluster) -> Vec<String> {
     let pools = ["volumes", "small"].map(|pool| cluster.host(2).path(&format!("/var/lib/waifud/{pool}")));
     let files = pools.into_iter().flat_map(|pool| pool.read_dir().into_iter().flatten().flatten());
-    files.map(|file| file.file_name().to_string_lossy().into_owned()).filter(|name| name != "pool-id").collect()
+    files
+        .map(|file| file.file_name().to_string_lossy().into_owned())
+        .filter(|name| !name.starts_with("pool-"))
+        .collect()
 }
 
 async fn has_files(cluster: &Cluster, count: usize, end: &str) -> Result<()> {

@@ -30,6 +30,7 @@ mod moves;
 mod names;
 mod network;
 mod overrides;
+mod owners;
 mod panel;
 mod pools;
 mod refresh;

@@ -39,7 +39,8 @@ async fn guest_keeps_its_converted_version_until_it_is_recreated() -> Result<()>
     assert_eq!(version().await?, second);
 
     ctl(cluster, 1, &["template", "delete", "--unused", "--yes"])?;
-    let files = |node| Some(fs::read_dir(cluster.host(node).path("/var/lib/waifud/images")).ok()?.count());
+    // One file is the node's mark.
+    let files = |node| Some(fs::read_dir(cluster.host(node).path("/var/lib/waifud/images")).ok()?.count() - 1);
     wait("the old image to go where no snapshot needs it", async || (files(1) == Some(2)).then_some(())).await?;
     assert_eq!(files(2), Some(4));
     let before_reinit = ctl(cluster, 1, &["snapshot", "list", "web-1", "-o", "name"])?;

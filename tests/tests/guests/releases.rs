@@ -1,5 +1,7 @@
 //! An upgrade from a real build of a released version while a guest runs, and the way back before the feature level has risen.
 
+mod shared_directory;
+
 use super::{
     cells::{expect, merged, snapshots, write},
     guest::Guest,

@@ -131,7 +131,9 @@ pub(super) async fn plan(app: &App, author: &Author, vm: &Vm, query: &MigrateQue
         let mut found: Vec<_> =
             rejections.iter().map(|why| (format!("{name} {why}"), for_migration(vm, name, why))).collect();
         (migration.to, migration.to_name) = (candidate.id, name.clone());
-        let can_answer = candidate.alive && !candidate.capacity.is_witness();
+        let unaware = place::unaware_sharer(app, vm, candidate.id).await?;
+        let can_answer = candidate.alive && !candidate.capacity.is_witness() && unaware.is_none();
+        found.extend(unaware);
         if can_answer && candidate.misfit.is_none() && (found.is_empty() || query.to.is_some()) {
             let survey = app.storage.survey(vm, &migration, query.dry_run).await.map_err(failure_of(vm))?;
             let live = if survey.is_on && !query.restart { live_obstacles(app, vm, &survey) } else { Vec::new() };

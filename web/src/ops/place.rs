@@ -25,7 +25,7 @@ use waifud_model::{
     storage::{PoolHealth, PoolReading},
     template::TemplateVersion,
     token::Role,
-    vm::{Phase, VmSpec},
+    vm::{Phase, Vm, VmSpec},
 };
 
 /// Images up to this size are fetched from another node within about a second, so it does not matter which nodes have
@@ -131,12 +131,35 @@ pub(super) fn unhealthy_pool<'a>(
     mut pools: impl Iterator<Item = &'a PoolName>,
 ) -> Option<String> {
     pools.find_map(|pool| match readings.get(pool)? {
+        PoolReading { is_shared: true, .. } => {
+            Some(format!("takes no new disks in pool {pool}, whose directory is shared; see waifuctl doctor"))
+        }
         PoolReading { health: PoolHealth::Ok | PoolHealth::Degraded, .. } => None,
         PoolReading { health: PoolHealth::Unavailable, .. } => {
             Some(format!("cannot use pool {pool}; see waifuctl doctor"))
         }
         PoolReading { free, .. } => Some(format!("has {free} free in pool {pool}, which is less than its reserve")),
     })
+}
+
+/// The obstacle and its remedy if a node has the directory of a VM's disks as a pool too, and does not know that. It would
+/// take the VM's files for its own copies.
+pub(super) async fn unaware_sharer(app: &App, vm: &Vm, other: NodeId) -> Result<Option<(String, String)>, Failure> {
+    let is_shared = |node, pool: &PoolName| app.observer.pools(node).get(pool).is_some_and(|reading| reading.is_shared);
+    let shared: Vec<_> = vm.spec.disks().map(|(pool, _)| pool).filter(|pool| is_shared(vm.node, pool)).collect();
+    if shared.is_empty() || app.consensus.applied().borrow().level >= level::FOURTH {
+        return Ok(None);
+    }
+    let owner = vm.node;
+    let nodes = app.consensus.read(move |view| Ok(view.node(owner)?.zip(view.node(other)?))).await?;
+    let Some((owner, Node { name, pools, .. })) = nodes else { return Ok(None) };
+    let ids: Vec<_> = shared.iter().filter_map(|pool| Some(&owner.pools.get(*pool)?.id)).collect();
+    let is_unaware = pools.iter().any(|(pool, record)| ids.contains(&&record.id) && !is_shared(other, pool));
+    Ok(is_unaware.then(|| {
+        let why =
+            format!("{name} shares the directory with the disks of {}, and its waifud could delete them", vm.name);
+        (why, format!("upgrade {name} first"))
+    }))
 }
 
 /// Excludes nodes whose disk is full of other data than VM disks. An image could not be fetched to them, and the VM's

@@ -2,6 +2,7 @@
 
 use super::{
     migration::other_nodes,
+    place::unaware_sharer,
     propose::{self, Author, Done},
     vm_change::{find, shown, vm_of},
 };
@@ -47,6 +48,11 @@ pub(crate) async fn set(
         Some(query) => Some(wanted(app, &vm, query).await?),
         None => None,
     };
+    if let Some(Replica { node, .. }) = replica.as_ref().or(vm.moves.replica.as_ref())
+        && let Some((detail, remedy)) = unaware_sharer(app, &vm, *node).await?
+    {
+        return Err(Failure::Conflict { code: ProblemCode::Invalid, detail, remedy });
+    }
     if query.is_some_and(|query| query.dry_run) {
         vm.moves.replica.clone_from(&replica);
         let rule = move |view: &waifud_consensus::state::View<'_>| view.try_replicate(id, replica.as_ref());

@@ -103,6 +103,11 @@ pub trait Storage: Send + Sync + fmt::Debug {
         None
     }
 
+    /// What has happened to a disk of a VM on Ceph behind this node's back, and the remedy.
+    fn danger(&self, _vm: VmId) -> Option<(String, String)> {
+        None
+    }
+
     /// Whether the last scheduled snapshot, merge or move of a VM has failed.
     fn upkeep_has_failed(&self, vm: &Vm) -> bool;
 }

@@ -61,10 +61,11 @@ impl Context {
 pub(crate) async fn all(app: &App, scope: &Scope) -> Result<Vec<BackupStatus>, Failure> {
     let (scope, observed, me, now) = (scope.clone(), app.observed(), app.node, app.clock.now());
     let observer = Arc::clone(&app.observer);
+    let is_drill = app.backups.is_drill();
     let lost = move |vm: &Vm, is_on_ceph: bool, newest: Option<&Backup>| {
         let can_fail_over = (is_on_ceph && vm.node != me && super::vm_status(vm, &observed).silent.is_some())
             || has_newer_replica(vm, newest, &observed);
-        lost(vm, &observed, &observer.pools(vm.node), me).filter(|_| !can_fail_over)
+        lost(vm, &observed, &observer.pools(vm.node), me).filter(|_| is_drill || !can_fail_over)
     };
     Ok(app.consensus.read(move |view| read_all(view, &scope, lost, now)).await?)
 }

@@ -115,7 +115,8 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
         Ok::<_, Failure>(all)
     };
     let mut chosen: Vec<Backup> = Vec::new();
-    for status in find().await? {
+    let all = find().await?;
+    for status in all.iter().cloned() {
         let (Some(name), Some(why)) = (status.vm, status.lost) else { continue };
         let has = status.newest.as_ref().map_or_else(
             || "it has no backup".to_owned(),
@@ -133,7 +134,7 @@ async fn lost(context: &Context, from: Option<NodeName>, query: &RestoreQuery, d
             && (status.replica.is_some_and(|replica| replica.at.is_some())
                 || nodes.iter().any(|owner| owner.name == node && hardware.is_on_ceph(owner)))
             && from.as_ref().is_none_or(|from| *from == node)
-            && !chosen.iter().any(|backup| backup.vm.as_ref() == Some(&name))
+            && all.iter().all(|lost| lost.vm.as_ref() != Some(&name))
         {
             can_fail_over = true;
             context.hint(&format!("{name} is left out, because a failover loses less:  waifuctl failover {name}; if that is refused, name it here"));

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tokio::time::Instant;
+use tokio::{sync::Mutex, time::Instant};
 use waifud_api::disk::HostDisk;
 use waifud_macros::async_trait;
 use waifud_model::{
@@ -19,7 +19,7 @@ use waifud_model::{
     name::NodeName,
     size::ByteSize,
     storage::{DiskSet, StorageCommand, keeps_no_deleted},
-    vm::Vm,
+    vm::{Phase, Vm},
 };
 use waifud_storage::volumes::{Deleted, DiskFile, PoolStatus, Pools, VolumeError, Which};
 use waifud_tasks::{Next, Periodic};
@@ -27,12 +27,16 @@ use waifud_web::ports::{DiskRefused, Disks, DisksError};
 
 /// How often to check for deleted VMs whose disks are due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// How long an `undelete` may take from finding a VM to recording it.
+const UNDELETED_WITHIN: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Clone)]
 pub(crate) struct NodeDisks {
     pub(crate) unused_disks: UnusedDisks,
     /// How long the disks of deleted VMs are kept.
     pub(crate) keep: Duration,
+    /// When an `undelete` has last found each VM. It is locked while a deleted VM is erased.
+    pub(crate) renewed: Arc<Mutex<BTreeMap<VmId, Instant>>>,
 }
 
 impl NodeDisks {
@@ -63,6 +67,7 @@ impl NodeDisks {
 
     async fn sweep(&self, run: Duration) -> Result<(), DisksError> {
         let pools = self.pools().await?;
+        let began = Instant::now();
         let counted = self.with_deleted(move |deleted| deleted.add_run_time(run)).await;
         let (run_time, all) = self.with_deleted(|deleted| Ok((deleted.run_time(), deleted.list()?))).await?;
         let disks = if pools.statuses().await.iter().any(is_full) { pools.deleted_disks().await? } else { Vec::new() };
@@ -71,8 +76,14 @@ impl NodeDisks {
             for disk in disks.iter().filter(|disk| disk.vm == id && !disk.pool.is_outside()) {
                 is_due |= is_full(&pools.status(&disk.pool).await?);
             }
+            let mut renewed = self.renewed.lock().await;
+            // The list may be from before a renewal, however long the other VMs have taken.
+            renewed.retain(|_, at| *at + UNDELETED_WITHIN > began);
             // If the deletion was just undone, the VM gets its disks back.
-            if !is_due || self.unused_disks.consensus.read(move |view| view.vm(id)).await?.is_some() {
+            if !is_due
+                || renewed.contains_key(&id)
+                || self.unused_disks.consensus.read(move |view| view.vm(id)).await?.is_some()
+            {
                 continue;
             }
             pools.purge(id).await?;
@@ -240,6 +251,7 @@ impl Disks for NodeDisks {
     }
 
     async fn renew(&self, vm: VmId) -> Result<Option<Vm>, DisksError> {
+        self.renewed.lock().await.insert(vm, Instant::now());
         self.with_deleted(move |deleted| deleted.renew(vm)).await
     }
 
@@ -251,6 +263,15 @@ impl Disks for NodeDisks {
         }
         let disk = self.unused(file).await?;
         let _exclusive = self.unused_disks.storage.jobs().await?.exclusive(disk.vm).await;
+        // An `undelete` or `disk attach` may have given it to a VM meanwhile.
+        let disk @ DiskFile { vm, .. } = self.unused(file).await?;
+        let me = self.unused_disks.me;
+        if disk.is_deleted
+            && let Some(back) = self.unused_disks.consensus.read(move |view| view.vm(vm)).await?
+            && (back.node, back.phase) == (me, Phase::Live)
+        {
+            return Err(DiskRefused(format!("VM {} is back, and is about to use {file}", back.name)).into());
+        }
         self.pools().await?.delete_unused(&disk).await.map_err(refused)
     }
 

@@ -7,6 +7,7 @@ pub(crate) mod disks;
 pub(crate) mod domains;
 pub(crate) mod hardware;
 pub(crate) mod links;
+pub(crate) mod members;
 pub(crate) mod observer;
 pub(crate) mod reconcile;
 pub(crate) mod storage;

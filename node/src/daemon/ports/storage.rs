@@ -80,7 +80,7 @@ pub(crate) fn failed(error: impl Into<JobError>) -> StorageError {
         | JobError::NameUnsure(..)
         | JobError::BeingRestored
         | JobError::DomainInTheWay(_)
-        | JobError::Volume(VolumeError::Outside)
+        | JobError::Volume(VolumeError::Outside | VolumeError::Shared(_))
         | JobError::Volume(VolumeError::Unavailable { .. } | VolumeError::NoSnapshot(_) | VolumeError::NoDisk(_)) => {
             StorageError::NotNow
         }
@@ -258,6 +258,10 @@ impl Storage for NodeStorage {
 
     fn replica_problem(&self, vm: VmId) -> Option<String> {
         self.0.get()?.jobs.replica_problem(vm)
+    }
+
+    fn danger(&self, vm: VmId) -> Option<(String, String)> {
+        self.0.get()?.jobs.danger(vm)
     }
 
     fn upkeep_has_failed(&self, vm: &Vm) -> bool {

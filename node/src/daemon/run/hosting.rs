@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use waifud_model::{node::Node, state::ClusterInfo};
-use waifud_storage::images::Store;
+use waifud_storage::{images::Store, owner::Owner};
 use waifud_web::ports::Observer;
 
 /// All ways to libvirt. A program that does not call [`Self::libvirt`] is linked without that library.
@@ -47,6 +47,7 @@ pub(super) struct Member<'a> {
     pub(super) facts: Facts,
     pub(super) observer: Arc<dyn Observer>,
     pub(super) store: Arc<Store>,
+    pub(super) owner: Owner,
     pub(super) doctor: Arc<NodeDoctor>,
     pub(super) kept_bridge: Option<Arc<dyn Probe>>,
     pub(super) known: watch::Receiver<MemberState>,
@@ -60,8 +61,20 @@ async fn serve(mut member: Member<'_>) -> Result<(), RunError> {
         member;
     let LocalNode { consensus, gossip, vms, .. } = node;
     let (layout, periodic) = (&Layout::new(&config.node.data_dir), &vms.periodic);
-    let (workload, machine) =
-        Workload::start(config, layout, cluster, record, facts, store, gossip, consensus, observer, periodic).await?;
+    let (workload, machine) = Workload::start(
+        config,
+        layout,
+        cluster,
+        record,
+        facts,
+        store,
+        member.owner,
+        gossip,
+        consensus,
+        observer,
+        periodic,
+    )
+    .await?;
     let Started { reconciler, notes, probes } = vms.start(config, machine, tracker, stop)?;
     let me = record.id;
     let upkeep: [BoxFuture<'static, ()>; 3] = [

@@ -2,14 +2,18 @@
 
 use crate::{config::Config, host::layout::Layout};
 use waifud_model::size::ByteSize;
-use waifud_storage::images::{AddressPolicy, DownloadSettings, Limits, StoreSettings};
+use waifud_storage::{
+    images::{AddressPolicy, DownloadSettings, Limits, StoreSettings},
+    owner::Owner,
+};
 
 /// Downloads that stay slower than this are aborted: at this rate (16 KiB/s), an image of 1 GiB takes 18 hours.
 const SLOWEST_DOWNLOAD: ByteSize = ByteSize::bytes(16 << 10);
 
-pub(super) fn from_config(config: &Config, layout: &Layout) -> StoreSettings {
+pub(super) fn from_config(config: &Config, layout: &Layout, owner: Owner) -> StoreSettings {
     StoreSettings {
         dir: layout.images(),
+        owner: Some(owner),
         reserve: config.node.disk_reserve,
         limits: Limits { max_size: config.images.max_size, max_virtual_size: config.images.max_virtual_size },
         download: DownloadSettings {

@@ -84,7 +84,12 @@ impl Migrator {
     async fn problems(&self, vm: VmId, needed: BTreeMap<PoolName, ByteSize>) -> Result<Vec<String>> {
         let mut problems = Vec::new();
         for (pool, bytes) in needed {
-            let checked = self.jobs.pools.status(&pool).await.and_then(|status| status.check_room(bytes));
+            let checked = self
+                .jobs
+                .pools
+                .status(&pool)
+                .await
+                .and_then(|status| status.check_unshared().and(status.check_room(bytes)));
             problems.extend(checked.err().map(|error| match error {
                 VolumeError::Reserve { .. } => format!("needs {bytes}, but {error}"),
                 _ => format!("cannot take it: {}", chain(&error)),

@@ -18,6 +18,9 @@ use std::{
 };
 use waifud_model::digest::Blake3;
 
+/// How often a directory is read in which files keep vanishing.
+const SCANS_MAX: usize = 4;
+
 /// Disks and the images that they need.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Dependents {
@@ -36,21 +39,25 @@ enum Base {
 }
 
 impl Dependents {
-    /// Examines every file below `volumes`, and `named`, which may lie anywhere.
-    pub fn find(volumes: &Path, named: impl IntoIterator<Item = PathBuf>) -> Self {
+    /// Examines files that may lie anywhere.
+    pub(crate) fn of(named: impl IntoIterator<Item = PathBuf>) -> Self {
         let mut found = Self::default();
-        let mut files = Vec::new();
-        found.list(volumes, &mut files);
-        for disk in files {
-            // A disk that was deleted since the directory was listed needs nothing.
-            if disk.exists() {
-                found.follow(&disk);
-            }
-        }
-        for disk in named {
-            found.follow(&disk);
-        }
+        named.into_iter().for_each(|disk| found.follow(&disk));
         found
+    }
+
+    /// Examines the files below a directory. `is_meant` chooses files and subdirectories while they are listed.
+    pub(crate) fn below(dir: &Path, is_meant: impl Fn(&Path) -> bool) -> Self {
+        let scan = || {
+            let mut found = Self::default();
+            let mut files = Vec::new();
+            found.list(dir, &is_meant, &mut files);
+            files.iter().for_each(|disk| found.follow(disk));
+            found
+        };
+        // A file that has vanished since it was listed may have another name now, which the list lacks.
+        let is_complete = |found: &Self| found.unread.keys().all(|path| path.exists());
+        std::iter::repeat_with(scan).take(SCANS_MAX - 1).find(is_complete).unwrap_or_else(scan)
     }
 
     /// Adds what was found in another directory.
@@ -67,13 +74,14 @@ impl Dependents {
     }
 
     /// All files below a directory, links to directories excepted.
-    fn list(&mut self, dir: &Path, files: &mut Vec<PathBuf>) {
+    fn list(&mut self, dir: &Path, is_meant: &impl Fn(&Path) -> bool, files: &mut Vec<PathBuf>) {
         let entries = fs::read_dir(dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         match entries {
             Ok(entries) => {
-                for entry in entries {
+                for entry in entries.iter().filter(|entry| is_meant(&entry.path())) {
                     match entry.file_type() {
-                        Ok(kind) if kind.is_dir() => self.list(&entry.path(), files),
+                        Ok(kind) if kind.is_dir() => self.list(&entry.path(), is_meant, files),
+                        Ok(kind) if kind.is_symlink() && !entry.path().exists() => {}
                         _ => files.push(entry.path()),
                     }
                 }
@@ -178,6 +186,26 @@ mod tests {
         assert!(done.unwrap().success());
     }
 
+    fn find<const N: usize>(dir: &Path, named: [PathBuf; N]) -> Dependents {
+        let mut found = Dependents::below(dir, |_| true);
+        found.add(Dependents::of(named));
+        found
+    }
+
+    #[test]
+    fn disk_that_is_renamed_between_listing_and_reading_keeps_its_image() {
+        let dir = tempfile::tempdir().unwrap();
+        let image = Blake3::of(b"base");
+        let [deleted, back] = ["deleted/a.qcow2", "a.qcow2"].map(|name| dir.path().join(name));
+        fs::create_dir(dir.path().join("deleted")).unwrap();
+        overlay(&deleted, &format!("/images/{image}.qcow2"));
+        let once = Dependents::below(dir.path(), |listed| listed != deleted || fs::rename(&deleted, &back).is_ok());
+        assert_eq!(once, Dependents { disks: [(image, [back].into())].into(), ..Dependents::default() });
+
+        let always = |listed: &Path| listed.is_dir() || fs::rename(listed, listed.with_added_extension("x")).is_ok();
+        assert!(Dependents::below(dir.path(), always).may_need(image));
+    }
+
     #[test]
     fn images_are_found_through_clones_links_and_moved_directories() {
         let dir = tempfile::tempdir().unwrap();
@@ -198,7 +226,7 @@ mod tests {
         overlay(&volumes.join("c.qcow2"), &options);
         fs::write(volumes.join("x.seed"), "no disk").unwrap();
 
-        let found = Dependents::find(&volumes, [PathBuf::from(format!("/gone/{cd}.iso"))]);
+        let found = find(&volumes, [PathBuf::from(format!("/gone/{cd}.iso"))]);
         assert_eq!(found.unread, BTreeMap::new());
         assert_eq!(found.disks.keys().copied().collect::<BTreeSet<_>>(), [direct, cloned, linked, json, cd].into());
         assert_eq!(found.disks[&cloned], [volumes.join("old/clone")].into());
@@ -209,15 +237,15 @@ mod tests {
     fn unreadable_disk_may_need_any_image() {
         let any = Blake3::of(b"any");
         let dir = tempfile::tempdir().unwrap();
-        assert!(!Dependents::find(dir.path(), []).may_need(any));
-        assert!(Dependents::find(dir.path(), [dir.path().join("not-mounted/a.img")]).may_need(any));
-        assert!(Dependents::find(&dir.path().join("missing"), []).may_need(any));
+        assert!(!find(dir.path(), []).may_need(any));
+        assert!(find(dir.path(), [dir.path().join("not-mounted/a.img")]).may_need(any));
+        assert!(find(&dir.path().join("missing"), []).may_need(any));
 
         fs::write(dir.path().join("a.qcow2"), [0; 4096]).unwrap();
-        assert!(Dependents::find(dir.path(), []).may_need(any), "its header is lost");
+        assert!(find(dir.path(), []).may_need(any), "its header is lost");
         overlay(&dir.path().join("a.qcow2"), "b.img");
-        assert!(Dependents::find(dir.path(), []).may_need(any), "its base is lost");
+        assert!(find(dir.path(), []).may_need(any), "its base is lost");
         fs::write(dir.path().join("b.img"), [0; 4096]).unwrap();
-        assert!(!Dependents::find(dir.path(), []).may_need(any));
+        assert!(!find(dir.path(), []).may_need(any));
     }
 }

@@ -7,6 +7,8 @@ use waifud_model::{checksum::Checksum, digest::Blake3, size::ByteSize};
 /// Why an image could not be taken in, found or handed on.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
+    #[error("{} is used by node {node}; a recovery drill needs an empty directory of its own there", dir.display())]
+    OfRealNode { dir: PathBuf, node: waifud_model::name::NodeName },
     /// The bytes are not an image that may be used.
     #[error(transparent)]
     Refused(#[from] Refusal),

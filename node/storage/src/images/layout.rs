@@ -7,13 +7,17 @@
 //!   images/.<blake3>.part   .<blake3>.part.obao    being fetched: what is in it is verified again before it is gone on with
 //!   images/.import-*                               being imported: of no use after a crash, removed at the next start
 //!   images/.download-<key>                         the beginning of a download that a checksum will verify
+//!   images/.user-<owner>                           a node that uses the directory
 //! ```
 
 use super::{
     ImageError,
     integrity::{Health, mark_verified},
 };
-use crate::room::Room;
+use crate::{
+    owner::{Owner, is_inside},
+    room::Room,
+};
 use std::{
     collections::BTreeMap,
     fs::{self, File, Permissions},
@@ -49,7 +53,8 @@ const fn suffix(format: ImageFormat) -> &'static str {
 
 #[derive(Debug, Clone)]
 pub(super) struct Layout {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
+    pub(super) owner: Option<Owner>,
     /// What images leave free, if that is configured.
     reserve: Option<ByteSize>,
     /// Images that were read and found damaged, and their modification times then.
@@ -58,12 +63,15 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Opens `dir`, makes it if need be, and removes what interrupted imports left.
-    pub(super) fn open(dir: PathBuf, reserve: Option<ByteSize>) -> Result<Self, ImageError> {
+    pub(super) fn open(dir: PathBuf, reserve: Option<ByteSize>, owner: Option<Owner>) -> Result<Self, ImageError> {
         make(&dir)?;
+        let is_inside = is_inside(&dir);
         let dir = dir.canonicalize().map_err(ImageError::io("find", &dir))?;
-        let layout = Self { dir, reserve, damaged: Arc::default() };
+        let layout = Self { dir, owner, reserve, damaged: Arc::default() };
+        layout.owner.iter().try_for_each(|me| layout.succeed(me, is_inside))?;
+        let is_alone = layout.other_users()?.is_empty();
         for name in layout.names()? {
-            if name.starts_with(IMPORT) {
+            if is_alone && name.starts_with(IMPORT) {
                 layout.unlink(&layout.dir.join(name))?;
             }
         }
@@ -192,7 +200,7 @@ impl Layout {
         Ok(room.free.saturating_sub(room.reserve(self.reserve)))
     }
 
-    fn names(&self) -> Result<Vec<String>, ImageError> {
+    pub(super) fn names(&self) -> Result<Vec<String>, ImageError> {
         self.make()?;
         let entries = fs::read_dir(&self.dir).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let entries = entries.map_err(ImageError::io("list", &self.dir))?;

@@ -38,6 +38,7 @@ mod serve;
 mod store;
 mod tree;
 mod unpack;
+mod users;
 mod wire;
 
 pub use address::AddressPolicy;
@@ -51,6 +52,7 @@ pub use import::{Expected, ImportedImage, Limits};
 pub use peers::{ImagePeers, NoPeers, PeerReader, PeerWriter};
 pub use refusal::Refusal;
 pub use store::{Store, StoreSettings};
+pub use users::OtherUser;
 
 pub(crate) use refusal::LookError;
 

@@ -19,7 +19,9 @@ use super::{
     rescue::rescue,
     serve,
     tree::Tree,
+    users::OtherUser,
 };
+use crate::owner::Owner;
 use bytes::Bytes;
 use futures::Stream;
 use std::{
@@ -51,6 +53,8 @@ const BLOCK: u64 = 512;
 pub struct StoreSettings {
     /// Where the images are; made if it is not there.
     pub dir: PathBuf,
+    /// The node that marks the directory.
+    pub owner: Option<Owner>,
     /// What images leave free, if it is not the usual.
     pub reserve: Option<ByteSize>,
     pub limits: Limits,
@@ -83,7 +87,7 @@ impl Store {
     /// Opens the directory, and removes what interrupted imports left in it.
     pub fn open(settings: StoreSettings, peers: Arc<dyn ImagePeers>) -> Result<Self, ImageError> {
         Ok(Self {
-            layout: Layout::open(settings.dir, settings.reserve)?,
+            layout: Layout::open(settings.dir, settings.reserve, settings.owner)?,
             limits: settings.limits,
             downloader: Downloader::new(settings.download),
             patience: settings.patience,
@@ -164,6 +168,12 @@ impl Store {
     pub async fn room(&self) -> Result<ByteSize, ImageError> {
         let layout = self.layout.clone();
         blocking(move || layout.free()).await
+    }
+
+    /// The other nodes that use the directory. While there are any, nothing in it may be removed.
+    pub async fn other_users(&self) -> Result<Vec<OtherUser>, ImageError> {
+        let layout = self.layout.clone();
+        blocking(move || layout.other_users()).await
     }
 
     /// All versions that are here, in order.

@@ -7,6 +7,7 @@
 
 use super::{
     error::at,
+    share::{CurrentShare, Share},
     work::{Result, crash_point, names_in, unlink},
 };
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ use std::{
 use waifud_common::{
     clock::{Clock as _, SystemClock},
     files,
+    mutex::lock,
 };
 use waifud_model::{ids::VmId, time::Timestamp, vm::Vm};
 
@@ -31,7 +33,7 @@ const RUN_TIME: &str = "seconds";
 
 /// The directory of deleted VMs. All methods block.
 #[derive(Debug, Clone)]
-pub struct Deleted(PathBuf);
+pub struct Deleted(PathBuf, CurrentShare);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -43,8 +45,8 @@ pub struct Record {
 }
 
 impl Deleted {
-    pub(super) fn new(default_pool: &Path) -> Self {
-        Self(default_pool.join(DELETED))
+    pub(super) fn new(default_pool: &Path, share: CurrentShare) -> Self {
+        Self(default_pool.join(DELETED), share)
     }
 
     fn dir(&self, vm: VmId) -> PathBuf {
@@ -77,6 +79,9 @@ impl Deleted {
     }
 
     pub fn find(&self, vm: VmId) -> Result<Option<Record>> {
+        if !lock(&self.1).has(vm) {
+            return Ok(None);
+        }
         let path = self.dir(vm).join(RECORD);
         let parse = |text: Vec<u8>| serde_json::from_slice(&text).map_err(io::Error::from);
         files::read(&path).and_then(|text| text.map(parse).transpose()).map_err(at("read", &path))
@@ -91,6 +96,9 @@ impl Deleted {
 
     /// Removes the record of a VM that has no deleted disks any more.
     pub(super) fn end(&self, vm: VmId) -> Result<()> {
+        if !lock(&self.1).has(vm) {
+            return Ok(());
+        }
         crash_point(vm)?;
         unlink(&self.dir(vm), RECORD)?;
         remove_if_empty(&self.dir(vm))
@@ -110,6 +118,10 @@ impl Deleted {
 
     /// Adds to the run time. If that fails, disks are kept longer.
     pub fn add_run_time(&self, more: Duration) -> Result<()> {
+        // Two nodes would halve each other's retention.
+        if *lock(&self.1) != Share::All {
+            return Ok(());
+        }
         let path = self.0.join(RUN_TIME);
         let all = self.run_time().saturating_add(more.as_secs()).to_string();
         // The file is not emptied first: a deletion at that moment would record zero, and be due at once.

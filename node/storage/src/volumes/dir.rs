@@ -19,18 +19,19 @@ use super::{
     deleted::{DELETED, MOVED, remove_if_empty},
     error::at,
     pool::{Area, Changes, Contents, Examined, Item, Origin, Pool},
+    share::{CurrentShare, Share},
     shipment::{Holdings, Packed, Piece, Receiver, Sender},
     tool::Tool,
     work::{Result, Source, names_in, on_thread, unlink},
 };
-use crate::mounts;
+use crate::{images::Dependents, mounts};
 use features::Features;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError, RwLock},
 };
 use tempfile::NamedTempFile;
 use tree::{Layer, Tree};
@@ -38,6 +39,7 @@ use vm_files::VmFiles;
 use waifud_common::{
     files::{self, UNFINISHED},
     mutex::lock,
+    shell::quote,
 };
 use waifud_macros::async_trait;
 use waifud_model::{
@@ -48,6 +50,7 @@ use waifud_model::{
 };
 
 const ID: &str = "pool-id";
+const MARK: &str = "pool-owner";
 
 #[derive(Debug, Clone)]
 pub(super) struct DirPool {
@@ -56,6 +59,8 @@ pub(super) struct DirPool {
     pub(super) tool: Arc<dyn Tool>,
     features: Arc<Mutex<Features>>,
     turns: Arc<Mutex<BTreeMap<VmId, Arc<Mutex<()>>>>>,
+    pub(super) share: CurrentShare,
+    naming: Arc<RwLock<()>>,
 }
 
 /// Creates the directory of a pool. Others may enter it but not list it: the hypervisor's account opens disks by name.
@@ -65,11 +70,31 @@ pub(super) fn create_dir(dir: &Path) -> Result<()> {
 
 impl DirPool {
     pub(super) fn new(dir: PathBuf, images: PathBuf, tool: Arc<dyn Tool>) -> Self {
-        Self { dir, images, tool, features: Arc::default(), turns: Arc::default() }
+        Self {
+            dir,
+            images,
+            tool,
+            features: Arc::default(),
+            turns: Arc::default(),
+            share: Arc::default(),
+            naming: Arc::default(),
+        }
     }
 
     pub(super) fn images(&self) -> &Path {
         &self.images
+    }
+
+    /// The images that this node's files depend on. It blocks, and no file gets or loses a name meanwhile.
+    pub(super) fn dependents(&self) -> Dependents {
+        let _alone = self.naming.write().unwrap_or_else(PoisonError::into_inner);
+        let share = lock(&self.share).clone();
+        let id = |dir: &Path| fs::read(dir.join(ID)).ok();
+        Dependents::below(&self.dir, |path| {
+            let vm = path.file_name().and_then(|name| vm_files::owner(name.to_str()?));
+            // A subdirectory may be the pool of another node.
+            vm.map_or_else(|| id(path).is_none_or(|other| Some(other) == id(&self.dir)), |vm| share.has(vm))
+        })
     }
 
     fn features(&self) -> Features {
@@ -88,7 +113,14 @@ impl DirPool {
         };
         let mut turns = lock(&self.turns);
         turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        VmFiles { dir, vm, turn: Arc::clone(turns.entry(vm).or_default()) }
+        let is_foreign = matches!(&*lock(&self.share), Share::Only(own) if !own.contains(&vm));
+        VmFiles {
+            dir,
+            vm,
+            is_foreign,
+            turn: Arc::clone(turns.entry(vm).or_default()),
+            naming: Arc::clone(&self.naming),
+        }
     }
 
     fn volume(&self, path: PathBuf) -> Volume {
@@ -112,11 +144,17 @@ impl DirPool {
 
 #[async_trait]
 impl Pool for DirPool {
+    fn directory(&self) -> Option<&Self> {
+        Some(self)
+    }
+
     async fn examine(&self) -> Result<Option<Examined>> {
         on_thread(self, |Self { dir, tool, .. }| {
-            let Some(id) = files::read(&dir.join(ID)).map_err(at("read", dir))? else { return Ok(None) };
+            let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim().to_owned();
+            let read = |name| files::read(&dir.join(name)).map(|found| found.map(text)).map_err(at("read", dir));
+            let Some(id) = read(ID)? else { return Ok(None) };
             let room = tool.room(dir).map_err(at("look at", dir))?;
-            Ok(Some(Examined { id: String::from_utf8_lossy(&id).trim().to_owned(), room, warning: None }))
+            Ok(Some(Examined { id, mark: read(MARK)?.unwrap_or_default(), room, warning: None }))
         })
         .await
     }
@@ -124,7 +162,8 @@ impl Pool for DirPool {
     fn remedy(&self, id: &str) -> String {
         let dir = self.dir.display();
         format!(
-            "Is the file system with {dir} mounted? Only if its disks are lost, accept it as it is: echo {id} > {dir}/{ID}"
+            "Is the file system with {dir} mounted? Only if its disks are lost, accept it as it is: echo {id} > {}",
+            quote(&self.dir.join(ID).to_string_lossy())
         )
     }
 
@@ -136,14 +175,29 @@ impl Pool for DirPool {
                 mounts::check(dir)?;
             }
             create_dir(dir)?;
-            files::replace(&dir.join(ID), id.as_bytes()).map_err(at("write", dir))
+            files::create(&dir.join(ID), id.as_bytes()).map_err(at("write", dir))
         })
         .await
     }
 
+    async fn set_mark(&self, mark: &str) -> Result<()> {
+        let line = format!("{mark}\n");
+        on_thread(&self.dir.join(MARK), move |path| files::replace(path, line.as_bytes()).map_err(at("write", path)))
+            .await
+    }
+
+    fn mark_command(&self, mark: &str) -> String {
+        format!("echo {mark} > {}", quote(&self.dir.join(MARK).to_string_lossy()))
+    }
+
     async fn open(&self) -> Result<()> {
-        on_thread(self, |Self { dir, features, .. }| {
-            names_in(dir)?.iter().filter(|name| name.starts_with(UNFINISHED)).try_for_each(|name| unlink(dir, name))?;
+        on_thread(self, |Self { dir, features, share, .. }| {
+            if *lock(share) == Share::All {
+                names_in(dir)?
+                    .iter()
+                    .filter(|name| name.starts_with(UNFINISHED))
+                    .try_for_each(|name| unlink(dir, name))?;
+            }
             // A full pool must be usable, so that disks can be deleted.
             match Features::of(dir) {
                 Ok(found) => *lock(features) = found,

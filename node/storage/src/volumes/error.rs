@@ -55,6 +55,10 @@ pub enum VolumeError {
     /// Nothing may be read, created or deleted in a pool.
     #[error("pool {pool} is unavailable: {why}")]
     Unavailable { pool: PoolName, why: String },
+    #[error("{} takes no new disks, because another node or pool uses it too; see waifuctl doctor", .0.display())]
+    Shared(PathBuf),
+    #[error("the cluster's state could not be read: {0}")]
+    State(String),
     /// Too little would stay free.
     #[error(
         "pool {pool} has {free} free and keeps a reserve of {reserve}; delete snapshots, disks or other files there"
@@ -107,6 +111,11 @@ pub enum VolumeError {
     /// A move or a failover has given this image to another node.
     #[error("{0} on Ceph belongs to another node now")]
     HeldElsewhere(String),
+    #[error(
+        "a guest at {0} has its disks on Ceph open in this node's name, so one of the two machines is a copy of the other. Switch \
+         the copy off; this one then goes on within a minute"
+    )]
+    Twin(std::net::IpAddr),
     #[error("the device {} did not appear; check that udev runs, and that it has the rules of ZFS", .0.display())]
     NoDevice(PathBuf),
     #[error(transparent)]

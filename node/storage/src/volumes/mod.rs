@@ -25,6 +25,7 @@ mod pool;
 mod pools;
 mod rbd;
 mod records;
+mod share;
 mod shipment;
 mod snapshot;
 mod sync;
@@ -40,10 +41,10 @@ pub use error::VolumeError;
 pub use names::Which;
 pub use outside::backing_files;
 pub use pools::{
-    Cargo, Departure, DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Move, PoolSettings,
-    PoolStatus, Pools, PreparedSnapshot, Sighting, SnapshotDisk,
+    Cargo, Claimant, Departure, DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Members, Move,
+    PoolSettings, PoolStatus, Pools, PreparedSnapshot, Sighting, SnapshotDisk,
 };
-pub use rbd::{CephAccess, Remote, Tenure, ceph_path, is_on_ceph};
+pub use rbd::{CephAccess, Danger, Remote, Tenure, ceph_path, is_on_ceph};
 pub use shipment::{Holdings, Route, Sender, Stage};
 pub use snapshot::{CHAIN_MAX, CHAIN_MERGE_FROM, GuestStep, Merge, Snapshot, SnapshotKind};
 pub use sync::SLICES;

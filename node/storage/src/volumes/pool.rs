@@ -3,6 +3,7 @@
 use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
     base::Base,
+    dir::DirPool,
     rbd::RbdPool,
     shipment::{Holdings, Packed, Piece, Receiver, Sender},
     work::{Result, Source},
@@ -24,9 +25,11 @@ use waifud_model::{
 };
 
 /// What is at the place of a pool.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Examined {
     pub(super) id: String,
+    /// Who uses it; empty if that is not written.
+    pub(super) mark: String,
     pub(super) room: Room,
     /// Why it is degraded, with the remedy.
     pub(super) warning: Option<String>,
@@ -89,6 +92,11 @@ pub(super) trait Pool: Send + Sync + Debug {
         None
     }
 
+    /// Itself, if it is a directory.
+    fn directory(&self) -> Option<&DirPool> {
+        None
+    }
+
     /// None if there is no id.
     async fn examine(&self) -> Result<Option<Examined>>;
 
@@ -102,6 +110,16 @@ pub(super) trait Pool: Send + Sync + Debug {
 
     /// Prepares the place for its first use, and writes the id last.
     async fn initialise(&self, id: &str) -> Result<()>;
+
+    /// Replaces [`Examined::mark`].
+    async fn set_mark(&self, _mark: &str) -> Result<()> {
+        Err(VolumeError::Outside)
+    }
+
+    /// The command with which an administrator does the same.
+    fn mark_command(&self, _mark: &str) -> String {
+        String::new()
+    }
 
     /// Called when the pool has become available.
     async fn open(&self) -> Result<()> {

@@ -1,5 +1,6 @@
 //! All pools of a node, and which of them has which disk.
 
+mod claim;
 mod contents;
 mod covers;
 mod departure;
@@ -7,6 +8,7 @@ mod disks;
 mod handover;
 mod import;
 mod inventory;
+mod marks;
 mod moves;
 mod replica;
 mod sharing;
@@ -14,6 +16,7 @@ mod shipping;
 mod snapshots;
 mod status;
 
+pub use claim::{Claimant, Members};
 pub use contents::SnapshotDisk;
 pub use departure::Departure;
 pub use handover::DomainNote;
@@ -37,7 +40,10 @@ use super::{
     work::{Result, on_thread},
     zfs::ZfsPool,
 };
-use futures::future::join_all;
+use crate::owner::is_inside;
+use claim::{Claim, past_of};
+use futures::future::{OptionFuture, join_all};
+use marks::{Applicant, Past, User};
 use status::WatchedPool;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +51,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 use waifud_model::{
-    ids::{ClusterId, NodeId, VmId},
+    ids::VmId,
     name::PoolName,
     size::ByteSize,
     storage::{NodePools, PoolKind},
@@ -56,6 +62,8 @@ pub struct Pools {
     all: BTreeMap<PoolName, Arc<WatchedPool>>,
     default: DirPool,
     dir: PathBuf,
+    /// Whether the default pool is a plain part of the data directory.
+    is_inside: bool,
     records: Records,
     /// It is not among `all`, because it has no room, no id and no status.
     outside: Outside,
@@ -93,6 +101,7 @@ impl Pools {
         let records = Records::open(dir)?;
         let outside = Outside::new(dir);
         let images = dir.with_file_name("images");
+        let is_inside = is_inside(dir);
         let dir = dir.canonicalize().map_err(at("find", dir))?;
         let default = DirPool::new(dir.clone(), images.canonicalize().unwrap_or(images), tool);
         let settings = PoolSettings {
@@ -102,30 +111,45 @@ impl Pools {
             reserve,
             ceph: None,
         };
-        let watched = WatchedPool::new(settings, Box::new(default.clone()), records.clone());
-        Ok(Self { all: [(PoolName::default(), watched)].into(), default, dir, records, outside })
+        let watched = WatchedPool::new(settings, Box::new(default.clone()), records.clone(), None);
+        Ok(Self { all: [(PoolName::default(), watched)].into(), default, dir, is_inside, records, outside })
     }
 
-    /// Adds the named pools. `recorded` has the ids from the node's record, for a node that has lost its own notes.
+    /// Adds the named pools, and has all pools marked with their owner. `recorded` has the ids from the node's record, for a
+    /// machine that has lost its notes or replaces another one.
     pub fn with(
         mut self,
         named: &[PoolSettings],
-        (cluster, node): (ClusterId, NodeId),
+        Claimant { cluster, owner, members }: Claimant,
         recorded: &NodePools,
     ) -> Result<Self> {
-        for settings in named {
+        let default = self.all[&PoolName::default()].settings.clone();
+        for settings in named.iter().chain([&default]) {
             let images = self.default.images().to_owned();
             let pool: Box<dyn Pool> = match (settings.kind, settings.ceph.clone()) {
+                _ if settings.name.is_default() => Box::new(self.default.clone()),
                 (_, Some(access)) => {
-                    Box::new(RbdPool::new(settings.name.clone(), &settings.place, access, node, images))
+                    Box::new(RbdPool::new(settings.name.clone(), &settings.place, access, owner.node, images))
                 }
                 (PoolKind::Zfs, None) => Box::new(ZfsPool::new(&settings.place, cluster, images)),
                 (_, None) => Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone())),
             };
-            self.all.insert(settings.name.clone(), WatchedPool::new(settings.clone(), pool, self.records.clone()));
+            let applicant = Applicant {
+                me: User { pool: settings.name.clone(), owner: owner.clone() },
+                configured: named.iter().chain([&default]).map(|pool| pool.name.clone()).collect(),
+                is_directory: settings.kind == PoolKind::Dir,
+                is_inside: self.is_inside && settings.name.is_default(),
+            };
+            let claim =
+                Claim { applicant, members: members.clone(), home: self.dir.clone(), decided: Default::default() };
+            let watched = WatchedPool::new(settings.clone(), pool, self.records.clone(), Some(claim));
+            self.all.insert(settings.name.clone(), watched);
         }
         for (name, record) in recorded {
             if self.records.pool_id(name)?.is_none() {
+                if self.records.read(&past_of(name))?.is_none() {
+                    self.records.set_json(&past_of(name), &Past::Inherited)?;
+                }
                 self.records.set_pool_id(name, &record.id)?;
             }
         }
@@ -138,12 +162,13 @@ impl Pools {
         let is_new = self.default.examine().await?.is_none();
         if is_new {
             self.default.initialise(id).await?;
+            self.records.set_pool_id(&PoolName::default(), id)?;
         }
         Ok(is_new)
     }
 
     pub fn deleted(&self) -> Deleted {
-        Deleted::new(&self.dir)
+        Deleted::new(&self.dir, Arc::clone(&self.default.share))
     }
 
     pub async fn statuses(&self) -> Vec<PoolStatus> {
@@ -195,6 +220,11 @@ impl Pools {
     /// True if no pool is missing in the result of [`Self::available`].
     fn are_all(&self, available: &[(&PoolName, &dyn Pool)]) -> bool {
         available.len() > self.all.len()
+    }
+
+    /// See [`WatchedPool::admit`].
+    async fn admit(&self, pool: &PoolName, vm: VmId) -> Result<()> {
+        OptionFuture::from(self.all.get(pool).map(|watched| watched.admit(vm))).await.unwrap_or(Ok(()))
     }
 
     /// Changes the records of a disk.

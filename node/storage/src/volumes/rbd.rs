@@ -7,10 +7,12 @@ mod images;
 mod names;
 #[cfg(test)]
 mod simulation;
+mod watchers;
 
 pub use client::{CephAccess, Remote, is_on_ceph};
 pub use fence::Tenure;
 pub use names::ceph_path;
+pub use watchers::Danger;
 
 use super::{
     Merge, Snapshot, Volume, VolumeError, Which,
@@ -26,6 +28,7 @@ use names::{Image, LIVE, Shelf, content_of};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
+    slice,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -58,7 +61,7 @@ pub(super) struct RbdPool {
     templates: PathBuf,
     client: Arc<dyn Client>,
     memory: Mutex<Memory>,
-    examined: Mutex<Option<(Instant, String, Room)>>,
+    examined: Mutex<Option<(Instant, Examined)>>,
     listing: tokio::sync::Mutex<()>,
     importing: tokio::sync::Mutex<()>,
     /// A sweep empties it only while nothing else works on its images.
@@ -84,6 +87,11 @@ impl RbdPool {
 
     fn spec(&self, image: &impl std::fmt::Display) -> String {
         format!("{}/{image}", self.pool)
+    }
+
+    /// The object that says which machine is this node.
+    fn mark(&self) -> String {
+        format!("waifud-owner-{}", self.node)
     }
 
     fn volume(&self, image: &Image) -> Volume {
@@ -159,9 +167,9 @@ impl Pool for RbdPool {
     }
 
     async fn examine(&self) -> Result<Option<Examined>> {
-        let known = lock(&self.examined).take().filter(|(at, ..)| at.elapsed() < ROOM_EVERY);
+        let known = lock(&self.examined).take().filter(|(at, _)| at.elapsed() < ROOM_EVERY);
         self.list().await?;
-        let (at, id, room) = match known {
+        let (at, found) = match known {
             Some(known) => known,
             None => {
                 let command = ["rados", "get", ID, "-"];
@@ -172,11 +180,13 @@ impl Pool for RbdPool {
                     let why = format!("other nodes call it {name}; give it that name in this node's configuration");
                     return Err(VolumeError::Unusable { path: self.pool.clone().into(), why });
                 }
-                (Instant::now(), id.to_owned(), self.room().await?)
+                let mark = if_exists(self.text(&["rados", "get", &self.mark(), "-"]).await)?.unwrap_or_default();
+                let room = self.room().await?;
+                (Instant::now(), Examined { id: id.to_owned(), mark: mark.trim().to_owned(), room, warning: None })
             }
         };
-        *lock(&self.examined) = Some((at, id.clone(), room));
-        Ok(Some(Examined { id, room, warning: None }))
+        *lock(&self.examined) = Some((at, found.clone()));
+        Ok(Some(found))
     }
 
     /// A node learns from the names that it was replaced.
@@ -194,6 +204,18 @@ impl Pool for RbdPool {
 
     async fn initialise(&self, id: &str) -> Result<()> {
         self.client.run(&["rados", "append", ID, "-"], format!("{id} {}\n", self.name).as_bytes()).await.map(drop)
+    }
+
+    async fn set_mark(&self, mark: &str) -> Result<()> {
+        self.client.run(&["rados", "put", &self.mark(), "-"], mark.as_bytes()).await?;
+        lock(&self.examined).iter_mut().for_each(|(_, found)| mark.clone_into(&mut found.mark));
+        Ok(())
+    }
+
+    fn mark_command(&self, mark: &str) -> String {
+        let CephAccess { user, config, keyring } = &self.access;
+        let login = format!("--id {user} --conf {} --keyring {}", config.display(), keyring.display());
+        format!("echo {mark} | rados {login} -p {} put {} -", self.pool, self.mark())
     }
 
     async fn inventory(&self, area: Area) -> Result<Vec<Item>> {
@@ -294,6 +316,7 @@ impl Pool for RbdPool {
     async fn rename(&self, (vm, which): (VmId, &Which), (to_vm, to): (VmId, &Which)) -> Result<()> {
         let (image, new) =
             (self.held(self.find(vm, which).await?)?, self.new_name(to_vm, content_of(to_vm, to)).await?);
+        self.check_no_twin(vm, slice::from_ref(&image)).await?;
         if self.parts(vm, &image).await?.iter().all(|part| part.of.is_none()) {
             self.give_name(vm, &image, &new).await?;
             self.list().await?;
@@ -310,6 +333,7 @@ impl Pool for RbdPool {
     async fn remove(&self, area: Area, vm: VmId, which: &Which) -> Result<()> {
         for image in self.own(Shelf::Of(area), Some(vm)).await?.iter().filter(|one| one.disk().as_ref() == Some(which))
         {
+            self.check_no_twin(vm, slice::from_ref(image)).await?;
             self.retire(vm, image).await?;
         }
         self.discard_retired(Shelf::Of(area), vm).await
@@ -317,6 +341,7 @@ impl Pool for RbdPool {
 
     async fn remove_all(&self, area: Area, vm: VmId) -> Result<()> {
         let mut images = self.own(Shelf::Of(area), Some(vm)).await?;
+        self.check_no_twin(vm, &images).await?;
         // While the VM has a disk, an interrupted deletion is continued.
         images.sort_by_key(|image| image.disk().is_some());
         self.discard(vm, &images).await
@@ -325,6 +350,7 @@ impl Pool for RbdPool {
     async fn move_to(&self, area: Area, vm: VmId) -> Result<()> {
         let from = if area == Area::Live { Area::Deleted } else { Area::Live };
         let mut images = self.own(Shelf::Of(from), Some(vm)).await?;
+        self.check_no_twin(vm, &images).await?;
         images.sort_by_key(|image| image.disk().is_some());
         for image in images {
             let moved = image.on(Shelf::Of(area));

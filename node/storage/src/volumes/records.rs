@@ -7,6 +7,8 @@
 //!   <disk>.kept            the disk was detached without a request to delete it; may contain the VM that moved away from it
 //!   <disk>.moving          two pools; the copy in the one that <disk> does not name is incomplete or outdated
 //!   <pool>.pool            the id of a pool
+//!   <pool>.claim           what this data directory has had to do with a pool
+//!   <pool>.share-<node>    this node's VMs in a directory that others use too
 //!   <vm>.<snapshot>.uefi   the UEFI variables of a snapshot
 //!   <disk>.uefi            those for a root disk that has not been started yet, or whose VM was deleted
 //!   <vm>.taking-<pool>     a failover is taking the VM's images on Ceph, and these notes do not show that yet
@@ -14,10 +16,11 @@
 //! ```
 
 use super::{
-    DomainNote, Which,
+    DomainNote, VolumeError, Which,
     error::at,
     work::{Result, crash_point, names_in, unlink},
 };
+use serde::{Serialize, de::DeserializeOwned};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
@@ -117,6 +120,20 @@ impl Records {
         [MOVING, "", KEPT].into_iter().try_for_each(|end| unlink(&self.0, &(which.file(vm) + end)))
     }
 
+    /// Forgets that these VMs have disks in a pool.
+    pub(super) fn forget_places_in(&self, pool: &PoolName, is_meant: impl Fn(VmId) -> bool) -> Result<()> {
+        for (vm, which) in names_in(&self.0)?.iter().filter_map(|name| Which::of_file(name)) {
+            if is_meant(vm) && self.pool(vm, &which)?.as_ref() == Some(pool) {
+                self.forget_place(vm, &which)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn with_kept_disks(&self) -> Result<Vec<VmId>> {
+        Ok(names_in(&self.0)?.iter().filter_map(|name| Some(Which::of_file(name.strip_suffix(KEPT)?)?.0)).collect())
+    }
+
     pub(super) fn forget_all(&self, vm: VmId) -> Result<()> {
         let mut names = self.names(vm)?;
         // Without this note, what is left of the others would begin the release again.
@@ -163,6 +180,18 @@ impl Records {
         let parse = |text: Vec<u8>| String::from_utf8_lossy(&text).split_whitespace().map(str::parse).collect();
         let pools: Option<std::result::Result<_, _>> = self.read(name)?.map(parse);
         pools.transpose().map_err(|error| at("read", &self.0.join(name))(std::io::Error::other(error)))
+    }
+
+    pub(super) fn json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
+        let parsed = self.read(name)?.map(|text| serde_json::from_slice(&text)).transpose();
+        parsed.map_err(|error| VolumeError::Unusable {
+            path: self.0.join(name),
+            why: format!("it is damaged ({error}); delete it"),
+        })
+    }
+
+    pub(super) fn set_json(&self, name: &str, content: &impl Serialize) -> Result<()> {
+        self.write(name, serde_json::json!(content).to_string().as_bytes())
     }
 
     pub(super) fn read(&self, name: &str) -> Result<Option<Vec<u8>>> {

@@ -5,6 +5,7 @@ pub(super) mod crashes;
 mod fixture;
 mod import;
 mod moves;
+mod owners;
 mod replicas;
 mod suite;
 mod trees;

@@ -34,6 +34,8 @@ const READ: &str = "-read";
 
 /// The user property with the pool's id.
 const ID: &str = "waifud:pool";
+/// The one that names its owner.
+const MARK: &str = "waifud:owner";
 /// The properties that all datasets inherit. With `volmode=dev`, the host does not look at a guest's partitions.
 const INHERITED: &str = "-o mountpoint=none -o volmode=dev -o snapdev=hidden";
 const GIB: u64 = 1 << 30;
@@ -95,8 +97,12 @@ impl ZfsPool {
 #[async_trait]
 impl Pool for ZfsPool {
     async fn examine(&self) -> Result<Option<Examined>> {
-        let Some(line) = tool::properties(&self.root, &format!("{ID},used,available")).await? else { return Ok(None) };
-        let [id, used, free] = line.split_whitespace().collect::<Vec<_>>()[..] else { return Err(unexpected(&line)) };
+        let Some(line) = tool::properties(&self.root, &format!("{ID},used,available,{MARK}")).await? else {
+            return Ok(None);
+        };
+        let [id, used, free, mark] = line.split('\t').map(str::trim).collect::<Vec<_>>()[..] else {
+            return Err(unexpected(&line));
+        };
         if id == "-" {
             return Ok(None);
         }
@@ -114,7 +120,7 @@ impl Pool for ZfsPool {
             .unwrap_or("of unknown health".to_owned());
         let warning =
             (state.trim() != "ONLINE").then(|| format!("{zpool} is {}; see zpool status {zpool}", state.trim()));
-        Ok(Some(Examined { id: id.to_owned(), room, warning }))
+        Ok(Some(Examined { id: id.to_owned(), mark: mark.trim_start_matches('-').to_owned(), room, warning }))
     }
 
     /// Each look starts a process. Unlike a mount point, an exported pool takes no writes in the meantime.
@@ -132,6 +138,14 @@ impl Pool for ZfsPool {
 
     async fn initialise(&self, id: &str) -> Result<()> {
         zfs(&format!("create {INHERITED} -o {ID}={id} {}", self.root).split(' ').collect::<Vec<_>>()).await.map(drop)
+    }
+
+    async fn set_mark(&self, mark: &str) -> Result<()> {
+        zfs(&["set", &format!("{MARK}={mark}"), &self.root]).await.map(drop)
+    }
+
+    fn mark_command(&self, mark: &str) -> String {
+        format!("zfs set {MARK}={mark} {}", self.root)
     }
 
     async fn open(&self) -> Result<()> {

@@ -18,6 +18,7 @@ use waifud_model::{
     alert::{Alert, Judge},
     backup::Coverage,
     ids::NodeId,
+    level,
     node::Node,
     observed::VmState,
     scope::Scope,
@@ -224,6 +225,12 @@ impl Examination<'_> {
         self.note(Rule("vm_down", owner, "", 10), is_down, format!("VM {name} should run and does not"), &show);
         let subject = format!("a merge, a move or a scheduled snapshot of VM {name} keeps failing");
         self.note(Rule("disk_upkeep", owner, "", 30), Some(self.app.storage.upkeep_has_failed(vm)), subject, DOCTOR);
+        if self.app.consensus.applied().borrow().level >= level::FOURTH {
+            let body =
+                self.app.storage.danger(vm.id).map(|(seen, remedy)| format!("{name}: {seen}.\n\nTo do: {remedy}"));
+            let subject = format!("a disk of VM {name} on Ceph is in danger");
+            self.note(Rule("disk_in_danger", owner, "", 0), Some(body.is_some()), subject, &body.unwrap_or_default());
+        }
         self.backup(owner, &format!("VM {name}"), backups);
         if let Some((record, replica)) = vm.moves.replica.as_ref().zip(seen.replica) {
             // A silent node has its own message.

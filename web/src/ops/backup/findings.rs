@@ -36,7 +36,7 @@ async fn examine(app: &App, scope: &Scope) -> Result<Vec<Finding>, Failure> {
             "to keep this cluster in place of its original: rm /var/lib/waifud/cluster/drill; systemctl restart waifud";
         found.push(warning(
             "this cluster is a recovery drill".to_owned(),
-            "it makes no backups, and the other nodes refuse it",
+            "it makes no backups, does not use Ceph, and the other nodes refuse it",
             remedy,
         ));
     }

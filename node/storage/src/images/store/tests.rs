@@ -35,6 +35,7 @@ use waifud_model::{
 
 fn settings(dir: &Path) -> StoreSettings {
     StoreSettings {
+        owner: None,
         reserve: None,
         dir: dir.join("images"),
         limits: Limits { max_size: ByteSize::mib(64), max_virtual_size: ByteSize::gib(2048) },

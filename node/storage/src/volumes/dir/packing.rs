@@ -142,6 +142,7 @@ impl DirPool {
 
     pub(super) async fn unpack_file(&self, vm: VmId, piece: FilePiece, receiver: &mut Receiver<'_>) -> Result<()> {
         let own = self.files(vm);
+        own.check_own()?;
         let checked = |name: &str| match owner(name) == Some(vm) && !name.contains('/') {
             true => Ok(self.dir.join(name)),
             false => Err(VolumeError::Foreign { path: name.into(), why: "it is no file of this VM".to_owned() }),

@@ -26,7 +26,7 @@ use std::{
     io,
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard},
 };
 use tempfile::NamedTempFile;
 use waifud_common::{
@@ -56,6 +56,10 @@ pub(super) struct VmFiles {
     pub(super) vm: VmId,
     /// Held while the tree is read or changed. A thread goes on when its caller has given up.
     pub(super) turn: Arc<Mutex<()>>,
+    /// Its files here are another node's, so it seems to have none, and gets none.
+    pub(super) is_foreign: bool,
+    /// Shared while a file gets or loses a name. A scan of the whole pool has it alone.
+    pub(super) naming: Arc<RwLock<()>>,
 }
 
 impl VmFiles {
@@ -75,7 +79,19 @@ impl VmFiles {
         format!("{}{TREE}", self.vm)
     }
 
+    pub(super) fn check_own(&self) -> Result<()> {
+        if self.is_foreign { Err(VolumeError::Shared(self.dir.clone())) } else { Ok(()) }
+    }
+
+    fn begin_naming(&self) -> Result<RwLockReadGuard<'_, ()>> {
+        crash_point(self.vm)?;
+        self.check_own().map(|()| self.naming.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
     fn names(&self) -> Result<Vec<String>> {
+        if self.is_foreign {
+            return Ok(Vec::new());
+        }
         let vm = self.vm.to_string();
         Ok(names_in(&self.dir)?.into_iter().filter(|name| name.starts_with(&vm) && owner(name).is_some()).collect())
     }
@@ -86,6 +102,9 @@ impl VmFiles {
     }
 
     fn load(&self, names: &[String]) -> Result<Tree> {
+        if self.is_foreign {
+            return Ok(Tree::default());
+        }
         let path = self.path(&self.tree_name());
         let unusable = |why| VolumeError::Tree { path: path.clone(), why };
         let mut tree = match files::read(&path).map_err(at("read", &path))? {
@@ -114,7 +133,7 @@ impl VmFiles {
         if tree == before.without_plain() {
             return Ok(result);
         }
-        crash_point(self.vm)?;
+        let _naming = self.begin_naming()?;
         if tree == Tree::default() {
             unlink(&self.dir, &self.tree_name())?;
         } else {
@@ -164,16 +183,25 @@ impl VmFiles {
     }
 
     pub(super) fn unlink(&self, name: &str) -> Result<()> {
-        crash_point(self.vm)?;
+        let _naming = self.begin_naming()?;
         unlink(&self.dir, name)
+    }
+
+    /// The files that a guest would write to. Fails if one does, which may be on a clone of this machine.
+    fn closed_disks(&self, names: &[String]) -> Result<Vec<String>> {
+        let disks = Vec::from_iter(self.load(names).unwrap_or_default().disks.into_values());
+        let is_open = |name: &String| matches!(self.lock_closed(name), Err(VolumeError::InUse { .. }));
+        // A released VM's guest has its file under another name.
+        let is_last_name = |name: &&String| self.path(name).metadata().is_ok_and(|file| file.nlink() == 1);
+        if disks.iter().filter(is_last_name).any(is_open) { Err(VolumeError::InUse { vm: self.vm }) } else { Ok(disks) }
     }
 
     /// Deletes all files. The disks and the tree go last, so that an interrupted deletion is noticed.
     pub(super) fn remove_all(&self) -> Result<()> {
         let _turn = lock(&self.turn);
         let mut names = self.names()?;
-        let disks = self.load(&names).map(|tree| tree.disks).unwrap_or_default();
-        names.sort_by_key(|name| (name.ends_with(TREE), disks.values().any(|file| file == name)));
+        let disks = self.closed_disks(&names)?;
+        names.sort_by_key(|name| (name.ends_with(TREE), disks.contains(name)));
         names.iter().try_for_each(|name| self.unlink(name))
     }
 
@@ -183,6 +211,7 @@ impl VmFiles {
         if names.is_empty() {
             return Ok(());
         }
+        self.closed_disks(&names)?;
         if !dir.exists() {
             files::private_dir(dir).map_err(at("create", dir))?;
         }
@@ -195,7 +224,7 @@ impl VmFiles {
 
     /// Gives a file a second name, never that of another file.
     pub(super) fn link(&self, name: &str, to: &Path) -> Result<()> {
-        crash_point(self.vm)?;
+        let _naming = self.begin_naming()?;
         let from = self.path(name);
         let inode = |path: &Path| fs::metadata(path).map(|meta| meta.ino()).map_err(at("look at", path));
         match fs::hard_link(&from, to) {
@@ -210,15 +239,17 @@ impl VmFiles {
 
     /// A file that is deleted when it is dropped, or at the next start.
     pub(super) fn unfinished(&self) -> Result<NamedTempFile> {
+        self.check_own()?;
         let file = tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&self.dir);
         file.map_err(|error| self.write_error(&self.dir, error))
     }
 
     /// Gives a complete file its name, durably.
     pub(super) fn finish(&self, file: NamedTempFile, name: &str) -> Result<()> {
-        crash_point(self.vm)?;
         let path = self.path(name);
-        let named = file.as_file().sync_all().and_then(|()| Ok(file.persist_noclobber(&path)?));
+        file.as_file().sync_all().map_err(|error| self.write_error(&path, error))?;
+        let _naming = self.begin_naming()?;
+        let named = file.persist_noclobber(&path).map_err(io::Error::from);
         named.and_then(|_| files::sync(&self.dir)).map_err(|error| self.write_error(&path, error))
     }
 
@@ -241,6 +272,9 @@ impl VmFiles {
 
     /// The disks among `names`, and one item for all other files. Without a usable tree, those are all files.
     pub(super) fn items(&self, names: &[String]) -> Result<Vec<Item>> {
+        if self.is_foreign {
+            return Ok(Vec::new());
+        }
         let tree = self.load(names).unwrap_or_default();
         let mut items = Vec::new();
         let mut others: Vec<_> = names.iter().map(String::as_str).collect();

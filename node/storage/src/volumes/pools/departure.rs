@@ -5,7 +5,7 @@
 //!   <pool>/moved/<id>/        the files, or on ZFS the volumes
 //! ```
 
-use super::{DiskFile, Pools, disks::seed, replica::note_of};
+use super::{DiskFile, Pools, replica::note_of};
 use crate::volumes::{
     Which,
     deleted::MOVED,
@@ -14,10 +14,14 @@ use crate::volumes::{
     work::{Result, names_in, on_thread, unlink},
 };
 use serde::{Deserialize, Serialize};
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 use waifud_common::{
     clock::{Clock as _, SystemClock},
     files,
+    mutex::lock,
 };
 use waifud_model::{
     digest::Blake3,
@@ -46,6 +50,14 @@ impl Departure {
     pub fn file(&self) -> String {
         format!("{}.moved-{}", self.name, self.id)
     }
+}
+
+pub(super) fn departures_in(default_pool: &Path) -> Result<Vec<Departure>> {
+    let dir = &default_pool.join(MOVED);
+    let read = |name: &String| std::fs::read(dir.join(name)).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    let names = names_in(dir)?;
+    let records = names.iter().filter(|name| name.strip_suffix(".json").is_some_and(|id| id.parse::<TaskId>().is_ok()));
+    records.filter_map(|name| files::if_exists(read(name)).map_err(at("read", dir)).transpose()).collect()
 }
 
 impl Pools {
@@ -97,6 +109,7 @@ impl Pools {
     }
 
     async fn note_departure(&self, id: TaskId, (vm, name): (VmId, VmName), has_snapshots: bool) -> Result<()> {
+        self.admit(&PoolName::default(), vm).await?;
         let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
         let record = Departure { id, vm, name, at: SystemClock.now(), run_time, has_snapshots };
         let write = move |dir: &PathBuf| {
@@ -112,7 +125,7 @@ impl Pools {
         for (_, pool) in self.available().await.into_iter().filter(|(name, _)| !name.is_outside() && is_meant(name)) {
             pool.move_to(Area::Moved(id), vm).await?;
         }
-        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
+        self.remove_seed(vm).await?;
         on_thread(&self.records, move |records| records.forget_all(vm)).await
     }
 
@@ -135,15 +148,9 @@ impl Pools {
     }
 
     pub async fn departures(&self) -> Result<Vec<Departure>> {
-        on_thread(&self.dir.join(MOVED), |dir| {
-            let read =
-                |name: &String| std::fs::read(dir.join(name)).and_then(|text| Ok(serde_json::from_slice(&text)?));
-            let names = names_in(dir)?;
-            let records =
-                names.iter().filter(|name| name.strip_suffix(".json").is_some_and(|id| id.parse::<TaskId>().is_ok()));
-            records.filter_map(|name| files::if_exists(read(name)).map_err(at("read", dir)).transpose()).collect()
-        })
-        .await
+        let mut all = on_thread(&self.dir, |dir| departures_in(dir)).await?;
+        all.retain(|departure| lock(&self.default.share).has(departure.vm));
+        Ok(all)
     }
 
     pub async fn departed_disks(&self, departure: &Departure) -> Result<Vec<DiskFile>> {

@@ -6,6 +6,7 @@ use crate::volumes::{
     base::Base,
     error::at,
     pool::{Area, Origin},
+    share::Share,
     work::{Result, on_thread, unlink},
 };
 use std::{
@@ -13,7 +14,7 @@ use std::{
     fs,
     path::{Path, PathBuf},
 };
-use waifud_common::files;
+use waifud_common::{files, mutex::lock};
 use waifud_macros::async_trait;
 use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, template::ImageFormat, vm::Vm};
 
@@ -41,6 +42,13 @@ impl Pools {
     /// Keeps a disk that its VM no longer uses, until a user attaches or deletes it.
     pub async fn keep_disk(&self, vm: VmId, which: &Which) -> Result<()> {
         self.note(which, move |records, which| records.keep(vm, which)).await
+    }
+
+    pub(super) async fn remove_seed(&self, vm: VmId) -> Result<()> {
+        if *lock(&self.default.share) == Share::Nothing {
+            return Ok(());
+        }
+        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await
     }
 
     async fn ensure_one(
@@ -201,7 +209,8 @@ impl Volumes for Pools {
         self.status(&PoolName::default()).await?;
         self.drop_copies(vm).await?;
         let was = was.cloned();
-        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
+        self.remove_seed(vm).await?;
+        self.admit(&PoolName::default(), vm).await?;
         on_thread(&self.deleted(), move |deleted| deleted.begin(vm, was)).await?;
         // The pools with disks come last: while the VM has a disk, an interrupted deletion is continued.
         let places = self.places(vm).await?;
@@ -232,7 +241,7 @@ impl Volumes for Pools {
     }
 
     async fn remove(&self, vm: VmId) -> Result<()> {
-        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
+        self.remove_seed(vm).await?;
         for (_, pool) in self.available().await {
             pool.remove_all(Area::Live, vm).await?;
         }

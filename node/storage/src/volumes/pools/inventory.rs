@@ -10,7 +10,7 @@ use crate::{
     },
 };
 use std::{collections::BTreeSet, path::PathBuf};
-use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, storage::PoolKind, time::Timestamp};
+use waifud_model::{ids::VmId, name::PoolName, size::ByteSize, time::Timestamp};
 
 /// A disk, or all snapshots of a VM in one pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +83,7 @@ impl Pools {
     /// Gives an unused disk the name of another disk. It counts as kept until a VM uses it.
     pub async fn rename(&self, disk: &DiskFile, name: &str) -> Result<()> {
         let (vm, which) = Which::of_file(name).ok_or_else(|| VolumeError::NoDisk(name.to_owned()))?;
+        self.admit(&disk.pool, vm).await?;
         if let Some((_, volume)) = self.search(vm, &which).await? {
             return Err(VolumeError::Foreign {
                 path: volume.path,
@@ -154,19 +155,17 @@ impl Pools {
 
     /// The images that files in the pools and the files `named` depend on. An unavailable pool may need any image.
     pub async fn dependents(&self, named: BTreeSet<PathBuf>) -> Result<Dependents> {
-        let statuses = self.statuses().await;
-        on_thread(&self.dir, move |default| {
-            let mut found = Dependents::find(default, named);
-            for status in statuses.into_iter().filter(|status| status.settings.kind == PoolKind::Dir) {
-                let dir = PathBuf::from(&status.settings.place);
-                match status.available() {
-                    Ok(_) if dir == *default => {}
-                    Ok(_) => found.add(Dependents::find(&dir, [])),
-                    Err(error) => drop(found.unread.insert(dir, error.to_string())),
+        let mut found = on_thread(&(), move |()| Ok(Dependents::of(named))).await?;
+        for (watched, status) in self.all.values().zip(self.statuses().await) {
+            match watched.pool.directory().map(|dir| status.available().map(|_| dir)) {
+                Some(Ok(dir)) => found.add(on_thread(dir, |dir| Ok(dir.dependents())).await?),
+                Some(Err(_)) => {
+                    let why = format!("pool {} is unavailable", watched.settings.name);
+                    found.unread.insert(PathBuf::from(&watched.settings.place), why);
                 }
+                None => {}
             }
-            Ok(found)
-        })
-        .await
+        }
+        Ok(found)
     }
 }

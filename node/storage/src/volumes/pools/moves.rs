@@ -34,6 +34,7 @@ impl Pools {
         let (pool, volume) = self.locate(vm).await?.uncovered(vm)?.take(vm, which)?;
         let source = self.pool(&pool).await?;
         let status = self.status(to).await?;
+        status.check_unshared()?;
         let target = self.pool(to).await?;
         if let Some(other) = target.contents(vm).await?.disks.remove(which) {
             return Err(VolumeError::Foreign {

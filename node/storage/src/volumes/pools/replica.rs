@@ -1,13 +1,13 @@
 //! Keeps the snapshots of a VM on another node equal to those here. A replica has no disks, only snapshots. Its newest
 //! [point](SnapshotKind::Point) is the moment that a failover starts from, and counts only when all its disks are there.
 
-use super::{Pools, disks::seed, snapshots::variables_of};
+use super::{Pools, snapshots::variables_of};
 use crate::volumes::{
     Sender, Snapshot, SnapshotKind, Volume, VolumeError, Which,
     pool::Area,
     shipment::{Holdings, Order},
     sync,
-    work::{Result, on_thread, unlink},
+    work::{Result, on_thread},
 };
 use std::collections::BTreeSet;
 use waifud_model::{
@@ -179,7 +179,7 @@ impl Pools {
             self.remove_cover(vm, which).await?;
             self.remove_disk(vm, which).await?;
         }
-        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await
+        self.remove_seed(vm).await
     }
 
     /// The id of the replica that the snapshots of a VM on this node were last for.

@@ -1,11 +1,11 @@
 //! Hands the disks of a VM from one node to another in the pools that they share, which are those on Ceph.
 
-use super::{Pools, disks::seed, snapshots::variables_of};
+use super::{Pools, snapshots::variables_of};
 use crate::volumes::{
-    CephAccess, Tenure, VolumeError, Which,
+    CephAccess, Danger, Tenure, VolumeError, Which,
     pool::Pool as _,
     rbd::RbdPool,
-    work::{Result, on_thread, unlink},
+    work::{Result, on_thread},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -200,6 +200,18 @@ impl Pools {
         Ok(())
     }
 
+    /// The first of a VM's disks on Ceph that is in danger. `open` are those that its guest has open.
+    pub async fn danger(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<Option<(Which, Danger)>> {
+        for (which, name) in self.places(vm).await? {
+            for (_, pool) in self.shared_among([&name]).await? {
+                if let Some(danger) = pool.danger(vm, &which, open).await? {
+                    return Ok(Some((which, danger)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
     /// What a failover of another node's VM to this one would find.
     pub async fn sight(&self, vm: &Vm) -> Result<Sighting> {
         let mut found = Sighting { is_whole: true, ..Sighting::default() };
@@ -252,7 +264,7 @@ impl Pools {
         if places.is_empty() || !places.values().all(|pool| self.is_shared(pool)) {
             return Ok(());
         }
-        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
+        self.remove_seed(vm).await?;
         for which in places.keys() {
             self.note(which, move |records, which| records.forget(vm, which)).await?;
         }

@@ -8,7 +8,7 @@ use crate::volumes::{
     shipment::{Order, Packed, Receiver},
     sync,
     wire::Wire,
-    work::{Result, Source, on_thread, unlink},
+    work::{Result, Source, on_thread},
 };
 use futures::future::OptionFuture;
 use std::{
@@ -259,7 +259,7 @@ impl Pools {
             self.pool(pool).await?.abandon(vm).await?;
         }
         self.forget_shared(vm).await?;
-        on_thread(&self.dir, move |dir| unlink(dir, &seed(vm))).await?;
+        self.remove_seed(vm).await?;
         on_thread(&self.records, move |records| records.forget_all(vm)).await
     }
 }

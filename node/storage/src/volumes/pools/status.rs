@@ -1,5 +1,6 @@
-//! Decides whether a pool can be used: whether it has its id, and how much room is left.
+//! Decides whether a pool can be used: whether it has its id, whose it is, and how much room is left.
 
+use super::claim::{Claim, Standing};
 use crate::{
     room::Room,
     volumes::{
@@ -48,6 +49,8 @@ pub struct PoolStatus {
     pub room: Room,
     /// Whether each snapshot makes the chains of files longer.
     pub chains_snapshots: bool,
+    /// Whether it is a directory that another node or pool uses too.
+    pub is_shared: bool,
 }
 
 impl PoolStatus {
@@ -65,6 +68,11 @@ impl PoolStatus {
         Err(VolumeError::Reserve { pool: self.settings.name.clone(), free: self.room.free, reserve: self.reserve() })
     }
 
+    /// Checks that disks may move here.
+    pub fn check_unshared(&self) -> Result<()> {
+        if self.is_shared { Err(VolumeError::Shared(self.settings.place.clone().into())) } else { Ok(()) }
+    }
+
     pub(super) fn available(self) -> Result<Self> {
         if self.health == PoolHealth::Unavailable {
             return Err(VolumeError::Unavailable { pool: self.settings.name, why: self.problem.unwrap_or_default() });
@@ -77,7 +85,8 @@ impl PoolStatus {
 pub(super) struct WatchedPool {
     pub(super) settings: PoolSettings,
     pub(super) pool: Box<dyn Pool>,
-    records: Records,
+    pub(super) records: Records,
+    pub(super) claim: Option<Claim>,
     looks: Mutex<Looks>,
     was_examined: OnceCell<PoolStatus>,
 }
@@ -90,8 +99,13 @@ struct Looks {
 }
 
 impl WatchedPool {
-    pub(super) fn new(settings: PoolSettings, pool: Box<dyn Pool>, records: Records) -> Arc<Self> {
-        Arc::new(Self { settings, pool, records, looks: Mutex::default(), was_examined: OnceCell::new() })
+    pub(super) fn new(
+        settings: PoolSettings,
+        pool: Box<dyn Pool>,
+        records: Records,
+        claim: Option<Claim>,
+    ) -> Arc<Self> {
+        Arc::new(Self { settings, pool, records, claim, looks: Mutex::default(), was_examined: OnceCell::new() })
     }
 
     pub(super) async fn first_status(self: &Arc<Self>) {
@@ -131,10 +145,16 @@ impl WatchedPool {
             id: String::new(),
             room: Room { free: ByteSize::ZERO, all: ByteSize::ZERO },
             chains_snapshots: false,
+            is_shared: false,
         }
     }
 
     async fn read_status(&self, before: PoolHealth) -> Result<PoolStatus> {
+        if self.is_drill() && self.pool.shared().is_some() {
+            let why = "a recovery drill leaves Ceph alone, because the real cluster uses it. Restore its VMs into the default \
+                       pool: waifuctl backup restore --lost";
+            return Ok(self.unavailable(why.to_owned()));
+        }
         let name = self.settings.name.clone();
         let known = on_thread(&self.records, move |records| records.pool_id(&name)).await?;
         let mut found = self.pool.examine().await?;
@@ -152,12 +172,21 @@ impl WatchedPool {
                 file.display()
             )));
         }
-        let Some(Examined { id, room, warning }) =
-            found.filter(|found| known.as_ref().is_none_or(|id| *id == found.id))
-        else {
+        let Some(found) = found.take_if(|found| known.as_ref().is_none_or(|id| *id == found.id)) else {
             let remedy = self.pool.remedy(&known.unwrap_or_default());
-            return Ok(self.unavailable(format!("its id is missing in {}. {remedy}", self.settings.place)));
+            let why = found.and_then(|other| self.foreign(&other.mark));
+            return Ok(
+                self.unavailable(why.unwrap_or(format!("its id is missing in {}. {remedy}", self.settings.place)))
+            );
         };
+        let shared = match self.claim(&found, known.is_some()).await? {
+            Standing::Alone => None,
+            Standing::Shared(with) => Some(with),
+            Standing::Foreign(why) => return Ok(self.unavailable(why)),
+        };
+        let is_shared = shared.is_some();
+        let Examined { id, room, warning, .. } = found;
+        let warning = shared.or(warning);
         if before == PoolHealth::Unavailable {
             self.open(known.is_none().then(|| id.clone())).await?;
         }
@@ -171,7 +200,15 @@ impl WatchedPool {
             _ => PoolHealth::Ok,
         };
         let chains_snapshots = self.pool.chains_snapshots();
-        Ok(PoolStatus { settings: self.settings.clone(), health, problem: warning, id, room, chains_snapshots })
+        Ok(PoolStatus {
+            settings: self.settings.clone(),
+            health,
+            problem: warning,
+            id,
+            room,
+            chains_snapshots,
+            is_shared,
+        })
     }
 
     async fn open(&self, new_id: Option<String>) -> Result<()> {

@@ -21,6 +21,7 @@ use super::{
     RbdPool,
     client::{failed, if_exists},
     names::{Image, LIVE},
+    watchers::nearest,
 };
 use crate::volumes::{
     VolumeError, Which,
@@ -102,6 +103,7 @@ impl RbdPool {
     pub(in crate::volumes) fn forget(&self, vm: VmId) {
         let mut memory = lock(&self.memory);
         memory.epochs.remove(&vm);
+        memory.clients.remove(&vm);
         memory.notes.retain(|(of, _), _| *of != vm);
     }
 
@@ -146,6 +148,7 @@ impl RbdPool {
         let mut images = self.live(vm).await?;
         images.retain(|image| image.node == self.node);
         let Some(epoch) = images.iter().map(|image| image.epoch).max() else { return Ok(()) };
+        self.check_no_twin(vm, &images).await?;
         let register = self.shut_out(vm, epoch, &images).await?;
         self.remove_keys(vm, register.iter().filter(|entry| entry.client.is_some())).await
     }
@@ -212,7 +215,9 @@ impl RbdPool {
             let why = "Ceph does not know the guest's connection to it; if that lasts, stop the VM and start it again";
             return Err(VolumeError::Unusable { path: self.volume(image).path, why: why.to_owned() });
         }
-        let keys = watchers.iter().flatten().map(|address| format!("client {epoch} {} {address}", self.node));
+        let clients: Vec<_> = watchers.into_iter().flat_map(nearest).collect();
+        lock(&self.memory).clients.insert(vm, clients.clone());
+        let keys = clients.iter().map(|address| format!("client {epoch} {} {address}", self.node));
         let new = keys.filter(|key| register.iter().all(|entry| entry.key != *key));
         try_join_all(new.map(async |key| self.set_key(vm, &key, &[]).await)).await?;
         self.check_names(vm, &images).await
@@ -316,6 +321,17 @@ impl RbdPool {
         let wanted =
             register.into_iter().filter_map(|entry| Some((entry.note.filter(|name| is_wanted(name))?, entry.key)));
         try_join_all(wanted.map(read).collect::<Vec<_>>()).await
+    }
+
+    /// The registered clients of an epoch, with their nodes.
+    pub(super) async fn clients(&self, vm: VmId, epoch: u32) -> Result<Vec<(NodeId, String)>> {
+        Ok(self
+            .entries(vm)
+            .await?
+            .into_iter()
+            .filter(|entry| entry.epoch == epoch)
+            .filter_map(|entry| entry.client)
+            .collect())
     }
 
     async fn entries(&self, vm: VmId) -> Result<Vec<Entry>> {

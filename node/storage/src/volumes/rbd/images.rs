@@ -49,6 +49,8 @@ pub(super) struct Memory {
     pub(super) epochs: BTreeMap<VmId, u32>,
     /// The digests of the notes that this node has written; none for one that it has removed.
     pub(super) notes: BTreeMap<(VmId, String), Option<Blake3>>,
+    /// The clients that this run of the daemon has last registered for each guest.
+    pub(super) clients: BTreeMap<VmId, Vec<String>>,
 }
 
 impl Memory {

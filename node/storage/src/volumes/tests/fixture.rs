@@ -4,8 +4,10 @@
 //! the directory of a Ceph (`tests/lab/pools.sh`).
 
 use super::{mib, record};
+use crate::owner::Owner;
 use crate::volumes::{
-    CephAccess, NewDisk, PoolSettings, Pools, Snapshot, SnapshotDisk, SnapshotKind, Volume, Volumes as _, Which,
+    CephAccess, Claimant, NewDisk, PoolSettings, Pools, Snapshot, SnapshotDisk, SnapshotKind, Volume, Volumes as _,
+    Which,
     fake_files::{FakeFiles, SECTOR},
     is_on_ceph,
     work::{Result, format_name, names_in, unique},
@@ -57,6 +59,12 @@ pub(super) fn id(number: u64) -> SnapshotId {
     SnapshotId::from_random(number)
 }
 
+/// The node with this number, on the data directory with this id.
+pub(super) fn claimant(node: u64, data: &str) -> Claimant {
+    let owner = Owner::new(format!("n{node}").parse().unwrap(), NodeId::from_random(node), data, false);
+    Claimant { cluster: ClusterId::from_random([1; 16]), owner, members: None }
+}
+
 pub(super) struct Node {
     pub(super) dir: TempDir,
     pub(super) settings: PoolSettings,
@@ -100,11 +108,7 @@ impl Node {
         let open_fake = |files: FakeFiles| files.pools(&dir.join("volumes"), Some(ByteSize::ZERO)).unwrap();
         fake()
             .map_or_else(|| super::open(dir), open_fake)
-            .with(
-                std::slice::from_ref(settings),
-                (ClusterId::from_random([1; 16]), NodeId::from_random(1)),
-                &NodePools::new(),
-            )
+            .with(std::slice::from_ref(settings), claimant(1, "first"), &NodePools::new())
             .unwrap()
     }
 
@@ -287,7 +291,8 @@ impl Node {
         };
         all.into_iter()
             .filter(|name| {
-                !["pool-id", "deleted", ".json"].iter().any(|end| name.ends_with(end)) && !name.contains("base.raw")
+                !["pool-id", "pool-owner", "deleted", ".json"].iter().any(|end| name.ends_with(end))
+                    && !name.contains("base.raw")
             })
             .collect()
     }

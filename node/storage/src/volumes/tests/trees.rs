@@ -3,7 +3,7 @@
 use super::fixture::{IMAGE, Node, id, run, tested};
 use crate::volumes::{VolumeError, Volumes as _};
 use std::fs;
-use waifud_model::storage::DiskSet;
+use waifud_model::{digest::Blake3, storage::DiskSet};
 
 #[tokio::test]
 async fn chain_ends_at_twenty_files_unless_there_are_reflinks() {
@@ -88,4 +88,19 @@ async fn chains_follow_their_pool_to_another_directory() {
     node.restart();
     assert_eq!(node.pools.dependents([].into()).await.unwrap().unread, [].into());
     assert_eq!(node.restore(&mut vm, 2).await, [IMAGE, 1, 1, 0]);
+}
+
+#[tokio::test]
+async fn scans_beside_deletions_and_undeletions_find_the_image() {
+    let mut node = Node::below(None);
+    let version = Blake3::of(b"base");
+    let image = node.image.with_file_name(format!("{version}.raw"));
+    fs::rename(std::mem::replace(&mut node.image, image), &node.image).unwrap();
+    let vm = node.vm().await;
+    (0..3000).for_each(|other| fs::write(format!("{}/{other}", node.settings.place), "").unwrap());
+    for is_deleted in [false, true].repeat(10) {
+        let change = if is_deleted { node.pools.take_back(vm.id) } else { node.pools.set_aside(vm.id, None) };
+        let (found, changed) = tokio::join!(node.pools.dependents([].into()), change);
+        assert!(changed.and(found).unwrap().disks.contains_key(&version));
+    }
 }

@@ -41,8 +41,9 @@ use waifud_node::{
 };
 use waifud_storage::{
     images::{ImageError, ImageStore},
+    owner::Owner,
     volumes::{
-        PoolSettings, Pools,
+        Claimant, PoolSettings, Pools,
         fake_files::{FakeFiles, Flaw},
     },
 };
@@ -88,7 +89,12 @@ impl Host {
         let second =
             PoolSettings { name: name.parse()?, kind: PoolKind::Dir, place, reserve: Some(RESERVE), ceph: None };
         let pools = self.files.pools(&self.dir.join(default.1), Some(RESERVE))?;
-        Ok(pools.with(&[second], (ClusterId::from_random(CLUSTER), self.node.id), &NodePools::new())?)
+        let owner = Owner::new(self.node.name.clone(), self.node.id, "simulated", false);
+        Ok(pools.with(
+            &[second],
+            Claimant { cluster: ClusterId::from_random(CLUSTER), owner, members: None },
+            &NodePools::new(),
+        )?)
     }
 
     /// The directory of the replica.

@@ -1,0 +1,41 @@
+//! Answers the pools' questions about their users from this node's copy of the state.
+
+use std::collections::BTreeSet;
+use waifud_common::causes::chain;
+use waifud_consensus::{Handle, ReadError};
+use waifud_macros::async_trait;
+use waifud_model::{
+    ids::{NodeId, VmId},
+    name::{NodeName, PoolName},
+};
+use waifud_storage::volumes::{Members, VolumeError};
+
+#[derive(Debug)]
+pub(crate) struct RecordedMembers {
+    pub(crate) me: NodeId,
+    pub(crate) consensus: Handle,
+}
+
+fn unreadable(error: ReadError) -> VolumeError {
+    VolumeError::State(chain(&error))
+}
+
+#[async_trait]
+impl Members for RecordedMembers {
+    async fn users(&self, id: &str) -> Result<Vec<(NodeId, NodeName, PoolName)>, VolumeError> {
+        let mut found = Vec::new();
+        for node in self.consensus.read(|view| view.nodes()).await.map_err(unreadable)? {
+            let same = node.pools.into_iter().filter(|(_, pool)| pool.id == id);
+            found.extend(same.map(|(pool, _)| (node.id, node.name.clone(), pool)));
+        }
+        Ok(found)
+    }
+
+    async fn own_vms(&self, sharers: BTreeSet<NodeId>) -> Result<BTreeSet<VmId>, VolumeError> {
+        let read = self.consensus.read(|view| Ok((view.vms_brief()?, view.all_ahead()?)));
+        let (recorded, ahead) = read.await.map_err(unreadable)?;
+        let all = recorded.into_iter().map(|brief| brief.vm).chain(ahead.into_iter().map(|ahead| ahead.vm));
+        let own = all.filter(|vm| vm.node == self.me || (vm.has_replica_on(self.me) && !sharers.contains(&vm.node)));
+        Ok(own.map(|vm| vm.id).collect())
+    }
+}
