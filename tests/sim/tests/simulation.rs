@@ -53,7 +53,11 @@ fn ledger_of_the_whole_product_holds() {
 
 #[test]
 fn same_seed_gives_the_same_run_of_the_whole_product() {
-    let [first, second] = [(); 2].map(|()| outcome(&simulate(&["--ledger", "--seed", "100"])));
+    let runs = [(); 2].map(|()| simulate(&["--ledger", "--seed", "100", "--trace"]));
+    let traces = runs.each_ref().map(output_text);
+    let mut lines = traces[0].lines().zip(traces[1].lines()).filter(|(line, _)| !line.starts_with('{'));
+    assert_eq!(lines.find(|(one, other)| one != other), None);
+    let [first, second] = runs.each_ref().map(outcome);
     assert_eq!(first, second);
     assert!(first.tally.crashes > 0 && first.tally.redeemed > 0, "{first:?}");
 }
