@@ -80,7 +80,7 @@ pub(crate) async fn detach(context: &Context, name: &VmName, disk: &DiskName) ->
     let clock = context.progress.phase(&format!("detaching {disk} from {name}"));
     let vm = wait::until(context, vm, Goal::Settled, |_| ()).await?;
     let was_used = |file: &str| before.iter().any(|old| old.file == file && old.standing == HostDisk::USED);
-    let mut now = context.value(context.client.disks().await?).disks.into_iter();
+    let mut now = context.value(context.client.disks().await?).disks.into_iter().filter(|disk| disk.node == vm.node);
     let Some(kept) =
         now.find(|kept| kept.vm_id == vm.id && kept.standing == HostDisk::UNCLAIMED && was_used(&kept.file))
     else {

@@ -163,6 +163,7 @@ impl DiskJobs for Jobs {
     async fn fence(&self, vm: &Vm) -> std::result::Result<bool, DiskJobError> {
         self.queue(vm.id).state().shared = Default::default();
         let is_on_ceph = self.pools.fence(vm).await?;
+        self.queue(vm.id).state().dangers = Default::default();
         // Its disks may be new, and it may lose its node before the next pass.
         self.pools.share_state(vm).await?;
         Ok(is_on_ceph)

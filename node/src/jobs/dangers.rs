@@ -77,7 +77,9 @@ fn describe(Vm { name, .. }: &Vm, which: &Which, danger: Danger) -> (String, Str
     match danger {
         Danger::Gone => (
             format!("the image of its {disk} is gone from Ceph"),
-            format!("if it was renamed, give it its name back; otherwise: waifuctl backup restore {name}"),
+            format!(
+                "if you have renamed it or moved it to the trash, undo that; otherwise: waifuctl backup restore {name}"
+            ),
         ),
         Danger::Blocked(client) => (
             format!("its guest is on Ceph's blocklist as {client}, and cannot use its {disk}"),

@@ -37,6 +37,7 @@ async fn second_node_deletes_nothing_in_a_pool_or_among_the_images() -> Result<(
     cluster.upgrade(2, &settings)?;
     prints(&cluster, "doctor -o json", "belongs to node n1. Nodes cannot share a directory").await?;
     prints(&cluster, "doctor -o json", "images is also used by node n1").await?;
+    prints(&cluster, "node show n2", "nas (unknown): unavailable").await?;
     prints(&cluster, "migrate db --to n2 --dry-run", "n2 cannot use pool nas").await?;
     prints(&cluster, "replicate db --to n2", "n2 cannot use pool nas").await?;
     assert_eq!(cluster.client(1).disks().await?.value.disks.len(), 1);

@@ -105,7 +105,7 @@ pub struct Pool {
     /// Its name.
     #[schema(value_type = String)]
     pub name: PoolName,
-    /// `dir`, `zfs` or `rbd`. Newer servers may add values.
+    /// `dir`, `zfs` or `rbd`; `unknown` if its node could never use it. Newer servers may add values.
     pub kind: String,
     /// `ok`, `degraded`, `low`, `full` or `unavailable`; `unknown` while its node is silent. Newer servers may add values.
     pub health: String,

@@ -104,9 +104,7 @@ pub trait Storage: Send + Sync + fmt::Debug {
     }
 
     /// What has happened to a disk of a VM on Ceph behind this node's back, and the remedy.
-    fn danger(&self, _vm: VmId) -> Option<(String, String)> {
-        None
-    }
+    fn danger(&self, vm: &Vm) -> Option<(String, String)>;
 
     /// Whether the last scheduled snapshot, merge or move of a VM has failed.
     fn upkeep_has_failed(&self, vm: &Vm) -> bool;

@@ -82,7 +82,20 @@ fn pools(app: &App, view: &View<'_>, node: &Node, reserved: &Reserved) -> Result
             free: space.map(|space| space.free),
         }
     });
-    Ok(shown.collect())
+    // A pool that has never worked is missing in the record.
+    let refused = readings
+        .iter()
+        .filter(|(name, pool)| pool.health == PoolHealth::Unavailable && !node.pools.contains_key(*name));
+    let refused = refused.map(|(name, pool)| wire::Pool {
+        name: name.clone(),
+        kind: "unknown".to_owned(),
+        health: pool.health.to_string(),
+        capacity: Default::default(),
+        allocated: Default::default(),
+        size: None,
+        free: None,
+    });
+    Ok(shown.chain(refused).collect())
 }
 
 fn show(app: &App, view: &View<'_>, node: &Node) -> Result<wire::Node, ReadError> {

@@ -84,7 +84,11 @@ async fn alerts_and_dashboard_use_existing_metrics() {
     let point = Box::new(Point { snapshot: SnapshotId::from_random(1), at: vm.created_at, disks: DiskSet::of(&vm) });
     let failover = Command::Migration(MigrationCommand::FailOver { vm: id, point, expect: vm.generation });
     node.propose_as(Actor::Local { node: node_id(1), uid: 0 }, "failover", failover).await;
-    node.post("/api/v1/vms", r#"{"name":"stuck","template":"tiny","node":"n1","labels":{"upkeep":"fails"}}"#).await;
+    node.post(
+        "/api/v1/vms",
+        r#"{"name":"stuck","template":"tiny","node":"n1","labels":{"upkeep":"fails","danger":"x"}}"#,
+    )
+    .await;
     let answer = node.get("/metrics?cluster=true").await;
     let metrics = answer.text();
     let words = USERS.iter().flat_map(|text| text.split(|c: char| !c.is_ascii_lowercase() && c != '_'));

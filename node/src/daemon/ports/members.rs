@@ -7,6 +7,7 @@ use waifud_macros::async_trait;
 use waifud_model::{
     ids::{NodeId, VmId},
     name::{NodeName, PoolName},
+    storage::Lead,
 };
 use waifud_storage::volumes::{Members, VolumeError};
 
@@ -33,7 +34,11 @@ impl Members for RecordedMembers {
 
     async fn own_vms(&self, sharers: BTreeSet<NodeId>) -> Result<BTreeSet<VmId>, VolumeError> {
         let read = self.consensus.read(|view| Ok((view.vms_brief()?, view.all_ahead()?)));
-        let (recorded, ahead) = read.await.map_err(unreadable)?;
+        let (recorded, mut ahead) = read.await.map_err(unreadable)?;
+        // A clone of another node has its notes.
+        let theirs: BTreeSet<_> =
+            recorded.iter().filter(|one| sharers.contains(&one.vm.node)).map(|one| one.vm.id).collect();
+        ahead.retain(|ahead| ahead.lead != Lead::OtherCluster && !theirs.contains(&ahead.vm.id));
         let all = recorded.into_iter().map(|brief| brief.vm).chain(ahead.into_iter().map(|ahead| ahead.vm));
         let own = all.filter(|vm| vm.node == self.me || (vm.has_replica_on(self.me) && !sharers.contains(&vm.node)));
         Ok(own.map(|vm| vm.id).collect())

@@ -260,8 +260,8 @@ impl Storage for NodeStorage {
         self.0.get()?.jobs.replica_problem(vm)
     }
 
-    fn danger(&self, vm: VmId) -> Option<(String, String)> {
-        self.0.get()?.jobs.danger(vm)
+    fn danger(&self, vm: &Vm) -> Option<(String, String)> {
+        self.0.get()?.jobs.danger(vm.id)
     }
 
     fn upkeep_has_failed(&self, vm: &Vm) -> bool {

@@ -3,7 +3,7 @@
 
 use super::storage::NodeStorage;
 use crate::{ahead::Notes, doctor::Probe};
-use std::error::Error;
+use std::{collections::BTreeSet, error::Error};
 use waifud_api::doctor::{Check, Finding};
 use waifud_consensus::{
     Handle,
@@ -13,6 +13,7 @@ use waifud_macros::async_trait;
 use waifud_model::{
     event::Subject,
     ids::{NodeId, VmId},
+    name::PoolName,
     size::ByteSize,
     storage::{Ahead, Lead},
 };
@@ -153,6 +154,24 @@ fn judge(unused: &[(String, ByteSize)]) -> Finding {
     )
 }
 
+/// What this node would lose if it left a shared directory now. No other list shows the pools of snapshots and replicas.
+fn remains(pool: &PoolName, disks: &[(DiskFile, Owner)]) -> Option<Finding> {
+    let line = |(disk, owner): &(DiskFile, Owner)| match owner.name().filter(|_| !disk.is_kept) {
+        Some(name) if disk.which.is_some() => format!("disks of {name}"),
+        Some(name) => format!("snapshots or a replica of {name}"),
+        None => disk.name(),
+    };
+    let all = Vec::from_iter(disks.iter().filter(|(disk, _)| disk.pool == *pool).map(line).collect::<BTreeSet<_>>());
+    (!all.is_empty()).then(|| {
+        Finding::warning(
+            Check::Other,
+            format!("this node still has in the shared pool {pool}: {}", all.join(", ")),
+            "it cannot use them any more once it leaves that pool",
+            "unless it is the node that keeps the pool, move or delete them first (storage.md)",
+        )
+    })
+}
+
 #[async_trait]
 impl Probe for UnusedDisks {
     fn topic(&self) -> &'static str {
@@ -160,11 +179,15 @@ impl Probe for UnusedDisks {
     }
 
     async fn findings(&self) -> Vec<Finding> {
-        let finding = match self.examine().await {
-            Ok(disks) => judge(&unused(&disks)),
-            Err(error) => Finding::unknown(Check::Other, error.to_string()),
+        let look = async {
+            let disks = self.examine().await?;
+            let pools = self.storage.jobs().await?.pools.statuses().await;
+            let shared =
+                pools.iter().filter(|pool| pool.is_shared).filter_map(|pool| remains(&pool.settings.name, &disks));
+            Ok::<_, Box<dyn Error + Send + Sync>>(shared.chain([judge(&unused(&disks))]).collect())
         };
-        vec![finding.about(self.topic())]
+        let found = look.await.unwrap_or_else(|error| vec![Finding::unknown(Check::Other, error.to_string())]);
+        found.into_iter().map(|finding| finding.about(self.topic())).collect()
     }
 }
 

@@ -228,6 +228,12 @@ pub(in crate::reconcile) fn missing_disk(name: Option<&DiskName>, path: Option<&
         None => "recreate the VM without its data (waifuctl reinit)",
         Some(_) => "go on without its data (waifuctl disk remove, and waifuctl disk add for an empty one)",
     };
+    // Pools on ZFS and Ceph have no path.
+    if path.is_some_and(Path::is_relative) {
+        return format!(
+            "{disk} is missing in {dir}. Put it back, and the VM goes on by itself; only if it is lost, {without}"
+        );
+    }
     format!(
         "{disk}{place} is missing on this node. Is the file system with {dir} mounted? Mount it, or put the disk back, and the VM \
          goes on by itself; only if the disk is lost, {without}"

@@ -6,6 +6,7 @@ mod features;
 mod increments;
 mod layers;
 mod packing;
+mod scan;
 mod tables;
 mod tree;
 mod vm_files;
@@ -24,14 +25,14 @@ use super::{
     tool::Tool,
     work::{Result, Source, names_in, on_thread, unlink},
 };
-use crate::{images::Dependents, mounts};
+use crate::mounts;
 use features::Features;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{Arc, Mutex, RwLock},
 };
 use tempfile::NamedTempFile;
 use tree::{Layer, Tree};
@@ -83,18 +84,6 @@ impl DirPool {
 
     pub(super) fn images(&self) -> &Path {
         &self.images
-    }
-
-    /// The images that this node's files depend on. It blocks, and no file gets or loses a name meanwhile.
-    pub(super) fn dependents(&self) -> Dependents {
-        let _alone = self.naming.write().unwrap_or_else(PoisonError::into_inner);
-        let share = lock(&self.share).clone();
-        let id = |dir: &Path| fs::read(dir.join(ID)).ok();
-        Dependents::below(&self.dir, |path| {
-            let vm = path.file_name().and_then(|name| vm_files::owner(name.to_str()?));
-            // A subdirectory may be the pool of another node.
-            vm.map_or_else(|| id(path).is_none_or(|other| Some(other) == id(&self.dir)), |vm| share.has(vm))
-        })
     }
 
     fn features(&self) -> Features {
@@ -169,9 +158,9 @@ impl Pool for DirPool {
 
     async fn initialise(&self, id: &str) -> Result<()> {
         let id = format!("{id}\n");
-        on_thread(&self.dir, move |dir| {
+        on_thread(self, move |pool @ Self { dir, .. }| {
             // Disks on a bare mount point would be hidden by the next mount. If there are some already, that is intended.
-            if !names_in(dir)?.iter().any(|name| vm_files::owner(name).is_some()) {
+            if !pool.has_files()? {
                 mounts::check(dir)?;
             }
             create_dir(dir)?;

@@ -135,7 +135,7 @@ impl Pools {
                 (_, None) => Box::new(DirPool::new(PathBuf::from(&settings.place), images, self.default.tool.clone())),
             };
             let applicant = Applicant {
-                me: User { pool: settings.name.clone(), owner: owner.clone() },
+                me: User::new(settings.name.clone(), owner.clone()),
                 configured: named.iter().chain([&default]).map(|pool| pool.name.clone()).collect(),
                 is_directory: settings.kind == PoolKind::Dir,
                 is_inside: self.is_inside && settings.name.is_default(),

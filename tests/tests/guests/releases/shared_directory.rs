@@ -65,6 +65,7 @@ async fn each_node_keeps_its_own_vms() -> Result<()> {
 
     cluster.upgrade(1, WITH_GUESTS)?;
     let findings = String::from_utf8(cluster.waifuctl(2, &["doctor", "-o", "json"])?.stdout)?;
+    assert!(findings.contains("shared pool nas: disks of b, snapshots or a replica of b"), "{findings}");
     let command = findings.split_once("keep it for n2: ").and_then(|(_, rest)| rest.split('"').next());
     cluster.host(2).exec("sh", ["-ec", command.context(findings.clone())?])?;
     has_pool(&cluster, 2, "ok").await?;

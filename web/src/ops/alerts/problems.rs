@@ -226,8 +226,7 @@ impl Examination<'_> {
         let subject = format!("a merge, a move or a scheduled snapshot of VM {name} keeps failing");
         self.note(Rule("disk_upkeep", owner, "", 30), Some(self.app.storage.upkeep_has_failed(vm)), subject, DOCTOR);
         if self.app.consensus.applied().borrow().level >= level::FOURTH {
-            let body =
-                self.app.storage.danger(vm.id).map(|(seen, remedy)| format!("{name}: {seen}.\n\nTo do: {remedy}"));
+            let body = self.app.storage.danger(vm).map(|(seen, remedy)| format!("{name}: {seen}.\n\nTo do: {remedy}"));
             let subject = format!("a disk of VM {name} on Ceph is in danger");
             self.note(Rule("disk_in_danger", owner, "", 0), Some(body.is_some()), subject, &body.unwrap_or_default());
         }

@@ -9,6 +9,7 @@ use crate::{
     owner::Owner,
     volumes::{
         Deleted, VolumeError,
+        dir::DirPool,
         pool::{Area, Examined},
         records::Records,
         share::Share,
@@ -87,7 +88,7 @@ impl Claim {
 
     fn names(&self, users: &[User]) -> String {
         let me = &self.applicant.me.owner;
-        let name = |User { pool, owner }: &User| match owner {
+        let name = |User { pool, owner, .. }: &User| match owner {
             Owner { node, .. } if *node == me.node && *pool != self.applicant.me.pool => {
                 format!("this node's pool {pool}")
             }
@@ -120,9 +121,9 @@ impl WatchedPool {
         }
         let Some(marked) = marks::parse(&found.mark) else { return Ok(Standing::Foreign(self.refuse(claim, &[]))) };
         let past = self.past(claim, &marked, is_known).await?;
-        let others = match claim.applicant.judge(marked, &past, self.recorded(claim, &found.id).await?) {
-            Verdict::Use(others) => others,
-            Verdict::Inherit(others) if !self.is_in_use().await? => others,
+        let (me, others) = match claim.applicant.judge(marked, &past, self.recorded(claim, &found.id).await?) {
+            Verdict::Use(me, others) => (me, others),
+            Verdict::Inherit(others) if !self.is_in_use().await? => (claim.applicant.me.clone(), others),
             Verdict::Inherit(mut others) => {
                 self.note_past(Past::Contested).await?;
                 others.push(claim.applicant.me.clone());
@@ -131,7 +132,7 @@ impl WatchedPool {
             Verdict::Leave(users) => return Ok(Standing::Foreign(self.refuse(claim, &users))),
         };
         self.divide(claim, &others).await?;
-        let mark = marks::text(others.iter().chain([&claim.applicant.me]));
+        let mark = marks::text(others.iter().chain([&me]));
         let mark = match self.write_mark(claim, &mark, &found.mark, &past).await {
             // A full pool must be usable, so that disks can be deleted.
             Err(error) if matches!(past, Past::Unmarked | Past::Held(..)) => {
@@ -148,7 +149,16 @@ impl WatchedPool {
     async fn past(&self, claim: &Claim, marked: &[User], is_known: bool) -> Result<Past> {
         if is_known {
             let note = past_of(&self.settings.name);
-            return Ok(on_thread(&self.records, move |records| records.json(&note)).await?.unwrap_or(Past::Unmarked));
+            let mut past =
+                on_thread(&self.records, move |records| records.json(&note)).await?.unwrap_or(Past::Unmarked);
+            // An empty directory that was accepted in place of a shared one has no other users.
+            if let (Past::Held(_, mark), [], Some(dir)) = (&mut past, marked, self.pool.directory())
+                && !self.is_drill()
+                && !on_thread(dir, DirPool::has_files).await?
+            {
+                mark.clear();
+            }
+            return Ok(past);
         }
         // Version 0.1 noted no ids, and had only the default pool.
         if self.settings.name.is_default() && !marked.is_empty() {
@@ -164,7 +174,7 @@ impl WatchedPool {
         let Some(members) = claim.members.as_ref().filter(|_| self.pool.shared().is_none()) else {
             return Ok(Vec::new());
         };
-        let user = |(node, name, pool)| User { pool, owner: Owner::new(name, node, "", false) };
+        let user = |(node, name, pool)| User::new(pool, Owner::new(name, node, "", false));
         Ok(members.users(id).await?.into_iter().map(user).collect())
     }
 
@@ -209,7 +219,7 @@ impl WatchedPool {
         }
         let mut own = claim.own_vms(others).await?;
         let home = claim.home.clone();
-        let User { pool, owner } = claim.applicant.me.clone();
+        let User { pool, owner, .. } = claim.applicant.me.clone();
         let limit = move |records: &Records| {
             if let Some(noted) = records.json(&note)? {
                 own = noted;
@@ -251,7 +261,7 @@ impl WatchedPool {
         let Applicant { me, .. } = &claim.applicant;
         format!(
             "{} is also used by {}. Add a [[pool]] with a directory of its own, and move the disks there: waifuctl disk move VM \
-             --pool POOL. Only when the others have no disks or snapshots left in it, and no [[pool]] for it, keep it for {}: {}",
+             --pool POOL. Only when the others have no disks or snapshots left in it, and no longer use it, keep it for {}: {}",
             self.settings.place,
             claim.names(others),
             me.owner.name,
@@ -288,7 +298,9 @@ impl WatchedPool {
             }
             PoolKind::Zfs | PoolKind::Rbd => "If its disks have moved to this machine",
         };
+        let is_copy = has_twin || me.owner.is_drill();
+        let here = if is_copy { "the machine that reports this" } else { me.owner.name.as_str() };
         let what = if self.pool.shared().is_some() { format!("this node's part of {place}") } else { place.clone() };
-        format!("{what} belongs to {names}. {advice}, hand it over, on {}: {command}", me.owner.name)
+        format!("{what} belongs to {names}. {advice}, hand it over, on {here}: {command}")
     }
 }

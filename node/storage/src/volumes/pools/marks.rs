@@ -2,6 +2,9 @@
 //!
 //! The mark has one word for each user, `<pool>_<node's name>_<node>_<data directory>`. Only a directory can have several. On
 //! Ceph, each node has a mark of its own, for the images that are named for it.
+//!
+//! A machine that becomes another node takes its pools along, and adds `+<former node>` to its word. If it was only a clone of that
+//! node, the original sees this, and takes them back.
 
 use crate::owner::Owner;
 use serde::{Deserialize, Serialize};
@@ -13,18 +16,31 @@ use waifud_model::{ids::NodeId, name::PoolName};
 pub(super) struct User {
     pub(super) pool: PoolName,
     pub(super) owner: Owner,
+    /// The node that it has taken the pool from, because it has its data directory.
+    pub(super) former: Option<NodeId>,
+}
+
+impl User {
+    pub(super) const fn new(pool: PoolName, owner: Owner) -> Self {
+        Self { pool, owner, former: None }
+    }
 }
 
 pub(super) fn parse(mark: &str) -> Option<Vec<User>> {
     let user = |word: &str| {
-        let (pool, owner) = word.split_once('_')?;
-        Some(User { pool: pool.parse().ok()?, owner: Owner::parse(owner)? })
+        let mut parts = word.splitn(2, '+');
+        let (pool, owner) = parts.next()?.split_once('_')?;
+        let former = parts.next().map(str::parse).transpose().ok()?;
+        Some(User { pool: pool.parse().ok()?, owner: Owner::parse(owner)?, former })
     };
     mark.trim_start_matches('\u{feff}').split_whitespace().map(user).collect()
 }
 
 pub(super) fn text<'a>(users: impl IntoIterator<Item = &'a User>) -> String {
-    let words: BTreeSet<_> = users.into_iter().map(|User { pool, owner }| format!("{pool}_{owner}")).collect();
+    let word = |User { pool, owner, former }: &User| {
+        format!("{pool}_{owner}{}", former.map(|node| format!("+{node}")).unwrap_or_default())
+    };
+    let words: BTreeSet<_> = users.into_iter().map(word).collect();
     Vec::from_iter(words).join(" ")
 }
 
@@ -45,9 +61,9 @@ pub(super) enum Past {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// This node may use the pool, beside these others.
-    Use(Vec<User>),
-    /// The same, if no guest has a disk there open.
+    /// This node may use the pool, with this word, beside these others.
+    Use(User, Vec<User>),
+    /// It may take the place of the machine that it has replaced, if no guest has a disk there open.
     Inherit(Vec<User>),
     /// It belongs to these.
     Leave(Vec<User>),
@@ -75,7 +91,7 @@ impl Applicant {
 
     /// `recorded` are the members whose records have a pool with the same id.
     pub(super) fn judge(&self, marked: Vec<User>, past: &Past, mut recorded: Vec<User>) -> Verdict {
-        let User { pool, owner: me } = &self.me;
+        let User { pool, owner: me, .. } = &self.me;
         // Cloned machines have equal ids in separate directories.
         recorded.retain(|user| !(self.has_place_of(user) || (self.is_inside && user.pool.is_default())));
         let past = if me.is_drill() && !pool.is_default() && *past == Past::Unmarked { &Past::Inherited } else { past };
@@ -83,14 +99,12 @@ impl Applicant {
         let is_vacant = others.is_empty();
         let own: Vec<_> = others.extract_if(.., |user| self.is_own(user, past, &recorded)).collect();
         let has_twin = others.iter().any(|user| self.has_place_of(user));
-        let is_clone = |user: &User| self.has_data_of(user) && user.owner.node != me.node;
-        let stays = match past {
-            Past::Unmarked => true,
-            Past::Held(node, _) => *node == me.node && others.iter().any(is_clone),
-            Past::Nothing | Past::Inherited | Past::Contested => false,
-        };
-        if is_vacant || !own.is_empty() || (self.is_directory && stays && !has_twin && !me.is_drill()) {
-            return Verdict::Use(others);
+        let shares = self.is_directory && *past == Past::Unmarked && !has_twin && !me.is_drill();
+        if is_vacant || !own.is_empty() || shares {
+            let former = own.first().filter(|user| user.former != Some(me.node));
+            let former =
+                former.and_then(|user| if user.owner.node == me.node { user.former } else { Some(user.owner.node) });
+            return Verdict::Use(User { former, ..self.me.clone() }, others);
         }
         if has_twin && *past == Past::Inherited && (self.is_inside || !me.is_drill()) {
             others.retain(|user| !self.has_place_of(user));
@@ -124,6 +138,7 @@ impl Applicant {
         // A node that is still a member, or that this machine never was, has a clone of this data directory.
         let is_clone = recorded.iter().any(|member| member.owner.node == node)
             || matches!(past, Past::Held(was, _) if *was != node);
-        self.has_data_of(user) && (self.is_inside || !self.is_directory || !is_clone)
+        let was_taken = user.former == Some(self.me.owner.node);
+        self.has_data_of(user) && (self.is_inside || !self.is_directory || !is_clone || was_taken)
     }
 }

@@ -173,7 +173,10 @@ async fn clone_that_becomes_another_node_does_not_drive_its_original_out() {
     founder.id().await;
     real.start_as(member(claimant(1, "first"), &id, &[1], &[&vm]), &NodePools::new());
     assert_eq!(real.pools.list().await.unwrap(), [vm.id]);
-    assert_eq!(founder.pools.inventory().await.unwrap(), []);
+    let command = founder.is_refused("belongs to node n1").await;
+    real.vm().await;
+    run("sh", &["-c", &command]);
+    real.is_refused("belongs to node n3").await;
 }
 
 #[tokio::test]
@@ -215,6 +218,11 @@ async fn nodes_that_shared_a_directory_keep_to_their_own_files() {
     run("sh", &["-c", warning.rsplit(": ").next().unwrap()]);
     two.vm().await;
     one.is_refused("belongs to node n2").await;
+    one.settings.place += "-own";
+    fs::create_dir(&one.settings.place).unwrap();
+    one.restart();
+    run("sh", &["-c", &one.is_refused("its id is missing").await]);
+    one.vm().await;
 }
 
 #[tokio::test]
