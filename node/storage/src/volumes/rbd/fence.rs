@@ -260,9 +260,10 @@ impl RbdPool {
     /// The highest epoch of a VM's images, and the addresses of the clients that have them open. It uses no cache.
     pub(in crate::volumes) async fn inspect(&self, vm: VmId) -> Result<(u32, Vec<String>)> {
         self.list().await?;
-        let images = self.live(vm).await?;
-        let watchers = try_join_all(images.iter().filter(|image| image.disk().is_some()).map(|one| self.watchers(one)));
-        let (watchers, register) = tokio::try_join!(watchers, self.entries(vm))?;
+        let watchers =
+            |one: Image| async move { if one.disk().is_some() { self.watchers(&one).await } else { Ok(Vec::new()) } };
+        let (watched, register) = tokio::try_join!(self.live_with(vm, watchers), self.entries(vm))?;
+        let (images, watchers): (Vec<_>, Vec<_>) = watched.into_iter().unzip();
         let epochs = images.iter().map(|image| image.epoch).chain(register.iter().map(|entry| entry.epoch));
         Ok((epochs.max().unwrap_or_default(), watchers.concat()))
     }

@@ -201,18 +201,26 @@ impl RbdPool {
         Ok(parts)
     }
 
-    /// The images that a VM has, each with its snapshots. Another node may have renamed its own since the last list.
+    /// The images that a VM has, each with its snapshots.
     pub(super) async fn live_with_parts(&self, vm: VmId) -> Result<Vec<(Image, Vec<Part>)>> {
+        self.live_with(vm, |image| async move { self.parts(vm, &image).await }).await
+    }
+
+    /// The same with anything that is read from an image. Another node may have renamed its own since the last list.
+    pub(super) async fn live_with<T, F>(&self, vm: VmId, read: impl Fn(Image) -> F) -> Result<Vec<(Image, T)>>
+    where
+        F: Future<Output = Result<T>>,
+    {
         loop {
             let images = self.live(vm).await?;
-            match try_join_all(images.iter().map(|image| self.parts(vm, image))).await {
+            match try_join_all(images.clone().into_iter().map(&read)).await {
                 Err(error) if cannot_open(&error) => {
                     self.list().await?;
                     if self.live(vm).await? == images {
                         return Err(error);
                     }
                 }
-                parts => return Ok(images.into_iter().zip(parts?).collect()),
+                found => return Ok(images.into_iter().zip(found?).collect()),
             }
         }
     }
