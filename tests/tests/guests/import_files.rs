@@ -66,7 +66,7 @@ fn stored(cluster: &Cluster) -> Vec<String> {
     let files = pools.into_iter().flat_map(|pool| pool.read_dir().into_iter().flatten().flatten());
     files
         .map(|file| file.file_name().to_string_lossy().into_owned())
-        .filter(|name| !name.starts_with("pool-"))
+        .filter(|name| name != "pool-id" && name != "pool-owner")
         .collect()
 }
 

@@ -100,7 +100,7 @@ fn nothing_is_left(cluster: &Cluster) -> Result<()> {
         let files = fs::read_dir(host.path(&format!("/var/lib/waifud/{dir}")))?;
         let mut files: Vec<_> = files.map(|file| Ok(file?.file_name())).collect::<Result<_>>()?;
         // The disks of deleted VMs are kept for a while.
-        files.retain(|file| file != "deleted" && !file.to_string_lossy().starts_with("pool-"));
+        files.retain(|file| file != "deleted" && file != "pool-id" && file != "pool-owner");
         ensure!(files.is_empty(), "{dir}: {files:?}");
     }
     Ok(())

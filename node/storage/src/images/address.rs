@@ -78,7 +78,7 @@ fn is_public_v6(address: Ipv6Addr) -> bool {
     }
 }
 
-pub(super) fn own_addresses() -> Vec<IpAddr> {
+pub(crate) fn own_addresses() -> Vec<IpAddr> {
     let interfaces = match nix::ifaddrs::getifaddrs() {
         Ok(interfaces) => interfaces,
         Err(error) => {

@@ -54,6 +54,7 @@ pub use refusal::Refusal;
 pub use store::{Store, StoreSettings};
 pub use users::OtherUser;
 
+pub(crate) use address::own_addresses;
 pub(crate) use refusal::LookError;
 
 use std::{fmt::Debug, path::PathBuf};

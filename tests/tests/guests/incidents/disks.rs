@@ -118,7 +118,7 @@ fn disks(cluster: &Cluster) -> Result<Vec<String>> {
     let files = fs::read_dir(cluster.host(1).path(&format!("{DATA}/volumes")))?;
     let mut names =
         files.map(|file| Ok(file?.file_name().to_string_lossy().into_owned())).collect::<Result<Vec<_>>>()?;
-    names.retain(|name| name != "deleted" && !name.starts_with("pool-"));
+    names.retain(|name| name != "deleted" && name != "pool-id" && name != "pool-owner");
     names.sort();
     Ok(names)
 }

@@ -21,7 +21,7 @@ use super::{
     RbdPool,
     client::{failed, if_exists},
     names::{Image, LIVE},
-    watchers::nearest,
+    watchers::{nearest, refuse_twins},
 };
 use crate::volumes::{
     VolumeError, Which,
@@ -74,6 +74,10 @@ struct Addressed {
 
 pub(super) fn object_of(vm: VmId) -> String {
     format!("waifud-{vm}")
+}
+
+fn clients_in(register: &[Entry], epoch: u32) -> Vec<(NodeId, String)> {
+    register.iter().filter(|entry| entry.epoch == epoch).filter_map(|entry| entry.client.clone()).collect()
 }
 
 impl RbdPool {
@@ -148,25 +152,29 @@ impl RbdPool {
         let mut images = self.live(vm).await?;
         images.retain(|image| image.node == self.node);
         let Some(epoch) = images.iter().map(|image| image.epoch).max() else { return Ok(()) };
-        self.check_no_twin(vm, &images).await?;
         let register = self.shut_out(vm, epoch, &images).await?;
         self.remove_keys(vm, register.iter().filter(|entry| entry.client.is_some())).await
     }
 
     /// Blocks the watchers and lockers of these images, and the registered clients of other nodes. Returns the register.
+    /// It blocks nothing if a copy of this node runs the guest.
     async fn shut_out(&self, vm: VmId, epoch: u32, images: &[Image]) -> Result<Vec<Entry>> {
         let both = async |image: &Image| {
             let command = ["rbd", "lock", "ls", &image.to_string()];
             let (watchers, lockers) = tokio::try_join!(self.watchers(image), self.json::<Vec<Addressed>>(&command))?;
-            Ok::<_, VolumeError>(watchers.into_iter().chain(lockers.into_iter().map(|locker| locker.address)))
+            Ok::<_, VolumeError>((watchers, lockers))
         };
         let seen = try_join_all(images.iter().filter(|image| image.disk().is_some()).map(both));
         let (seen, register) = tokio::try_join!(seen, self.register_up_to(vm, epoch))?;
+        let (watchers, lockers): (Vec<_>, Vec<_>) = seen.into_iter().unzip();
+        let watchers = watchers.concat();
+        refuse_twins(&self.twins(clients_in(&register, epoch)), &watchers)?;
+        let lockers = lockers.into_iter().flatten().map(|locker| locker.address);
         // With other names, these could be the clients of a later owner.
         self.check_names(vm, images).await?;
         let registered =
             register.iter().filter_map(|entry| entry.client.clone()).filter(|(node, _)| *node != self.node);
-        self.block(seen.into_iter().flatten().chain(registered.map(|(_, address)| address)).collect()).await?;
+        self.block(watchers.into_iter().chain(lockers).chain(registered.map(|(_, address)| address)).collect()).await?;
         Ok(register)
     }
 
@@ -326,13 +334,7 @@ impl RbdPool {
 
     /// The registered clients of an epoch, with their nodes.
     pub(super) async fn clients(&self, vm: VmId, epoch: u32) -> Result<Vec<(NodeId, String)>> {
-        Ok(self
-            .entries(vm)
-            .await?
-            .into_iter()
-            .filter(|entry| entry.epoch == epoch)
-            .filter_map(|entry| entry.client)
-            .collect())
+        Ok(clients_in(&self.entries(vm).await?, epoch))
     }
 
     async fn entries(&self, vm: VmId) -> Result<Vec<Entry>> {

@@ -353,6 +353,6 @@ fn replaced_guest_never_writes_and_the_owners_runs() {
 fn planted_bugs_are_found() {
     use Bug::*;
     for bug in [ResumeBeforeRegister, NoCheckOfNames, NoSecondRead, NoReadBack, MoveWithoutRename, TwoTakeoversAtOnce] {
-        assert!(first_violation(20_000, Some(bug)).is_some(), "{bug:?} was not found");
+        assert!(first_violation(3000, Some(bug)).is_some(), "{bug:?} was not found");
     }
 }

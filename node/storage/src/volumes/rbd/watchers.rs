@@ -4,15 +4,17 @@ use super::{
     RbdPool,
     names::{Image, LIVE},
 };
-use crate::volumes::{VolumeError, Which, work::Result};
-use nix::{ifaddrs::getifaddrs, sys::socket::SockaddrStorage};
+use crate::{
+    images::own_addresses,
+    volumes::{VolumeError, Which, work::Result},
+};
 use std::{
     collections::BTreeSet,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
 };
 use waifud_common::mutex::lock;
-use waifud_model::ids::VmId;
+use waifud_model::ids::{NodeId, VmId};
 
 /// What has happened to a disk on Ceph behind its node's back.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,12 +29,7 @@ pub enum Danger {
 /// The host of a client such as `192.0.2.1:0/4711`, if that is not this machine. Behind NAT, no client seems to be.
 fn other_host(client: &str) -> Option<IpAddr> {
     let host = client.split('/').next()?.parse::<SocketAddr>().ok()?.ip();
-    let is_it = |own: SockaddrStorage| {
-        own.as_sockaddr_in().is_some_and(|own| own.ip() == host)
-            || own.as_sockaddr_in6().is_some_and(|own| own.ip() == host)
-    };
-    let is_here = getifaddrs().is_ok_and(|all| all.filter_map(|interface| interface.address).any(is_it));
-    (!is_here).then_some(host)
+    (!own_addresses().contains(&host)).then_some(host)
 }
 
 /// Those of an image's watchers that can be a guest of this machine.
@@ -41,24 +38,31 @@ pub(super) fn nearest(watchers: Vec<String>) -> Vec<String> {
     if here.is_empty() { elsewhere } else { here }
 }
 
+/// Fails if one of the [twins](RbdPool::twins) still has an image open.
+pub(super) fn refuse_twins(twins: &[(IpAddr, String)], watchers: &[String]) -> Result<()> {
+    let alive = twins.iter().find(|(_, client)| watchers.contains(client));
+    alive.map_or(Ok(()), |(host, _)| Err(VolumeError::Twin(*host)))
+}
+
 impl RbdPool {
+    /// The clients on other hosts that are registered in this node's name alone, each with its host.
+    pub(super) fn twins(&self, registered: Vec<(NodeId, String)>) -> Vec<(IpAddr, String)> {
+        let (mut own, others): (Vec<_>, Vec<_>) = registered.into_iter().partition(|(node, _)| *node == self.node);
+        own.retain(|(_, client)| others.iter().all(|(_, other)| other != client));
+        own.into_iter().filter_map(|(_, client)| Some((other_host(&client)?, client))).collect()
+    }
+
     /// Fails if a guest that another machine has registered in this node's name has one of these images open. No guest here
     /// may have them open.
     pub(super) async fn check_no_twin(&self, vm: VmId, images: &[Image]) -> Result<()> {
         let disks = || images.iter().filter(|image| image.shelf == LIVE && image.disk().is_some());
         let Some(epoch) = disks().map(|image| image.epoch).max() else { return Ok(()) };
-        let (mut own, others): (Vec<_>, Vec<_>) =
-            self.clients(vm, epoch).await?.into_iter().partition(|(node, _)| *node == self.node);
-        own.retain(|(_, client)| other_host(client).is_some() && others.iter().all(|(_, other)| other != client));
-        if own.is_empty() {
+        let twins = self.twins(self.clients(vm, epoch).await?);
+        if twins.is_empty() {
             return Ok(());
         }
         for image in disks() {
-            let watchers = self.watchers(image).await?;
-            if let Some(host) = own.iter().find(|(_, one)| watchers.contains(one)).and_then(|(_, one)| other_host(one))
-            {
-                return Err(VolumeError::Twin(host));
-            }
+            refuse_twins(&twins, &self.watchers(image).await?)?;
         }
         Ok(())
     }
