@@ -34,12 +34,12 @@ if [ "$1" = ceph ]; then
 	# Ceph ends with the namespaces.
 	$as_root unshare --net --pid --fork --kill-child --mount-proc sh -ec "ip link set lo up && $here/ceph.sh $work/ceph 127.0.0.1
 		CEPH_CONF=$work/ceph/ceph.conf WAIFUD_TEST_POOL=rbd:$work/ceph $here/attempt.sh $work/payload/storage \
-			tests::suite tests::owners::any tests::crashes tests::import::all_formats"
+			tests::suite tests::owners::any tests::exports::any tests::crashes tests::import::all_formats"
 	exit
 fi
 
-files='tests::suite tests::moves tests::replicas tests::crashes tests::trees'
-zfs='--include-ignored tests::suite tests::moves tests::replicas tests::owners::any tests::crashes tests::zfs tests::import::all_formats'
+files='tests::suite tests::moves tests::replicas tests::crashes tests::trees tests::exports::any'
+zfs='--include-ignored tests::suite tests::moves tests::replicas tests::owners::any tests::exports::any tests::crashes tests::zfs tests::import::all_formats'
 slow=(merge_below_two_branches move_leaves_one_whole_disk restore_is_continued snapshots_are_deleted_in_any_order
 	two_hundred_clones)
 case "$*" in

@@ -37,7 +37,7 @@ use std::{
     sync::Arc,
 };
 pub use storage::{
-    DiskBlock, DiskBlocks, OwnSnapshot, PoolReadings, Requested, Sighting, Storage, StorageError, Survey,
+    DiskBlock, DiskBlocks, Exported, OwnSnapshot, PoolReadings, Requested, Sighting, Storage, StorageError, Survey,
 };
 use tokio::sync::watch;
 use waifud_api::{

@@ -200,6 +200,8 @@ pub(crate) async fn disk(context: &Context, command: DiskCommand) -> Result<(), 
         DiskCommand::Remove { name, disk: None, dry_run: false } if name.contains('.') => {
             return host_disks::delete(context, &[name]).await;
         }
+        DiskCommand::Export(args) => return super::disk_export::run(context, args).await,
+        DiskCommand::ToVm(args) => return super::disk_export::to_vm(context, args).await,
         DiskCommand::Move(args) => return super::disk_move::run(context, args).await,
         DiskCommand::Add { name, disk, size, pool } => {
             disk_pools.extend(pool.map(|pool| (disk.clone(), pool)));

@@ -230,12 +230,12 @@ pub(crate) enum DiskCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// List the disk files on the nodes
+    /// List the disks on the nodes
     #[command(before_help = "Examples:
   waifuctl disk list
   waifuctl disk list --unclaimed")]
     List {
-        /// Only files that no VM uses: disks of deleted VMs, and disks that waifud keeps until they are deleted by hand
+        /// Only those that no VM uses: disks of deleted VMs, and disks that waifud keeps until they are deleted by hand
         #[arg(long)]
         unclaimed: bool,
         /// Only those of the VMs that have this label
@@ -256,6 +256,10 @@ pub(crate) enum DiskCommand {
         /// File name, as shown by `disk list --unclaimed`; NODE:FILE chooses a node
         file: String,
     },
+    /// Save a disk of a VM, of a snapshot, or one that no VM uses as one qcow2 or raw file
+    Export(super::disk_export::Args),
+    /// Create a VM from a copy of a disk that no VM uses
+    ToVm(super::disk_export::ToVmArgs),
     /// Take a disk from a VM and keep it, to attach it again later
     #[command(before_help = "Examples:
   waifuctl disk detach db-1 data")]
@@ -270,7 +274,7 @@ pub(crate) enum DiskCommand {
     #[command(before_help = "Examples:
   waifuctl disk delete ec200000-0000-4000-8000-000000000001.qcow2")]
     Delete {
-        /// File names, as shown by `disk list --unclaimed`; NODE:FILE chooses a node
+        /// File names, as shown by `disk list --unclaimed`; NODE:FILE chooses a node, and * stands for any characters
         #[arg(required = true, value_name = "FILE")]
         files: Vec<String>,
     },

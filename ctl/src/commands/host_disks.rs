@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use waifud_api::{
     disk::{AttachQuery, HostDisk, HostDisks},
     exit::Exit,
+    filter::names,
     vm::Vm,
 };
 use waifud_model::{
@@ -48,7 +49,7 @@ pub(super) async fn warn_of_unclaimed(context: &Context, node: &NodeName) {
 
 pub(crate) async fn attach(context: &Context, vm: VmName, disk: DiskName, file: &str) -> Result<(), Failure> {
     let all = context.value(context.client.disks().await?);
-    let HostDisk { node, file, .. } = unused(&all, file)?;
+    let HostDisk { node, file, .. } = unused(&all, file, "waifuctl disk detach VM DISK")?;
     let to = AttachQuery { vm, disk };
     let mut vm = context.value(wait::accepted(context.client.attach_disk(node, file, &to)).await?);
     if context.wait {
@@ -95,7 +96,26 @@ pub(crate) async fn detach(context: &Context, name: &VmName, disk: &DiskName) ->
 
 pub(crate) async fn delete(context: &Context, files: &[String]) -> Result<(), Failure> {
     let all = context.value(context.client.disks().await?);
-    let selected = files.iter().map(|file| unused(&all, file)).collect::<Result<Vec<_>, _>>()?;
+    let if_used = "waifuctl disk remove, which removes a disk from its VM, or waifuctl delete, which deletes the VM";
+    let mut selected = Vec::new();
+    for file in files {
+        let fits = |disk: &&HostDisk| names(file, &disk.file) || (file.contains(':') && names(file, &with_node(disk)));
+        let matched: Vec<_> = all
+            .disks
+            .iter()
+            .filter(|disk| file.contains('*') && disk.standing != HostDisk::USED)
+            .filter(fits)
+            .collect();
+        selected.extend(if matched.is_empty() { vec![unused(&all, file, if_used)?] } else { matched });
+    }
+    // Snapshots can go only after their disks. Those of a deleted VM go with its last disk.
+    let is_snapshots = |disk: &HostDisk| disk.file.contains(".snapshots-");
+    let with_disks: BTreeSet<_> = selected.iter().filter(|disk| !is_snapshots(disk)).map(|disk| disk.vm_id).collect();
+    selected
+        .retain(|disk| !(is_snapshots(disk) && disk.standing == HostDisk::DELETED && with_disks.contains(&disk.vm_id)));
+    selected.sort_by_key(|disk| is_snapshots(disk));
+    let mut seen = BTreeSet::new();
+    selected.retain(|disk| seen.insert(with_node(disk)));
     let named: Vec<_> = selected.iter().map(|disk| format!("{} on {} ({})", disk.file, disk.node, disk.size)).collect();
     for disk in &selected {
         disk.why.iter().for_each(|why| context.hint(&format!("{}: {why}", disk.file)));
@@ -110,9 +130,16 @@ pub(crate) async fn delete(context: &Context, files: &[String]) -> Result<(), Fa
     Ok(())
 }
 
+fn with_node(disk: &HostDisk) -> String {
+    format!("{}:{}", disk.node, disk.file)
+}
+
 /// The only disk that is called `FILE` or `NODE:FILE`, and that no VM uses.
-fn unused<'a>(HostDisks { disks, silent }: &'a HostDisks, file: &str) -> Result<&'a HostDisk, Failure> {
-    let with_node = |disk: &HostDisk| format!("{}:{}", disk.node, disk.file);
+pub(super) fn unused<'a>(
+    HostDisks { disks, silent }: &'a HostDisks,
+    file: &str,
+    if_used: &str,
+) -> Result<&'a HostDisk, Failure> {
     let named = disks.iter().filter(|disk| std::path::Path::new(file).ends_with(&disk.file) || with_node(disk) == file);
     // What a VM has left on another node has the same name as the disk that it uses.
     let Some(disk) = named.clone().min_by_key(|disk| disk.standing == HostDisk::USED) else {
@@ -123,8 +150,7 @@ fn unused<'a>(HostDisks { disks, silent }: &'a HostDisks, file: &str) -> Result<
         return Err(Failure::ended(Exit::NotFound, format!("no node that answers has a disk {file}"), hint));
     };
     if disk.standing == HostDisk::USED {
-        let hint = "waifuctl disk remove, which removes a disk from its VM, or waifuctl delete, which deletes the VM";
-        return Err(Failure::ended(Exit::Conflict, format!("a VM uses {file}"), hint));
+        return Err(Failure::ended(Exit::Conflict, format!("a VM uses {file}"), if_used));
     }
     let choices: BTreeSet<_> = named.filter(|disk| disk.standing != HostDisk::USED).map(with_node).collect();
     if choices.len() > 1 {

@@ -29,7 +29,7 @@ pub(crate) struct Args {
     /// Shut the guest down and start it on the target, even if it could move live; most data is copied before
     #[arg(long)]
     restart: bool,
-    /// Leave the snapshots on the old node, where they cannot be restored
+    /// Leave the snapshots on the old node, where they can only be exported
     #[arg(long)]
     without_snapshots: bool,
     /// Send at most this much per second, 1M or more: 50M

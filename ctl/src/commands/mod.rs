@@ -21,6 +21,7 @@ pub(crate) mod create;
 mod create_args;
 pub(crate) mod delete;
 pub(crate) mod device;
+mod disk_export;
 mod disk_move;
 pub(crate) mod doctor;
 mod download;

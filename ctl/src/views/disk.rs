@@ -14,6 +14,7 @@ impl Row for HostDisk {
         Column::text("STATE"),
         Column::wide("ID"),
         Column::wide("POOL"),
+        Column::wide("PATH"),
     ];
 
     fn cells(&self, style: &Style) -> Vec<Cell> {
@@ -32,6 +33,7 @@ impl Row for HostDisk {
             state.into(),
             self.vm_id.to_string().into(),
             self.pool.to_string().into(),
+            Cell::or_dash(self.path.as_ref()),
         ]
     }
 

@@ -19,6 +19,7 @@ use waifud_common::{
 use waifud_model::{
     backup::{self, BackedUp, Backup, BackupCommand, DIFFERS, FailedBackup, Target},
     command::Actor,
+    digest::Sha256,
     ids::{Generation, VmId},
     storage::DiskHistory,
     time::Timestamp,
@@ -119,6 +120,7 @@ impl Backups {
         let parts =
             [(catalog::VARIABLES, variables), (catalog::TPM, tpm)].into_iter().filter(|(_, part)| !part.is_empty());
         new.files.extend(parts.map(|(name, part)| NewFile::of_bytes(name, part)));
+        let knows_changes = disks.iter().all(|(_, disk)| disk.changed.is_some());
         let store = controlled(task, target.rate, move |control| {
             for (name, SnapshotDisk { mut content, changed, .. }) in disks {
                 let unread = |error| BackupError::Source(format!("could not find the data of {name}: {error}"));
@@ -126,14 +128,19 @@ impl Backups {
                 new.files.push(NewFile { name, size, data, changed, reader: Box::new(DiskReader(content)) });
             }
             let all: u64 = new.files.iter().flat_map(|file| &file.data).map(|range| range.end - range.start).sum();
-            Ok((repository.store(new, control)?, [control.progress().0, all].map(|bytes| bytes.div_ceil(1 << 20))))
+            let stored = repository.store(new, control)?;
+            let (read, _) = control.progress();
+            let is_gone = |id: Sha256| repository.read(&id.to_string(), catalog::MANIFEST).is_err();
+            let why = match parent {
+                None => ", because it had no checkpoint for this target",
+                Some(_) if is_corrected(&stored) => ", because the previous backup differs where no write was reported",
+                Some(_) if !knows_changes => ", because a disk is new, was replaced, or was changed outside waifud",
+                Some(id) if read >= all && is_gone(id) => ", because the previous backup is gone or damaged",
+                Some(_) => "",
+            };
+            Ok((stored, [read, all].map(|bytes| bytes.div_ceil(1 << 20)), why))
         });
-        let (stored, [read, all]) = store.await?;
-        let why = match parent {
-            None => ", because it had no checkpoint for this target",
-            Some(_) if is_corrected(&stored) => ", because the previous backup differs where no write was reported",
-            Some(_) => "",
-        };
+        let (stored, [read, all], why) = store.await?;
         task.log(format!("read {read} of {all} MiB{why}"));
         Ok(stored)
     }

@@ -18,6 +18,7 @@ mod access;
 mod attention;
 mod checkpoints;
 mod dangers;
+mod export;
 mod fencing;
 mod firmware;
 mod freeze;
@@ -105,7 +106,7 @@ pub(crate) enum JobError {
     TooMany,
     #[error("a VM with a replica can have {CHAINED_SNAPSHOTS_MAX} snapshots, unless it is on ZFS")]
     TooManyForReplica,
-    #[error("the guest stopped copying its disk: it was switched off, or a write failed")]
+    #[error("the guest stopped copying its disk, probably because a write failed")]
     BrokenOff,
     #[error("could not merge two files of a disk")]
     Merge(#[source] Box<Self>),

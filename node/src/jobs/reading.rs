@@ -2,7 +2,7 @@
 
 use super::{
     JobError, Jobs, Result,
-    queue::{Place, Work},
+    queue::{Job, Place, Work},
     snapshots::Wanted,
 };
 use waifud_common::causes::chain;
@@ -45,16 +45,20 @@ impl Jobs {
         Ok(())
     }
 
+    /// Backups or exports that follow each other would otherwise leave no time for merges.
+    pub(super) async fn merge_before_reading(&self, job: &Job) {
+        let is_read = job.queue.state().has(Work::Round);
+        if !is_read && let Err(error) = self.expire_and_merge(job.vm).await {
+            tracing::warn!(vm = %job.vm, error = chain(&error), "could not merge before a backup or an export");
+        }
+    }
+
     /// Takes a temporary snapshot and opens its disks. It stays until the place is dropped.
     pub(crate) async fn lend(&self, vm: VmId, target: &TargetName, task: &Task) -> Result<(Moment, Place)> {
         let job = &self.job(vm, task);
         let lease = job.start(Work::Backup).await?;
         let turn = job.start(Work::Job).await?;
-        // Backups that follow each other would otherwise leave no time for this.
-        let is_read = job.queue.state().has(Work::Round);
-        if !is_read && let Err(error) = self.expire_and_merge(job.vm).await {
-            tracing::warn!(vm = %job.vm, error = chain(&error), "could not merge before a backup");
-        }
+        self.merge_before_reading(job).await;
         self.check_recorded(job.vm).await?;
         let snapshot = self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await?;
         let record = self.record(vm).await?;

@@ -79,7 +79,7 @@ impl Jobs {
         self.in_turn(&job, export).await
     }
 
-    async fn source(&self, job: &Job, id: Option<SnapshotId>) -> Result<Snapshot> {
+    pub(super) async fn source(&self, job: &Job, id: Option<SnapshotId>) -> Result<Snapshot> {
         match id {
             Some(id) => Ok(self.pools.snapshot(job.vm, id).await?),
             None => self.take(job, Wanted::new(SnapshotKind::Temporary), 0).await,

@@ -121,7 +121,7 @@ impl Jobs {
                 return Err(JobError::Enlarged(real));
             }
         }
-        let detail = format!("disk {} from {from} to {to}", which.name().map_or("root", |name| name.as_str()));
+        let detail = format!("disk {} from {from} to {to}", which.label());
         let job = self.begin(vm, Kind::Move, detail, self.consensus.read(move |view| mover(view, vm)).await?);
         job.task.set_undo(match which.name() {
             None => VmChange { pool: Some(from), ..VmChange::default() },
@@ -149,13 +149,32 @@ impl Jobs {
         moved
     }
 
+    /// A guest that goes off meanwhile only interrupts it.
     async fn transfer<F>(&self, job: &Job, disks: Place, transfer: Transfer<'_, F>) -> Result<Transferred>
+    where
+        F: Future<Output = std::result::Result<(), VolumeError>>,
+    {
+        let is_open = self.hypervisor.open_files(job.vm).await?.contains(transfer.from);
+        let result = self.copy_and_switch(job, disks, transfer, is_open).await;
+        let is_broken_off = is_open && matches!(result, Err(JobError::BrokenOff | JobError::Hypervisor(_)));
+        if is_broken_off && self.hypervisor.open_files(job.vm).await.is_ok_and(|open| open.is_empty()) {
+            return Ok(Transferred::Interrupted);
+        }
+        result
+    }
+
+    async fn copy_and_switch<F>(
+        &self,
+        job: &Job,
+        disks: Place,
+        transfer: Transfer<'_, F>,
+        is_open: bool,
+    ) -> Result<Transferred>
     where
         F: Future<Output = std::result::Result<(), VolumeError>>,
     {
         let Transfer { from, to, step, closed } = transfer;
         let vm = job.vm;
-        let is_open = self.hypervisor.open_files(vm).await?.contains(from);
         if is_open {
             self.hypervisor.begin_step(vm, step).await?;
         }
@@ -213,7 +232,7 @@ fn finish(job: &Job, result: Result<Transferred>) -> Result<Transferred> {
         return job.task.finish(result);
     }
     if !job.task.is_cancelled() {
-        job.task.log("a change of the VM needed its disks; this work begins again as a new task");
+        job.task.log("the VM was stopped or changed; this work begins again as a new task");
     }
     result
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use waifud_model::{
     ids::VmId,
-    name::{DiskName, NodeName, PoolName, VmName},
+    name::{DiskName, NodeName, PoolName, SnapshotName, VmName},
     size::ByteSize,
 };
 
@@ -19,14 +19,17 @@ pub struct HostDisks {
     pub silent: Vec<NodeName>,
 }
 
-/// The file of a disk.
+/// A disk on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HostDisk {
     /// The node that has the disk.
     #[schema(value_type = String)]
     pub node: NodeName,
-    /// The name of the file on the node.
+    /// The name that identifies it on that node. A file with this name may have only old data.
     pub file: String,
+    /// The file, device or Ceph image that its guest writes to. A file may depend on others, and changes with each snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
     /// Its pool.
     #[serde(default)]
     #[schema(value_type = String)]
@@ -67,6 +70,48 @@ pub struct AttachQuery {
     /// The name of the disk in that VM.
     #[param(value_type = String)]
     pub disk: DiskName,
+}
+
+/// The query of `GET /vms/{name}/export` and `GET /disks/{node}/{file}/export`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, IntoParams)]
+#[serde(default, deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct ExportQuery {
+    /// Which of several disks. The default is the root disk.
+    #[param(value_type = Option<String>)]
+    pub disk: Option<DiskName>,
+    /// The snapshot to read, instead of the present content.
+    #[param(value_type = Option<String>)]
+    pub snapshot: Option<SnapshotName>,
+    /// The default is `qcow2`.
+    #[param(inline)]
+    pub format: ExportFormat,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ExportFormat {
+    #[default]
+    Qcow2,
+    Raw,
+}
+
+/// The query of `POST /disks/{node}/{file}/copy`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DiskCopyQuery {
+    /// The name of the new VM.
+    #[param(value_type = String)]
+    pub to: VmName,
+    /// The snapshot to copy, instead of the present content.
+    #[param(value_type = Option<String>)]
+    pub snapshot: Option<SnapshotName>,
+    /// Its memory in bytes. The default is that of the disk's former VM, or the usual one if that is gone.
+    pub memory: Option<u64>,
+    /// The pool for the copy. The default is that of the disk.
+    #[param(value_type = Option<String>)]
+    pub pool: Option<PoolName>,
 }
 
 /// What a node has of a VM that the cluster's state lacks, because an older state was put back.

@@ -152,6 +152,12 @@ pub const DISK: &str = "/api/v1/disks/{node}/{file}";
 /// `POST` attaches a disk that no VM uses to a VM (query [`AttachQuery`](crate::disk::AttachQuery)) and gives the
 /// [`Vm`](crate::vm::Vm).
 pub const DISK_ATTACH: &str = "/api/v1/disks/{node}/{file}/attach";
+/// `GET` gives a disk that no VM uses as one file.
+pub const DISK_EXPORT: &str = "/api/v1/disks/{node}/{file}/export";
+/// `POST` creates a [`Vm`](crate::vm::Vm) from a copy of such a disk.
+pub const DISK_COPY: &str = "/api/v1/disks/{node}/{file}/copy";
+/// `GET` gives a disk of a VM as one file.
+pub const VM_EXPORT: &str = "/api/v1/vms/{name}/export";
 /// `POST` detaches a data disk and gives the [`Vm`](crate::vm::Vm).
 pub const DISK_DETACH: &str = "/api/v1/vms/{name}/disks/{disk}/detach";
 /// `GET` gives a list of [`Domain`](crate::domain::Domain).

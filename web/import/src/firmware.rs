@@ -15,7 +15,7 @@ const ENTRY: usize = 128;
 
 /// The firmware for a disk that begins with these bytes, and the reason. A disk that boots with both gets a BIOS, which
 /// needs no boot entries.
-pub(super) fn guess(disk: &[u8]) -> (Firmware, &'static str) {
+pub fn guess(disk: &[u8]) -> (Firmware, &'static str) {
     let Some(mbr) = disk.get(..SECTOR).filter(|mbr| mbr.ends_with(&[0x55, 0xaa])) else {
         return (Firmware::Bios, "no partition table was found");
     };

@@ -27,6 +27,7 @@ mod vma;
 mod vmdk;
 mod xml;
 
+pub use firmware::guess as guess_firmware;
 pub use plan::Plan;
 pub use send::{Progress, blocks};
 

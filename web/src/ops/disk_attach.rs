@@ -21,7 +21,7 @@ use crate::{
 use axum::response::Response;
 use http::{HeaderMap, Method, StatusCode};
 use std::collections::BTreeMap;
-use waifud_api::disk::{AttachQuery, HostDisk};
+use waifud_api::disk::AttachQuery;
 use waifud_consensus::Committed;
 use waifud_model::{change::VmChange, command::Command, level, name::NodeName};
 
@@ -45,13 +45,7 @@ pub(crate) async fn run(
     }
     let (vm, owner) = find(app, &author.scope, VmRef::new(vm, headers)?).await?.map_err(Failure::Missing)?;
     let refuse = |why: String| Err(Failure::Field { field: "file", why });
-    let disks = view::own_disks(app).await?;
-    let Some(found) = disks.into_iter().find(|known| known.file == file && known.standing == HostDisk::UNCLAIMED)
-    else {
-        return refuse(format!(
-            "{node} has no such disk that no VM uses; disks of deleted VMs come back with waifuctl undelete"
-        ));
-    };
+    let found = super::disk_export::unclaimed(app, &file).await?;
     let size = app.disks.room(&file).await.map_err(Failure::Disks)?;
     if vm.node != app.node {
         let name = &vm.name;

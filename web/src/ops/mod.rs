@@ -13,6 +13,7 @@ pub(crate) mod cloud_init_set;
 pub(crate) mod console_open;
 pub(crate) mod disk_attach;
 pub(crate) mod disk_delete;
+pub(crate) mod disk_export;
 mod documents;
 pub(crate) mod domains;
 pub(crate) mod evacuation;

@@ -51,7 +51,7 @@ pub(super) async fn find_complete(app: &App, vm: &Vm, name: &SnapshotName) -> Re
         .ok_or_else(|| failure_of(vm)(StorageError::NotNow(why)))
 }
 
-fn record(vm: &Vm, event: StorageEvent) -> Command {
+pub(super) fn record(vm: &Vm, event: StorageEvent) -> Command {
     Command::Storage(StorageCommand::Record { vm: vm.id, event })
 }
 

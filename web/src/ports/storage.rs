@@ -4,6 +4,7 @@ use super::Upload;
 use futures::stream::BoxStream;
 use std::{collections::BTreeMap, fmt, io};
 use waifud_api::{
+    disk::{ExportQuery, HostDisk},
     import::DiskFile,
     snapshot::{Snapshot, VmDisks},
 };
@@ -85,6 +86,30 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// The root disk of a snapshot, or of the VM as it is, as an image.
     async fn export(&self, task: &Task, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError>;
 
+    /// The length and the bytes of a disk as one file. If this succeeds, it ends the task with the last of them.
+    async fn export_disk(
+        &self,
+        task: &Task,
+        of: Exported<'_>,
+        query: &ExportQuery,
+    ) -> Result<(u64, Upload), StorageError>;
+
+    /// The pool, the size and the first bytes of an unclaimed disk.
+    async fn peek(
+        &self,
+        disk: &HostDisk,
+        snapshot: Option<&SnapshotName>,
+    ) -> Result<(PoolName, ByteSize, Vec<u8>), StorageError>;
+
+    /// Creates the root disk of a new VM as a copy of an unclaimed disk. Leaves nothing if it fails.
+    async fn copy_unclaimed(
+        &self,
+        task: &Task,
+        disk: &HostDisk,
+        snapshot: Option<&SnapshotName>,
+        to: &Vm,
+    ) -> Result<(), StorageError>;
+
     /// What this move would send, and what the two nodes know against it. With `measure`, also the speed.
     async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey, StorageError>;
 
@@ -135,6 +160,13 @@ pub struct Sighting {
     pub watchers: Vec<String>,
     /// Whether the VM's node had all its disks there.
     pub is_whole: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Exported<'a> {
+    /// A snapshot, or the VM as it is.
+    Vm(VmId, Option<SnapshotId>),
+    Unclaimed(&'a HostDisk),
 }
 
 /// The VM of a job, and who asks for it.

@@ -4,6 +4,7 @@ use super::agent::broken_off_by;
 use crate::{
     app::{App, request_id},
     auth::roles::{Admin, Operator, Viewer, WholeViewer},
+    caller::Caller,
     console::Reader,
     ops::{
         Author, Done,
@@ -11,6 +12,7 @@ use crate::{
         backup::{self, restore},
         owner::OwnerRequest,
     },
+    ports::Upload,
     problem::Failure,
     request::{
         extract::{Path, Query},
@@ -216,12 +218,17 @@ pub(super) async fn file(
     let found = backup::find_for(&app, &caller, id).await?;
     let (size, bytes) = app.backups.file(&found, query).await?;
     backup::note_reading(&app, &caller, &found).await;
-    let reader = Reader::new(&app, caller, None);
+    Ok(attachment(&app, caller, (size, bytes)))
+}
+
+/// A file to download. It breaks off when the caller's token is revoked.
+pub(super) fn attachment(app: &App, caller: Caller, (size, bytes): (u64, Upload)) -> Response {
+    let reader = Reader::new(app, caller, None);
     let bytes = broken_off_by(bytes, async move { reader.forbidden().await });
     let headers = [
         (header::CONTENT_TYPE, OCTET_STREAM.to_owned()),
         (header::CONTENT_LENGTH, size.to_string()),
         (header::CONTENT_DISPOSITION, "attachment".to_owned()),
     ];
-    Ok(uncached((headers, Body::from_stream(bytes)).into_response()))
+    uncached((headers, Body::from_stream(bytes)).into_response())
 }

@@ -1,9 +1,12 @@
 //! `/disks`: the disk files of all nodes. Any node answers, and asks the others for their disks.
 
+use super::backups::attachment;
 use crate::{
     app::App,
     auth::roles::{Admin, Operator, Viewer, WholeViewer},
-    ops::{Author, disk_attach, disk_delete, vm_adopt, vm_undelete},
+    ops::{
+        Author, answer::vm_changed, disk_attach, disk_delete, disk_export, owner::OwnerRequest, vm_adopt, vm_undelete,
+    },
     problem::Failure,
     request::{
         extract::{Pair, Query},
@@ -16,10 +19,10 @@ use crate::{
 use axum::{Json, extract::State, response::Response};
 use http::{HeaderMap, StatusCode, Uri};
 use waifud_api::{
-    disk::{AttachQuery, HostDisks, UndeleteQuery, Unrecorded},
+    disk::{AttachQuery, DiskCopyQuery, ExportQuery, HostDisks, UndeleteQuery, Unrecorded},
     vm::Vm,
 };
-use waifud_model::{name::NodeName, reject::Reject};
+use waifud_model::{level, name::NodeName, reject::Reject};
 
 /// List all disks, including those of deleted VMs and those that no VM uses.
 #[utoipa::path(get, path = "/api/v1/disks", tag = "disks", operation_id = "list_disks",
@@ -72,6 +75,61 @@ pub(super) async fn attach(
     disk_attach::run(&app, &Author::new(caller.clone(), key), &caller, disk, query, (path, &headers)).await
 }
 
+/// Download a disk of a VM or of its snapshot as one file. The audit trail records that.
+#[utoipa::path(get, path = "/api/v1/vms/{name}/export", tag = "disks", operation_id = "export_vm_disk",
+    params(("name" = String, Path), ExportQuery),
+    responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream")))]
+pub(super) async fn export_of_vm(
+    Operator(caller): Operator,
+    request: OwnerRequest,
+    name: VmRef,
+    Query(query): Query<ExportQuery>,
+) -> Result<Response, Failure> {
+    request.app.consensus.check_level(level::FOURTH).map_err(Failure::Propose)?;
+    let who = caller.clone();
+    let work =
+        async move |app, vm| disk_export::of_vm(&app, &who, &vm, &query).await.map(|file| attachment(&app, who, file));
+    request.answer(&caller, name, work).await
+}
+
+/// Download a disk that no VM uses as one file.
+#[utoipa::path(get, path = "/api/v1/disks/{node}/{file}/export", tag = "disks", operation_id = "export_disk",
+    params(("node" = String, Path), ("file" = String, Path), ExportQuery),
+    responses((status = 200, body = Vec<u8>, content_type = "application/octet-stream")))]
+pub(super) async fn export(
+    Admin(caller): Admin,
+    request: OwnerRequest,
+    Pair((node, file)): Pair<NodeName, String>,
+    Query(query): Query<ExportQuery>,
+) -> Result<Response, Failure> {
+    request.app.consensus.check_level(level::FOURTH).map_err(Failure::Propose)?;
+    let who = caller.clone();
+    let work = async move |app| {
+        disk_export::of_unclaimed(&app, &who, &file, &query).await.map(|file| attachment(&app, who, file))
+    };
+    request.answer_on(&caller, Some(node), work).await
+}
+
+/// Create a stopped VM whose root disk is a copy of a disk that no VM uses.
+#[utoipa::path(post, path = "/api/v1/disks/{node}/{file}/copy", tag = "disks", operation_id = "copy_disk",
+    params(("node" = String, Path), ("file" = String, Path), DiskCopyQuery),
+    responses((status = 201, body = Vm)))]
+pub(super) async fn copy(
+    Admin(caller): Admin,
+    request: OwnerRequest,
+    Pair((node, file)): Pair<NodeName, String>,
+    Query(query): Query<DiskCopyQuery>,
+    Keyed(key): Keyed,
+) -> Result<Response, Failure> {
+    request.app.consensus.check_level(level::FOURTH).map_err(Failure::Propose)?;
+    let author = Author::new(caller.clone(), key);
+    let who = caller.clone();
+    let work = async move |app| {
+        Ok(vm_changed(StatusCode::CREATED, disk_export::to_vm(&app, &who, &author, &file, query).await?))
+    };
+    request.answer_on(&caller, Some(node), work).await
+}
+
 /// Restore a deleted VM while its disks are still kept.
 ///
 /// A name stands for the VM that was deleted last under it. `GET /disks` has the ids.
@@ -106,5 +164,5 @@ pub(super) async fn adopt(
     name: VmRef,
     Keyed(key): Keyed,
 ) -> Result<Response, Failure> {
-    Ok(crate::ops::answer::vm_changed(StatusCode::OK, vm_adopt::run(&app, &Author::new(caller, key), name).await?))
+    Ok(vm_changed(StatusCode::OK, vm_adopt::run(&app, &Author::new(caller, key), name).await?))
 }

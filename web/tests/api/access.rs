@@ -58,11 +58,13 @@ async fn roles_limit_every_operation() {
         // Every caller may sign its own browsers in and out.
         let reads = method == Method::GET || path.starts_with("/api/v1/session");
         // Domains name paths of their host, and the address of a webhook may contain a key.
-        let secrets =
-            ["tokens", "audit", "domains", "devices", "sheet", "notify"].iter().any(|end| path.ends_with(end));
+        let secrets = ["tokens", "audit", "domains", "devices", "sheet", "notify", "{file}/export"]
+            .iter()
+            .any(|end| path.ends_with(end));
         let documents = path.ends_with("cloud-init");
         // Viewers may not see a guest's output, and a console gives access to the guest.
-        let consoles = ["/console", "/vnc", "/logs", "/file", "/directory"].iter().any(|end| path.ends_with(end));
+        let consoles =
+            ["/console", "/vnc", "/logs", "/file", "/directory", "/export"].iter().any(|end| path.ends_with(end));
         let downloads = path.ends_with("/check");
         let viewer = node.call_as(Role::Viewer, json(method.clone(), &path, "{}")).await.status;
         assert_eq!(

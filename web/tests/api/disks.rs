@@ -22,6 +22,7 @@ fn disk(node: &str, vm: &Vm, standing: &str) -> HostDisk {
         vm_id: vm.id,
         vm: Some(vm.name.clone()),
         why: None,
+        path: None,
         deleted_at: Some(vm.created_at.into()),
         kept_seconds: None,
     }

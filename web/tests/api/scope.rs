@@ -35,7 +35,7 @@ enum Rule {
 
 /// All operations with their rules. Those that delete a VM come after the others on VMs.
 #[rustfmt::skip]
-const OPERATIONS: [(&str, &str, Rule); 143] = [
+const OPERATIONS: [(&str, &str, Rule); 146] = [
     ("get", "/api/v1/vms/{name}", Rule::Vm("")),
     ("patch", "/api/v1/vms/{name}", Rule::Vm(r#"{"cpus":2}"#)),
     ("post", "/api/v1/vms/{name}/start", Rule::Vm("")),
@@ -157,6 +157,9 @@ const OPERATIONS: [(&str, &str, Rule); 143] = [
     ("get", "/api/v1/disks", Rule::Forbidden),
     ("delete", "/api/v1/disks/{node}/{file}", Rule::Forbidden),
     ("post", "/api/v1/disks/{node}/{file}/attach", Rule::Forbidden),
+    ("post", "/api/v1/disks/{node}/{file}/copy", Rule::Forbidden),
+    ("get", "/api/v1/disks/{node}/{file}/export", Rule::Forbidden),
+    ("get", "/api/v1/vms/{name}/export", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/undelete", Rule::Forbidden),
     ("post", "/api/v1/vms/{name}/adopt", Rule::Forbidden),
     ("get", "/api/v1/unrecorded", Rule::Forbidden),

@@ -127,6 +127,7 @@ impl NodeDisks {
             found.extend(sizes.into_iter().map(|(pool, size)| HostDisk {
                 node: node.clone(),
                 file: departure.file(),
+                path: None,
                 pool,
                 size,
                 changed_at: departure.at.into(),
@@ -192,6 +193,7 @@ impl Disks for NodeDisks {
             }
             found.push(HostDisk {
                 node: node.clone(),
+                path: disk.which.as_ref().map(|_| disk.path.display().to_string()),
                 file: disk.name(),
                 pool: disk.pool,
                 size: disk.size,
@@ -235,6 +237,7 @@ impl Disks for NodeDisks {
             let record = records.get(&disk.vm);
             found.push(HostDisk {
                 node: node.clone(),
+                path: None,
                 file: disk.name(),
                 pool: disk.pool,
                 size: disk.size,
@@ -277,15 +280,9 @@ impl Disks for NodeDisks {
 
     async fn room(&self, file: &str) -> Result<ByteSize, DisksError> {
         let pools = self.pools().await?;
-        if let Some(departure) = pools.departures().await?.iter().find(|departure| departure.file() == file) {
-            let disks = pools.departed_disks(departure).await?;
-            let paths = Vec::from_iter(disks.iter().map(|disk| match disk.which {
-                Some(_) => format!("{} for {}", disk.path.display(), disk.name()),
-                None => format!("the snapshots' files, which {} lists", disk.path.display()),
-            }));
+        if Which::of_file(file).is_none() {
             let why = format!(
-                "a copy that a move has left behind cannot be attached; on its node, qemu-img convert can read {}",
-                paths.join(", and ")
+                "{file} is not a single disk, so it cannot be attached; waifuctl disk export saves its data, and waifuctl disk to-vm makes a VM of it"
             );
             return Err(DiskRefused(why).into());
         }

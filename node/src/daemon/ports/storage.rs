@@ -9,6 +9,7 @@ use tokio::{
 };
 use tokio_util::io::ReaderStream;
 use waifud_api::{
+    disk::{ExportQuery, HostDisk},
     domain::OutsideDisk,
     import::{DiskFile, DiskFormat},
     snapshot as wire,
@@ -18,21 +19,23 @@ use waifud_macros::async_trait;
 use waifud_model::{
     ids::{SnapshotId, VmId},
     migration::Migration,
-    name::SnapshotName,
+    name::{DiskName, PoolName, SnapshotName},
     replica::Point,
     size::ByteSize,
     storage::DiskSet,
+    template::ImageFormat,
     vm::Vm,
 };
 use waifud_storage::{
     images::FileFormat,
     volumes::{
-        DiskImportError, Disks, IncomingBlock, IncomingDisk, Snapshot, SnapshotKind, VolumeError, Volumes as _, Which,
+        DiskImportError, Disks, Export, IncomingBlock, IncomingDisk, Leftover, Snapshot, SnapshotKind, UnusedDisk,
+        VolumeError, Volumes as _, Which,
     },
 };
 use waifud_tasks::Task;
 use waifud_web::ports::{
-    DiskBlock, DiskBlocks, OwnSnapshot, Requested, Sighting, Storage, StorageError, Survey, Upload,
+    DiskBlock, DiskBlocks, Exported, OwnSnapshot, Requested, Sighting, Storage, StorageError, Survey, Upload,
 };
 
 /// How long a request waits for a node that has just started or joined.
@@ -57,6 +60,22 @@ impl NodeStorage {
         Ok(&self.migrator().await?.jobs)
     }
 
+    async fn unclaimed(
+        &self,
+        HostDisk { file, .. }: &HostDisk,
+        snapshot: Option<&SnapshotName>,
+        disk: Option<&DiskName>,
+    ) -> Result<UnusedDisk, StorageError> {
+        let pools = &self.jobs().await?.pools;
+        let find = async {
+            let left = pools.departures().await?.into_iter().find(|left| left.file() == *file).map(Leftover::Departure);
+            let found =
+                left.or(pools.inventory().await?.into_iter().find(|item| item.name() == *file).map(Leftover::File));
+            pools.in_leftover(found.ok_or_else(|| VolumeError::NoDisk(file.clone()))?, snapshot, disk).await
+        };
+        find.await.map_err(failed)
+    }
+
     pub(crate) async fn migrator(&self) -> Result<&Arc<Migrator>, StorageError> {
         let attached = tokio::time::timeout(READY_WITHIN, self.0.wait()).await;
         attached.map_err(|_| StorageError::NotNow("this node has not opened its pools yet".to_owned()))
@@ -66,6 +85,7 @@ impl NodeStorage {
 pub(crate) fn failed(error: impl Into<JobError>) -> StorageError {
     let error = error.into();
     let kind = match error {
+        JobError::Volume(VolumeError::Choose { .. }) => StorageError::Missing,
         JobError::NameTaken(_) => StorageError::NameTaken,
         JobError::TooMany
         | JobError::TooManyForReplica
@@ -80,7 +100,7 @@ pub(crate) fn failed(error: impl Into<JobError>) -> StorageError {
         | JobError::NameUnsure(..)
         | JobError::BeingRestored
         | JobError::DomainInTheWay(_)
-        | JobError::Volume(VolumeError::Outside | VolumeError::Shared(_))
+        | JobError::Volume(VolumeError::Outside | VolumeError::InUse { .. } | VolumeError::Shared(_))
         | JobError::Volume(VolumeError::Unavailable { .. } | VolumeError::NoSnapshot(_) | VolumeError::NoDisk(_)) => {
             StorageError::NotNow
         }
@@ -232,6 +252,52 @@ impl Storage for NodeStorage {
     async fn export(&self, task: &Task, vm: VmId, from: Option<SnapshotId>) -> Result<Upload, StorageError> {
         let file = self.jobs().await?.export(task, vm, from).await.map_err(failed)?;
         Ok(Box::pin(ReaderStream::with_capacity(tokio::fs::File::from_std(file), PIECE)))
+    }
+
+    async fn export_disk(
+        &self,
+        task: &Task,
+        of: Exported<'_>,
+        query: &ExportQuery,
+    ) -> Result<(u64, Upload), StorageError> {
+        let jobs = self.jobs().await?;
+        match of {
+            Exported::Vm(vm, from) => jobs.export_disk(task, vm, from, query).await.map_err(failed),
+            Exported::Unclaimed(disk) => {
+                let disk = self.unclaimed(disk, query.snapshot.as_ref(), query.disk.as_ref()).await?;
+                jobs.export_unused(task, disk, query.format, None).await.map_err(failed)
+            }
+        }
+    }
+
+    async fn peek(
+        &self,
+        disk: &HostDisk,
+        snapshot: Option<&SnapshotName>,
+    ) -> Result<(PoolName, ByteSize, Vec<u8>), StorageError> {
+        let disk = self.unclaimed(disk, snapshot, None).await?;
+        let pools = &self.jobs().await?.pools;
+        let read = async {
+            let pool = disk.pool.clone();
+            let mut raw = Export::new(pools.open_unused(disk).await?, ImageFormat::Raw).await?;
+            let found = (pool, ByteSize::bytes(raw.length), raw.next().await?.unwrap_or_default());
+            raw.close().await.map(|()| found)
+        };
+        read.await.map_err(failed)
+    }
+
+    async fn copy_unclaimed(
+        &self,
+        task: &Task,
+        disk: &HostDisk,
+        snapshot: Option<&SnapshotName>,
+        to: &Vm,
+    ) -> Result<(), StorageError> {
+        let source = self.unclaimed(disk, snapshot, None).await?;
+        let copy =
+            self.jobs().await?.pools.copy_unused(&source, disk.size, to.id, (&to.spec.hardware.pool, to.spec.disk));
+        let copied = async { task.cancellable(copy).await?.map_err(failed) }.await;
+        if copied.is_err() { self.discard(to.id).await.and(copied) } else { copied }
     }
 
     async fn survey(&self, vm: &Vm, migration: &Migration, measure: bool) -> Result<Survey, StorageError> {

@@ -106,11 +106,7 @@ impl Owner {
 /// The disks that no VM of this node uses, each with the reason.
 fn unused(disks: &[(DiskFile, Owner)]) -> Vec<(String, ByteSize)> {
     let with_reason = disks.iter().filter_map(|(disk, owner)| Some((disk, owner.why_unused(disk.is_kept)?)));
-    let place = |disk: &DiskFile| match (disk.name(), disk.path.display()) {
-        (name, path) if disk.path.ends_with(&name) => path.to_string(),
-        (name, path) => format!("{name} at {path}"),
-    };
-    with_reason.map(|(disk, why)| (format!("{} ({}, {why})", place(disk), disk.size), disk.size)).collect()
+    with_reason.map(|(disk, why)| (format!("{} ({}, {why})", disk.name(), disk.size), disk.size)).collect()
 }
 
 impl UnusedDisks {
@@ -149,7 +145,8 @@ fn judge(unused: &[(String, ByteSize)]) -> Finding {
         if unused.iter().any(|(disk, _)| disk.contains(ADOPT)) {
             ADOPT
         } else {
-            "give one to a VM of this node: waifuctl disk attach VM NAME FILE. Delete the others: waifuctl disk delete FILE"
+            "give one to a VM of this node: waifuctl disk attach VM NAME FILE. Save one: waifuctl disk export FILE --to saved.qcow2. \
+             Delete the others: waifuctl disk delete FILE"
         },
     )
 }
@@ -225,8 +222,8 @@ mod tests {
         assert_eq!(
             found.seen,
             format!(
-                "3 disks that no VM of this node uses take 3 GiB: /volumes/{}.qcow2 (1 GiB, VM web-1 no longer uses it), \
-                 /volumes/{}.qcow2 (1 GiB, last known as VM web-1), /volumes/{}.qcow2 (1 GiB, of an unknown VM)",
+                "3 disks that no VM of this node uses take 3 GiB: {}.qcow2 (1 GiB, VM web-1 no longer uses it), \
+                 {}.qcow2 (1 GiB, last known as VM web-1), {}.qcow2 (1 GiB, of an unknown VM)",
                 vm(1),
                 vm(2),
                 vm(4)

@@ -47,6 +47,8 @@ mod extension {
 pub(crate) const OFFSET_MASK: u64 = 0x00ff_ffff_ffff_fe00;
 /// Set in the L2 entry of a compressed cluster.
 pub(crate) const COMPRESSED: u64 = 1 << 62;
+/// This flag only says that no internal snapshot has the cluster.
+pub(crate) const COPIED: u64 = 1 << 63;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Header {

@@ -2,11 +2,13 @@
 //! snapshot is a file that no guest writes to any more.
 
 mod changes;
+mod contents;
 mod features;
 mod increments;
 mod layers;
 mod packing;
 mod scan;
+mod stamps;
 mod tables;
 mod tree;
 mod vm_files;
@@ -27,6 +29,7 @@ use super::{
 };
 use crate::mounts;
 use features::Features;
+use stamps::Stamp;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -62,6 +65,8 @@ pub(super) struct DirPool {
     turns: Arc<Mutex<BTreeMap<VmId, Arc<Mutex<()>>>>>,
     pub(super) share: CurrentShare,
     naming: Arc<RwLock<()>>,
+    /// For each VM, the top file of its merge as it was before `qemu-img` copied its data.
+    committed: Arc<Mutex<BTreeMap<VmId, (PathBuf, Stamp)>>>,
 }
 
 /// Creates the directory of a pool. Others may enter it but not list it: the hypervisor's account opens disks by name.
@@ -79,6 +84,7 @@ impl DirPool {
             turns: Arc::default(),
             share: Arc::default(),
             naming: Arc::default(),
+            committed: Arc::default(),
         }
     }
 
@@ -110,6 +116,11 @@ impl DirPool {
             turn: Arc::clone(turns.entry(vm).or_default()),
             naming: Arc::clone(&self.naming),
         }
+    }
+
+    /// The directory with the files of a VM in an area, as if it were the pool.
+    fn within(&self, area: Area, vm: VmId) -> Self {
+        Self { dir: self.files_in(area, vm).dir, ..self.clone() }
     }
 
     fn volume(&self, path: PathBuf) -> Volume {
@@ -225,35 +236,8 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn contents(&self, vm: VmId) -> Result<Contents> {
-        on_thread(self, move |pool| {
-            let tree = pool.files(vm).tree()?;
-            let mut found =
-                Contents { unsettled: tree.merges().any(|(top, _)| tree.files[top].unsettled), ..Contents::default() };
-            for (disk, file) in &tree.disks {
-                let path = pool.dir.join(file);
-                // A link in this directory is not ours.
-                match files::if_exists(fs::symlink_metadata(&path)).map_err(at("find", &path))? {
-                    Some(meta) if meta.is_file() => {
-                        found.disks.extend(Which::of_file(disk).map(|(_, which)| (which, pool.volume(path))))
-                    }
-                    Some(_) => return Err(VolumeError::Foreign { path, why: "it is not a file".to_owned() }),
-                    None => {}
-                }
-                let chain = tree.chain(file).count() + 1;
-                found.chain = found.chain.max(chain);
-                if let Some((_, which)) = Which::of_file(disk).filter(|_| chain > super::CHAIN_MERGE_FROM) {
-                    found.crowding.insert(which, tree.lengthening(file));
-                }
-            }
-            for (snapshot, parts) in &tree.snapshots {
-                let incomplete =
-                    parts.values().flat_map(|file| tree.chain(file)).any(|file| !pool.dir.join(file).exists());
-                found.snapshots.push(Snapshot { incomplete, ..snapshot.clone() });
-            }
-            Ok(found)
-        })
-        .await
+    async fn contents_in(&self, area: Area, vm: VmId) -> Result<Contents> {
+        on_thread(&self.within(area, vm), move |pool| pool.contents_of(vm)).await
     }
 
     async fn create(&self, vm: VmId, which: &Which, origin: Origin<'_>, size: u64) -> Result<Volume> {
@@ -296,9 +280,10 @@ impl Pool for DirPool {
         on_thread(&self.files(vm), move |files| files.lock_closed(&name).map(drop)).await
     }
 
-    async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
-        let (_, name) = self.find(vm, which, snapshot).await?;
-        Ok(Source::files(ImageFormat::Qcow2, self.chain(vm, self.dir.join(name), None).await?))
+    async fn read_in(&self, area: Area, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
+        let pool = self.within(area, vm);
+        let (_, name) = pool.find(vm, which, snapshot).await?;
+        Ok(Source::files(ImageFormat::Qcow2, pool.chain(vm, pool.dir.join(name), None).await?))
     }
 
     async fn changes(&self, vm: VmId, which: &Which, snapshots: [SnapshotId; 2]) -> Result<Option<Changes>> {
@@ -407,7 +392,10 @@ impl Pool for DirPool {
     }
 
     async fn commit(&self, vm: VmId, top: &Path) -> Result<()> {
-        self.tool.commit(vm, &self.chain(vm, top.to_owned(), None).await?).await
+        let chain = self.chain(vm, top.to_owned(), None).await?;
+        let stamp = on_thread(&chain[0], |top| Stamp::of(top).map_err(at("look at", top))).await?;
+        lock(&self.committed).insert(vm, (top.to_owned(), stamp));
+        self.tool.commit(vm, &chain).await
     }
 
     async fn settle(&self, vm: VmId, open: &BTreeSet<PathBuf>) -> Result<()> {

@@ -14,7 +14,7 @@ use std::{
 use waifud_model::template::ImageFormat;
 
 const CLUSTER_BITS: u32 = 16;
-const CLUSTER: u64 = 1 << CLUSTER_BITS;
+pub(super) const CLUSTER: u64 = 1 << CLUSTER_BITS;
 const SECTOR: u64 = 512;
 const HEADER: u32 = 104;
 /// Reference counts have 2 to the power of this many bits.
@@ -22,9 +22,30 @@ const COUNT_ORDER: u32 = 4;
 /// The header extension that names the format of the backing file.
 const BACKING_FORMAT: u32 = 0xe279_2aca;
 
+pub(super) const fn l1_entries(size: u64) -> u64 {
+    size.div_ceil(CLUSTER / 8 * CLUSTER)
+}
+
+/// The header of a file without another one below it. The table of reference counts begins in the next cluster.
+pub(super) fn header(size: u64, table_clusters: u64, l1_cluster: u64) -> Vec<u8> {
+    let mut header = vec![0; HEADER as usize];
+    let mut put = |at: usize, field: &[u8]| header[at..at + field.len()].copy_from_slice(field);
+    put(0, &MAGIC);
+    put(4, &3_u32.to_be_bytes()); // the version
+    put(20, &CLUSTER_BITS.to_be_bytes());
+    put(24, &size.next_multiple_of(SECTOR).to_be_bytes());
+    put(36, &(l1_entries(size) as u32).to_be_bytes());
+    put(40, &(if size == 0 { 0 } else { l1_cluster * CLUSTER }).to_be_bytes()); // the L1 table
+    put(48, &CLUSTER.to_be_bytes()); // the table of reference counts
+    put(56, &(table_clusters as u32).to_be_bytes()); // its clusters
+    put(96, &COUNT_ORDER.to_be_bytes());
+    put(100, &HEADER.to_be_bytes());
+    header
+}
+
 /// Replaces the content of an existing file, and does not sync it.
 pub(super) fn write(path: &Path, below: Option<(&Path, ImageFormat)>, size: u64) -> io::Result<()> {
-    let l1_entries = size.div_ceil(CLUSTER / 8 * CLUSTER);
+    let l1_entries = l1_entries(size);
     let backing = below.map_or(&[][..], |(path, _)| path.as_os_str().as_bytes());
     if l1_entries * 8 > L1_BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "a qcow2 disk has at most 2 PiB"));
@@ -41,20 +62,9 @@ pub(super) fn write(path: &Path, below: Option<(&Path, ImageFormat)>, size: u64)
     extensions.resize(extensions.len().next_multiple_of(8) + 8, 0);
     let backing_at = below.map_or(0, |_| u64::from(HEADER) + extensions.len() as u64);
 
-    let mut header = vec![0; HEADER as usize];
-    let mut put = |at: usize, field: &[u8]| header[at..at + field.len()].copy_from_slice(field);
-    put(0, &MAGIC);
-    put(4, &3_u32.to_be_bytes()); // the version
-    put(8, &backing_at.to_be_bytes());
-    put(16, &(backing.len() as u32).to_be_bytes());
-    put(20, &CLUSTER_BITS.to_be_bytes());
-    put(24, &size.next_multiple_of(SECTOR).to_be_bytes());
-    put(36, &(l1_entries as u32).to_be_bytes());
-    put(40, &(if size == 0 { 0 } else { 3 * CLUSTER }).to_be_bytes()); // the L1 table
-    put(48, &CLUSTER.to_be_bytes()); // the table of reference counts
-    put(56, &1_u32.to_be_bytes()); // its clusters
-    put(96, &COUNT_ORDER.to_be_bytes());
-    put(100, &HEADER.to_be_bytes());
+    let mut header = header(size, 1, 3);
+    header[8..16].copy_from_slice(&backing_at.to_be_bytes());
+    header[16..20].copy_from_slice(&(backing.len() as u32).to_be_bytes());
 
     let length = 3 * CLUSTER + l1_entries * 8;
     let file = File::options().write(true).truncate(true).open(path)?;

@@ -38,7 +38,7 @@ pub enum VolumeError {
     #[error("no space is left in {dir} for the disk of VM {vm}; free some, or move the data directory", dir = dir.display())]
     NoSpace { vm: VmId, dir: PathBuf },
     /// The disk is open elsewhere on this machine, most likely by its running guest.
-    #[error("the disk of VM {vm} is in use; see whether a guest or a restore uses it: virsh list; waifuctl task list")]
+    #[error("the disk of VM {vm} is in use; see whether a guest or a task uses it: virsh list; waifuctl task list")]
     InUse { vm: VmId },
     #[error("the disks of VM {0} are not back in place after a move; try again when waifuctl task list shows no merge")]
     Covered(VmId),
@@ -77,6 +77,9 @@ pub enum VolumeError {
     /// The snapshot, or one of its disks, is in no available pool.
     #[error("snapshot {0} is missing on this node; restore another one")]
     NoSnapshot(SnapshotId),
+    /// A user has not named one of the disks or snapshots that are there.
+    #[error("name one of its {what}: {}", if known.is_empty() { "it has none".to_owned() } else { known.join(", ") })]
+    Choose { what: &'static str, known: Vec<String> },
     /// Another snapshot would make a guest unable to start.
     #[error(
         "a disk consists of {0} files, which is the limit; delete a snapshot, and wait until it is merged. waifuctl doctor shows merges that fail"

@@ -16,6 +16,7 @@ mod deleted;
 mod dir;
 mod empty;
 mod error;
+mod export;
 pub mod fake;
 pub mod fake_files;
 mod names;
@@ -38,11 +39,12 @@ mod zfs;
 
 pub use deleted::{Deleted, Record};
 pub use error::VolumeError;
+pub use export::Export;
 pub use names::Which;
 pub use outside::backing_files;
 pub use pools::{
-    Cargo, Claimant, Departure, DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Members, Move,
-    PoolSettings, PoolStatus, Pools, PreparedSnapshot, Sighting, SnapshotDisk,
+    Cargo, Claimant, Departure, DiskFile, DiskImportError, DomainNote, IncomingBlock, IncomingDisk, Leftover, Members,
+    Move, PoolSettings, PoolStatus, Pools, PreparedSnapshot, Sighting, SnapshotDisk, UnusedDisk,
 };
 pub use rbd::{CephAccess, Danger, Remote, Tenure, ceph_path, is_on_ceph};
 pub use shipment::{Holdings, Route, Sender, Stage};

@@ -47,6 +47,11 @@ impl Which {
         }
     }
 
+    /// What users call it.
+    pub fn label(&self) -> &str {
+        self.name().map_or("root", |name| name.as_str())
+    }
+
     /// The name of its first file, which identifies the disk in all kinds of pool.
     pub fn file(&self, vm: VmId) -> String {
         match self {

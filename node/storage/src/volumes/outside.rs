@@ -179,7 +179,7 @@ impl Pool for Outside {
         .await
     }
 
-    async fn contents(&self, vm: VmId) -> Result<Contents> {
+    async fn contents_in(&self, _: Area, vm: VmId) -> Result<Contents> {
         let mut contents = Contents::default();
         for (_, which, UserDisk { path, format, cached, .. }) in self.notes(Area::Live, Some(vm)).await? {
             if on_thread(&path, |path| look_at(path)).await?.is_some() {
@@ -207,7 +207,7 @@ impl Pool for Outside {
         Ok(())
     }
 
-    async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
+    async fn read_in(&self, _: Area, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
         if snapshot.is_some() {
             return Err(VolumeError::Outside);
         }

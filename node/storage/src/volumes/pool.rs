@@ -38,6 +38,8 @@ pub(super) struct Examined {
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     pub(super) disks: BTreeMap<Which, Volume>,
+    /// The files that guests would write to, but that are gone.
+    pub(super) missing: BTreeMap<Which, PathBuf>,
     pub(super) snapshots: Vec<Snapshot>,
     /// The most files that one of the disks consists of, including the image.
     pub(super) chain: usize,
@@ -133,7 +135,11 @@ pub(super) trait Pool: Send + Sync + Debug {
 
     async fn inventory(&self, area: Area) -> Result<Vec<Item>>;
 
-    async fn contents(&self, vm: VmId) -> Result<Contents>;
+    async fn contents_in(&self, area: Area, vm: VmId) -> Result<Contents>;
+
+    async fn contents(&self, vm: VmId) -> Result<Contents> {
+        self.contents_in(Area::Live, vm).await
+    }
 
     /// Prepares for disks that start from an image. `check` refuses if that many bytes must not be written.
     async fn import(&self, _vm: VmId, _base: &Base, _check: &(dyn Fn(ByteSize) -> Result<()> + Sync)) -> Result<()> {
@@ -153,7 +159,11 @@ pub(super) trait Pool: Send + Sync + Debug {
     async fn check_closed(&self, vm: VmId, which: &Which) -> Result<()>;
 
     /// Makes a closed disk, or its content in a snapshot, readable until the next [`Self::tidy`].
-    async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source>;
+    async fn read_in(&self, area: Area, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source>;
+
+    async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
+        self.read_in(Area::Live, vm, which, snapshot).await
+    }
 
     /// Compares a disk in an old and a new snapshot, without reading what has not changed. None if that is not possible.
     async fn changes(&self, _vm: VmId, _which: &Which, _snapshots: [SnapshotId; 2]) -> Result<Option<Changes>> {

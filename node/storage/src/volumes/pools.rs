@@ -15,6 +15,7 @@ mod sharing;
 mod shipping;
 mod snapshots;
 mod status;
+mod unused;
 
 pub use claim::{Claimant, Members};
 pub use contents::SnapshotDisk;
@@ -27,6 +28,7 @@ pub use sharing::Sighting;
 pub use shipping::Cargo;
 pub use snapshots::PreparedSnapshot;
 pub use status::{PoolSettings, PoolStatus};
+pub use unused::{Leftover, UnusedDisk};
 
 use super::{
     Deleted, Merge, Volume, VolumeError, Which,
@@ -74,6 +76,8 @@ pub struct Pools {
 struct Located {
     disks: BTreeMap<Which, (PoolName, Volume)>,
     records: VmRecords,
+    /// See [`Contents::missing`](super::pool::Contents::missing).
+    missing: BTreeMap<Which, PathBuf>,
     /// Why pools could not be read.
     errors: BTreeMap<PoolName, VolumeError>,
     covers: Vec<Merge>,
@@ -254,6 +258,7 @@ impl Pools {
                 Ok(contents) => {
                     found.chain = found.chain.max(contents.chain);
                     found.unsettled |= contents.unsettled;
+                    found.missing.extend(contents.missing);
                     let is_used =
                         |which: &Which| !kept.contains(which) && made.get(which).is_none_or(|pool| *pool == name);
                     let used = contents.disks.into_iter().filter(|(which, _)| is_used(which));

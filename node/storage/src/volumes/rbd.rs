@@ -231,8 +231,8 @@ impl Pool for RbdPool {
         Ok(items.into_values().collect())
     }
 
-    async fn contents(&self, vm: VmId) -> Result<Contents> {
-        let (images, parts): (Vec<_>, Vec<_>) = self.live_with_parts(vm).await?.into_iter().unzip();
+    async fn contents_in(&self, area: Area, vm: VmId) -> Result<Contents> {
+        let (images, parts): (Vec<_>, Vec<_>) = self.with_parts(area, vm).await?.into_iter().unzip();
         let mut snapshots = BTreeMap::new();
         for (snapshot, all) in parts.into_iter().flatten().filter_map(|part| part.of) {
             snapshots.entry(snapshot.id).or_insert((snapshot, all, 0)).2 += 1;
@@ -269,7 +269,7 @@ impl Pool for RbdPool {
                 Some(template) => format!("{template}@{BASE}"),
                 None => return Err(VolumeError::NoDisk(base.path.display().to_string())),
             },
-            Origin::Snapshot(of, id, part) => self.find_part(of, part, id).await?,
+            Origin::Snapshot(of, id, part) => self.find_part(Area::Live, of, part, id).await?,
         };
         self.add_clone(vm, &origin, &image).await?;
         // After a crash at this point, `adapt` grows it.
@@ -293,10 +293,10 @@ impl Pool for RbdPool {
         }
     }
 
-    async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
+    async fn read_in(&self, area: Area, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
         let name = match snapshot {
-            Some(id) => self.find_part(vm, which, id).await?,
-            None => self.find(vm, which).await?.to_string(),
+            Some(id) => self.find_part(area, vm, which, id).await?,
+            None => self.find_in(area, vm, which).await?.to_string(),
         };
         // QEMU takes all of a thin clone for data.
         let data = Some(self.diff(&[&name]).await?);
@@ -306,7 +306,8 @@ impl Pool for RbdPool {
     }
 
     async fn changes(&self, vm: VmId, which: &Which, [old, new]: [SnapshotId; 2]) -> Result<Option<Changes>> {
-        let (old, new) = (self.find_part(vm, which, old).await?, self.find_part(vm, which, new).await?);
+        let old = self.find_part(Area::Live, vm, which, old).await?;
+        let new = self.find_part(Area::Live, vm, which, new).await?;
         match old.split_once('@').filter(|(image, _)| new.starts_with(&format!("{image}@"))) {
             Some((_, old)) => Ok(Some(Changes { ranges: self.diff(&["--from-snap", old, &new]).await?, data: None })),
             None => Ok(None),
@@ -371,7 +372,7 @@ impl Pool for RbdPool {
     }
 
     async fn describe(&self, vm: VmId, _: &[Which], snapshot: &Snapshot) -> Result<()> {
-        let images = self.with_part(vm, snapshot.id).await?;
+        let images = self.with_part(Area::Live, vm, snapshot.id).await?;
         for image in &images {
             self.set_description(vm, &self.held(image.clone())?, snapshot, images.len()).await?;
         }
@@ -380,7 +381,7 @@ impl Pool for RbdPool {
 
     async fn snapshot_sizes(&self, vm: VmId) -> Result<Vec<(SnapshotId, ByteSize)>> {
         let mut sizes = Vec::new();
-        for (image, parts) in self.live_with_parts(vm).await? {
+        for (image, parts) in self.with_parts(Area::Live, vm).await? {
             let usage = self.usage(&image).await?;
             let size = |name: &String| usage.iter().find(|used| used.snapshot == *name).map(|used| used.used_size);
             sizes.extend(parts.iter().filter_map(|part| Some((part.of.as_ref()?.0.id, size(&part.name)?))));
@@ -389,7 +390,7 @@ impl Pool for RbdPool {
     }
 
     async fn delete_snapshot(&self, vm: VmId, id: SnapshotId) -> Result<()> {
-        for image in self.with_part(vm, id).await? {
+        for image in self.with_part(Area::Live, vm, id).await? {
             let (image, name) = (self.held(image)?.to_string(), part_name(id));
             self.change(vm, &["snap", "rm", "--no-progress", &format!("{image}@{name}")]).await?;
             self.change(vm, &["image-meta", "remove", &image, &name]).await?;

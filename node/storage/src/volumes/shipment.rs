@@ -31,6 +31,9 @@ pub struct Holdings {
     /// Oldest first.
     pub complete: Vec<Snapshot>,
     pub(super) partial: Vec<SnapshotId>,
+    /// Those whose files another program has written to.
+    #[serde(default)]
+    pub(super) altered: BTreeSet<SnapshotId>,
 }
 
 impl Holdings {

@@ -30,10 +30,10 @@ pub const SLICES: u64 = 7 * 24;
 const WINDOW: usize = 64;
 
 /// An open disk whose calls run on a thread that may block.
-struct Blocking<'a>(Option<Box<dyn OpenDisk>>, &'a Path);
+pub(super) struct Blocking<'a>(pub(super) Option<Box<dyn OpenDisk>>, pub(super) &'a Path);
 
 impl Blocking<'_> {
-    async fn run<T: Send + 'static>(
+    pub(super) async fn run<T: Send + 'static>(
         &mut self,
         doing: &'static str,
         work: impl FnOnce(&mut dyn OpenDisk) -> io::Result<T> + Send + 'static,
@@ -51,7 +51,7 @@ impl Blocking<'_> {
         Ok(joined(ranges.into_iter().map(|range| range.start / CHUNK..range.end.div_ceil(CHUNK)).collect()))
     }
 
-    async fn close(self) -> Result<()> {
+    pub(super) async fn close(self) -> Result<()> {
         let Some(disk) = self.0 else { return Ok(()) };
         disk.close().await.map_err(at("close", self.1))
     }
@@ -75,7 +75,7 @@ pub(super) fn outside(ranges: Vec<Range<u64>>, size: u64) -> Vec<Range<u64>> {
     starts.zip(ends).map(|(start, end)| start..end).filter(|gap| !gap.is_empty()).collect()
 }
 
-fn contains(ranges: &[Range<u64>], number: u64) -> bool {
+pub(super) fn contains(ranges: &[Range<u64>], number: u64) -> bool {
     ranges.get(ranges.partition_point(|range| range.end <= number)).is_some_and(|range| range.contains(&number))
 }
 
@@ -87,14 +87,14 @@ pub(super) async fn data_ranges(disk: Box<dyn OpenDisk>, path: &Path) -> Result<
 }
 
 /// Cuts ranges at the ends of chunks.
-fn pieces(ranges: Vec<Range<u64>>) -> impl Iterator<Item = Range<u64>> {
+pub(super) fn pieces(ranges: Vec<Range<u64>>) -> impl Iterator<Item = Range<u64>> {
     joined(ranges).into_iter().flat_map(|Range { start, end }| {
         (start / CHUNK..end.div_ceil(CHUNK)).map(move |number| start.max(number * CHUNK)..end.min((number + 1) * CHUNK))
     })
 }
 
 /// Reads as much of a piece as the disk has.
-fn read(disk: &mut dyn OpenDisk, piece: &Range<u64>) -> io::Result<Vec<u8>> {
+pub(super) fn read(disk: &mut dyn OpenDisk, piece: &Range<u64>) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; disk.size().min(piece.end).saturating_sub(piece.start).min(CHUNK) as usize];
     if !bytes.is_empty() {
         disk.read_exact_at(&mut bytes, piece.start)?;

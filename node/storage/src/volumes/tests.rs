@@ -2,6 +2,7 @@
 
 mod bench;
 pub(super) mod crashes;
+mod exports;
 mod fixture;
 mod import;
 mod moves;

@@ -179,10 +179,10 @@ impl Pool for ZfsPool {
         Ok(items.into_values().collect())
     }
 
-    async fn contents(&self, vm: VmId) -> Result<Contents> {
+    async fn contents_in(&self, area: Area, vm: VmId) -> Result<Contents> {
         let mut found = Contents::default();
         let mut snapshots = BTreeMap::new();
-        for dataset in self.ours(&self.home(Area::Live, vm)).await? {
+        for dataset in self.ours(&self.home(area, vm)).await? {
             found.disks.extend(dataset.as_disk().map(|(_, which)| (which, volume(&dataset.name))));
             if let Some((id, text)) = dataset.part_of().zip(dataset.snapshot) {
                 snapshots.entry(id).or_insert((text, 0)).1 += 1;
@@ -235,10 +235,10 @@ impl Pool for ZfsPool {
         if tool::is_open(&self.name(vm, which)).await? { Err(VolumeError::InUse { vm }) } else { Ok(()) }
     }
 
-    async fn read(&self, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
-        let found = self.find(Area::Live, vm, which, snapshot).await?;
+    async fn read_in(&self, area: Area, vm: VmId, which: &Which, snapshot: Option<SnapshotId>) -> Result<Source> {
+        let found = self.find(area, vm, which, snapshot).await?;
         // A snapshot has no device, so it is read through a clone that counts as deleted.
-        let name = if snapshot.is_some() { self.old_name(Area::Live, vm) + READ } else { found.name.clone() };
+        let name = if snapshot.is_some() { self.old_name(area, vm) + READ } else { found.name.clone() };
         if snapshot.is_some() {
             self.add_volume(vm, &name, &which.file(vm), Start::Clone(&found.name)).await?;
         }

@@ -8,19 +8,22 @@ use waifud_tests::{
     lab::{BackupTargets, Lab, ShiftedClock},
 };
 
-/// Waits until `db` has so many backups, and its root disk so many files. Returns those.
-async fn settled(cluster: &Cluster, backups: usize, files: usize) -> Result<Vec<String>> {
+/// Waits until `db` has so many backups, and each of its two disks so many files. Returns those of the root disk.
+pub(super) async fn settled(cluster: &Cluster, backups: usize, files: usize) -> Result<Vec<String>> {
     let vm = cluster.client(2).vm(&"db".parse()?).await?.value.id;
     let ask = async || {
-        let is_done =
-            listed(cluster, 2).await.ok()?.len() >= backups && cluster.client(2).tasks().await.ok()?.value.is_empty();
+        let tree = std::fs::read(cluster.host(2).path(&format!("/var/lib/waifud/volumes/{vm}.tree.json"))).ok()?;
+        let all = serde_json::from_slice::<serde_json::Value>(&tree).ok()?["files"].as_object()?.len();
+        let is_done = all == 2 * files
+            && listed(cluster, 2).await.ok()?.len() >= backups
+            && cluster.client(2).tasks().await.ok()?.value.is_empty();
         cluster.host(2).root_files(vm).ok().filter(|found| is_done && found.len() == files)
     };
     wait(&format!("{backups} backups and {files} files"), ask).await
 }
 
 /// Writes into a file of the root disk, and into its raw copy.
-fn write(cluster: &Cluster, targets: &BackupTargets, file: &str, mib: u64) -> Result<()> {
+pub(super) fn write(cluster: &Cluster, targets: &BackupTargets, file: &str, mib: u64) -> Result<()> {
     let command = format!("write -q -P 7 {mib}M 4k");
     cluster.host(2).exec("qemu-io", ["-c", &command, file])?;
     cluster.host(2).exec("qemu-io", ["-f", "raw", "-c", &command, &targets.text("root.raw")]).map(drop)
@@ -60,8 +63,12 @@ async fn backups_read_the_changes_and_find_a_hidden_one() -> Result<()> {
     assert_eq!(ctl(&cluster, "snapshot list db -o name")?, "");
     ctl(&cluster, "backup schedule db --target far --off")?;
 
-    // A write below the checkpoint is in no file that a backup looks at.
-    write(&cluster, &targets, &settled(&cluster, 4, 2).await?[1], 101)?;
+    // Like a failing drive, this changes a file below the checkpoint, but neither its length nor its time.
+    let lowest = settled(&cluster, 4, 2).await?.remove(1);
+    let file = std::fs::File::open(cluster.host(2).path(&lowest))?;
+    let written = file.metadata()?.modified()?;
+    write(&cluster, &targets, &lowest, 101)?;
+    file.set_modified(written)?;
     clock.advance(4)?;
     ctl(&cluster, "backup create db --target nas")?;
     is_equal("nas")?;

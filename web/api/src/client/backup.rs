@@ -1,4 +1,4 @@
-//! Downloads a backup of the cluster's state.
+//! Downloads files of a known size: a backup of the cluster's state, or a disk.
 
 use super::{
     Answer, Client, ClientError, Endpoint, IdempotencyKey,
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long the first byte may take: the node first copies its state.
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// A backup that is being downloaded.
+/// A backup or a disk that is being downloaded.
 #[derive(Debug)]
 pub struct Backup {
     /// The endpoint that answered.
@@ -29,12 +29,15 @@ impl Client {
     pub async fn backup_cluster(&self, request: &ClusterBackup) -> Result<Answer<Backup>, ClientError> {
         let key = IdempotencyKey::random();
         let request = self.write(Method::POST, paths::CLUSTER_BACKUP.to_owned(), self.json(request)?, &key);
-        let request = Request { answer_timeout: Some(WITHIN), ..request };
+        self.download(Request { answer_timeout: Some(WITHIN), ..request }).await
+    }
+
+    pub(super) async fn download(&self, request: Request) -> Result<Answer<Backup>, ClientError> {
         let (endpoint, response) = self.send(&request).await?;
         let freshness = Freshness::of(response.headers());
         let size = response.content_length().ok_or_else(|| ClientError::Protocol {
             endpoint: endpoint.clone(),
-            what: "it does not report the size of the backup".to_owned(),
+            what: "it does not report the size of the file".to_owned(),
         })?;
         Ok(Answer { value: Backup { endpoint, size, response }, freshness })
     }

@@ -163,8 +163,9 @@ impl Client {
 }
 
 /// A path with the fields of `query`, which are texts, numbers and truth values.
-fn with_fields(path: &str, query: &impl Serialize) -> String {
+pub(super) fn with_fields(path: &str, query: &impl Serialize) -> String {
     let Ok(Value::Object(fields)) = serde_json::to_value(query) else { return path.to_owned() };
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    with_query(path, &fields.iter().map(|(name, value)| (name.as_str(), text(value))).collect::<Vec<_>>())
+    let given = fields.iter().filter(|(_, value)| !value.is_null());
+    with_query(path, &given.map(|(name, value)| (name.as_str(), text(value))).collect::<Vec<_>>())
 }

@@ -1,8 +1,13 @@
 //! The calls for disk files on the nodes, and for restoring deleted VMs.
 
-use super::{Answer, Client, ClientError, IdempotencyKey, calls::with_query, request::Body};
+use super::{
+    Answer, Backup, Client, ClientError, IdempotencyKey,
+    backups::with_fields,
+    calls::with_query,
+    request::{Body, Request},
+};
 use crate::{
-    disk::{AttachQuery, HostDisks, Unrecorded},
+    disk::{AttachQuery, DiskCopyQuery, ExportQuery, HostDisks, Unrecorded},
     paths,
     vm::Vm,
 };
@@ -10,7 +15,7 @@ use reqwest::Method;
 use waifud_model::name::{NodeName, VmName};
 
 impl Client {
-    /// Lists all disks on the nodes that including those that no VM uses.
+    /// Lists all disks on the nodes, including those that no VM uses.
     pub async fn disks(&self) -> Result<Answer<HostDisks>, ClientError> {
         self.get(paths::DISKS.to_owned()).await
     }
@@ -25,6 +30,35 @@ impl Client {
         let query = [("vm", to.vm.to_string()), ("disk", to.disk.to_string())];
         let path = with_query(&escaped(paths::DISK_ATTACH, node, file), &query);
         self.post_job(path).await
+    }
+
+    /// Downloads a disk of a VM as one file. The answer waits for a backup of that VM.
+    pub async fn export_vm_disk(&self, name: &VmName, query: &ExportQuery) -> Result<Answer<Backup>, ClientError> {
+        self.export(&paths::vm(paths::VM_EXPORT, name), query).await
+    }
+
+    /// The same for a disk that no VM uses.
+    pub async fn export_disk(
+        &self,
+        node: &NodeName,
+        file: &str,
+        query: &ExportQuery,
+    ) -> Result<Answer<Backup>, ClientError> {
+        self.export(&escaped(paths::DISK_EXPORT, node, file), query).await
+    }
+
+    async fn export(&self, path: &str, query: &ExportQuery) -> Result<Answer<Backup>, ClientError> {
+        self.download(Request { answer_timeout: None, ..Request::get(with_fields(path, query)) }).await
+    }
+
+    /// Creates a stopped VM whose root disk is a copy of a disk that no VM uses.
+    pub async fn copy_disk(
+        &self,
+        node: &NodeName,
+        file: &str,
+        query: &DiskCopyQuery,
+    ) -> Result<Answer<Vm>, ClientError> {
+        self.post_job(with_fields(&escaped(paths::DISK_COPY, node, file), query)).await
     }
 
     /// Lists what nodes have of VMs that the cluster's state lacks.

@@ -47,7 +47,7 @@ declare namespace Api {
   type GuestAgent = { "answers": boolean; "blocks"?: string[]; "version"?: string };
   type Hardware = { "boot_order"?: string; "bridges"?: string[]; "card_model"?: string; "cd"?: TemplateRef; "cpu_model"?: string; "default_user"?: string; "devices"?: string; "disk_bus"?: string; "disk_iops"?: number; "disk_pools"?: Record<string, string>; "disk_rate"?: string; "disks"?: Record<string, number>; "drivers_cd"?: TemplateRef; "firmware"?: Firmware; "imported_from"?: string; "machine"?: string; "macs"?: string; "memory_max"?: number; "nested"?: boolean; "net_rate"?: string; "os"?: string; "pool"?: string; "secure_boot"?: boolean; "time_zone"?: string; "tpm"?: boolean; "video_memory"?: string; "vlans"?: string };
   type History = { "more"?: string; "objects": ObjectHistory[] };
-  type HostDisk = { "changed_at": Time; "deleted_at"?: Time; "file": string; "kept_seconds"?: number; "node": string; "pool"?: string; "size": number; "standing": string; "vm"?: string; "vm_id": string; "why"?: string };
+  type HostDisk = { "changed_at": Time; "deleted_at"?: Time; "file": string; "kept_seconds"?: number; "node": string; "path"?: string; "pool"?: string; "size": number; "standing": string; "vm"?: string; "vm_id": string; "why"?: string };
   type HostDisks = { "disks": HostDisk[]; "silent": string[] };
   type HttpsCas = { "current": string; "next"?: string };
   type ImageFormat = ("qcow2" | "raw" | "iso");

@@ -4,7 +4,7 @@
 //! one file: a cluster is equal if both files have it at the same offset, and still share its blocks.
 
 use super::{DirPool, tables::Tables};
-use crate::images::qcow2::{COMPRESSED, OFFSET_MASK};
+use crate::images::qcow2::{COMPRESSED, COPIED, OFFSET_MASK};
 use crate::volumes::{
     Which,
     base::header,
@@ -20,8 +20,7 @@ use std::{
 };
 use waifud_model::ids::{SnapshotId, VmId};
 
-/// Flags of an L2 entry. The first only says that no internal snapshot has the cluster.
-const COPIED: u64 = 1 << 63;
+/// A flag of an L2 entry.
 const ZERO: u64 = 1;
 
 /// A range of a file, and the address of its first byte in the file system; none if that does not identify its content.
@@ -34,6 +33,9 @@ impl DirPool {
         which: &Which,
         [old, new]: [SnapshotId; 2],
     ) -> Result<Option<Vec<Range<u64>>>> {
+        if self.altered(vm).await?.contains(&old) {
+            return Ok(None);
+        }
         let (tree, new) = self.find(vm, which, Some(new)).await?;
         let Some(old) = tree.file(&which.file(vm), Some(old)) else { return Ok(None) };
         let chain: Vec<_> = tree.chain(&new).map(|name| self.dir.join(name)).collect();

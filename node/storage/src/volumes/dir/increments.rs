@@ -45,8 +45,9 @@ pub(in crate::volumes) enum Start {
 
 /// The nearest file below `top` that the other node has as a disk of a snapshot, and how many files are above it.
 fn shared(tree: &Tree, top: &str, (theirs, pool): (&Holdings, &PoolName)) -> Option<(usize, Start)> {
+    let is_intact = |id: &SnapshotId| !tree.altered.contains(id) && !theirs.altered.contains(id);
     tree.chain(top).enumerate().find_map(|(above, file)| {
-        tree.snapshots.iter().find_map(|(snapshot, parts)| {
+        tree.snapshots.iter().filter(|(snapshot, _)| is_intact(&snapshot.id)).find_map(|(snapshot, parts)| {
             let (disk, _) = parts.iter().find(|(disk, part)| *part == file && theirs.has(snapshot, disk, pool))?;
             Some((above, Start::Shared(snapshot.id, disk.clone())))
         })
@@ -77,7 +78,8 @@ impl DirPool {
         let order = |increment| Order::Piece(pool.clone(), Piece::Increment(increment));
         let mut files = Vec::new();
         for (which, ..) in Which::all(&snapshot.disks).into_iter().filter(|(_, of, _)| of == pool) {
-            let (tree, top) = self.find(vm, &which, Some(snapshot.id)).await?;
+            let (mut tree, top) = self.find(vm, &which, Some(snapshot.id)).await?;
+            tree.altered = self.altered(vm).await?;
             let source = self.read(vm, &which, Some(snapshot.id)).await?;
             let layers = tree.chain(&top).count();
             let fresh = || source.chain.get(layers).map_or(Start::Zeros, |image| Start::Image(file_name(image)));

@@ -1,6 +1,6 @@
 //! Creates, links and merges the qcow2 files of a VM.
 
-use super::{DirPool, tables::Tables, tree::Layer, vm_files::VmFiles};
+use super::{DirPool, stamps::Stamp, tables::Tables, tree::Layer, vm_files::VmFiles};
 use crate::volumes::{
     Merge, Snapshot, VolumeError, Which,
     base::{Base, header},
@@ -12,6 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 use tempfile::NamedTempFile;
+use waifud_common::mutex::lock;
 use waifud_model::{ids::VmId, template::ImageFormat};
 
 impl DirPool {
@@ -123,6 +124,7 @@ impl DirPool {
         failed: &[Merge],
         mut avoided: BTreeSet<PathBuf>,
     ) -> Result<Option<(PathBuf, PathBuf)>> {
+        lock(&self.committed).remove(&vm);
         avoided.extend(failed.iter().flat_map(|merge| [merge.top.clone(), merge.base.clone()]));
         on_thread(&self.files(vm), move |files| {
             files.collect_garbage()?;
@@ -144,13 +146,20 @@ impl DirPool {
             for child in tree.children(top).into_iter().filter(|child| !is_open(child)) {
                 self.tool.rebase(vm, &files.path(child), &files.path(base)).await?;
             }
+            let copied = lock(&self.committed).extract_if(vm..=vm, |_, (file, _)| *file == files.path(top)).next();
             let [top, base] = [top, base].map(str::to_owned);
             on_thread(&files, move |files| {
                 let _closed = files.lock_closed(&top)?;
+                // Another program has written to it since its data was copied, so the merge is repeated.
+                if copied.as_ref().is_some_and(|(_, (file, stamp))| Stamp::of(file).ok() != Some(*stamp)) {
+                    return Ok(());
+                }
                 files.change(|tree| {
                     tree.finish_merge(&top, &base);
                     Ok(())
-                })
+                })?;
+                // A later write must fail, and not go into garbage. A paused guest would have to wait for this.
+                copied.map_or(Ok(()), |_| files.unlink(&top))
             })
             .await?;
         }

@@ -73,6 +73,7 @@ impl PackedFiles {
             self.tree.files.insert(renamed(name), Layer { parent: layer.parent.map(renamed), ..layer });
         }
         self.tree.disks.extend(all_renamed(other.tree.disks));
+        self.tree.altered.extend(other.tree.altered);
         for (snapshot, files) in other.tree.snapshots {
             match self.tree.snapshots.iter_mut().find(|(known, _)| known.id == snapshot.id) {
                 Some((_, known)) => known.extend(all_renamed(files)),
@@ -117,6 +118,7 @@ impl DirPool {
     pub(super) async fn pack_files(&self, vm: VmId, disks: &[Which], snapshots: &[Snapshot]) -> Result<PackedFiles> {
         let all = on_thread(&self.files(vm), VmFiles::tree).await?;
         let mut packed = PackedFiles { has_reflinks: self.features().reflinks, ..PackedFiles::default() };
+        packed.tree.altered = self.altered(vm).await?;
         for which in disks {
             packed.tree.disks.insert(which.file(vm), self.find(vm, which, None).await?.1);
         }
@@ -192,7 +194,15 @@ impl DirPool {
                         self.tool.rebase(vm, &own.path(name), &below).await?;
                     }
                 }
-                Ok(())
+                // The move itself has written these files, so only what the source has noticed counts.
+                on_thread(&own, |own| {
+                    own.change(|now| {
+                        now.altered = tree.altered;
+                        own.renew_stamps(now);
+                        Ok(())
+                    })
+                })
+                .await
             }
         }
     }

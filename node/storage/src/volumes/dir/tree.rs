@@ -3,9 +3,10 @@
 //! Disks are identified by the name of their first file. That file may later be a snapshot, so only the tree says which
 //! file a guest may write to.
 
+use super::stamps::Stamp;
 use crate::volumes::Snapshot;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use waifud_model::ids::SnapshotId;
 
 pub(super) type DiskFiles = BTreeMap<String, String>;
@@ -16,6 +17,12 @@ pub(in crate::volumes) struct Tree {
     /// The files that guests write to. No file is based on them.
     pub(super) disks: DiskFiles,
     pub(super) snapshots: Vec<(Snapshot, DiskFiles)>,
+    /// How the files [at rest](Self::at_rest) looked when the tree was written.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) stamps: BTreeMap<String, Stamp>,
+    /// The snapshots that another program may have changed, so that backups and replicas have other content for them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) altered: BTreeSet<SnapshotId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -69,6 +76,15 @@ impl Tree {
     /// does each file have just what has changed.
     pub(super) fn has_points(&self) -> bool {
         self.snapshots.iter().any(|(snapshot, _)| snapshot.is_point())
+    }
+
+    /// The files of snapshots, except those that a merge writes to: its base, and the headers of the files above its top.
+    pub(super) fn at_rest(&self) -> BTreeSet<&str> {
+        let tops = self.snapshots.iter().flat_map(|(_, parts)| parts.values());
+        let unsettled = self.files.iter().filter(|(_, layer)| layer.unsettled);
+        let written: Vec<_> =
+            unsettled.flat_map(|(top, _)| self.children(top).into_iter().chain(self.parent(top))).collect();
+        tops.flat_map(|top| self.chain(top)).filter(|file| !written.contains(file)).collect()
     }
 
     /// How many disks and snapshots have this file on top.

@@ -126,13 +126,14 @@ impl VmFiles {
     /// Changes the tree durably.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Tree) -> Result<T>) -> Result<T> {
         let _turn = lock(&self.turn);
-        let before = self.load(&self.names()?)?;
+        let before = self.compare_stamps(self.load(&self.names()?)?);
         let mut tree = before.clone();
         let result = change(&mut tree)?;
-        let tree = tree.without_plain();
+        let mut tree = tree.without_plain();
         if tree == before.without_plain() {
             return Ok(result);
         }
+        self.renew_stamps(&mut tree);
         let _naming = self.begin_naming()?;
         if tree == Tree::default() {
             unlink(&self.dir, &self.tree_name())?;

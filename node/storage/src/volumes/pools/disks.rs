@@ -162,7 +162,9 @@ impl Volumes for Pools {
         let missing = located.records.made.iter().filter(|(which, _)| !located.disks.contains_key(which));
         let outside = self.user_disks(vm).await?;
         let path = |which: &Which, pool| {
-            outside.get(which).map_or_else(|| place(pool).join(which.file(vm)), |disk| PathBuf::from(&disk.path))
+            let known =
+                outside.get(which).map(|disk| PathBuf::from(&disk.path)).or(located.missing.get(which).cloned());
+            known.unwrap_or_else(|| place(pool).join(which.file(vm)))
         };
         Ok(missing.map(|(which, pool)| (which.clone(), path(which, pool))).collect())
     }

@@ -71,7 +71,7 @@ struct Received<'a> {
 
 impl IncomingDisk {
     fn refused(&self, why: impl ToString) -> DiskImportError {
-        let disk = self.which.name().map_or("root", |name| name.as_str()).to_owned();
+        let disk = self.which.label().to_owned();
         DiskImportError::Refused { disk, why: why.to_string() }
     }
 }

@@ -119,7 +119,13 @@ impl Pools {
         let (partial, complete): (Vec<_>, _) =
             self.all_snapshots(vm).await?.into_iter().partition(|snapshot| snapshot.incomplete);
         let run_time = on_thread(&self.deleted(), |deleted| deleted.count_run_time()).await?;
-        Ok(Holdings { run_time, complete, partial: partial.iter().map(|snapshot| snapshot.id).collect() })
+        let mut altered = BTreeSet::new();
+        for (_, pool) in self.available().await {
+            if let Some(directory) = pool.directory() {
+                altered.extend(directory.altered(vm).await?);
+            }
+        }
+        Ok(Holdings { run_time, altered, complete, partial: partial.iter().map(|snapshot| snapshot.id).collect() })
     }
 
     pub async fn complete_snapshots(&self, vm: VmId) -> Result<Vec<Snapshot>> {

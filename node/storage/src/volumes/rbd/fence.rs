@@ -26,6 +26,7 @@ use super::{
 use crate::volumes::{
     VolumeError, Which,
     error::at,
+    pool::Area,
     work::{Result, on_thread},
 };
 use futures::future::try_join_all;
@@ -270,7 +271,7 @@ impl RbdPool {
         self.list().await?;
         let watchers =
             |one: Image| async move { if one.disk().is_some() { self.watchers(&one).await } else { Ok(Vec::new()) } };
-        let (watched, register) = tokio::try_join!(self.live_with(vm, watchers), self.entries(vm))?;
+        let (watched, register) = tokio::try_join!(self.images_with(Area::Live, vm, watchers), self.entries(vm))?;
         let (images, watchers): (Vec<_>, Vec<_>) = watched.into_iter().unzip();
         let epochs = images.iter().map(|image| image.epoch).chain(register.iter().map(|entry| entry.epoch));
         Ok((epochs.max().unwrap_or_default(), watchers.concat()))

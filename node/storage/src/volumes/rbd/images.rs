@@ -10,6 +10,7 @@ use super::{
 };
 use crate::volumes::{
     Snapshot, VolumeError, Which,
+    pool::Area,
     work::{Result, crash_point, unique},
 };
 use futures::future::try_join_all;
@@ -167,8 +168,16 @@ impl RbdPool {
         Ok(images)
     }
 
+    async fn images_in(&self, area: Area, vm: VmId) -> Result<Vec<Image>> {
+        if area == Area::Live { self.live(vm).await } else { self.own(Shelf::Of(area), Some(vm)).await }
+    }
+
     pub(super) async fn find(&self, vm: VmId, which: &Which) -> Result<Image> {
-        let found = self.live(vm).await?.into_iter().find(|image| image.disk().as_ref() == Some(which));
+        self.find_in(Area::Live, vm, which).await
+    }
+
+    pub(super) async fn find_in(&self, area: Area, vm: VmId, which: &Which) -> Result<Image> {
+        let found = self.images_in(area, vm).await?.into_iter().find(|image| image.disk().as_ref() == Some(which));
         found.ok_or_else(|| VolumeError::NoDisk(which.file(vm)))
     }
 
@@ -202,21 +211,26 @@ impl RbdPool {
     }
 
     /// The images that a VM has, each with its snapshots.
-    pub(super) async fn live_with_parts(&self, vm: VmId) -> Result<Vec<(Image, Vec<Part>)>> {
-        self.live_with(vm, |image| async move { self.parts(vm, &image).await }).await
+    pub(super) async fn with_parts(&self, area: Area, vm: VmId) -> Result<Vec<(Image, Vec<Part>)>> {
+        self.images_with(area, vm, |image| async move { self.parts(vm, &image).await }).await
     }
 
     /// The same with anything that is read from an image. Another node may have renamed its own since the last list.
-    pub(super) async fn live_with<T, F>(&self, vm: VmId, read: impl Fn(Image) -> F) -> Result<Vec<(Image, T)>>
+    pub(super) async fn images_with<T, F>(
+        &self,
+        area: Area,
+        vm: VmId,
+        read: impl Fn(Image) -> F,
+    ) -> Result<Vec<(Image, T)>>
     where
         F: Future<Output = Result<T>>,
     {
         loop {
-            let images = self.live(vm).await?;
+            let images = self.images_in(area, vm).await?;
             match try_join_all(images.clone().into_iter().map(&read)).await {
                 Err(error) if cannot_open(&error) => {
                     self.list().await?;
-                    if self.live(vm).await? == images {
+                    if self.images_in(area, vm).await? == images {
                         return Err(error);
                     }
                 }
@@ -226,14 +240,15 @@ impl RbdPool {
     }
 
     /// The images with a part of this snapshot.
-    pub(super) async fn with_part(&self, vm: VmId, id: SnapshotId) -> Result<Vec<Image>> {
-        let all = self.live_with_parts(vm).await?.into_iter();
+    pub(super) async fn with_part(&self, area: Area, vm: VmId, id: SnapshotId) -> Result<Vec<Image>> {
+        let all = self.with_parts(area, vm).await?.into_iter();
         Ok(all.filter(|(_, parts)| parts.iter().any(|part| part.name == part_name(id))).map(|(one, _)| one).collect())
     }
 
     /// The name of a disk's part of a snapshot.
-    pub(super) async fn find_part(&self, vm: VmId, which: &Which, id: SnapshotId) -> Result<String> {
-        let found = self.with_part(vm, id).await?.into_iter().find(|image| image.origin() == Some((vm, which.clone())));
+    pub(super) async fn find_part(&self, area: Area, vm: VmId, which: &Which, id: SnapshotId) -> Result<String> {
+        let found =
+            self.with_part(area, vm, id).await?.into_iter().find(|image| image.origin() == Some((vm, which.clone())));
         Ok(format!("{}@{}", found.ok_or(VolumeError::NoSnapshot(id))?, part_name(id)))
     }
 

@@ -1,11 +1,12 @@
 //! What every kind of pool must do for a replica.
 
 use super::{
+    exports::tamper,
     fixture::{IMAGE, Node, cells, id, run, tested},
     moves::{over_line, route},
 };
 use crate::volumes::{Route, SLICES, Snapshot, SnapshotKind, Stage, VolumeError, Volumes as _, Which, work::Result};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path};
 use waifud_model::{ids::TaskId, name::PoolName, size::ByteSize, storage::DiskSet, vm::Vm};
 
 const ALL: u64 = u64::MAX;
@@ -148,7 +149,10 @@ async fn damaged_replica_is_noticed_and_repaired() {
     round(nodes, &vm, 1, ALL).await;
     let files = || std::fs::read_dir(second.dir.path().join("volumes")).unwrap().map(|entry| entry.unwrap().path());
     let file = files().find(|path| path.to_string_lossy().contains(".layer-")).unwrap();
+    // Like a failing drive, this changes neither the length nor the time.
+    let written = file.metadata().unwrap().modified().unwrap();
     run("qemu-io", &["-f", "qcow2", "-c", "write -P 7 0 512", file.to_str().unwrap()]);
+    std::fs::File::open(file).unwrap().set_modified(written).unwrap();
     first.snapshot_of_kind(&vm, 2, point(&vm)).await.unwrap();
     assert!(!send(nodes, &vm, 2, ALL).await.unwrap());
     // Without a point in common, hashes find the one block.
@@ -156,4 +160,18 @@ async fn damaged_replica_is_noticed_and_repaired() {
     second.restore(&mut vm, 3).await;
     let volume = second.pools.find(vm.id, vm.disk_life).await.unwrap().unwrap();
     assert_eq!(cells(&volume.path, volume.format), [IMAGE, 1, 0, 0]);
+}
+
+#[tokio::test]
+async fn round_reads_everything_after_a_foreign_write_on_either_node() {
+    let first = Node::below(None);
+    let second = Node::below(None);
+    let vm = first.vm().await;
+    let lowest = first.volumes(&vm).await.remove(0).path;
+    round([&first, &second], &vm, 1, ALL).await;
+    tamper(&lowest, 7);
+    round([&first, &second], &vm, 2, ALL).await;
+    tamper(&Path::new(&second.settings.place).join(&second.stored()[0]), 8);
+    round([&first, &second], &vm, 3, ALL).await;
+    assert_eq!(second.restore(&mut vm.clone(), 3).await, [IMAGE, 0, 0, 7]);
 }

@@ -1,4 +1,5 @@
 // The hardware of a VM: disks, the CD drive, network cards, and the machine.
+import { exportDisk } from "../../actions/export-disk.js";
 import { changeVm } from "../../actions/vms.js";
 import { read, send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
@@ -95,7 +96,8 @@ function diskActions(vm, disk) {
     submit: `Detach ${name}`,
     run: async () => putVm(await send("POST", `/vms/${vm.id}/disks/${name}/detach`)),
   });
-  return name ? [grow, move, detach, remove] : [grow, move];
+  const save = exportDisk(`${vm.name}-${name || "root"}`, `/vms/${vm.id}`, "operator", name);
+  return name ? [grow, move, save, detach, remove] : [grow, move, save];
 }
 
 /** @param {Vm} vm @returns {Action} */

@@ -1,4 +1,5 @@
-// Disks that no VM uses although their deletion was never requested. An admin attaches or deletes them.
+// Disks that no VM uses although their deletion was never requested. An admin attaches, exports or deletes them.
+import { exportDisk } from "../../actions/export-disk.js";
 import { send } from "../../api/client.js";
 import { query } from "../../logic/addresses.js";
 import { sentence, size } from "../../logic/format.js";
@@ -32,6 +33,15 @@ function diskActions({ node, file, vm_id, size: bytes }) {
       putVm(await send("POST", `/disks/${node}/${name}/attach${query(values)}`, undefined, { vmId: values.vm })),
   };
   /** @type {Dialog} */
+  const copy = {
+    title: "Make a VM of the disk",
+    text: `The new VM is stopped, on ${node}, and boots from a copy. The disk stays as it is.`,
+    lines: [[file, size(bytes)]],
+    fields: [{ name: "to", label: "Name", required: true }],
+    submit: "Create",
+    run: async (values) => putVm(await send("POST", `/disks/${node}/${name}/copy${query(values)}`)),
+  };
+  /** @type {Dialog} */
   const remove = {
     title: "Delete the disk?",
     text: `All its data on ${node} is erased. This cannot be undone.`,
@@ -45,6 +55,8 @@ function diskActions({ node, file, vm_id, size: bytes }) {
   const whyNoVm = vms.length ? "" : `${node} has no VM.`;
   return [
     { label: "Attach…", name: `Attach ${file}`, reason: reason || whyNoVm, run: () => ask(attach) },
+    { label: "Make a VM…", name: `Make a VM of ${file}`, reason, run: () => ask(copy) },
+    exportDisk(file.replace(/\.qcow2$/, ""), `/disks/${node}/${name}`, "admin"),
     { label: "Delete…", name: `Delete ${file}`, reason, run: () => ask(remove) },
   ];
 }
